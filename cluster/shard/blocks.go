@@ -7,20 +7,20 @@ import (
 	"petal/placement"
 )
 
-// Blocks are some blocks of one chunk in memory, with a reference each. The zero value has none.
+// Blocks is a set of blocks of one chunk in memory. It holds a buffer reference for each block. The zero
+// value is empty.
 type Blocks struct {
 	Have placement.Mask
-	Bad  placement.Mask                   // of an answer: the brick has them, and can't read them
+	Bad  placement.Mask                   // in a reply: blocks that the brick has but cannot read
 	Sum  [placement.BlocksPerChunk]uint32 // CRC32C, by block
 
 	buf [placement.BlocksPerChunk]*slab.Buf
-	at  [placement.BlocksPerChunk]uint8 // which block of buf
+	at  [placement.BlocksPerChunk]uint8 // index of the block within buf
 }
 
-// zeroSum is the checksum of a block of zeros.
 var zeroSum = wire.Sum(make([]byte, placement.BlockSize))
 
-// set adds block i, unless it is there.
+// set adds block i unless it is already present.
 func (b *Blocks) set(i int, buf *slab.Buf, at int, sum uint32) {
 	if b.Have>>i&1 == 0 {
 		b.Have |= 1 << i
@@ -28,7 +28,7 @@ func (b *Blocks) set(i int, buf *slab.Buf, at int, sum uint32) {
 	}
 }
 
-// Add adds the blocks of m. data and sums have them one after another.
+// Add adds the blocks in m. data and sums hold them consecutively.
 func (b *Blocks) Add(m placement.Mask, data cache.Refs, sums []uint32) {
 	off := 0
 	for i := range m.All() {
@@ -40,14 +40,13 @@ func (b *Blocks) Add(m placement.Mask, data cache.Refs, sums []uint32) {
 	}
 }
 
-// AddZeros adds the blocks of m as zeros.
 func (b *Blocks) AddZeros(m placement.Mask, pool *slab.Pool) {
 	for i := range m.All() {
 		b.set(i, pool.Zero(), i, zeroSum)
 	}
 }
 
-// Take adds those blocks of m that from has. from keeps them, too.
+// Take adds the blocks in m that from has, without removing them from it.
 func (b *Blocks) Take(from *Blocks, m placement.Mask) {
 	for i := range (m & from.Have).All() {
 		b.set(i, from.buf[i], int(from.at[i]), from.Sum[i])
@@ -64,7 +63,7 @@ func (b *Blocks) Matching(sums *[placement.BlocksPerChunk]uint32) (m placement.M
 	return m
 }
 
-// AppendTo appends the blocks of m to refs, which takes references of its own.
+// AppendTo appends the blocks in m to refs, which takes separate references.
 func (b *Blocks) AppendTo(refs *cache.Refs, m placement.Mask) {
 	for i := range m.All() {
 		refs.Add(b.buf[i], int(b.at[i])*placement.BlockSize, placement.BlockSize)
@@ -75,7 +74,7 @@ func (b *Blocks) bytes(i int) []byte {
 	return b.buf[i].Bytes()[int(b.at[i])*placement.BlockSize:][:placement.BlockSize]
 }
 
-// sums returns the checksums one after another.
+// sums returns the checksums packed consecutively.
 func (b *Blocks) sums() (sums [placement.BlocksPerChunk]uint32) {
 	n := 0
 	for i := range b.Have.All() {
@@ -85,7 +84,7 @@ func (b *Blocks) sums() (sums [placement.BlocksPerChunk]uint32) {
 	return sums
 }
 
-// Release gives all blocks back.
+// Release drops the references to all blocks.
 func (b *Blocks) Release() {
 	for i := range b.Have.All() {
 		b.buf[i].Release()

@@ -10,31 +10,31 @@ import (
 	"petal/placement"
 )
 
-// What a Call asks for, in its Code. The numbers are the protocol's.
+// The Code of a Call selects the operation. The numbers are part of the wire protocol.
 const (
-	codeRead    = 1 // the blocks of one mark, by way of the cache; a Got answers
-	codeReadRun = 2 // those of up to a run of marks, from the drive; a Got answers each
-	codeList    = 3 // the chunks after Key; the answer is a Mark list
-	codeDrop    = 4 // the shards of the marks are deleted
-	codeCheck   = 5 // up to a run of chunks are read from the drive; the answer is a Checked list
-	codeRepair  = 6 // the blocks of one mark are copied from other members
+	codeRead    = 1 // read the blocks of one mark through the cache; answered by a Got
+	codeReadRun = 2 // read a run of marks from the drive; each is answered by a Got
+	codeList    = 3 // list the chunks after Key; the reply is a Mark list
+	codeDrop    = 4 // delete the shards of the marks
+	codeCheck   = 5 // verify a run of chunks on the drive; the reply is a Checked list
+	codeRepair  = 6 // copy the blocks of one mark from other members
 )
 
-// ListMax is the most chunks that List returns, or Drop takes.
+// ListMax is the maximum number of chunks that List returns or Drop accepts.
 const ListMax = 1024
 
 // Link is a link as of one cluster state. Its methods call the bricks that hold its copies or shards. They
 // report NotReady if the brick does not answer within Times.Barrier or uses a different state.
 type Link struct {
 	ID     placement.LinkID
-	K, M   int          // 0 if it is mirrored
-	Shards *meta.Shards // nil then
+	K, M   int          // 0 for a mirrored link
+	Shards *meta.Shards // nil for a mirrored link
 
 	s     *Service
 	state *meta.State
 }
 
-// Link returns a link as of a state.
+// Link returns the link id as of the given cluster state.
 func (s *Service) Link(state *meta.State, id placement.LinkID) Link {
 	l := Link{ID: id, Shards: state.Shards(id), s: s, state: state}
 	if l.Shards != nil {
@@ -43,34 +43,34 @@ func (s *Service) Link(state *meta.State, id placement.LinkID) Link {
 	return l
 }
 
-// Key returns the key of a shard.
+// Key returns the key of shard i of a stripe.
 func (l Link) Key(f placement.Family, seal placement.Seal, i int) placement.Key {
 	return placement.ShardKey(f, l.ID.Position, seal, i, l.K)
 }
 
-// Holders is a set of the bricks that have shards of a link: bit i is the one that place i is at, and bit
-// MaxShards+i the one that it moves to.
+// Holders is a set of the bricks that hold a link's shards. Bit i is the current brick of place i (At), and
+// bit MaxShards+i is the brick that the place is moving to (To).
 type Holders uint32
 
-// HoldersOf returns the set with the At of some places, and the To of some.
+// HoldersOf returns the current bricks of the places in at, and the destination bricks of the places in to.
 func HoldersOf(at, to placement.ShardSet) Holders {
 	return Holders(at) | Holders(to)<<placement.MaxShards
 }
 
-// At returns the places whose At is in the set.
+// At returns the places whose current brick is in the set.
 func (h Holders) At() placement.ShardSet { return placement.ShardSet(h & (1<<placement.MaxShards - 1)) }
 
-// To returns the places whose To is in the set.
+// To returns the places whose destination brick is in the set.
 func (h Holders) To() placement.ShardSet { return placement.ShardSet(h >> placement.MaxShards) }
 
-// Holder is a brick that has shard number Place of the link's stripes, or is getting them.
+// Holder is a brick that stores, or is receiving, shard number Place of the link's stripes.
 type Holder struct {
 	placement.Brick
 	Place int
 	Bit   Holders
 }
 
-// All returns those holders of a set that there are.
+// All yields the holders in the set that exist.
 func (l Link) All(some Holders) iter.Seq[Holder] {
 	return func(yield func(Holder) bool) {
 		for i, p := range l.Shards.Places {
@@ -83,7 +83,7 @@ func (l Link) All(some Holders) iter.Seq[Holder] {
 	}
 }
 
-// Holders returns all holders, and those of them that are not known to be down or to have failed.
+// Holders returns all holders, and the subset that is not known to be down or failed.
 func (l Link) Holders() (all, up Holders) {
 	for h := range l.All(^Holders(0)) {
 		if all |= h.Bit; l.state.Serves(h.Brick) {
@@ -103,7 +103,6 @@ func (l Link) message(kind wire.Kind, at placement.Brick) *wire.Message {
 	return m
 }
 
-// call sends a Call.
 func (l Link) call(at placement.Brick, code uint8, key placement.Key, marks []wire.Mark, c *call) {
 	m := l.message(wire.Call, at)
 	defer recycle(m)
@@ -173,23 +172,24 @@ func (l Link) List(at placement.Brick, after placement.Key, done func([]wire.Mar
 	}})
 }
 
-// Repair asks a member to copy unreadable blocks from the others. OK means only that it has tried.
+// Repair asks a member to replace unreadable blocks with copies from other members. OK means only that it has
+// tried.
 func (l Link) Repair(at placement.Brick, bad wire.Mark, done func(wire.Status)) {
 	l.call(at, codeRepair, placement.Key{}, []wire.Mark{bad}, &call{done: statusTo(done)})
 }
 
 // Checked is the result of checking one chunk in one epoch. It is sent field by field, little-endian.
 type Checked struct {
-	Read    placement.Mask // blocks whose data the brick keeps
-	Bad     placement.Mask // those of them that are not what was written
-	Held    placement.Mask // blocks that have a Sum: also zeros and sealed ones
-	Missing placement.Mask // blocks that the copy knows to lack
+	Read    placement.Mask // blocks whose data is stored on the brick
+	Bad     placement.Mask // blocks in Read that failed their checksum or could not be read
+	Held    placement.Mask // blocks that have a Sum, including zeroed and sealed blocks
+	Missing placement.Mask // blocks that the copy knows to be missing
 	InDoubt placement.Mask // blocks with a record that is not known to be committed
 	// Sum is equal on identical copies. It is the block's CRC32C, mixed with the seal if the block is sealed.
 	Sum [placement.BlocksPerChunk]uint32
 }
 
-// Check has a brick read 1 to brick.RunChunks chunks from its disk, and say what it has found.
+// Check asks a brick to read and verify 1 to brick.RunChunks chunks from its drive.
 func (l Link) Check(at placement.Brick, marks []wire.Mark, done func([]Checked, wire.Status)) {
 	l.call(at, codeCheck, placement.Key{}, marks, &call{done: func(st wire.Status, body []byte) {
 		found := make([]Checked, len(marks))

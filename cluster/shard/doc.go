@@ -1,18 +1,23 @@
-// Package shard keeps the shards of parity disks on this node's bricks, and reaches those on others.
+// Package shard stores the shards of parity disks on this node's bricks, and accesses the shards on other
+// nodes.
 //
 //	replica: Read            keeper: Gather, Put, Drop, List, Check, Repair
 //	      \                    /
-//	       gather: the wanted shards, or k others and the arithmetic
+//	       gather: reads the wanted shards, or reads k others and decodes them
 //	          |
-//	        calls  ------- wire, or a call if the brick is here ------>  holder --> brick
+//	        calls  ---- wire, or a function call for a local brick ---->  holder --> brick
 //
-// A shard is a chunk under placement.ShardKey. It never changes, and no key is ever given to another. So
-// there is no order, no lease and no replication here: any answer that matches its checksums is right. Only
-// the calls by which a link's head changes or counts shards need the same versions on both sides.
+// A shard is a chunk stored under a placement.ShardKey. Shards are immutable and their keys are never reused.
+// This package therefore needs no ordering, leases or replication: any reply that matches its checksums is
+// correct. Only the calls with which a link's head modifies or lists shards require both sides to have the
+// same versions.
 //
-// A scrub reaches the copies of a link by the same calls.
+// A "place" is the position that holds shard i of all stripes of a link. A "holder" is the brick that a place
+// is on, or is moving to. A "run" is a batch of up to brick.RunChunks chunks.
 //
-// The package works by callbacks, as replica does. All methods may be called from any goroutine. Callbacks
-// come without locks, perhaps before the method returns, and must not block. docs/internals/protocol.md, Parity, has
-// the rules.
+// Scrub uses the same calls to access the replicated copies of a link.
+//
+// Like package replica, this package uses callbacks. All methods may be called from any goroutine. Callbacks
+// run without locks held, possibly before the method returns, and must not block. The rules are in
+// docs/internals/protocol.md, Parity.
 package shard

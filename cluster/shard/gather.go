@@ -11,7 +11,7 @@ import (
 	"petal/placement/erasure"
 )
 
-// Stripe is some rows of a stripe in memory. Row i is block i of each shard.
+// Stripe holds some rows of a stripe in memory. Row i consists of block i of each shard.
 type Stripe struct {
 	Seal  placement.Seal
 	Rows  placement.Mask
@@ -24,7 +24,7 @@ type Stripe struct {
 	asked, waiting, answered Holders
 }
 
-// Lacking returns the rows in which a wanted shard is not there.
+// Lacking returns the rows in which a wanted shard is absent.
 func (x *Stripe) Lacking() (rows placement.Mask) {
 	for i := range x.Want.All() {
 		rows |= x.Rows &^ x.Shard[i].Have
@@ -32,14 +32,15 @@ func (x *Stripe) Lacking() (rows placement.Mask) {
 	return rows
 }
 
-// Release gives all blocks back.
+// Release drops the references to all blocks.
 func (x *Stripe) Release() {
 	for i := range x.Shard {
 		x.Shard[i].Release()
 	}
 }
 
-// known returns the shards whose block of a row is there, or is zeros since the stripe has no such shard.
+// known returns the shards whose block in a row is known: either it was read, or it is zero because the
+// stripe has no such data shard.
 func (l Link) known(x *Stripe, row int) placement.ShardSet {
 	known := (1<<l.K - 1) &^ x.Seal.Shards(l.K, l.M)
 	for i := range l.K + l.M {
@@ -48,7 +49,7 @@ func (l Link) known(x *Stripe, row int) placement.ShardSet {
 	return known
 }
 
-// Compute adds the wanted shards to each row that has k others.
+// Compute reconstructs the wanted shards in each row that has k other shards.
 func (l Link) Compute(x *Stripe) {
 	rows, pool := x.Lacking(), l.s.c.Pool
 	if rows == 0 {
@@ -91,14 +92,14 @@ type gather struct {
 	family  placement.Family
 	stripes []*Stripe
 	code    uint8
-	sums    *[placement.BlocksPerChunk]uint32 // nil, or those that the one wanted shard must have
+	sums    *[placement.BlocksPerChunk]uint32 // expected checksums of the single wanted shard, or nil
 	done    func()
 
 	mu    sync.Mutex
 	late  Holders
 	over  bool
-	calls int        // how many it has made
-	first gatherCall // keeps its memory when the gather is used again
+	calls int        // number of calls made
+	first gatherCall // the first call, embedded so that its memory is reused
 }
 
 // Gather reads the available blocks that Compute needs for up to brick.RunChunks stripes. It reads from the
@@ -109,7 +110,7 @@ func (l Link) Gather(f placement.Family, stripes []*Stripe, done func()) {
 	g.step()
 }
 
-// step asks more holders, or ends the gather. It releases the mutex.
+// step asks more holders or completes the gather. The caller holds the mutex, and step releases it.
 func (g *gather) step() {
 	if g.over {
 		g.mu.Unlock()
@@ -141,7 +142,7 @@ func (g *gather) step() {
 	}
 }
 
-// short returns how many more shards a stripe needs when those of some holders have come.
+// short returns how many more shards a stripe will need after the holders in coming have answered.
 func (g *gather) short(x *Stripe, coming Holders) (n int) {
 	for row := range x.Lacking().All() {
 		if known := g.known(x, row) | coming.At() | coming.To(); x.Want&^known != 0 {
@@ -151,11 +152,12 @@ func (g *gather) short(x *Stripe, coming Holders) (n int) {
 	return n
 }
 
-// choose returns the holders to ask next: those of the wanted shards, then this node, then the others.
-// Last come those that places move to, and those that seem to be down.
+// choose returns the holders to ask next. In order of preference these are the holders of the wanted shards,
+// this node, the other holders, the destinations of moving places, and holders that appear to be down.
 func (g *gather) choose(x *Stripe) (ask Holders) {
-	there := x.Seal.Shards(g.K, g.M)
-	for turn, some := range [...]Holders{HoldersOf(x.Want&there, 0), HoldersOf(there, 0), HoldersOf(there, 0), HoldersOf(0, there), HoldersOf(there, there)} {
+	present := x.Seal.Shards(g.K, g.M)
+	turns := [...]Holders{HoldersOf(x.Want&present, 0), HoldersOf(present, 0), HoldersOf(present, 0), HoldersOf(0, present), HoldersOf(present, present)}
+	for turn, some := range turns {
 		for h := range g.All(some &^ (x.asked | ask)) {
 			if g.short(x, (x.waiting|ask)&^g.late) <= 0 {
 				return ask
@@ -168,14 +170,14 @@ func (g *gather) choose(x *Stripe) (ask Holders) {
 	return ask
 }
 
-// gatherCall asks one holder.
+// gatherCall is the part of a gather that goes to one holder.
 type gatherCall struct {
 	call
 	g       *gather
 	h       Holder
 	stripes []*Stripe
 	marks   []wire.Mark
-	onLate  func() // askOthers
+	onLate  func() // askOthers, bound once
 }
 
 func (g *gather) newCall(h Holder, ask *[brick.RunChunks]Holders) *gatherCall {
@@ -205,7 +207,7 @@ func (c *gatherCall) askOthers() {
 	c.g.step()
 }
 
-// take takes the holder's answer.
+// take handles the holder's reply.
 func (c *gatherCall) take(st wire.Status, _ []byte) {
 	c.g.mu.Lock()
 	for n, x := range c.stripes {
@@ -227,7 +229,7 @@ func (c *gatherCall) take(st wire.Status, _ []byte) {
 }
 
 // Read reads the sealed blocks of a chunk for a host. got holds the blocks that match the checksums in seals.
-// got is valid, and seals must stay valid, until done returns. sure reports that no holder has the other
+// got is valid, and seals must stay valid, until done returns. If sure is true, no holder has the remaining
 // blocks. Corrupt blocks are rewritten in their shard.
 func (s *Service) Read(link placement.LinkID, key placement.Key, seals *placement.Seals, done func(got *Blocks, sure bool)) {
 	r, _ := reads.Get().(*read)
@@ -241,7 +243,7 @@ func (s *Service) Read(link placement.LinkID, key placement.Key, seals *placemen
 	r.next()
 }
 
-// read is a Read in progress. It takes one stripe after the other; there is hardly ever a second.
+// read is a Read in progress. It handles one stripe at a time; a chunk rarely has more than one.
 type read struct {
 	Link
 	key   placement.Key
@@ -252,12 +254,12 @@ type read struct {
 	got    Blocks
 	sure   bool
 	stripe Stripe
-	g      *gather // of stripe
+	g      *gather // gathers stripe
 }
 
 var reads sync.Pool
 
-// place returns which data shard the chunk is.
+// place returns the number of the data shard that holds the chunk.
 func (r *read) place() int { return int(r.key.Chunk % placement.Chunk(r.K)) }
 
 func (r *read) next() {
@@ -280,7 +282,7 @@ func (r *read) next() {
 	g.step()
 }
 
-// take takes the chunk's shard of the stripe that has been gathered.
+// take extracts the chunk's shard from the gathered stripe, decoding it if necessary.
 func (r *read) take() {
 	x, i := &r.stripe, r.place()
 	if x.Lacking() != 0 {
@@ -293,7 +295,7 @@ func (r *read) take() {
 	r.sure = r.sure && (x.Sure || x.Lacking() == 0)
 	if good == b.Have && good&b.Bad != 0 {
 		for h := range r.All(HoldersOf(1<<i, 0)) {
-			r.Put(h, r.key.Family, []*Stripe{x}, func(wire.Status) {}) // else a scrub does it
+			r.Put(h, r.key.Family, []*Stripe{x}, func(wire.Status) {}) // if this fails, scrub repairs the shard
 		}
 	}
 	x.Release()

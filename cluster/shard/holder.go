@@ -13,9 +13,9 @@ import (
 	"petal/placement"
 )
 
-// Limits on the memory that callers can occupy on this node. Beyond them the answer is NotReady.
+// These constants limit the memory that callers can occupy on this node. Beyond them the reply is NotReady.
 const (
-	busyMax = 32 << 10 // blocks that wait for one brick
+	busyMax = 32 << 10 // blocks queued for one brick
 	runsMax = 64       // partly received runs
 )
 
@@ -25,9 +25,9 @@ type holder struct {
 
 	mu       sync.Mutex
 	busy     map[uint32]int                     // blocks that are being read or written, by brick
-	runs     map[placement.OpID][]*brick.Record // that have come in part
-	writing  map[place]int                      // how many runs of records are on their way to the drive
-	sweeping map[uint32]bool                    // bricks that are being swept; true: once more afterwards
+	runs     map[placement.OpID][]*brick.Record // partly received runs
+	writing  map[place]int                      // number of runs being written, by place
+	sweeping map[uint32]bool                    // bricks that are being swept; true if another sweep must follow
 }
 
 // place is a shard place of a link, on one of this node's bricks.
@@ -42,25 +42,25 @@ func (h *holder) init(s *Service) {
 	h.runs, h.writing, h.sweeping = map[placement.OpID][]*brick.Record{}, map[place]int{}, map[uint32]bool{}
 }
 
-// has reports whether a place is on its brick, or moves there.
+// has reports whether a place is on its brick or is moving there.
 func (h *holder) has(s *meta.State, p place) bool {
 	x, here := s.Shards(p.link), placement.Brick{Server: h.s.c.Self, Number: p.brick}
 	return x != nil && p.i < len(x.Places) && (x.Places[p.i].At == here || x.Places[p.i].To == here)
 }
 
-// request is a call that is being answered.
+// request is an incoming call in progress.
 type request struct {
 	h    *holder
 	from placement.NodeID
 	id   placement.OpID
 	b    *brick.Brick
 	place
-	key   placement.Key // the first one that it names
+	key   placement.Key // the first key in the call
 	marks []wire.Mark
-	op    *brick.ReadOp // of read
+	op    *brick.ReadOp // used by read
 }
 
-// requests has those that have read for a host.
+// requests is a pool to which only host reads return their request.
 var requests = sync.Pool{New: func() any { return new(request) }}
 
 func (r *request) init(h *holder, from placement.NodeID, m *wire.Message, key placement.Key) {
@@ -72,7 +72,7 @@ func (r *request) reply(st wire.Status, body []byte) {
 	r.h.s.send(r.from, &wire.Message{Kind: wire.CallDone, Op: r.id, Status: st, Body: body})
 }
 
-// end answers a request that has only an outcome.
+// end sends a reply without a body.
 func (r *request) end(err error) {
 	switch err {
 	case nil:
@@ -84,8 +84,8 @@ func (r *request) end(err error) {
 	}
 }
 
-// enter counts blocks that are to wait for the brick, until leave. If too many do, it refuses the request:
-// callers give up and try again, but a drive that hangs keeps all that it was given.
+// enter counts blocks as queued for the brick until leave. It refuses the request if too many are queued,
+// because callers time out and retry, while a hung drive keeps every request that it was given.
 func (r *request) enter(blocks int) bool {
 	r.h.mu.Lock()
 	room := r.h.busy[r.brick]+blocks <= busyMax
@@ -120,13 +120,13 @@ func (r *request) allowed(m *wire.Message) bool {
 	return s.Link(r.link).Ver == m.Ver && (!shards || s.Shards(r.link).Ver == m.VVer)
 }
 
-// ofPlace reports whether a key is that of a shard of the request's family and place.
+// ofPlace reports whether k is the key of a shard in the request's family and place.
 func (r *request) ofPlace(k placement.Key) bool {
 	position, i, _ := k.Shard()
 	return k.Family.IsShards() && k.Family == r.key.Family && position == r.link.Position && i == r.i
 }
 
-// call answers a Call.
+// call handles a Call message.
 func (h *holder) call(from placement.NodeID, m *wire.Message) {
 	r := requests.Get().(*request)
 	marks, ok := parseMarks(r.marks[:0], m.Body)
@@ -157,7 +157,7 @@ func (h *holder) call(from placement.NodeID, m *wire.Message) {
 	}
 }
 
-// read reads for a host.
+// read handles codeRead.
 func (r *request) read() {
 	if r.op == nil {
 		r.op = &brick.ReadOp{Lineage: make([]placement.Epoch, 1), Done: r.sendRead}
@@ -176,7 +176,7 @@ func (r *request) sendRead(op *brick.ReadOp) {
 	requests.Put(r)
 }
 
-// readRun reads the chunks of all marks from the drive, and lends them to then.
+// readRun reads the chunks of all marks from the drive and calls then. The data is valid until then returns.
 func (r *request) readRun(then func([]brick.ReadOp)) {
 	blocks := len(r.marks) * placement.BlocksPerChunk
 	if !r.enter(blocks) {
@@ -201,7 +201,8 @@ func (r *request) sendRun(ops []brick.ReadOp) {
 	}
 }
 
-// send sends what was read for mark n. Blocks that the brick has no data of are the pool's zeros.
+// send sends the result for mark n. It omits blocks for which the brick has no data; those are read as the
+// pool's zero buffer.
 func (r *request) send(n int, op *brick.ReadOp) {
 	bad, err := op.Bad()
 	if err != nil {
@@ -224,7 +225,8 @@ func (r *request) send(n int, op *brick.ReadOp) {
 	recycle(m)
 }
 
-// check answers Link.Check. A record that is in doubt now may be committed at the head already (R4).
+// check handles Link.Check. It reports the blocks in doubt, because the head may already have committed their
+// records (R4).
 func (r *request) check() {
 	found := make([]Checked, len(r.marks))
 	for n, m := range r.marks {
@@ -241,12 +243,12 @@ func (r *request) check() {
 				return
 			}
 		}
-		body, _ := binary.Append(nil, binary.LittleEndian, found) // its size is fixed
+		body, _ := binary.Append(nil, binary.LittleEndian, found) // cannot fail: Checked has a fixed size
 		r.reply(wire.OK, body)
 	})
 }
 
-// set enters what a read has found.
+// set fills in c from the result of a read.
 func (c *Checked) set(op *brick.ReadOp) (err error) {
 	s := op.Sums()
 	if op.Lineage[0] == 1 { // the first epoch stores zeros as absent blocks
@@ -263,7 +265,7 @@ func (c *Checked) set(op *brick.ReadOp) (err error) {
 	return err
 }
 
-// list answers Link.List.
+// list handles Link.List.
 func (r *request) list() {
 	r.h.mu.Lock()
 	g, busy := r.h.s.c.State().GMap(r.link.GMap), r.key.Family.IsShards() && r.h.writing[r.place] > 0
@@ -287,7 +289,8 @@ func (r *request) list() {
 	r.reply(wire.OK, appendMarks(nil, marks))
 }
 
-// shardsOf returns the set of the shards that have the place of one, as brick.List takes it.
+// shardsOf returns the set of all shards in the same place as the shard one, in the form that brick.List
+// takes.
 func shardsOf(one placement.Chunk) func(placement.Chunk) placement.Chunk {
 	return func(c placement.Chunk) placement.Chunk {
 		if c > one|placement.MaxSealCount {
@@ -297,7 +300,7 @@ func shardsOf(one placement.Chunk) func(placement.Chunk) placement.Chunk {
 	}
 }
 
-// listMarks returns the next ListMax chunks of a set that hold something, or all that are left.
+// listMarks returns up to ListMax non-empty chunks of a set that follow the key after.
 func listMarks(b *brick.Brick, f placement.Family, next func(placement.Chunk) placement.Chunk, after placement.Key) (marks []wire.Mark, err error) {
 	for {
 		list, err := b.List(f, next, after, ListMax)

@@ -15,7 +15,7 @@ import (
 	"petal/placement"
 )
 
-// Config has the parameters of a Service. All are required.
+// Config configures a Service. All fields are required.
 type Config struct {
 	Self        placement.NodeID
 	Incarnation uint64
@@ -23,19 +23,19 @@ type Config struct {
 	Clock       times.Clock
 	Times       times.Times
 
-	// State returns the cluster state. It includes this process's start, and never goes back.
+	// State returns the cluster state. The state includes this process's start and never moves backwards.
 	State func() *meta.State
-	// Brick returns the open brick with a number, or nil.
+	// Brick returns the open brick with the given number, or nil.
 	Brick func(number uint32) *brick.Brick
 	// Send sends a message to another node, as replica.Transport does.
 	Send func(to placement.NodeID, m *wire.Message) bool
-	// Run calls f where it may wait for the drive, unless the node is closing.
+	// Run calls f in a context that may block on the drive, unless the node is shutting down.
 	Run func(f func())
 	// Repair is replica.Server.Repair.
 	Repair func(link placement.LinkID, brick uint32, key placement.Key, bad placement.Mask, done func())
 }
 
-// Service is both sides of the calls: see the package's drawing.
+// Service both makes and answers the calls shown in the package comment.
 type Service struct {
 	c        Config
 	holder   holder
@@ -48,14 +48,13 @@ type Service struct {
 	closed  bool
 }
 
-// New returns a Service.
 func New(c Config) *Service {
 	s := &Service{c: c, calls: map[uint64]*call{}}
 	s.holder.init(s)
 	return s
 }
 
-// DegradedReads returns how many reads of sealed blocks needed parity since the start.
+// DegradedReads returns the number of reads of sealed blocks that needed reconstruction from parity.
 func (s *Service) DegradedReads() uint64 { return s.degraded.Load() }
 
 // call is a request awaiting its answer. The goroutine that removes it from Service.calls completes it.
@@ -63,14 +62,14 @@ type call struct {
 	to    placement.NodeID
 	since time.Duration
 	limit time.Duration
-	late  func() // nil, or called once if it takes longer than Times.Renewal
+	late  func() // if not nil, called once when the call has taken longer than Times.Renewal
 	done  func(status wire.Status, body []byte)
 
-	got []Blocks // of a call that reads; done releases them
-	n   int      // how many have come
+	got []Blocks // results of a read; done releases them
+	n   int      // number of results received
 }
 
-// begin gives a call its number, and enters that into the request. After Close it ends the call instead.
+// begin registers a call and stores its ID in m. After Close it fails the call and returns false.
 func (s *Service) begin(c *call, m *wire.Message) bool {
 	c.since = s.c.Clock.Now()
 	s.mu.Lock()
@@ -87,7 +86,7 @@ func (s *Service) begin(c *call, m *wire.Message) bool {
 	return true
 }
 
-// request sends a message of a call, or ends the call.
+// request sends a message of a call, and fails the call if it cannot be sent.
 func (s *Service) request(to placement.NodeID, m *wire.Message) bool {
 	sent := s.send(to, m)
 	if !sent {
@@ -98,7 +97,7 @@ func (s *Service) request(to placement.NodeID, m *wire.Message) bool {
 
 var messages = sync.Pool{New: func() any { return new(wire.Message) }}
 
-// recycle puts a message that has been sent into messages, empty and with the memory of its slices.
+// recycle clears a sent message and returns it to the pool, keeping the capacity of its slices.
 func recycle(m *wire.Message) {
 	m.Data.Release()
 	*m = wire.Message{Data: m.Data, Body: m.Body[:0]}
@@ -114,7 +113,7 @@ func (s *Service) send(to placement.NodeID, m *wire.Message) bool {
 	return true
 }
 
-// Receive takes a Call, Put, Got or CallDone. It does not keep m.
+// Receive handles a Call, Put, Got or CallDone. It does not retain m.
 func (s *Service) Receive(from placement.NodeID, m *wire.Message) {
 	if m.Flags&wire.FlagZero != 0 || from != s.c.Self && !m.Verify() {
 		m.Status = wire.Damaged
@@ -129,7 +128,7 @@ func (s *Service) Receive(from placement.NodeID, m *wire.Message) {
 	}
 }
 
-// answer takes an answer, or a part of one.
+// answer handles a reply, or one part of it.
 func (s *Service) answer(from placement.NodeID, m *wire.Message) {
 	s.mu.Lock()
 	c, status := s.calls[m.Op.Number], m.Status
@@ -160,7 +159,7 @@ func (c *call) release() {
 	}
 }
 
-// keepTicking sets the timer while there are calls. s.mu is held.
+// keepTicking schedules tick if calls are outstanding. s.mu is held.
 func (s *Service) keepTicking() {
 	if !s.ticking && len(s.calls) > 0 {
 		s.ticking = true
@@ -172,7 +171,7 @@ func (s *Service) keepTicking() {
 func (s *Service) tick() {
 	now := s.c.Clock.Now()
 	var late []func()
-	s.giveUp(func(c *call) bool {
+	s.failCalls(func(c *call) bool {
 		if c.late != nil && now-c.since >= s.c.Times.Renewal {
 			late, c.late = append(late, c.late), nil
 		}
@@ -187,8 +186,8 @@ func (s *Service) tick() {
 	s.keepTicking()
 }
 
-// giveUp ends the calls that which selects, oldest first.
-func (s *Service) giveUp(which func(*call) bool) {
+// failCalls fails the selected calls, oldest first.
+func (s *Service) failCalls(which func(*call) bool) {
 	var over []*call
 	s.mu.Lock()
 	for _, n := range slices.Sorted(maps.Keys(s.calls)) {
@@ -203,17 +202,17 @@ func (s *Service) giveUp(which func(*call) bool) {
 	}
 }
 
-// Down says that the connection to a node is lost, with all messages in flight.
+// Down reports that the connection to a node is lost, along with all messages in flight.
 func (s *Service) Down(peer placement.NodeID) {
 	s.holder.dropRuns(func(id placement.OpID) bool { return id.Coordinator == uint32(peer) })
-	s.giveUp(func(c *call) bool { return c.to == peer })
+	s.failCalls(func(c *call) bool { return c.to == peer })
 }
 
-// Close ends all calls, and later ones at once. The transport has to be closed before.
+// Close fails all outstanding and future calls. The transport must be closed first.
 func (s *Service) Close() {
 	s.mu.Lock()
 	s.closed = true
 	s.mu.Unlock()
 	s.holder.dropRuns(func(placement.OpID) bool { return true })
-	s.giveUp(func(*call) bool { return true })
+	s.failCalls(func(*call) bool { return true })
 }

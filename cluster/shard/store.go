@@ -9,7 +9,7 @@ import (
 	"petal/placement"
 )
 
-// put takes one shard of a run, and with the last one has the run written.
+// put receives one shard of a run, and writes the run after its last shard.
 func (h *holder) put(from placement.NodeID, m *wire.Message) {
 	r := new(request)
 	r.init(h, from, m, m.Key)
@@ -39,7 +39,7 @@ func (h *holder) put(from placement.NodeID, m *wire.Message) {
 	h.runs[m.Op] = run
 }
 
-// dropRuns forgets runs whose rest will not come.
+// dropRuns discards partly received runs that will never be completed.
 func (h *holder) dropRuns(which func(placement.OpID) bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -67,9 +67,9 @@ func zeroing(marks []wire.Mark) (records []*brick.Record) {
 	return records
 }
 
-// write makes a request's records durable, and answers.
+// write makes a request's records durable and then replies.
 func (r *request) write(m *wire.Message, records []*brick.Record) {
-	h, blocks := r.h, min(len(records), brick.RunChunks)*placement.BlocksPerChunk // more than a run have no data
+	h, blocks := r.h, min(len(records), brick.RunChunks)*placement.BlocksPerChunk // only deletions exceed a run, and they carry no data
 	if !r.enter(blocks) {
 		release(records)
 		return
@@ -87,8 +87,9 @@ func (r *request) write(m *wire.Message, records []*brick.Record) {
 	}
 }
 
-// write appends records of a place if may returns true, and releases their data. The place refuses listings
-// until they are durable, so a listing under a later state than may saw includes them.
+// write appends records to a place if may returns true, and releases their data in either case. The place
+// refuses listings until the records are durable. So any listing under a later cluster state than the one
+// that may checked includes them.
 func (h *holder) write(b *brick.Brick, p place, records []*brick.Record, may func() bool, done func(error)) (began bool) {
 	defer release(records)
 	h.mu.Lock()
@@ -120,15 +121,15 @@ func (h *holder) write(b *brick.Brick, p place, records []*brick.Record, may fun
 	return true
 }
 
-// Sweep deletes, in the background, the shards on a brick whose place is elsewhere or whose family is
-// gone. It is to be called when the brick has been opened, and when places or families have changed.
+// Sweep deletes, in the background, the shards on a brick whose place has moved away or whose family is gone.
+// Call it after opening the brick, and whenever places or families have changed.
 func (s *Service) Sweep(number uint32) {
 	h := &s.holder
 	h.mu.Lock()
-	_, underWay := h.sweeping[number]
-	h.sweeping[number] = underWay
+	_, running := h.sweeping[number]
+	h.sweeping[number] = running
 	h.mu.Unlock()
-	if !underWay {
+	if !running {
 		h.sweepLater(number, nil, placement.Key{})
 	}
 }
@@ -137,8 +138,9 @@ func (h *holder) sweepLater(number uint32, families []placement.Family, after pl
 	h.s.c.Clock.AfterFunc(0, func() { h.s.c.Run(func() { h.sweep(number, families, after) }) })
 }
 
-// sweep deletes the next shards of the families that are left, in the first one after a key. With none it
-// begins. A brick that can't do it has failed, and is swept when it is opened again.
+// sweep deletes the next batch of shards from the remaining families, resuming after the given key in the
+// first family. If families is nil, it starts from the beginning. Errors are ignored, because they mean that
+// the brick has failed, and it is swept again when it is reopened.
 func (h *holder) sweep(number uint32, families []placement.Family, after placement.Key) {
 	b := h.s.c.Brick(number)
 	if b == nil || b.Failed() != nil {
@@ -164,7 +166,8 @@ func (h *holder) sweep(number uint32, families []placement.Family, after placeme
 	}
 }
 
-// sweepFamily reports whether it has found something to delete in the first family. The sweep continues after that.
+// sweepFamily reports whether it found shards to delete in the first family. If so, it schedules the rest of
+// the sweep.
 func (h *holder) sweepFamily(b *brick.Brick, number uint32, families []placement.Family, after placement.Key) bool {
 	s, f := h.s.c.State(), families[0]
 	family := s.Family(f.Disks())
