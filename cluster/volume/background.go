@@ -7,28 +7,30 @@ import (
 	"petal/placement"
 )
 
-// The operations of this file are for folds and copies (docs/internals/protocol.md, Folding). Each concerns the blocks that
-// n bytes at off touch, which must lie in one chunk. They are durable when done gets no error, and all servers
-// must have release 4.
+// The operations in this file are for merges and disk copies (docs/internals/protocol.md). Each affects all
+// blocks that the n bytes at off touch, which must lie in one chunk. The effect is durable when done receives
+// no error. All nodes must run petal 0.3 or later.
 
-// Erase erases blocks at the child of a fold and frees their space. The parent must have them.
+// Erase erases blocks in the child epoch of a merge and frees their space. The parent epoch must already have
+// them.
 func (v *Volume) Erase(off uint64, n int, done func(error)) {
 	v.background(replica.Erase, off, n, func(_ placement.Mask, err error) { done(err) })
 }
 
-// MoveSeals gives the parent of a fold the seals that blocks have at the child. done gets the blocks of the chunk
-// for which the parent is known to have them. The others have to be copied.
+// MoveSeals copies the blocks' seals from the child epoch of a merge to the parent. done receives the blocks
+// whose seals the parent is known to have. The caller must copy the data of the other blocks.
 func (v *Volume) MoveSeals(off uint64, n int, done func(moved placement.Mask, err error)) {
 	v.background(replica.MoveSeals, off, n, func(_ placement.Mask, err error) {
 		if err != nil {
 			done(0, err)
 			return
 		}
-		v.background(replica.MoveSeals, off, n, done) // a reply lists only the seals that the parent had already
+		v.background(replica.MoveSeals, off, n, done) // a reply lists only the seals that the parent had before the op, so ask again
 	})
 }
 
-// Lose marks blocks of a fold or a copy as lost. Reading them is a MediumError until they are written.
+// Lose marks blocks of a merge or a copy as lost. Reading them returns a MediumError until they are
+// rewritten.
 func (v *Volume) Lose(off uint64, n int, done func(error)) {
 	v.background(replica.Lose, off, n, func(_ placement.Mask, err error) { done(err) })
 }
@@ -50,7 +52,7 @@ func (v *Volume) background(kind replica.OpKind, off uint64, n int, done func(pl
 	p := v.newChunkOp(op, kind, spanAt(off, uint64(n)))
 	p.slot, op.ops = 0, append(op.ops, p)
 	op.done = func(err error) {
-		if err != nil { // a server may still have p
+		if err != nil { // p may still be in use by a node
 			done(0, err)
 			return
 		}

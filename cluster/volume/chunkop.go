@@ -13,74 +13,72 @@ import (
 	"petal/placement"
 )
 
-// chunkOp is the part of a command that lies in one chunk. It is sent to the servers
-// of the chunk's link until one has carried it out or the command's time is up. An op
-// that writes holds a lock on its blocks from start to end, so that writes happen in
-// the order in which this node got them, however often they are resent.
+// chunkOp is the part of a command that lies in one chunk. It is sent to the nodes of the chunk's link until
+// one has performed it or the command times out. A writing op holds a lock on its blocks throughout, so that
+// writes take effect in the order in which this node received them, however often they are resent.
 //
 //	start -> locked -> sent <----> waiting      (redirect, link opening, peer down)
 //	                    |  \         |
-//	                    |   '--> cancelling     (command's age, R13)
+//	                    |   '--> cancelling     (command too old, R13)
 //	                    v            v
 //	                       ended
 //
-// At any time at most one attempt is under way, with one server. Ops are pooled, so
-// their func values are made once.
+// At most one attempt, on one node, is in flight at any time. Ops are pooled, so their func values are
+// allocated only once.
 type chunkOp struct {
 	replica.Op
 	v     *Volume
 	owner opOwner
 	span  span
 	lock  blocklock.Lock
-	held  bool // the lock
+	held  bool // lock is held
 
-	// The coordinator's. Whoever removes the op from a list of the coordinator,
-	// under the list's lock, owns the op.
+	// The remaining fields belong to the coordinator. The goroutine that removes the op from one of the
+	// coordinator's lists, under that list's lock, owns the op.
 	place      opPlace
-	node       placement.NodeID // who has it, or had it last
-	began      uint32           // coordinator's tick when it was admitted; 0: it never was
+	node       placement.NodeID // node of the current or last attempt
+	began      uint32           // Coordinator.tick when the op started; 0 if it has not started
 	tries      int
 	inDoubt    bool // an earlier attempt may have taken effect
-	wasInDoubt bool // inDoubt as it was before the last attempt
+	wasInDoubt bool // value of inDoubt before the last attempt
 	cancelling bool
-	anew       bool          // it is cancelled where it was sent, to be sent to where the disk is now
-	orphan     bool          // its command has ended before it: see lapse.go
+	relocated  bool          // the disk has switched to its copy; after the cancellation, send the op to the new location
+	orphan     bool          // the command has already failed; see lapse.go
 	cancelErr  error         // the command's error if the cancellation succeeds
-	due        time.Duration // waiting: when to try again
+	due        time.Duration // time of the next attempt, while waiting
 	next, prev *chunkOp
 
-	hedge         *hedge           // a read that two copies are asked for; nil: one is
-	second        bool             // it is the later one of the two
-	wide          bool             // a read: the head may fetch from other members what it lacks
-	sent          time.Duration    // when a read's last attempt began; 0: not measured
-	hint          placement.NodeID // where the last answer redirected to; 0: nowhere
-	avoid         placement.NodeID // a read: the server that could not serve it the last time
-	slot          int              // a read's place in its command
-	attemptHalves atomic.Int32     // of a local attempt that are over: sendLocal and Done
-	atReplica     bool             // this node's replica has the embedded Op
-	refsDropped   atomic.Int32     // of a detached op: the command's and the replica's
+	hedge         *hedge           // set if the read was sent to two copies
+	second        bool             // this op is the second of a hedge
+	mayFetch      bool             // for a read: the head may fetch blocks that it lacks from other members
+	sent          time.Duration    // start of a read's last attempt; 0 if not measured
+	hint          placement.NodeID // node that the last reply redirected to, or 0
+	avoid         placement.NodeID // for a read: the node that failed to serve the last attempt
+	slot          int              // index of the op in its command
+	attemptHalves atomic.Int32     // how many of sendLocal and Done have finished in a local attempt
+	atReplica     bool             // this node's replica is using the embedded Op
+	refsDropped   atomic.Int32     // for a detached op: how many of the command and the replica have released it
 }
 
-// opPlace says in which list an op is.
+// opPlace identifies the list that an op is in.
 type opPlace uint8
 
 const (
-	unlisted opPlace = iota // in none: whoever holds the pointer owns it
+	unlisted opPlace = iota // in no list; the holder of the pointer owns the op
 	inFlight
 	waiting
 )
 
 // opOwner is the command that an op belongs to.
 type opOwner interface {
-	// opDone: the op has been carried out, or err says why not. The owner may use
-	// and free the op again, unless it is detached: then a server still has it, and
-	// it frees itself when that has ended.
+	// opDone reports that the op has succeeded, or has failed with err. The owner may then use and free the
+	// op, unless it is detached. A detached op is still in use by a node, and frees itself when that attempt
+	// completes.
 	opDone(p *chunkOp, err error, detached bool)
 }
 
 var chunkOpPool sync.Pool
 
-// newChunkOp returns an op for a span.
 func (v *Volume) newChunkOp(owner opOwner, kind replica.OpKind, s span) *chunkOp {
 	p, ok := chunkOpPool.Get().(*chunkOp)
 	if !ok {
@@ -93,7 +91,7 @@ func (v *Volume) newChunkOp(owner opOwner, kind replica.OpKind, s span) *chunkOp
 	return p
 }
 
-// free puts the op back into the pool.
+// free returns the op to the pool.
 func (p *chunkOp) free() {
 	if p.Buf != nil {
 		p.Buf.Release()
@@ -103,16 +101,16 @@ func (p *chunkOp) free() {
 	p.Result = replica.Result{Bufs: bufs}
 	p.Buf, p.v, p.owner, p.next, p.prev = nil, nil, nil, nil, nil
 	p.Again, p.Lazy, p.Local, p.Age = false, false, false, 0
-	p.held, p.inDoubt, p.wasInDoubt, p.cancelling, p.anew, p.orphan, p.atReplica, p.place, p.cancelErr = false, false, false, false, false, false, false, unlisted, nil
-	p.hedge, p.second, p.wide = nil, false, false
+	p.held, p.inDoubt, p.wasInDoubt, p.cancelling, p.relocated, p.orphan, p.atReplica = false, false, false, false, false, false, false
+	p.place, p.cancelErr = unlisted, nil
+	p.hedge, p.second, p.mayFetch = nil, false, false
 	p.node, p.hint, p.avoid, p.began, p.tries, p.due, p.sent = 0, 0, 0, 0, 0, 0, 0
 	chunkOpPool.Put(p)
 }
 
-// writes reports whether the op changes anything.
 func (p *chunkOp) writes() bool { return p.Kind != replica.Read }
 
-// start begins an op that writes, after all earlier ones that it conflicts with.
+// start starts a writing op, which is sent after all earlier ops that it conflicts with.
 func (p *chunkOp) start(st *volumeState, lazy bool) {
 	p.prepare(st, lazy)
 	p.held = true
@@ -122,37 +120,34 @@ func (p *chunkOp) start(st *volumeState, lazy bool) {
 	}
 }
 
-// granted sends the op when its blocks are locked, unless that took too long: a late
-// write could overwrite what the initiator has written meanwhile over another path
-// (R13).
+// granted sends the op once its blocks are locked, unless it has timed out. A late write could overwrite data
+// that the initiator has since written over another path (R13).
 func (p *chunkOp) granted() {
 	if c := p.v.c; !c.expire(p) {
 		c.send(p)
 	}
 }
 
-// startUnlocked begins an op that needs no lock, or whose owner holds it.
+// startUnlocked starts an op that needs no lock, or whose owner holds the lock.
 func (p *chunkOp) startUnlocked(st *volumeState, lazy bool) {
 	p.prepare(st, lazy)
 	p.v.c.send(p)
 }
 
-// prepare gives the op its identity and the volume's state at this moment. Its age
-// counts from here. (An op that waits for a lock waits for one that is counted as
-// under way, so ticks go on.)
+// prepare assigns the op its ID and the volume's current state, and starts counting its age. The ticks keep
+// running while the op waits for a lock, because the lock's holder is in one of the coordinator's lists.
 func (p *chunkOp) prepare(st *volumeState, lazy bool) {
 	p.began = p.v.c.tick.Load()
 	p.VVer, p.Key, p.Lazy = st.vver, st.key(p.span.chunk), lazy
 	p.ID = p.v.c.opID()
 }
 
-// refresh gives the op the volume's present state. It fails if the op may not be
-// carried out under that state.
+// refresh updates the op to the volume's current state. It fails if that state forbids the op.
 func (p *chunkOp) refresh(st *volumeState) error {
 	if st.vver == p.VVer {
 		return nil
 	}
-	if st.revoked > p.VVer { // somebody may have lost the right to this; the device server knows who
+	if st.revoked > p.VVer { // a host may have lost the right to this op; only the device server can tell which
 		return ErrBusy
 	}
 	end := p.span.offset() + uint64(p.span.bytes()-1)
@@ -160,7 +155,7 @@ func (p *chunkOp) refresh(st *volumeState) error {
 	case p.writes() && st.readOnly:
 		return syscall.EROFS
 	case p.pastEnd():
-		if p.span.offset() < st.size { // the disk has grown: this is somebody's data now
+		if p.span.offset() < st.size { // the disk has grown, so the range may hold host data again
 			return ErrBusy
 		}
 	case end >= st.size:
@@ -169,16 +164,16 @@ func (p *chunkOp) refresh(st *volumeState) error {
 	p.VVer = st.vver
 	switch key := st.key(p.span.chunk); {
 	case key == p.Key:
-	case p.inDoubt: // what it has done there is in the copy, and it must not be done twice
-		p.cancelling, p.anew, p.hint = true, true, 0
+	case p.inDoubt: // if the op took effect at the old location, the copy includes it; it must not be performed twice
+		p.cancelling, p.relocated, p.hint = true, true, 0
 	default:
 		p.Key, p.hint = key, 0
 	}
 	return nil
 }
 
-// route returns the link to which the op belongs, by the family in which it was sent: the disk may
-// have gone on in another one. If that family is no more, the route leads nowhere.
+// route returns the op's link in the family to which the op was sent, even if the disk has since switched to
+// another family. It returns noRoute if that family is gone.
 func (p *chunkOp) route() *route {
 	if st := p.v.state.Load(); p.Key.Family == st.family {
 		return st.linkOf(p.span.chunk)
@@ -189,13 +184,13 @@ func (p *chunkOp) route() *route {
 	return noRoute
 }
 
-// pastEnd reports whether the op is to trim what lies beyond the disk's end.
+// pastEnd reports whether the op trims data beyond the disk's end.
 func (p *chunkOp) pastEnd() bool {
 	z, ok := p.owner.(*longZero)
 	return ok && z.pastEnd
 }
 
-// end tells the command that the op is over.
+// end reports the op's outcome to its command.
 func (p *chunkOp) end(err error) {
 	if p.hedge != nil && !p.hedge.opEnded(p, err, false) {
 		return
@@ -209,14 +204,14 @@ func (p *chunkOp) end(err error) {
 	p.owner.opDone(p, err, false)
 }
 
-// detach tells the command that the op is over while this node's replica still has
-// it. The op is freed when the replica has ended, too.
+// detach reports the op's outcome to its command while this node's replica is still using the op. The op is
+// freed when the replica has finished too.
 func (p *chunkOp) detach(err error) {
 	if p.hedge != nil && !p.hedge.opEnded(p, err, true) {
 		return
 	}
 	if p.orphan {
-		p.resolved() // it is freed when the replica has ended
+		p.resolved() // the op is freed when the replica has finished
 		return
 	}
 	p.unlock()
@@ -224,7 +219,7 @@ func (p *chunkOp) detach(err error) {
 	p.unref()
 }
 
-// resolved: the orphan's outcome is final or no longer matters.
+// resolved unregisters an orphan whose outcome is final or has become irrelevant.
 func (p *chunkOp) resolved() {
 	if c := p.v.c; c.orphans.remove(p) {
 		c.Wake()
@@ -261,7 +256,7 @@ func (p *chunkOp) checksum() {
 	}
 }
 
-// outcome turns a final status into the command's error.
+// outcome converts a final status to the command's error.
 func (p *chunkOp) outcome() error {
 	switch p.Status {
 	case wire.OK, wire.Miscompare:
@@ -276,14 +271,13 @@ func (p *chunkOp) outcome() error {
 	return &unreachableError{statusError(p.Status)}
 }
 
-// missingError says that all the op's blocks can't be read or written: the disk that they
-// are on alone is not there.
+// missingError returns the error for an op whose only copy is on a brick that is not open.
 func (p *chunkOp) missingError() error {
 	from := p.From / placement.BlockSize * placement.BlockSize
 	return &MediumError{Off: uint64(p.span.chunk)*placement.ChunkSize + uint64(from), N: uint64(p.To - from), Offline: true}
 }
 
-// mediumError names the first run of blocks that can't be read.
+// mediumError returns an error that describes the first run of unreadable blocks.
 func (p *chunkOp) mediumError() error {
 	bad := uint16(p.Bad)
 	if bad == 0 {

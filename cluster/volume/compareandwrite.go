@@ -8,10 +8,10 @@ import (
 	"petal/placement"
 )
 
-// CompareAndWrite compares the bytes at off with compare and, if they are
-// equal, writes data, in one step with respect to every other write. Both have
-// the same length, whole logical blocks inside one 4 KiB block. done gets the
-// offset of the first byte that differs, or -1 when data is durable.
+// CompareAndWrite compares the bytes at off with compare and, if they are equal, writes data. This is atomic
+// with respect to all other writes. The two slices must have the same length, and cover whole logical blocks
+// within one 4 KiB block. done receives the offset of the first byte that differs, or -1 once data is
+// durable.
 func (v *Volume) CompareAndWrite(off uint64, compare, data []byte, done func(miscompare int, err error)) {
 	st, n := v.state.Load(), len(compare)
 	err := v.checkWrite(st, off, uint64(n))
@@ -36,7 +36,6 @@ func (v *Volume) CompareAndWrite(off uint64, compare, data []byte, done func(mis
 	op.start(st, false)
 }
 
-// endCompare ends a compare and write.
 func (op *writeOp) endCompare(err error) {
 	p := op.ops[0]
 	switch {

@@ -13,51 +13,50 @@ import (
 	"petal/placement"
 )
 
-// Replica is this node's own part of the links, as the coordinator uses it.
+// Replica is the coordinator's interface to this node's link members. *replica.Server implements it.
 type Replica interface {
 	Do(*replica.Op)
 	Cancel(id placement.OpID, key placement.Key, done func(status wire.Status, head placement.NodeID))
-	Mapped(links *placement.Positions, key placement.Key, since placement.Epoch, last placement.Chunk, most int, done func(found []replica.MappedChunk, more bool, status wire.Status))
+	Mapped(links *placement.Positions, key placement.Key, since placement.Epoch, last placement.Chunk, most int, done mappedFunc)
 	Flush(done func(error))
 	Prefetch(placement.Key)
 }
 
-// Brick is what the coordinator needs to know about this node's disks.
+// Brick is the coordinator's interface to this node's bricks.
 type Brick interface {
-	// Failed returns why the disk has failed on which this node has a link, nil if it has not.
+	// Failed returns the error of the brick that stores a link, or nil if that brick has not failed.
 	Failed(placement.LinkID) error
-	// Missing returns why that disk could not be opened, nil if it was or is on its way.
+	// Missing returns the reason why that brick could not be opened, or nil if it is open or opening.
 	Missing(placement.LinkID) error
-	Usage(placement.Family, placement.Epoch) int64 // of the whole family, if the node is 0
+	Usage(placement.Family, placement.Epoch) int64 // of the whole family if the epoch is 0
 }
 
-// Sender sends messages to other servers.
+// Sender sends messages to other nodes.
 type Sender interface {
-	// Send reports false if the message has not left and never will. It neither
-	// blocks nor calls back, and keeps references to the data.
+	// Send returns false if the message was not sent and never will be. It neither blocks nor calls back, and
+	// takes its own references to the data.
 	Send(to placement.NodeID, m *wire.Message) bool
 }
 
-// Coordinator is what the volumes of a node share: the ops under way, the choice of the
-// server that each is sent to, and what is known about the servers. Methods are safe
-// for concurrent use.
+// Coordinator is the state that the volumes of a node share. It tracks the ops in flight and the health of
+// the nodes, and chooses the node for each op. Its methods are safe for concurrent use.
 type Coordinator struct {
 	self  placement.NodeID
 	pool  *slab.Pool
 	clock times.Clock
 	times times.Times
-	net   Sender // nil: this node is alone
+	net   Sender // nil in a single-node cluster
 
 	localNode   atomic.Pointer[localNode]
-	lapsed      atomic.Bool // the lease has ended: every command ends, too
+	lapsed      atomic.Bool // the lease has ended, so all commands fail
 	incarnation atomic.Uint32
-	number      atomic.Uint64 // of the last op id
+	number      atomic.Uint64 // number of the last op ID
 
-	flying   atomic.Int64 // ops in lists
-	watching atomic.Bool  // hedgeLate is scheduled
-	ticking  atomic.Bool
-	tick     atomic.Uint32 // counts ticks while there are any, from 1
-	shards   [flightShards]flightShard
+	outstanding atomic.Int64 // number of ops in flight or waiting
+	watching    atomic.Bool  // hedgeLate is scheduled
+	ticking     atomic.Bool
+	tick        atomic.Uint32 // starts at 1 and advances only while there are ops
+	shards      [flightShards]flightShard
 
 	mu      sync.Mutex
 	waiting opList
@@ -81,15 +80,14 @@ type localNode struct {
 
 const flightShards = 16
 
-// flightShard has a part of the ops that are with a server, by their id's number.
+// flightShard holds a subset of the ops in flight, selected by the number in their ID.
 type flightShard struct {
 	mu            sync.Mutex
 	by            map[uint64]*chunkOp
-	reads, writes opList // reads of a chunk that has one copy are among the writes
+	reads, writes opList // reads holds only timed reads, which may be hedged; all other ops are in writes
 	_             [8]byte
 }
 
-// list returns the list that an op belongs to.
 func (s *flightShard) list(p *chunkOp) *opList {
 	if p.sent != 0 {
 		return &s.reads
@@ -124,13 +122,13 @@ func (l *opList) remove(p *chunkOp) {
 	p.prev, p.next = nil, nil
 }
 
-// New returns the coordinator of server self. Its commands wait until Start. net is
-// nil if there are no other servers.
+// New returns the coordinator of node self. Its commands wait until Start is called. net is nil if there are
+// no other nodes.
 func New(self placement.NodeID, pool *slab.Pool, clock times.Clock, t times.Times, net Sender) *Coordinator {
 	c := &Coordinator{self: self, pool: pool, clock: clock, times: t, net: net}
 	c.messages.New = func() any { return new(wire.Message) }
 	c.volumes.open = map[meta.ID]*Volume{}
-	c.volumes.now.Store(&agreed{State: &meta.State{}})
+	c.volumes.now.Store(&routedState{State: &meta.State{}})
 	c.tick.Store(1)
 	for i := range c.shards {
 		c.shards[i].by = map[uint64]*chunkOp{}
@@ -138,7 +136,8 @@ func New(self placement.NodeID, pool *slab.Pool, clock times.Clock, t times.Time
 	return c
 }
 
-// SetLocal sets the node's own storage, before Start. A witness has none.
+// SetLocal sets the node's own storage. It must be called before Start, except on a witness, which has no
+// storage.
 func (c *Coordinator) SetLocal(r Replica, b Brick) { c.localNode.Store(&localNode{r, b}) }
 
 // Start sets the incarnation of this process. From then on the coordinator sends commands.
@@ -147,7 +146,7 @@ func (c *Coordinator) Start(incarnation uint64) {
 	c.Wake()
 }
 
-// localReplica is this node's own member of links, nil if it has none (yet).
+// localReplica returns this node's Replica, or nil if there is none yet.
 func (c *Coordinator) localReplica() Replica {
 	if h := c.localNode.Load(); h != nil {
 		return h.Replica
@@ -155,7 +154,7 @@ func (c *Coordinator) localReplica() Replica {
 	return nil
 }
 
-// flush makes durable what this node has acknowledged before it was durable.
+// flush makes this node's lazy writes durable.
 func (c *Coordinator) flush(done func(error)) {
 	if m := c.localReplica(); m != nil {
 		m.Flush(done)
@@ -164,16 +163,15 @@ func (c *Coordinator) flush(done func(error)) {
 	done(nil)
 }
 
-// opID returns a new identity for an op. The incarnation is filled in when the op is
-// sent.
+// opID returns a new op ID. The incarnation is filled in when the op is sent.
 func (c *Coordinator) opID() placement.OpID {
 	return placement.OpID{Coordinator: uint32(c.self), Number: c.number.Add(1)}
 }
 
 func (c *Coordinator) shard(number uint64) *flightShard { return &c.shards[number%flightShards] }
 
-// send begins an attempt, or ends the op if the volume's state forbids one. The caller
-// owned the op and must not touch it afterwards.
+// send starts an attempt, or fails the op if the volume's state forbids it. The caller gives up ownership of
+// the op.
 func (c *Coordinator) send(p *chunkOp) {
 	st := p.v.state.Load()
 	if c.lapsed.Load() && !p.orphan {
@@ -213,9 +211,9 @@ func (c *Coordinator) send(p *chunkOp) {
 	}
 }
 
-// sendLocal has this node's own replica carry the op out. Done may come before Do
-// returns, as when all is cached; such an op is never tracked. Else it is tracked here,
-// and whichever comes second, the end of this function or Done, handles the result.
+// sendLocal passes the op to this node's replica. If Done is called before Do returns, as for a cached read,
+// the op is never tracked. Otherwise sendLocal tracks it, and the result is handled by sendLocal or by Done,
+// whichever finishes last.
 func (c *Coordinator) sendLocal(p *chunkOp, r *route) {
 	m := c.localReplica()
 	if m == nil {
@@ -223,7 +221,7 @@ func (c *Coordinator) sendLocal(p *chunkOp, r *route) {
 		return
 	}
 	p.node, p.atReplica, p.Age, p.wasInDoubt = c.self, true, 0, p.inDoubt
-	p.Op.Local = !p.writes() && !p.wide
+	p.Op.Local = !p.writes() && !p.mayFetch
 	if p.Lazy = p.Lazy && r.singleCopy(); p.Lazy {
 		p.v.lazy.Store(true)
 	}
@@ -244,7 +242,7 @@ func (c *Coordinator) sendLocal(p *chunkOp, r *route) {
 	}
 }
 
-// replicaDone is Op.Done of a local attempt.
+// replicaDone is Op.Done for a local attempt.
 func (p *chunkOp) replicaDone() {
 	if p.attemptHalves.Add(1) == 2 {
 		p.v.c.localAttemptEnded(p)
@@ -269,7 +267,7 @@ func (c *Coordinator) localAttemptEnded(p *chunkOp) {
 	c.attemptEnded(p)
 }
 
-// sendRemote has another server carry the op out.
+// sendRemote sends the op to another node.
 func (c *Coordinator) sendRemote(p *chunkOp, r *route, to placement.NodeID) {
 	if c.net == nil {
 		c.wait(p)
@@ -284,7 +282,7 @@ func (c *Coordinator) sendRemote(p *chunkOp, r *route, to placement.NodeID) {
 	}
 	switch p.Kind {
 	case replica.Read:
-		if !p.wide {
+		if !p.mayFetch {
 			m.Flags |= wire.FlagLocal
 		}
 	case replica.Write:
@@ -296,13 +294,13 @@ func (c *Coordinator) sendRemote(p *chunkOp, r *route, to placement.NodeID) {
 	}
 	p.wasInDoubt = p.inDoubt
 	if p.writes() {
-		p.inDoubt = true // until a server says that it had no effect
+		p.inDoubt = true // until a node reports that the op had no effect
 	}
 	p.node, p.atReplica, p.Lazy = to, false, false
 	c.copies.begin(p)
 	id := p.ID
 	p.Again = true
-	c.track(p) // the answer may come before Send returns
+	c.track(p) // the reply may arrive before Send returns
 	sent := c.net.Send(to, m)
 	m.Data.Release()
 	data := m.Data
@@ -318,7 +316,7 @@ var kindOf = [...]wire.Kind{
 	replica.Erase: wire.Erase, replica.MoveSeals: wire.MoveSeals, replica.Lose: wire.Lose,
 }
 
-// track puts an op that a server has into its shard. Whoever removes it owns it.
+// track adds an op in flight to its shard. The goroutine that removes it becomes its owner.
 func (c *Coordinator) track(p *chunkOp) {
 	c.count(p)
 	s, orphan := c.shard(p.ID.Number), p.orphan
@@ -335,17 +333,17 @@ func (c *Coordinator) track(p *chunkOp) {
 	}
 }
 
-// untrack removes an op from its shard, which is locked. The caller owns it then.
+// untrack removes an op from its shard, whose lock is held. The caller becomes its owner.
 func (c *Coordinator) untrack(s *flightShard, p *chunkOp) {
 	delete(s.by, p.ID.Number)
 	s.list(p).remove(p)
 	p.place = unlisted
-	c.flying.Add(-1)
+	c.outstanding.Add(-1)
 }
 
-// count counts an op that goes into a list, and keeps the ticks going.
+// count counts an op that is being added to a list, and starts the ticks if necessary.
 func (c *Coordinator) count(p *chunkOp) {
-	c.flying.Add(1)
+	c.outstanding.Add(1)
 	if p.began == 0 {
 		p.began = c.tick.Load()
 	}
@@ -354,14 +352,15 @@ func (c *Coordinator) count(p *chunkOp) {
 	}
 }
 
-// A command's age is counted in ticks, which is cheaper than reading the clock for each
-// op. An op that is ageMax ticks old is at least Command*14/16 old and less than Command.
+// A command's age is counted in ticks, which is cheaper than reading the clock for each op. An op of ageMax
+// ticks is between 14/16 of Times.Command and Times.Command old.
 const (
 	ageTicks = 16
 	ageMax   = ageTicks - 1
 )
 
-// claim removes and returns the op that server has under this id, nil if it has none.
+// claim removes and returns the op with this ID if it is in flight at the given node. Otherwise it returns
+// nil.
 func (c *Coordinator) claim(id placement.OpID, node placement.NodeID) *chunkOp {
 	if id.Coordinator != uint32(c.self) || id.Incarnation != c.incarnation.Load() {
 		return nil
@@ -377,7 +376,7 @@ func (c *Coordinator) claim(id placement.OpID, node placement.NodeID) *chunkOp {
 	return p
 }
 
-// sendFailed handles an attempt whose message has not left and never will.
+// sendFailed handles an attempt whose message was not sent and never will be.
 func (c *Coordinator) sendFailed(id placement.OpID, node placement.NodeID) {
 	if p := c.claim(id, node); p != nil {
 		c.copies.end(p, c, false)
@@ -389,8 +388,8 @@ func (c *Coordinator) sendFailed(id placement.OpID, node placement.NodeID) {
 	}
 }
 
-// Receive gets a Reply, CancelReply or MappedReply. Its data are lent until it
-// returns, unless they are retained.
+// Receive handles a Reply, CancelReply or MappedReply. The caller may release m's data when Receive returns;
+// Receive takes references to the data that it keeps.
 func (c *Coordinator) Receive(from placement.NodeID, m *wire.Message) {
 	switch m.Kind {
 	case wire.Reply:
@@ -402,12 +401,11 @@ func (c *Coordinator) Receive(from placement.NodeID, m *wire.Message) {
 	}
 }
 
-// receiveReply handles another server's answer to an attempt.
 func (c *Coordinator) receiveReply(from placement.NodeID, m *wire.Message) {
 	c.copies.setQueue(from, m.Load)
 	p := c.claim(m.Op, from)
 	if p == nil {
-		return // too late, or to an attempt that counts no more
+		return // the reply is late, or belongs to an obsolete attempt
 	}
 	p.Status, p.Bad, p.At, p.Head, p.VerHere, p.VVerHere = m.Status, m.Bad, m.From, m.Head, m.Ver, m.VVer
 	if p.Kind == replica.Read && p.Status == wire.OK && !p.takeBlocks(m) {
@@ -416,8 +414,8 @@ func (c *Coordinator) receiveReply(from placement.NodeID, m *wire.Message) {
 	c.attemptEnded(p)
 }
 
-// takeBlocks takes the blocks of a read from its answer. It reports false if they
-// are not what was asked for, or damaged.
+// takeBlocks takes the blocks of a read from its reply. It returns false if they are damaged or do not match
+// the request.
 func (p *chunkOp) takeBlocks(m *wire.Message) bool {
 	want := p.span.mask()
 	if m.From != p.From || m.To != p.To || m.Mask&m.Zeros != 0 || m.Mask|m.Zeros != want || !m.Verify() {
@@ -443,7 +441,7 @@ func (p *chunkOp) takeBlocks(m *wire.Message) bool {
 	return true
 }
 
-// attemptEnded ends the op, or sends it again, by its Status. The caller owned the op.
+// attemptEnded completes or resends the op, depending on its Status. The caller gives up ownership of the op.
 func (c *Coordinator) attemptEnded(p *chunkOp) {
 	c.copies.end(p, c, p.Status == wire.OK)
 	if p.second && p.Status != wire.OK {
@@ -465,15 +463,15 @@ func (c *Coordinator) attemptEnded(p *chunkOp) {
 	p.Bufs.Release()
 	p.Again, p.avoid = true, p.node
 	if !p.cancelling {
-		p.inDoubt = p.wasInDoubt // this attempt had no effect, except as said below
+		p.inDoubt = p.wasInDoubt // this attempt had no effect, except in the default case below
 	}
 	switch p.Status {
 	case wire.Redirect, wire.MissingHere:
 		c.counts.redirects.Add(1)
 		if p.hint = p.Head; p.hint == p.node {
 			p.hint = 0
-			if !p.writes() && !p.wide { // the head itself lacks blocks: it is to fetch them, or to say that nobody has them
-				p.hint, p.wide = p.node, true
+			if !p.writes() && !p.mayFetch { // the head lacks blocks: let it fetch them, or report that no member has them
+				p.hint, p.mayFetch = p.node, true
 			}
 		}
 		if p.hint != 0 && p.tries < redirectsMax {
@@ -493,7 +491,7 @@ func (c *Coordinator) attemptEnded(p *chunkOp) {
 	case wire.TooOld, wire.Damaged:
 	default:
 		p.inDoubt = p.writes()
-		if err := c.diskFailed(p); err != nil {
+		if err := c.driveFailed(p); err != nil {
 			p.end(&unreachableError{err})
 			return
 		}
@@ -501,9 +499,9 @@ func (c *Coordinator) attemptEnded(p *chunkOp) {
 	c.wait(p)
 }
 
-// diskFailed returns why this node's brick has failed, if that has the only copy of the
-// op's chunk: then no retry can help.
-func (c *Coordinator) diskFailed(p *chunkOp) error {
+// driveFailed returns the error of this node's brick if it has failed and holds the only copy of the op's
+// chunk. No retry can succeed in that case.
+func (c *Coordinator) driveFailed(p *chunkOp) error {
 	h, r := c.localNode.Load(), p.route()
 	if p.node != c.self || h == nil || !r.singleCopy() {
 		return nil
@@ -511,13 +509,13 @@ func (c *Coordinator) diskFailed(p *chunkOp) error {
 	return h.Failed(r.link)
 }
 
-// missing reports whether the op's chunk lies only on a disk of this node that could not be
+// missing reports whether the only copy of the op's chunk is on a brick of this node that could not be
 // opened.
 func (c *Coordinator) missing(p *chunkOp) bool {
 	h, r := c.localNode.Load(), p.route()
 	return p.node == c.self && h != nil && r.singleCopy() && h.Missing(r.link) != nil
 }
 
-// redirectsMax is how many redirects an op follows at once. Beyond, it waits a little
-// each time.
+// redirectsMax is the number of redirects that an op follows immediately. After that it waits briefly before
+// each attempt.
 const redirectsMax = 3

@@ -291,8 +291,8 @@ func TestCommandsAgeEndsIt(t *testing.T) {
 			if got := slices.Contains(b.sent, wire.Cancel.String()); got != c.cancels {
 				t.Errorf("cancelled: %t", got)
 			}
-			if b.c.flying.Load() != 0 {
-				t.Errorf("%d ops are left", b.c.flying.Load())
+			if b.c.outstanding.Load() != 0 {
+				t.Errorf("%d ops are left", b.c.outstanding.Load())
 			}
 		})
 	}
@@ -322,8 +322,8 @@ func TestWaitingForALockAges(t *testing.T) {
 	if slices.ContainsFunc(b.ops, func(id placement.OpID) bool { return id != b.ops[0] }) {
 		t.Errorf("the second was sent: %v", b.sent)
 	}
-	if b.c.flying.Load() != 0 {
-		t.Errorf("%d ops are left", b.c.flying.Load())
+	if b.c.outstanding.Load() != 0 {
+		t.Errorf("%d ops are left", b.c.outstanding.Load())
 	}
 }
 
@@ -488,8 +488,8 @@ func TestLocalMemberHangs(t *testing.T) {
 	if got := result(b, r); !errors.Is(got.Err, ErrBusy) {
 		t.Errorf("a read: %v", got.Err)
 	}
-	if b.c.flying.Load() != 0 {
-		t.Errorf("%d ops are left", b.c.flying.Load())
+	if b.c.outstanding.Load() != 0 {
+		t.Errorf("%d ops are left", b.c.outstanding.Load())
 	}
 	for _, f := range held {
 		f()

@@ -1,20 +1,20 @@
-// Package volume has the virtual disks that are in use at a node, and the coordinator that they
-// share. It cuts commands at chunk edges, computes checksums and keeps conflicting commands in
-// the order of the calls. It sends each chunk's part to the servers that hold the chunk, until
-// one of them has carried it out or the command's time is up.
+// Package volume implements the disks that are in use on a node, and the coordinator that they share. It
+// splits each command at chunk boundaries, computes checksums, and keeps conflicting commands in the order of
+// the calls. It sends the part for each chunk (an "op") to the nodes that hold the chunk, and retries until
+// one of them has performed it or the command times out.
 //
-//	      Volume ......... one for each disk in use here
+//	      Volume ......... one for each disk in use on this node
 //	         |
-//	      Coordinator .... sends each part to the head of its link, or a read to
-//	       /     \         a good copy, again and again (R12, R13)
-//	Replica       Sender ---- other servers
+//	      Coordinator .... sends each write to the head of its link and each read
+//	       /     \         to a copy in sync; retries and cancels (R12, R13)
+//	Replica       Sender ---- other nodes
 //	   |
 //	Brick
 //
-// The package is not a member of links. Package replica is, and it checks every message against
-// the rules. So what a coordinator believes about other servers is never more than a hint. The
-// coordinator does not know how a node starts, agrees on anything or gets a lease: package
-// cluster tells it what it needs.
+// The coordinator is not a member of any link. Package replica implements the members, and checks every
+// message against the protocol's rules. The coordinator's knowledge of other nodes is therefore only a hint.
+// The coordinator also does not start the node, run raft or obtain leases; package cluster does that and
+// passes it the results.
 //
-// The rules R1 to R14 are in docs/internals/protocol.md.
+// The rules R1 to R14 are described in docs/internals/protocol.md.
 package volume

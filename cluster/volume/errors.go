@@ -15,24 +15,23 @@ type closedError struct{}
 func (closedError) Error() string   { return "cluster: the volume is closed" }
 func (closedError) Temporary() bool { return false }
 
-// ErrBusy is the error of a command that has not been carried out and never will be. A command
-// that touches several chunks, or parts of blocks, may have been carried out in some of them.
-// The reason lies outside this node: the servers that hold the data could not take the command
-// for as long as it may live, or a reservation changed while it was under way. errors.As finds
-// its Busy method.
+// ErrBusy is the error of a command that was not performed and never will be. A command that touches several
+// chunks, or partial blocks, may have taken effect in some of them. The cause lies outside this node: the
+// nodes that hold the data did not accept the command before it timed out, or a reservation changed while it
+// was in flight. The error has a Busy method, which errors.As can find.
 var ErrBusy error = busyError{}
 
 type busyError struct{}
 
 func (busyError) Error() string { return "cluster: the data cannot be reached at the moment" }
 
-// Busy says that the command may be sent again at once.
+// Busy reports that the command may be resent immediately.
 func (busyError) Busy() bool { return true }
 
-// MediumError says that stored data failed its checksum and that no good copy exists. Other
-// blocks are not affected.
+// MediumError reports that stored data failed its checksum and that no good copy exists. Other blocks are not
+// affected.
 type MediumError struct {
-	Off, N  uint64 // bytes of the disk
+	Off, N  uint64 // byte range on the disk
 	Offline bool   // the brick with the only copy is not open, so the data may come back
 }
 
@@ -43,11 +42,11 @@ func (e *MediumError) Error() string {
 // Temporary returns false, because repeating the read does not help.
 func (e *MediumError) Temporary() bool { return false }
 
-// BadRange is the first unreadable range, in bytes of the disk.
+// BadRange returns the first unreadable byte range of the disk.
 func (e *MediumError) BadRange() (off, n uint64) { return e.Off, e.N }
 
-// clip cuts off the part of a MediumError that lies before from, where the command
-// begins inside a block.
+// clip removes the part of a MediumError's range that precedes from, for a command that starts inside a
+// block.
 func clip(err error, from uint64) error {
 	e, ok := err.(*MediumError)
 	if ok && e.Off < from && from-e.Off < e.N {
@@ -56,28 +55,29 @@ func clip(err error, from uint64) error {
 	return err
 }
 
-// unreachableError leaves the command's outcome open: the data can't be reached now, and
-// a write may have happened or not. It hides its cause
-// from errors.Is on purpose. A full file system under a failed journal is not
-// ENOSPC to the initiator, which would take it for an answer.
+// unreachableError reports that the data is currently unreachable and that the command's outcome is unknown:
+// a write may or may not have taken effect. It deliberately hides its cause from errors.Is. For example, if a
+// journal fails because the file system is full, the initiator must not see ENOSPC, which it would treat as a
+// definite outcome.
 type unreachableError struct{ cause error }
 
 func (e *unreachableError) Error() string {
 	return "cluster: data cannot be reached: " + e.cause.Error()
 }
 
-// Unavailable reports whether a command failed because its data cannot be reached at present, so that it may succeed later.
+// Unavailable reports whether a command failed because its data is currently unreachable, so that a later
+// attempt may succeed.
 func Unavailable(err error) bool {
 	_, unreachable := errors.AsType[*unreachableError](err)
 	return unreachable || errors.Is(err, ErrBusy)
 }
 
-// errIsolated ends a command that needs servers which are in service and which this node
-// has not reached for long. It ends the session, and the initiator finds a portal of a
-// node that reaches them.
-var errIsolated error = &unreachableError{errors.New("the nodes that hold them are in service, but this node does not reach them")}
+// errIsolated is the error of a command that needs nodes which are in service, but which this node has been
+// unable to reach for a long time. It closes the session, so that the initiator switches to a node that can
+// reach them.
+var errIsolated error = &unreachableError{errors.New("the nodes that hold it are up, but this node cannot connect to them")}
 
-// statusError is a server's answer as an error.
+// statusError is a node's reply status as an error.
 type statusError wire.Status
 
 func (e statusError) Error() string { return wire.Status(e).String() }

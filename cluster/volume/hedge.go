@@ -9,43 +9,42 @@ import (
 	"petal/placement"
 )
 
-// Hedged reads: a read that takes longer than nearly all reads of another copy do is
-// sent to that copy too, and the command takes the first good answer. Both servers
-// answer only what they may (R4, R5), so neither answer is stale. Fifty reads pay for
-// one hedge, and a few can be saved up, so that the load does not grow when all copies
-// are slow.
+// This file implements hedged reads. A read that takes longer than nearly all reads of another copy is sent
+// to that copy too, and the command uses the first good reply. Both nodes obey R4 and R5, so neither reply is
+// stale. Hedges are limited to one per hedgeCost reads, with a small burst allowance, so that they add little
+// load when all copies are slow.
 //
-//	first  ----------- asked ----------------- late ......... answer, too late
-//	second                    '--- asked ----------- answer: the command's
+//	first  ----------- sent ------------------ late ......... reply, ignored
+//	second                    '--- sent ------------ reply, used
 const (
-	lateMin          = 2 * time.Millisecond // no read is late before that
-	hedgeIntervalMin = time.Millisecond     // between two searches for late reads
-	hedgeCost        = 50                   // reads that pay for one hedge
-	hedgesSavedMax   = 16                   // paid for and not made
+	lateMin          = 2 * time.Millisecond // minimum age of a late read
+	hedgeIntervalMin = time.Millisecond     // minimum interval between two scans for late reads
+	hedgeCost        = 50                   // reads that earn one hedge
+	hedgesSavedMax   = 16                   // maximum number of unused hedges that accumulate
 )
 
-// errHedged ends the op of a hedge that is decided.
-var errHedged = errors.New("cluster: another copy is asked")
+// errHedged stops the losing op of a hedge.
+var errHedged = errors.New("cluster: the read was sent to another copy")
 
 // hedge is a read that was sent to two copies, as two ops.
 type hedge struct {
-	decided       atomic.Bool // the command has its answer: a good one, or the first op's final error
+	decided       atomic.Bool // the command has its result: a good reply, or the first op's final error
 	owner         *readOp
-	first, second uint64 // numbers of the ops' ids
+	first, second uint64 // numbers of the two ops' IDs
 }
 
-// watchForLate schedules hedgeLate, unless it is scheduled.
+// watchForLate schedules hedgeLate unless it is already scheduled.
 func (c *Coordinator) watchForLate() {
 	if !c.watching.Load() && c.watching.CompareAndSwap(false, true) {
 		c.clock.AfterFunc(c.copies.hedgeInterval(), c.hedgeLate)
 	}
 }
 
-// hedgeInterval is how long to wait between two searches for late reads: a quarter of
-// the time after which the fastest copy's reads are late.
+// hedgeInterval returns the interval between two scans for late reads, which is a quarter of the fastest
+// copy's lateAfter.
 func (t *copyTable) hedgeInterval() time.Duration {
 	least := lateAtFirst
-	if list := t.servers.Load(); list != nil {
+	if list := t.nodes.Load(); list != nil {
 		for _, s := range *list {
 			least = min(least, s.lateAfter())
 		}
@@ -53,7 +52,6 @@ func (t *copyTable) hedgeInterval() time.Duration {
 	return max(hedgeIntervalMin, least/4)
 }
 
-// hedgeLate hedges the reads that are late.
 func (c *Coordinator) hedgeLate() {
 	now, any := c.clock.Now(), false
 	var seconds []*chunkOp
@@ -86,8 +84,8 @@ func (c *Coordinator) hedgeLate() {
 	}
 }
 
-// secondOp returns the second op of a read, nil if it is not late or gets none. The
-// shard of p is locked.
+// secondOp returns a second op for a late read. It returns nil if the read is not late or cannot be hedged.
+// The lock of p's shard is held.
 func (c *Coordinator) secondOp(p *chunkOp, now time.Duration) *chunkOp {
 	r := p.route()
 	if p.sent == 0 || p.hedge != nil || p.cancelling || r.InSync.Len() < 2 {
@@ -116,7 +114,7 @@ func (c *Coordinator) secondOp(p *chunkOp, now time.Duration) *chunkOp {
 	return second
 }
 
-// payHedge takes the price of a hedge; it reports whether there was enough.
+// payHedge deducts one hedge from the budget, and reports whether the budget allowed it.
 func (t *copyTable) payHedge() bool {
 	reads := t.reads.Load()
 	for {
@@ -134,9 +132,9 @@ func (t *copyTable) payHedge() bool {
 	}
 }
 
-// opEnded handles the end of one of the two ops. It reports whether the caller has to
-// tell the command. detached: this node's replica still has the op.
-func (h *hedge) opEnded(p *chunkOp, err error, detached bool) (tell bool) {
+// opEnded handles the completion of one of the two ops, and reports whether the caller must notify the
+// command. If detached is true, this node's replica is still using the op.
+func (h *hedge) opEnded(p *chunkOp, err error, detached bool) (notify bool) {
 	c, second := p.v.c, p.second
 	if second && err != nil || !h.decided.CompareAndSwap(false, true) {
 		if detached {
@@ -159,8 +157,8 @@ func (h *hedge) opEnded(p *chunkOp, err error, detached bool) (tell bool) {
 	return false
 }
 
-// dropLoser drops the other op of a hedge that is decided, if it is in flight. Else
-// whoever holds it finds out by itself.
+// dropLoser drops the losing op of a decided hedge if it is in flight. Otherwise the op's current owner will
+// notice that the hedge is decided.
 func (c *Coordinator) dropLoser(number uint64) {
 	s := c.shard(number)
 	s.mu.Lock()
@@ -171,15 +169,15 @@ func (c *Coordinator) dropLoser(number uint64) {
 	s.mu.Unlock()
 	switch {
 	case p == nil:
-	case p.atReplica: // it ends when the member has
+	case p.atReplica: // it is freed when the replica finishes
 		p.unref()
 	default:
-		c.copies.end(p, c, true) // so long it took at least
+		c.copies.end(p, c, true) // the time so far is a lower bound on the latency
 		p.free()
 	}
 }
 
-// replacePart puts an op that has ended in the place of another of the same span.
+// replacePart replaces an op of the read with a completed op for the same span.
 func (op *readOp) replacePart(p *chunkOp) {
 	op.ops[p.slot], op.errs[p.slot] = p, nil
 	op.partDone()

@@ -106,7 +106,7 @@ func TestHedge(t *testing.T) {
 			if h, w := b.c.counts.hedges.Load(), b.c.counts.hedgeWins.Load(); h != 1 || w != c.wins {
 				t.Errorf("%d hedges, %d won", h, w)
 			}
-			if n := b.c.flying.Load(); n != 0 {
+			if n := b.c.outstanding.Load(); n != 0 {
 				t.Errorf("%d ops are left", n)
 			}
 		})
@@ -134,7 +134,7 @@ func TestHedgesArePaidFor(t *testing.T) {
 		})
 		b.run(time.Millisecond)
 		// They would take for late what the other copy takes usually.
-		for _, s := range *b.c.copies.servers.Load() {
+		for _, s := range *b.c.copies.nodes.Load() {
 			s.p995.Store(int64(5 * time.Millisecond))
 		}
 	}
@@ -206,7 +206,7 @@ func TestHedgesUnderTrouble(t *testing.T) {
 			}
 		}
 		b.run(10 * time.Second)
-		if n := b.c.flying.Load(); ended != reads || n != 0 || b.c.counts.hedges.Load() == 0 {
+		if n := b.c.outstanding.Load(); ended != reads || n != 0 || b.c.counts.hedges.Load() == 0 {
 			t.Fatalf("seed %d: %d of %d reads have ended, %d ops are left, %d hedges", seed, ended, reads, n, b.c.counts.hedges.Load())
 		}
 		if seed == 0 {

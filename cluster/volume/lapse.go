@@ -8,22 +8,19 @@ import (
 	"petal/placement"
 )
 
-// When the lease ends (R5), others may go on without this node, so it must not answer
-// any command. Its sessions end, and commands in flight must not delay that: each ends
-// at once, with an error that leaves its outcome open. What happens to its ops:
+// When the lease ends (R5), the other nodes may continue without this one, so it must not answer any command.
+// Its sessions are closed. Commands in flight must not delay that, so each fails immediately with an error
+// that leaves its outcome unknown. Their ops are handled as follows:
 //
-//	a read, or a write that no server has got   ends
-//	a write that may take effect                becomes an orphan: it stays in the
-//	                                            coordinator's lists without a command
-//	                                            until it is cancelled (R12) or too
-//	                                            old to take effect (R13)
+//   - A read, or a write that no node has received, is dropped.
+//   - A write that may still take effect becomes an orphan. It stays in the coordinator's lists without a
+//     command until it is canceled (R12) or too old to take effect (R13).
 //
-// The lease may be back in a moment, and the initiators send again what was not
-// answered. An orphan must not overwrite what was written after it. So no other write
-// of this node goes to its chunk before its outcome is final, which the head's answer
-// to the cancellation is.
+// The lease may return within moments, and initiators then resend their unanswered commands. An orphan must
+// not overwrite those later writes. So this node sends no other write to an orphan's chunk until the orphan's
+// outcome is final, which normally happens when the head answers the cancellation.
 
-// errLapsed ends the commands that are in flight when the lease ends.
+// errLapsed is the error of commands that are in flight when the lease ends.
 var errLapsed error = &unreachableError{statusError(wire.NoLease)}
 
 // orphans counts the orphans of each chunk.
@@ -48,7 +45,7 @@ func (o *orphans) add(p *chunkOp) {
 	o.n.Add(1)
 }
 
-// remove reports whether that was the last one of all.
+// remove unregisters an orphan and reports whether no orphans are left in any chunk.
 func (o *orphans) remove(p *chunkOp) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -69,15 +66,15 @@ func (o *orphans) blocks(p *chunkOp) bool {
 	return o.by[orphanKey{p.Key.Family, p.Key.Chunk}] > 0
 }
 
-// SetLapsed says whether the lease has ended. While it has, new commands fail; those in
-// flight end with AbortAll.
+// SetLapsed sets whether the lease has ended. While it has, new commands fail. Call AbortAll to fail the
+// commands in flight.
 func (c *Coordinator) SetLapsed(lapsed bool) { c.lapsed.Store(lapsed) }
 
-// Lapsed reports what SetLapsed was told last.
+// Lapsed returns the value last passed to SetLapsed.
 func (c *Coordinator) Lapsed() bool { return c.lapsed.Load() }
 
-// AbortAll ends every command in flight, after SetLapsed(true). It may be called again,
-// as by whoever puts an op into a list and then finds that the lease has ended.
+// AbortAll fails every command in flight, after SetLapsed(true). It may be called repeatedly; code that adds
+// an op to a list calls it if the lease has ended in the meantime.
 func (c *Coordinator) AbortAll() {
 	var kept []*chunkOp
 	var cancels []cancelRequest
@@ -103,7 +100,7 @@ func (c *Coordinator) AbortAll() {
 		default:
 			c.waiting.remove(p)
 			p.place = unlisted
-			c.flying.Add(-1)
+			c.outstanding.Add(-1)
 			over = append(over, p)
 		}
 		p = next
@@ -121,14 +118,14 @@ func (c *Coordinator) AbortAll() {
 		p.end(errLapsed)
 	}
 	for _, p := range kept {
-		p.tellOrphaned()
+		p.notifyOrphaned()
 	}
 	for _, q := range c.calls.remove(func(*pendingCall) bool { return true }) {
 		q.done(nil, false, wire.NoLease)
 	}
 }
 
-// abort ends the command of an op that is in no list. The caller owned the op.
+// abort fails the command of an op that is in no list. The caller gives up ownership of the op.
 func (c *Coordinator) abort(p *chunkOp) {
 	if !p.writes() || !p.inDoubt {
 		p.end(errLapsed)
@@ -136,23 +133,23 @@ func (c *Coordinator) abort(p *chunkOp) {
 	}
 	p.orphanize()
 	c.wait(p)
-	p.tellOrphaned()
+	p.notifyOrphaned()
 }
 
-// orphanize makes the op an orphan. It is not freed before tellOrphaned.
+// orphanize makes the op an orphan. The op is not freed before notifyOrphaned is called.
 func (p *chunkOp) orphanize() {
-	p.orphan, p.cancelling, p.anew, p.cancelErr, p.hint = true, true, false, errLapsed, 0
+	p.orphan, p.cancelling, p.relocated, p.cancelErr, p.hint = true, true, false, errLapsed, 0
 	p.v.c.orphans.add(p)
 }
 
-// tellOrphaned tells the command that it has ended without the op.
-func (p *chunkOp) tellOrphaned() {
+// notifyOrphaned detaches the op from its command and fails the command.
+func (p *chunkOp) notifyOrphaned() {
 	p.unlock()
 	p.owner.opDone(p, errLapsed, true)
 	p.unref()
 }
 
-// Close ends all that is left, after the connections and the replica are closed.
+// Close fails all remaining ops. The connections and the replica must be closed first.
 func (c *Coordinator) Close() {
 	c.lapsed.Store(true)
 	c.AbortAll()
@@ -162,7 +159,7 @@ func (c *Coordinator) Close() {
 	for p := c.waiting.first; p != nil; p = c.waiting.first {
 		c.waiting.remove(p)
 		p.place = unlisted
-		c.flying.Add(-1)
+		c.outstanding.Add(-1)
 		over = append(over, p)
 	}
 	if c.timer != nil {

@@ -66,7 +66,7 @@ func TestLapseEndsCommands(t *testing.T) {
 	lapsed(b, "a new one", result(b, volumetest.Write(b.v, down, volumetest.Pattern(7, 4096), false)))
 	lapsed(b, "a new read", result(b, volumetest.Read(b.v, away, 4096)).Err)
 	b.run(6 * time.Second) // nobody answers
-	if n := b.c.flying.Load(); n != 0 || b.c.orphans.n.Load() != 0 {
+	if n := b.c.outstanding.Load(); n != 0 || b.c.orphans.n.Load() != 0 {
 		t.Errorf("%d parts, %d orphans are left", n, b.c.orphans.n.Load())
 	}
 }
@@ -108,7 +108,7 @@ func TestNothingOvertakesAnOrphan(t *testing.T) {
 		if err := result(b, second); err != nil {
 			t.Errorf("%v: the second: %v", fate, err)
 		}
-		if n := b.c.flying.Load(); n != 0 || b.c.orphans.n.Load() != 0 {
+		if n := b.c.outstanding.Load(); n != 0 || b.c.orphans.n.Load() != 0 {
 			t.Errorf("%d parts, %d orphans are left", n, b.c.orphans.n.Load())
 		}
 	}

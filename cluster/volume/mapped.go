@@ -10,27 +10,29 @@ import (
 	"petal/placement"
 )
 
-// pendingCalls are requests to other servers that are no operations on one chunk: which
-// chunks of a range hold data. If the server goes away, the caller asks again.
+// mappedFunc receives the result of replica.Server.Mapped.
+type mappedFunc = func(found []replica.MappedChunk, more bool, status wire.Status)
+
+// pendingCalls holds the outstanding Mapped requests to other nodes. If the connection is lost, the caller
+// asks again.
 type pendingCalls struct {
 	mu   sync.Mutex
-	list []*pendingCall // in the order in which they were sent; few
+	list []*pendingCall // in the order in which they were sent; short
 }
 
 type pendingCall struct {
 	id   placement.OpID
 	to   placement.NodeID
-	done func(found []replica.MappedChunk, more bool, status wire.Status)
+	done mappedFunc
 }
 
-// add adds a call that is about to be sent.
 func (a *pendingCalls) add(q *pendingCall) {
 	a.mu.Lock()
 	a.list = append(a.list, q)
 	a.mu.Unlock()
 }
 
-// remove removes and returns the calls that which selects, in order.
+// remove removes and returns the selected calls, in order.
 func (a *pendingCalls) remove(which func(*pendingCall) bool) (out []*pendingCall) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -47,23 +49,23 @@ func (a *pendingCalls) remove(which func(*pendingCall) bool) (out []*pendingCall
 	return out
 }
 
-// down ends the calls that a server will not answer any more.
+// down fails the calls to a node whose connection is lost.
 func (a *pendingCalls) down(peer placement.NodeID) {
 	for _, q := range a.remove(func(q *pendingCall) bool { return q.to == peer }) {
 		q.done(nil, false, wire.NotReady)
 	}
 }
 
-// mappedMax is how many chunks this node's own replica lists at a time.
+// mappedMax is the maximum number of chunks that this node's replica lists in one call.
 const mappedMax = 1024
 
-// listMapped asks a head which chunks from key's to last hold data, of the links that it
-// leads. They come in order; more says that there are more behind them. There are at most
-// 1<<most (a server of an earlier release may send more), or as many as fit if most is 0.
-// With since, a node that the disk reads, it is about what was written or zeroed after that node.
-// done may be called before listMapped returns.
-func (c *Coordinator) listMapped(h *headLinks, key placement.Key, since placement.Epoch, last placement.Chunk, most uint8, done func(found []replica.MappedChunk, more bool, status wire.Status)) {
-	if h.by == c.self {
+// listMapped asks a head for the chunks from key.Chunk to last that hold data in the given links. done
+// receives them in order; more is true if there are further chunks. The reply has at most 1<<most chunks (a
+// node with an older version may send more), or as many as fit if most is 0. If since is an epoch that the
+// disk reads, the reply lists the blocks written or zeroed after that epoch. done may be called before
+// listMapped returns.
+func (c *Coordinator) listMapped(h *headLinks, key placement.Key, since placement.Epoch, last placement.Chunk, most uint8, done mappedFunc) {
+	if h.node == c.self {
 		if m := c.localReplica(); m != nil {
 			n := mappedMax
 			if most > 0 {
@@ -74,7 +76,7 @@ func (c *Coordinator) listMapped(h *headLinks, key placement.Key, since placemen
 		}
 	}
 	id := c.opID()
-	if id.Incarnation = c.incarnation.Load(); id.Incarnation == 0 || h.by == c.self || c.net == nil {
+	if id.Incarnation = c.incarnation.Load(); id.Incarnation == 0 || h.node == c.self || c.net == nil {
 		done(nil, false, wire.NotReady)
 		return
 	}
@@ -82,21 +84,20 @@ func (c *Coordinator) listMapped(h *headLinks, key placement.Key, since placemen
 	if since != 0 {
 		body = binary.LittleEndian.AppendUint32(slices.Clip(body), uint32(since))
 	}
-	q := &pendingCall{id: id, to: h.by, done: done}
+	q := &pendingCall{id: id, to: h.node, done: done}
 	c.calls.add(q)
-	if c.lapsed.Load() || !c.net.Send(h.by, &wire.Message{Kind: wire.Mapped, Op: id, Link: h.one, Key: key, Index: uint64(last), Code: most, Body: body}) {
-		c.callEnded(id, h.by, nil, false, wire.NotReady)
+	if c.lapsed.Load() || !c.net.Send(h.node, &wire.Message{Kind: wire.Mapped, Op: id, Link: h.one, Key: key, Index: uint64(last), Code: most, Body: body}) {
+		c.callEnded(id, h.node, nil, false, wire.NotReady)
 	}
 }
 
-// callEnded removes a call and tells its caller the answer.
+// callEnded removes a call and passes the reply to its caller.
 func (c *Coordinator) callEnded(id placement.OpID, from placement.NodeID, found []replica.MappedChunk, more bool, status wire.Status) {
 	for _, q := range c.calls.remove(func(q *pendingCall) bool { return q.id == id && q.to == from }) {
 		q.done(found, more, status)
 	}
 }
 
-// receiveMapped handles another server's answer.
 func (c *Coordinator) receiveMapped(from placement.NodeID, m *wire.Message) {
 	if m.Status != wire.OK {
 		c.callEnded(m.Op, from, nil, false, m.Status)

@@ -14,11 +14,9 @@ import (
 	"petal/placement"
 )
 
-// Provisioned reports whether the 4 KiB block at off is mapped to space, and
-// for how many bytes from off, at most limit, that holds. Holes of any length
-// are found in one step; a mapped run of more than some 32 MiB is cut short, so
-// what it costs does not depend on what lies behind. It waits for other servers, if
-// chunks of the range are only there.
+// Provisioned reports whether the 4 KiB block at off is allocated, and for how many bytes from off (at most
+// limit) the same is true. It finds a hole of any length in one call. It truncates an allocated run at about
+// 32 MiB, so that the cost does not depend on the rest of the disk. It blocks if it has to ask other nodes.
 func (v *Volume) Provisioned(off, limit uint64) (mapped bool, run uint64, err error) {
 	end := make(chan struct{})
 	v.ProvisionedAsync(off, limit, func(m bool, n uint64, e error) {
@@ -29,7 +27,7 @@ func (v *Volume) Provisioned(off, limit uint64) (mapped bool, run uint64, err er
 	return mapped, run, err
 }
 
-// ProvisionedAsync is Provisioned for callers that must not wait.
+// ProvisionedAsync is Provisioned for callers that must not block.
 func (v *Volume) ProvisionedAsync(off, limit uint64, done func(mapped bool, run uint64, err error)) {
 	st := v.state.Load()
 	err := v.check(st, off, uint64(v.blockSize))
@@ -51,37 +49,37 @@ func (v *Volume) ProvisionedAsync(off, limit uint64, done func(mapped bool, run 
 	l.begin()
 }
 
-// mapQuery finds out what is mapped from off on. It asks the head of the first chunk about
-// those that follow there. If they are all alike, it asks every head for the next chunks
-// that hold data. Up to the point that all answers cover, the result is known; if that is
-// one mapped run, it asks for more.
+// mapQuery finds the allocated blocks from off onwards. It first asks the head of the first chunk about the
+// adjacent chunks in the same link. If those are all allocated or all unallocated, it asks every head for its
+// next allocated chunks. The result is known up to the point that all replies cover. If that range is a
+// single allocated run, the query asks for more.
 type mapQuery struct {
 	v          *Volume
 	st         *volumeState
 	off, limit uint64
 	since      time.Duration
 	done       func(mapped bool, run uint64, err error)
-	after      placement.Epoch                                                    // only what was written after this node counts; 0: all
-	list       func(found []replica.MappedChunk, next placement.Chunk, err error) // instead of done: all that the answers have
+	after      placement.Epoch                                                    // list only blocks written after this epoch; 0 lists all
+	list       func(found []replica.MappedChunk, next placement.Chunk, err error) // if set, called instead of done with all chunks found
 
-	any bool // list needs only to know whether there is anything
+	any bool // list only needs to know whether any chunk exists
 
-	step   int  // in querySteps
-	mapped bool // what the last one has found
+	step   int  // index in querySteps
+	mapped bool // the previous step found an allocated run
 
 	mu     sync.Mutex
-	at     home
-	left   int             // answers to come, plus one while begin runs
-	end    placement.Chunk // the answers cover all chunks before this one
-	status wire.Status     // of the first that failed
+	at     location
+	left   int             // outstanding replies, plus one while begin runs
+	end    placement.Chunk // the replies cover all chunks before this one
+	status wire.Status     // status of the first failed reply
 	found  []replica.MappedChunk
 }
 
-// querySteps are how many chunks a head is asked for in each step, as powers of two.
+// querySteps holds the base-2 logarithm of the number of chunks requested from a head in each step.
 var querySteps = [...]uint8{4, 6, 9}
 
-// queryHole is the same from the second step on, if there was nothing yet: a hole ends at
-// the next chunk that there is.
+// queryHole replaces querySteps after the first step if the query is in a hole, because the next allocated
+// chunk ends the hole.
 const queryHole = 1
 
 func (l *mapQuery) first() placement.Chunk { return placement.Chunk(l.off / placement.ChunkSize) }
@@ -90,9 +88,9 @@ func (l *mapQuery) last() placement.Chunk {
 	return placement.Chunk((l.off + (l.limit - 1)) / placement.ChunkSize)
 }
 
-// begin asks the heads.
+// begin sends the requests of one step.
 func (l *mapQuery) begin() {
-	now := l.v.state.Load().home
+	now := l.v.state.Load().location
 	if l.after != 0 && l.at.family != 0 && l.at.family != now.family {
 		l.list(nil, 0, errMoved)
 		return
@@ -121,7 +119,7 @@ func (l *mapQuery) begin() {
 	l.answered()
 }
 
-// add adds an answer. mu is held.
+// add records a reply. mu is held.
 func (l *mapQuery) add(found []replica.MappedChunk, more bool, status wire.Status) {
 	if status != wire.OK {
 		if l.status == wire.OK {
@@ -139,11 +137,11 @@ func (l *mapQuery) add(found []replica.MappedChunk, more bool, status wire.Statu
 	}
 }
 
-// answered counts an answer. After the last one it ends the query or asks again.
+// answered counts a reply. After the last one it completes the query or asks again.
 func (l *mapQuery) answered() {
 	l.mu.Lock()
 	l.left--
-	left, now := l.left, l.v.state.Load().home
+	left, now := l.left, l.v.state.Load().location
 	l.mu.Unlock()
 	c := l.v.c
 	switch {
@@ -161,18 +159,19 @@ func (l *mapQuery) answered() {
 			return
 		}
 		l.done(mapped, run, nil)
-	case l.any && l.status == wire.Invalid || l.status == wire.Failed && l.at.routes.sole == c.self || c.lapsed.Load() || c.clock.Now()-l.since >= c.times.Command*ageMax/ageTicks:
+	case l.any && l.status == wire.Invalid || l.status == wire.Failed && l.at.routes.sole == c.self ||
+		c.lapsed.Load() || c.clock.Now()-l.since >= c.times.Command*ageMax/ageTicks:
 		if err := (&unreachableError{statusError(l.status)}); l.list != nil {
 			l.list(nil, 0, err)
 		} else {
 			l.done(false, 0, err)
 		}
-	default: // a head has moved or cannot say now
+	default: // a head has changed or is not ready
 		c.clock.AfterFunc(retryMax, l.begin)
 	}
 }
 
-// run computes the result from the found chunks, which are in order.
+// run computes the result from the sorted list of chunks.
 func (l *mapQuery) run() (mapped bool, run uint64) {
 	first := int(l.off % placement.ChunkSize / placement.BlockSize)
 	at, found := l.first(), l.found
@@ -204,7 +203,7 @@ func (l *mapQuery) run() (mapped bool, run uint64) {
 	}
 }
 
-// same counts the blocks of a chunk, from first on, that are mapped (or not) alike.
+// same returns the number of consecutive blocks, starting at first, whose bit in mask equals mapped.
 func same(mask placement.Mask, first int, mapped bool) int {
 	m := uint16(mask) >> first
 	if mapped {
@@ -213,19 +212,18 @@ func same(mask placement.Mask, first int, mapped bool) int {
 	return min(bits.TrailingZeros16(m), placement.BlocksPerChunk-first)
 }
 
-// distance is the number of bytes from off to a block of a later chunk or of
-// the same one.
+// distance returns the number of bytes from off to a block in the same or a later chunk.
 func distance(off uint64, c placement.Chunk, block int) uint64 {
 	return uint64(c)*placement.ChunkSize + uint64(block)*placement.BlockSize - off
 }
 
-// errMoved ends a look for what has changed since a snapshot, which the disk does not read any more.
-var errMoved = errors.New("the disk went on as its copy meanwhile, which does not know what has changed since the snapshot")
+// errMoved is the error of a query for changes since a snapshot that the disk has stopped reading from.
+var errMoved = errors.New("the disk has switched to its copy, which has no record of the changes since the snapshot")
 
-// Changed returns chunks that hold data, in order, and the blocks that do, from chunk from on. With
-// since, an epoch node that the disk reads, it returns instead what was written or zeroed after that
-// node. next is where to go on: all before it is told; beyond the disk's end it is over. The call
-// waits for other servers.
+// Changed returns the chunks and blocks that hold data, in order, starting at chunk from. If since is an
+// epoch that the disk reads, it instead returns the blocks written or zeroed after that epoch. The result is
+// complete up to next, where the following call should start; the listing is finished when next is beyond the
+// disk's end. Changed blocks while it asks other nodes.
 func (v *Volume) Changed(since placement.Epoch, from placement.Chunk) (found []replica.MappedChunk, next placement.Chunk, err error) {
 	end := make(chan struct{})
 	v.ChangedAsync(since, from, func(f []replica.MappedChunk, n placement.Chunk, e error) {
@@ -236,7 +234,7 @@ func (v *Volume) Changed(since placement.Epoch, from placement.Chunk) (found []r
 	return found, next, err
 }
 
-// ChangedAsync is Changed for callers that must not wait.
+// ChangedAsync is Changed for callers that must not block.
 func (v *Volume) ChangedAsync(since placement.Epoch, from placement.Chunk, done func(found []replica.MappedChunk, next placement.Chunk, err error)) {
 	st, off := v.state.Load(), uint64(from)*placement.ChunkSize
 	if off >= st.size {
@@ -255,9 +253,9 @@ func (v *Volume) ChangedAsync(since placement.Epoch, from placement.Chunk, done 
 	q.begin()
 }
 
-// Untouched calls done with whether it is certain that nothing was written or zeroed in n > 0 bytes at
-// off since an epoch node that the disk reads. It goes by whole chunks, and knows of everything that was
-// acknowledged before the call. References count as writes, unless since has replica.Written added.
+// Untouched calls done with true if it is certain that none of the n > 0 bytes at off was written or zeroed
+// after the epoch since, which the disk must read. It checks whole chunks, and sees all writes acknowledged
+// before the call. References count as writes unless since includes the flag replica.Written.
 func (v *Volume) Untouched(since placement.Epoch, off, n uint64, done func(bool)) {
 	st := v.state.Load()
 	if v.check(st, off, n) != nil || !v.commands.begin() {

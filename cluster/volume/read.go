@@ -9,24 +9,23 @@ import (
 	"petal/placement"
 )
 
-// readOp is a read and, once it has succeeded, the loan of its data. It is
-// pooled, with its ops.
+// readOp is a read command. After the read succeeds, it also represents the loan of the data. It is pooled.
 type readOp struct {
 	v    *Volume
 	off  uint64
 	n    int
 	done func([][]byte, any, error)
 	vec  [][]byte
-	ops  []*chunkOp // in order of offset; a detached one is nil
+	ops  []*chunkOp // sorted by offset; detached ops are nil
 	errs []error
-	left atomic.Int32 // ops under way, plus one while start runs
+	left atomic.Int32 // unfinished ops, plus one while start runs
 	lent atomic.Bool
 }
 
 var readOps = sync.Pool{New: func() any { return new(readOp) }}
 
-// Read reads n bytes at off; vec is lent until Release. done is called before
-// Read returns if this node has everything in its cache.
+// Read reads n bytes at off; vec is valid until Release. If all the data is in this node's cache, done is
+// called before Read returns.
 func (v *Volume) Read(off uint64, n int, done func(vec [][]byte, loan any, err error)) {
 	st := v.state.Load()
 	err := v.check(st, off, uint64(n))
@@ -47,8 +46,8 @@ func (v *Volume) Read(off uint64, n int, done func(vec [][]byte, loan any, err e
 	op.partDone()
 }
 
-// start begins the ops; the caller calls partDone once when it is through. Whole blocks
-// are read, so that their checksums protect them all the way.
+// start starts the ops. The caller must call partDone once afterwards. The ops read whole blocks, so that
+// checksums protect the data end to end.
 func (op *readOp) start(st *volumeState) {
 	const bs = placement.BlockSize
 	for at, left := op.off, uint64(op.n); left > 0; {
@@ -67,7 +66,7 @@ func (op *readOp) start(st *volumeState) {
 	}
 }
 
-// prefetch reads ahead if off continues a stream, from this node's own brick only.
+// prefetch reads ahead if off continues a sequential stream. It uses only this node's bricks.
 func (v *Volume) prefetch(st *volumeState, off uint64, n int) {
 	h := v.c.localNode.Load()
 	from, to := v.ahead.observe(off, n, st.size)
@@ -90,14 +89,14 @@ func (op *readOp) opDone(p *chunkOp, err error, detached bool) {
 	op.partDone()
 }
 
-// partDone counts an op as done; the last one ends the read.
+// partDone counts an op as done, and completes the read after the last.
 func (op *readOp) partDone() {
 	if op.left.Add(-1) != 0 {
 		return
 	}
 	v, done := op.v, op.done
 	for _, err := range op.errs {
-		if err != nil { // the first, in order of offset
+		if err != nil { // report the error with the lowest offset
 			err = clip(err, op.off)
 			op.recycle()
 			done(nil, nil, err)
@@ -119,10 +118,9 @@ func (op *readOp) partDone() {
 	v.commands.end()
 }
 
-// release ends the loan.
 func (op *readOp) release() {
 	if !op.lent.CompareAndSwap(true, false) {
-		panic("cluster: loan given back twice")
+		panic("cluster: loan released twice")
 	}
 	op.recycle()
 }

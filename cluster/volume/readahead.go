@@ -6,17 +6,15 @@ import (
 	"petal/placement"
 )
 
-// readahead finds sequential streams among the reads of a volume and says what
-// to fetch before it is asked for.
+// readahead detects sequential streams among the reads of a volume, and decides which chunks to prefetch.
 //
 //	read      read      read
 //	|---------|---------|---------|. . . . . . . . . .|
 //	                              next     window      ahead
 //
-// A stream is a read that begins where another has ended. From its third read
-// on there is a window, which doubles each time it is topped up, to
-// windowMax. A random reader never gets one: each of its reads takes the place
-// of the stream that was used longest ago.
+// A stream is a series of reads in which each starts where the previous one ended. From the third read on, a
+// stream has a prefetch window, which doubles with each refill up to windowMax. Random reads never get a
+// window; each one replaces the least recently used stream.
 type readahead struct {
 	mu      sync.Mutex
 	clock   uint64
@@ -24,23 +22,23 @@ type readahead struct {
 }
 
 type stream struct {
-	next   uint64 // where the next read would begin
-	ahead  uint64 // up to where it has been fetched
-	window uint64 // bytes; 0: not a stream yet
+	next   uint64 // expected offset of the next read
+	ahead  uint64 // end of the prefetched range
+	window uint64 // in bytes; 0 until the stream is established
 	reads  int
-	used   uint64 // clock
+	used   uint64 // readahead.clock at the last use
 }
 
 const (
 	streamsMax  = 8
-	streamReads = 3         // reads that make a stream
+	streamReads = 3         // reads needed to establish a stream
 	windowMin   = 128 << 10 // bytes
 	windowMax   = 2 << 20
 )
 
-// observe records a read of n bytes at off of a disk of size bytes, and returns the
-// chunks to be fetched, from <= c < to. While another goroutine is in it, it does
-// nothing: a missed read only makes the window a little smaller.
+// observe records a read of n bytes at off on a disk of size bytes, and returns the chunks to prefetch, from
+// <= c < to. It does nothing if another goroutine holds the mutex, because a missed read only shrinks the
+// window slightly.
 func (r *readahead) observe(off uint64, n int, size uint64) (from, to placement.Chunk) {
 	if !r.mu.TryLock() {
 		return 0, 0
@@ -66,7 +64,7 @@ func (r *readahead) observe(off uint64, n int, size uint64) (from, to placement.
 	}
 	from = placement.Chunk(s.ahead / placement.ChunkSize)
 	if s.ahead%placement.ChunkSize != 0 {
-		from++ // that one was read or fetched in part
+		from++ // that chunk was already partly read or prefetched
 	}
 	to = placement.Chunk((goal-1)/placement.ChunkSize) + 1
 	s.ahead = goal
@@ -88,7 +86,7 @@ func (r *readahead) find(off uint64) *stream {
 	return nil
 }
 
-// slack is how far from its place a read may lie.
+// slack returns how far from the expected offset a read may start and still continue the stream.
 func (s *stream) slack() uint64 {
 	if s.window == 0 {
 		return 0

@@ -9,47 +9,46 @@ import (
 	"petal/placement"
 )
 
-// A read goes to the copy in sync that will probably answer first. The estimate is the
-// number of reads that wait there (this node's own, and the queue that the server
-// reported last) times its average service time. So when a server fails, its neighbour,
-// which now serves both their chunks alone, gets fewer of the reads that others can
-// serve, and the load spreads over all.
+// A read goes to the copy in sync that is expected to answer first. The estimate is the node's average
+// service time multiplied by its queue length, which is this node's outstanding reads plus the queue that it
+// last reported. When a node fails, the nodes that shared chunks with it must serve those chunks alone. They
+// then receive fewer of the reads that others can serve, so the extra load spreads over the cluster.
 const (
-	remoteCost  = 50 * time.Microsecond // how much better a remote copy must be than a local one
-	probeEvery  = 50                    // one in so many reads goes to the copy that seems worst, to measure it
-	slowFactor  = 4                     // a copy this much slower than the best one gets no reads for avoidTime
+	remoteCost  = 50 * time.Microsecond // how much faster a remote copy must be to win over a local one
+	probeEvery  = 50                    // one in this many reads goes to the copy with the worst estimate, to measure it again
+	slowFactor  = 4                     // a copy this many times slower than the best gets no reads for avoidTime
 	slowMin     = 20 * time.Millisecond
 	avoidTime   = time.Second
 	lateAtFirst = 10 * time.Millisecond
 )
 
-// copyTable has what is known about the servers that hold copies.
+// copyTable tracks the reachability and read latency of the nodes that hold copies.
 type copyTable struct {
-	servers atomic.Pointer[[]*copyState] // by server id
-	reads   atomic.Uint64                // that had a choice of copies
-	paid    atomic.Uint64                // of these, have paid for hedges
+	nodes atomic.Pointer[[]*copyState] // indexed by NodeID
+	reads atomic.Uint64                // reads that had a choice of copies
+	paid  atomic.Uint64                // how many of those have been spent on hedges
 }
 
-// copyState is what is known about one server. Times are nanoseconds.
+// copyState is the copyTable entry of one node. Times are in nanoseconds.
 type copyState struct {
 	up          atomic.Bool
-	down        atomic.Int64  // when up has ended; 0: it never was
-	live        atomic.Int64  // since when it has had a lease, as the leader said; 0: it has none
-	outstanding atomic.Int32  // reads of this node that it has
-	queue       atomic.Uint32 // as it reported last
-	service     atomic.Int64  // of a read, a moving average
-	p99         atomic.Int64  // p99, roughly
-	p995        atomic.Int64  // p99.5: see lateness
-	avoidUntil  atomic.Int64  // until then
+	down        atomic.Int64  // time at which the connection was lost; 0 if it never was
+	live        atomic.Int64  // time since which the leader has reported a lease for the node; 0 if it has none
+	outstanding atomic.Int32  // this node's reads in flight there
+	queue       atomic.Uint32 // queue length that the node last reported
+	service     atomic.Int64  // moving average of the read latency
+	p99         atomic.Int64  // approximate 99th percentile
+	p995        atomic.Int64  // 99.5th percentile; see lateAfter
+	avoidUntil  atomic.Int64  // the node gets no reads before this time
 }
 
-// nodesMax bounds the server ids in the table. Those of a real cluster are small.
+// nodesMax limits the node IDs in the table. IDs in a real cluster are small.
 const nodesMax = 1 << 16
 
-// grow makes room for the servers of a state. One call at a time.
+// grow adds entries for the given nodes. Calls must not overlap.
 func (t *copyTable) grow(ids []placement.NodeID) {
 	var list []*copyState
-	if old := t.servers.Load(); old != nil {
+	if old := t.nodes.Load(); old != nil {
 		list = append(list, *old...)
 	}
 	for _, id := range ids {
@@ -57,19 +56,19 @@ func (t *copyTable) grow(ids []placement.NodeID) {
 			list = append(list, new(copyState))
 		}
 	}
-	t.servers.Store(&list)
+	t.nodes.Store(&list)
 }
 
-// of returns what is known about a server, or nil.
+// of returns a node's entry, or nil.
 func (t *copyTable) of(id placement.NodeID) *copyState {
-	list := t.servers.Load()
+	list := t.nodes.Load()
 	if list == nil || int(id) >= len(*list) {
 		return nil
 	}
 	return (*list)[id]
 }
 
-// setUp says whether there is a connection to a server.
+// setUp records whether there is a connection to a node.
 func (t *copyTable) setUp(id placement.NodeID, up bool, now time.Duration) {
 	if s := t.of(id); s != nil {
 		if s.up.Swap(up) && !up {
@@ -81,9 +80,8 @@ func (t *copyTable) setUp(id placement.NodeID, up bool, now time.Duration) {
 	}
 }
 
-// setLive says which servers have a lease.
 func (t *copyTable) setLive(ids []placement.NodeID, now time.Duration) {
-	if list := t.servers.Load(); list != nil {
+	if list := t.nodes.Load(); list != nil {
 		for id, s := range *list {
 			if live := slices.Contains(ids, placement.NodeID(id)); !live {
 				s.live.Store(0)
@@ -94,32 +92,31 @@ func (t *copyTable) setLive(ids []placement.NodeID, now time.Duration) {
 	}
 }
 
-// SetLive says which servers have a lease, according to the leader.
+// SetLive records which nodes have a lease, according to the leader.
 func (c *Coordinator) SetLive(ids []placement.NodeID) { c.copies.setLive(ids, c.clock.Now()) }
 
-// Isolated reports whether a server has had a lease and been out of this node's reach for
-// so long that it can't be dead.
+// Isolated reports whether a node has kept its lease while unreachable from this node for so long that it
+// cannot simply be dead.
 func (c *Coordinator) Isolated(id placement.NodeID) bool {
 	s := c.copies.of(id)
 	return s != nil && s.isolated(c.clock.Now(), c.isolatedAfter())
 }
 
-// isolated reports whether a server has had a lease and been out of this node's reach for
-// longer than patience.
-func (s *copyState) isolated(now, patience time.Duration) bool {
+// isolated reports whether the node has had a lease while unreachable for longer than timeout.
+func (s *copyState) isolated(now, timeout time.Duration) bool {
 	live := s.live.Load()
-	return live != 0 && !s.up.Load() && now-time.Duration(max(live, s.down.Load())) > patience
+	return live != 0 && !s.up.Load() && now-time.Duration(max(live, s.down.Load())) > timeout
 }
 
-// setQueue records the length of the queue that a server reports.
+// setQueue records the queue length that a node reports.
 func (t *copyTable) setQueue(id placement.NodeID, l wire.Load) {
 	if s := t.of(id); s != nil {
 		s.queue.Store(l.Queue)
 	}
 }
 
-// begin and end count and time a read's attempt. A local read that is served from the
-// cache ends at once and is not timed.
+// begin and end count and time an attempt of a read. A local read from the cache completes immediately and is
+// not timed.
 func (t *copyTable) begin(p *chunkOp) {
 	if p.writes() || p.cancelling {
 		return
@@ -154,9 +151,9 @@ func (t *copyTable) end(p *chunkOp, c *Coordinator, ok bool) {
 	}
 }
 
-// addSample updates the averages with a read's time. Much better times count more: a
-// server that was slow gets so few reads that it would stay out of favour for long.
-// Concurrent calls may lose a sample.
+// addSample updates the statistics with a read's latency. Much faster samples get extra weight, because a
+// node that was slow receives so few reads that its average would otherwise take long to recover. Concurrent
+// calls may lose a sample.
 func (s *copyState) addSample(ns int64) {
 	old := s.service.Load()
 	if ns < old/2 {
@@ -173,8 +170,7 @@ func (s *copyState) addSample(ns int64) {
 	}
 }
 
-// lateAfter is how long all but one in 200 reads take; lateAtFirst before any has been
-// measured.
+// lateAfter returns the 99.5th percentile of the read latency, or lateAtFirst before the first sample.
 func (s *copyState) lateAfter() time.Duration {
 	if late := s.p995.Load(); late != 0 {
 		return time.Duration(late)
@@ -182,8 +178,8 @@ func (s *copyState) lateAfter() time.Duration {
 	return lateAtFirst
 }
 
-// stepQuantile moves an estimate of the 99.5th percentile by one sample: up by a lot if
-// the sample is above it, else down by a little. It rests where one in 200 is above.
+// stepQuantile updates an estimate of the 99.5th percentile with one sample: a large step up if the sample is
+// above it, otherwise a small step down. The estimate is stable when one sample in 200 is above it.
 func stepQuantile(old, ns int64) int64 {
 	if ns > old {
 		return old + old/16
@@ -191,12 +187,12 @@ func stepQuantile(old, ns int64) int64 {
 	return max(old-old/(16*199), 1)
 }
 
-// estimate is how long a new read would take there, in nanoseconds.
+// estimate returns the expected latency of a new read, in nanoseconds.
 func (s *copyState) estimate() int64 {
 	return (int64(s.outstanding.Load()) + int64(s.queue.Load()) + 1) * s.service.Load()
 }
 
-// choose returns the server that a read goes to.
+// choose returns the node to send a read to.
 func (c *Coordinator) choose(p *chunkOp, r *route) placement.NodeID {
 	t := &c.copies
 	n := t.reads.Add(1)
@@ -215,7 +211,8 @@ func (c *Coordinator) choose(p *chunkOp, r *route) placement.NodeID {
 		e := s.estimate()
 		if id != c.self {
 			e += int64(remoteCost)
-			if h := t.of(holder); holder != 0 && holder != id && h != nil { // most of a parity disk is sealed, and it would ask that one in turn
+			// most of a parity disk is sealed, so that node would have to ask the shard's holder
+			if h := t.of(holder); holder != 0 && holder != id && h != nil {
 				e += h.estimate() + int64(remoteCost)
 			}
 		}
@@ -236,7 +233,7 @@ func (c *Coordinator) choose(p *chunkOp, r *route) placement.NodeID {
 			best, least = id, e
 		}
 	}
-	if best == 0 { // all have been tried: begin again
+	if best == 0 { // all copies have been tried; start over
 		p.avoid = 0
 		return r.head()
 	}
@@ -244,7 +241,7 @@ func (c *Coordinator) choose(p *chunkOp, r *route) placement.NodeID {
 	return best
 }
 
-// avoidSlow sends no reads for a while to copies that take far longer than the best.
+// avoidSlow temporarily stops sending reads to copies that are far slower than the best.
 func (c *Coordinator) avoidSlow(r *route, best placement.NodeID) {
 	fastest := c.copies.of(best)
 	for i, id := range r.nodes {

@@ -7,15 +7,15 @@ import (
 	"petal/placement"
 )
 
-// How long an op waits before it is sent again: retryMin, then twice as long each time.
-// A new state or connection ends the wait.
+// The delay before an op is resent starts at retryMin and doubles up to retryMax. A new cluster state or
+// connection cuts it short.
 const (
 	retryMin = time.Millisecond
 	retryMax = 64 * time.Millisecond
 )
 
-// wait has an op sent again a little later, or ends it if its time is up. The caller
-// owned the op.
+// wait schedules another attempt, or fails the op if it has timed out. The caller gives up ownership of the
+// op.
 func (c *Coordinator) wait(p *chunkOp) {
 	if p.hedge != nil && (p.second || p.hedge.decided.Load()) {
 		p.end(errHedged)
@@ -32,7 +32,7 @@ func (c *Coordinator) wait(p *chunkOp) {
 	c.mu.Lock()
 	if c.closed {
 		c.mu.Unlock()
-		c.flying.Add(-1)
+		c.outstanding.Add(-1)
 		p.end(errLapsed)
 		return
 	}
@@ -45,7 +45,7 @@ func (c *Coordinator) wait(p *chunkOp) {
 	}
 }
 
-// expire ends an op, or has it cancelled, if its time is up; it reports whether it is.
+// expire reports whether the op has timed out, and if so fails or cancels it.
 func (c *Coordinator) expire(p *chunkOp) bool {
 	if p.began == 0 {
 		return false
@@ -62,9 +62,9 @@ func (c *Coordinator) expire(p *chunkOp) bool {
 	return true
 }
 
-// expiryError is the error of an op whose time is up. It is ErrBusy, after which the
-// initiator asks this node again, unless other nodes reach the data and only this one
-// does not: then it is errIsolated.
+// expiryError returns the error for an op that has timed out. This is normally ErrBusy, which makes the
+// initiator retry on this node. It is errIsolated if the nodes with the data are up and only this node cannot
+// reach them.
 func (c *Coordinator) expiryError(p *chunkOp) error {
 	r := p.route()
 	could := []placement.NodeID{r.head()}
@@ -89,16 +89,16 @@ func (c *Coordinator) expiryError(p *chunkOp) error {
 	return err
 }
 
-// isolatedAfter is for how long a server must have had a lease and been out of reach to
-// count as isolated from this one. A dead server loses its lease sooner.
+// isolatedAfter returns how long a node must have a lease while unreachable to be considered isolated from
+// this node. A dead node loses its lease sooner.
 func (c *Coordinator) isolatedAfter() time.Duration { return c.times.Lease + c.times.Renewal }
 
-// grace is how many ticks a cancellation may take.
+// grace returns the number of ticks that a cancellation may take.
 func (c *Coordinator) grace() uint32 {
 	return uint32(c.times.Admission*ageTicks/c.times.Command) + 1
 }
 
-// abandon ends an op with err, after cancelling it if it may have taken effect.
+// abandon fails an op with err. If the op may have taken effect, it is canceled first.
 func (c *Coordinator) abandon(p *chunkOp, err error) {
 	if !p.inDoubt {
 		p.end(err)
@@ -108,7 +108,7 @@ func (c *Coordinator) abandon(p *chunkOp, err error) {
 	c.send(p)
 }
 
-// sendCancel asks the head to cancel the op, or to say that it has been done (R12).
+// sendCancel asks the head to cancel the op or to confirm that it took effect (R12).
 func (c *Coordinator) sendCancel(p *chunkOp, to placement.NodeID) {
 	c.counts.cancels.Add(1)
 	p.node, p.atReplica = to, false
@@ -128,7 +128,7 @@ func (c *Coordinator) sendCancel(p *chunkOp, to placement.NodeID) {
 	}
 }
 
-// cancelEnd handles the answer to sendCancel.
+// cancelEnd handles the reply to sendCancel.
 func (c *Coordinator) cancelEnd(from placement.NodeID, id placement.OpID, status wire.Status, head placement.NodeID) {
 	p := c.claim(id, from)
 	if p == nil {
@@ -146,20 +146,21 @@ func (c *Coordinator) cancelEnd(from placement.NodeID, id placement.OpID, status
 	}
 }
 
-// canceled ends an op that has had no effect and never will, or sends it to where the disk is now.
+// canceled handles an op that has had no effect and never will. It fails the op or, if the disk has switched
+// to its copy, sends it to the new location.
 func (c *Coordinator) canceled(p *chunkOp) {
-	if !p.anew {
+	if !p.relocated {
 		p.end(p.cancelErr)
 		return
 	}
-	p.cancelling, p.anew, p.inDoubt, p.Again, p.hint = false, false, false, false, 0
+	p.cancelling, p.relocated, p.inDoubt, p.Again, p.hint = false, false, false, false, 0
 	p.ID, p.Key = c.opID(), p.v.state.Load().key(p.span.chunk)
 	if !c.expire(p) {
 		c.send(p)
 	}
 }
 
-// arm sets the timer to due, unless it is set to an earlier time. mu is held.
+// arm sets the timer to due, unless it is already set to an earlier time. mu is held.
 func (c *Coordinator) arm(due time.Duration) {
 	if c.timer != nil {
 		if c.timerAt <= due {
@@ -171,7 +172,7 @@ func (c *Coordinator) arm(due time.Duration) {
 	c.timer = c.clock.AfterFunc(max(0, due-c.clock.Now()), c.onTimer)
 }
 
-// onTimer sends the ops that have waited long enough.
+// onTimer resends the waiting ops that are due.
 func (c *Coordinator) onTimer() {
 	now := c.clock.Now()
 	c.mu.Lock()
@@ -180,10 +181,10 @@ func (c *Coordinator) onTimer() {
 	c.resend(func(p *chunkOp) bool { return p.due <= now })
 }
 
-// Wake sends all ops that wait, since something has changed that may help them.
+// Wake resends all waiting ops. Call it after any change that may let them succeed.
 func (c *Coordinator) Wake() { c.resend(func(*chunkOp) bool { return true }) }
 
-// resend sends the waiting ops that which selects.
+// resend sends the selected waiting ops.
 func (c *Coordinator) resend(which func(*chunkOp) bool) {
 	c.mu.Lock()
 	var ready opList
@@ -192,7 +193,7 @@ func (c *Coordinator) resend(which func(*chunkOp) bool) {
 		if which(p) {
 			c.waiting.remove(p)
 			p.place = unlisted
-			c.flying.Add(-1)
+			c.outstanding.Add(-1)
 			ready.push(p)
 		} else {
 			c.arm(p.due)
@@ -208,8 +209,8 @@ func (c *Coordinator) resend(which func(*chunkOp) bool) {
 	}
 }
 
-// Down says that the connection to a server is lost. The ops that it had may or may not
-// take effect; they are sent again.
+// Down reports that the connection to a node is lost. The ops in flight there may or may not take effect, and
+// are resent.
 func (c *Coordinator) Down(peer placement.NodeID) {
 	c.copies.setUp(peer, false, c.clock.Now())
 	for _, p := range c.claimAll(func(p *chunkOp) bool { return p.node == peer && !p.atReplica }) {
@@ -220,13 +221,13 @@ func (c *Coordinator) Down(peer placement.NodeID) {
 	c.calls.down(peer)
 }
 
-// Up says that there is a connection to a server.
+// Up reports a new connection to a node.
 func (c *Coordinator) Up(peer placement.NodeID) {
 	c.copies.setUp(peer, true, c.clock.Now())
 	c.Wake()
 }
 
-// claimAll removes and returns the ops in flight that which selects.
+// claimAll removes and returns the selected ops in flight.
 func (c *Coordinator) claimAll(which func(*chunkOp) bool) []*chunkOp {
 	var out []*chunkOp
 	for i := range c.shards {
@@ -247,18 +248,18 @@ func (c *Coordinator) claimAll(which func(*chunkOp) bool) []*chunkOp {
 	return out
 }
 
-// onTick counts a tick, and handles the ops whose time is up.
+// onTick advances the tick and handles the ops that have timed out.
 func (c *Coordinator) onTick() {
 	c.tick.Add(1)
 	c.sweep()
 	c.resend(func(p *chunkOp) bool { return c.tick.Load()-p.began >= ageMax })
 	c.ticking.Store(false)
-	if c.flying.Load() > 0 && c.ticking.CompareAndSwap(false, true) {
+	if c.outstanding.Load() > 0 && c.ticking.CompareAndSwap(false, true) {
 		c.clock.AfterFunc(c.times.Command/ageTicks, c.onTick)
 	}
 }
 
-// cancelRequest has what a server must be told to cancel an op that stays tracked.
+// cancelRequest holds the parameters for canceling an op that stays in flight.
 type cancelRequest struct {
 	id    placement.OpID
 	to    placement.NodeID
@@ -271,20 +272,20 @@ func (p *chunkOp) cancelRequest() cancelRequest {
 	return cancelRequest{p.ID, p.node, p.route().link, p.Key, p.atReplica}
 }
 
-// cancelAt has a server cancel an op. Whichever answer comes first counts: that to the
-// op or that to the cancellation.
+// cancelAt asks a node to cancel an op. The outcome is decided by the first reply, whether to the op or to
+// the cancellation.
 func (c *Coordinator) cancelAt(x cancelRequest) {
 	c.counts.cancels.Add(1)
 	if x.local {
-		c.localReplica().Cancel(x.id, x.key, func(wire.Status, placement.NodeID) {}) // Done comes, too
+		c.localReplica().Cancel(x.id, x.key, func(wire.Status, placement.NodeID) {}) // the result arrives through the op's Done
 	} else if !c.net.Send(x.to, &wire.Message{Kind: wire.Cancel, Op: x.id, Link: x.link, Key: x.key}) {
 		c.sendFailed(x.id, x.to)
 	}
 }
 
-// sweep ends the ops that have been with a server for too long. A write is cancelled
-// there first; if even that gets no answer, its outcome stays open. An op that this
-// node's replica has is detached.
+// sweep fails the ops that have been in flight for too long. A write is canceled first; if the cancellation
+// is not answered either, the write's outcome remains unknown. An op that this node's replica is still using
+// is detached.
 func (c *Coordinator) sweep() {
 	now := c.tick.Load()
 	var cancels []cancelRequest

@@ -7,29 +7,30 @@ import (
 	"petal/placement"
 )
 
-// routes says which servers have the chunks of a gmap's disks, as far as this node
-// knows. It is only a hint for the first attempt, since every member checks (R1).
+// routes maps the chunks of a gmap's disks to nodes, according to this node's cluster state. It is only a
+// hint for the first attempt, because every member validates the op (R1).
 type routes struct {
 	gmap  *placement.GMap
 	links []route          // by position
-	sole  placement.NodeID // has the only copy of everything; 0: none does
+	sole  placement.NodeID // the node that has the only copy of every link, or 0
 
-	slots map[placement.NodeID]int // how many members of the links each server is
+	slots map[placement.NodeID]int // number of link members on each node
 }
 
-// route is one link.
+// route describes the members of one link.
 type route struct {
 	link placement.LinkID
 	placement.Config
-	nodes  []placement.NodeID // by member; 0: nobody has that slot
-	copies int                // how many servers are members
-	data   []meta.ShardPlace  // of the data shards, if the link has parity
+	nodes  []placement.NodeID // indexed by Member; 0 for an empty slot
+	copies int                // number of distinct member nodes
+	data   []meta.ShardPlace  // places of the data shards, for a parity link
 }
 
-// head is the server that orders the link's writes.
+// head returns the node that orders the link's writes.
 func (r *route) head() placement.NodeID { return r.nodes[r.Head] }
 
-// holder returns the server that has a chunk if that is sealed, or 0.
+// holder returns the node that stores the chunk's data shard once the chunk is sealed, or 0 if the link has
+// no parity.
 func (r *route) holder(c placement.Chunk) placement.NodeID {
 	if len(r.data) == 0 {
 		return 0
@@ -37,36 +38,35 @@ func (r *route) holder(c placement.Chunk) placement.NodeID {
 	return r.data[c%placement.Chunk(len(r.data))].At.Server
 }
 
-// singleCopy reports whether only one server has the link, in sync or not, be it on one of
-// its bricks or, while it moves between them, on two.
+// singleCopy reports whether all members of the link, in sync or not, are on one node. That node has two
+// members while the link moves between its bricks.
 func (r *route) singleCopy() bool { return r.copies == 1 }
 
-// linkOf returns the link of a family's chunk.
 func (r *routes) linkOf(f placement.Family, c placement.Chunk) *route {
 	return &r.links[r.gmap.Table[placement.BucketOf(f, c)]]
 }
 
-// noRoute leads nowhere.
+// noRoute is the route of an op whose family is gone.
 var noRoute = &route{nodes: make([]placement.NodeID, 1)}
 
-// home is where a disk's data is. It changes when the disk goes on as its copy.
-type home struct {
+// location identifies where a disk's data is stored. It changes when the disk switches to its copy.
+type location struct {
 	family placement.Family
-	epoch  placement.Epoch // the disk's first one, by which operations name it
+	epoch  placement.Epoch // the disk's first epoch, which identifies it in operations
 	routes *routes
 }
 
-func (h *home) key(c placement.Chunk) placement.Key {
+func (h *location) key(c placement.Chunk) placement.Key {
 	return placement.Key{Family: h.family, Node: h.epoch, Chunk: c}
 }
 
-func (h *home) linkOf(c placement.Chunk) *route { return h.routes.linkOf(h.family, c) }
+func (h *location) linkOf(c placement.Chunk) *route { return h.routes.linkOf(h.family, c) }
 
-func (h *home) equal(o *home) bool {
+func (h *location) equal(o *location) bool {
 	return h.family == o.family && h.epoch == o.epoch && h.routes.equal(o.routes)
 }
 
-// newRoutes returns the routes of a gmap under a state.
+// newRoutes returns the routes of a gmap in a cluster state.
 func newRoutes(s *meta.State, g *placement.GMap) *routes {
 	links := make([]route, g.NumLinks)
 	for p := range links {
@@ -79,14 +79,14 @@ func newRoutes(s *meta.State, g *placement.GMap) *routes {
 	return routesOf(g, links)
 }
 
-// routesOf fills in what follows from the links' servers.
+// routesOf builds routes from the links and computes the derived fields.
 func routesOf(g *placement.GMap, links []route) *routes {
 	r := &routes{gmap: g, links: links, sole: links[0].head(), slots: map[placement.NodeID]int{}}
 	for i := range links {
 		l := &links[i]
-		for m, srv := range l.nodes {
-			r.slots[srv]++
-			if srv != 0 && !slices.Contains(l.nodes[:m], srv) {
+		for m, node := range l.nodes {
+			r.slots[node]++
+			if node != 0 && !slices.Contains(l.nodes[:m], node) {
 				l.copies++
 			}
 		}
@@ -97,50 +97,49 @@ func routesOf(g *placement.GMap, links []route) *routes {
 	return r
 }
 
-// headLinks are links that a server is the head of.
+// headLinks is a set of links that have the same head.
 type headLinks struct {
-	by    placement.NodeID
+	node  placement.NodeID
 	links placement.Positions
-	one   placement.LinkID // of them
+	one   placement.LinkID // any one of the links
 }
 
-// heads returns the servers that are heads, with what they lead: at once all that they do,
-// or one link after the other where servers of a release before 3 may be among them.
+// heads groups the links by their head. For a gmap that is not uniform it returns each link separately,
+// because its heads may run petal 0.1, which answers for one link per request.
 func (r *routes) heads() (all []headLinks) {
 	for p := range r.links {
 		by := r.links[p].head()
-		i := slices.IndexFunc(all, func(x headLinks) bool { return x.by == by && r.gmap.Uniform })
+		i := slices.IndexFunc(all, func(x headLinks) bool { return x.node == by && r.gmap.Uniform })
 		if i < 0 {
-			i, all = len(all), append(all, headLinks{by: by, one: r.links[p].link})
+			i, all = len(all), append(all, headLinks{node: by, one: r.links[p].link})
 		}
 		all[i].links.Add(uint32(p))
 	}
 	return all
 }
 
-// adjacent returns the head of a chunk, with that one link, and the last of the chunks in a row
-// that lie there, too, as far as one answer goes.
+// adjacent returns the link and head of chunk c, and the last of the consecutive chunks in the same link that
+// fit in one reply.
 func (r *routes) adjacent(f placement.Family, c, last placement.Chunk) ([]headLinks, placement.Chunk) {
 	l, to := r.linkOf(f, c), c
 	for to < last && to-c < 1<<querySteps[0]-1 && r.linkOf(f, to+1) == l {
 		to++
 	}
-	h := headLinks{by: l.head(), one: l.link}
+	h := headLinks{node: l.head(), one: l.link}
 	h.links.Add(l.link.Position)
 	return []headLinks{h}, to
 }
 
-// equal reports whether two routes are the same in every link.
 func (r *routes) equal(o *routes) bool {
 	return slices.EqualFunc(r.links, o.links, func(a, b route) bool {
 		return a.link == b.link && a.Config == b.Config && slices.Equal(a.nodes, b.nodes) && slices.Equal(a.data, b.data)
 	})
 }
 
-// inSyncAt reports whether a server is a member in sync.
+// inSyncAt reports whether a node has a member in sync.
 func (r *route) inSyncAt(id placement.NodeID) bool {
-	for i, srv := range r.nodes {
-		if srv == id && r.InSync.Has(placement.Member(i)) {
+	for i, node := range r.nodes {
+		if node == id && r.InSync.Has(placement.Member(i)) {
 			return true
 		}
 	}

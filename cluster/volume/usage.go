@@ -2,15 +2,15 @@ package volume
 
 import "petal/placement"
 
-// Used returns the bytes that the disk occupies, with its snapshots and clones and without its
-// further copies. That is an estimate from this server's share: links hold equal parts of a disk.
+// Used returns the bytes that one copy of the disk occupies, including its snapshots and clones. It
+// extrapolates from this node's links, because all links hold equal shares of a disk.
 func (v *Volume) Used() uint64 {
-	at := v.state.Load().home
+	at := v.state.Load().location
 	return v.c.stored(at.routes, at.family, 0)
 }
 
-// Stored returns the bytes that are stored at an epoch node of a family itself, without further
-// copies. That is an estimate from this server's share, as in Used. It asks no other server.
+// Stored returns the bytes that one copy of a single epoch occupies. Like Used, it is an estimate and asks no
+// other node.
 func (c *Coordinator) Stored(f placement.Family, n placement.Epoch) uint64 {
 	if r := c.volumes.routesOf(f); r != nil {
 		return c.stored(r, f, n)
@@ -18,7 +18,7 @@ func (c *Coordinator) Stored(f placement.Family, n placement.Epoch) uint64 {
 	return 0
 }
 
-// stored does it for the whole family if the node is 0.
+// stored implements Stored. If n is 0, it covers the whole family.
 func (c *Coordinator) stored(r *routes, f placement.Family, n placement.Epoch) uint64 {
 	h := c.localNode.Load()
 	if h == nil {

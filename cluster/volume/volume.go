@@ -12,60 +12,53 @@ import (
 	"petal/placement"
 )
 
-// Volume is a virtual disk in use at this node. It cuts commands at chunk edges,
-// computes the checksums, puts conflicting writes in order, and has each chunk's part
-// carried out by the servers that hold the chunk.
+// Volume is a disk in use on this node. It splits commands at chunk boundaries, computes checksums, orders
+// conflicting writes, and sends the op for each chunk to the nodes that hold the chunk.
 //
-//	Reserve  lend slab memory, cut at chunk edges
-//	Write    checksum per block -> block locks, in order of the calls
-//	         -> the head of the chunk's link -> done when all parts are
-//	Read     a copy that is in sync: this node's if it has one, or the one
-//	         that will answer first
+//	Reserve  lends slab memory, split at chunk boundaries
+//	Write    checksum per block -> block locks, in the order of the calls
+//	         -> the head of each chunk's link -> done when all ops are
+//	Read     from a copy in sync: this node's, or the one expected to answer first
 //
-// All methods may be called from any goroutine. What they promise about
-// order, durability and errors is what lun.Disk asks for; this is that Disk.
-// A write is linearized when it commits, a read when it is served. Every write
-// is atomic within each chunk and not across chunks: one that fails may have
-// been carried out in some chunks.
+// Volume implements lun.Disk, which documents the guarantees on order, durability and errors. All methods may
+// be called from any goroutine. A write is linearized when it commits, and a read when it is served. A write
+// is atomic within each chunk but not across chunks, so a failed write may have taken effect in some chunks.
 //
-// An op that fails for a passing reason is tried again until Times.Command after the
-// command began (R13), and then cancelled at the head (R12). Only then the command
-// ends: with ErrBusy if it is certain that the rest of it will never happen, else with
-// an error that leaves this open.
+// An op that fails for a transient reason is retried until Times.Command after the command started (R13), and
+// is then canceled at the head (R12). Only then does the command fail: with ErrBusy if its remaining ops are
+// certain never to take effect, and otherwise with an error that leaves the outcome unknown.
 //
-// Write-back is for chunks that only this node keeps. Where there are copies,
-// or the only one is elsewhere, every write is durable when it is acknowledged,
-// whatever WriteCache says: an initiator learns from the end of its session that
-// a cache is lost, and a server elsewhere may lose one without ending sessions
-// here.
+// Write-back caching applies only to chunks whose only copy is on this node. All other writes are durable
+// when they are acknowledged, regardless of WriteCache. The reason is that an initiator learns of a lost
+// cache only through the end of its session, and another node can lose its cache without ending the sessions
+// on this one.
 type Volume struct {
 	c         *Coordinator
 	id        meta.ID
 	blockSize int
-	snapshot  *meta.Disk // what it is of, if that is a snapshot
+	snapshot  *meta.Disk // set if the volume is a snapshot or a merge
 
 	state atomic.Pointer[volumeState]
 	locks blocklock.Table
 	ahead readahead
 
-	lazy     atomic.Bool // something may have been acknowledged before it was durable
+	lazy     atomic.Bool // some write may have been acknowledged before it was durable
 	commands commandCount
 	close    sync.Once
 }
 
-// volumeState is what may change while the disk is in use. A command goes by the state
-// at its beginning, but for the routes.
+// volumeState holds the properties that may change while the disk is in use. A command uses the state from
+// its start, except for the routes.
 type volumeState struct {
-	home
+	location
 	size      uint64 // bytes
 	readOnly  bool
 	writeBack bool
 	vver      uint64
-	revoked   uint64        // the vver that last took rights away from somebody
-	slowed    time.Duration // how long each write waits
+	revoked   uint64        // the last vver that revoked a host's access
+	slowed    time.Duration // delay added to each write
 }
 
-// newVolume returns the volume of disk d.
 func newVolume(c *Coordinator, d *meta.Disk, r *routes) *Volume {
 	v := &Volume{c: c, id: d.ID, blockSize: d.BlockSize}
 	v.commands.init()
@@ -73,22 +66,22 @@ func newVolume(c *Coordinator, d *meta.Disk, r *routes) *Volume {
 	return v
 }
 
-// update tells the volume what has been agreed about its disk: size, cache
-// mode, read-only. Commands admitted earlier end by the old
-// state, if the servers still take them.
+// update applies the disk's entry in a new cluster state. Commands that started earlier complete under the
+// old state, if the nodes still accept them.
 func (v *Volume) update(d *meta.Disk, r *routes) {
 	old := v.state.Swap(&volumeState{
-		home: home{d.Family, d.FirstEpoch, r}, size: d.Size, readOnly: d.ReadOnly || d.Replica, writeBack: d.WriteBack, vver: d.VVer, revoked: d.Revoked, slowed: d.Slowed,
+		location: location{d.Family, d.FirstEpoch, r}, size: d.Size, readOnly: d.ReadOnly || d.Replica,
+		writeBack: d.WriteBack, vver: d.VVer, revoked: d.Revoked, slowed: d.Slowed,
 	})
 	if old != nil && old.writeBack && !d.WriteBack {
-		v.c.flush(func(error) {}) // a failure shows at the next Flush
+		v.c.flush(func(error) {}) // the next Flush reports a failure
 	}
 }
 
-// Size is the disk's present size in bytes.
+// Size returns the disk's current size in bytes.
 func (v *Volume) Size() uint64 { return v.state.Load().size }
 
-// BlockSize is the logical block length in bytes. It never changes.
+// BlockSize returns the logical block length in bytes. It never changes.
 func (v *Volume) BlockSize() int { return v.blockSize }
 
 // WriteCache reports whether writes may be acknowledged before they are durable.
@@ -97,13 +90,13 @@ func (v *Volume) WriteCache() bool { return v.state.Load().writeBack }
 // ReadOnly reports whether writes are refused with syscall.EROFS.
 func (v *Volume) ReadOnly() bool { return v.state.Load().readOnly }
 
-// Flush makes everything durable that was acknowledged before the call.
+// Flush makes all writes durable that were acknowledged before the call.
 func (v *Volume) Flush(done func(error)) {
 	if !v.commands.begin() {
 		done(ErrClosed)
 		return
 	}
-	if !v.lazy.Load() { // the usual case: all that was acknowledged is durable
+	if !v.lazy.Load() { // the usual case: all acknowledged writes are durable
 		err := v.flushed()
 		v.commands.end()
 		done(err)
@@ -118,8 +111,8 @@ func (v *Volume) Flush(done func(error)) {
 	})
 }
 
-// flushed is the result of a flush when all is durable already: an error if a brick with
-// the only copy of a part of the disk has failed.
+// flushed returns the result of a flush that has nothing to write. That is an error if a brick with the only
+// copy of part of the disk has failed.
 func (v *Volume) flushed() error {
 	h, routes := v.c.localNode.Load(), v.state.Load().routes
 	if h == nil || routes.sole != v.c.self {
@@ -133,16 +126,15 @@ func (v *Volume) flushed() error {
 	return nil
 }
 
-// Close waits until every command in flight has ended and everything that was acknowledged is
-// durable. Commands that begin after the call of Close end with ErrClosed. Memory that is lent
-// stays valid until its Release.
+// Close waits until all commands in flight have completed and all acknowledged writes are durable. Commands
+// that start after Close is called fail with ErrClosed. Lent memory stays valid until its Release.
 func (v *Volume) Close(ctx context.Context) error {
 	v.shut()
 	if err := v.commands.wait(ctx); err != nil || !v.lazy.Load() {
 		return err
 	}
 	done := make(chan error, 1)
-	v.c.flush(func(error) { done <- nil }) // a failure was told by Flush, or nobody asked
+	v.c.flush(func(error) { done <- nil }) // reporting failures is left to Flush
 	select {
 	case err := <-done:
 		return err
@@ -154,8 +146,8 @@ func (v *Volume) Close(ctx context.Context) error {
 // shut refuses new commands.
 func (v *Volume) shut() { v.close.Do(v.commands.shut) }
 
-// check returns syscall.EINVAL unless n bytes at off are whole logical blocks
-// of the disk. It takes care of sizes up to 2^64-1.
+// check returns syscall.EINVAL unless the n bytes at off are whole logical blocks within the disk. It does
+// not overflow for sizes up to 2^64-1.
 func (v *Volume) check(st *volumeState, off, n uint64) error {
 	if bs := uint64(v.blockSize); off%bs != 0 || n%bs != 0 {
 		return syscall.EINVAL
@@ -180,25 +172,25 @@ type span struct {
 	from, to int
 }
 
-// spanAt returns the part of [off, off+n) that lies in off's chunk, n > 0.
+// spanAt returns the part of [off, off+n) that lies in the chunk containing off. n must be positive.
 func spanAt(off, n uint64) span {
 	from := off % placement.ChunkSize
-	n = min(n, placement.ChunkSize-from) // before adding: n may be up to 2^64-1
+	n = min(n, placement.ChunkSize-from) // clamp before adding, because n may be up to 2^64-1
 	return span{placement.Chunk(off / placement.ChunkSize), int(from), int(from + n)}
 }
 
 func (s span) bytes() int { return s.to - s.from }
 
-// first and count are the blocks that the span touches.
+// first and count describe the range of blocks that the span touches.
 func (s span) first() int { return s.from / placement.BlockSize }
 func (s span) count() int { return (s.to-1)/placement.BlockSize - s.first() + 1 }
 
 func (s span) mask() placement.Mask { return placement.Span(s.first(), s.count()) }
 
-// offset is where the span begins, in bytes of the disk.
+// offset returns the span's byte offset on the disk.
 func (s span) offset() uint64 { return uint64(s.chunk)*placement.ChunkSize + uint64(s.from) }
 
-// spansOf is the number of chunks that n > 0 bytes at off touch.
+// spansOf returns the number of chunks that n > 0 bytes at off touch.
 func spansOf(off, n uint64) uint64 {
 	return (off+(n-1))/placement.ChunkSize - off/placement.ChunkSize + 1
 }
@@ -233,7 +225,7 @@ func (f *commandCount) end() {
 
 func (f *commandCount) shut() { f.closed.Store(true) }
 
-// wait waits until nothing is in flight, after shut.
+// wait blocks until no command is in flight. It must follow shut.
 func (f *commandCount) wait(ctx context.Context) error {
 	for f.n.Load() != 0 {
 		select {

@@ -13,21 +13,21 @@ import (
 	"petal/placement"
 )
 
-// volumes are those in use, and where the chunks of all disks are.
+// volumes holds the open volumes and the routes of all disks.
 type volumes struct {
 	mu     sync.Mutex
-	now    atomic.Pointer[agreed] // that all here was brought up to; changed under mu
+	now    atomic.Pointer[routedState] // the last applied cluster state; written under mu
 	open   map[meta.ID]*Volume
 	closed bool
 }
 
-// agreed is an agreed state with the routes that follow from it.
-type agreed struct {
+// routedState is a cluster state with the routes derived from it.
+type routedState struct {
 	*meta.State
 	routes map[uint32]*routes // by gmap
 }
 
-// routesOf returns the routes of a family, nil if it is no more.
+// routesOf returns the routes of a family, or nil if the family is gone.
 func (vs *volumes) routesOf(id placement.Family) *routes {
 	now := vs.now.Load()
 	if f := now.Family(id); f != nil {
@@ -36,8 +36,8 @@ func (vs *volumes) routesOf(id placement.Family) *routes {
 	return nil
 }
 
-// Volume returns the volume of a disk, which lives as long as the disk does. s is
-// the latest state that the caller knows of.
+// Volume returns the volume of a disk, which stays open as long as the disk exists. s is the latest cluster
+// state that the caller has.
 func (c *Coordinator) Volume(s *meta.State, id meta.ID) (*Volume, error) {
 	vs := &c.volumes
 	vs.mu.Lock()
@@ -58,8 +58,8 @@ func (c *Coordinator) Volume(s *meta.State, id meta.ID) (*Volume, error) {
 	return vs.openDisk(c, s, d), nil
 }
 
-// Snapshot returns the volume of a snapshot, which lives as long as the snapshot does. It
-// can only be read. s is the state that the snapshot was found in.
+// Snapshot returns the read-only volume of a snapshot, which stays open as long as the snapshot exists. s is
+// the cluster state in which the caller found the snapshot.
 func (c *Coordinator) Snapshot(s *meta.State, x *meta.Snapshot) (*Volume, error) {
 	vs := &c.volumes
 	vs.mu.Lock()
@@ -79,8 +79,9 @@ func (c *Coordinator) Snapshot(s *meta.State, x *meta.Snapshot) (*Volume, error)
 	return v, nil
 }
 
-// Fold returns the volume by which a fold is done: it reads the child and writes into the node. It
-// lives as long as the fold is to be done. s is the state that the fold was found in.
+// Fold returns the volume through which a merge is performed: it reads from the child epoch and writes to the
+// parent. It stays open while the merge is pending. s is the cluster state in which the caller found the
+// merge.
 func (c *Coordinator) Fold(s *meta.State, x meta.Merge) (*Volume, error) {
 	vs := &c.volumes
 	vs.mu.Lock()
@@ -92,18 +93,18 @@ func (c *Coordinator) Fold(s *meta.State, x meta.Merge) (*Volume, error) {
 	case v != nil:
 		return v, nil
 	case s.Index() < vs.now.Load().Index():
-		return nil, ErrClosed // it may be done
+		return nil, ErrClosed // the merge may have completed since s
 	}
 	v := vs.openDisk(c, s, d)
 	v.snapshot = d
 	return v, nil
 }
 
-// openDisk makes the volume of a disk. mu is held.
+// openDisk creates the volume of a disk. mu is held.
 func (vs *volumes) openDisk(c *Coordinator, s *meta.State, d *meta.Disk) *Volume {
 	gmap := s.Family(d.Family).GMap
 	r := vs.now.Load().routes[gmap]
-	if r == nil { // s is newer than what Apply has been told
+	if r == nil { // s is newer than the last applied state
 		r = newRoutes(s, s.GMap(gmap))
 	}
 	v := newVolume(c, d, r)
@@ -111,12 +112,12 @@ func (vs *volumes) openDisk(c *Coordinator, s *meta.State, d *meta.Disk) *Volume
 	return v
 }
 
-// Apply brings the volumes up to a new agreed state. Those whose disk is gone
-// refuse new commands. What waits is tried again with the next Wake.
+// Apply updates the volumes to a new cluster state. Volumes whose disk is gone refuse new commands. Waiting
+// ops are retried at the next Wake.
 func (c *Coordinator) Apply(s *meta.State) {
 	var ids []placement.NodeID
-	for _, srv := range s.Nodes() {
-		ids = append(ids, srv.ID)
+	for _, node := range s.Nodes() {
+		ids = append(ids, node.ID)
 	}
 	c.copies.grow(ids)
 	vs := &c.volumes
@@ -154,8 +155,7 @@ func (c *Coordinator) Apply(s *meta.State) {
 	}
 }
 
-// reroute takes a new state and brings the routes up to it, and reports whether one has changed that
-// volumes may have.
+// reroute installs a new cluster state with its routes, and reports whether any existing routes have changed.
 func (vs *volumes) reroute(s *meta.State) (moved bool) {
 	before, kept := vs.now.Load().routes, map[uint32]*routes{}
 	for _, g := range s.GMaps() {
@@ -167,17 +167,16 @@ func (vs *volumes) reroute(s *meta.State) (moved bool) {
 		}
 		kept[g.ID] = r
 	}
-	vs.now.Store(&agreed{s, kept})
+	vs.now.Store(&routedState{s, kept})
 	return moved
 }
 
-// sorted are the ids of the open volumes in order, so that a simulation repeats.
+// sorted returns the IDs of the open volumes in order, which keeps simulations deterministic.
 func (vs *volumes) sorted() []meta.ID {
 	return slices.SortedFunc(maps.Keys(vs.open), func(a, b meta.ID) int { return slices.Compare(a[:], b[:]) })
 }
 
-// CloseVolumes closes all volumes, one after the other; there are no new ones. See
-// Volume.Close.
+// CloseVolumes closes all volumes in turn and prevents new ones from being opened. See Volume.Close.
 func (c *Coordinator) CloseVolumes(ctx context.Context) (first error) {
 	vs := &c.volumes
 	vs.mu.Lock()

@@ -10,25 +10,24 @@ import (
 	"petal/placement"
 )
 
-// maxTransfer is the greatest length of one Read or Reserve, in bytes. It
-// bounds the memory that one command takes. lun.MaxTransfer is the same.
+// maxTransfer is the maximum length of one Read or Reserve in bytes, which limits the memory of a command. It
+// equals lun.MaxTransfer.
 const maxTransfer = 32 << 20
 
-// writeOp is a command that writes: a loan from Reserve, then Write; or Zero
-// or CompareAndWrite. It is pooled.
+// writeOp is a command that writes: Reserve followed by Write, Zero, or CompareAndWrite. It is pooled.
 type writeOp struct {
 	v    *Volume
 	off  uint64
 	n    int
-	vec  [][]byte   // the memory that is lent
-	ops  []*chunkOp // a detached one is nil
+	vec  [][]byte   // the lent memory
+	ops  []*chunkOp // detached ops are nil
 	done func(error)
 	lent atomic.Bool
 
-	left atomic.Int32 // ops under way, plus one while start runs
+	left atomic.Int32 // unfinished ops, plus one while start runs
 	err  atomic.Pointer[error]
 
-	compareDone func(miscompare int, err error) // done of a compare and write
+	compareDone func(miscompare int, err error) // replaces done for CompareAndWrite
 }
 
 var writeOps = sync.Pool{New: func() any { return new(writeOp) }}
@@ -39,7 +38,6 @@ func (v *Volume) newWriteOp(off uint64, n int) *writeOp {
 	return op
 }
 
-// recycle frees the op with its parts.
 func (op *writeOp) recycle() {
 	for _, p := range op.ops {
 		if p != nil {
@@ -54,9 +52,8 @@ func (op *writeOp) recycle() {
 	writeOps.Put(op)
 }
 
-// Reserve lends memory for a write of n bytes at off, in whole 4 KiB blocks of
-// the slab so that nothing is copied later. It is given back by one of Write
-// and Release.
+// Reserve lends memory for a write of n bytes at off. The memory lies in whole 4 KiB slab blocks, so that it
+// never has to be copied. The caller must pass the loan to either Write or Release.
 func (v *Volume) Reserve(off uint64, n int) (vec [][]byte, loan any, err error) {
 	if n <= 0 || n > maxTransfer {
 		return nil, nil, syscall.EINVAL
@@ -80,14 +77,14 @@ func (v *Volume) Reserve(off uint64, n int) (vec [][]byte, loan any, err error) 
 	return op.vec, op, nil
 }
 
-// Write writes the data in loan and takes the loan over. With fua, or without
-// write cache, done(nil) means durable.
+// Write writes the data in loan and takes over the loan. If fua is set or the write cache is off, done(nil)
+// means that the data is durable.
 func (v *Volume) Write(loan any, fua bool, done func(error)) {
 	op := loan.(*writeOp)
 	op.endLoan()
 	op.done = done
 	st := v.state.Load()
-	err := v.checkWrite(st, op.off, uint64(op.n)) // it may have changed since Reserve
+	err := v.checkWrite(st, op.off, uint64(op.n)) // the state may have changed since Reserve
 	if err == nil && !v.commands.begin() {
 		err = ErrClosed
 	}
@@ -97,7 +94,7 @@ func (v *Volume) Write(loan any, fua bool, done func(error)) {
 		return
 	}
 	if st.slowed > 0 {
-		op.done = v.later(st.slowed, done)
+		op.done = v.delayed(st.slowed, done)
 	}
 	for _, p := range op.ops {
 		p.checksum()
@@ -105,8 +102,8 @@ func (v *Volume) Write(loan any, fua bool, done func(error)) {
 	op.start(st, st.writeBack && !fua)
 }
 
-// later has a write's answer wait. So its host sends fewer, and their order is what it was.
-func (v *Volume) later(wait time.Duration, done func(error)) func(error) {
+// delayed wraps done to delay a write's reply. That throttles the host without reordering its writes.
+func (v *Volume) delayed(wait time.Duration, done func(error)) func(error) {
 	return func(err error) {
 		if !v.commands.begin() {
 			done(err)
@@ -119,14 +116,13 @@ func (v *Volume) later(wait time.Duration, done func(error)) func(error) {
 	}
 }
 
-// endLoan takes the loan back. It panics if that has happened before.
+// endLoan takes the loan back. It panics if the loan has already ended.
 func (op *writeOp) endLoan() {
 	if !op.lent.CompareAndSwap(true, false) {
-		panic("cluster: loan given back twice")
+		panic("cluster: loan released twice")
 	}
 }
 
-// start begins all ops.
 func (op *writeOp) start(st *volumeState, lazy bool) {
 	op.left.Store(int32(len(op.ops)) + 1)
 	for i := range op.ops {
@@ -137,7 +133,7 @@ func (op *writeOp) start(st *volumeState, lazy bool) {
 
 func (op *writeOp) opDone(p *chunkOp, err error, detached bool) {
 	if err != nil {
-		first := err // so that err itself stays off the heap
+		first := err // the copy keeps err off the heap
 		op.err.CompareAndSwap(nil, &first)
 	}
 	if detached {
@@ -146,7 +142,7 @@ func (op *writeOp) opDone(p *chunkOp, err error, detached bool) {
 	op.partDone()
 }
 
-// partDone counts an op as done; the last one ends the command.
+// partDone counts an op as done, and completes the command after the last.
 func (op *writeOp) partDone() {
 	if op.left.Add(-1) != 0 {
 		return
@@ -165,7 +161,7 @@ func (op *writeOp) partDone() {
 	v.commands.end()
 }
 
-// Release gives back what Read or Reserve lent.
+// Release returns memory that Read or Reserve lent.
 func (v *Volume) Release(loan any) {
 	switch op := loan.(type) {
 	case *writeOp:
@@ -174,6 +170,6 @@ func (v *Volume) Release(loan any) {
 	case *readOp:
 		op.release()
 	default:
-		panic("cluster: Release of something that is no loan")
+		panic("cluster: Release called with a value that is not a loan")
 	}
 }

@@ -11,18 +11,17 @@ import (
 )
 
 const (
-	// zeroChunksMax is the greatest number of chunks that Zero handles as
-	// single ops. Beyond, it takes one lock for all and looks for data first.
+	// zeroChunksMax is the maximum number of chunks for which Zero simply sends an op per chunk. For a longer
+	// range it takes a single lock and first finds the chunks that hold data.
 	zeroChunksMax = 64
 
-	// zeroInFlight is how many ops a long Zero keeps going at once.
+	// zeroInFlight is the maximum number of concurrent ops of a longZero.
 	zeroInFlight = 32
 )
 
-// Zero makes n bytes at off read as zeros. Whole 4 KiB blocks among them give their space back,
-// whether unmap asks for that or not. Space is allocated only for blocks that are zeroed in
-// part. The time depends on how much of the range is allocated, not on its length. Zero is as
-// durable as Write.
+// Zero makes n bytes at off read as zeros. It frees whole 4 KiB blocks in the range, whether or not unmap is
+// set, and allocates space only for partly zeroed blocks. Its duration depends on how much of the range is
+// allocated, not on the length of the range. Zero has the same durability as Write.
 func (v *Volume) Zero(off, n uint64, unmap bool, done func(error)) {
 	st := v.state.Load()
 	err := v.checkWrite(st, off, n)
@@ -54,9 +53,8 @@ func (v *Volume) Zero(off, n uint64, unmap bool, done func(error)) {
 	op.start(st, st.writeBack)
 }
 
-// zeroParts cuts a span into its first block, if only part of that is in it,
-// its whole blocks, and its last block likewise: whole blocks need no look at
-// what is there. Parts may be empty.
+// zeroParts splits a span into a partial first block, whole blocks and a partial last block, because whole
+// blocks need no read-modify-write. Any part may be empty.
 func zeroParts(s span) (parts [3]span) {
 	const bs = placement.BlockSize
 	from, to := (s.from+bs-1)/bs*bs, s.to/bs*bs
@@ -66,39 +64,37 @@ func zeroParts(s span) (parts [3]span) {
 	return [3]span{{s.chunk, s.from, from}, {s.chunk, from, to}, {s.chunk, to, s.to}}
 }
 
-// longZero is a Zero of many chunks. It holds all of them locked and skips what
-// was never written: it asks one head after the other for chunks with data,
-// and zeroes them. If a head has moved meanwhile, it begins again, since the old head
-// may not have listed everything.
+// longZero is a Zero of many chunks. It locks the whole range and skips unallocated chunks: it asks each head
+// in turn for the chunks that hold data, and zeroes those. If a head has changed meanwhile, it starts over,
+// because the old head's list may be incomplete.
 //
-//	edges -> [ask head 0 -> zero what it has] ... -> [ask head n ...] -> done
+//	edges -> [ask head 0 -> zero its chunks] ... -> [ask head n ...] -> done
 //	              ^                                        |
 //	              '------------- routes changed -----------'
 type longZero struct {
 	v       *Volume
 	st      *volumeState
 	off, n  uint64
-	pastEnd bool // it trims what lies beyond the disk's end
+	pastEnd bool // the range lies beyond the disk's end
 	lazy    bool
 	done    func(error)
 	lock    *blocklock.Long
 	since   time.Duration
 
 	mu       sync.Mutex
-	running  bool   // a call of step is at work
-	steps    int    // calls of step since it last looked
-	inFlight int    // ops under way
-	queue    []span // to be zeroed
+	running  bool // a call of step is running
+	steps    int  // calls of step since the running one last checked
+	inFlight int
+	queue    []span // spans to be zeroed
 	asking   bool
 	err      error
 
 	first, last placement.Chunk // whole chunks
-	at          home            // as this pass knows it
-	heads       []headLinks     // that are yet to list what they have
-	from        placement.Chunk // where its next answer begins
+	at          location        // the disk's location at the start of this pass
+	heads       []headLinks     // heads that have not finished listing
+	from        placement.Chunk // first chunk of the next request to heads[0]
 }
 
-// zeroLong zeroes [off, off+n).
 func (v *Volume) zeroLong(st *volumeState, off, n uint64, beyond bool, done func(error)) {
 	z := &longZero{v: v, st: st, off: off, n: n, pastEnd: beyond, lazy: st.writeBack, done: done, since: v.c.clock.Now()}
 	first, last := placement.Chunk(off/placement.ChunkSize), placement.Chunk((off+(n-1))/placement.ChunkSize)
@@ -110,7 +106,7 @@ func (v *Volume) zeroLong(st *volumeState, off, n uint64, beyond bool, done func
 	})
 }
 
-// edges queues the first and the last chunk if the range covers only a part of them.
+// edges queues the first and the last chunk if the range covers only part of them.
 func (z *longZero) edges(first, last placement.Chunk) {
 	head := spanAt(z.off, z.n)
 	if head.bytes() < placement.ChunkSize {
@@ -134,15 +130,15 @@ func (z *longZero) add(s span) {
 
 // begin starts a pass over all heads.
 func (z *longZero) begin() {
-	z.at = z.v.state.Load().home
+	z.at = z.v.state.Load().location
 	z.heads, z.from = nil, z.first
-	if z.first <= z.last { // else there are only edges
+	if z.first <= z.last { // otherwise there are only edges
 		z.heads = z.at.routes.heads()
 	}
 }
 
-// step works until there is nothing to do but wait. If another call is at work, perhaps
-// one that this call comes from, it leaves the work to that.
+// step does all work that is currently possible. If another call of step is running, possibly further up the
+// stack, it leaves the work to that call.
 func (z *longZero) step() {
 	z.mu.Lock()
 	z.steps++
@@ -173,7 +169,7 @@ func (z *longZero) step() {
 	}
 }
 
-// next returns the next thing that can be done now, or nil. mu is held.
+// next returns the next action that can run now, or nil. mu is held.
 func (z *longZero) next() func() {
 	switch {
 	case z.err != nil || z.inFlight >= zeroInFlight:
@@ -191,7 +187,7 @@ func (z *longZero) next() func() {
 	return func() { z.v.c.listMapped(h, key, 0, z.last, 0, z.found) }
 }
 
-// found handles a head's answer.
+// found handles a head's reply.
 func (z *longZero) found(chunks []replica.MappedChunk, more bool, status wire.Status) {
 	z.mu.Lock()
 	if status != wire.OK {
@@ -209,15 +205,15 @@ func (z *longZero) found(chunks []replica.MappedChunk, more bool, status wire.St
 	} else {
 		z.heads, z.from = z.heads[1:], z.first
 	}
-	if len(z.heads) == 0 && !z.v.state.Load().home.equal(&z.at) {
+	if len(z.heads) == 0 && !z.v.state.Load().location.equal(&z.at) {
 		z.begin()
 	}
 	z.mu.Unlock()
 	z.step()
 }
 
-// retry asks again a little later, until the command's time is up. mu is held, and
-// released.
+// retry repeats the request after a delay, unless the command has timed out. The caller holds mu, and retry
+// releases it.
 func (z *longZero) retry(status wire.Status) {
 	c := z.v.c
 	alone := z.at.routes.sole == c.self
@@ -230,7 +226,7 @@ func (z *longZero) retry(status wire.Status) {
 	z.mu.Unlock()
 	c.clock.AfterFunc(retryMax, func() {
 		z.mu.Lock()
-		if !z.v.state.Load().home.equal(&z.at) {
+		if !z.v.state.Load().location.equal(&z.at) {
 			z.begin()
 		}
 		z.asking = false
@@ -246,7 +242,7 @@ func (z *longZero) opDone(p *chunkOp, err error, detached bool) {
 		z.err = err
 	}
 	if z.err == nil {
-		z.since = z.v.c.clock.Now() // there is progress
+		z.since = z.v.c.clock.Now() // progress restarts the timeout
 	}
 	z.mu.Unlock()
 	if !detached {
@@ -255,17 +251,16 @@ func (z *longZero) opDone(p *chunkOp, err error, detached bool) {
 	z.step()
 }
 
-// TrimBeyondEnd frees the space beyond the end of a disk that has been made smaller, so that the
-// disk reads as zeros there if it grows again. It may be repeated, and returns quickly when
-// there is nothing to free.
+// TrimBeyondEnd frees the space beyond the end of a disk that has been shrunk, so that the range reads as
+// zeros if the disk grows again. It may be repeated, and returns quickly if there is nothing to free.
 func (v *Volume) TrimBeyondEnd(done func(error)) {
 	st := v.state.Load()
 	if !v.commands.begin() {
 		done(ErrClosed)
 		return
 	}
-	if st.size == 0 { // 2^64 bytes at 0 have no length that fits
-		panic("cluster: a disk without size")
+	if st.size == 0 { // the length 2^64 would overflow
+		panic("cluster: disk has size 0")
 	}
 	v.zeroLong(st, st.size, -st.size, true, done)
 }

@@ -11,16 +11,16 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// A logical block is a register that can be written, read, and compared and
-// written. Every command on several blocks is one operation on each.
+// registerInput is an operation on one logical block, which is modeled as a register with read, write and
+// compare-and-write. A command on several blocks is a separate operation on each.
 
 type registerInput struct {
 	kind        byte // 'r', 'w', 'c'
 	block       int
-	value, want uint64 // want: of 'c'
+	value, want uint64 // want is used only by 'c'
 }
 
-// registerOutput is the value read, or whether the comparison held.
+// registerOutput is the value read, or the result of the comparison.
 type registerOutput struct {
 	value uint64
 	equal bool
@@ -59,8 +59,8 @@ var registerModel = porcupine.Model{
 	DescribeOperation: func(input, output any) string { return fmt.Sprintf("%+v -> %+v", input, output) },
 }
 
-// Linearize runs clients on few blocks at both sides of a chunk's edge and has
-// the history checked.
+// Linearize runs concurrent clients on a few blocks around a chunk boundary, and checks that the history is
+// linearizable.
 func Linearize(t *testing.T, v Disk, seed uint64, clients, steps int) {
 	const blocks = 12
 	base := uint64(65536) - 512*4 // 4 blocks in one chunk, 8 in the next
@@ -78,7 +78,7 @@ func Linearize(t *testing.T, v Disk, seed uint64, clients, steps int) {
 	for client := range clients {
 		wg.Go(func() {
 			r := rand.New(rand.NewPCG(seed, uint64(client)))
-			last := [blocks]uint64{} // what this client saw last: good guesses for compare
+			last := [blocks]uint64{} // the values that this client last saw, which are likely to compare equal
 			for range steps {
 				b := r.IntN(blocks)
 				off := base + uint64(b)*512

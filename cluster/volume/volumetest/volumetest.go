@@ -1,5 +1,5 @@
-// Package volumetest has what tests do with a disk by the methods that the device
-// server uses, and judges whether it is linearizable. Only tests import it.
+// Package volumetest helps tests to issue commands to a disk as the SCSI device server does, and checks that
+// the disk is linearizable. Only tests import it.
 package volumetest
 
 import (
@@ -8,7 +8,7 @@ import (
 	"slices"
 )
 
-// Disk is a volume, or what else serves commands like one.
+// Disk is a volume, or anything else that serves the same commands.
 type Disk interface {
 	Reserve(off uint64, n int) (vec [][]byte, loan any, err error)
 	Write(loan any, fua bool, done func(error))
@@ -37,7 +37,7 @@ func Write(v Disk, off uint64, data []byte, fua bool) <-chan error {
 	return ch
 }
 
-// ReadResult is how a read has ended.
+// ReadResult is the outcome of Read.
 type ReadResult struct {
 	Data []byte // a copy
 	Err  error
@@ -58,13 +58,13 @@ func Read(v Disk, off uint64, n int) <-chan ReadResult {
 	return ch
 }
 
-// CompareResult is how a compare and write has ended.
+// CompareResult is the outcome of CompareAndWrite.
 type CompareResult struct {
-	Miscompare int // offset of the first byte that differs; -1: written
+	Miscompare int // offset of the first byte that differs; -1 if the data was written
 	Err        error
 }
 
-// CompareAndWrite starts one and returns a channel with its result.
+// CompareAndWrite starts a compare-and-write and returns a channel with its result.
 func CompareAndWrite(v Disk, off uint64, compare, data []byte) <-chan CompareResult {
 	ch := make(chan CompareResult, 1)
 	v.CompareAndWrite(off, compare, data, func(m int, err error) { ch <- CompareResult{m, err} })
@@ -85,7 +85,7 @@ func Flush(v Disk) <-chan error {
 	return ch
 }
 
-// Pattern is n bytes that say which write they are from.
+// Pattern returns n bytes that identify the write with the given tag.
 func Pattern(tag uint64, n int) []byte {
 	b := make([]byte, n)
 	for i := 0; i+8 <= n; i += 8 {
@@ -94,7 +94,7 @@ func Pattern(tag uint64, n int) []byte {
 	return b
 }
 
-// Sector is a logical block with a value all over it.
+// Sector returns n bytes filled with value.
 func Sector(value uint64, n int) []byte {
 	b := make([]byte, n)
 	for i := 0; i < n; i += 8 {
@@ -103,7 +103,7 @@ func Sector(value uint64, n int) []byte {
 	return b
 }
 
-// SectorValue is the value of a logical block; ok is false if it is torn.
+// SectorValue returns the value that fills a logical block; ok is false if the block is torn.
 func SectorValue(b []byte) (value uint64, ok bool) {
 	value = binary.LittleEndian.Uint64(b)
 	for i := 8; i < len(b); i += 8 {
