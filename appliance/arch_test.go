@@ -76,7 +76,7 @@ appliance/api/server      > appliance/api, appliance/api/internal/protocol
 appliance/stream
 appliance/image           > appliance/stream
 appliance/health          > appliance/api, appliance/config, cluster/meta, cluster/meta/metapb, cluster/times, placement
-appliance/notify          > appliance/api, appliance/config, appliance/health
+appliance/notify          > cluster/job, appliance/api, appliance/config, appliance/health
 appliance/web             > appliance/api, appliance/config, appliance/health
 appliance/logging         > appliance/api, appliance/config
 appliance/keypair         > appliance/config
@@ -84,7 +84,7 @@ appliance/apierr          > cluster, cluster/meta, cluster/volume, appliance/api
 appliance/export          > cluster, cluster/meta, cluster/query, cluster/times, cluster/volume, placement, target, target/lun, appliance/config
 appliance/offline         > cluster, cluster/brick, cluster/meta, cluster/slab, cluster/times, journal/vfs, placement, appliance/api
                           > appliance/config, appliance/export, appliance/health, appliance/keypair, appliance/logging
-appliance/telemetry       > cluster, cluster/meta, cluster/query, placement, target, target/scsi, appliance/api, appliance/config
+appliance/telemetry       > cluster, cluster/job, cluster/meta, cluster/query, placement, target, target/scsi, appliance/api, appliance/config
                           > appliance/export, appliance/health, appliance/offline
 appliance/transfer        > cluster, cluster/job, cluster/meta, cluster/volume, placement, appliance/api, appliance/apierr, appliance/health
                           > appliance/stream, cluster/meta/metapb

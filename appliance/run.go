@@ -53,11 +53,13 @@ func Run(ctx context.Context, conf *config.Config, reload Reload, logTo io.Write
 	go feedWatchdog(ctx, func() { a.service.Status(ctx) })
 	ctx, cancel := context.WithCancel(ctx)
 	var background sync.WaitGroup
-	background.Go(func() { a.monitor.WatchGrowth(ctx) })
 	background.Go(func() { a.reloads(ctx, reload) })
-	background.Go(func() { transfer.Replicate(ctx, a.node, a.log) })
+	stopWhenDone := func(stop func()) { background.Go(func() { <-ctx.Done(); stop() }) }
+	stopWhenDone(a.monitor.WatchGrowth())
+	for _, j := range append(a.service.NotifyJobs(), transfer.ReplicationJob(a.node, a.log)) {
+		stopWhenDone(a.node.Jobs().Add(j))
+	}
 	a.node.WatchClocks()
-	background.Go(func() { a.service.Notify(ctx) })
 	defer func() { cancel(); background.Wait() }()
 	if err := a.wait(ctx); err != nil {
 		return err

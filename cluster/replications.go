@@ -32,7 +32,3 @@ func (n *Node) ReplicationToken(x *meta.Replication) (string, error) {
 	token, err := n.Trust.ring.decrypt(tokenOwner, x.Token)
 	return string(token), err
 }
-
-// Replicates reports whether this node runs the replications. Two nodes may briefly both do so, and send the
-// same data.
-func (n *Node) Replicates() bool { return n.isFirstUp(n.State()) }

@@ -40,11 +40,8 @@ func (a status) alertJob() job.Job {
 		Every: 5 * time.Second, Pause: 5 * time.Second, MaxPause: time.Minute, ReportAfter: time.Minute}
 }
 
-// Notify records alerts and sends them by webhook and mail until ctx ends.
-func (s *Service) Notify(ctx context.Context) {
-	defer s.status.node.Jobs().Add(s.alertJob())()
-	s.Notifier.Run(ctx)
-}
+// NotifyJobs returns the jobs that record alerts and send them by webhook and mail.
+func (s *Service) NotifyJobs() []job.Job { return []job.Job{s.alertJob(), s.Notifier.Job()} }
 
 // notifiedNode is the notify.Node of a running node.
 type notifiedNode struct{ a status }

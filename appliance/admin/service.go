@@ -74,7 +74,7 @@ type Service struct {
 	tokens
 	transfers
 
-	// Notifier sends events by webhook and mail. Notify runs it.
+	// Notifier sends events by webhook and mail.
 	Notifier *notify.Notifier
 }
 

@@ -26,7 +26,7 @@ type transfers struct{ *core }
 func (a transfers) Send(ctx context.Context, disk string, of api.Contents, to io.Writer) error {
 	if of == (api.Contents{}) && a.node.State().Supports(meta.TemporarySnapshots) {
 		return a.withSnapshot(ctx, disk, forExport, func(snapshot string) error {
-			return transfer.Send(ctx, a.node, disk, api.Contents{Snapshot: snapshot}, 0, false, to)
+			return transfer.Send(ctx, a.node, disk, api.Contents{Snapshot: snapshot}, 0, false, to, nil)
 		})
 	}
 	if of.Snapshot == "" {
@@ -34,7 +34,7 @@ func (a transfers) Send(ctx context.Context, disk string, of api.Contents, to io
 			Message: "disk " + disk + " cannot be sent without a snapshot, because it may change during the transfer",
 			Advice:  "create a snapshot and send it: `petal snapshot create " + disk + "`"}
 	}
-	return transfer.Send(ctx, a.node, disk, of, 0, false, to)
+	return transfer.Send(ctx, a.node, disk, of, 0, false, to, nil)
 }
 
 func (a transfers) Changes(ctx context.Context, disk string, of api.Contents, each func(api.Range) error) error {

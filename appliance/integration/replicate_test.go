@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -74,6 +75,9 @@ func TestReplicate(t *testing.T) {
 		}
 		arrives(name)
 	}
+	if out := well(there, "job", "list"); !strings.Contains(out, "no answer from n1 ") {
+		t.Errorf("the list of jobs does not name the node that is down:\n%s", out)
+	}
 	load.finish()
 	want := sum(there, "demo", "s1")
 	if strings.Contains(first.logOf(2), "petal-access") {
@@ -103,6 +107,12 @@ func TestReplicate(t *testing.T) {
 	well(there, "snapshot", "create", "demo,log", "--name", "s3")
 	eventually(t, healLimit, "it is said that s3 is refused", func() bool {
 		return strings.Contains(well(there, "replicate", "list"), `disk "copy": in use: it is no replica, or was taken over`)
+	})
+	eventually(t, healLimit, "n2 lists the failing job of the node that sends", func() bool {
+		list, err := api.NewClient(there).Jobs(ctx)
+		return err == nil && len(list.Silent) == 0 && slices.ContainsFunc(list.Jobs, func(j api.Job) bool {
+			return j.Name == "replication" && j.Node == "n1" && j.State == "failing" && strings.Contains(j.LastError, `disk "copy"`)
+		})
 	})
 	if block := make([]byte, 4096); disk.Read(ctx, 0, block) != nil || !bytes.Equal(block, blockOf("new")) {
 		t.Error("what was written after the takeover is gone")

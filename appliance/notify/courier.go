@@ -12,6 +12,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/config"
 	"petal/appliance/health"
+	"petal/cluster/job"
 )
 
 // The intervals of a courier. Those without a unit are multiples of notify.gather.
@@ -30,7 +31,7 @@ const (
 	skipAfter  = 200 // progress is recorded after this many events without an alert, before they leave the log
 )
 
-// courier sends to one receiver. Goroutines other than that of run use only ownFailure and works.
+// courier sends to one receiver. Goroutines other than that of look use only ownFailure and works.
 type courier struct {
 	receiver
 	node   Node
@@ -67,19 +68,8 @@ type quorumWatch struct {
 	tried    time.Time
 }
 
-func (c *courier) run(ctx context.Context) {
-	for {
-		c.look(ctx)
-		select {
-		case <-time.After(min(lookEvery, c.conf.Gather/2)):
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
-// look takes the step that is due, if any.
-func (c *courier) look(ctx context.Context) {
+// look is one attempt of the courier's job. It returns the result of a delivery, or job.ErrInterrupted if none was due.
+func (c *courier) look(t *job.Task) error {
 	conf := c.node.Config()
 	if c.works.Swap(false) || !reflect.DeepEqual(conf, c.conf) { // the cause of a failure may be gone
 		c.conf, c.changed, c.tried = conf, time.Time{}, time.Time{}
@@ -87,15 +77,21 @@ func (c *courier) look(ctx context.Context) {
 	if !c.set(conf) {
 		c.quorumWatch = quorumWatch{}
 		c.ownFailure.Store(nil)
-		return
+		t.Recovered()
+		return job.ErrInterrupted
 	}
 	v := c.node.View(c.name)
 	c.watchQuorum(v)
-	if len(c.own) > 0 && time.Since(c.tried) >= c.retryAfter(c.failures) {
-		c.sendOwn(ctx)
-	} else if v.Quorum && v.Agrees {
-		c.sendEvents(ctx, v)
+	if len(c.own) == 0 && v.Progress.Failures == 0 { // another node may have delivered the message
+		t.Recovered()
 	}
+	if len(c.own) > 0 && time.Since(c.tried) >= c.retryAfter(c.failures) {
+		return c.sendOwn(t.Context())
+	}
+	if v.Quorum && v.Agrees {
+		return c.sendEvents(t.Context(), v)
+	}
+	return job.ErrInterrupted
 }
 
 // retryAfter returns the pause after a number of consecutive failures.
@@ -125,15 +121,16 @@ func (c *courier) watchQuorum(v View) {
 	}
 }
 
-func (c *courier) sendOwn(ctx context.Context) {
+func (c *courier) sendOwn(ctx context.Context) error {
 	err := c.deliver(ctx, c.own, 0)
 	if c.tried = time.Now(); err != nil {
 		c.failures++
 		c.ownFailure.Store(new(err.Error()))
-		return
+		return err
 	}
 	c.own, c.failures = nil, 0
 	c.ownFailure.Store(nil)
+	return nil
 }
 
 func (c *courier) deliver(ctx context.Context, events []api.Event, missed uint64) error {
@@ -153,7 +150,7 @@ func (c *courier) deliver(ctx context.Context, events []api.Event, missed uint64
 
 // sendEvents takes the next step for the cluster's events. If the cluster refuses the step, the next look
 // starts over.
-func (c *courier) sendEvents(ctx context.Context, v View) {
+func (c *courier) sendEvents(ctx context.Context, v View) error {
 	p := v.Progress
 	next := func(to Progress) bool {
 		to.Turn = p.Turn + 1
@@ -162,7 +159,7 @@ func (c *courier) sendEvents(ctx context.Context, v View) {
 	}
 	if p.Turn == 0 { // a new receiver gets no past events
 		next(Progress{Through: v.LastEvent})
-		return
+		return job.ErrInterrupted
 	}
 	if p.Turn != c.turn {
 		c.turn, c.changed = p.Turn, time.Now()
@@ -177,13 +174,16 @@ func (c *courier) sendEvents(ctx context.Context, v View) {
 		}
 	case time.Since(c.since) < c.conf.Gather || time.Since(c.changed) < c.pause(v):
 	case next(Progress{Through: p.Through, Sender: v.Self, Sending: true, Failures: p.Failures, Failed: p.Failed}):
-		if err := c.deliver(ctx, c.pending, c.missed); err == nil {
+		err := c.deliver(ctx, c.pending, c.missed)
+		if err == nil {
 			c.sent = c.seen
 			next(Progress{Through: c.sent, Sender: v.Self})
 		} else if ctx.Err() == nil {
 			next(Progress{Through: p.Through, Sender: v.Self, Failures: p.Failures + 1, Failed: err.Error()})
 		}
+		return err
 	}
+	return job.ErrInterrupted
 }
 
 // pause returns how long a Progress must stay unchanged before this node takes the next turn.

@@ -14,6 +14,8 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/config"
+	"petal/cluster/job"
+	"petal/cluster/times"
 )
 
 // world is a cluster of three nodes and its webhook, in virtual time.
@@ -33,6 +35,7 @@ type testNode struct {
 	w        *world
 	id       uint32
 	notifier *Notifier
+	jobs     *job.Runner
 	stop     func()
 
 	conf                       config.Notify
@@ -126,12 +129,26 @@ func (n *testNode) start() {
 		}
 		return err
 	}
-	ctx, cancel := context.WithCancel(context.Background())
-	var running sync.WaitGroup
-	running.Go(func() { n.notifier.Run(ctx) })
-	n.stop = func() { cancel(); running.Wait() }
-	n.w.t.Cleanup(n.stop)
+	n.jobs = job.New(job.Config{Context: context.Background(), Clock: virtualClock{}, Wall: time.Now, Log: slog.New(slog.DiscardHandler),
+		Run: func(f func()) { f() }, Up: func(string) bool { return true }, Reports: noReports{t: n.w.t}})
+	n.stop = n.jobs.Add(n.notifier.Job())
+	n.w.t.Cleanup(func() { n.stop(); time.Sleep(lookEvery) }) // lets the coroutines that are about to start end
 }
+
+type virtualClock struct{}
+
+func (virtualClock) Now() time.Duration { return time.Duration(time.Now().UnixNano()) }
+
+func (virtualClock) AfterFunc(d time.Duration, f func()) times.Timer { return time.AfterFunc(d, f) }
+
+// noReports fails the test if the runner reports a failure, which would be another event to deliver.
+type noReports struct {
+	job.Reports
+	t *testing.T
+}
+
+func (noReports) Subjects(string) []string { return nil }
+func (r noReports) Begin(f job.Failure)    { r.t.Errorf("reported: %+v", f) }
 
 func (n *testNode) Config() (c config.Notify) {
 	n.w.do(func() { c = n.conf })
@@ -347,5 +364,34 @@ func TestTestEndsThePause(t *testing.T) {
 		w.nodes[1].notifier.Test(w.t.Context())
 		w.do(func() { w.got = nil })
 		w.after(10*time.Second, "4-4")
+	})
+}
+
+// TestJobStatus checks that the job is failing between failed deliveries, and on no node after one has delivered.
+func TestJobStatus(t *testing.T) {
+	inWorld(t, func(w *world) {
+		count := func() (failing, succeeded int) {
+			for _, n := range w.nodes[1:] {
+				s := n.jobs.Status()[0]
+				if s.State == job.Failing && s.LastError.Error() == "no" {
+					failing++
+				}
+				if !s.LastSuccess.IsZero() {
+					succeeded++
+				}
+			}
+			return failing, succeeded
+		}
+		w.each(func(n *testNode) { n.send = refuse })
+		w.log(1, trouble)
+		w.after(10*time.Minute, "")
+		if failing, succeeded := count(); failing < 2 || succeeded != 0 {
+			w.t.Errorf("while the webhook refuses: failing on %d nodes, succeeded on %d", failing, succeeded)
+		}
+		w.each(func(n *testNode) { n.send = nil })
+		time.Sleep(10 * time.Minute)
+		if failing, succeeded := count(); failing != 0 || succeeded != 1 {
+			w.t.Errorf("after the delivery: failing on %d nodes, succeeded on %d", failing, succeeded)
+		}
 	})
 }

@@ -20,6 +20,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/config"
+	"petal/cluster/job"
 )
 
 // Node is the node that a Notifier works for. Its methods are called concurrently, and only Agree
@@ -95,13 +96,15 @@ func New(node Node, outage time.Duration, log *slog.Logger) *Notifier {
 	return n
 }
 
-// Run sends messages until ctx ends.
-func (n *Notifier) Run(ctx context.Context) {
-	var all sync.WaitGroup
+// Job returns the job that sends the messages. It has no pause, because the nodes take turns and so share their
+// pauses through Progress. The runner never reports it: the report would be one more event that cannot be delivered.
+func (n *Notifier) Job() job.Job {
+	var items []job.Item
 	for _, c := range n.couriers {
-		all.Go(func() { c.run(ctx) })
+		items = append(items, job.Item{Subject: c.name, Name: "the notification by " + c.name, Run: c.look})
 	}
-	all.Wait()
+	return job.Job{Name: "notification", Local: true, Items: func() []job.Item { return items },
+		Every: min(lookEvery, n.node.Config().Gather/2), ReportAfter: job.Never}
 }
 
 // Outcomes returns an entry for each configured receiver. Its error is why the latest message could not be

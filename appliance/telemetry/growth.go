@@ -1,7 +1,6 @@
 package telemetry
 
 import (
-	"context"
 	"encoding/json"
 	"io"
 	"math"
@@ -14,6 +13,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/offline"
 	"petal/cluster"
+	"petal/cluster/job"
 )
 
 // growthFile, in the node's directory, stores the usage history of its bricks. Only forecasts depend on the
@@ -155,30 +155,35 @@ func (g *growthLog) read(r io.Reader, now time.Time) {
 	g.bricks = stored
 }
 
-// WatchGrowth samples the bricks until ctx ends.
-func (m *Monitor) WatchGrowth(ctx context.Context) {
+// WatchGrowth starts the job that samples the bricks. The function stop ends it, and saves the samples.
+func (m *Monitor) WatchGrowth() (stop func()) {
 	path := filepath.Join(m.Config().Node.Dir, growthFile)
 	if f, err := os.Open(path); err == nil {
 		m.growth.read(f, time.Now())
 		f.Close()
 	}
-	store := func() {
+	saved := time.Now()
+	save := func() error {
 		if h := m.growth.histories(); len(h) > 0 {
-			if err := offline.ReplaceJSON(path, h); err != nil {
-				m.Log.Warn("cannot save the usage history of the bricks", "err", err)
-			}
+			return offline.ReplaceJSON(path, h)
 		}
+		return nil
 	}
-	defer store()
-	sample, save := time.NewTicker(growthEvery), time.NewTicker(growthStored)
-	for {
-		select {
-		case <-sample.C:
-			m.growth.sample(m.Node.Status().Bricks, time.Now())
-		case <-save.C:
-			store()
-		case <-ctx.Done():
-			return
+	sample := func(t *job.Task) error {
+		m.growth.sample(m.Node.Status().Bricks, time.Now())
+		if time.Since(saved) < growthStored && t.LastError() == nil {
+			return nil
+		}
+		saved = time.Now()
+		return save()
+	}
+	items := []job.Item{{Subject: "history", Name: "the recording of the bricks' usage", Run: sample}}
+	remove := m.Node.Jobs().Add(job.Job{Name: "forecast", Local: true, Items: func() []job.Item { return items },
+		Every: growthEvery, ReportAfter: growthStored})
+	return func() {
+		remove()
+		if err := save(); err != nil {
+			m.Log.Warn("cannot save the usage history of the bricks", "err", err)
 		}
 	}
 }

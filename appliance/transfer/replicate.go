@@ -15,115 +15,62 @@ import (
 	"petal/appliance/apierr"
 	"petal/appliance/health"
 	"petal/cluster"
+	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/phrase"
 )
 
-// replicator keeps replicas in other clusters up to date while this node is responsible for replication. It
-// reads what to send from the cluster state and asks the other cluster what has arrived, so any node can
-// continue its work.
+// A transfer fails if the other cluster accepts no data for replicateTimeout.
+const replicateTimeout = 5 * time.Minute
+
+// replicator keeps replicas in other clusters up to date. It reads what to send from the cluster state and asks the
+// other cluster what has arrived, so any node can continue its work.
 type replicator struct {
 	node *cluster.Node
 	log  *slog.Logger
-	jobs map[meta.ID]*replicateJob // by the first disk
 }
 
-// replicateJob is one attempt to send a cut, the snapshots of a replication's disks from one moment.
-type replicateJob struct {
-	*meta.Replication // as at the start of the job
-	stop              context.CancelFunc
-	ended             chan struct{}
-
-	// These are valid after ended is closed.
-	err    error
-	next   time.Time // time of the next attempt
-	latest meta.ID   // the latest cut at the start; a newer one ends the pause
+// ReplicationJob returns the job that sends snapshots to other clusters. It records failures with the replication,
+// where nodes of petal 0.2 also find them, so the runner must not report them again.
+func ReplicationJob(node *cluster.Node, log *slog.Logger) job.Job {
+	return job.Job{Name: "replication", Items: replicator{node, log}.items, Every: time.Second,
+		Pause: 5 * time.Second, MaxPause: 10 * time.Minute, ReportAfter: job.Never}
 }
 
-// The replicator polls the state every replicatePoll. The pause after a failure doubles from replicatePause
-// to replicateMaxPause. A transfer fails if the other cluster accepts no data for replicateTimeout.
-const (
-	replicatePoll     = time.Second
-	replicatePause    = 5 * time.Second
-	replicateMaxPause = 10 * time.Minute
-	replicateTimeout  = 5 * time.Minute
-)
-
-// Replicate sends snapshots to other clusters until ctx ends. Every node runs it, and one is active at a
-// time.
-func Replicate(ctx context.Context, node *cluster.Node, log *slog.Logger) {
-	r := &replicator{node: node, log: log, jobs: map[meta.ID]*replicateJob{}}
-	ticker := time.NewTicker(replicatePoll)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ticker.C:
-			r.poll(ctx)
-		case <-ctx.Done():
-			for _, j := range r.jobs {
-				<-j.ended
-			}
-			return
-		}
-	}
-}
-
-// poll starts the jobs that are due, and stops those whose replication has changed or was removed.
-func (r *replicator) poll(ctx context.Context) {
-	state, mine := r.node.State(), r.node.Replicates()
-	for id, j := range r.jobs {
-		if x := state.Replication(id); !mine || x == nil || !j.isFor(x) {
-			j.stop()
-			<-j.ended
-			delete(r.jobs, id)
-		}
-	}
-	if !mine {
-		return
-	}
+// items lists the replications. A change of the settings interrupts a transfer, and a newer cut ends the pause after
+// a failure.
+func (r replicator) items() (items []job.Item) {
+	state := r.node.State()
 	for _, x := range state.Replications() {
-		cut := LatestCut(state, x.Disks)
-		if cut == nil || cut[0].Cut == x.Sent {
-			continue
+		subject := fmt.Sprintf("replication/%x", x.Disks[0])
+		item := job.Item{Subject: subject, Lane: subject, Key: settingsOf(x), Idle: true,
+			Name: "the replication of " + phrase.Named("disk", health.DiskNames(state, x.Disks)),
+			Run:  func(t *job.Task) error { return r.run(t, x) }}
+		if cut := unsentCut(state, x); cut != nil {
+			item.Idle, item.Version = false, cut[0].Cut
 		}
-		last := r.jobs[x.Disks[0]]
-		if last != nil && !last.isDue(cut[0].Cut) {
-			continue
-		}
-		j := &replicateJob{Replication: x, ended: make(chan struct{}), latest: cut[0].Cut}
-		if before := cutsOf(state, x.Disks, x.Sending); before != nil && (last == nil || last.canResume()) {
-			cut = before
-		}
-		r.jobs[x.Disks[0]] = j
-		var job context.Context
-		job, j.stop = context.WithCancel(ctx)
-		go func() {
-			defer close(j.ended)
-			defer j.stop()
-			j.run(job, r.node, r.log, cut)
-		}()
+		items = append(items, item)
 	}
+	return items
 }
 
-// isFor reports whether the job still matches the settings of a replication.
-func (j *replicateJob) isFor(x *meta.Replication) bool {
-	return slices.Equal(j.Disks, x.Disks) && slices.Equal(j.Names, x.Names) && slices.Equal(j.To, x.To) &&
-		slices.Equal(j.Token, x.Token) && j.Keep == x.Keep && j.Scheme == x.Scheme
+// settingsOf returns the settings of a replication as a comparable value.
+func settingsOf(x *meta.Replication) string {
+	return fmt.Sprintf("%x %q %q %x %d %q", x.Disks, x.Names, x.To, x.Token, x.Keep, x.Scheme)
 }
 
-// isDue reports whether the job has ended and another attempt is due. A newer cut makes it due immediately.
-func (j *replicateJob) isDue(latest meta.ID) bool {
-	select {
-	case <-j.ended:
-		return j.err == nil || latest != j.latest || !time.Now().Before(j.next)
-	default:
-		return false
+// unsentCut returns the latest snapshots of a replication's disks from one moment, or nil if they have been sent.
+func unsentCut(s *meta.State, x *meta.Replication) []*meta.Snapshot {
+	if cut := LatestCut(s, x.Disks); cut != nil && cut[0].Cut != x.Sent {
+		return cut
 	}
+	return nil
 }
 
-// canResume reports whether the next attempt should send the same cut, because the other cluster has not
+// canResume reports whether the attempt after err should send the same cut, because the other cluster has not
 // refused it.
-func (j *replicateJob) canResume() bool {
-	kind := errorKind(j.err)
+func canResume(err error) bool {
+	kind := errorKind(err)
 	return kind == "" || kind == api.Unreachable || kind == api.Unavailable
 }
 
@@ -140,47 +87,59 @@ func cutsOf(s *meta.State, disks []meta.ID, cut meta.ID) (out []*meta.Snapshot) 
 }
 
 // run sends one cut, and records the outcome in the cluster state.
-func (j *replicateJob) run(ctx context.Context, node *cluster.Node, log *slog.Logger, cut []*meta.Snapshot) {
-	now := j.Replicated
+func (r replicator) run(t *job.Task, listed *meta.Replication) error {
+	ctx, state := t.Context(), r.node.State()
+	x := state.Replication(listed.Disks[0])
+	if x == nil || settingsOf(x) != settingsOf(listed) {
+		return job.ErrInterrupted
+	}
+	cut := unsentCut(state, x)
+	if cut == nil {
+		return job.ErrInterrupted
+	}
+	if begun := cutsOf(state, x.Disks, x.Sending); begun != nil && canResume(t.LastError()) {
+		cut = begun
+	}
+	now := x.Replicated
 	if now.Sending != cut[0].Cut { // record it first, so that retention keeps the snapshots
 		now.Sending = cut[0].Cut
-		if j.err = node.Submit(ctx, j.Replication.Note(now)); j.err != nil {
-			return
-		}
-	}
-	if j.err = j.send(ctx, node, cut); ctx.Err() != nil {
-		return // another node continues
-	}
-	if j.err == nil {
-		now = meta.Replicated{Sent: cut[0].Cut, SentAt: time.Now()}
-		log.Info("replicated", "disks", j.Names, "snapshot", cut[0].Name, "to", j.To)
-	} else {
-		now.Failed, now.Advice, now.Failures = j.err.Error(), meta.HintOf(j.err), now.Failures+1
-		if now.Since.IsZero() {
-			now.Since = time.Now()
-		}
-		pause := min(replicatePause<<min(now.Failures-1, 16), replicateMaxPause)
-		j.next = time.Now().Add(pause)
-		log.Warn("not replicated; trying again", "disks", j.Names, "snapshot", cut[0].Name, "to", j.To, "pause", pause, "error", j.err)
-	}
-	if err := node.Submit(ctx, j.Replication.Note(now)); err != nil {
-		j.err = cmp.Or(j.err, err)
-	}
-}
-
-// send sends all snapshots of a cut, and then deletes the surplus snapshots of the replicas.
-func (j *replicateJob) send(ctx context.Context, node *cluster.Node, cut []*meta.Snapshot) error {
-	remote, err := connect(ctx, node, j.Replication)
-	if err != nil {
-		return err
-	}
-	for i, x := range cut {
-		if err := sendSnapshot(ctx, node, remote, x, j.Names[i], j.Scheme); err != nil {
+		if err := r.node.Submit(ctx, x.Note(now)); err != nil {
 			return err
 		}
 	}
-	for i, name := range j.Names {
-		if err := pruneReplica(ctx, remote, name, j.Keep, ContentsID(cut[i])); err != nil {
+	err := r.send(t, x, cut)
+	switch {
+	case ctx.Err() != nil:
+		return job.ErrInterrupted // another node continues
+	case err == nil:
+		now = meta.Replicated{Sent: cut[0].Cut, SentAt: time.Now()}
+		r.log.Info("replicated", "disks", x.Names, "snapshot", cut[0].Name, "to", x.To)
+	default:
+		now.Failed, now.Advice, now.Failures = err.Error(), meta.HintOf(err), now.Failures+1
+		if now.Since.IsZero() {
+			now.Since = time.Now()
+		}
+		r.log.Warn("not replicated; trying again", "disks", x.Names, "snapshot", cut[0].Name, "to", x.To, "error", err)
+	}
+	return cmp.Or(err, r.node.Submit(ctx, x.Note(now)))
+}
+
+// send sends all snapshots of a cut, and then deletes the surplus snapshots of the replicas.
+func (r replicator) send(t *job.Task, x *meta.Replication, cut []*meta.Snapshot) error {
+	ctx := t.Context()
+	remote, err := connect(ctx, r.node, x)
+	if err != nil {
+		return err
+	}
+	for i, snapshot := range cut {
+		// Each disk is an equal part of the whole.
+		progress := func(offset uint64) { t.Progress(uint64(i)*snapshot.Size+offset, uint64(len(cut))*snapshot.Size) }
+		if err := sendSnapshot(ctx, r.node, remote, snapshot, x.Names[i], x.Scheme, progress); err != nil {
+			return err
+		}
+	}
+	for i, name := range x.Names {
+		if err := pruneReplica(ctx, remote, name, x.Keep, ContentsID(cut[i])); err != nil {
 			return err
 		}
 	}
@@ -209,7 +168,7 @@ func connect(ctx context.Context, node *cluster.Node, x *meta.Replication) (*api
 
 // sendSnapshot updates a replica to snapshot x. It sends the changes since the latest common snapshot, or all
 // data if the replica does not exist.
-func sendSnapshot(ctx context.Context, node *cluster.Node, remote *api.Client, x *meta.Snapshot, name, scheme string) error {
+func sendSnapshot(ctx context.Context, node *cluster.Node, remote *api.Client, x *meta.Snapshot, name, scheme string, progress func(uint64)) error {
 	state := node.State()
 	d := state.DiskByID(x.Disk)
 	if d == nil {
@@ -238,7 +197,10 @@ func sendSnapshot(ctx context.Context, node *cluster.Node, remote *api.Client, x
 	if err != nil {
 		return err
 	}
-	return explainUsedName(pipe(ctx, node, remote, d.Name, name, scheme, of, from.Offset), has, x)
+	send := func(ctx context.Context, w io.Writer) error {
+		return Send(ctx, node, d.Name, of, from.Offset, true, w, progress)
+	}
+	return explainUsedName(pipe(ctx, remote, name, scheme, send), has, x)
 }
 
 // hasReplica reports whether the other cluster has the replica. It fails if the name belongs to an ordinary
@@ -281,15 +243,15 @@ func baseOf(s *meta.State, x *meta.Snapshot, list []api.Snapshot) *meta.Snapshot
 // errRemoteComplete stops a stream when the other cluster needs no more of it.
 var errRemoteComplete error = &api.Error{Kind: api.Exists, Message: "the other cluster already has the snapshot"}
 
-// pipe streams a snapshot to the other cluster, beginning at offset from.
-func pipe(ctx context.Context, node *cluster.Node, remote *api.Client, disk, name, scheme string, of api.Contents, from uint64) error {
+// pipe passes the stream that send writes to a replica in the other cluster.
+func pipe(ctx context.Context, remote *api.Client, name, scheme string, send func(context.Context, io.Writer) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	r, w := io.Pipe()
 	var all sync.WaitGroup
 	var failed error
 	all.Go(func() {
-		failed = Send(ctx, node, disk, of, from, true, w)
+		failed = send(ctx, w)
 		w.CloseWithError(failed)
 	})
 	silent := time.AfterFunc(replicateTimeout, func() {

@@ -36,8 +36,9 @@ func ContentsID(x *meta.Snapshot) string {
 }
 
 // Send writes a stream of a snapshot, or of its changes since another one, beginning at offset from.
-// of.Snapshot must be set. With secrets, the stream includes the disk's CHAP accounts.
-func Send(ctx context.Context, node *cluster.Node, disk string, of api.Contents, from uint64, secrets bool, to io.Writer) error {
+// of.Snapshot must be set. With secrets, the stream includes the disk's CHAP accounts. progress, if not nil,
+// receives the offsets that are being read; it is called concurrently.
+func Send(ctx context.Context, node *cluster.Node, disk string, of api.Contents, from uint64, secrets bool, to io.Writer, progress func(uint64)) error {
 	c, err := openContents(node, disk, of)
 	if err != nil {
 		return err
@@ -52,7 +53,12 @@ func Send(ctx context.Context, node *cluster.Node, disk string, of api.Contents,
 	if err != nil {
 		return err
 	}
-	pack := func(batch []api.Range) (*stream.Packed, error) { return c.pack(ctx, batch) }
+	pack := func(batch []api.Range) (*stream.Packed, error) {
+		if progress != nil && len(batch) > 0 {
+			progress(batch[0].Offset)
+		}
+		return c.pack(ctx, batch)
+	}
 	err = inOrder(ctx, framesAhead, batches(c.changed(ctx, from)), pack, func(p *stream.Packed) error {
 		if p == nil {
 			return nil

@@ -18,6 +18,7 @@ package job
 import (
 	"context"
 	"errors"
+	"math"
 	"syscall"
 	"time"
 )
@@ -49,6 +50,9 @@ type Job struct {
 	// Gone completes the sentence that ends the report of an item that is no longer listed, such as "no longer exists".
 	Gone string
 }
+
+// Never is the ReportAfter of a job that records its failures in the cluster state by itself.
+const Never time.Duration = math.MaxInt64
 
 // Item is one thing that a job works on.
 type Item struct {

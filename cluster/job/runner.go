@@ -169,6 +169,9 @@ func (r *Runner) runs(e *entry) bool {
 
 // update replaces the items of a job with those that it has listed. The caller holds mu.
 func (r *Runner) update(e *entry, listed []Item) {
+	if !slices.ContainsFunc(e.items, (*item).pending) {
+		e.finished = 0
+	}
 	unlisted := make(map[identity]*item, len(e.items))
 	for _, it := range e.items {
 		unlisted[identity{e, it.Subject, it.Key}] = it
@@ -197,9 +200,6 @@ func (r *Runner) update(e *entry, listed []Item) {
 		if it.queued = false; it.cancel != nil {
 			it.cancel()
 		}
-	}
-	if !slices.ContainsFunc(e.items, (*item).pending) {
-		e.finished = 0
 	}
 }
 

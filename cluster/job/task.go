@@ -195,6 +195,13 @@ func (t *Task) Progress(done, total uint64) {
 	t.item.done, t.item.total = done, total
 }
 
+// LastError returns why the item's previous attempt has failed, or nil if the item is not failing.
+func (t *Task) LastError() error {
+	t.r.mu.Lock()
+	defer t.r.mu.Unlock()
+	return t.item.err
+}
+
 // Recovered forgets the item's earlier failures. A long attempt calls it when it is clear that their cause is gone.
 func (t *Task) Recovered() {
 	t.r.mu.Lock()
