@@ -6,13 +6,13 @@ import (
 	"petal/journal/record"
 )
 
-// MaxAppendAll is the most data blocks that the records of one AppendAll may have. It is 1 MiB and
-// another 64 KiB, so that 1 MiB fits that does not begin on a multiple of 64 KiB.
+// MaxAppendAll is the maximum total number of data blocks in one AppendAll. It is 1 MiB plus 64 KiB, which
+// leaves room for a 1 MiB write that is not aligned to 64 KiB.
 const MaxAppendAll = 272
 
-// Fits reports whether AppendAll takes these records. They may have at most MaxAppendAll data
-// blocks, there may be at most 4,096 of them, their heads must fit into one group, and all must fit
-// into a segment of this journal.
+// Fits reports whether AppendAll accepts these records. There may be at most 4,096 records with at most
+// MaxAppendAll data blocks in total. Their Head bytes must fit in one group, and the group must fit in a
+// segment.
 func (j *Journal) Fits(rs []*Record) bool {
 	bytes, blocks := record.HeaderSize, 0
 	for _, r := range rs {
@@ -23,13 +23,13 @@ func (j *Journal) Fits(rs []*Record) bool {
 		int64(record.HeaderBlocks(bytes)+blocks)*BlockSize <= j.MaxRecord()
 }
 
-// AppendAll appends records that are atomic: after a crash, recovery finds all of them or none.
-// They get consecutive LSNs. Each has its Done called. If one of them is not Lazy, none counts as
-// Lazy. AppendAll panics in the same cases as Append, and if the records do not fit (Fits). It
-// keeps the records but not the slice.
+// AppendAll appends records atomically: after a crash, recovery finds all of them or none. The records get
+// consecutive LSNs, and Done is called for each. They are treated as Lazy only if all of them are Lazy.
+// AppendAll panics in the same cases as Append, and if Fits is false. It retains the records but not the
+// slice.
 func (j *Journal) AppendAll(rs []*Record) {
 	if !j.Fits(rs) {
-		panic(fmt.Sprintf("journal: %d records are too much to be one", len(rs)))
+		panic(fmt.Sprintf("journal: %d records are too large for one atomic append", len(rs)))
 	}
 	for i, r := range rs {
 		j.check(r)
@@ -48,7 +48,7 @@ func (j *Journal) AppendAll(rs []*Record) {
 		j.enqueue(r)
 		j.waiting.Add(r.diskBytes())
 	}
-	for _, r := range rs { // after all are queued, because the committer must take them together
+	for _, r := range rs { // Schedule only after all are queued, because the committer must take them together.
 		wake = j.schedule(r, r.diskBytes()) || wake
 	}
 	j.mu.Unlock()
@@ -57,7 +57,6 @@ func (j *Journal) AppendAll(rs []*Record) {
 	}
 }
 
-// flags returns the flags of the record's frame.
 func (r *Record) flags() uint16 {
 	if r.withNext {
 		return record.WithNext

@@ -8,36 +8,34 @@ import (
 	"petal/journal/vfs"
 )
 
-// committer is the state of the caller of commitOne. That is the goroutine run, or the owner of a
-// Manual journal. Nothing in it is shared.
+// committer is the private state of the goroutine that calls commitOne: run, or the owner of a Manual
+// journal.
 type committer struct {
 	head, tail *Record  // taken from the queue, in order
-	active     *segment // where groups go; nil before the first
+	active     *segment // receives the groups; nil before the first segment
 	builder    record.Builder
-	header     []byte   // memory of header blocks
-	vec        [][]byte // of the write
+	header     []byte   // buffer for header blocks
+	vec        [][]byte // I/O vector of the current write
 }
 
-// groupBlocks limits the data of one group, so that in a full queue the first record does not wait
-// for a long write. With this limit the vector of a group never has more parts than one system call
-// takes. It has room for 1 MiB that begins anywhere in a chunk of 64 KiB, which is the most that
-// owners append with one AppendAll.
+// groupBlocks limits the data in one group, so that the first record of a full queue does not wait for a long
+// write. It also keeps a group's I/O vector within the limit of one system call. It has room for 1 MiB
+// starting anywhere in a 64 KiB chunk, which is the largest AppendAll that owners use.
 const groupBlocks = MaxAppendAll
 
 var _ = [record.MaxGroupBlocks - groupBlocks]struct{}{}
 var _ = [groupBlocks - record.MaxBlocks + 1]struct{}{} // any record fits
 
-// outcome says what a call of commitOne did.
+// outcome is the result of commitOne.
 type outcome int
 
 const (
 	idle    outcome = iota // nothing to write
 	wrote                  // wrote a group, or called Done of records that failed
-	starved                // records wait for a segment
+	starved                // records are waiting for a segment
 )
 
-// run is the committer's goroutine. It ends after Close, when everything has been written that
-// could be.
+// run is the committer's goroutine. It returns after Close, once it has written everything that it can.
 func (j *Journal) run() {
 	for {
 		did := j.commitOne(false)
@@ -59,9 +57,8 @@ func (j *Journal) run() {
 	}
 }
 
-// Commit writes one group of the queued records, lazy or not. It reports whether it has written or
-// failed any record. It is for Manual journals, and must be called from one goroutine at a time. In
-// other journals it does nothing.
+// Commit writes one group of queued records, including Lazy ones, and reports whether any record was written
+// or failed. It must not be called concurrently. It does nothing unless the journal is Manual.
 func (j *Journal) Commit() bool {
 	if !j.opts.Manual {
 		return false
@@ -69,11 +66,10 @@ func (j *Journal) Commit() bool {
 	return j.commitOne(true) == wrote
 }
 
-// commitOne takes the queued records and writes one group of them. Unless all is true, it does so
-// only if one of them has to be written.
+// commitOne takes the queued records and writes one group. Unless all is set, it does so only if a record is
+// due.
 //
-// This function has the commit point of the journal: when WriteVec has returned without an error,
-// the group is durable, and nothing else has to be done on the disk for it.
+// This is the journal's commit point: once WriteVec succeeds, the group is durable and needs no further I/O.
 func (j *Journal) commitOne(all bool) outcome {
 	if failed := j.take(all); failed != nil {
 		return j.failWaiting(failed)
@@ -106,8 +102,7 @@ func (j *Journal) commitOne(all bool) outcome {
 	return wrote
 }
 
-// take moves the queue to the committer's own list and returns why the journal
-// has failed, if it has.
+// take moves the queue to the committer's private list. It returns the journal's error, if any.
 func (j *Journal) take(all bool) error {
 	c := &j.commit
 	j.mu.Lock()
@@ -125,8 +120,8 @@ func (j *Journal) take(all bool) error {
 	return j.failed
 }
 
-// fitting returns how many of the taken records the next group will have. These are as many as the
-// limits and the rest of the active segment allow. Records of one AppendAll are never divided.
+// fitting returns how many of the taken records fit in the next group, given the format's limits and the
+// space left in the active segment. It never splits the records of one AppendAll.
 func (j *Journal) fitting() int {
 	c := &j.commit
 	if c.active == nil {
@@ -155,8 +150,7 @@ type written struct {
 	size        int64 // bytes on disk
 }
 
-// gather builds the group of the first n taken records, and the vector to write. It sets the
-// records' positions.
+// gather builds a group and its I/O vector from the first n taken records, and sets their positions.
 func (j *Journal) gather(n int) written {
 	c := &j.commit
 	bytes := record.HeaderSize
@@ -185,7 +179,6 @@ func (j *Journal) gather(n int) written {
 	return g
 }
 
-// grow makes sure that the memory for header blocks holds n bytes.
 func (c *committer) grow(n int) {
 	if len(c.header) < n {
 		c.header = vfs.AlignedBuffer(max(n, 2*len(c.header), 64<<10))
@@ -209,8 +202,7 @@ func (j *Journal) trimmed() LSN {
 	return j.trim
 }
 
-// groupDone is called when a group is durable. It updates the counts and calls each record's Done,
-// in order.
+// groupDone accounts for a group that has become durable, and calls each record's Done in order.
 func (j *Journal) groupDone(g written) {
 	c := &j.commit
 	if c.head = g.last.next; c.head == nil {
@@ -233,7 +225,7 @@ func (j *Journal) groupDone(g written) {
 	j.flushed(last, nil)
 }
 
-// flushed ends the waiting calls of Flush up to an LSN.
+// flushed completes the pending Flush calls up to an LSN.
 func (j *Journal) flushed(upTo LSN, err error) {
 	for {
 		j.mu.Lock()
@@ -248,15 +240,13 @@ func (j *Journal) flushed(upTo LSN, err error) {
 	}
 }
 
-// Fail makes the journal fail for good, for a reason that its owner has found elsewhere. Everything
-// in the queue gets its Done with an error that wraps cause, also what waits for a segment. A group
-// that is being written may still become durable; then its records are reported as durable. Fail
-// does not wait.
+// Fail fails the journal permanently because of an error that its owner found elsewhere. Every queued record,
+// including those waiting for a segment, completes with an error that wraps cause. A group that is being
+// written may still become durable, and its records are then reported as durable. Fail does not block.
 func (j *Journal) Fail(cause error) { j.fail(cause) }
 
-// fail makes the journal fail for good. A failed write is never repeated. It may have reached the
-// disk in part; and after a failed sync the system may have dropped the data that it could not
-// write, and report success the next time.
+// fail fails the journal permanently. A failed write is never retried: it may have reached the drive in part,
+// and after a failed sync the kernel may drop the unwritten data and report success next time.
 func (j *Journal) fail(cause error) {
 	j.mu.Lock()
 	if j.failed == nil {
@@ -267,7 +257,7 @@ func (j *Journal) fail(cause error) {
 	signal(j.need)
 }
 
-// failWaiting ends everything that waits with err.
+// failWaiting completes all taken records and pending flushes with err.
 func (j *Journal) failWaiting(err error) outcome {
 	c := &j.commit
 	did := idle

@@ -1,6 +1,6 @@
-// Package journal is a redo log on pre-written, recycled segments. Both the bricks and the
-// cluster's agreed state use it, and it depends on neither: a record is opaque head bytes, some
-// data blocks of 4 KiB, and their CRC32C.
+// Package journal is a redo log on pre-written, recycled segment files. Both the bricks and the cluster state
+// use it, and it depends on neither. A record consists of opaque bytes (Record.Head), some 4 KiB data blocks,
+// and their CRC32C checksums.
 //
 //	 trimmed   |  live                                     | queued
 //	-----------+-------------------------------------------+----------------> LSN
@@ -8,56 +8,54 @@
 //
 //	segments:  [free][free]  [gen 7 | full][gen 8 | full][gen 9 | active ..]  [gen 10 | ready]
 //
-// Append queues a record and returns. One committer takes everything that is queued and writes it
-// as one group, with one direct, synchronous write (package record has the format). Then it calls
-// each record's Done. No timer delays this: the next group gathers while the present one is
-// written. Only Lazy records wait, for other records or for at most Options.LazyInterval.
+// Append queues a record and returns. A single committer takes all queued records, writes them as one group
+// with one direct, synchronous write, and then calls each record's Done. Package record defines the format.
+// There is no commit delay: the next group accumulates while the current one is being written. Only Lazy
+// records wait, either for other records or for at most Options.LazyInterval.
 //
-// # What is durable when
+// # Durability
 //
-// Done(nil) means that the record, and every record with a lower LSN, survives a crash. A record
-// whose Done was not called may survive or not. Those that survive are the first ones, in order and
-// without gaps, and none of them is torn. Records that were appended together (AppendAll) survive
-// together or not at all.
+// Done(nil) means that the record, and every record with a lower LSN, survives a crash. A record whose Done
+// has not been called may or may not survive. The survivors always form a prefix of the log, without gaps or
+// torn records. The records of one AppendAll survive together or not at all.
 //
-// Trim is durable with the next group that is written. If a crash comes before that, Replay may
-// return records that were trimmed. Therefore an owner must be able to repeat what it does with a
-// record. Trimmed records that a recycled segment has overwritten are not reported as missing,
-// because the header that overwrites them has the trim.
+// A Trim becomes durable with the next group that is written. After an earlier crash, Replay may return
+// trimmed records, so the owner must be able to apply a record twice. Trimmed records that were overwritten
+// when their segment was recycled are not reported as missing, because the new segment header records the
+// trim.
 //
-// # Torn or rotten
+// # Torn writes and corruption
 //
-// Every group says which LSN was known to be durable when the group was issued. Recovery takes the
-// highest such LSN of all intact groups and segment headers, which is called known here, and reads
-// the records in LSN order:
+// Every group records the highest LSN that was known to be durable when the group was issued. Recovery takes
+// the maximum over all intact groups and segment headers, called known below, and reads the records in LSN
+// order:
 //
 //	record x is       x <= known                     x > known
-//	------------------------------------------------------------------------
+//	-------------------------------------------------------------------------------
 //	intact            replay it                      replay it
-//	bad or missing    rotten: it was durable and     torn: it never was; cut
-//	                  is lost; report it in          here, nothing from x on
-//	                  Recovery.Rotten, go on         was acknowledged
-//	unreadable (EIO)  rotten                         Open fails: a cut needs
-//	                                                 evidence, not its absence
+//	bad or missing    corrupt: it was durable and    torn: it was never durable or
+//	                  is lost; report it in          acknowledged; discard x and
+//	                  Recovery.Rotten and continue   all later records
+//	unreadable (EIO)  corrupt                        Open fails: a read error does
+//	                                                 not prove that x is torn
 //
-// If x belongs to an AppendAll, the cut is made before the first record of that call. These records
-// are in one group, so they were durable together: if one of them rots, the others are kept.
+// If a torn record belongs to an AppendAll, recovery discards all records of that call. They are in one group
+// and become durable together, so if one of them is corrupted later, the others are kept.
 //
-// No later group proves that the last group was durable. So if that one rots, it looks torn, unless
-// the journal was closed: Close writes an empty group, which is such a proof.
+// The last group has no successor to prove that it was durable, so corruption in it looks like a torn write.
+// Close therefore writes an empty group as that proof.
 //
-// # Why cut records never come back
+// # Why discarded records never reappear
 //
-// Each opening of the journal has a number and a base, which is the first LSN that it may write.
-// Before anything else, Open writes an empty group with both, right after the last record that it
-// has kept and over what was cut. Every later group has both, too. Recovery discards any record at
-// or above the base of a later opening. So a record that was cut once stays cut as long as anything
-// of a later opening exists, and so do intact bytes behind it. If nothing of a later opening
-// exists, the next Open cuts at the same place, because Open syncs the segments before it reads
-// them, so that the disk has what it saw.
+// Each opening of the journal has a number and a base, which is the first LSN that it may write. The first
+// write of Open is an empty group that contains both. It goes directly after the last record kept, over the
+// discarded ones. Every later group contains both values too, and recovery discards any record at or above
+// the base of a later opening. A discarded record, and any intact bytes after it, therefore stay discarded as
+// long as anything from a later opening exists. If nothing from a later opening exists, the next Open ends
+// the log at the same place: Open syncs the segments before reading them, so the drive holds what it saw.
 //
-// The checksums of headers are seeded with the generation, which grows with every use of a segment.
-// So nothing in a recycled segment that comes from an earlier use is valid.
+// Header checksums are seeded with the generation, which increases with every use of a segment. Data from an
+// earlier use of a recycled segment is therefore never valid.
 package journal
 
 import (
@@ -71,10 +69,10 @@ import (
 	"petal/journal/vfs"
 )
 
-// LSN is the sequence number of a record, from 1, without gaps. Zero is none.
+// LSN is the sequence number of a record. LSNs start at 1 and have no gaps. Zero means no record.
 type LSN uint64
 
-// BlockSize is the unit of data and of the disk, in bytes.
+// BlockSize is the unit of record data and of drive I/O, in bytes.
 const BlockSize = record.BlockSize
 
 // Limits of a record.
@@ -83,26 +81,25 @@ const (
 	MaxData = record.MaxBlocks * BlockSize // bytes of Data
 )
 
-// Position says where a record's data lies, so that it can be read back. It is valid until the
-// record is trimmed.
+// Position locates a record's data, for ReadBlocks. It is valid until the record is trimmed.
 type Position struct {
 	Segment uint32 // slot of the segment's file
 	Block   uint32 // first data block within it, in 4 KiB
 }
 
-// Record is one entry on its way into the journal. The caller owns the struct. It may embed it, and
-// reuse it after Done was called. Append keeps Head, Data and CRC until then, and nobody may change
-// them meanwhile.
+// Record is an entry to be written to the journal. The caller owns the struct, may embed it, and may reuse it
+// once Done has been called. Until then the journal retains Head, Data and CRC, and they must not be
+// modified.
 type Record struct {
 	Head []byte   // at most MaxHead bytes
 	Data [][]byte // 4 KiB-aligned memory, lengths multiples of 4096, MaxData bytes in all; may be empty
 	CRC  []uint32 // CRC32C of each 4 KiB of Data
-	// Lazy records are not written at once. They wait for other records, for Flush, or for the lazy
-	// interval. They are for write-back disks.
+	// Lazy records are not written immediately. They wait for other records, for Flush, or for
+	// Options.LazyInterval. Write-back disks use them.
 	Lazy bool
-	// Done is called once. A nil error means that the record is durable. Any other error says why
-	// the journal has failed for good (errors.Is ErrFailed, ErrClosed). The call comes from the
-	// committer, in LSN order, and must not block. It may call Append.
+	// Done is called once. A nil error means that the record is durable. Any other error wraps ErrFailed or
+	// ErrClosed and is permanent. The committer calls Done in LSN order, so Done must not block. It may call
+	// Append.
 	Done func(*Record, error)
 
 	LSN      LSN      // set by Append
@@ -112,63 +109,57 @@ type Record struct {
 	withNext bool    // atomic with the next record in the queue, see AppendAll
 }
 
-// blocks returns the number of data blocks.
 func (r *Record) blocks() int { return len(r.CRC) }
 
-// diskBytes returns how many bytes the record takes in a group, without its share of the group
-// header.
+// diskBytes returns the size of the record in a group, excluding the group header.
 func (r *Record) diskBytes() int64 {
 	return int64(record.FrameBytes(len(r.Head), len(r.CRC)) + len(r.CRC)*BlockSize)
 }
 
-// Options are the options of a journal.
+// Options configures a journal.
 type Options struct {
 	FS   vfs.FS
 	Dir  string   // directory of the segments; nothing else may be in it
 	UUID [16]byte // seeds every checksum: another journal's bytes never match
 
 	Segment  int64 // bytes of a segment, default 64 MiB, at least 64 KiB, at most 4 GiB, a multiple of 4096
-	Capacity int64 // bytes of all segments, default 1 GiB, at least four segments; they are made as they are first needed, ahead of time
-	Create   bool  // make a new journal; fails with fs.ErrExist if one is there
+	Capacity int64 // bytes of all segments, default 1 GiB, at least four segments; each is created shortly before it is needed
+	Create   bool  // create a new journal; fails with fs.ErrExist if one exists
 
-	Known      LSN  // records up to this LSN were durable, as the owner knows; 0: it knows of none
-	AcceptLoss bool // open the journal although a part is gone (ErrGone); Recovery.Gone says which
+	Known      LSN  // highest LSN that the owner knows to have been durable; 0 if unknown
+	AcceptLoss bool // open the journal despite ErrGone; Recovery.Gone describes the loss
 
 	// LazyInterval is how long Lazy records may wait, default 100 ms.
 	LazyInterval time.Duration
-	// Allocate, if set, has the file system allocate the space of a new segment. If its error is
-	// vfs.Full, the journal does not grow for now.
+	// Allocate, if set, replaces File.Allocate for reserving the space of a new segment. If vfs.Full is true
+	// of its error, the journal does not grow until a later attempt succeeds.
 	Allocate func(f vfs.File, bytes int64) error
-	// Pressure, if set, is called from the committer each time a segment has been filled, and each
-	// time records begin to wait because no segment is free. It must not block. Only Trim ends such
-	// a wait.
+	// Pressure, if set, is called by the committer whenever a segment fills up, and whenever records start
+	// waiting because no segment is free. Only Trim ends that wait. Pressure must not block.
 	Pressure func(used, capacity int64)
-	// BeforeWrite, if set, is called from the committer after it has taken records and before it
-	// writes them. The owner makes durable there what these records depend on. An error fails the
-	// journal.
+	// BeforeWrite, if set, is called by the committer between taking records and writing them, so that the
+	// owner can make durable any data that the records depend on. An error fails the journal.
 	BeforeWrite func() error
-	// Manual runs no goroutine and no timer: the owner calls Commit. It is for simulation.
+	// Manual disables all goroutines and timers, for simulation. The owner calls Commit instead.
 	Manual bool
 }
 
-// Errors.
 var (
-	// ErrFailed means that a write or sync has failed. The journal takes no more records until it
-	// is opened again. The error wraps the cause.
+	// ErrFailed means that a write or sync failed. The journal accepts no more records until it is reopened.
+	// The returned error also wraps the cause.
 	ErrFailed = errors.New("journal: failed")
-	// ErrCorrupt means that bytes are damaged that were intact when the journal was opened.
+	// ErrCorrupt means that data that was intact at Open has since been damaged.
 	ErrCorrupt = errors.New("journal: corrupt")
 	// ErrClosed means that a record was appended after Close, or was still waiting for a segment at
 	// Close.
 	ErrClosed = errors.New("journal: closed")
 	// ErrForeign means that the segments belong to another journal.
-	ErrForeign = errors.New("journal: of another uuid")
-	// ErrUnreadable means that the disk cannot read the place where the log ends.
+	ErrForeign = errors.New("journal: segment belongs to another journal")
+	// ErrUnreadable means that the drive cannot read the end of the log.
 	ErrUnreadable = errors.New("journal: unreadable")
 )
 
-// Journal is an open journal. All methods may be called from many goroutines,
-// except where they say otherwise.
+// Journal is an open journal. Its methods may be called concurrently unless documented otherwise.
 type Journal struct {
 	opts  Options
 	slots []atomic.Pointer[segment] // by slot; nil: no file yet
@@ -177,7 +168,7 @@ type Journal struct {
 	opened  atomic.Bool // the number of this opening is durable
 	base    LSN         // first LSN of this opening
 	groups  []group
-	rotten  []Range
+	corrupt []Range
 
 	durable atomic.Uint64 // LSN
 	waiting atomic.Int64  // bytes appended and not yet written
@@ -185,46 +176,45 @@ type Journal struct {
 	mu         sync.Mutex
 	head, tail *Record // appended, not yet taken by the committer
 	next       LSN     // of the next Append
-	want       LSN     // the committer has to write the records up to this LSN
-	lazyBytes  int64   // appended lazily above want
+	want       LSN     // the committer must write the records up to this LSN
+	lazyBytes  int64   // bytes of Lazy records above want
 	lazyArmed  bool    // lazyTimer is running
 	lazyTimer  *time.Timer
 	flushes    []flush // ascending
 	trim       LSN     // records below it are not needed
-	failed     error   // why nothing works any more
+	failed     error   // permanent failure, if any
 	closing    bool
-	idle       bool // the committer sleeps, or will as soon as mu is free
-	starved    bool // it waits for a segment
+	idle       bool // the committer is sleeping, or will be once mu is released
+	starved    bool // the committer is waiting for a segment
 	live       []*segment
 	ready      []*segment
 	free       []*segment
-	broken     []*segment // segments that are written again after the first Trim
-	toRebuild  int        // how many of free have to be made ready at once
-	generation uint64     // last one given out
+	broken     []*segment // segments to recreate after the first Trim
+	toRebuild  int        // number of free segments that must be made ready immediately
+	generation uint64     // highest generation assigned
 	preparing  bool       // a segment is between free and ready
-	noSpace    bool       // the last try to make another segment met a full file system
+	noSpace    bool       // the last attempt to create a segment found the file system full
 
-	files atomic.Int64 // segments there are
+	files atomic.Int64 // number of segment files
 
 	commit committer
-	wake   chan struct{} // to the committer: there may be work
-	need   chan struct{} // to the preparer: a segment may be wanted
+	wake   chan struct{} // wakes the committer
+	need   chan struct{} // wakes the preparer
 	stop   chan struct{} // closed by Close
 
 	committing, preparers sync.WaitGroup // the goroutines run and prepare
 }
 
-// flush is a call of Flush that waits.
+// flush is a pending call of Flush.
 type flush struct {
 	lsn  LSN
 	done func(error)
 }
 
-// Append gives r the next LSN and queues it. It waits neither for the disk nor for any call that
-// does. When the journal is full, records stay in the queue: Fill counts them, and the owner has to
-// stop appending. Append panics if r exceeds a limit of Record or is larger than a segment (see
-// MaxRecord), because that is a bug in the caller. After Close it calls Done with ErrClosed before
-// it returns.
+// Append assigns the next LSN to r and queues it. It never waits for I/O, directly or through a lock. When
+// the journal is full, records stay in the queue; Fill includes them, and the owner must stop appending.
+// Append panics if r exceeds a limit of Record or does not fit in a segment (see MaxRecord), because that is
+// a bug in the caller. After Close, Append calls Done with ErrClosed before it returns.
 func (j *Journal) Append(r *Record) {
 	j.check(r)
 	r.next, r.withNext = nil, false
@@ -244,7 +234,7 @@ func (j *Journal) Append(r *Record) {
 	}
 }
 
-// enqueue gives r its LSN and its place in the queue. j.mu is held.
+// enqueue assigns an LSN to r and adds it to the queue. j.mu is held.
 func (j *Journal) enqueue(r *Record) {
 	r.LSN = j.next
 	j.next++
@@ -269,7 +259,7 @@ func (j *Journal) schedule(r *Record, size int64) bool {
 	return j.wantAll()
 }
 
-// lazyBytesMax is how many bytes of Lazy records may wait.
+// lazyBytesMax is the amount of waiting Lazy records that triggers a write.
 const lazyBytesMax = groupBlocks * BlockSize
 
 // armLazy starts the lazy timer. j.mu is held.
@@ -279,14 +269,13 @@ func (j *Journal) armLazy() {
 	}
 	j.lazyArmed = true
 	if j.lazyTimer == nil {
-		j.lazyTimer = time.AfterFunc(j.opts.LazyInterval, j.lazyOver)
+		j.lazyTimer = time.AfterFunc(j.opts.LazyInterval, j.lazyExpired)
 	} else {
 		j.lazyTimer.Reset(j.opts.LazyInterval)
 	}
 }
 
-// lazyOver is called when the lazy timer ends.
-func (j *Journal) lazyOver() {
+func (j *Journal) lazyExpired() {
 	j.mu.Lock()
 	j.lazyArmed = false
 	wake := j.wantAll()
@@ -296,8 +285,8 @@ func (j *Journal) lazyOver() {
 	}
 }
 
-// wantAll requests that all appended records are written. It reports whether the committer sleeps.
-// j.mu is held.
+// wantAll requests a write of all appended records, and reports whether the committer must be woken. j.mu is
+// held.
 func (j *Journal) wantAll() bool {
 	j.want = j.next - 1
 	j.lazyBytes = 0
@@ -306,9 +295,9 @@ func (j *Journal) wantAll() bool {
 	return wake
 }
 
-// Flush calls done when everything that was appended before is durable, lazy records included, or
-// with the reason why it never will be. If there is nothing to wait for, the call comes before
-// Flush returns, and else from the committer. done must not block.
+// Flush calls done once all previously appended records, including Lazy ones, are durable, or with the error
+// that prevents this. If nothing is pending, Flush calls done before it returns; otherwise the committer
+// calls it. done must not block.
 func (j *Journal) Flush(done func(error)) {
 	j.mu.Lock()
 	last := j.next - 1
@@ -335,9 +324,9 @@ func (j *Journal) Flush(done func(error)) {
 // Durable returns the highest LSN that is durable.
 func (j *Journal) Durable() LSN { return LSN(j.durable.Load()) }
 
-// Opening returns the number of this opening. It is one more than that of the last opening, and no
-// later one has the same. Opening returns 0 until the number is durable. Mostly that is so when
-// Open returns, and else before the first record is written.
+// Opening returns the number of this opening, which is one more than the previous number and is never reused.
+// It returns 0 until the number is durable. That is usually the case when Open returns, and always before the
+// first record is written.
 func (j *Journal) Opening() uint64 {
 	if !j.opened.Load() {
 		return 0
@@ -352,27 +341,26 @@ func (j *Journal) Next() LSN {
 	return j.next
 }
 
-// Err returns why the journal has failed, or nil.
+// Err returns the error that failed the journal, or nil.
 func (j *Journal) Err() error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.failed
 }
 
-// MaxRecord returns the largest size that RecordBytes may give for a record of
-// this journal.
+// MaxRecord returns the size limit for one record in this journal, as measured by RecordBytes.
 func (j *Journal) MaxRecord() int64 { return j.opts.Segment - BlockSize }
 
-// RecordBytes returns the most bytes that a record takes in the journal, given the bytes of its
-// head and its number of data blocks.
+// RecordBytes returns the maximum space that a record takes in the journal, given the length of its Head and
+// its number of data blocks.
 func RecordBytes(head, blocks int) int64 { return record.GroupBytes(head, blocks) }
 
-// check panics if r breaks the contract of Append.
+// check panics if r violates the contract of Append.
 func (j *Journal) check(r *Record) {
 	bytes := 0
 	for _, d := range r.Data {
 		if len(d) == 0 || !vfs.Aligned(d, 0) {
-			panic("journal: data that is not whole 4 KiB blocks, or not aligned to them")
+			panic("journal: data must be whole, aligned 4 KiB blocks")
 		}
 		bytes += len(d)
 	}
@@ -388,10 +376,9 @@ func (j *Journal) check(r *Record) {
 	}
 }
 
-// ReadBlocks reads data blocks of a record into dst, beginning with block first of the record. dst
-// must be aligned memory of whole blocks. ReadBlocks does not verify the data, because the caller
-// has the CRCs. The record must be durable and not trimmed. A position that is not in the journal
-// is an error.
+// ReadBlocks reads a record's data into dst, starting at the record's block first. dst must be aligned and a
+// whole number of blocks long. The record must be durable and not trimmed; a position outside the journal is
+// an error. ReadBlocks does not verify the data, because the caller has the CRCs.
 func (j *Journal) ReadBlocks(p Position, first int, dst []byte) error {
 	if first < 0 || uint64(p.Segment) >= uint64(len(j.slots)) {
 		return fmt.Errorf("journal: no such position %v", p)
@@ -408,7 +395,6 @@ func (j *Journal) ReadBlocks(p Position, first int, dst []byte) error {
 	return err
 }
 
-// signal sends to a channel of capacity one, unless the channel is full already.
 func signal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:

@@ -13,30 +13,29 @@ import (
 	"petal/journal/vfs"
 )
 
-// Range is a range of LSNs that includes both ends.
+// Range is an inclusive range of LSNs.
 type Range struct{ From, To LSN }
 
-// Recovery says what Open has found.
+// Recovery describes what Open found.
 type Recovery struct {
-	// First and Last are the first and last record that Replay gives, except for the Rotten ones.
-	// First is the known trim, which is at least 1. If there are no records, Last is First-1. The
-	// next record gets Last+1.
+	// First and Last bound the records that Replay returns, apart from those in Rotten. First is the recorded
+	// trim, and at least 1. If there are no records, Last is First-1. The next record gets Last+1.
 	First, Last LSN
-	// Rotten has records that were durable once and are lost, ascending. The owner has to get their
-	// effects from elsewhere, or report that they are lost.
+	// Rotten lists, in ascending order, the records that were durable but are corrupt or missing. The owner
+	// must recover their effects from elsewhere or report the loss.
 	Rotten []Range
-	// Where names the segments that have lost these records.
+	// Where names the segments that lost these records.
 	Where []string
-	// Gone names the segments of which a part is gone, and says what. It is set only with
-	// Options.AcceptLoss. That part may have held durable records after Last.
+	// Gone describes the lost parts of segments, which may have held durable records after Last. It is set
+	// only with Options.AcceptLoss.
 	Gone []string
-	// Cut says that parts of records after Last were found. These records were never acknowledged.
+	// Cut reports that fragments of records after Last were discarded. These records were never acknowledged.
 	Cut bool
-	// CutAt is the position where the log goes on. It is meant for people.
+	// CutAt is the position at which the log continues, for use in messages.
 	CutAt Position
-	// Unreadable is how many blocks the disk could not read.
+	// Unreadable is the number of blocks that the drive could not read.
 	Unreadable int
-	// Groups and Bytes say how much of the journal is live.
+	// Groups and Bytes measure the live part of the journal.
 	Groups int
 	Bytes  int64
 }
@@ -63,7 +62,7 @@ func (o *Options) defaults() error {
 	}
 	switch {
 	case o.FS == nil || !fs.ValidPath(o.Dir):
-		return errors.New("journal: options without a file system or directory")
+		return errors.New("journal: the options need a file system and a directory")
 	case o.Segment < segmentMin || o.Segment > segmentMax || o.Segment%BlockSize != 0:
 		return fmt.Errorf("journal: segment of %d bytes: want a multiple of %d from %d to %d", o.Segment, BlockSize, segmentMin, segmentMax)
 	case o.Capacity < 4*o.Segment:
@@ -74,13 +73,11 @@ func (o *Options) defaults() error {
 	return nil
 }
 
-// Open opens a journal, or makes one, and says what is in it. It writes at most one block, and only
-// after everything else has succeeded. The caller must make sure that nobody else has the journal
-// open (vfs.FS.Lock).
+// Open opens or creates a journal and reports its contents. It writes at most one block, and only after
+// everything else has succeeded. The caller must ensure exclusive access (vfs.FS.Lock).
 //
-// The error is fs.ErrExist, fs.ErrNotExist, ErrGone, ErrUnreadable, record.ErrVersion if a newer
-// petal has written the journal, or an error of the file system. Damaged bytes are not an error,
-// see Recovery.
+// The error is fs.ErrExist, fs.ErrNotExist, ErrGone, ErrUnreadable, record.ErrVersion if a newer petal wrote
+// the journal, or a file system error. Corrupt data is not an error; see Recovery.
 func Open(opts Options) (*Journal, *Recovery, error) {
 	if err := opts.defaults(); err != nil {
 		return nil, nil, err
@@ -110,7 +107,7 @@ func Open(opts Options) (*Journal, *Recovery, error) {
 	return j, rec, nil
 }
 
-// list returns the slots that have files. It removes what an interrupted makeFile has left.
+// list returns the slots that have files. It removes leftovers of an interrupted makeFile.
 func (j *Journal) list() ([]uint32, error) {
 	names, err := j.opts.FS.List(j.opts.Dir)
 	if errors.Is(err, fs.ErrNotExist) && j.opts.Create {
@@ -133,8 +130,8 @@ func (j *Journal) list() ([]uint32, error) {
 	return found, nil
 }
 
-// create makes the first segments of a new journal. If a crash comes before the name of the first
-// one is durable, Open finds no journal.
+// create creates the first segments of a new journal. After a crash before the first segment's name is
+// durable, Open finds no journal.
 func (j *Journal) create(found []uint32) error {
 	if len(found) > 0 {
 		return fmt.Errorf("journal: %w in %s", fs.ErrExist, j.opts.Dir)
@@ -156,7 +153,7 @@ func (j *Journal) create(found []uint32) error {
 	return nil
 }
 
-// makeSlots makes slots for all files that exist or may be made.
+// makeSlots allocates slots for all files that exist or may be created.
 func (j *Journal) makeSlots(found []uint32) {
 	n := uint32(j.opts.Capacity / j.opts.Segment)
 	for _, slot := range found {
@@ -194,13 +191,12 @@ func (j *Journal) recover(found []uint32) (*Recovery, error) {
 	return &a.Recovery, j.resume(scans, a)
 }
 
-// Shrink gives back the space of one segment in which nothing is needed. The journal must not be
-// open. It is for a full file system, on which the owner has to write something first. It reports
-// whether there was such a segment besides two others. The journal makes the segment again when it
-// grows.
+// Shrink releases the space of one unused segment, so that the owner can write something else to a full file
+// system. The journal must not be open. Shrink reports whether it found an unused segment; it always leaves
+// two others. The journal recreates the segment when it next grows.
 func Shrink(opts Options) (bool, error) {
 	opts.Manual, opts.Create, opts.AcceptLoss = true, false, false
-	j, _, err := Open(opts) // Open has written the trims and cuts that the segment knew of to the end of the log
+	j, _, err := Open(opts) // Open copies the trim and the discard point to the end of the log, so the segment's header is not needed.
 	if err != nil {
 		return false, err
 	}
@@ -213,7 +209,7 @@ func Shrink(opts Options) (bool, error) {
 	return did && err == nil, errors.Join(err, j.Close())
 }
 
-// dropSegment removes a segment that Shrink has left from the journal, so that it is made again.
+// dropSegment forgets a segment that Shrink has truncated, so that it is recreated.
 func (j *Journal) dropSegment(s *segment) {
 	j.slots[s.slot].Store(nil)
 	j.files.Add(-1)
@@ -227,7 +223,7 @@ func (j *Journal) openSlot(slot uint32) error {
 	}
 	s := &segment{slot: slot, file: file}
 	j.slots[slot].Store(s)
-	// What recovery reads must be durable before conclusions are drawn from it.
+	// Recovery must draw conclusions only from data that is durable.
 	if err := file.Sync(); err != nil {
 		return err
 	}
@@ -235,14 +231,14 @@ func (j *Journal) openSlot(slot uint32) error {
 	return err
 }
 
-// resume sets up the journal according to the analysis and makes the cut durable. It writes an
-// empty group after the last record that was kept. If the log cannot go on there, nothing is
-// written yet: the header of the next segment has the cut, and comes before any group.
+// resume initializes the journal from the analysis, and makes the new end of the log durable by writing an
+// empty group after the last record kept. If the log cannot continue there, resume writes nothing: the next
+// segment's header records the new end, and is written before any group.
 func (j *Journal) resume(scans []*scan, a *analysis) error {
 	j.opening, j.base, j.next, j.trim = a.opening+1, a.Last+1, a.Last+1, a.First
 	j.durable.Store(uint64(a.Last))
 	j.generation = a.generation
-	j.groups, j.rotten = a.groups, a.Rotten
+	j.groups, j.corrupt = a.groups, a.Rotten
 	for _, sc := range scans { // ascending generations
 		if slices.Contains(j.broken, sc.seg) {
 			continue
@@ -262,8 +258,8 @@ func (j *Journal) resume(scans []*scan, a *analysis) error {
 	return j.writeEmptyGroup()
 }
 
-// writeEmptyGroup writes a group without records. It proves that everything before it was durable.
-// After Open it also has the number of the new opening and its base.
+// writeEmptyGroup writes a group without records, which proves that everything before it was durable. After
+// Open it also records the number and base of the new opening.
 func (j *Journal) writeEmptyGroup() error {
 	c := &j.commit
 	c.grow(BlockSize)
@@ -279,8 +275,8 @@ func (j *Journal) writeEmptyGroup() error {
 	return nil
 }
 
-// Close writes what is queued and closes the files. Records that still wait for a segment get
-// ErrClosed. After Close only Append and Flush may be called, and they report ErrClosed.
+// Close writes the queued records and closes the files. Records that are still waiting for a segment fail
+// with ErrClosed. After Close only Append and Flush may be called, and they report ErrClosed.
 func (j *Journal) Close() error {
 	j.mu.Lock()
 	if j.closing {
@@ -298,7 +294,7 @@ func (j *Journal) Close() error {
 		}
 	} else {
 		signal(j.wake)
-		j.committing.Wait() // the committer ends first, because it may need the preparer
+		j.committing.Wait() // the committer stops first, because it may need the preparer
 		close(j.stop)
 		j.preparers.Wait()
 	}

@@ -1,47 +1,49 @@
 package journal
 
 import (
+	"cmp"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 )
 
-// analysis is what recovery concludes from the scans.
+// analysis holds the conclusions that recovery draws from the scans.
 type analysis struct {
 	Recovery
 	groups        []group // groups with records that are kept and not trimmed, in order
-	tail          *scan   // the segment in which the log goes on, at seg.end; nil: a new one
-	opening       uint64  // the highest that any header has
-	generation    uint64  // the highest that any header has
+	tail          *scan   // the segment in which the log continues, at seg.end; nil: a new segment
+	opening       uint64  // highest in any header
+	generation    uint64  // highest in any header
 	known         LSN     // the highest LSN that is known to have been durable
-	last          *scan   // the segment with the last group that counts; nil: no group counts
-	endsBefore    LSN     // if not 0, the log ends before this LSN, though its owner knows of later records
-	files         int     // how many segments there were, as headers say
+	last          *scan   // the segment with the last group kept; nil if there is none
+	endsBefore    LSN     // if not 0, the log ends before this LSN, although its owner knows of later records
+	files         int     // number of segments according to the headers
 	headerOpening uint64  // highest opening of a segment's header
 	groupOpening  uint64  // highest opening of a group
 }
 
-// analyze applies the table in the package comment to the scans. It also sets end and last of the
-// segments. As the owner knows, records up to known were durable.
+// analyze applies the table in the package comment to the scans, and sets end and last of each segment. known
+// is Options.Known.
 func analyze(scans []*scan, known LSN) (*analysis, error) {
 	a := &analysis{}
-	a.readHeaders(scans, discardCut(scans))
-	told := a.known
-	a.known = max(told, known)
-	cut, err := a.findCut(scans)
+	a.readHeaders(scans, markDiscarded(scans))
+	recorded := a.known
+	a.known = max(recorded, known)
+	discardFrom, err := a.findDiscardPoint(scans)
 	if err != nil {
 		return nil, err
 	}
-	err = a.findEnd(scans, cut)
-	if a.endsBefore <= told { // a group proves that the missing records were durable, so they are rotten
+	err = a.findEnd(scans, discardFrom)
+	if a.endsBefore <= recorded { // a group proves that the missing records were durable, so they are in Rotten
 		a.endsBefore = 0
 	}
 	return a, err
 }
 
-// discardCut finds the records that a later opening has cut: these are at or above its base. It
-// returns, for each opening, the first of its LSNs that was cut.
-func discardCut(scans []*scan) map[uint64]LSN {
+// markDiscarded marks the records that a later opening has discarded, which are those at or above its base.
+// It returns the first discarded LSN of each opening.
+func markDiscarded(scans []*scan) map[uint64]LSN {
 	bases := map[uint64]LSN{}
 	for _, sc := range scans {
 		if sc.header != nil {
@@ -51,11 +53,7 @@ func discardCut(scans []*scan) map[uint64]LSN {
 			bases[sc.groups[i].opening] = sc.groups[i].base
 		}
 	}
-	openings := make([]uint64, 0, len(bases))
-	for o := range bases {
-		openings = append(openings, o)
-	}
-	slices.Sort(openings)
+	openings := slices.Sorted(maps.Keys(bases))
 	limits := make(map[uint64]LSN, len(bases))
 	limit := LSN(math.MaxUint64)
 	for _, o := range slices.Backward(openings) {
@@ -72,8 +70,8 @@ func discardCut(scans []*scan) map[uint64]LSN {
 	return limits
 }
 
-// readHeaders collects what headers say about the whole journal. What an opening knew to be durable
-// counts only up to where a later opening has cut it.
+// readHeaders collects journal-wide information from the headers. An opening's durable LSN is trusted only up
+// to the point where a later opening discarded its records.
 func (a *analysis) readHeaders(scans []*scan, limits map[uint64]LSN) {
 	a.First = 1
 	for _, sc := range scans {
@@ -98,9 +96,9 @@ func (a *analysis) observe(opening uint64, trim, durable LSN) {
 	a.known = max(a.known, durable)
 }
 
-// findCut goes through the records in order and decides about each one that is missing. It returns
-// the cut, which is the first LSN that is not kept.
-func (a *analysis) findCut(scans []*scan) (cut LSN, err error) {
+// findDiscardPoint walks the records in order and classifies each missing one as corrupt or torn. It returns
+// the first LSN that is not kept.
+func (a *analysis) findDiscardPoint(scans []*scan) (discardFrom LSN, err error) {
 	next := a.First
 	var before *scan
 	for _, sc := range scans {
@@ -111,7 +109,7 @@ func (a *analysis) findCut(scans []*scan) (cut LSN, err error) {
 			}
 			if g.from > next {
 				if !a.reportMissing(next, g.from-1) {
-					return a.cutAt(next), nil
+					return a.discardAt(next), nil
 				}
 				if before == nil || len(sc.damagedHeaders) > 0 {
 					before = sc
@@ -121,7 +119,7 @@ func (a *analysis) findCut(scans []*scan) (cut LSN, err error) {
 			before = sc
 			g.from = max(g.from, next)
 			for _, x := range g.badIn(g.from, g.to) {
-				if x.first <= a.known { // x is atomic with a durable record, so it was durable, too
+				if x.first <= a.known { // x is atomic with a durable record, so it was durable too
 					a.known = max(a.known, x.last)
 				}
 				if a.reportMissing(x.lsn, x.lsn) {
@@ -131,7 +129,7 @@ func (a *analysis) findCut(scans []*scan) (cut LSN, err error) {
 				if sc.unreadableIn(g.block, g.block+g.header+g.data) {
 					return 0, sc.fail(fmt.Errorf("%w: the last group, at block %d", ErrUnreadable, g.block))
 				}
-				return a.cutAt(x.first), nil
+				return a.discardAt(x.first), nil
 			}
 			next = g.to
 		}
@@ -144,39 +142,38 @@ func (a *analysis) findCut(scans []*scan) (cut LSN, err error) {
 	return next, nil
 }
 
-// addDamaged adds a segment to those that have lost records.
+// addDamaged adds a segment to Recovery.Where.
 func (a *analysis) addDamaged(sc *scan) {
 	if sc != nil && !slices.Contains(a.Where, segmentName(sc.seg.slot)) {
 		a.Where = append(a.Where, segmentName(sc.seg.slot))
 	}
 }
 
-// reportMissing decides about records that are missing. It reports those that were durable as
-// rotten, and returns whether all of them were.
-func (a *analysis) reportMissing(from, to LSN) (rotten bool) {
-	rotten = to <= a.known
+// reportMissing adds to Rotten the missing records that were durable, and reports whether all of them were.
+func (a *analysis) reportMissing(from, to LSN) (corrupt bool) {
+	corrupt = to <= a.known
 	to = min(to, a.known)
 	if from > to {
-		return rotten
+		return corrupt
 	}
 	if n := len(a.Rotten); n > 0 && a.Rotten[n-1].To+1 == from {
 		a.Rotten[n-1].To = to
 	} else {
 		a.Rotten = append(a.Rotten, Range{from, to})
 	}
-	return rotten
+	return corrupt
 }
 
-// cutAt returns the cut if record x was found torn, or belongs to an AppendAll with a torn record.
-// If x begins a gap, some records of the gap may have been durable, and these are rotten.
-func (a *analysis) cutAt(x LSN) LSN {
+// discardAt returns the first LSN to discard, given that record x is torn or belongs to a torn AppendAll. If
+// x starts a gap, some records in the gap may have been durable; those count as corrupt instead.
+func (a *analysis) discardAt(x LSN) LSN {
 	a.Cut = true
 	return max(x, a.known+1)
 }
 
 // badIn returns the records of [from, end) with damaged data.
 func (g *group) badIn(from, end LSN) []badRecord {
-	byLSN := func(b badRecord, x LSN) int { return compare(uint64(b.lsn), uint64(x)) }
+	byLSN := func(b badRecord, x LSN) int { return cmp.Compare(b.lsn, x) }
 	lo, _ := slices.BinarySearchFunc(g.bad, from, byLSN)
 	hi, _ := slices.BinarySearchFunc(g.bad, end, byLSN)
 	return g.bad[lo:max(lo, hi)]
@@ -187,16 +184,16 @@ func (sc *scan) unreadableIn(from, end uint32) bool {
 	return slices.ContainsFunc(sc.unreadable, func(b uint32) bool { return b >= from && b < end })
 }
 
-// findEnd keeps the groups below the cut and finds where the log goes on. That is after the last
-// group that counts. But if the bytes there were durable once, they are left alone, and the log
-// goes on in a new segment.
-func (a *analysis) findEnd(scans []*scan, cut LSN) error {
-	a.Last = cut - 1
+// findEnd keeps the groups below the discard point and finds where the log continues, which is normally after
+// the last group kept. If corrupt records lie there, they are left untouched and the log continues in a new
+// segment.
+func (a *analysis) findEnd(scans []*scan, discardFrom LSN) error {
+	a.Last = discardFrom - 1
 	var last *scan
 	for _, sc := range scans {
 		for i := range sc.groups {
 			g := &sc.groups[i]
-			g.to = min(g.to, cut)
+			g.to = min(g.to, discardFrom)
 			if g.discarded || g.to < g.from || g.to == g.from && !g.empty {
 				continue
 			}
@@ -217,16 +214,15 @@ func (a *analysis) findEnd(scans []*scan, cut LSN) error {
 	a.CutAt = Position{Segment: last.seg.slot, Block: end}
 	a.Cut = a.Cut || slices.Contains(last.damagedHeaders, end)
 	n := len(a.Rotten)
-	rottenTail := n > 0 && a.Rotten[n-1].To == a.Last
-	if !rottenTail && last.header != nil && last.size == last.seg.size {
+	corruptTail := n > 0 && a.Rotten[n-1].To == a.Last
+	if !corruptTail && last.header != nil && last.size == last.seg.size {
 		a.tail = last
 	}
 	return nil
 }
 
-// checkEndReadable returns an error if the disk cannot read a place where one more group may be.
-// These places are the end of the last segment with groups, and the beginnings of the segments
-// after it.
+// checkEndReadable returns an error if the drive cannot read a block where another group might start: the end
+// of the last segment with groups, or the start of a later segment.
 func checkEndReadable(scans []*scan, last *scan) error {
 	for _, sc := range scans {
 		after := last == nil || sc.generation > last.generation

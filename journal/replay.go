@@ -17,15 +17,15 @@ type Entry struct {
 	Head     []byte   // valid during the call
 	CRC      []uint32 // valid during the call; Open checked the data against it, see Rotten
 	Blocks   int      // data blocks; read them with ReadBlocks
-	// Rotten means that the head is intact, but some of the data does not match CRC any more. The
-	// record is in Recovery.Rotten. Its effect is known, and its content is lost.
+	// Rotten means that Head is intact but some data does not match CRC. The record is listed in
+	// Recovery.Rotten: the owner can tell what it changed, but its data is lost.
 	Rotten bool
 }
 
-// Replay calls f for each record from an LSN on, in order, as Open has found them. Rotten records
-// are included if their head is intact, and are marked. Replay stops at the first error of f and
-// returns it. It may be called again, but not at the same time as Append or Trim, nor after either.
-// A record that has become unreadable since Open is an error.
+// Replay calls f, in order, for each record that Open found with an LSN of at least from. Corrupt records are
+// included, marked Rotten, if their Head is intact. Replay stops at the first error from f and returns it. It
+// also fails if a record has become unreadable since Open. It may be called repeatedly, but only before the
+// first Append or Trim.
 func (j *Journal) Replay(from LSN, f func(Entry) error) error {
 	w := newWindow(j.sizeMax())
 	var e Entry
@@ -50,7 +50,7 @@ func (j *Journal) Replay(from LSN, f func(Entry) error) error {
 			if e.LSN < max(from, g.from) || e.LSN >= g.to {
 				return true
 			}
-			e.Rotten = j.isRotten(e.LSN)
+			e.Rotten = j.isCorrupt(e.LSN)
 			e.Position = Position{Segment: g.seg.slot, Block: g.block + uint32(block)}
 			e.Head, e.Blocks, e.CRC = fr.Head(), fr.Blocks(), e.CRC[:0]
 			for i := range fr.Blocks() {
@@ -66,9 +66,9 @@ func (j *Journal) Replay(from LSN, f func(Entry) error) error {
 	return nil
 }
 
-// isRotten reports whether a record is in Recovery.Rotten. If such a record has a frame, its data
-// has rotted.
-func (j *Journal) isRotten(x LSN) bool {
-	i := sort.Search(len(j.rotten), func(i int) bool { return j.rotten[i].To >= x })
-	return i < len(j.rotten) && j.rotten[i].From <= x
+// isCorrupt reports whether a record is in Recovery.Rotten. If such a record has a frame, the damage is in
+// its data.
+func (j *Journal) isCorrupt(x LSN) bool {
+	i := sort.Search(len(j.corrupt), func(i int) bool { return j.corrupt[i].To >= x })
+	return i < len(j.corrupt) && j.corrupt[i].From <= x
 }

@@ -1,6 +1,7 @@
 package journal
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -12,7 +13,7 @@ import (
 	"petal/journal/vfs"
 )
 
-// group is an intact group header that was found on the disk.
+// group is an intact group header found on the drive.
 type group struct {
 	seg     *segment
 	block   uint32
@@ -25,36 +26,34 @@ type group struct {
 	opening uint64
 	base    LSN
 	trim    LSN
-	files   int // how many segments there were, as the header says
-	// bad lists the records whose data is damaged, ascending. It belongs to the
-	// group and not to the segment: once cut, an LSN is used again further on.
+	files   int // number of segments according to the header
+	// bad lists the records with damaged data, in ascending order. The list is per group and not per segment,
+	// because a discarded LSN is reused later in the segment.
 	bad []badRecord
 
-	// Set by analyze: the records that count, and whether neither these nor the group
-	// itself, if it is empty, count.
+	// Set by analyze: the records that are kept, and whether a later opening discarded the whole group.
 	from, to  LSN // [from, to)
 	discarded bool
 }
 
-// badRecord is a record with damaged data. first and last are the range of the AppendAll that it
-// belongs to, which may be the record alone.
+// badRecord is a record with damaged data. first and last bound its AppendAll, or equal lsn for a single
+// record.
 type badRecord struct{ lsn, first, last LSN }
 
-// size returns the size of the group in bytes.
 func (g *group) size() int64 { return int64(g.header+g.data) * BlockSize }
 
-// scan is what was found in one segment. It has no conclusions.
+// scan holds the raw findings from one segment.
 type scan struct {
 	seg            *segment
-	size           int64           // how many bytes the segment has, or should have if the file is too short
+	size           int64           // size of the segment; larger than the file if the file was truncated
 	generation     uint64          // zero: the segment was never used
-	header         *record.Segment // nil: there is none, or it is damaged
+	header         *record.Segment // nil if missing or damaged
 	groups         []group         // of this generation, in order
 	unreadable     []uint32        // blocks, ascending
-	damagedHeaders []uint32        // blocks that claim to begin a group and are damaged
+	damagedHeaders []uint32        // blocks that look like a group header but are damaged
 }
 
-// scanReaders is how many segments are read at a time. Each takes a window of memory.
+// scanReaders is the number of segments read concurrently. Each needs its own window.
 const scanReaders = 4
 
 // scanAll scans all segments and returns them by ascending generation.
@@ -82,15 +81,11 @@ func (j *Journal) scanAll() ([]*scan, error) {
 		return nil, err
 	}
 	slices.SortFunc(scans, func(a, b *scan) int {
-		if a.generation != b.generation {
-			return compare(a.generation, b.generation)
-		}
-		return compare(a.seg.slot, b.seg.slot)
+		return cmp.Or(cmp.Compare(a.generation, b.generation), cmp.Compare(a.seg.slot, b.seg.slot))
 	})
 	return scans, nil
 }
 
-// sizeMax returns the size of the largest segment.
 func (j *Journal) sizeMax() int64 {
 	n := int64(segmentMin)
 	for i := range j.slots {
@@ -101,18 +96,8 @@ func (j *Journal) sizeMax() int64 {
 	return (n + BlockSize - 1) / BlockSize * BlockSize
 }
 
-func compare[T uint32 | uint64](a, b T) int {
-	switch {
-	case a < b:
-		return -1
-	case a > b:
-		return 1
-	}
-	return 0
-}
-
-// read scans the segment. It returns an error only if recovery must not go on: the header cannot be
-// read, or a newer petal has written something.
+// read scans the segment. It returns an error only if recovery must stop: the header is unreadable, belongs
+// to another journal, or a newer petal wrote to the segment.
 func (sc *scan) read(w *window, uuid [16]byte) error {
 	sc.size = sc.seg.size
 	if err := sc.readHeader(w, uuid); err != nil {
@@ -134,10 +119,9 @@ func (sc *scan) read(w *window, uuid [16]byte) error {
 			return sc.fail(err)
 		}
 		if err != nil {
-			// In a sound log this is the end. It is searched to the last block all
-			// the same: what comes later decides between torn and rotten. Data
-			// blocks that look like a header would have to guess uuid, generation,
-			// place and checksum.
+			// In an intact log this is the end. Search to the last block anyway, because later groups
+			// distinguish a torn write from corruption. To be mistaken for a header, a data block would need
+			// the right uuid, generation, position and checksum.
 			if errors.Is(err, record.ErrCorrupt) && record.Claimed(w.at(at, BlockSize)) == sc.generation {
 				sc.damagedHeaders = append(sc.damagedHeaders, uint32(at/BlockSize))
 			}
@@ -177,10 +161,9 @@ func (sc *scan) readHeader(w *window, uuid [16]byte) error {
 	return nil
 }
 
-// findGeneration is for a segment without an intact header. The segment may be new, or a crash has
-// interrupted the writing of the header, or the header has rotted. The newest generation that has a
-// group in the segment counts. Every block is looked at, because a group of an older generation may
-// seem to reach over newer ones.
+// findGeneration handles a segment without an intact header: the segment is new, a crash interrupted the
+// header write, or the header is corrupt. It picks the newest generation that has a group in the segment. It
+// examines every block, because a group from an older generation may appear to extend over newer ones.
 func (sc *scan) findGeneration(w *window, uuid [16]byte) error {
 	for at := int64(BlockSize); at < sc.size; at += BlockSize {
 		view, err := parseAt(w, uuid, at, sc.size)
@@ -194,7 +177,7 @@ func (sc *scan) findGeneration(w *window, uuid [16]byte) error {
 	return nil
 }
 
-// parseAt reads the group header at a place. The header must name that place.
+// parseAt reads the group header at an offset. The header must record that offset.
 func parseAt(w *window, uuid [16]byte, at, size int64) (record.View, error) {
 	b := w.at(at, BlockSize)
 	need := int64(record.Need(b))
@@ -233,16 +216,16 @@ func (sc *scan) groupAt(w *window, uuid [16]byte, at int64) (group, record.View,
 	}, view, nil
 }
 
-// badData compares the data of the group at a place with the checksums in its frames, and returns
-// the records that do not match, ascending. Data beyond the end of the file counts as damaged, even
-// though the window has zeros there and the data may have been zeros.
+// badData verifies the data of the group at an offset against the checksums in its frames, and returns the
+// mismatching records in ascending order. Data beyond the end of the file counts as damaged, even if the
+// zeros that the window supplies there would match.
 func badData(w *window, at int64, view record.View, size int64) (bad []badRecord) {
 	if view.DataBlocks() == 0 {
 		return nil
 	}
 	whole := w.at(at, int(view.Size()))
 	view = record.View(whole[:len(view)]) // the window may have moved
-	first, open := LSN(0), 0              // the chain's first record; the first of bad that is in it
+	first, open := LSN(0), 0              // first record of the current chain; index of the chain's first entry in bad
 	view.Frames(func(lsn uint64, block int, f record.Frame) bool {
 		if first == 0 {
 			first, open = LSN(lsn), len(bad)
@@ -265,31 +248,31 @@ func badData(w *window, at int64, view record.View, size int64) (bad []badRecord
 	return bad
 }
 
-// windowBytes is how much recovery reads at a time. Every group fits into it.
+// windowBytes is the size of recovery's reads. Any group fits in it.
 const windowBytes = 6 << 20
 
 var _ = [windowBytes - record.MaxGroup]struct{}{}
 
-// window reads a file in large pieces. Where the file has ended, or cannot be read, it has zeros.
+// window reads a file in large pieces. It supplies zeros beyond the end of the file and for unreadable
+// blocks.
 type window struct {
 	file       vfs.File
 	buf        []byte
-	from, to   int64 // what of the file is in buf
+	from, to   int64 // range of the file that is in buf
 	unreadable []uint32
 }
 
-// newWindow returns a window for segments of a size.
 func newWindow(segment int64) *window {
 	return &window{buf: vfs.AlignedBuffer(int(min(windowBytes, segment)))}
 }
 
 func (w *window) reset(file vfs.File) { *w = window{file: file, buf: w.buf} }
 
-// at returns n bytes from off on. Both must be multiples of BlockSize. The bytes are valid until
-// the next call.
+// at returns the n bytes at off. Both must be multiples of BlockSize. The bytes are valid until the next
+// call.
 func (w *window) at(off int64, n int) []byte {
 	if n > len(w.buf) {
-		// A group of a segment whose file was cut shorter than it.
+		// The file was truncated to less than the size of this group.
 		w.buf, w.from, w.to = vfs.AlignedBuffer(windowBytes), 0, 0
 	}
 	if off < w.from || off+int64(n) > w.to {

@@ -17,41 +17,40 @@ import (
 //	             ^                                      |
 //	             +--------------- recycle --------------+
 //
-// A ready segment is pre-written. Its header is durable and has a generation of its own, and it has
-// no groups. Groups are written to the last of the live segments, which is the active one; the
-// others are full. Nothing in a free segment is needed.
+// A ready segment is pre-written, has a durable header with a new generation, and has no groups. Groups go to
+// the last live segment, called the active one; the other live segments are full. A free segment holds
+// nothing that is needed.
 //
-// The committer writes to the active segment without a lock, because nobody else does.
+// The committer is the only writer of the active segment, so it writes without a lock.
 type segment struct {
 	slot   uint32
 	size   int64 // bytes; never changes
 	file   vfs.File
-	header record.Group // memory that the committer reuses
+	header record.Group // scratch space for the committer
 
-	// Under Journal.mu, except that the committer may read what only it writes.
+	// Guarded by Journal.mu, except that the committer may read fields that only it writes.
 	generation uint64
 	end        int64 // where the next group goes, in bytes
-	last       LSN   // LSN of the last record in it; zero: it has none
+	last       LSN   // LSN of the segment's last record; zero if it has none
 }
 
-// readySegments is how many segments are kept ready, so that the committer waits neither for zeros
-// to be written nor for a header.
+// readySegments is the number of segments kept ready, so that the committer never waits for zeros or a header
+// to be written.
 const readySegments = 2
 
-// initialSegments is how many segments a new journal has. It can work with these alone, so a file
-// system that others fill up later never stops it.
+// initialSegments is the number of segments in a new journal. The journal can run on these alone, so it keeps
+// working if the file system fills up later.
 const initialSegments = 3
 
 // zerosBytes is the size of the writes that fill a new segment with zeros.
 const zerosBytes = 1 << 20
 
-// segmentName returns the name of a slot's file. While the file is being made, its name ends in
-// newSuffix.
+// segmentName returns the name of a slot's file. While the file is being created, its name ends in newSuffix.
 func segmentName(slot uint32) string { return fmt.Sprintf("%06d.seg", slot) }
 
 const newSuffix = ".new"
 
-// slotOf returns the slot of a file. It is the inverse of segmentName.
+// slotOf is the inverse of segmentName.
 func slotOf(name string) (uint32, bool) {
 	var slot uint32
 	if !strings.HasSuffix(name, ".seg") {
@@ -77,8 +76,7 @@ func (j *Journal) prepare() {
 	}
 }
 
-// prepareOne makes one more segment ready, if one is wanted and possible. It reports whether it
-// did.
+// prepareOne makes one more segment ready, if that is needed and possible, and reports whether it did.
 func (j *Journal) prepareOne() bool {
 	s, generation := j.pick(readySegments)
 	if s == nil {
@@ -92,8 +90,7 @@ func (j *Journal) prepareOne() bool {
 		j.ready = append(j.ready, s)
 		j.noSpace = false
 	case s.file == nil && vfs.Full(err):
-		// No space for another segment: the journal is as large as it is, until
-		// somebody makes room.
+		// The journal stays at its current size until space is freed.
 		j.noSpace = true
 	default:
 		j.mu.Unlock()
@@ -105,8 +102,8 @@ func (j *Journal) prepareOne() bool {
 	return err == nil
 }
 
-// pick takes a free segment, or a slot without a file, and gives it a generation. It takes none if
-// enough segments are ready.
+// pick takes a free segment, or a slot without a file, and assigns a generation. It returns nil if enough
+// segments are ready or none is available.
 func (j *Journal) pick(enough int) (*segment, uint64) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -153,9 +150,8 @@ func (j *Journal) expectsSegment() bool {
 	return j.preparing || len(j.free) > 0 || len(j.ready) > 0 || unused && !j.noSpace
 }
 
-// makeReady fills s with zeros if necessary and writes its header. After that nothing that was in
-// the segment before is valid, and the journal's trim is durable. It returns the segment to use
-// from then on.
+// makeReady zero-fills s if necessary and writes its header. This invalidates the segment's previous contents
+// and makes the journal's trim durable. The returned segment replaces s.
 func (j *Journal) makeReady(s *segment, generation uint64) (*segment, error) {
 	var err error
 	if s.file == nil {
@@ -182,12 +178,11 @@ func (j *Journal) makeReady(s *segment, generation uint64) (*segment, error) {
 	return s, nil
 }
 
-// makeFile makes the file of a new segment. The file is filled with zeros, so that later writes
-// change no metadata of the file system. That halves the latency of a write, compared with space
-// that is only reserved. This is what a crash leaves:
+// makeFile creates the file of a new segment. It fills the file with zeros so that later writes change no
+// file system metadata, which halves write latency compared with space that is only reserved. A crash leaves:
 //
-//  1. before the rename is durable, there is a file that Open removes, or none;
-//  2. after it, a segment without a header, which Open takes for free.
+//  1. before the rename is durable, either no file or one that Open removes;
+//  2. after that, a segment without a header, which Open treats as free.
 func (j *Journal) makeFile(s *segment) error {
 	name := path.Join(j.opts.Dir, segmentName(s.slot))
 	if err := j.fillNew(name+newSuffix, s.size); err != nil {
@@ -236,7 +231,6 @@ func (j *Journal) fillNew(name string, size int64) error {
 	return errors.Join(err, file.Close())
 }
 
-// zero writes zeros from off to end.
 func zero(file vfs.File, off, end int64) error {
 	zeros := vfs.AlignedBuffer(int(min(zerosBytes, end-off)))
 	for off < end {
@@ -249,8 +243,8 @@ func zero(file vfs.File, off, end int64) error {
 	return nil
 }
 
-// resize gives a free segment the size that Options ask for, and returns it with that size. Nothing
-// in the segment is needed, and its header is written afterwards.
+// resize changes a free segment to the size in Options and returns its replacement. The caller writes the
+// header afterwards.
 func (j *Journal) resize(old *segment) (*segment, error) {
 	s := &segment{slot: old.slot, size: j.opts.Segment, file: old.file}
 	whole := old.size / BlockSize * BlockSize
@@ -266,15 +260,15 @@ func (j *Journal) resize(old *segment) (*segment, error) {
 	return s, s.file.Sync()
 }
 
-// roll makes the next ready segment the active one, and reports whether there was one. If there was
-// none, the committer sleeps until there is.
+// roll makes the next ready segment active, and reports whether there was one. If not, the committer sleeps
+// until one is ready.
 func (j *Journal) roll() bool {
 	if j.opts.Manual {
 		j.prepareOne()
 	}
 	j.mu.Lock()
 	ok := len(j.ready) > 0
-	tell := !j.starved || ok && j.commit.active != nil
+	notify := !j.starved || ok && j.commit.active != nil
 	j.starved = !ok
 	if ok {
 		s := j.ready[0]
@@ -282,23 +276,23 @@ func (j *Journal) roll() bool {
 		j.live = append(j.live, s)
 		j.commit.active = s
 	} else if j.expectsSegment() {
-		j.starved, tell = false, false // a segment is being made ready
+		j.starved, notify = false, false // a segment is being made ready
 	}
-	more := ok || !j.noSpace // do not ask a full file system over and over
+	more := ok || !j.noSpace // do not keep retrying on a full file system
 	j.mu.Unlock()
 	if more {
 		signal(j.need)
 	}
-	if tell && j.opts.Pressure != nil {
+	if notify && j.opts.Pressure != nil {
 		j.opts.Pressure(j.Fill())
 	}
 	return ok
 }
 
-// Trim says that records below an LSN are no longer needed. Segments that only have such records
-// are recycled. Trim does not wait for the disk. A crash may bring back what was trimmed since the
-// last group was written (see the package comment). An LSN beyond what is durable counts as the one
-// after the last durable record. An LSN below that of an earlier Trim has no effect.
+// Trim declares that records below an LSN are no longer needed. Segments that hold only such records are
+// recycled. Trim does not wait for I/O, so a crash may bring back records that were trimmed since the last
+// group was written (see the package comment). The LSN is capped at Durable()+1. An LSN below that of an
+// earlier Trim has no effect.
 func (j *Journal) Trim(below LSN) {
 	j.mu.Lock()
 	j.trim = max(j.trim, min(below, j.Durable()+1))
@@ -314,9 +308,9 @@ func (j *Journal) Trim(below LSN) {
 	}
 }
 
-// Fill returns how much of the journal is in use, in bytes. That is the live segments, of the
-// active one only what is written, and all records that wait in memory. It may exceed capacity,
-// which is what the journal's files can grow to.
+// Fill returns the bytes in use and the size to which the journal's files can grow. used covers the full live
+// segments, the written part of the active segment, and all records waiting in memory, so it may exceed
+// capacity.
 func (j *Journal) Fill() (used, capacity int64) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -7,19 +7,19 @@ import (
 	"slices"
 )
 
-// The costs of a choice. Each outweighs thousands of the one above it.
+// The costs of a choice. Each is thousands of times the previous one.
 const (
-	costStep    = 1                 // a step of a path, so that no path runs in a circle
-	costPartial = costStep << 12    // a member whose copy is not whole
+	costStep    = 1                 // one step of a path; prevents cycles
+	costPartial = costStep << 12    // a member whose copy is incomplete
 	costMove    = costPartial << 16 // a new copy, or a new head
 	costSite    = costMove << 16    // each pair of copies in one site
 )
 
-// task is a link that must choose rooms for its copies, each on another server.
+// task is a link that must choose rooms for its copies, each on a different node.
 type task struct {
 	want    int
-	open    bool     // may choose any room that is not full, for costMove
-	options []option // rooms with a cost of their own, including full ones
+	open    bool     // may choose any room that is not full, at costMove
+	options []option // rooms with an explicit cost; they may be full
 	chosen  []int32
 }
 
@@ -28,7 +28,7 @@ type option struct {
 	cost int64
 }
 
-// cost returns the cost of choosing a room, or false if the task may not choose it.
+// cost returns the cost of choosing a room, and whether the room is one of the task's options.
 func (t *task) cost(room int32) (int64, bool) {
 	for _, o := range t.options {
 		if o.room == room {
@@ -43,46 +43,45 @@ func (t *task) keeps() bool {
 	return !slices.ContainsFunc(t.chosen, func(r int32) bool { c, _ := t.cost(r); return c >= costMove })
 }
 
-// flow finds the cheapest choice of all tasks under which every room gets its
-// share: a min-cost flow of copies.
+// flow finds the cheapest choices for all tasks that give every room its share. It solves this as a min-cost
+// flow of copies:
 //
 //	tasks      cells: a gmap in a room      rooms      hub
 //	  o---------->o------------------------->o--------->o
 //	               within the cell's share    the room's share
 //
-// Each task begins with the choice that is cheapest for itself. Arcs carry only what their bounds
-// allow, so some nodes receive more copies than they pass on, and others fewer. Then copies move
-// from the former to the latter along shortest paths; a step between two cells is a task that
-// chooses another room. After each round the choice is the cheapest of all that leave the same
-// excesses. In the end no excess is left.
+// Each task starts with its own cheapest choice. The flow on an arc is bounded, so some vertices receive more
+// copies than they pass on (an excess) and others fewer (a deficit). Copies then move from excesses to
+// deficits along shortest paths. A step between two cells means that a task switches rooms. After each round,
+// the choices are the cheapest of all that leave the same excesses. At the end no excess remains.
 type flow struct {
 	*planner
 	bounds bounds
 	tasks  []task
 	due    []float64 // by cell: its share
 	at     [][]int32 // by cell: the tasks that chose it
-	shared []int32   // by two rooms: the tasks that chose both
+	shared []int32   // by pair of rooms: the number of tasks that chose both
 
-	// Nodes are numbered: first the cells, then the rooms, then the hub.
-	arcs   []arc   // by the node where they begin
-	excess []int   // copies that come in and do not go out
-	dist   []int64 // from the nearest node with an excess
-	reach  []int64 // by gmap and site: the greatest dist of its cells, or more
+	// Vertices are numbered in this order: the cells, the rooms, the hub.
+	arcs   []arc   // by source vertex
+	excess []int   // inflow minus outflow, in copies
+	dist   []int64 // distance from the nearest vertex with an excess
+	reach  []int64 // by gmap and site: an upper bound on the dist of its cells
 }
 
 type arc struct{ flow, least, most int }
 
-// step is one step along a path. Either a task changes to the room of another cell, or, if there
-// is no task, an arc carries one copy more (or one less, against its direction).
+// step is one step along a path. Either a task switches to the room of another cell or, with noTask, an arc
+// carries one more copy (one less if the step goes against the arc).
 type step struct {
 	to, task int32
 	cost     int64
 }
 
 const (
-	noTask = -1
-	far    = math.MaxInt64 / 2 // the dist of nodes that no path leads to
-	ended  = -far              // the dist of nodes from which no path leads on
+	noTask  = -1
+	far     = math.MaxInt64 / 2 // dist of an unreachable vertex
+	deadEnd = -far              // dist of a vertex from which no path continues
 )
 
 func newFlow(p *planner, bounds bounds) *flow {
@@ -122,8 +121,7 @@ func (f *flow) run() [][]int32 {
 	return out
 }
 
-// begin lets a task choose the rooms that are cheapest for itself. first is the first cell of its
-// gmap.
+// begin gives a task its cheapest rooms. first is the first cell of the task's gmap.
 func (f *flow) begin(task, first int32) {
 	t := &f.tasks[task]
 	for len(t.chosen) < t.want {
@@ -152,8 +150,8 @@ func (f *flow) begin(task, first int32) {
 	}
 }
 
-// price returns what a room costs a task that has chosen others already, or false if the task
-// can't have it.
+// price returns the cost of a room for a task that has already chosen others, or false if the task cannot use
+// the room.
 func (f *flow) price(t *task, others []int32, room int32) (int64, bool) {
 	cost, ok := t.cost(room)
 	if !ok && (!t.open || f.rooms[room].Full) {
@@ -167,7 +165,7 @@ func (f *flow) price(t *task, others []int32, room int32) (int64, bool) {
 	return cost + f.crowding(others, f.sites[room]), true
 }
 
-// crowding returns what a site costs a task that has chosen others already.
+// crowding returns the cost of sharing a site with the rooms that a task has already chosen.
 func (f *flow) crowding(others []int32, site int32) (cost int64) {
 	for _, o := range others {
 		if f.sites[o] == site {
@@ -177,12 +175,11 @@ func (f *flow) crowding(others []int32, site int32) (cost int64) {
 	return cost
 }
 
-// fit says how well a room goes with a task's other rooms. It decides between rooms of equal
-// cost.
+// fit measures how well a room suits a task's other rooms. It breaks ties between rooms of equal cost.
 type fit struct {
-	apart  int     // other rooms that would not be with it on a chain of the task's length
-	full   float64 // links that it has above its share
-	shared int32   // tasks that it shares with the others
+	apart  int     // other rooms that are too far away on the ring to be neighbours within one link
+	full   float64 // links above the room's share
+	shared int32   // tasks that the room shares with the other rooms
 }
 
 func (a fit) before(b fit) bool {
@@ -194,7 +191,7 @@ func (f *flow) fit(others []int32, cell int32) (out fit) {
 	room := cell % n
 	for _, o := range others {
 		d := int(f.ring[o] - f.ring[room])
-		if d = max(d, -d); min(d, len(f.servers)-d) > len(others) {
+		if d = max(d, -d); min(d, len(f.nodes)-d) > len(others) {
 			out.apart++
 		}
 		out.shared += f.shared[o*n+room]
@@ -203,7 +200,7 @@ func (f *flow) fit(others []int32, cell int32) (out fit) {
 	return out
 }
 
-// choose adds the room of a cell to a task's rooms, and drop takes it away.
+// choose adds the room of a cell to a task's rooms, and drop removes it.
 func (f *flow) choose(task, cell int32) {
 	t := &f.tasks[task]
 	f.share(t.chosen, cell, 1)
@@ -227,7 +224,7 @@ func (f *flow) share(others []int32, cell, by int32) {
 	}
 }
 
-// fill lets the arcs carry what comes in, within their bounds.
+// fill sets the flow on each arc to its inflow, clamped to the arc's bounds.
 func (f *flow) fill() {
 	n, cells, hub := len(f.rooms), len(f.at), len(f.arcs)
 	due := slices.Concat(f.due, make([]float64, n))
@@ -245,32 +242,32 @@ func (f *flow) fill() {
 	}
 }
 
-// head is the node where the arc of a node ends.
-func (f *flow) head(node int32) int32 {
-	if cells := int32(len(f.at)); node < cells {
-		return cells + node%int32(len(f.rooms))
+// head returns the destination of the arc that leaves a vertex.
+func (f *flow) head(vertex int32) int32 {
+	if cells := int32(len(f.at)); vertex < cells {
+		return cells + vertex%int32(len(f.rooms))
 	}
 	return int32(len(f.arcs))
 }
 
-// steps yields the steps that a copy can take from a node. It leaves out some that would make no
-// node nearer. more is 1 if steps that lead to a node on an equally short path count too.
-func (f *flow) steps(node int32, more int64) iter.Seq[step] {
+// steps yields the steps that a copy can take from a vertex. It skips some steps that cannot shorten any
+// path. With more = 1, it includes steps that tie with the shortest known path.
+func (f *flow) steps(vertex int32, more int64) iter.Seq[step] {
 	return func(yield func(step) bool) {
 		n, cells, hub := int32(len(f.rooms)), int32(len(f.at)), int32(len(f.arcs))
-		first, last, by := cells, hub, int32(1) // arcs that end here
+		first, last, by := cells, hub, int32(1) // incoming arcs
 		switch {
-		case node < cells:
-			for _, t := range f.at[node] {
-				if !f.swaps(t, node, more, yield) {
+		case vertex < cells:
+			for _, t := range f.at[vertex] {
+				if !f.swaps(t, vertex, more, yield) {
 					return
 				}
 			}
 			last = first
-		case node < hub:
-			first, last, by = node-cells, cells, n
+		case vertex < hub:
+			first, last, by = vertex-cells, cells, n
 		}
-		if node < hub && f.arcs[node].flow < f.arcs[node].most && !yield(step{f.head(node), noTask, costStep}) {
+		if vertex < hub && f.arcs[vertex].flow < f.arcs[vertex].most && !yield(step{f.head(vertex), noTask, costStep}) {
 			return
 		}
 		for a := first; a < last; a += by {
@@ -281,10 +278,9 @@ func (f *flow) steps(node int32, more int64) iter.Seq[step] {
 	}
 }
 
-// swaps yields the steps in which a task leaves a cell for another, and returns false if yield
-// asked to stop. It looks at rooms of equal cost site by site, and leaves out a site if the steps
-// to its rooms would make none of them nearer. So the time does not grow with the number of tasks
-// times the number of rooms.
+// swaps yields the steps that move a task from a cell to another cell, and returns false if yield asked to
+// stop. It examines rooms of equal cost site by site, and skips a site if no step into it can shorten a path.
+// This keeps the running time from growing as tasks times rooms.
 func (f *flow) swaps(task, cell int32, more int64, yield func(step) bool) bool {
 	t, room := &f.tasks[task], cell%int32(len(f.rooms))
 	var rest [MaxShards]int32
@@ -305,7 +301,7 @@ func (f *flow) swaps(task, cell int32, more int64, yield func(step) bool) bool {
 		if !t.open || f.dist[cell]+cost >= *reach+more {
 			continue
 		}
-		*reach = ended
+		*reach = deadEnd
 		for _, r := range rooms {
 			if f.dist[cell-room+r]+more > f.dist[cell]+cost && !try(r) {
 				return false
@@ -326,8 +322,7 @@ func without(dst, rooms []int32, room int32) []int32 {
 	return dst
 }
 
-// search computes the distances. It reports whether a path leads from an excess to a node that
-// lacks copies.
+// search computes the distances. It reports whether a path leads from an excess to a deficit.
 func (f *flow) search() (found bool) {
 	var queue []int32
 	queued := make([]bool, len(f.dist))
@@ -357,27 +352,26 @@ func (f *flow) search() (found bool) {
 	return found
 }
 
-// push moves a copy from a node along a shortest path to a node that lacks one.
-func (f *flow) push(node int32) bool {
-	if f.excess[node] < 0 {
-		f.excess[node]++
+// push moves a copy from a vertex along a shortest path to a vertex with a deficit.
+func (f *flow) push(vertex int32) bool {
+	if f.excess[vertex] < 0 {
+		f.excess[vertex]++
 		return true
 	}
 	for {
-		best, ok := f.best(node)
+		best, ok := f.best(vertex)
 		if !ok {
-			f.dist[node] = ended
+			f.dist[vertex] = deadEnd
 			return false
 		}
-		f.take(node, best)
+		f.take(vertex, best)
 		if f.push(best.to) {
 			return true
 		}
-		f.take(best.to, step{to: node, task: best.task})
+		f.take(best.to, step{to: vertex, task: best.task})
 	}
 }
 
-// take moves a copy along a step.
 func (f *flow) take(from int32, s step) {
 	switch {
 	case s.task != noTask:
@@ -390,17 +384,17 @@ func (f *flow) take(from int32, s step) {
 	}
 }
 
-// best returns the step to take on a shortest path. Of several it returns the one that fits best.
-func (f *flow) best(node int32) (best step, ok bool) {
+// best returns the next step on a shortest path. Ties go to the best fit.
+func (f *flow) best(vertex int32) (best step, ok bool) {
 	var rest [MaxShards]int32
 	var how fit
-	for s := range f.steps(node, 1) {
-		if f.dist[s.to] != f.dist[node]+s.cost {
+	for s := range f.steps(vertex, 1) {
+		if f.dist[s.to] != f.dist[vertex]+s.cost {
 			continue
 		}
 		var now fit
 		if s.task != noTask {
-			now = f.fit(without(rest[:0], f.tasks[s.task].chosen, node%int32(len(f.rooms))), s.to)
+			now = f.fit(without(rest[:0], f.tasks[s.task].chosen, vertex%int32(len(f.rooms))), s.to)
 		}
 		if !ok || now.before(how) {
 			best, ok, how = s, true, now

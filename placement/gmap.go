@@ -6,11 +6,11 @@ import (
 	"slices"
 )
 
-// MaxRing is the greatest number of servers of a GMap that New makes. It limits how many servers
-// a barrier must ask, and how much data the loss of neighbours can hit.
+// MaxRing is the maximum number of nodes in a GMap created by New. It limits how many nodes a barrier must
+// contact, and how much data the loss of neighbouring nodes can affect.
 const MaxRing = 64
 
-// MaxLinks is the greatest number of links of a GMap: one for each run of buckets.
+// MaxLinks is the maximum number of links in a GMap: one for each run of buckets.
 const MaxLinks = Buckets / runBuckets
 
 // Positions is a set of links of one GMap.
@@ -22,83 +22,79 @@ func (s *Positions) Add(p uint32) { s[p/8] |= 1 << (p % 8) }
 // Has reports whether the link at a position below MaxLinks is in the set.
 func (s *Positions) Has(p uint32) bool { return s[p/8]>>(p%8)&1 != 0 }
 
-// runBuckets is the number of consecutive buckets, 1 MiB of a disk, that share a link of a
-// uniform GMap. So a large command is one operation at one head.
+// runBuckets is the number of consecutive buckets (1 MiB of a disk) that share a link in a uniform GMap, so
+// that a large command is one operation on one head.
 const runBuckets = 16
 
-// Errors of New, NewUniform, Restore and RestoreUniform, for errors.Is. Their texts say what is
-// wrong and what would help.
+// Errors that New, NewUniform, Restore and RestoreUniform wrap with the details and a remedy.
 var (
 	ErrTooFewServers  = errors.New("placement: too few nodes")
 	ErrTooManyServers = errors.New("placement: too many nodes")
 	ErrInvalidGMap    = errors.New("placement: invalid gmap")
 )
 
-// Place is a server and the site where it stands. All servers without a site count as one site.
+// Place is a node and its site. All nodes without a site count as one site.
 type Place struct {
 	Server NodeID
 	Site   string
 }
 
-// GMap says which buckets belong to which link, and on which servers each link begins (chained
-// declustering). It never changes.
+// GMap maps buckets to links, and each link to its initial nodes (chained declustering). It is immutable.
 //
 //	link      0 1 2 3 4 5 ...      Table: bucket -> link
 //	          | | | | | |
 //	ring      A B C D A B ...      the first copy, which is the head candidate
 //	          B C D A B C ...      the second copy: the next on the ring
 //
-// There are two kinds. In a uniform GMap the number of links does not depend on the servers, so
-// that links can move to others: link = bucket / 16 mod NumLinks. The other kind, which New
-// makes, has one link for each position of the ring. Its buckets are dealt out one by one, so its
-// Table must be stored.
+// There are two kinds. In a uniform GMap, link = bucket / 16 mod NumLinks. The number of links is independent
+// of the nodes, so links can move to other nodes. The other kind, created by New, has one link for each ring
+// position. Its buckets are assigned individually, so its Table must be stored.
 //
-// All methods may be used concurrently. Only Links and ShardServers allocate.
+// All methods may be called concurrently. Only Links and ShardServers allocate.
 type GMap struct {
 	ID       uint32
 	Scheme   Scheme
 	Copies   int             // of each bucket: Scheme.Copies()
-	Ring     []NodeID        // no server twice; don't change it
-	NumLinks int             // links are numbered from 0, which is their LinkID.Position
+	Ring     []NodeID        // distinct nodes; read-only
+	NumLinks int             // links are numbered from 0; the number is LinkID.Position
 	Table    [Buckets]uint16 // link of each bucket
 	Uniform  bool            // Ring and NumLinks determine everything else
 
-	members [][]NodeID // of each link; slices of the ring with its beginning repeated
+	members [][]NodeID // by link; slices of a copy of Ring whose first nodes are repeated at the end
 }
 
-// New places the buckets evenly on servers. Consecutive buckets lie on consecutive servers, and
-// neighbours on the ring stand in different sites as far as possible. The order of the servers
-// doesn't matter: equal sets give equal maps.
-func New(id uint32, scheme Scheme, servers []Place) (*GMap, error) {
-	if err := checkRing(id, scheme, servers, MaxRing); err != nil {
+// New distributes the buckets evenly over nodes. Consecutive buckets go to consecutive nodes, and neighbours
+// on the ring are in different sites where possible. The result does not depend on the order of the nodes.
+func New(id uint32, scheme Scheme, nodes []Place) (*GMap, error) {
+	if err := checkRing(id, scheme, nodes, MaxRing); err != nil {
 		return nil, err
 	}
-	g := newGMap(id, scheme, orderRing(servers, scheme.Copies()), len(servers))
+	g := newGMap(id, scheme, orderRing(nodes, scheme.Copies()), len(nodes))
 	for b := range g.Table {
 		g.Table[b] = uint16(b % g.NumLinks)
 	}
 	return g, nil
 }
 
-// LinksFor returns the number of links that suits a new uniform GMap on that many servers: enough
-// for even shares, but no more, because each link costs memory on its members.
-func LinksFor(servers int) int {
-	if servers < 24 {
+// LinksFor returns the number of links for a new uniform GMap on the given number of nodes. It is just enough
+// for even shares, because each link costs memory on its members.
+func LinksFor(nodes int) int {
+	if nodes < 24 {
 		return MaxLinks / 2
 	}
 	return MaxLinks
 }
 
-// NewUniform places links evenly on servers, on a ring like that of New. The number of links must
+// NewUniform distributes links evenly over nodes, on a ring ordered as by New. The number of links must
 // divide MaxLinks.
-func NewUniform(id uint32, scheme Scheme, servers []Place, links int) (*GMap, error) {
-	if err := checkUniform(id, scheme, servers, links); err != nil {
+func NewUniform(id uint32, scheme Scheme, nodes []Place, links int) (*GMap, error) {
+	if err := checkUniform(id, scheme, nodes, links); err != nil {
 		return nil, err
 	}
-	return newUniform(id, scheme, orderRing(servers, scheme.Copies()), links), nil
+	return newUniform(id, scheme, orderRing(nodes, scheme.Copies()), links), nil
 }
 
-// RestoreUniform makes a uniform GMap from its stored parts. It copies ring and validates it.
+// RestoreUniform rebuilds a uniform GMap from its stored parts. It validates and copies ring.
 func RestoreUniform(id uint32, scheme Scheme, ring []NodeID, links int) (*GMap, error) {
 	if err := checkUniform(id, scheme, placesOf(ring, MaxLinks), links); err != nil {
 		return nil, err
@@ -106,11 +102,11 @@ func RestoreUniform(id uint32, scheme Scheme, ring []NodeID, links int) (*GMap, 
 	return newUniform(id, scheme, slices.Clone(ring), links), nil
 }
 
-func checkUniform(id uint32, scheme Scheme, servers []Place, links int) error {
+func checkUniform(id uint32, scheme Scheme, nodes []Place, links int) error {
 	if links < 1 || MaxLinks%links != 0 {
 		return fmt.Errorf("%w: gmap %d has %d links, which does not divide %d", ErrInvalidGMap, id, links, MaxLinks)
 	}
-	return checkRing(id, scheme, servers, links)
+	return checkRing(id, scheme, nodes, links)
 }
 
 func newUniform(id uint32, scheme Scheme, ring []NodeID, links int) *GMap {
@@ -122,8 +118,7 @@ func newUniform(id uint32, scheme Scheme, ring []NodeID, links int) *GMap {
 	return g
 }
 
-// Restore makes a GMap that is not uniform from its stored parts. It copies ring and table and
-// validates both.
+// Restore rebuilds a non-uniform GMap from its stored parts. It validates and copies ring and table.
 func Restore(id uint32, scheme Scheme, ring []NodeID, table []uint16) (*GMap, error) {
 	if err := checkRing(id, scheme, placesOf(ring, MaxRing), MaxRing); err != nil {
 		return nil, err
@@ -141,18 +136,19 @@ func Restore(id uint32, scheme Scheme, ring []NodeID, table []uint16) (*GMap, er
 	return g, nil
 }
 
-// placesOf returns the servers of a ring, but at most one more than allowed.
-func placesOf(ring []NodeID, most int) []Place {
-	places := make([]Place, min(len(ring), most+1))
+// placesOf returns the nodes of a ring. It stops at limit+1, which is enough to detect that there are too
+// many.
+func placesOf(ring []NodeID, limit int) []Place {
+	places := make([]Place, min(len(ring), limit+1))
 	for i := range places {
 		places[i].Server = ring[i]
 	}
 	return places
 }
 
-// newGMap begins link after link at server after server. It spreads the links that are left after
-// the last full turn over the ring, so that no server has more than one copy, or more than one
-// head, above another. In each gmap these links begin at another server.
+// newGMap starts consecutive links at consecutive nodes. The links left over after the last full turn are
+// spread around the ring, so that the nodes' numbers of copies, and of heads, differ by at most one. These
+// leftover links start at a different node in each gmap.
 func newGMap(id uint32, scheme Scheme, ring []NodeID, links int) *GMap {
 	n, copies := len(ring), scheme.Copies()
 	g := &GMap{ID: id, Scheme: scheme, Copies: copies, Ring: ring, NumLinks: links, members: make([][]NodeID, links)}
@@ -168,27 +164,27 @@ func newGMap(id uint32, scheme Scheme, ring []NodeID, links int) *GMap {
 	return g
 }
 
-func checkRing(id uint32, scheme Scheme, servers []Place, most int) error {
-	switch n := len(servers); {
+func checkRing(id uint32, scheme Scheme, nodes []Place, limit int) error {
+	switch n := len(nodes); {
 	case id == 0:
-		return fmt.Errorf("%w: no gmap has the number 0", ErrInvalidGMap)
+		return fmt.Errorf("%w: the gmap number must not be 0", ErrInvalidGMap)
 	case scheme.Copies() == 0:
-		return fmt.Errorf("%w: gmap %d has the unknown %v", ErrInvalidGMap, id, scheme)
+		return fmt.Errorf("%w: gmap %d uses unknown %v", ErrInvalidGMap, id, scheme)
 	case scheme.Seals() && n < scheme.Width():
-		return fmt.Errorf("%w: %v keeps %d shards, each on another node; nodes with disks: %d; add nodes or choose a narrower scheme",
+		return fmt.Errorf("%w: %v keeps %d shards, each on a different node; nodes with drives: %d; add nodes or choose a narrower scheme",
 			ErrTooFewServers, scheme, scheme.Width(), n)
 	case n < scheme.Copies():
-		return fmt.Errorf("%w: %v keeps %d copies, each on another node; nodes with disks: %d; add nodes or choose a scheme with fewer copies",
+		return fmt.Errorf("%w: %v keeps %d copies, each on a different node; nodes with drives: %d; add nodes or choose a scheme with fewer copies",
 			ErrTooFewServers, scheme, scheme.Copies(), n)
-	case n > most:
-		return fmt.Errorf("%w: gmap %d spreads over at most %d", ErrTooManyServers, id, most)
+	case n > limit:
+		return fmt.Errorf("%w: gmap %d can use at most %d", ErrTooManyServers, id, limit)
 	}
-	for i, p := range servers {
+	for i, p := range nodes {
 		if p.Server == 0 {
-			return fmt.Errorf("%w: gmap %d names the node 0, which is none", ErrInvalidGMap, id)
+			return fmt.Errorf("%w: gmap %d contains the invalid node number 0", ErrInvalidGMap, id)
 		}
-		if slices.ContainsFunc(servers[:i], func(q Place) bool { return q.Server == p.Server }) {
-			return fmt.Errorf("%w: gmap %d names the node %d twice", ErrInvalidGMap, id, p.Server)
+		if slices.ContainsFunc(nodes[:i], func(q Place) bool { return q.Server == p.Server }) {
+			return fmt.Errorf("%w: gmap %d contains node %d twice", ErrInvalidGMap, id, p.Server)
 		}
 	}
 	return nil
@@ -200,8 +196,8 @@ func (g *GMap) Position(b Bucket) uint32 { return uint32(g.Table[b]) }
 // LinkOf returns the link that a bucket belongs to.
 func (g *GMap) LinkOf(b Bucket) LinkID { return LinkID{GMap: g.ID, Position: uint32(g.Table[b])} }
 
-// Members returns the servers that a link begins with, in the order of Member: the head candidate
-// is first. It returns nil if there is no such link. Callers must not change the slice.
+// Members returns the initial nodes of a link, indexed by Member, so the head candidate is first. It returns
+// nil if the link does not exist. Callers must not modify the slice.
 func (g *GMap) Members(position uint32) []NodeID {
 	if uint64(position) >= uint64(len(g.members)) {
 		return nil
@@ -209,15 +205,15 @@ func (g *GMap) Members(position uint32) []NodeID {
 	return g.members[position]
 }
 
-// ShardServers returns the servers on which the shards of a link begin, by place: its first
-// member and those that follow on the ring. The link must exist.
+// ShardServers returns the nodes that initially hold the shards of a link, by place: the link's first member
+// and its successors on the ring. The link must exist.
 func (g *GMap) ShardServers(position uint32) []NodeID {
 	k, m := g.Scheme.Shards()
 	at := slices.Index(g.Ring, g.members[position][0])
 	return slices.Concat(g.Ring[at:], g.Ring[:at])[:k+m]
 }
 
-// MemberOf returns which of a link's Members a server is, or false if it is none of them.
+// MemberOf returns the index of a node among a link's Members, or false if it is not a member.
 func (g *GMap) MemberOf(position uint32, s NodeID) (Member, bool) {
 	for i, m := range g.Members(position) {
 		if m == s {
@@ -227,8 +223,7 @@ func (g *GMap) MemberOf(position uint32, s NodeID) (Member, bool) {
 	return 0, false
 }
 
-// Links appends to dst, in the order of their numbers, the links that have a server among their
-// Members.
+// Links appends to dst, in ascending order, the links whose Members include a node.
 func (g *GMap) Links(dst []LinkID, s NodeID) []LinkID {
 	for l, members := range g.members {
 		if slices.Contains(members, s) {

@@ -11,7 +11,7 @@ import (
 )
 
 // servers returns n servers, numbered from 1. Server i+1 stands in sites[i % len(sites)].
-func servers(n int, sites ...string) []Place {
+func nodes(n int, sites ...string) []Place {
 	places := make([]Place, n)
 	for i := range places {
 		places[i].Server = NodeID(i + 1)
@@ -31,7 +31,7 @@ func must(t rapid.TB, g *GMap, err error) *GMap {
 }
 
 func TestNewIsChainedDeclustering(t *testing.T) {
-	g, err := New(7, Mirror, servers(4))
+	g, err := New(7, Mirror, nodes(4))
 	must(t, g, err)
 	if !slices.Equal(g.Ring, []NodeID{1, 2, 3, 4}) || !slices.Equal(g.Table[:6], []uint16{0, 1, 2, 3, 0, 1}) {
 		t.Errorf("ring %v, table %v...", g.Ring, g.Table[:6])
@@ -122,7 +122,7 @@ func drawGMap(t *rapid.T) *GMap {
 // one link where links are uniform.
 func TestLoadIsEven(t *testing.T) {
 	for n := 1; n <= MaxRing; n++ {
-		g, err := New(1, Stripe, servers(n))
+		g, err := New(1, Stripe, nodes(n))
 		must(t, g, err)
 		count := make([]int, n)
 		for _, p := range g.Table {
@@ -134,7 +134,7 @@ func TestLoadIsEven(t *testing.T) {
 	}
 	for scheme := Stripe; scheme <= Mirror3; scheme++ {
 		for n := scheme.Copies(); n <= MaxLinks; n++ {
-			g, err := NewUniform(1, scheme, servers(n), MaxLinks)
+			g, err := NewUniform(1, scheme, nodes(n), MaxLinks)
 			must(t, g, err)
 			heads, copies := make([]int, n), make([]int, n)
 			for l := range uint32(MaxLinks) {
@@ -154,7 +154,7 @@ func TestLoadIsEven(t *testing.T) {
 // turns.
 func TestUniformLinks(t *testing.T) {
 	for _, links := range []int{128, 256} {
-		g, err := NewUniform(7, Mirror, servers(5), links)
+		g, err := NewUniform(7, Mirror, nodes(5), links)
 		must(t, g, err)
 		for b := range Bucket(Buckets) {
 			if l := g.LinkOf(b); l != (LinkID{GMap: 7, Position: uint32(int(b) / 16 % links)}) {
@@ -192,29 +192,29 @@ func TestWhatNoGMapIs(t *testing.T) {
 	table := make([]uint16, Buckets)
 	beyond := slices.Clone(table)
 	beyond[Buckets-1] = 2
-	twice := append(servers(3), Place{Server: 2})
+	twice := append(nodes(3), Place{Server: 2})
 	for _, c := range []struct {
 		name string
 		make func() (*GMap, error)
 		want error
 		text string
 	}{
-		{"mirror on one", func() (*GMap, error) { return New(1, Mirror, servers(1)) }, ErrTooFewServers, "mirror keeps 2 copies, each on another node; nodes with disks: 1"},
-		{"mirror3 on two", func() (*GMap, error) { return New(1, Mirror3, servers(2)) }, ErrTooFewServers, "mirror3 keeps 3"},
+		{"mirror on one", func() (*GMap, error) { return New(1, Mirror, nodes(1)) }, ErrTooFewServers, "mirror keeps 2 copies, each on a different node; nodes with drives: 1"},
+		{"mirror3 on two", func() (*GMap, error) { return New(1, Mirror3, nodes(2)) }, ErrTooFewServers, "mirror3 keeps 3"},
 		{"stripe on none", func() (*GMap, error) { return New(1, Stripe, nil) }, ErrTooFewServers, "stripe"},
-		{"a large ring", func() (*GMap, error) { return New(1, Stripe, servers(MaxRing+1)) }, ErrTooManyServers, "at most 64"},
-		{"number 0", func() (*GMap, error) { return New(0, Stripe, servers(3)) }, ErrInvalidGMap, "number 0"},
-		{"no scheme", func() (*GMap, error) { return New(1, 10, servers(9)) }, ErrInvalidGMap, "scheme 10"},
+		{"a large ring", func() (*GMap, error) { return New(1, Stripe, nodes(MaxRing+1)) }, ErrTooManyServers, "at most 64"},
+		{"number 0", func() (*GMap, error) { return New(0, Stripe, nodes(3)) }, ErrInvalidGMap, "number 0"},
+		{"no scheme", func() (*GMap, error) { return New(1, 10, nodes(9)) }, ErrInvalidGMap, "scheme 10"},
 		{"node 0", func() (*GMap, error) { return New(1, Stripe, []Place{{0, ""}}) }, ErrInvalidGMap, "node 0"},
 		{"twice", func() (*GMap, error) { return New(1, Stripe, twice) }, ErrInvalidGMap, "node 2 twice"},
 		{"short table", func() (*GMap, error) { return Restore(1, Mirror, []NodeID{1, 2}, table[1:]) }, ErrInvalidGMap, "4095"},
 		{"beyond", func() (*GMap, error) { return Restore(1, Mirror, []NodeID{1, 2}, beyond) }, ErrInvalidGMap, "bucket 4095 at position 2 of a ring of 2"},
 		{"restore twice", func() (*GMap, error) { return Restore(1, Mirror, []NodeID{2, 2}, table) }, ErrInvalidGMap, "twice"},
 		{"restore a large ring", func() (*GMap, error) { return Restore(1, Mirror, make([]NodeID, 1<<20), table) }, ErrTooManyServers, "64"},
-		{"uniform of 100 links", func() (*GMap, error) { return NewUniform(1, Mirror, servers(3), 100) }, ErrInvalidGMap, "100 links, which does not divide 256"},
+		{"uniform of 100 links", func() (*GMap, error) { return NewUniform(1, Mirror, nodes(3), 100) }, ErrInvalidGMap, "100 links, which does not divide 256"},
 		{"uniform of no link", func() (*GMap, error) { return RestoreUniform(1, Mirror, []NodeID{1, 2}, 0) }, ErrInvalidGMap, "0 links"},
 		{"uniform of too many links", func() (*GMap, error) { return RestoreUniform(1, Mirror, []NodeID{1, 2}, 512) }, ErrInvalidGMap, "512 links"},
-		{"uniform on more nodes than links", func() (*GMap, error) { return NewUniform(1, Mirror, servers(17), 16) }, ErrTooManyServers, "at most 16"},
+		{"uniform on more nodes than links", func() (*GMap, error) { return NewUniform(1, Mirror, nodes(17), 16) }, ErrTooManyServers, "at most 16"},
 		{"uniform restore twice", func() (*GMap, error) { return RestoreUniform(1, Mirror, []NodeID{2, 2}, 128) }, ErrInvalidGMap, "twice"},
 		{"uniform restore of a large ring", func() (*GMap, error) { return RestoreUniform(1, Mirror, make([]NodeID, 1<<20), 256) }, ErrTooManyServers, "256"},
 	} {
@@ -242,7 +242,7 @@ func TestSchemeNames(t *testing.T) {
 }
 
 func TestLookupDoesNotAllocate(t *testing.T) {
-	g, err := NewUniform(1, Mirror3, servers(9), 128)
+	g, err := NewUniform(1, Mirror3, nodes(9), 128)
 	must(t, g, err)
 	sum := 0
 	if n := testing.AllocsPerRun(1000, func() {

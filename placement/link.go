@@ -13,19 +13,19 @@ type NodeID uint32
 // Deprecated: Use NodeID.
 type Server = NodeID
 
-// LinkID identifies a link: all buckets of a GMap that begin at one position of its ring. A link
-// is the unit of configuration.
+// LinkID identifies a link: all buckets of a GMap that start at the same ring position. The link is the unit
+// of configuration.
 type LinkID struct{ GMap, Position uint32 }
 
 func (l LinkID) String() string { return fmt.Sprintf("%d.%d", l.GMap, l.Position) }
 
-// Member is a slot of a link: the place of one of its members. At first, slot 0 has the head
-// candidate, and the next servers on the ring have the others.
+// Member is the number of a member's slot in a link. Initially, slot 0 holds the head candidate and the other
+// slots hold its successors on the ring.
 type Member uint8
 
 const (
-	MaxCopies = 3             // the greatest number of copies of a link
-	MaxSlots  = MaxCopies + 1 // the greatest number of slots: one more, for a member that is being added
+	MaxCopies = 3             // maximum number of copies of a link
+	MaxSlots  = MaxCopies + 1 // the extra slot is for a member that is being added
 )
 
 // Members is a set of members of one link: bit i is member i.
@@ -44,26 +44,26 @@ func (s Members) Without(m Member) Members { return s &^ (1 << m) }
 // Len is the number of members in the set.
 func (s Members) Len() int { return bits.OnesCount8(uint8(s)) }
 
-// First returns the first member of a set that is not empty.
+// First returns the lowest member. The set must not be empty.
 func (s Members) First() Member { return Member(bits.TrailingZeros8(uint8(s))) }
 
-// Config is the agreed configuration of a link (docs/internals/protocol.md). A higher Ver replaces a lower
-// one, and every change of a field comes with a new Ver. InSync is never empty and contains Head.
+// Config is the configuration of a link in the cluster state (docs/internals/protocol.md). A higher Ver
+// replaces a lower one, and every change to a field needs a new Ver. InSync is never empty and contains Head.
 type Config struct {
 	Ver    uint64
 	InSync Members // members that hold every acknowledged write, except blocks that they know to be missing
 	Head   Member  // orders the writes
-	// Slots are the slots that have a member. Zero means the first ones, as many as the link has
-	// copies. That is the case until a member is added or dropped.
+	// Slots is the set of occupied slots. Zero means slots 0 to copies-1, which applies until a member is
+	// added or dropped.
 	Slots Members
-	// Blank members are out of sync, and their data of the link is worthless. Whatever other members
-	// remember of these slots is void or is about earlier members.
+	// Blank members are out of sync and hold no usable data for the link. Any information that other members
+	// have about these slots is invalid or refers to earlier members.
 	Blank Members
 }
 
-// Stamp orders the records of a bucket: first by the version of the link under which the head
-// admitted them, then by the head's number. That number counts from 1 in each version, without
-// gaps (R3). The zero Stamp is before all records.
+// Stamp orders the records of a bucket: first by the link version under which the head admitted them, then by
+// the head's sequence number. The sequence restarts at 1 in each version and has no gaps (R3). The zero Stamp
+// precedes all records.
 type Stamp struct{ Ver, Seq uint64 }
 
 // Before reports whether s is ordered before t.
@@ -71,16 +71,15 @@ func (s Stamp) Before(t Stamp) bool { return s.Ver < t.Ver || s.Ver == t.Ver && 
 
 func (s Stamp) String() string { return fmt.Sprintf("%d/%d", s.Ver, s.Seq) }
 
-// OpID identifies a command of an initiator. It stays the same however often the command is
-// resent (R12).
+// OpID identifies an initiator's command. It does not change when the command is resent (R12).
 type OpID struct {
-	Coordinator uint32 // server whose session got the command
-	Incarnation uint32 // of that server
+	Coordinator uint32 // node whose session received the command
+	Incarnation uint32 // of that node
 	Number      uint64
 }
 
-// Chunks returns the chunks of a family that belong to a link of the gmap, as a function that gives the
-// first one from any chunk on.
+// Chunks returns a function that finds a family's first chunk, at or after from, that belongs to the link at
+// position.
 func (g *GMap) Chunks(f Family, position uint32) func(from Chunk) Chunk {
 	var ahead [Buckets]uint16
 	for b, n := 2*Buckets-1, uint16(0); b >= 0; b-- {

@@ -1,11 +1,11 @@
-// Package placement defines the units of petal's address space and decides which servers hold
-// which part of it. It is pure: it imports nothing of petal's, reads no clock and draws no
-// unseeded randomness. So every node computes the same answer from the same agreed state.
+// Package placement defines the units of petal's address space and decides which nodes hold each part of it.
+// It is pure: it imports no other petal package, reads no clock and uses no unseeded randomness. Every node
+// therefore computes the same answer from the same cluster state.
 //
 //	virtual disk   0 ........................................ 2^64 bytes
 //	chunk          |  64 KiB  |  64 KiB  |  64 KiB  | ...      unit of placement and of one journal record
 //	block          16 x 4 KiB                                  unit of checksums and masks
-//	bucket         (chunk + rot(family)) mod 4096              unit of sequencing, fencing and local disk placement
+//	bucket         (chunk + rot(family)) mod 4096              unit of sequencing, fencing and placement on drives
 package placement
 
 import (
@@ -27,15 +27,15 @@ const (
 // family.
 type Family uint32
 
-// Epoch is a node of a family's epoch tree. It says at which point in the family's history data
-// was written. Zero means no node; the first node of a family is 1.
+// Epoch is one level of a family's snapshot tree. It identifies the period of the family's history in which
+// data was written. Zero means no epoch; a family's first epoch is 1.
 type Epoch uint32
 
 // Chunk is the index of a 64 KiB chunk in a virtual disk's address space:
 // byte offset / ChunkSize, so 0 <= Chunk < 2^48.
 type Chunk uint64
 
-// Bucket is a class of chunks, 4096 chunks apart, with 0 <= Bucket < Buckets.
+// Bucket is a set of chunks that lie 4096 chunks apart, with 0 <= Bucket < Buckets.
 type Bucket uint16
 
 // Mask is a set of blocks of one chunk: bit i is block i.
@@ -48,7 +48,7 @@ const Full Mask = 1<<BlocksPerChunk - 1
 // 0 <= first, 0 <= n and first+n <= BlocksPerChunk.
 func Span(first, n int) Mask {
 	if first < 0 || n < 0 || first+n > BlocksPerChunk {
-		panic(fmt.Sprintf("placement: span of %d blocks at block %d leaves its chunk", n, first))
+		panic(fmt.Sprintf("placement: span of %d blocks at block %d extends beyond its chunk", n, first))
 	}
 	return Mask((1<<n - 1) << first)
 }
@@ -64,14 +64,14 @@ func (m Mask) All() iter.Seq[int] {
 	}
 }
 
-// Key identifies the version of a chunk that was written at one node of its family's epoch tree.
+// Key identifies the version of a chunk that was written in one epoch. The field Node holds the epoch.
 type Key struct {
 	Family Family
 	Node   Epoch
 	Chunk  Chunk
 }
 
-// CompareKeys orders keys as bricks list them: by family, then chunk, newest node first.
+// CompareKeys orders keys as bricks list them: by family, then by chunk, then newest epoch first.
 func CompareKeys(a, b Key) int {
 	return cmp.Or(cmp.Compare(a.Family, b.Family), cmp.Compare(a.Chunk, b.Chunk), cmp.Compare(b.Node, a.Node))
 }

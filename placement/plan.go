@@ -5,14 +5,13 @@ import (
 	"slices"
 )
 
-// Brick identifies a physical disk that holds copies: the only one of a server, or the one of its
-// bricks with that number.
+// Brick identifies a drive that holds copies, by its node and its brick number on that node.
 type Brick struct {
 	Server NodeID
 	Number uint32
 }
 
-// CompareBricks orders bricks by server, then by number.
+// CompareBricks orders bricks by node, then by number.
 func CompareBricks(a, b Brick) int {
 	return cmp.Or(cmp.Compare(a.Server, b.Server), cmp.Compare(a.Number, b.Number))
 }
@@ -20,18 +19,18 @@ func CompareBricks(a, b Brick) int {
 // Room is a Brick that may hold copies.
 type Room struct {
 	Brick
-	Site   string // of the server
+	Site   string // of the node
 	Weight uint64 // capacity, in any unit; 0 means unknown and counts as the mean of the others
-	Full   bool   // it keeps its copies, but gets no new ones
+	Full   bool   // keeps its copies, but receives no new ones
 }
 
-// Copy is a member of a link that holds a copy or is getting one.
+// Copy is a member of a link that holds a copy or is receiving one.
 type Copy struct {
 	Brick
 	Whole bool // in sync, and no blocks are missing
 }
 
-// Holding says which copies of a link exist.
+// Holding lists the existing copies of a link.
 type Holding struct {
 	Link   LinkID
 	Copies int // wanted; the same for all links of a gmap
@@ -39,30 +38,27 @@ type Holding struct {
 	Head   Brick
 }
 
-// Plan returns the bricks on which the copies of each link should be. The first of them should be
-// the head. There are fewer than wanted only if too few servers have room. A plan meets these
-// conditions, the most important first:
+// Plan returns the bricks that should hold the copies of each link, with the head first. It returns fewer
+// bricks than wanted only if too few nodes have space. A plan meets these conditions, in order of importance:
 //
-//   - no two copies of a link are on one server;
-//   - each room has its share, by weight, of the copies: to within one link or
-//     5 %, whichever is more;
-//   - copies of a link stand in different sites, or as few pairs of them as can be in one;
-//   - as few copies as possible are made: members stay members, and a member
-//     whose copy is whole stays rather than one that is still being filled;
-//   - a new member is a neighbour of the others on a ring of all servers, as in a
-//     new gmap, or else shares few links with them.
+//   - No two copies of a link are on the same node.
+//   - Each room holds its weighted share of the copies, to within one link or 5 %, whichever is more.
+//   - The copies of a link are in different sites, or as few pairs as possible share a site.
+//   - As few new copies as possible are made. Existing members are kept, and a member with a complete copy is
+//     preferred to one that is still being filled.
+//   - A new member is a neighbour of the other members on a ring of all nodes, as in a new gmap. Failing
+//     that, it shares few links with them.
 //
-// If something has to change, shares are kept to within one link.
+// If anything has to change, the plan balances the shares to within one link.
 //
-// A room has its share of each gmap. The links of one gmap are equally full, while those of
-// different gmaps may be anything from empty to full. A room also has its share of all gmaps
-// together, or else the same room would always get what rounding leaves over. Heads are shared
-// out like copies, with as few changes as possible.
+// Each room gets its share of every gmap, because the links of one gmap are equally full while different
+// gmaps may be anything from empty to full. Each room also gets its share of all gmaps together; otherwise
+// the same room would always receive the rounding remainder. Heads are balanced like copies, with as few
+// changes as possible.
 //
-// If a plan has been carried out in part, or is being carried out, the next plan asks for no more
-// copies than the first has left to make, unless a room is full. Equal arguments, in any order,
-// give equal plans. A brick that holds copies but is not among the rooms is gone or must be
-// emptied.
+// While a plan is partly carried out, the next plan asks for no more new copies than remain from the first,
+// unless a room is full. The result does not depend on the order of the arguments. A brick that holds copies
+// but is not among the rooms has been removed or must be emptied.
 func Plan(rooms []Room, links []Holding) [][]Brick { return plan(rooms, links, false) }
 
 // PlanEven is like Plan, but shares are always kept to within one link.
@@ -85,14 +81,14 @@ func plan(rooms []Room, links []Holding, even bool) [][]Brick {
 	return plan
 }
 
-// planner holds the arguments of Plan in its own order.
+// planner holds the arguments of Plan in a canonical order.
 type planner struct {
 	rooms   []Room
 	weights []float64 // by room
-	servers []span    // of rooms
-	sites   []int32   // by room: the number of its server's site
+	nodes   []span    // of rooms
+	sites   []int32   // by room: the number of its site
 	bySite  [][]int32 // rooms
-	ring    []int32   // by room: the position of its server on a ring of all
+	ring    []int32   // by room: the position of its node on a ring of all nodes
 	links   []indexed
 	gmaps   []span // of links
 }
@@ -105,7 +101,7 @@ type indexed struct {
 // span is a range of indexes of a slice.
 type span struct{ from, to int }
 
-// spans divides a slice of length n into runs of elements that are the same.
+// spans divides a slice of length n into runs of equal elements.
 func spans(n int, same func(i, j int) bool) (out []span) {
 	for i := range n {
 		if i == 0 || !same(i-1, i) {
@@ -119,7 +115,7 @@ func spans(n int, same func(i, j int) bool) (out []span) {
 func newPlanner(rooms []Room, links []Holding) *planner {
 	p := &planner{rooms: slices.Clone(rooms)}
 	slices.SortFunc(p.rooms, func(a, b Room) int { return CompareBricks(a.Brick, b.Brick) })
-	p.servers = spans(len(p.rooms), func(i, j int) bool { return p.rooms[i].Server == p.rooms[j].Server })
+	p.nodes = spans(len(p.rooms), func(i, j int) bool { return p.rooms[i].Server == p.rooms[j].Server })
 	for i := range links {
 		p.links = append(p.links, indexed{&links[i], i})
 	}
@@ -132,7 +128,6 @@ func newPlanner(rooms []Room, links []Holding) *planner {
 	return p
 }
 
-// weigh sets the weights of the rooms.
 func (p *planner) weigh() {
 	sum, known := 0.0, 0.0
 	for _, r := range p.rooms {
@@ -149,10 +144,10 @@ func (p *planner) weigh() {
 	}
 }
 
-// locate sets the servers, the sites and the ring positions of the rooms.
+// locate sets the sites and the ring positions of the rooms.
 func (p *planner) locate() {
 	var places []Place
-	for _, s := range p.servers {
+	for _, s := range p.nodes {
 		places = append(places, Place{Server: p.rooms[s.from].Server, Site: p.rooms[s.from].Site})
 	}
 	copies := 1
@@ -164,7 +159,7 @@ func (p *planner) locate() {
 	for i, s := range ring {
 		at[s] = int32(i)
 	}
-	for i, s := range p.servers {
+	for i, s := range p.nodes {
 		site, ok := sites[places[i].Site]
 		if !ok {
 			site = int32(len(sites))
@@ -177,11 +172,11 @@ func (p *planner) locate() {
 	}
 }
 
-// choose returns the rooms of each link's copies. Unless even is set, it leaves small differences
-// between shares alone as long as nothing else has to change.
+// choose returns the rooms of each link's copies. Unless even is set, it tolerates small imbalances as long
+// as nothing else has to change.
 func (p *planner) choose(even bool) [][]int32 {
-	rooms, still := p.spread(near)
-	if even || !still {
+	rooms, unchanged := p.spread(near)
+	if even || !unchanged {
 		rooms, _ = p.spread(exact)
 	}
 	return rooms
@@ -189,10 +184,10 @@ func (p *planner) choose(even bool) [][]int32 {
 
 // spread returns the rooms of each link's copies, and whether these are the rooms that the link
 // already has.
-func (p *planner) spread(bounds bounds) (rooms [][]int32, still bool) {
+func (p *planner) spread(bounds bounds) (rooms [][]int32, unchanged bool) {
 	f := newFlow(p, bounds)
 	for g, links := range p.gmaps {
-		copies, held := min(p.links[links.from].Copies, len(p.servers)), make([]int, len(p.rooms))
+		copies, held := min(p.links[links.from].Copies, len(p.nodes)), make([]int, len(p.rooms))
 		for i := links.from; i < links.to; i++ {
 			t := &f.tasks[i]
 			t.want, t.open = copies, true
@@ -209,11 +204,11 @@ func (p *planner) spread(bounds bounds) (rooms [][]int32, still bool) {
 		}
 		p.divide(f.shares(g), held, links.to-links.from, copies)
 	}
-	rooms, still = f.run(), true
+	rooms, unchanged = f.run(), true
 	for i, t := range f.tasks {
-		still = still && len(rooms[i]) == len(t.options) && t.keeps()
+		unchanged = unchanged && len(rooms[i]) == len(t.options) && t.keeps()
 	}
-	return rooms, still
+	return rooms, unchanged
 }
 
 // lead returns the room of each link's head, which is one of the rooms of its copies.

@@ -19,7 +19,7 @@ func equalRooms(n int) (rooms []Room) {
 
 // newLinks returns the links of a new gmap.
 func newLinks(t testing.TB, id uint32, scheme Scheme, n, links int) (out []Holding) {
-	g, err := NewUniform(id, scheme, servers(n), links)
+	g, err := NewUniform(id, scheme, nodes(n), links)
 	must(t, g, err)
 	for p := range uint32(links) {
 		h := Holding{Link: LinkID{id, p}, Copies: g.Copies, Head: Brick{Server: g.Members(p)[0]}}
@@ -250,7 +250,7 @@ func (p *planner) dueOf(gmap int) []float64 {
 				}
 			}
 		}
-		p.divide(own, held, s.to-s.from, min(p.links[s.from].Copies, len(p.servers)))
+		p.divide(own, held, s.to-s.from, min(p.links[s.from].Copies, len(p.nodes)))
 		for r, d := range own {
 			due[r] += d
 		}
@@ -276,7 +276,7 @@ func (p *planner) search(bounds bounds) (least cost, ok bool) {
 		own := p.dueOf(g)
 		for i := s.from; i < s.to; i++ {
 			next := map[loads]cost{}
-			p.subsets(min(p.links[i].Copies, len(p.servers)), nil, 0, func(rooms []int32) {
+			p.subsets(min(p.links[i].Copies, len(p.nodes)), nil, 0, func(rooms []int32) {
 				if slices.ContainsFunc(rooms, func(r int32) bool { return p.rooms[r].Full && !has(*p.links[i].Holding, p.rooms[r].Brick) }) {
 					return
 				}

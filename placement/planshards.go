@@ -5,34 +5,33 @@ import (
 	"slices"
 )
 
-// Sharding says where the shards of a link with parity lie. No server is in two of its places.
+// Sharding describes where the shards of a link with parity are stored. No node occupies two places.
 type Sharding struct {
 	Link   LinkID
-	Data   int // the first so many places hold data, and get the reads
+	Data   int // number of leading places that hold data shards and serve reads
 	Places []ShardHolder
 }
 
 // ShardHolder is one place of a Sharding.
 type ShardHolder struct {
 	At   Brick // holds the shards
-	To   Brick // is getting them; zero: none is
-	Lost bool  // At can't be read, so this place gets another brick before others do
+	To   Brick // is receiving the shards; zero if no move is in progress
+	Lost bool  // At is unreadable, so this place has priority for a new brick
 }
 
-// PlanShards returns the brick on which each place of each link should be. Bricks are chosen as
-// Plan chooses them for copies, or PlanEven if even is set; the shares of shards are counted
-// apart from those of copies. In addition:
+// PlanShards returns the brick that should hold each place of each link. It chooses bricks as Plan does for
+// copies, or as PlanEven does if even is set. Shards are balanced separately from copies. In addition:
 //
-//   - a server that stays in a link keeps its place, since another one holds other shards;
-//   - a move that has begun goes on as long as the link is to have its To. If the server that
-//     it leaves is wanted too, that gets another place, which has to wait for the move;
-//   - where there is a choice, a data place goes to the brick with the smallest part of them;
-//   - a place for which no server has room stays at At.
+//   - A node that stays in a link keeps its place, because a different place holds different shards.
+//   - A move in progress continues as long as its destination is still chosen for the link. If its source
+//     node is chosen too, that node gets a different place, which must wait for the move.
+//   - Where there is a choice, a data place goes to the brick with the smallest proportion of data places.
+//   - A place stays at At if no node has space for it.
 func PlanShards(rooms []Room, links []Sharding, even bool) [][]Brick {
 	holdings := make([]Holding, len(links))
 	for i, l := range links {
 		holdings[i] = Holding{Link: l.Link, Copies: len(l.Places)}
-		for _, p := range l.Places { // a Whole one stays rather than another
+		for _, p := range l.Places { // the planner prefers to keep a Whole copy
 			holdings[i].Have = append(holdings[i].Have, Copy{p.At, p.To.Server == 0}, Copy{p.To, true})
 		}
 	}
@@ -40,41 +39,41 @@ func PlanShards(rooms []Room, links []Sharding, even bool) [][]Brick {
 	chosen := p.choose(even)
 	plan, newcomers := make([][]Brick, len(links)), make([][]Brick, len(links))
 	for _, g := range p.gmaps {
-		lean := leaning{}
+		bias := dataBias{}
 		for i := g.from; i < g.to; i++ {
 			at := p.links[i].index
 			for _, r := range slices.Sorted(slices.Values(chosen[i])) {
 				newcomers[at] = append(newcomers[at], p.rooms[r].Brick)
 			}
-			plan[at], newcomers[at] = links[at].keep(newcomers[at], lean)
+			plan[at], newcomers[at] = links[at].keep(newcomers[at], bias)
 		}
 		for _, l := range p.links[g.from:g.to] {
-			links[l.index].fill(plan[l.index], newcomers[l.index], lean)
+			links[l.index].fill(plan[l.index], newcomers[l.index], bias)
 		}
 	}
 	return plan
 }
 
-// leaning says how far a brick's places lean to data: it is 0 if they are data and parity in the
+// dataBias measures each brick's surplus of data places. It is 0 if the brick holds data and parity in the
 // scheme's proportion.
-type leaning map[Brick]int
+type dataBias map[Brick]int
 
-func (lean leaning) add(b Brick, l *Sharding, place int) {
-	if lean[b] -= l.Data; place < l.Data {
-		lean[b] += len(l.Places)
+func (bias dataBias) add(b Brick, l *Sharding, place int) {
+	if bias[b] -= l.Data; place < l.Data {
+		bias[b] += len(l.Places)
 	}
 }
 
-// keep gives chosen bricks the places that their servers are in. It returns the places, of which
-// the others are zero, and the bricks that are left.
-func (l *Sharding) keep(chosen []Brick, lean leaning) (places, left []Brick) {
+// keep assigns chosen bricks to the places that their nodes already occupy. It returns the places, with
+// unassigned ones zero, and the remaining bricks.
+func (l *Sharding) keep(chosen []Brick, bias dataBias) (places, left []Brick) {
 	places = make([]Brick, len(l.Places))
 	for i, p := range l.Places {
 		for _, s := range []NodeID{p.To.Server, p.At.Server} {
 			if at := slices.IndexFunc(chosen, func(b Brick) bool { return b.Server == s }); at >= 0 {
 				places[i] = chosen[at]
 				chosen = slices.Delete(chosen, at, at+1)
-				lean.add(places[i], l, i)
+				bias.add(places[i], l, i)
 				break
 			}
 		}
@@ -82,8 +81,8 @@ func (l *Sharding) keep(chosen []Brick, lean leaning) (places, left []Brick) {
 	return places, chosen
 }
 
-// fill gives newcomers the places that keep has left.
-func (l *Sharding) fill(places, newcomers []Brick, lean leaning) {
+// fill assigns newcomers to the places that keep left unassigned.
+func (l *Sharding) fill(places, newcomers []Brick, bias dataBias) {
 	var free []int
 	for i, p := range l.Places {
 		switch {
@@ -95,9 +94,9 @@ func (l *Sharding) fill(places, newcomers []Brick, lean leaning) {
 		}
 	}
 	slices.Sort(free[:len(newcomers)])
-	slices.SortStableFunc(newcomers, func(a, b Brick) int { return cmp.Compare(lean[a], lean[b]) })
+	slices.SortStableFunc(newcomers, func(a, b Brick) int { return cmp.Compare(bias[a], bias[b]) })
 	for i, b := range newcomers {
 		places[free[i]] = b
-		lean.add(b, l, free[i])
+		bias.add(b, l, free[i])
 	}
 }

@@ -23,7 +23,7 @@ func TestParitySchemes(t *testing.T) {
 			}
 		}
 	}
-	if _, err := NewUniform(1, Parity(4, 2), servers(5), 128); err == nil {
+	if _, err := NewUniform(1, Parity(4, 2), nodes(5), 128); err == nil {
 		t.Error("six shards lie on five servers")
 	}
 }
@@ -38,7 +38,7 @@ func TestCapacity(t *testing.T) {
 
 // newShardings returns the links of a new gmap with parity.
 func newShardings(scheme Scheme, n, links int) (out []Sharding) {
-	g := newUniform(1, scheme, orderRing(servers(n), scheme.Copies()), links)
+	g := newUniform(1, scheme, orderRing(nodes(n), scheme.Copies()), links)
 	for p := range uint32(links) {
 		l := Sharding{Link: LinkID{1, p}}
 		l.Data, _ = scheme.Shards()

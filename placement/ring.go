@@ -5,13 +5,13 @@ import (
 	"slices"
 )
 
-// orderRing returns the servers in the order of a ring on which the members of a link stand in
-// different sites as far as possible. Servers of one site come in ascending order.
-func orderRing(servers []Place, copies int) []NodeID {
-	places := slices.Clone(servers)
+// orderRing arranges nodes on a ring so that the members of a link are in different sites where possible. The
+// nodes of one site appear in ascending order.
+func orderRing(nodes []Place, copies int) []NodeID {
+	places := slices.Clone(nodes)
 	slices.SortFunc(places, func(a, b Place) int { return cmp.Compare(a.Server, b.Server) })
 	bySite := map[string][]NodeID{}
-	var sites []string // in the order of their lowest server
+	var sites []string // in the order of their lowest node
 	for _, p := range places {
 		if bySite[p.Site] == nil {
 			sites = append(sites, p.Site)
@@ -26,12 +26,12 @@ func orderRing(servers []Place, copies int) []NodeID {
 	return ring
 }
 
-// orderSites returns a ring of sites, in which each site appears as often as it has servers. It
-// takes the better of two initial rings and then swaps places as long as that helps.
+// orderSites returns a ring of sites in which each site appears once for each of its nodes. It improves two
+// initial rings and returns the better result.
 func orderSites(sites []string, bySite map[string][]NodeID, copies int) []string {
 	large := slices.Clone(sites)
 	slices.SortStableFunc(large, func(a, b string) int { return cmp.Compare(len(bySite[b]), len(bySite[a])) })
-	turns, second := takingTurns(large, bySite), everySecond(large, bySite)
+	turns, second := roundRobin(large, bySite), everySecond(large, bySite)
 	improve(turns, copies)
 	improve(second, copies)
 	if siteCost(second, copies) < siteCost(turns, copies) {
@@ -40,8 +40,8 @@ func orderSites(sites []string, bySite map[string][]NodeID, copies int) []string
 	return turns
 }
 
-// takingTurns gives the sites places in turn, as long as they have servers.
-func takingTurns(sites []string, bySite map[string][]NodeID) []string {
+// roundRobin gives each site a position in turn, until its nodes run out.
+func roundRobin(sites []string, bySite map[string][]NodeID) []string {
 	var ring []string
 	for round, any := 0, true; any; round++ {
 		any = false
@@ -54,8 +54,8 @@ func takingTurns(sites []string, bySite map[string][]NodeID) []string {
 	return ring
 }
 
-// everySecond fills the even places and then the odd ones, one site after another. If the largest
-// site comes first and has at most half of the servers, no neighbours are equal.
+// everySecond fills the even positions and then the odd ones, site by site. If the largest site comes first
+// and has at most half of the nodes, no two neighbours share a site.
 func everySecond(sites []string, bySite map[string][]NodeID) []string {
 	var all []string
 	for _, s := range sites {
@@ -74,7 +74,7 @@ func everySecond(sites []string, bySite map[string][]NodeID) []string {
 	return ring
 }
 
-// improve swaps places as long as that helps.
+// improve swaps positions until no swap lowers the cost.
 func improve(ring []string, copies int) {
 	for again := true; again; {
 		again = false
@@ -103,7 +103,7 @@ func siteCost(ring []string, copies int) (cost int) {
 	return cost
 }
 
-// costAt returns the part of siteCost that depends on two places of the ring.
+// costAt returns the part of siteCost that depends on ring positions i and j.
 func costAt(ring []string, copies, i, j int) (cost int) {
 	n := len(ring)
 	for k := range copies {

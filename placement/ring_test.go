@@ -37,7 +37,7 @@ func TestSitesAlternate(t *testing.T) {
 				if n < 2 {
 					continue
 				}
-				places := servers(n)
+				places := nodes(n)
 				for i := range places {
 					places[i].Site = []string{"a", "b", "c"}[at(i, a, b)]
 				}
@@ -72,7 +72,7 @@ func TestRingIsBest(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		scheme := rapid.SampledFrom([]Scheme{Mirror, Mirror3}).Draw(t, "scheme")
 		sites := rapid.SliceOfN(rapid.SampledFrom([]string{"a", "b", "c", "d"}), scheme.Copies(), 7).Draw(t, "sites")
-		places := servers(len(sites))
+		places := nodes(len(sites))
 		for i := range places {
 			places[i].Site = sites[i]
 		}
@@ -104,7 +104,7 @@ func permute(s []string, from int, f func()) {
 // loss of a site takes only one copy of each bucket.
 func TestThreeSitesHoldThreeCopies(t *testing.T) {
 	for n := 3; n <= 24; n += 3 {
-		places := servers(n, "x", "y", "z")
+		places := nodes(n, "x", "y", "z")
 		g, err := New(1, Mirror3, places)
 		must(t, g, err)
 		for p := range uint32(n) {

@@ -5,18 +5,18 @@ import (
 	"slices"
 )
 
-// Scheme says how a GMap protects its data: by copies, or by copies at first and parity later.
+// Scheme is the way a GMap protects its data: with copies, or with copies at first and parity later.
 type Scheme uint8
 
-// The schemes that only keep copies; Parity returns the others. The numbers and names of all
-// are part of the formats.
+// These schemes keep only copies; Parity returns the others. The numbers and names of all schemes are part of
+// the formats.
 const (
-	Stripe  Scheme = 1 + iota // one copy: losing a server loses data
+	Stripe  Scheme = 1 + iota // one copy: losing a node loses data
 	Mirror                    // two copies, on neighbours of the ring
 	Mirror3                   // three copies, on three neighbours of the ring
 )
 
-// MaxShards is the greatest number of shards of a stripe, data and parity together.
+// MaxShards is the maximum number of shards in a stripe, data and parity together.
 const MaxShards = 10
 
 var schemes = [...]struct {
@@ -37,8 +37,8 @@ func Schemes() (all []Scheme) {
 	return all
 }
 
-// Parity returns the scheme that seals data into stripes of k data and m parity shards. It
-// returns 0, which is no scheme, unless k is 2, 4 or 8 and m is 1 or 2.
+// Parity returns the scheme that seals data into stripes of k data and m parity shards. It returns the
+// invalid scheme 0 unless k is 2, 4 or 8 and m is 1 or 2.
 func Parity(k, m int) Scheme {
 	for s, x := range schemes {
 		if k > 0 && x.k == k && x.copies == m+1 {
@@ -55,7 +55,7 @@ func ParseScheme(name string) (Scheme, error) {
 			return s, nil
 		}
 	}
-	return 0, fmt.Errorf("placement: no scheme is called %q; there are stripe, mirror and mirror3, and parity:K+M with K 2, 4 or 8 and M 1 or 2", name)
+	return 0, fmt.Errorf("placement: unknown scheme %q; use stripe, mirror, mirror3 or parity:K+M, where K is 2, 4 or 8 and M is 1 or 2", name)
 }
 
 func (s Scheme) String() string {
@@ -65,8 +65,8 @@ func (s Scheme) String() string {
 	return schemes[s].name
 }
 
-// Copies returns the number of copies that the scheme keeps of data that is not sealed. Every
-// scheme survives the loss of one server less than that. It returns 0 for an unknown scheme.
+// Copies returns the number of copies that the scheme keeps of unsealed data, or 0 for an unknown scheme.
+// Every scheme survives the loss of Copies-1 nodes.
 func (s Scheme) Copies() int {
 	if int(s) >= len(schemes) {
 		return 0
@@ -74,7 +74,7 @@ func (s Scheme) Copies() int {
 	return schemes[s].copies
 }
 
-// Seals reports whether the scheme is one with parity.
+// Seals reports whether the scheme uses parity.
 func (s Scheme) Seals() bool { return int(s) < len(schemes) && schemes[s].k > 0 }
 
 // Shards returns the numbers of data and parity shards of a stripe, or zeros if the scheme
@@ -86,15 +86,15 @@ func (s Scheme) Shards() (k, m int) {
 	return schemes[s].k, schemes[s].copies - 1
 }
 
-// Width returns the least number of servers that the scheme needs.
+// Width returns the minimum number of nodes that the scheme needs.
 func (s Scheme) Width() int {
 	k, m := s.Shards()
 	return max(s.Copies(), k+m)
 }
 
-// Capacity returns how much data fits into the space of some servers; with parity, once it is
-// sealed. A server holds one copy or shard of a chunk at most, so one that is far larger than
-// the others can't be filled.
+// Capacity returns how much data fits on nodes with the given space; for parity schemes, after sealing. A
+// node holds at most one copy or shard of a chunk, so a node that is far larger than the others cannot be
+// filled.
 func (s Scheme) Capacity(space []uint64) uint64 {
 	sum, width := uint64(0), uint64(s.Width())
 	for _, x := range space {

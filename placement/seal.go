@@ -6,23 +6,23 @@ import (
 	"math/bits"
 )
 
-// Seal names a stripe of a link: k adjacent chunks of one epoch node as they were at one moment, and
-// m chunks of parity. No two stripes of a link ever have the same one, so a shard that is found under
-// it is the right one, whoever has it. It is part of the formats. Zero is none.
+// Seal identifies a stripe of a link: k adjacent chunks of one epoch as they were at one moment, plus m
+// parity chunks. A link never reuses a seal, so a shard stored under a seal is the right shard on whichever
+// node it is found. Zero means no stripe. The layout is part of the formats:
 //
-//	bits 63..32  the version of the link under which the head coded the stripe
-//	     31..8   the head's count within that version
-//	      7..0   the data shards that there are; the others count as zeros and take no space
+//	bits 63..32  the link version under which the head encoded the stripe
+//	     31..8   the head's counter within that version
+//	      7..0   the data shards that exist; the others count as zeros and take no space
 type Seal uint64
 
-// The greatest version and count of a Seal.
+// The maximum version and count of a Seal.
 const (
 	MaxSealVer   = 1<<32 - 1
 	MaxSealCount = 1<<24 - 1
 )
 
-// LostSeal is the seal of blocks whose data is lost. It names no stripe, and disks of every scheme may have it.
-// Reading such a block is a medium error until the block is written again. No real seal lacks all data shards.
+// LostSeal marks blocks whose data is lost. It identifies no stripe (every real seal has a data shard) and
+// may occur with any scheme. Reading such a block returns a medium error until the block is rewritten.
 const LostSeal Seal = MaxSealVer<<32 | MaxSealCount<<8
 
 // NewSeal returns the seal with these parts.
@@ -30,10 +30,10 @@ func NewSeal(ver uint64, count uint32, data ShardSet) Seal {
 	return Seal(ver<<32 | uint64(count)<<8 | uint64(uint8(data)))
 }
 
-// Ver returns the version of the link under which the stripe was coded.
+// Ver returns the link version under which the stripe was encoded.
 func (s Seal) Ver() uint64 { return uint64(s >> 32) }
 
-// Number returns what tells the stripe from others. It rises from each stripe of a link to the next.
+// Number returns the version and count, which increase with each stripe of a link.
 func (s Seal) Number() uint64 { return uint64(s >> 8) }
 
 // Shards returns the shards that the stripe has.
@@ -51,7 +51,7 @@ func (s ShardSet) Len() int { return bits.OnesCount16(uint16(s)) }
 // All returns the shards of the set, ascending.
 func (s ShardSet) All() iter.Seq[int] { return Mask(s).All() }
 
-// MaxFamily is the greatest family of a disk. The two bits above it make the families below.
+// MaxFamily is the highest family number of a disk. The two bits above it select the derived families below.
 const MaxFamily Family = 1<<30 - 1
 
 // Seals returns the family under which bricks count the sealed blocks of f. It has no chunks.
@@ -66,13 +66,13 @@ func (f Family) ParityShards() Family { return f | 3<<30 }
 // IsShards reports whether the family's chunks are shards.
 func (f Family) IsShards() bool { return f>>31 != 0 }
 
-// Disks returns the family whose shards f has, or else f itself.
+// Disks returns the disk family from which f is derived, or f itself.
 func (f Family) Disks() Family { return f & MaxFamily }
 
-// ShardKey returns the key under which a brick keeps shard i of a stripe with k data shards. It is part
-// of the on-disk format. The shards that one place of a link holds of a family are a range of chunks:
+// ShardKey returns the key under which a brick stores shard i of a stripe with k data shards. It is part of
+// the on-disk format. A family's shards in one place of a link form a range of chunks:
 //
-//	node    the seal's version
+//	epoch   the seal's version
 //	chunk   position of the link << 28 | i << 24 | the seal's count
 func ShardKey(f Family, position uint32, s Seal, i, k int) Key {
 	key := Key{Family: f.DataShards(), Node: Epoch(s.Ver()), Chunk: Chunk(position)<<28 | Chunk(i)<<24 | Chunk(s.Number()&MaxSealCount)}
@@ -82,17 +82,17 @@ func ShardKey(f Family, position uint32, s Seal, i, k int) Key {
 	return key
 }
 
-// Shard takes the key of a shard apart. number is that of the seal.
+// Shard is the inverse of ShardKey. number is the seal's Number.
 func (k Key) Shard() (position uint32, i int, number uint64) {
 	return uint32(k.Chunk >> 28), int(k.Chunk >> 24 & 15), uint64(k.Node)<<24 | uint64(k.Chunk&MaxSealCount)
 }
 
-// Seals says which blocks of a chunk are read from shards, and of which stripes. Block i of chunk c is
-// block i of shard c mod k. Nearly always all of them have the same seal.
+// Seals records which blocks of a chunk are read from shards, and from which stripes. Block i of chunk c is
+// block i of shard c mod k. Nearly always, all blocks have the same seal.
 type Seals struct {
 	Mask Mask
-	Seal [BlocksPerChunk]Seal   // by block; only those of Mask mean something
-	Sum  [BlocksPerChunk]uint32 // likewise: CRC32C of what the block holds
+	Seal [BlocksPerChunk]Seal   // by block; valid only for the blocks in Mask
+	Sum  [BlocksPerChunk]uint32 // likewise: CRC32C of the block's data
 }
 
 // Set adds block i.
@@ -114,7 +114,7 @@ func (s *Seals) All() iter.Seq2[Seal, Mask] {
 	}
 }
 
-// Under returns the blocks that have a seal.
+// Under returns the blocks that have the given seal.
 func (s *Seals) Under(seal Seal) (m Mask) {
 	for i := range s.Mask.All() {
 		if s.Seal[i] == seal {
@@ -127,8 +127,8 @@ func (s *Seals) Under(seal Seal) (m Mask) {
 // Lost returns the blocks that have LostSeal.
 func (s *Seals) Lost() Mask { return s.Under(LostSeal) }
 
-// Append encodes s behind b, as maps, journals and messages have it. Little-endian; for each seal, in
-// the order of their first blocks:
+// Append appends the encoding of s that maps, journals and messages use. It is little-endian and has one
+// entry for each seal, in the order of their first blocks:
 //
 //	mask u16 | seal u64 | crc u32 for each block of the mask
 func (s *Seals) Append(b []byte) []byte {
@@ -142,7 +142,7 @@ func (s *Seals) Append(b []byte) []byte {
 	return b
 }
 
-// Parse sets s to what all of b says. It reports false unless Append makes these very bytes.
+// Parse decodes all of b into s. It returns false unless b is exactly what Append would produce.
 func (s *Seals) Parse(b []byte) bool {
 	*s = Seals{}
 	for first := Mask(0); len(b) >= 10; {

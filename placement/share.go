@@ -2,9 +2,8 @@ package placement
 
 import "math"
 
-// divide shares out the copies of a gmap's links by weight. A server never gets more than one
-// copy of each link, and a full room no more than it holds. The others share what these do not
-// take.
+// divide distributes the copies of a gmap's links by weight. A node gets at most one copy of each link, and a
+// full room gets at most what it already holds. The other rooms share the rest.
 func (p *planner) divide(shares []float64, held []int, links, copies int) {
 	left, weight := float64(links*copies), 0.0
 	for _, w := range p.weights {
@@ -18,7 +17,7 @@ func (p *planner) divide(shares []float64, held []int, links, copies int) {
 	for again {
 		again = false
 		each := left / weight
-		for _, s := range p.servers {
+		for _, s := range p.nodes {
 			taken, open := 0.0, 0.0
 			for r := s.from; r < s.to; r++ {
 				if !settled[r] && p.rooms[r].Full && p.weights[r]*each > float64(held[r]) {
@@ -43,7 +42,7 @@ func (p *planner) divide(shares []float64, held []int, links, copies int) {
 	}
 }
 
-// bounds returns the least and the most links that are as good as a share.
+// bounds returns the range of link counts that is acceptable for a share.
 type bounds func(share float64) (least, most int)
 
 // near allows a difference of one link or 5 %, whichever is more.

@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// These are the offsets in the group header.
+// Offsets in the group header.
 const (
 	offVersion = 8
 	offBlock   = offSeedEnd
@@ -20,8 +20,8 @@ const (
 	offEnd     = 96
 )
 
-// The header ends where the frames begin, which is on a multiple of 8. A header has at least one
-// block.
+// Compile-time checks: the frames start directly after the header, on a multiple of 8; the header and one
+// frame fit in a block; the largest record fits in a group.
 var (
 	_ = [1]struct{}{}[offEnd-HeaderSize]
 	_ = [1]struct{}{}[HeaderSize%8]
@@ -32,19 +32,19 @@ var (
 	_ = [MaxHeaderBytes - HeaderSize - FrameSize - 4*MaxBlocks - MaxHead - 8]struct{}{}
 )
 
-// FrameBytes returns how many bytes a record takes in the header blocks of its group.
+// FrameBytes returns the space that a record takes in the header blocks of its group.
 func FrameBytes(head, blocks int) int { return (FrameSize + 4*blocks + head + 7) &^ 7 }
 
-// HeaderBlocks returns how many blocks n bytes of group header and frames take.
+// HeaderBlocks returns the number of blocks needed for n bytes of group header and frames.
 func HeaderBlocks(n int) int { return (n + BlockSize - 1) / BlockSize }
 
-// GroupBytes returns how many bytes a record takes on the disk in a group of its own. No record
-// ever needs more.
+// GroupBytes returns the size of a group that holds only the given record. This is an upper bound on the
+// space that the record needs.
 func GroupBytes(head, blocks int) int64 {
 	return int64(HeaderBlocks(HeaderSize+FrameBytes(head, blocks))+blocks) * BlockSize
 }
 
-// Group has the fields of a group header, except for the sizes.
+// Group holds the fields of a group header, except for the sizes.
 type Group struct {
 	UUID       [16]byte
 	Generation uint64
@@ -54,7 +54,7 @@ type Group struct {
 	Opening    uint64
 	Base       uint64 // LSN
 	Trim       uint64 // LSN
-	Files      uint16 // segments of the journal
+	Files      uint16 // number of segments in the journal
 }
 
 // Flags of a frame.
@@ -65,8 +65,8 @@ const (
 	knownFlags = WithNext
 )
 
-// Builder makes the header blocks of a group in memory that it reuses. Call Reset, then Add for
-// each record, then Finish.
+// Builder builds the header blocks of a group in a reusable buffer. Call Reset, then Add for each record,
+// then Finish.
 type Builder struct {
 	buf     []byte
 	n       int // bytes of header and frames
@@ -74,12 +74,11 @@ type Builder struct {
 	blocks  int
 }
 
-// Reset begins a group. The blocks are made in buf, whose length must suffice for everything that
-// will be added.
+// Reset starts a new group in buf, which must be long enough for everything that will be added.
 func (b *Builder) Reset(buf []byte) { *b = Builder{buf: buf, n: HeaderSize} }
 
-// Add appends a record: its head, the CRC32C of its data blocks, and its flags. Add panics if the
-// group exceeds the limits or the memory given to Reset.
+// Add appends a record: its head bytes, the CRC32C of each data block, and its flags. It panics if the group
+// exceeds the format's limits or the buffer.
 func (b *Builder) Add(head []byte, crc []uint32, flags uint16) {
 	size := FrameBytes(len(head), len(crc))
 	if len(head) > MaxHead || len(crc) > MaxBlocks || b.records >= MaxRecords || b.blocks+len(crc) > MaxGroupBlocks {
@@ -101,8 +100,7 @@ func (b *Builder) Add(head []byte, crc []uint32, flags uint16) {
 	b.blocks += len(crc)
 }
 
-// Finish writes the group header. It returns the header blocks, which are part of the memory given
-// to Reset.
+// Finish writes the group header and returns the header blocks, which alias the buffer passed to Reset.
 func (b *Builder) Finish(g *Group) []byte {
 	h := b.buf[:HeaderBlocks(b.n)*BlockSize]
 	clear(h[b.n:])
@@ -125,8 +123,8 @@ func (b *Builder) Finish(g *Group) []byte {
 	return h
 }
 
-// View is the header blocks of an intact group. Only Parse makes one, so its fields agree with each
-// other and with the limits.
+// View is the header blocks of an intact group. Only Parse creates a View, so its fields are consistent and
+// within the limits.
 type View []byte
 
 func (v View) Generation() uint64 { return binary.LittleEndian.Uint64(v[offGeneration:]) }
@@ -141,14 +139,14 @@ func (v View) Base() uint64       { return binary.LittleEndian.Uint64(v[offBase:
 func (v View) Trim() uint64       { return binary.LittleEndian.Uint64(v[offTrim:]) }
 func (v View) Files() int         { return int(binary.LittleEndian.Uint16(v[offFiles:])) }
 
-// HeaderBlocks returns the number of header blocks, which is the length of v in blocks.
+// HeaderBlocks returns the length of v in blocks.
 func (v View) HeaderBlocks() int { return len(v) / BlockSize }
 
-// Size returns how many bytes the group takes in the segment.
+// Size returns the size of the whole group in bytes.
 func (v View) Size() int64 { return int64(v.HeaderBlocks()+v.DataBlocks()) * BlockSize }
 
-// Need returns how many bytes of b Parse needs, or zero if b is not the start of a group. It reads
-// HeaderSize bytes and relies only on the limits.
+// Need returns the number of bytes that Parse needs, or zero if b is not the start of a group. It reads only
+// HeaderSize bytes, and checks the length against the limits but not the checksum.
 func Need(b []byte) int {
 	if len(b) < HeaderSize || string(b[:8]) != groupMagic {
 		return 0
@@ -160,10 +158,9 @@ func Need(b []byte) int {
 	return HeaderBlocks(int(n)) * BlockSize
 }
 
-// Parse reads the header blocks of a group of journal uuid at the start of b. The view is a part of
-// b. Parse verifies everything about the group except its data. The errors are ErrNone, ErrShort
-// (see Need), ErrCorrupt, ErrForeign for a group of another journal, and ErrVersion. The caller has
-// to compare the generation.
+// Parse reads the header blocks of a group of journal uuid at the start of b. The view aliases b. Parse
+// verifies everything about the group except its data and its generation, which the caller must check. The
+// errors are ErrNone, ErrShort (see Need), ErrCorrupt, ErrForeign and ErrVersion.
 func Parse(b []byte, uuid [16]byte) (View, error) {
 	if len(b) < HeaderSize {
 		return nil, ErrShort
@@ -173,7 +170,7 @@ func Parse(b []byte, uuid [16]byte) (View, error) {
 	}
 	need := Need(b)
 	if need == 0 {
-		return nil, fmt.Errorf("%w: length of header", ErrCorrupt)
+		return nil, fmt.Errorf("%w: invalid header length", ErrCorrupt)
 	}
 	if len(b) < need {
 		return nil, ErrShort
@@ -188,12 +185,12 @@ func Parse(b []byte, uuid [16]byte) (View, error) {
 	return v, nil
 }
 
-// check walks through the frames of a group whose checksum is right. They must fill the header
-// exactly and agree with its counts. Every group that petal writes does; the check protects readers
-// from groups that something else has made.
+// check validates the frames of a group with a correct checksum. They must fill the header exactly and match
+// its counts. Groups written by petal always do; the check protects readers from groups written by anything
+// else.
 func (v View) check() error {
 	if v.Records() > MaxRecords || v.DataBlocks() > MaxGroupBlocks {
-		return fmt.Errorf("%w: group beyond its limits", ErrCorrupt)
+		return fmt.Errorf("%w: group exceeds the limits", ErrCorrupt)
 	}
 	if v.First() == 0 || v.First()+uint64(v.Records()) < v.First() {
 		return fmt.Errorf("%w: LSN", ErrCorrupt)
@@ -214,7 +211,7 @@ func (v View) check() error {
 		return fmt.Errorf("%w: frames do not fill the group", ErrCorrupt)
 	}
 	if flags&WithNext != 0 {
-		return fmt.Errorf("%w: the last record of a group is one with the next", ErrCorrupt)
+		return fmt.Errorf("%w: the last record of a group is marked as atomic with the next record", ErrCorrupt)
 	}
 	return nil
 }
@@ -225,7 +222,7 @@ type Frame []byte
 func (f Frame) Blocks() int      { return int(binary.LittleEndian.Uint16(f[4:])) }
 func (f Frame) CRC(i int) uint32 { return binary.LittleEndian.Uint32(f[FrameSize+4*i:]) }
 
-// Head returns the record's head, which is a part of the view's memory.
+// Head returns the record's head bytes, which alias the view.
 func (f Frame) Head() []byte {
 	from := FrameSize + 4*f.Blocks()
 	to := from + int(binary.LittleEndian.Uint32(f))
@@ -238,7 +235,7 @@ func (f Frame) WithNext() bool { return f.flags()&WithNext != 0 }
 func (f Frame) flags() uint16 { return binary.LittleEndian.Uint16(f[6:]) }
 func (f Frame) size() int     { return len(f) }
 
-// frame returns the frame that begins at byte at, if it is wholly inside the group.
+// frame returns the frame at byte offset at, if it lies entirely within the group.
 func (v View) frame(at int) (Frame, bool) {
 	if at < HeaderSize || at+FrameSize > v.Bytes() {
 		return nil, false
@@ -255,9 +252,8 @@ func (v View) frame(at int) (Frame, bool) {
 	return Frame(v[at:end:end]), true
 }
 
-// Frames calls f for each record in order with its LSN and the number of its
-// first data block, counted in blocks from the start of the group, until f
-// returns false.
+// Frames calls f for each record in order, until f returns false. dataBlock is the record's first data block,
+// counted from the start of the group.
 func (v View) Frames(f func(lsn uint64, dataBlock int, frame Frame) bool) {
 	at, block, lsn := HeaderSize, v.HeaderBlocks(), v.First()
 	for range v.Records() {
@@ -271,6 +267,5 @@ func (v View) Frames(f func(lsn uint64, dataBlock int, frame Frame) bool) {
 	}
 }
 
-// Claimed returns the generation that damaged bytes have in their header. Parse must have returned
-// ErrCorrupt for them.
+// Claimed returns the generation field of a damaged header, for which Parse has returned ErrCorrupt.
 func Claimed(b []byte) uint64 { return View(b[:HeaderSize]).Generation() }

@@ -1,8 +1,8 @@
 // Package record is the journal's format on disk: segments, groups and the records in them. It
-// encodes and decodes them and tells whether they are intact. The journal decides where they lie
-// and what a missing one means. Nothing in this package waits, and it trusts no byte that it reads.
+// encodes and decodes them and verifies that they are intact. The journal decides where they are
+// stored and what a missing one means. This package never blocks, and validates all its input.
 //
-// A segment is a file of fixed size. Its first block is the segment header. Then come groups
+// A segment is a file of fixed size. Its first block is the segment header. Groups follow
 // without gaps, each written by one request:
 //
 //	block 0           1                                                  size/4096
@@ -16,33 +16,33 @@
 //	      +-----------------------------+--------+--------+-----+--------+
 //	      | group header | frame | frame | .. 0 |
 //
-// A frame is one record. It has the head bytes that the owner of the journal gave, and the CRC32C
+// A frame describes one record. It holds the head bytes from the journal's owner, and the CRC32C
 // of each of the record's data blocks. The data blocks follow the header blocks in the order of the
 // frames. All numbers are little-endian.
 //
 // A record that is atomic with the next one forms a chain with it: recovery keeps all records of a
-// chain or none. A chain never leaves its group.
+// chain or none. A chain never spans two groups.
 //
 // The segment header has 72 bytes, and the rest of its block is zero:
 //
 //	 0  8  magic "petalseg"
 //	 8  2  format version
-//	10  2  files that the journal had then, as in the group header
+//	10  2  number of segments, as in the group header
 //	12  4  CRC32C of the block with this field zero, seeded as below
 //	16 16  uuid of the journal
-//	32  8  generation: grows with every use of any segment of the journal
+//	32  8  generation: increases with every use of any segment of the journal
 //	40  8  size of the segment in bytes
-//	48  8  opening: counts how often the journal was opened
-//	56  8  base: the first LSN that this opening wrote, or would have
+//	48  8  opening: the number of times that the journal has been opened
+//	56  8  base: the first LSN that this opening may write
 //	64  8  trim: records below it are no longer needed
 //
 // The group header has 96 bytes:
 //
 //	 0  8  magic "petalgrp"
 //	 8  2  format version
-//	10  2  segments, used or not, that the journal had when this was written;
-//	       their slots begin with 0 and have no gaps, and none is ever removed.
-//	       0: not known, as in what the first release wrote
+//	10  2  number of segments, used or not, when this header was written;
+//	       their slots start at 0 and have no gaps, and none is ever removed.
+//	       0 means unknown; petal 0.1 always wrote 0
 //	12  4  CRC32C of the header blocks with this field zero, seeded as below
 //	16 16  uuid of the journal
 //	32  8  generation of the segment
@@ -56,7 +56,7 @@
 //	80  8  base, as in the segment header
 //	88  8  trim, as in the segment header
 //
-// A frame has a multiple of 8 bytes:
+// The length of a frame is a multiple of 8 bytes:
 //
 //	0  4  bytes of head
 //	4  2  data blocks
@@ -64,11 +64,11 @@
 //	8 4*n CRC32C of each data block, not seeded
 //	.. h  head, then zeros up to a multiple of 8
 //
-// Header checksums start from CRC32C(uuid, generation) and not from zero. So what another journal,
-// or an earlier use of the segment, has left in it is never valid. The bytes 0 to 47 have the same
-// meaning in every version. They suffice to check the CRC, and only then is the version field used.
-// So a damaged version field is corruption and not a newer version. A flag that this program does
-// not know belongs to a newer version.
+// Header checksums are seeded with CRC32C(uuid, generation), so data left by another journal or by
+// an earlier use of the segment is never valid. Bytes 0 to 47 have the same meaning in every version
+// and are enough to check the CRC. The version field is read only after that check, so a damaged
+// version field is reported as corruption and not as a newer version. An unknown flag is reported as
+// a newer version.
 package record
 
 import (
@@ -78,12 +78,10 @@ import (
 	"hash/crc32"
 )
 
-// Version is the version of the format. These versions exist:
-//
-//	1  first
+// Version is the current version of the format. There has been no other.
 const Version = 1
 
-// Sizes and limits, in bytes unless they say blocks.
+// Sizes and limits, in bytes unless noted.
 const (
 	BlockSize   = 4096
 	SegmentSize = 72 // of the segment header
@@ -92,30 +90,29 @@ const (
 
 	MaxHead   = 1 << 20 // head of one record
 	MaxBlocks = 256     // data blocks of one record
-	// MaxHeaderBytes bounds group header and frames together; the largest single
-	// record fits.
+	// MaxHeaderBytes limits the group header and frames together. The largest single record fits.
 	MaxHeaderBytes = MaxHead + 64<<10
-	// MaxGroupBlocks bounds the data blocks of a group: with the header it is one
-	// vector of IOV_MAX, 1,024, parts.
+	// MaxGroupBlocks limits the data blocks of a group, so that together with the header they fit in an I/O
+	// vector of IOV_MAX (1,024) parts.
 	MaxGroupBlocks = 1023
-	// MaxRecords bounds the records of a group.
+	// MaxRecords limits the records in a group.
 	MaxRecords = 4096
 )
 
 // MaxGroup is the size of the largest group, in bytes.
 const MaxGroup = (MaxHeaderBytes+BlockSize-1)/BlockSize*BlockSize + MaxGroupBlocks*BlockSize
 
-// These errors say what is wrong with bytes that should be a header.
+// Errors from parsing a header.
 var (
 	// ErrNone means that no header begins here. The bytes may be zeros or data.
 	ErrNone = errors.New("record: no header here")
-	// ErrCorrupt means that the bytes look like a header and are damaged.
+	// ErrCorrupt means that the bytes look like a header but are damaged.
 	ErrCorrupt = errors.New("record: corrupt")
-	// ErrForeign means that the header is intact and belongs to another journal.
-	ErrForeign = errors.New("record: of another journal")
-	// ErrVersion means that the header is intact and was written by a newer petal.
+	// ErrForeign means that the header is intact but belongs to another journal.
+	ErrForeign = errors.New("record: belongs to another journal")
+	// ErrVersion means that the header is intact but was written by a newer petal.
 	ErrVersion = errors.New("record: format version is newer than this program knows")
-	// ErrShort means that the header is longer than the bytes that were given.
+	// ErrShort means that the input ends before the header does.
 	ErrShort = errors.New("record: more bytes needed")
 )
 
@@ -126,12 +123,11 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Checksum returns the CRC32C of a data block, as frames have it.
+// Checksum returns the CRC32C of a data block, as stored in frames.
 func Checksum(block []byte) uint32 { return crc32.Checksum(block, castagnoli) }
 
-// Where both headers keep what their checksum is about.
+// Offsets that are the same in the segment header and the group header.
 const (
-	// These are the places, in both headers, of what their checksum needs.
 	offFiles      = 10
 	offCRC        = 12
 	offUUID       = 16
@@ -141,8 +137,8 @@ const (
 
 var noCRC [4]byte // never written
 
-// sum returns the checksum of header blocks, with their CRC field counted as zero. It starts from
-// the checksum of uuid and generation, which are adjacent in b.
+// sum returns the checksum of header blocks, treating their CRC field as zero. It is seeded with the checksum
+// of the uuid and the generation, which are adjacent in b.
 func sum(b []byte) uint32 {
 	c := crc32.Checksum(b[offUUID:offSeedEnd], castagnoli)
 	c = crc32.Update(c, castagnoli, b[:offCRC])
@@ -150,12 +146,11 @@ func sum(b []byte) uint32 {
 	return crc32.Update(c, castagnoli, b[offCRC+4:])
 }
 
-// checkSum verifies header blocks b. It first looks for damage, so that a damaged uuid or version
-// is reported as corruption. Then it checks to which journal the blocks belong, and last whether
-// this program knows their version.
+// checkSum verifies header blocks. It checks the CRC first, so that a damaged uuid or version is reported as
+// corruption, then the uuid, and then the version.
 func checkSum(b []byte, uuid *[16]byte) error {
 	if binary.LittleEndian.Uint32(b[offCRC:]) != sum(b) {
-		return fmt.Errorf("%w: checksum of header", ErrCorrupt)
+		return fmt.Errorf("%w: header checksum mismatch", ErrCorrupt)
 	}
 	if [16]byte(b[offUUID:offGeneration]) != *uuid {
 		return ErrForeign
@@ -163,7 +158,6 @@ func checkSum(b []byte, uuid *[16]byte) error {
 	return checkVersion(b)
 }
 
-// checkVersion checks the version field of a header whose CRC is right.
 func checkVersion(b []byte) error {
 	switch v := binary.LittleEndian.Uint16(b[8:]); {
 	case v > Version:
@@ -174,7 +168,7 @@ func checkVersion(b []byte) error {
 	return nil
 }
 
-// Segment has the fields of a segment header.
+// Segment holds the fields of a segment header.
 type Segment struct {
 	UUID       [16]byte
 	Generation uint64
@@ -225,6 +219,6 @@ func ParseSegment(block []byte, uuid [16]byte) (Segment, error) {
 	}, nil
 }
 
-// Reseal corrects the checksum of header blocks after a change. Tests use it to make headers of a
-// newer version, and headers that lie.
+// Reseal recomputes the checksum of modified header blocks. Tests use it to build headers with a newer
+// version or with inconsistent fields.
 func Reseal(b []byte) { binary.LittleEndian.PutUint32(b[offCRC:], sum(b)) }

@@ -2,9 +2,8 @@ package vfs
 
 import "unsafe"
 
-// AlignedBuffer returns n zero bytes of memory that begin at a multiple of
-// BlockSize, as files opened with Direct want it. The memory is the garbage
-// collector's; hot paths use slabs instead.
+// AlignedBuffer returns n zero bytes aligned to BlockSize, as files opened with Direct require. The memory is
+// garbage-collected; hot paths use slabs instead.
 func AlignedBuffer(n int) []byte {
 	if n == 0 {
 		return nil

@@ -32,8 +32,8 @@ var kindNames = [...]string{
 
 func (k Kind) String() string { return kindNames[k] }
 
-// Op is an operation about to happen. Name is the file or directory; Off and Len
-// are bytes, where they apply.
+// Op describes an operation that is about to run. Name is the file or directory. Off and Len are in bytes,
+// where they apply.
 type Op struct {
 	Kind Kind
 	Name string
@@ -41,12 +41,11 @@ type Op struct {
 	Len  int64
 }
 
-// Fault is a file system with faults from a plan. [ParsePlan] describes the language of plans.
+// Fault is a file system that injects the faults in a plan. [ParsePlan] describes the syntax of plans.
 type Fault struct {
 	FS
-	// OnOp, if set, is called before each operation. If it returns an error, the operation does not
-	// happen and returns that error. Calls come from the goroutines that use the file system. Set
-	// it before use.
+	// OnOp, if set, is called before each operation, on the caller's goroutine. If it returns an error, the
+	// operation fails with that error and has no effect. Set it before use.
 	OnOp func(Op) error
 
 	mu   sync.Mutex
@@ -54,20 +53,20 @@ type Fault struct {
 	rng  *rand.Rand
 }
 
-// NewFault wraps a file system. The seed decides about faults that have a chance.
+// NewFault wraps a file system. The seed determines when faults with a probability occur.
 func NewFault(inner FS, plan Plan, seed uint64) *Fault {
 	return &Fault{FS: inner, plan: plan.clone(), rng: newRand(seed)}
 }
 
-// SetPlan replaces the plan; counts start again.
+// SetPlan replaces the plan and resets the operation counts.
 func (f *Fault) SetPlan(plan Plan) {
 	f.mu.Lock()
 	f.plan = plan.clone()
 	f.mu.Unlock()
 }
 
-// before decides what happens to an operation. It returns an error, or a rule whose effect the
-// caller has to produce, or nothing.
+// before applies the plan to an operation. It returns an error, or a rule whose effect the caller must
+// produce, or neither.
 func (f *Fault) before(op Op) (*rule, error) {
 	if f.OnOp != nil {
 		if err := f.OnOp(op); err != nil {
@@ -83,8 +82,8 @@ func (f *Fault) before(op Op) (*rule, error) {
 	return r, nil
 }
 
-// healed removes read faults whose range a successful write has overwritten, because disks move
-// such a sector to another place.
+// healed removes the read faults in a range that was successfully overwritten, because drives remap such
+// sectors.
 func (f *Fault) healed(off, n int64, name string) {
 	f.mu.Lock()
 	f.plan.heal(name, off, n)
@@ -148,7 +147,6 @@ func (f *Fault) SyncDir(dir string) error {
 	return f.FS.SyncDir(dir)
 }
 
-// faultFile is an open file of a Fault.
 type faultFile struct {
 	File
 	f    *Fault
@@ -196,7 +194,7 @@ func (f *faultFile) WriteVec(vec [][]byte, off int64) (int, error) {
 	return written, err
 }
 
-// distort writes something other than the caller has asked for.
+// distort performs a write with the fault that r specifies.
 func (f *faultFile) distort(r *rule, vec [][]byte, off, n int64) (int, error) {
 	switch r.effect {
 	case effectMisdirect:
@@ -216,7 +214,7 @@ func (f *faultFile) distort(r *rule, vec [][]byte, off, n int64) (int, error) {
 	return int(n), err
 }
 
-// tear writes only the first keep bytes. After them it leaves what was there.
+// tear writes only the first keep bytes of p, and leaves the old data after them.
 func (f *faultFile) tear(p []byte, off, keep int64) error {
 	if keep >= int64(len(p)) {
 		_, err := f.File.WriteAt(p, off)

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Request is one write of WriteMany, which writes the parts one after another at Off, or one read of
-// ReadMany, which fills them. A request of WriteMany without parts is a Sync.
+// Request is one vectored write for WriteMany or one vectored read for ReadMany, at offset Off. For
+// WriteMany, a nil Vec requests a Sync.
 type Request struct {
 	File File
 	Vec  [][]byte
@@ -18,8 +18,8 @@ type Request struct {
 	read bool
 }
 
-// ReadMany carries out all requests, as ReadVec does, in the way of WriteMany. After an error it is
-// not known which parts have been filled.
+// ReadMany performs each request like ReadVec, with the same concurrency as WriteMany. After an error, the
+// contents of all buffers are undefined.
 func ReadMany(rs []Request) error {
 	for i := range rs {
 		rs[i].read = true
@@ -27,15 +27,14 @@ func ReadMany(rs []Request) error {
 	return transferMany(rs)
 }
 
-// WriteMany carries out all requests. Each is as durable as with WriteVec. The requests should not
-// overlap, because their order is not defined. After an error each request may have been done or
-// not. WriteMany returns when no request is under way any more, and keeps nothing.
+// WriteMany performs all requests, each with the durability of WriteVec. Their order is undefined, so they
+// should not overlap. After an error, any request may or may not have been performed. WriteMany returns when
+// no request is in flight, and retains nothing.
 //
-// Files that bypass the page cache are written by kernel AIO, manyDepth requests at a time. One
-// system call submits many requests, and no thread sleeps for each. A write of 4 KiB at a random
-// place then costs 5 us of CPU, instead of 20 us for a goroutine in pwritev(2). Other files of the
-// operating system are written by a few goroutines. All other files, such as those of Memory, are
-// written one after another, in order.
+// Files that bypass the page cache are written with kernel AIO, manyDepth requests at a time. One system call
+// submits many requests, and none needs its own sleeping thread. A random 4 KiB write then costs 5 us of CPU,
+// compared with 20 us for a goroutine in pwritev(2). Other operating system files are written by a few
+// goroutines. All remaining files, such as those of Memory, are written sequentially.
 func WriteMany(rs []Request) error { return transferMany(rs) }
 
 func transferMany(rs []Request) error {
@@ -52,7 +51,7 @@ func transferMany(rs []Request) error {
 	}
 	if direct {
 		if a := takeContext(); a != nil {
-			defer a.giveBack()
+			defer a.release()
 			return a.transfer(rs)
 		}
 	}
@@ -87,7 +86,7 @@ func (r *Request) name() string {
 	return "write"
 }
 
-// manyWorkers is how many goroutines do the work where there is no AIO.
+// manyWorkers is the number of goroutines used when AIO is unavailable.
 const manyWorkers = 8
 
 func transferParallel(rs []Request) error {
@@ -107,13 +106,11 @@ func transferParallel(rs []Request) error {
 	return errors.Join(errs[:]...)
 }
 
-// manyDepth is how many requests the disk has at a time. That is enough to keep it busy, and not so
-// many that others wait long behind them.
+// manyDepth is the queue depth: enough to keep the drive busy, but not enough to delay other I/O for long.
 const manyDepth = 32
 
-// aio is a context of kernel AIO (io_setup(2)) with the memory of its requests. One call of
-// WriteMany uses it at a time. There are as many contexts as calls ever ran at the same time, and
-// they last as long as the process.
+// aio is a kernel AIO context (io_setup(2)) and the memory for its requests. One call uses it at a time.
+// Contexts are never destroyed, so their number is the peak number of concurrent calls.
 type aio struct {
 	id     uintptr
 	slots  [manyDepth]slot
@@ -123,8 +120,8 @@ type aio struct {
 	next   *aio
 }
 
-// slot is a request under way. The kernel knows its address and that of its data. It is on the
-// heap, where nothing moves, and it points to the data, so that both stay.
+// slot is a request in flight. The kernel holds the addresses of the slot and of its data. The slot is on the
+// heap, where objects do not move, and its pointers keep the data alive.
 type slot struct {
 	cb  iocb
 	iov []unix.Iovec
@@ -135,7 +132,7 @@ type slot struct {
 // iocb is struct iocb of linux/aio_abi.h.
 type iocb struct {
 	data       uint64
-	key, flags uint32 // in an order that depends on the machine's; both are zero
+	key, flags uint32 // their order depends on the byte order; both are zero
 	opcode     uint16
 	priority   int16
 	fd         uint32
@@ -161,11 +158,11 @@ type ioEvent struct {
 var _ = [1]struct{}{}[unsafe.Sizeof(iocb{})-64]
 var _ = [1]struct{}{}[unsafe.Sizeof(ioEvent{})-32]
 
-// contexts are the contexts that are not in use.
+// contexts is the free list of AIO contexts.
 var contexts struct {
 	sync.Mutex
 	first *aio
-	none  bool // the kernel provides no context: AIO is not built in or forbidden, or too many are in use
+	none  bool // io_setup failed: AIO is not built in or is forbidden, or too many contexts are in use
 }
 
 // takeContext returns a context, or nil if none is available.
@@ -190,14 +187,14 @@ func takeContext() *aio {
 	return a
 }
 
-func (a *aio) giveBack() {
+func (a *aio) release() {
 	contexts.Lock()
 	defer contexts.Unlock()
 	a.next, contexts.first = contexts.first, a
 }
 
-// transfer carries out the requests. What the kernel does not take, or does only in part, is done by
-// WriteVec or ReadVec. What has failed is not repeated.
+// transfer performs the requests. A request that the kernel rejects, or completes only in part, falls back to
+// WriteVec or ReadVec. A failed request is not retried.
 func (a *aio) transfer(rs []Request) (err error) {
 	for len(rs) > 0 || len(a.free) < manyDepth {
 		n := 0
@@ -216,11 +213,11 @@ func (a *aio) transfer(rs []Request) (err error) {
 			err, rs = rs[0].transfer(), rs[1:]
 			continue
 		}
-		if flying := manyDepth - len(a.free); flying > 0 {
-			// Half of them at least, if there is more to do: fewer calls.
-			wait := flying
+		if inFlight := manyDepth - len(a.free); inFlight > 0 {
+			// If more requests remain, wait for half of those in flight, which saves system calls.
+			wait := inFlight
 			if len(rs) > 0 {
-				wait = (flying + 1) / 2
+				wait = (inFlight + 1) / 2
 			}
 			if e := a.reap(wait); err == nil {
 				err = e
@@ -253,10 +250,11 @@ func (s *slot) set(r *Request) {
 	}
 }
 
-// submitted submits n requests and returns how many the kernel has taken.
+// submitted submits n requests and returns how many the kernel accepted.
 func (a *aio) submitted(n int) int {
 	for n > 0 {
-		k, err := waitingCall(unix.SYS_IO_SUBMIT, a.id, uintptr(n), uintptr(unsafe.Pointer(&a.submit[0])), 0, 0) // for the file's lock, or room in the disk's queue
+		// io_submit may block on the file's lock, or until the drive's queue has room.
+		k, err := waitingCall(unix.SYS_IO_SUBMIT, a.id, uintptr(n), uintptr(unsafe.Pointer(&a.submit[0])), 0, 0)
 		if err == 0 {
 			return k
 		}
@@ -267,7 +265,7 @@ func (a *aio) submitted(n int) int {
 	return 0
 }
 
-// reap waits until at least n requests have ended.
+// reap waits until at least n requests have completed.
 func (a *aio) reap(n int) (err error) {
 	var k int
 	for {
@@ -277,7 +275,7 @@ func (a *aio) reap(n int) (err error) {
 			break
 		}
 		if e != unix.EINTR {
-			panic("vfs: io_getevents: " + e.Error()) // the kernel may still be at our memory
+			panic("vfs: io_getevents: " + e.Error()) // the kernel may still be accessing the buffers
 		}
 	}
 	for _, ev := range a.events[:k] {

@@ -107,7 +107,7 @@ func TestMany(t *testing.T) {
 	if a := takeContext(); a == nil {
 		t.Log("the kernel gives no AIO here")
 	} else {
-		defer a.giveBack()
+		defer a.release()
 		if len(a.free) != manyDepth {
 			t.Errorf("%d of %d slots are free afterwards", len(a.free), manyDepth)
 		}
@@ -146,7 +146,7 @@ func TestWriteManyErrors(t *testing.T) {
 		withoutAIO(check)
 	}
 	if a := takeContext(); a != nil {
-		defer a.giveBack()
+		defer a.release()
 		if len(a.free) != manyDepth {
 			t.Errorf("%d of %d slots are free afterwards", len(a.free), manyDepth)
 		}
@@ -230,7 +230,7 @@ func TestWriteManyAllocates(t *testing.T) {
 		t.Log("the kernel gives no AIO here")
 		return
 	}
-	a.giveBack()
+	a.release()
 	f := create(t, newOS(t, NewOS), "f", Direct)
 	rs, _ := manyRequests(f, 3*manyDepth)
 	for i := range rs {

@@ -11,7 +11,7 @@ import (
 
 func newRand(seed uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, 0x9e3779b97f4a7c15)) }
 
-// page is never changed once it is part of a content, so contents can share it.
+// page is immutable once it is part of a content, so contents can share it.
 type page [BlockSize]byte
 
 const (
@@ -23,10 +23,10 @@ const (
 // chunk is 1 MiB of a content.
 type chunk struct {
 	pages     [chunkPages]*page
-	allocated [chunkPages / 64]uint64 // space is taken; a page without it is a hole
+	allocated [chunkPages / 64]uint64 // bitmap of the pages that take space; the others are holes
 }
 
-// content is what is in a file.
+// content is the data of a file.
 type content struct {
 	size   int64
 	chunks map[int64]*chunk
@@ -39,7 +39,7 @@ func (c *content) page(i int64) *page {
 	return nil
 }
 
-// take makes page i allocated, and reports whether it was not.
+// take allocates page i, and reports whether it was a hole.
 func (c *content) take(i int64) bool {
 	ch := c.chunks[i/chunkPages]
 	if ch == nil {
@@ -119,7 +119,7 @@ func (c *content) clone() content {
 	return d
 }
 
-// resize sets the size; what is cut off reads as zeros if the file grows again.
+// resize sets the size. Truncated data reads as zeros if the file grows again.
 func (c *content) resize(size int64) {
 	if size < c.size {
 		c.punch(size, (c.size+BlockSize-1)/BlockSize*BlockSize-size)
@@ -127,7 +127,7 @@ func (c *content) resize(size int64) {
 	c.size = size
 }
 
-// punch makes a range zeros, and holes of its whole pages.
+// punch zeroes a range, and turns the whole pages in it into holes.
 func (c *content) punch(off, n int64) {
 	for at, end := off, off+n; at < end; {
 		i := at / BlockSize
@@ -143,16 +143,15 @@ func (c *content) punch(off, n int64) {
 	}
 }
 
-// change is one call that changes a file, as it waits to be durable.
+// change is a modification of a file that is not yet durable.
 type change struct {
 	parts []part // of a write
-	end   int64  // of a write: the file is at least so large after it
+	end   int64  // of a write: the minimum file size after it
 
-	do func(*content) // of anything else: it happens wholly or not at all
+	do func(*content) // any other operation, which is atomic
 }
 
-// part is what a write puts into one page: the bytes of the sectors in mask,
-// with the rest as it was.
+// part is the piece of a write that falls in one page. It changes only the sectors in mask.
 type part struct {
 	page     int64
 	data     *page
@@ -162,7 +161,6 @@ type part struct {
 
 func all(*part) uint8 { return allSectors }
 
-// newWrite makes the change of a write.
 func newWrite(vec [][]byte, off int64) *change {
 	c := &change{}
 	var p *part
@@ -186,7 +184,7 @@ func newWrite(vec [][]byte, off int64) *change {
 	return c
 }
 
-// apply makes the change to d, of a write only the sectors that keep chooses.
+// apply applies the change to d. For a write, keep selects the sectors to apply.
 func (c *change) apply(d *content, keep func(*part) uint8) {
 	if c.do != nil {
 		c.do(d)
@@ -221,9 +219,8 @@ func (c *change) apply(d *content, keep func(*part) uint8) {
 	}
 }
 
-// crash returns the file as it may be after losing power. For each byte of
-// several pending writes any of them may be the one that lasts, or none, but
-// never an older one than what is durable.
+// crash returns a possible state of the file after a power failure. Each byte may come from any pending write
+// or from the durable state, but never from a write older than the durable state.
 func (n *inode) crash(rng *rand.Rand) *inode {
 	after := &inode{dir: n.dir, durable: n.durable.clone()}
 	for _, c := range n.pending {
@@ -231,7 +228,7 @@ func (n *inode) crash(rng *rand.Rand) *inode {
 		case fate == 0: // lost
 		case fate == 1 || c.do != nil:
 			c.apply(&after.durable, all)
-		case fate == 2: // torn: a beginning
+		case fate == 2: // torn: only a prefix
 			left := rng.IntN(len(c.parts)*sectors + 1)
 			c.apply(&after.durable, func(*part) uint8 {
 				n := min(left, sectors)
@@ -246,7 +243,6 @@ func (n *inode) crash(rng *rand.Rand) *inode {
 	return after
 }
 
-// memFile is an open file of a Memory.
 type memFile struct {
 	m    *Memory
 	n    *inode
@@ -258,7 +254,7 @@ func (f *memFile) fail(op string, err error) error {
 	return &fs.PathError{Op: op, Path: f.name, Err: err}
 }
 
-// enter locks the disk and checks what a direct file asks for.
+// enter locks the drive and checks the alignment that a Direct file requires.
 func (f *memFile) enter(op string, off int64, vec ...[]byte) error {
 	if err := f.m.enter(op, f.name); err != nil {
 		return err
@@ -323,7 +319,7 @@ func (f *memFile) WriteVec(vec [][]byte, off int64) (int, error) {
 	return int(n), err
 }
 
-// reserve fails if there is no space for a range. Under the disk's lock.
+// reserve fails if there is no space for a range. The drive's lock is held.
 func (f *memFile) reserve(off, n int64) error {
 	if f.m.used+f.n.now.missing(off, n)*BlockSize > f.m.capacity {
 		return syscall.ENOSPC
@@ -331,8 +327,8 @@ func (f *memFile) reserve(off, n int64) error {
 	return nil
 }
 
-// commit makes a change volatile, unlocks the disk, tells the hook, and makes the
-// change durable if it has to be.
+// commit applies a change to the volatile state, unlocks the drive and calls the hook. It then makes the
+// change durable if requested.
 func (f *memFile) commit(op Op, c *change, durable bool) error {
 	before := f.n.now.allocated()
 	c.apply(&f.n.now, all)
@@ -351,14 +347,13 @@ func (f *memFile) commit(op Op, c *change, durable bool) error {
 	return nil
 }
 
-// makeDurable takes one write out of the pending ones. Older ones can no longer
-// change the same sectors. Changes of the file's allocation (punch, truncate,
-// allocate) are in the file system's own log, in order, and a durable write
-// takes along those before it: a hole punched before it never swallows it.
+// makeDurable makes one pending write durable, after which older pending writes cannot change the same
+// sectors. Allocation changes (punch, truncate, allocate) are ordered by the file system's own log, so those
+// that precede the write become durable with it. An earlier punch therefore never erases the write.
 func (n *inode) makeDurable(c *change) {
 	at := slices.Index(n.pending, c)
 	if at < 0 {
-		return // a Sync was quicker
+		return // a concurrent Sync made it durable
 	}
 	for at > 0 && slices.ContainsFunc(n.pending[:at], func(o *change) bool { return o.do != nil }) {
 		n.pending[0].apply(&n.durable, all)
@@ -402,7 +397,7 @@ func (f *memFile) Allocate(off, n int64, keepSize bool) error {
 	if err := f.enterRange("allocate", off, n); err != nil {
 		return err
 	}
-	// As ext4 does it: where the space ends, what was reserved before stays so.
+	// Like ext4, keep the part that was allocated before space ran out.
 	end, full := off+n, f.reserve(off, n)
 	if full != nil {
 		left := (f.m.capacity - f.m.used) / BlockSize
@@ -440,7 +435,7 @@ func (f *memFile) Truncate(size int64) error {
 	return f.commit(Op{Kind: OpTruncate, Name: f.name, Off: size}, &change{do: func(c *content) { c.resize(size) }}, false)
 }
 
-// enterRange is enter for calls without memory, which need not be aligned.
+// enterRange is like enter, for calls that have no buffer and need no alignment.
 func (f *memFile) enterRange(op string, off, n int64) error {
 	if off < 0 || n <= 0 {
 		return f.fail(op, syscall.EINVAL)

@@ -14,26 +14,25 @@ import (
 	"time"
 )
 
-// Memory is a disk in memory that can crash.
+// Memory is an in-memory drive that can simulate crashes.
 //
-// It has two states. Calls see the volatile one. Crash starts from the durable one, which has file
-// content that was written with DSync or followed by Sync, and names that were followed by SyncDir.
-// Of the rest, Crash keeps a part that depends on a seed. Of file content it may keep any 512-byte
-// sectors of any writes. Of names it keeps the first changes, in their order, as file systems with
-// a metadata journal do.
+// It has a volatile state, which calls see, and a durable state. File data becomes durable through DSync or
+// Sync, and names through SyncDir. Crash keeps the durable state and a part of the rest, chosen by a seed. It
+// may keep any 512-byte sectors of any pending writes. It keeps a prefix of the pending name changes, as file
+// systems with a metadata journal do.
 //
 //	write ----> pending ----Sync----> durable
 //	               |                     |
 //	               +--some, by seed--> Crash
 //
-// Files opened with Direct must be used with aligned offsets and memory, so that a mistake shows in
-// a test and not first on a real disk.
+// Files opened with Direct require aligned offsets and memory, so that mistakes show up in tests and not only
+// on a real drive.
 type Memory struct {
 	capacity int64 // bytes
 	strict   bool
 
 	mu      sync.Mutex
-	names   map[string]*inode // volatile; directories too; "." is the root
+	names   map[string]*inode // volatile; includes directories; "." is the root
 	durable map[string]*inode
 	renames []nameChange // pending, in order
 	locks   map[string]bool
@@ -42,9 +41,9 @@ type Memory struct {
 	onOp    func(Op)
 }
 
-// nameChange is a change of names that no SyncDir has made durable.
+// nameChange is a directory change that SyncDir has not yet made durable.
 type nameChange struct {
-	set, del string // set names node; del goes; either may be empty
+	set, del string // the name to give to node, and the name to remove; either may be empty
 	node     *inode
 }
 
@@ -69,7 +68,7 @@ type inode struct {
 	pending []*change // in order
 }
 
-// NewMemory returns an empty disk of so many bytes.
+// NewMemory returns an empty drive with the given capacity in bytes.
 func NewMemory(capacity int64) *Memory {
 	root := &inode{dir: true}
 	return &Memory{
@@ -78,17 +77,16 @@ func NewMemory(capacity int64) *Memory {
 	}
 }
 
-// SetDirect sets whether the disk has O_DIRECT. A new one has it.
+// SetDirect sets whether the drive supports O_DIRECT. The default is true.
 func (m *Memory) SetDirect(on bool) { m.strict = on }
 
-// OnOp sets a function that is called for each operation that changes the disk,
-// at the moment when it has begun and nothing of it is durable: a Crash inside
-// the function may keep all of the operation, parts of it, or nothing. Calls come
-// from the goroutines that use the disk. Set it before use.
+// OnOp sets a function to call for each operation that changes the drive. The call runs on the caller's
+// goroutine, after the operation has started and before any of it is durable. A Crash inside the function may
+// therefore keep all, part or none of the operation. Set it before use.
 func (m *Memory) OnOp(f func(Op)) { m.onOp = f }
 
-// Stop makes every later operation fail with err, as if the disk or the process that used it were
-// gone. Crash still finds what was durable.
+// Stop makes every later operation fail with err, as if the drive had failed or the process had died. Crash
+// still finds the durable state.
 func (m *Memory) Stop(err error) {
 	m.mu.Lock()
 	m.dead = err
@@ -101,7 +99,7 @@ func (m *Memory) hook(op Op) {
 	}
 }
 
-// enter locks the disk for an operation on a name; the caller unlocks.
+// enter locks the drive for an operation on a name. On success the caller must unlock it.
 func (m *Memory) enter(op, name string) error {
 	m.mu.Lock()
 	if m.dead != nil {
@@ -154,7 +152,7 @@ func (m *Memory) Create(name string, how Mode) (File, error) {
 	return &memFile{m: m, n: n, name: name, how: how}, nil
 }
 
-// parent checks that the directory of name is there.
+// parent checks that the directory of name exists.
 func (m *Memory) parent(name string) error {
 	switch d := m.names[path.Dir(name)]; {
 	case d == nil:
@@ -318,7 +316,7 @@ func (m *Memory) Free() (avail, total uint64, err error) {
 	return uint64(max(0, m.capacity-m.used)), uint64(m.capacity), nil
 }
 
-// Lock implements FS. The lock is a file, as on a real file system. A Crash ends it.
+// Lock implements FS. The lock is a file, as on a real file system. It does not survive a Crash.
 func (m *Memory) Lock(name string) (io.Closer, error) {
 	if err := m.enter("lock", name); err != nil {
 		return nil, err
@@ -352,9 +350,9 @@ func (l *memLock) Close() error {
 	return nil
 }
 
-// Crash returns the disk as it may be after a loss of power now: it has what is durable, and a part
-// of the rest that depends on seed alone. The disk itself stays as it is. So one run can be crashed
-// at many points, and at each point in many ways.
+// Crash returns a possible state of the drive after a power failure at this moment: everything durable, plus
+// a part of the rest that depends only on seed. It does not modify m, so a test can crash one run at many
+// points and with many seeds.
 func (m *Memory) Crash(seed uint64) *Memory {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -379,7 +377,7 @@ func (m *Memory) Crash(seed uint64) *Memory {
 	return after
 }
 
-// reachable reports whether all directories above name are there.
+// reachable reports whether all directories above name exist.
 func reachable(names map[string]*inode, name string) bool {
 	for name != "." {
 		name = path.Dir(name)
@@ -390,7 +388,7 @@ func reachable(names map[string]*inode, name string) bool {
 	return true
 }
 
-// Files returns the names of all files, sorted. It is for tests that look at bytes.
+// Files returns the sorted names of all files, for tests that inspect their contents.
 func (m *Memory) Files() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -404,7 +402,7 @@ func (m *Memory) Files() []string {
 	return files
 }
 
-// Damage changes bytes of a file as bit rot does: no call reports it, and the change is durable.
+// Damage corrupts n bytes of a file silently and durably.
 func (m *Memory) Damage(name string, off int64, change func(p []byte), n int) error {
 	if err := m.enter("damage", name); err != nil {
 		return err

@@ -22,17 +22,16 @@ var ErrLocked = errors.New("vfs: locked")
 
 // OS is a directory of a real file system.
 //
-// Some network and overlay file systems have no O_DIRECT: open or the first write returns EINVAL.
-// Files then use the page cache. Durability is the same, because DSync and Sync do not depend on
-// O_DIRECT. But it is slower, and a failed write-back may be reported to a write that did not cause
-// it.
+// Some network and overlay file systems do not support O_DIRECT: open or the first write returns EINVAL.
+// Files then use the page cache. Durability is the same, because DSync and Sync do not depend on O_DIRECT,
+// but I/O is slower, and a failed write-back may be reported to a write that did not cause it.
 type OS struct {
 	root   string
 	direct bool
 }
 
-// NewOS returns the tree under root, which must exist. It finds out whether
-// O_DIRECT works by writing a small file there and removing it.
+// NewOS returns the tree under root, which must exist. It tests for O_DIRECT by writing a small temporary
+// file there.
 func NewOS(root string) (*OS, error) {
 	info, err := os.Stat(root)
 	if err != nil {
@@ -48,8 +47,7 @@ func NewOS(root string) (*OS, error) {
 	return o, nil
 }
 
-// NewBuffered is NewOS without O_DIRECT: it behaves as on a file system that
-// has none.
+// NewBuffered is like NewOS, but never uses O_DIRECT.
 func NewBuffered(root string) (*OS, error) {
 	o, err := NewOS(root)
 	if err != nil {
@@ -59,8 +57,8 @@ func NewBuffered(root string) (*OS, error) {
 	return o, nil
 }
 
-// probeDirect reports whether a block can be written with O_DIRECT under root.
-// Only EINVAL means no; any other failure is a failure.
+// probeDirect reports whether a block can be written with O_DIRECT under root. Only EINVAL means that
+// O_DIRECT is unsupported; other errors are returned.
 func probeDirect(root string) (bool, error) {
 	temp, err := os.CreateTemp(root, ".direct-*")
 	if err != nil {
@@ -80,13 +78,13 @@ func probeDirect(root string) (bool, error) {
 	if errors.Is(err, unix.EINVAL) {
 		return false, nil
 	}
-	if Full(err) { // O_DIRECT works, and only space was missing
+	if Full(err) { // O_DIRECT works; the file system is just full
 		err = nil
 	}
 	return err == nil, err
 }
 
-// open is open(2) with O_CLOEXEC, repeated while signals interrupt it.
+// open is open(2) with O_CLOEXEC, retried on EINTR.
 func open(path string, flags int) (int, error) {
 	for {
 		fd, err := unix.Open(path, flags|unix.O_CLOEXEC, 0o640)
@@ -100,7 +98,6 @@ func open(path string, flags int) (int, error) {
 	}
 }
 
-// path returns the place of name on the machine.
 func (o *OS) path(op, name string) (string, error) {
 	if !fs.ValidPath(name) {
 		return "", &fs.PathError{Op: op, Path: name, Err: fs.ErrInvalid}
@@ -217,8 +214,8 @@ func (o *OS) Free() (avail, total uint64, err error) {
 	return st.Bavail * uint64(st.Bsize), st.Blocks * uint64(st.Bsize), nil
 }
 
-// Lock implements FS with flock(2). The file contains the number of the process that has the lock,
-// for the error message of another process.
+// Lock implements FS with flock(2). The file contains the holder's process ID, for other processes to include
+// in their error messages.
 func (o *OS) Lock(name string) (io.Closer, error) {
 	path, err := o.path("lock", name)
 	if err != nil {
@@ -235,8 +232,8 @@ func (o *OS) Lock(name string) (io.Closer, error) {
 		}
 		return nil, &fs.PathError{Op: "flock", Path: path, Err: err}
 	}
-	// Written before it is cut: a full file system keeps the block that it has. And
-	// where there is none, the lock is held without saying by whom.
+	// Write before truncating, so that the file keeps its block on a full file system. If it has no block and
+	// cannot get one, hold the lock without recording the process ID.
 	n, err := f.WriteAt(strconv.AppendInt(nil, int64(os.Getpid()), 10), 0)
 	if err = errors.Join(err, f.Truncate(int64(n))); err != nil && !Full(err) {
 		f.Close()
@@ -245,7 +242,7 @@ func (o *OS) Lock(name string) (io.Closer, error) {
 	return f, nil
 }
 
-// holder reads from the lock file which process has the lock. The answer is only for people.
+// holder returns the process ID in the lock file, for use in messages only.
 func holder(f *os.File) string {
 	var b [20]byte
 	n, _ := f.ReadAt(b[:], 0)
@@ -255,8 +252,8 @@ func holder(f *os.File) string {
 	return "unknown"
 }
 
-// osFile is an open file. It keeps the bare descriptor: os.File would set
-// non-blocking mode aside but adds a lock and a poller to every call.
+// osFile is an open file. It uses the raw descriptor, because os.File adds a lock and poller overhead to
+// every call.
 type osFile struct {
 	fd     int
 	path   string
@@ -271,16 +268,14 @@ func (f *osFile) ReadAt(p []byte, off int64) (int, error) { return f.ReadVec([][
 
 func (f *osFile) WriteAt(p []byte, off int64) (int, error) { return f.WriteVec([][]byte{p}, off) }
 
-// stoppedAtEnd reports whether a read of n bytes, fewer than wanted, has met the
-// end of the file: a direct read stops inside a block only there, and asking on
-// from there would be refused as unaligned.
+// stoppedAtEnd reports whether a short read of n bytes reached the end of the file. A direct read stops
+// within a block only there, and a further read would be rejected as unaligned.
 func (f *osFile) stoppedAtEnd(n int) bool { return f.direct && n%BlockSize != 0 }
 
-// iovMax is IOV_MAX of Linux, the most parts one pwritev takes.
+// iovMax is Linux's IOV_MAX, the maximum number of parts in one pwritev.
 const iovMax = 1024
 
-// vectors lends the arrays that pwritev and preadv read, so that a call
-// allocates nothing.
+// vectors pools the iovec arrays, so that reads and writes do not allocate.
 var vectors = sync.Pool{New: func() any { return new([iovMax]unix.Iovec) }}
 
 func (f *osFile) WriteVec(vec [][]byte, off int64) (int, error) {
@@ -291,12 +286,12 @@ func (f *osFile) ReadVec(vec [][]byte, off int64) (int, error) {
 	return f.vector("read", unix.SYS_PREADV, vec, off)
 }
 
-// vector moves all of vec at off with as few system calls as it takes: one,
-// unless there are more than iovMax parts or the kernel moves less than asked.
+// vector transfers all of vec at off. It needs one system call, unless there are more than iovMax parts or
+// the kernel transfers less than requested.
 func (f *osFile) vector(op string, call uintptr, vec [][]byte, off int64) (int, error) {
 	iov := vectors.Get().(*[iovMax]unix.Iovec)
 	defer vectors.Put(iov)
-	total, part, skip := 0, 0, 0 // skip: bytes of vec[part] already moved
+	total, part, skip := 0, 0, 0 // skip: bytes of vec[part] already transferred
 	for {
 		count := 0
 		for i, from := part, skip; i < len(vec) && count < iovMax; i, from = i+1, 0 {
@@ -333,8 +328,8 @@ func (f *osFile) vector(op string, call uintptr, vec [][]byte, off int64) (int, 
 	}
 }
 
-// moveVector is preadv(2) or pwritev(2). The offset goes in two halves as the
-// system call wants it; on 64-bit machines the first holds all of it.
+// moveVector is preadv(2) or pwritev(2). The system call takes the offset in two halves; on 64-bit machines
+// the first holds all of it.
 func moveVector(call uintptr, fd int, iov *[iovMax]unix.Iovec, count int, off int64) (int, unix.Errno) {
 	return waitingCall(call, uintptr(fd), uintptr(unsafe.Pointer(iov)), uintptr(count), uintptr(off), uintptr(uint64(off)>>32))
 }

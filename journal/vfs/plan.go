@@ -16,12 +16,12 @@ type Plan []rule
 // rule is one line of a plan.
 type rule struct {
 	kind Kind
-	any  bool // kind does not matter
+	any  bool // matches every kind
 	glob string
 
-	nth       int     // the only matching operation that is hit; zero: no matter
-	from      int     // the first that is; zero: no matter
-	off, span int64   // bytes the operation must touch; off < 0: no matter
+	nth       int     // if not zero, affect only the nth matching operation
+	from      int     // if not zero, the first matching operation to affect
+	off, span int64   // bytes that the operation must touch; any if off < 0
 	chance    float64 // zero: always
 
 	effect effect
@@ -46,26 +46,26 @@ const (
 //	OPERATION GLOB [CONDITION...] EFFECT
 //
 // The operation is one of open create remove rename list syncdir read write sync
-// allocate punch truncate, or any. The glob is for the whole name, as in
-// path.Match, or * for all. Of several lines that match, the first takes effect.
-// Empty lines and what follows # are ignored.
+// allocate punch truncate, or any. The glob matches the whole name, as in
+// path.Match; * alone matches every name. The first matching line takes effect.
+// Empty lines and text after # are ignored.
 //
 // Conditions, all of which must hold:
 //
-//	nth=3        only the third operation for which the others hold
+//	nth=3        only the third operation that meets the other conditions
 //	from=3       only the third and later ones
-//	at=4096+512  it touches these 512 bytes from 4096 on
+//	at=4096+512  the operation touches the 512 bytes at offset 4096
 //	chance=0.01  once in a hundred times
 //
 // Effects:
 //
-//	fail EIO     it fails (EIO, ENOSPC, EDQUOT, EMFILE, EROFS, EINTR) and does nothing; a read
-//	             fault with at= is healed by a write over the whole range
+//	fail EIO     the operation fails (EIO, ENOSPC, EDQUOT, EMFILE, EROFS, EINTR) and does nothing;
+//	             a write over the whole range clears a read fault that has at=
 //	lose         a write claims success and does nothing
-//	misdirect N  a write or read goes N bytes further on
+//	misdirect N  a write or read has N added to its offset
 //	flip N       a write or read has bit N inverted, counted from at=, else from
 //	             the start of the operation
-//	tear N       a write does only its first N bytes, and fails with EIO
+//	tear N       a write stores only its first N bytes, and fails with EIO
 func ParsePlan(text string) (Plan, error) {
 	var plan Plan
 	for i, line := range strings.Split(text, "\n") {
@@ -83,7 +83,7 @@ func ParsePlan(text string) (Plan, error) {
 	return plan, nil
 }
 
-// MustPlan is ParsePlan for plans that are written in tests.
+// MustPlan is like ParsePlan but panics on an error. It is for tests.
 func MustPlan(text string) Plan {
 	plan, err := ParsePlan(text)
 	if err != nil {
@@ -135,8 +135,10 @@ func (r *rule) condition(field string) (err error) {
 	return nil
 }
 
-// failures are the errors a plan can name.
-var failures = map[string]error{"EIO": syscall.EIO, "ENOSPC": syscall.ENOSPC, "EDQUOT": syscall.EDQUOT, "EMFILE": syscall.EMFILE, "EROFS": syscall.EROFS, "EINTR": syscall.EINTR}
+var failures = map[string]error{
+	"EIO": syscall.EIO, "ENOSPC": syscall.ENOSPC, "EDQUOT": syscall.EDQUOT,
+	"EMFILE": syscall.EMFILE, "EROFS": syscall.EROFS, "EINTR": syscall.EINTR,
+}
 
 func (r *rule) parseEffect(fields []string) (err error) {
 	switch {
@@ -168,7 +170,7 @@ func (r *rule) parseEffect(fields []string) (err error) {
 	return err
 }
 
-// bit is the place of the bit to flip in the file.
+// bit returns the position in the file of the bit to flip.
 func (r *rule) bit(off int64) int64 {
 	if r.off >= 0 {
 		off = r.off
@@ -186,7 +188,7 @@ func (r *rule) matches(op Op) bool {
 	return r.off < 0 || op.Off < r.off+r.span && r.off < op.Off+op.Len
 }
 
-// match returns the rule that hits op, and counts it.
+// match counts op against every rule, and returns the first rule that takes effect.
 func (p Plan) match(op Op, rng *rand.Rand) *rule {
 	var hit *rule
 	for i := range p {
@@ -209,7 +211,7 @@ func (p Plan) match(op Op, rng *rand.Rand) *rule {
 	return &copied
 }
 
-// heal ends the read faults in a range.
+// heal removes the read faults that lie within a range.
 func (p *Plan) heal(name string, off, n int64) {
 	*p = slices.DeleteFunc(*p, func(r rule) bool {
 		return r.kind == OpRead && !r.any && r.effect == effectFail && r.off >= off && r.off+r.span <= off+n &&

@@ -5,8 +5,8 @@ import (
 	"io/fs"
 )
 
-// Unusable returns a file system on which every operation fails with err. It stands, for example,
-// for a directory that the process must not enter.
+// Unusable returns a file system on which every operation fails with err. It can represent, for example, a
+// directory that the process may not access.
 func Unusable(err error) FS { return unusable{err} }
 
 type unusable struct{ err error }

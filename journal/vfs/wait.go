@@ -6,12 +6,12 @@ import (
 	_ "unsafe" // for go:linkname
 )
 
-// Borrow returns the File of a descriptor that somebody else has opened, keeps open and closes. While its
-// reads and syncs wait, other goroutines get the processor. path is for errors.
+// Borrow returns a File for a descriptor that the caller keeps open and closes itself. While the File's reads
+// and syncs block, other goroutines can use the processor. path is used in errors.
 func Borrow(fd uintptr, path string) File { return &osFile{fd: int(fd), path: path} }
 
-// waitingAllocate is fallocate(2). Where registers have 32 bits, each architecture has its own way to
-// pass the numbers, and the call keeps its processor.
+// waitingAllocate is fallocate(2). Each 32-bit architecture passes the arguments differently, so there it
+// uses the ordinary call, which keeps its processor.
 func waitingAllocate(fd int, mode uint32, off, n int64) error {
 	if bits.UintSize < 64 {
 		return syscall.Fallocate(fd, mode, off, n)
@@ -22,11 +22,11 @@ func waitingAllocate(fd int, mode uint32, off, n int64) error {
 	return nil
 }
 
-// waitingCall is a system call that waits for the disk. It gives up its processor at once. An
-// ordinary one keeps it until the runtime's monitor notices, and other goroutines stand still
-// meanwhile. The runtime promises to keep these two functions (go.dev/issue/67401).
+// waitingCall makes a system call that waits for the drive, and releases its processor immediately. An
+// ordinary system call keeps the processor until the runtime's monitor notices, which stalls other
+// goroutines. The runtime promises to keep entersyscallblock and exitsyscall (go.dev/issue/67401).
 //
-// Nothing between them may grow the stack or be instrumented.
+// No code between these two calls may grow the stack or be instrumented.
 //
 //go:nosplit
 //go:norace

@@ -1,7 +1,7 @@
-// Package erasure makes any shards of a stripe from any k others, by a systematic Reed-Solomon code over
-// GF(2^8). The bytes at one offset of all shards are a codeword, so it works on rows of any length: on
-// whole shards to seal and to rebuild, on one block for a read. The code's matrix is reedsolomon's
-// default, and is part of the on-disk format.
+// Package erasure computes any shards of a stripe from any k others, using a systematic Reed-Solomon code
+// over GF(2^8). The bytes at the same offset in all shards form a codeword, so the package works on rows of
+// any length: whole shards for sealing and rebuilding, or one block for a read. The coding matrix is the
+// default of package reedsolomon, and is part of the on-disk format.
 package erasure
 
 import (
@@ -13,13 +13,13 @@ import (
 	"petal/placement"
 )
 
-// ErrTooFew says that fewer than k shards are there.
+// ErrTooFew means that fewer than k shards are available.
 var ErrTooFew = errors.New("erasure: too few shards are left")
 
-// Row has the same part of each shard of a stripe.
+// Row holds the same byte range of each shard of a stripe.
 type Row [placement.MaxShards][]byte
 
-// Coder computes shards. It has memory for one call, so only one goroutine uses it at a time.
+// Coder computes shards. It reuses its memory and must not be used concurrently.
 type Coder struct {
 	K, M int // data and parity shards
 
@@ -28,15 +28,15 @@ type Coder struct {
 	parts   Row
 }
 
-// task says which shards are made of which.
+// task specifies which shards to compute from which.
 type task struct {
 	k, m       int
 	from, want placement.ShardSet
 }
 
-// Fill computes the shards of want from the first k of have. To encode is to have the data and to want
-// the parity. All these parts of the row must be equally long, and no others are touched. The error is
-// ErrTooFew, or says that the lengths differ.
+// Fill computes the shards in want from the first k shards in have. To encode, pass the data shards as have
+// and the parity shards as want. These parts of the row must have equal lengths; the others are not touched.
+// Fill returns ErrTooFew, or an error if the lengths differ.
 func (c *Coder) Fill(row *Row, have, want placement.ShardSet) (err error) {
 	t, parts := task{k: c.K, m: c.M, want: want}, c.parts[:0]
 	for i := range (have &^ want).All() {
@@ -59,11 +59,11 @@ func (c *Coder) Fill(row *Row, have, want placement.ShardSet) (err error) {
 	return c.encoder.Encode(parts)
 }
 
-// encoders has the encoder of each task that there was. There are 135 tasks for 8+2.
+// encoders caches the encoder of each task. There are 135 tasks for 8+2.
 var encoders sync.Map
 
-// encoder returns an encoder whose data are the shards of from, and whose parity are the wanted ones.
-// The code is linear: what it rebuilds of the rows of a unit matrix are the coefficients.
+// encoder returns an encoder that treats the shards in from as data and those in want as parity. The code is
+// linear, so reconstructing from the rows of an identity matrix yields the coefficients.
 func (t task) encoder() (reedsolomon.Encoder, error) {
 	if e, ok := encoders.Load(t); ok {
 		return e.(reedsolomon.Encoder), nil
