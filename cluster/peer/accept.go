@@ -15,20 +15,19 @@ import (
 	"petal/placement"
 )
 
-// Names of the protocols of TLS (ALPN, RFC 7301).
+// TLS application protocol names (ALPN, RFC 7301).
 const (
 	protocolPeer = "petal/1"
 	protocolJoin = "petal-join/1"
 )
 
-// accept accepts connections until the listener is closed.
 func (p *Peers) accept(l net.Listener) {
 	for {
 		raw, err := l.Accept()
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
-		if err != nil { // for example, no file descriptor is left, and others may close some
+		if err != nil { // for example, out of file descriptors, which may be temporary
 			p.opt.Log.Warn("accept", "err", err)
 			select {
 			case <-time.After(p.opt.Times.Tick):
@@ -53,11 +52,11 @@ func (p *Peers) accept(l net.Listener) {
 	}
 }
 
-// tlsRecord is the first byte of TLS (RFC 8446 section 5.1: handshake).
+// tlsRecord is the first byte of a TLS handshake (RFC 8446 section 5.1).
 const tlsRecord = 0x16
 
-// receive finds out who connects and for what. Until then a connection gets only a few KiB of
-// memory and the time of one handshake.
+// receive identifies the peer of a new connection and the protocol that it wants. Until then the connection
+// is limited to a few KiB of input and to the handshake timeout.
 func (p *Peers) receive(s *unauthenticatedConn) error {
 	limit := p.opt.handshake()
 	ctx, cancel := context.WithTimeout(p.ctx, limit)
@@ -70,18 +69,18 @@ func (p *Peers) receive(s *unauthenticatedConn) error {
 	case err != nil:
 		return err
 	case first != tlsRecord && !p.opt.Plain:
-		return errors.New("not encrypted")
+		return errors.New("the connection is not encrypted")
 	case first != tlsRecord:
 		return p.welcome(ctx, s, &conn{raw: s.Conn, net: s.Conn}, s, 0)
 	case p.opt.TLS == nil:
-		return errors.New("encrypted, but there is no certificate here")
+		return errors.New("the connection is encrypted, but this node has no certificate")
 	}
 	g := &gather{Conn: s}
-	config, gone := p.opt.TLS.ServerConfig(protocolPeer, protocolJoin), false
+	config, removed := p.opt.TLS.ServerConfig(protocolPeer, protocolJoin), false
 	verify := config.VerifyConnection
 	config.VerifyConnection = func(state tls.ConnectionState) error {
 		err := verify(state)
-		if gone = err != nil && p.claimsRemoved(state); gone {
+		if removed = err != nil && p.claimsRemoved(state); removed {
 			return nil
 		}
 		return err
@@ -90,7 +89,7 @@ func (p *Peers) receive(s *unauthenticatedConn) error {
 	if err := t.HandshakeContext(ctx); err != nil {
 		return err
 	}
-	if gone {
+	if removed {
 		return p.refuseRemoved(t)
 	}
 	state := t.ConnectionState()
@@ -105,16 +104,15 @@ func (p *Peers) receive(s *unauthenticatedConn) error {
 	return p.welcome(ctx, s, &conn{raw: s.Conn, net: t, gather: g}, t, name.Node)
 }
 
-// claimsRemoved reports whether the peer says that it is a server that was removed from this
-// cluster. Its certificate is signed by an authority that has been replaced since, so it proves
-// nothing. The peer must still learn that it was removed, or it would go on serving with other
-// removed servers.
+// claimsRemoved reports whether the peer claims to be a node that was removed from this cluster. Its
+// certificate proves nothing, because the signing authority has since been replaced. The peer must still
+// learn that it was removed, or it could keep serving together with other removed nodes.
 func (p *Peers) claimsRemoved(state tls.ConnectionState) bool {
 	name, err := pki.NameOf(state.PeerCertificates)
 	return err == nil && state.NegotiatedProtocol == protocolPeer && name.Cluster == p.opt.Cluster && p.opt.WasRemoved != nil && p.opt.WasRemoved(name.Node)
 }
 
-// refuseRemoved answers any request of such a peer with the refusal unknownServer.
+// refuseRemoved answers such a peer's Hello with the refusal unknownNode.
 func (p *Peers) refuseRemoved(t *tls.Conn) error {
 	var m wire.Message
 	g, err := readHandshake(t, &m, wire.Hello)
@@ -122,15 +120,15 @@ func (p *Peers) refuseRemoved(t *tls.Conn) error {
 		return err
 	}
 	answer := p.greeting(g.From, g.Class)
-	answer.Session, answer.Refusal, answer.Incarnation, answer.Addr = g.Session, unknownServer, 0, ""
+	answer.Session, answer.Refusal, answer.Incarnation, answer.Addr = g.Session, unknownNode, 0, ""
 	if err := writeHandshake(t, &wire.Message{Kind: wire.Welcome, Sent: p.opt.Clock.Now(), At: m.Sent, Body: answer.append(nil)}); err != nil {
 		return err
 	}
-	return fmt.Errorf("node %d was taken out, and its certificate is of a former authority", g.From)
+	return fmt.Errorf("node %d was removed, and its certificate is from a replaced authority", g.From)
 }
 
-// welcome answers a Hello that is read from r. server is the number in the peer's certificate,
-// or 0 if it has none.
+// welcome reads a Hello from r and answers it. node is the ID in the peer's certificate, or 0 if it has no
+// certificate.
 func (p *Peers) welcome(ctx context.Context, s *unauthenticatedConn, c *conn, r io.Reader, node placement.NodeID) error {
 	var m wire.Message
 	g, err := readHandshake(r, &m, wire.Hello)
@@ -165,7 +163,7 @@ func (p *Peers) welcome(ctx context.Context, s *unauthenticatedConn, c *conn, r 
 // (R1, R13).
 func (p *Peers) hello(ctx context.Context, g *greeting, node placement.NodeID) (*bundle, refusal) {
 	if node != 0 && node != g.From {
-		return nil, otherServer
+		return nil, otherNode
 	}
 	if why := p.acceptable(g, g.From, g.Class); why != welcome {
 		return nil, why
@@ -184,9 +182,9 @@ func (p *Peers) hello(ctx context.Context, g *greeting, node placement.NodeID) (
 	return b, b.acceptSession(ctx, session{g.Session, g.Incarnation}, g.Class)
 }
 
-// refuseDialer answers a server that this one should dial, but that dials instead: see inquire.
-// Servers with lower numbers were members before this one. So if such a server is unknown here,
-// it has been removed. If it is known, its Hello tells its present address.
+// refuseDialer answers a Hello from a node that this node should be dialling (see inquireAlways). Nodes with
+// lower IDs became members before this node, so an unknown one must have been removed. For a known one, the
+// Hello supplies its current address.
 func (p *Peers) refuseDialer(g *greeting) refusal {
 	p.mu.Lock()
 	_, member := p.members[g.From]
@@ -197,35 +195,34 @@ func (p *Peers) refuseDialer(g *greeting) refusal {
 	case g.From == p.opt.Self:
 		return wrongDirection
 	case known && !member, !member && p.opt.WasRemoved != nil && p.opt.WasRemoved(g.From):
-		return unknownServer
+		return unknownNode
 	case peer == nil:
 		return wrongDirection
 	}
-	data, agreed := peer.bundle[bundleData], peer.bundle[bundleRaft]
+	data, raft := peer.bundle[bundleData], peer.bundle[bundleRaft]
 	data.mu.Lock()
 	old := g.Incarnation != 0 && g.Incarnation < data.highest
 	data.mu.Unlock()
-	agreed.mu.Lock()
-	there := agreed.state == up
-	agreed.mu.Unlock()
+	raft.mu.Lock()
+	connected := raft.state == up
+	raft.mu.Unlock()
 	switch {
 	case old:
 		return oldIncarnation
-	case there:
+	case connected:
 		return duplicateProcess
 	}
-	if _, err := netip.ParseAddrPort(g.Addr); err == nil { // only IP addresses: a peer can't make this server query a name service
+	if _, err := netip.ParseAddrPort(g.Addr); err == nil { // accept only IP addresses, so that a peer cannot trigger name lookups
 		p.mu.Lock()
 		p.moved[g.From] = g.Addr
 		p.mu.Unlock()
 	}
-	agreed.skipPause()
+	raft.skipPause()
 	return wrongDirection
 }
 
-// waitStarted waits until this server has its own incarnation. So a server that restarts is
-// connected as soon as raft has given it one, and need not wait for the next attempt of the
-// others.
+// waitStarted waits until this node has an incarnation. A restarting node thus connects as soon as raft
+// assigns one, without waiting for its peers to dial again.
 func (p *Peers) waitStarted(ctx context.Context) bool {
 	select {
 	case <-p.started:
@@ -235,23 +232,23 @@ func (p *Peers) waitStarted(ctx context.Context) bool {
 	}
 }
 
-// acceptable makes the checks that both sides make of the other's greeting.
+// acceptable performs the checks that each side applies to the other's greeting.
 func (p *Peers) acceptable(g *greeting, from placement.NodeID, class wire.Class) refusal {
 	switch {
 	case g.Cluster != p.opt.Cluster:
 		return otherCluster
 	case g.From != from || g.To != p.opt.Self || g.Class != class:
-		return otherServer
+		return otherNode
 	case bundleOf[class] == bundleData && g.Incarnation == 0:
 		return notStarted
-	case g.Least > wire.Version || g.Most < wire.Version || g.Window < windowLeast:
+	case g.Least > wire.Version || g.Most < wire.Version || g.Window < windowMin:
 		return otherVersion
 	}
 	return welcome
 }
 
-// windowLeast is the smallest window that has room for any message.
-const windowLeast = 2 * wire.MaxPayload
+// windowMin is the smallest window that can hold any message.
+const windowMin = 2 * wire.MaxPayload
 
 func (p *Peers) greeting(to placement.NodeID, class wire.Class) greeting {
 	return greeting{
@@ -260,7 +257,6 @@ func (p *Peers) greeting(to placement.NodeID, class wire.Class) greeting {
 	}
 }
 
-// writeHandshake writes one message of the handshake.
 func writeHandshake(w io.Writer, m *wire.Message) error {
 	b, err := m.AppendFrame(nil)
 	if err != nil {
@@ -270,8 +266,8 @@ func writeHandshake(w io.Writer, m *wire.Message) error {
 	return err
 }
 
-// readHandshake reads one message of the handshake and not a byte more. The message must be of
-// kind want. If it has a body, its greeting is returned.
+// readHandshake reads exactly one handshake message, which must be of kind want. If the message has a body,
+// it returns the greeting in it.
 func readHandshake(r io.Reader, m *wire.Message, want wire.Kind) (g greeting, err error) {
 	var b [wire.HeaderSize + wire.MaxDetail + greetingMax]byte
 	if _, err := io.ReadFull(r, b[:wire.HeaderSize]); err != nil {

@@ -2,23 +2,23 @@ package peer
 
 import "time"
 
-// drift says how far two clocks may drift apart, as a divisor of the elapsed time: 1 % each way
+// drift bounds how far two clocks may diverge, as a divisor of the elapsed time: 1 % in each direction
 // (docs/internals/protocol.md, Leases).
 const drift = 50
 
-// micros48 is where times on the wire wrap around.
+// micros48 is the period after which times on the wire wrap around.
 const micros48 = time.Duration(1<<48) * time.Microsecond
 
-// offsets holds a lower bound of the difference between the local clock and a peer's: see the
-// package comment. It belongs to one connection's reader.
+// offsets holds a lower bound on the offset between the local clock and a peer's clock (see the package
+// comment). Only the connection's reader uses it.
 type offsets struct {
 	known bool
-	low   time.Duration // local clock - the peer's clock, at least
-	at    time.Duration // when that was measured, on the local clock
+	low   time.Duration // lower bound on the local clock minus the peer's clock
+	at    time.Duration // local time of the measurement
 }
 
-// sample evaluates a ping. This server sent it at t0 and received the answer at now. The peer
-// answered in between, at time r of its clock.
+// sample records a ping that this node sent at t0 and whose answer arrived at now. The peer answered in
+// between, at time r on its own clock.
 func (o *offsets) sample(t0, r, now time.Duration) {
 	low := wrap(t0-r) - time.Microsecond // r was rounded down to whole microseconds
 	low -= max(0, now-t0) / drift
@@ -28,8 +28,8 @@ func (o *offsets) sample(t0, r, now time.Duration) {
 	*o = offsets{true, low, now}
 }
 
-// age returns the greatest possible time since the peer's clock showed sent. Without any sample
-// nothing is known, and the message is taken to be as old as possible.
+// age returns an upper bound on the time since the peer's clock read sent. Without a sample it returns the
+// maximum age.
 func (o *offsets) age(sent, now time.Duration) time.Duration {
 	if !o.known {
 		return micros48

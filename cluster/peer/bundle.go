@@ -16,15 +16,14 @@ import (
 	"petal/placement"
 )
 
-// peer is a server and the two bundles of connections with it.
+// peer is another node and the two bundles of connections to it.
 type peer struct {
 	all    *Peers
 	id     placement.NodeID
 	bundle [2]*bundle // bundleData, bundleRaft
 
-	// When a process that claimed to be the peer was refused first and last, of those times that
-	// followed each other closely. all.mu guards them.
-	doubledSince, doubledLast time.Duration
+	// Start and end of the latest series of duplicateProcess refusals. Guarded by all.mu.
+	duplicateSince, duplicateLast time.Duration
 }
 
 const (
@@ -32,7 +31,6 @@ const (
 	bundleRaft = 1
 )
 
-// bundleOf says which bundle a class belongs to.
 var bundleOf = [wire.Classes]int{
 	wire.ClassReplicate: bundleData, wire.ClassRequest: bundleData, wire.ClassBackground: bundleData, wire.ClassRaft: bundleRaft,
 }
@@ -52,24 +50,24 @@ const (
 	closing
 )
 
-// session is one period of a bundle from forming to closing.
+// session is one lifetime of a bundle, from forming to closing.
 type session struct {
-	number      uint64 // chosen by the server that dials; zero means none
+	number      uint64 // chosen by the dialling node; zero means no session
 	incarnation uint64 // of the peer
 }
 
 // bundle is a set of connections that are either all up or all down.
 //
-// Invariant: alive counts goroutines of conns; state is idle only if alive is
-// zero, no callback is under way and conns is empty.
+// Invariant: alive counts the goroutines of conns; state is idle only if alive is zero, no callback is
+// running and conns is empty.
 type bundle struct {
 	peer    *peer
 	which   int
 	classes []wire.Class
 
-	dialNow chan struct{} // signals that dialling again need not wait; its capacity is one
+	dialNow chan struct{} // cuts short the pause before the next dial; capacity 1
 
-	// ready are the connections that Send uses, nil unless up.
+	// ready holds the connections that Send uses; nil unless the bundle is up.
 	ready [wire.Classes]atomic.Pointer[conn]
 
 	counters [wire.Classes]counters
@@ -77,13 +75,13 @@ type bundle struct {
 	mu      sync.Mutex
 	state   state
 	session session
-	highest uint64 // the highest incarnation that the peer has shown
+	highest uint64 // highest incarnation seen from the peer
 	conns   []*conn
 	alive   int
-	changed chan struct{} // closed, and replaced, when state becomes idle or the bundle is wanted
+	changed chan struct{} // closed and replaced when the bundle becomes idle or may need dialling
 	timer   times.Timer
 	reason  error         // why the last session ended, or why no new one could be formed
-	since   time.Duration // since when it is up
+	since   time.Duration // when the bundle came up
 	release string        // of the peer's program
 	stopped bool
 	resets  uint64
@@ -95,22 +93,21 @@ func newBundle(p *peer, which int) *bundle {
 
 func (b *bundle) opt() *Options { return &b.peer.all.opt }
 
-// later reports whether s belongs to a later start of the peer than t.
+// later reports whether session s supersedes session t.
 func (b *bundle) later(s, t session) bool {
-	// Raft must work before a server has its incarnation. Session numbers begin with the time of
-	// day, so they normally grow across restarts. If they don't, the peer waits until the old
-	// session is found to be dead.
+	// Raft must work before a node has an incarnation, so it compares only session numbers. These start from
+	// the time of day and normally increase across restarts. If they do not, the peer must wait until the old
+	// session times out.
 	if b.which == bundleData && s.incarnation != t.incarnation {
 		return s.incarnation > t.incarnation
 	}
 	return s.number > t.number
 }
 
-var errLater = errors.New("a later session begins")
+var errLater = errors.New("replaced by a newer session")
 
-// acceptSession reserves a place for a connection of session s, which the peer has dialled. If s
-// is later than the present session, that session ends, and acceptSession waits until every
-// message that it brought has been handled (R13).
+// acceptSession reserves a place for an incoming connection of session s. If s supersedes the current
+// session, acceptSession closes that session and waits until all its messages have been handled (R13).
 func (b *bundle) acceptSession(ctx context.Context, s session, class wire.Class) refusal {
 	for {
 		b.mu.Lock()
@@ -151,16 +148,15 @@ func (b *bundle) acceptSession(ctx context.Context, s session, class wire.Class)
 func (b *bundle) begin(s session) {
 	b.state, b.session = forming, s
 	b.highest = max(b.highest, s.incarnation)
-	b.timer = b.opt().Clock.AfterFunc(b.opt().handshake(), func() { b.fail(s, errors.New("not all connections were made in time")) })
+	b.timer = b.opt().Clock.AfterFunc(b.opt().handshake(), func() { b.fail(s, errors.New("timed out waiting for all connections")) })
 }
 
 func (b *bundle) has(class wire.Class) bool {
 	return slices.ContainsFunc(b.conns, func(c *conn) bool { return c.class == class })
 }
 
-// setIncarnation records the incarnation of the peer that answered a session that this server
-// dials. All connections of the session must be answered by the same incarnation, and by none
-// that is older than one already seen.
+// setIncarnation records the incarnation that answered a session dialled by this node. The same incarnation
+// must answer all connections of the session, and it must not be older than one already seen.
 func (b *bundle) setIncarnation(number, incarnation uint64) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -168,7 +164,7 @@ func (b *bundle) setIncarnation(number, incarnation uint64) error {
 	case b.state != forming || b.session.number != number:
 		return errLater
 	case b.which == bundleData && incarnation < b.highest:
-		return fmt.Errorf("answered by incarnation %d, but there has been %d", incarnation, b.highest)
+		return fmt.Errorf("answered by incarnation %d, but incarnation %d was already seen", incarnation, b.highest)
 	case b.session.incarnation != 0 && b.session.incarnation != incarnation:
 		return fmt.Errorf("answered by incarnations %d and %d", b.session.incarnation, incarnation)
 	}
@@ -204,8 +200,8 @@ func (b *bundle) install(number uint64, c *conn) {
 	b.startSession(s, conns)
 }
 
-// startSession reports that the bundle is up and starts its goroutines. Nothing is received
-// before the handler has been told.
+// startSession reports that the bundle is up and starts its goroutines. No message is received before
+// Handler.Up returns.
 func (b *bundle) startSession(s session, conns []*conn) {
 	b.opt().Log.Info("connected", "peer", b.peer.id, "bundle", b.name(), "incarnation", s.incarnation)
 	for _, c := range conns {
@@ -214,7 +210,7 @@ func (b *bundle) startSession(s session, conns []*conn) {
 	if b.which == bundleData {
 		b.opt().Handler.Up(b.peer.id, s.incarnation)
 	} else {
-		b.peer.bundle[bundleData].skipPause() // a server that can be reached for raft can probably be reached for data again
+		b.peer.bundle[bundleData].skipPause() // if raft can reach the node, the data connections probably can too
 	}
 	for _, c := range conns {
 		go b.run(s, c.read)
@@ -222,7 +218,7 @@ func (b *bundle) startSession(s session, conns []*conn) {
 	b.tick(s)
 }
 
-// run runs f, which is a goroutine of a connection.
+// run runs a connection's reader or writer. The last one to exit reports the disconnection.
 func (b *bundle) run(s session, f func() error) {
 	b.fail(s, f())
 	b.mu.Lock()
@@ -246,7 +242,7 @@ func (b *bundle) run(s session, f func() error) {
 	b.mu.Unlock()
 }
 
-// becomeIdle makes the bundle idle. The caller holds mu.
+// becomeIdle resets the bundle after a session. The caller holds mu.
 func (b *bundle) becomeIdle() {
 	b.state, b.session, b.conns = idle, session{}, nil
 	b.wakeAll()
@@ -257,7 +253,7 @@ func (b *bundle) wakeAll() {
 	b.changed = make(chan struct{})
 }
 
-// fail ends session s, if it has not ended.
+// fail closes session s if it is still the current session.
 func (b *bundle) fail(s session, why error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -266,8 +262,7 @@ func (b *bundle) fail(s session, why error) {
 	}
 }
 
-// end closes the connections of the present session. The goroutines of a session that is up then
-// end by themselves. Called with mu held.
+// end closes the connections of the current session, which makes their goroutines exit. The caller holds mu.
 func (b *bundle) end(why error) {
 	if b.state == idle || b.state == closing {
 		return
@@ -287,7 +282,7 @@ func (b *bundle) end(why error) {
 	b.resets++
 }
 
-// tick checks a session that is up.
+// tick periodically checks the connections of a session that is up.
 func (b *bundle) tick(s session) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -304,7 +299,7 @@ func (b *bundle) tick(s session) {
 	b.timer = b.opt().Clock.AfterFunc(b.opt().pingEvery(), func() { b.tick(s) })
 }
 
-// recheck ends the session if the peer of one of its connections would not be accepted any more.
+// recheck closes the session if the peer's certificate is no longer trusted.
 func (b *bundle) recheck() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -318,7 +313,6 @@ func (b *bundle) recheck() {
 	}
 }
 
-// send queues a message.
 func (b *bundle) send(class wire.Class, m *wire.Message) bool {
 	c := b.ready[class].Load()
 	if c == nil {
@@ -331,7 +325,7 @@ func (b *bundle) send(class wire.Class, m *wire.Message) bool {
 		if b.which == bundleData { // raft can tolerate the loss of a message
 			b.mu.Lock()
 			if slices.Contains(b.conns, c) {
-				b.end(fmt.Errorf("%v: more than %d bytes or %d messages wait to be sent", class, queueBytesMax, queueMessagesMax))
+				b.end(fmt.Errorf("%v: more than %d bytes or %d messages are waiting to be sent", class, queueBytesMax, queueMessagesMax))
 			}
 			b.mu.Unlock()
 		}
@@ -339,7 +333,7 @@ func (b *bundle) send(class wire.Class, m *wire.Message) bool {
 	return false
 }
 
-// stop ends the bundle for good and waits until all its goroutines and callbacks have ended.
+// stop closes the bundle permanently, and waits for its goroutines and callbacks to finish.
 func (b *bundle) stop() {
 	b.mu.Lock()
 	b.stopped = true

@@ -10,35 +10,35 @@ import (
 	"petal/cluster/wire"
 )
 
-// conn is one connection in use: a writer, a reader, and their common data. It belongs to a
-// session of a bundle and ends with it.
+// conn is an established connection: the state shared by its reader and its writer. It lasts for one session
+// of a bundle.
 type conn struct {
 	bundle *bundle
 	class  wire.Class
 	raw    net.Conn // the socket, for closing it at any time
 	net    net.Conn // raw, or TLS over it
-	gather *gather  // collects the records of TLS; nil without TLS
+	gather *gather  // batches TLS records; nil without TLS
 	queue  *queue
-	window int64 // how many bytes the peer may send before this server has handled any
+	window int64 // maximum bytes that the peer may have sent and this node not yet handled
 
 	offsets     offsets // used by the reader only
 	incarnation uint64  // of the peer
 	release     string  // of the peer's program
 
-	lastReceive time.Duration // when tick last saw that bytes had arrived, on the local clock; under the bundle's mutex
-	lastBytes   uint64        // how many bytes it saw then
+	lastReceive time.Duration // local time at which tick last saw new bytes; guarded by bundle.mu
+	lastBytes   uint64        // bytes received at that time
 	bytesBefore [2]uint64     // bytes that the class had sent and received before this connection
 	arrived     int64         // bytes of messages received; used by the reader only
 	handled     atomic.Int64  // bytes of messages handled
-	credited    atomic.Int64  // the value of handled that the peer was last told
+	credited    atomic.Int64  // the value of handled last reported to the peer
 
 	counters *counters   // shared by the bundle's connections of this class
-	busy     atomic.Bool // the handler has a message, and nothing is read meanwhile
+	busy     atomic.Bool // the handler is processing a message, so nothing is being read
 }
 
-var errSilent = errors.New("nothing heard")
+var errSilent = errors.New("nothing received")
 
-// tick is called regularly while the connection is in use, with the bundle's mutex held.
+// tick checks the connection for silence and for keys that need renewal, and sends a ping. The caller holds bundle.mu.
 func (c *conn) tick(now time.Duration) error {
 	if n := c.counters.recvBytes.Load(); n != c.lastBytes || c.busy.Load() {
 		c.lastReceive, c.lastBytes = now, n
@@ -53,22 +53,21 @@ func (c *conn) tick(now time.Duration) error {
 	return nil
 }
 
-// errKeysDue ends a connection whose keys have encrypted enough data. The next connection, which
-// is dialled at once, has new keys.
-var errKeysDue = errors.New("new keys are due")
+// errKeysDue closes a connection whose keys have reached their data limit. It is redialled immediately.
+var errKeysDue = errors.New("renewing the encryption keys")
 
-// ReturnRoom takes back the room in the window that a handled message occupied. It tells the
-// peer when a quarter of the window has been freed. It may be called from any goroutine.
+// ReturnRoom frees the window space of a handled message. It sends credit to the peer once a quarter of the
+// window has been freed. It may be called from any goroutine.
 func (c *conn) ReturnRoom(bytes int) {
 	handled := c.handled.Add(int64(bytes))
-	told := c.credited.Load()
-	if handled-told < c.window/4 || !c.credited.CompareAndSwap(told, handled) {
+	reported := c.credited.Load()
+	if handled-reported < c.window/4 || !c.credited.CompareAndSwap(reported, handled) {
 		return
 	}
 	c.queue.setControl(func(x *control) { x.credit, x.handled = true, max(x.handled, handled) })
 }
 
-// onControl handles a message about the connection itself.
+// onControl handles a connection control message.
 func (c *conn) onControl(m *wire.Message, now time.Duration) error {
 	switch m.Kind {
 	case wire.Ping:
@@ -77,10 +76,10 @@ func (c *conn) onControl(m *wire.Message, now time.Duration) error {
 		c.offsets.sample(m.At, m.Sent, now)
 	case wire.Credit:
 		if !c.queue.allow(int64(m.Index)) {
-			return fmt.Errorf("credit goes back to %d", m.Index)
+			return fmt.Errorf("credit decreased to %d", m.Index)
 		}
 	default:
-		return fmt.Errorf("%v on a connection in use", m.Kind)
+		return fmt.Errorf("unexpected %v on an established connection", m.Kind)
 	}
 	return nil
 }

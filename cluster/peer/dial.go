@@ -14,10 +14,10 @@ import (
 	"petal/cluster/wire"
 )
 
-// dialAlways connects whenever the bundle is idle.
+// dialAlways dials whenever the bundle is idle, until it is stopped.
 func (b *bundle) dialAlways() {
 	first, most := b.opt().backoff()
-	wait, said := first, "" // said is the last logged reason: each is logged once
+	wait, logged := first, "" // the last error logged, to avoid repeating it
 	for attempt := 0; ; attempt++ {
 		s, ok := b.beginDial()
 		if !ok {
@@ -25,8 +25,8 @@ func (b *bundle) dialAlways() {
 		}
 		if err := b.dial(s, attempt); err != nil {
 			b.fail(s, err)
-			if err.Error() != said {
-				said = err.Error()
+			if err.Error() != logged {
+				logged = err.Error()
 				b.opt().Log.Info("can't connect", "peer", b.peer.id, "bundle", b.name(), "err", err)
 			}
 		}
@@ -36,8 +36,8 @@ func (b *bundle) dialAlways() {
 		}
 		switch {
 		case wasUp:
-			wait, said = first, ""
-		case b.pause(wait/2 + rand.N(wait/2+1)): // random, so that the servers that lost a peer don't all return at the same time
+			wait, logged = first, ""
+		case b.pause(wait/2 + rand.N(wait/2+1)): // jitter keeps the nodes that lost a peer from redialling in step
 			wait = min(2*wait, most)
 		default:
 			wait = first
@@ -45,7 +45,7 @@ func (b *bundle) dialAlways() {
 	}
 }
 
-// wanted reports whether there is an address to dial. The caller holds mu.
+// wanted reports whether the bundle should be dialled now. The caller holds mu.
 func (b *bundle) wanted() bool {
 	p := b.peer.all
 	return b.state == idle && (b.which == bundleRaft || p.incarnation.Load() != 0) && len(p.addrs(b.peer.id)) > 0
@@ -69,7 +69,7 @@ func (b *bundle) beginDial() (session, bool) {
 	return session{}, false
 }
 
-// waitIdle waits for the end of the session, and reports whether it was up.
+// waitIdle waits for the session to close, and reports whether it had been up.
 func (b *bundle) waitIdle() (wasUp bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -83,14 +83,14 @@ func (b *bundle) waitIdle() (wasUp bool) {
 	return wasUp
 }
 
-// wake makes all goroutines that wait for the bundle look at it again.
+// wake makes all goroutines that are waiting on the bundle recheck its state.
 func (b *bundle) wake() {
 	b.mu.Lock()
 	b.wakeAll()
 	b.mu.Unlock()
 }
 
-// pause waits for d. It returns false if there is a reason to try at once.
+// pause waits for d. It returns false if skipPause or Close interrupts the wait.
 func (b *bundle) pause(d time.Duration) bool {
 	done := make(chan struct{})
 	t := b.opt().Clock.AfterFunc(d, func() { close(done) })
@@ -105,7 +105,7 @@ func (b *bundle) pause(d time.Duration) bool {
 	}
 }
 
-// skipPause ends a pause, or the next one.
+// skipPause interrupts the current pause, or the next one.
 func (b *bundle) skipPause() {
 	select {
 	case b.dialNow <- struct{}{}:
@@ -113,8 +113,8 @@ func (b *bundle) skipPause() {
 	}
 }
 
-// dial makes all connections of a session at once. When it returns nil, the bundle is up, or
-// lacks only connections that are being installed.
+// dial opens all connections of a session concurrently. If it returns nil, the bundle is up or its last
+// connections are being installed.
 func (b *bundle) dial(s session, attempt int) error {
 	ctx, cancel := context.WithTimeout(b.peer.all.ctx, b.opt().handshake())
 	defer cancel()
@@ -141,7 +141,6 @@ func (b *bundle) dial(s session, attempt int) error {
 	return errors.Join(errs...)
 }
 
-// dialOne makes one connection and installs it.
 func (b *bundle) dialOne(ctx context.Context, s session, class wire.Class, addr string) error {
 	raw, err := b.opt().Dial(ctx, addr)
 	if err != nil {
@@ -149,7 +148,7 @@ func (b *bundle) dialOne(ctx context.Context, s session, class wire.Class, addr 
 	}
 	stop := context.AfterFunc(ctx, func() { raw.Close() })
 	c, err := b.greet(ctx, raw, s, class)
-	if !stop() { // ctx has ended and closed the connection
+	if !stop() { // ctx was cancelled and has closed the connection
 		err = context.Cause(ctx)
 	}
 	if err != nil {

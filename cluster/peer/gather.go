@@ -5,8 +5,8 @@ import (
 	"sync"
 )
 
-// gather collects what TLS writes before it goes to the socket. TLS writes each record of 16 KiB
-// separately, and a system call costs more than a copy.
+// gather buffers the output of TLS. TLS writes each 16 KiB record separately, and a system call costs more
+// than a copy.
 type gather struct {
 	net.Conn
 
@@ -15,14 +15,13 @@ type gather struct {
 	buf  []byte
 }
 
-// hold keeps everything that is written until flush is called.
+// hold buffers all writes until flush is called.
 func (g *gather) hold() {
 	g.mu.Lock()
 	g.held = true
 	g.mu.Unlock()
 }
 
-// flush writes what was held.
 func (g *gather) flush() error {
 	g.mu.Lock()
 	defer g.mu.Unlock()

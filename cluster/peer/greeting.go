@@ -14,14 +14,14 @@ import (
 //
 //	 0 16  cluster
 //	16  4  from: the sender
-//	20  4  to: the server that it is meant for
-//	24  8  incarnation of the sender; 0 before raft has given it one
-//	32  8  session: a growing number, chosen by the server that dials
+//	20  4  to: the intended receiver
+//	24  8  incarnation of the sender; 0 until raft has assigned one
+//	32  8  session: an increasing number, chosen by the dialling node
 //	40  1  class of the connection
-//	41  1  least and
-//	42  1  greatest version of messages that it understands
+//	41  1  lowest and
+//	42  1  highest message version that the sender understands
 //	43  1  refusal: why the connection is refused; 0 in a Hello
-//	44  4  window: bytes that it accepts before it has handled any
+//	44  4  window: maximum unhandled bytes that the sender accepts
 //	48  1  length of the release
 //	49  n  release of the sender's program
 //	    1  length of the address
@@ -46,29 +46,36 @@ const (
 	greetingMax   = greetingSize + releaseMax + 1 + advertisedMax
 )
 
-// refusal says why a Hello was refused.
+// refusal is the reason for refusing a Hello.
 type refusal uint8
 
 const (
 	welcome          refusal = 0
 	otherCluster     refusal = 1
-	otherServer      refusal = 2 // the Hello is meant for another server, or the certificate is another server's
+	otherNode        refusal = 2 // the Hello is addressed to another node, or the certificate belongs to another node
 	oldIncarnation   refusal = 3
 	oldSession       refusal = 4
-	unknownServer    refusal = 5 // not a member, as far as this server knows
-	notStarted       refusal = 6 // this server has no incarnation yet
+	unknownNode      refusal = 5 // the sender is not a member, as far as the receiver knows
+	notStarted       refusal = 6 // the receiver has no incarnation yet
 	otherVersion     refusal = 7
 	wrongDirection   refusal = 8
 	busy             refusal = 9  // messages of the previous session are still being handled
-	duplicateProcess refusal = 10 // another process of the same server is connected
+	duplicateProcess refusal = 10 // another process is already connected as the same node
 	refusalsKnown            = 11
 )
 
 var refusalNames = [refusalsKnown]string{
-	welcome: "welcome", otherCluster: "belongs to another cluster", otherServer: "is another node", oldIncarnation: "knows a later start of this node",
-	oldSession: "has a later connection", unknownServer: "does not know this node as a member", notStarted: "has not started yet",
-	otherVersion: "has no version of the protocol in common", wrongDirection: "makes this connection itself and does not accept it", busy: "is still busy with the last connection",
-	duplicateProcess: "is connected with another process of this node",
+	welcome:          "welcome",
+	otherCluster:     "belongs to another cluster",
+	otherNode:        "is another node",
+	oldIncarnation:   "has seen a later start of this node",
+	oldSession:       "has a newer connection",
+	unknownNode:      "does not know this node as a member",
+	notStarted:       "has not started yet",
+	otherVersion:     "has no protocol version in common with this node",
+	wrongDirection:   "dials this connection itself and does not accept it",
+	busy:             "is still busy with the previous connection",
+	duplicateProcess: "is connected to another process that runs as this node",
 }
 
 func (r refusal) String() string {
@@ -78,7 +85,6 @@ func (r refusal) String() string {
 	return fmt.Sprintf("refuses for reason %d", uint8(r))
 }
 
-// Error returns the text of the refusal, so that a refusal can be used as an error.
 func (r refusal) Error() string { return r.String() }
 
 func (g *greeting) append(b []byte) []byte {
@@ -101,7 +107,7 @@ func (g *greeting) append(b []byte) []byte {
 	return append(b, addr...)
 }
 
-// parseGreeting decodes what append has encoded, and refuses anything else.
+// parseGreeting decodes the output of append, and rejects anything else.
 func parseGreeting(b []byte) (g greeting, err error) {
 	if len(b) <= greetingSize || b[48] > releaseMax || len(b) <= greetingSize+int(b[48]) {
 		return g, fmt.Errorf("%w: greeting of %d bytes", wire.ErrCorrupt, len(b))

@@ -6,16 +6,16 @@ import (
 	"petal/placement"
 )
 
-// Heard reports whether a server is connected and has sent something lately. Pings go both ways on
-// every connection, so a server that runs is heard even if it has nothing to say. Heard turns false
-// as soon as the connections close, and at most 0.45 Times.Lease and one Times.Renewal after the
-// last byte. It is for what people are told: nothing that keeps data safe may rest on it.
+// Heard reports whether a node is connected and has sent something recently. Both sides ping every
+// connection, so a running node is heard even when it is idle. Heard becomes false as soon as the connections
+// close, and at most 0.45 Times.Lease plus one Times.Renewal after the last byte. It is for status reports
+// only; data safety must not depend on it.
 func (p *Peers) Heard(id placement.NodeID) bool {
 	peer := (*p.table.Load())[id]
 	if peer == nil {
 		return false
 	}
-	// The data connections count only while that of raft is made anew, as it is for new keys.
+	// The data connections count only while the raft connection is being reopened, for example to renew keys.
 	for _, which := range []int{bundleRaft, bundleData} {
 		if quiet, connected := peer.bundle[which].quiet(); connected {
 			return quiet < p.opt.Times.Lease*9/20
@@ -24,7 +24,7 @@ func (p *Peers) Heard(id placement.NodeID) bool {
 	return false
 }
 
-// quiet returns for how long nothing has arrived on any connection of the bundle.
+// quiet returns the time since anything arrived on a connection of the bundle.
 func (b *bundle) quiet() (d time.Duration, connected bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

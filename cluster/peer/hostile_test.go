@@ -140,8 +140,8 @@ func TestImpostors(t *testing.T) {
 		want   refusal
 	}{
 		"other cluster":         {mine, func(g *greeting) { g.Cluster[0]++ }, otherCluster},
-		"says to be another":    {mine, func(g *greeting) { g.From = 3 }, otherServer},
-		"means another":         {mine, func(g *greeting) { g.To = 3 }, otherServer},
+		"says to be another":    {mine, func(g *greeting) { g.From = 3 }, otherNode},
+		"means another":         {mine, func(g *greeting) { g.To = 3 }, otherNode},
 		"old incarnation":       {mine, func(g *greeting) { g.Incarnation = 19 }, oldIncarnation},
 		"no incarnation":        {mine, func(g *greeting) { g.Incarnation = 0 }, notStarted},
 		"old session":           {mine, same, oldSession},
@@ -149,7 +149,7 @@ func TestImpostors(t *testing.T) {
 		"newer version only":    {mine, func(g *greeting) { g.Least, g.Most = 2, 3 }, otherVersion},
 		"no room for a message": {mine, func(g *greeting) { g.Window = 1 << 20 }, otherVersion},
 		"server 1 itself":       {issue(f.authority, 1, 0), func(g *greeting) { g.From = 1 }, wrongDirection},
-		"who is not a member":   {issue(f.authority, 7, 0), func(g *greeting) { g.From = 7 }, unknownServer},
+		"who is not a member":   {issue(f.authority, 7, 0), func(g *greeting) { g.From = 7 }, unknownNode},
 	} {
 		if g, err := impostor(t, one, c.config, hello(c.change)); err != nil || g.Refusal != c.want {
 			t.Errorf("%s: %v, %v; want %v", name, g.Refusal, err, c.want)

@@ -10,14 +10,13 @@ import (
 	"petal/placement"
 )
 
-// A server dials those with lower numbers and is dialled by those with higher ones. A server
-// that nobody dials cannot tell why: it may have been removed from the cluster, another process
-// may run as this server, or its address may have changed without the others knowing.
-// inquireAlways finds out. It sends a Hello, which is always refused. The refusal tells this
-// server the reason, and the Hello tells the other server where to dial.
+// inquireAlways finds out why a node with a higher ID is not dialling this node. This node may have been
+// removed from the cluster, another process may be running under its ID, or the peer may not know its current
+// address. inquireAlways sends a Hello, which is always refused. The refusal gives this node the reason, and
+// the Hello gives the peer the address.
 func (b *bundle) inquireAlways() {
 	every := b.opt().inquiry()
-	waited := false // whether it has waited that long in vain
+	waited := false // the bundle was already idle at the previous check
 	for attempt := 0; b.pause(every); {
 		b.mu.Lock()
 		alone, stopped := b.state == idle, b.stopped
@@ -37,7 +36,7 @@ func (b *bundle) inquireAlways() {
 	}
 }
 
-// inquire asks at one address.
+// inquire sends a Hello to one address and records the refusal.
 func (b *bundle) inquire(addr string) {
 	ctx, cancel := context.WithTimeout(b.peer.all.ctx, b.opt().handshake())
 	defer cancel()
@@ -59,7 +58,7 @@ func (b *bundle) inquire(addr string) {
 	}
 }
 
-// refusedPeer says which server was refused a connection, and why.
+// refusedPeer is the error for a node whose connection was refused.
 type refusedPeer struct {
 	node placement.NodeID
 	why  refusal
@@ -67,9 +66,9 @@ type refusedPeer struct {
 
 func (t refusedPeer) Error() string { return fmt.Sprintf("node %d: %v", t.node, t.why) }
 
-// reportRefused reports a refused connection if an operator should act on it. The peer must have
-// a certificate of this cluster, or the cluster must use none. Anything else is not reported,
-// since anybody can send it.
+// reportRefused reports a refused connection if an administrator should act on it. The peer must have a
+// certificate of this cluster, or the cluster must use no certificates. Other failures are not reported,
+// because anyone can cause them.
 func (p *Peers) reportRefused(from net.Conn, err error) {
 	if p.opt.Refused == nil {
 		return
@@ -79,31 +78,36 @@ func (p *Peers) reportRefused(from net.Conn, err error) {
 	switch errors.As(err, &t); {
 	case t.why == otherCluster:
 		p.opt.Refused(fmt.Sprintf("a node of another cluster at %s was refused: correct the addresses in its configuration", host))
-	case t.why == unknownServer && p.opt.WasRemoved != nil && !p.opt.WasRemoved(t.node): // the peer has joined, and the new state has not arrived here yet
-	case t.why == unknownServer:
-		p.opt.Refused(fmt.Sprintf("node %d at %s was refused: it is no member of this cluster any more; stop it, or let it join again with an empty directory", t.node, host))
+	// the peer has just joined, and this node's cluster state is behind
+	case t.why == unknownNode && p.opt.WasRemoved != nil && !p.opt.WasRemoved(t.node):
+	case t.why == unknownNode:
+		p.opt.Refused(fmt.Sprintf("node %d at %s was refused: it is no longer a member of this cluster; "+
+			"stop it, or let it join again with an empty directory", t.node, host))
 	case t.why == oldIncarnation:
-		p.opt.Refused(fmt.Sprintf("a process that runs as node %d at %s was refused: another process has been started as that node since; stop one of the two, and delete its copy of the node", t.node, host))
-	case t.why == duplicateProcess && p.staysDoubled(t.node):
-		p.opt.Refused(fmt.Sprintf("a second process at %s says that it is node %d, and was refused: stop one of the two, and delete its copy of the node", host, t.node))
+		p.opt.Refused(fmt.Sprintf("a process that runs as node %d at %s was refused: another process has since been started as that node; "+
+			"stop one of the two, and delete its copy of the node", t.node, host))
+	case t.why == duplicateProcess && p.duplicatePersists(t.node):
+		p.opt.Refused(fmt.Sprintf("a second process at %s claims to be node %d, and was refused: "+
+			"stop one of the two, and delete its copy of the node", host, t.node))
 	case t.why == otherVersion:
-		p.opt.Refused(fmt.Sprintf("node %d at %s was refused: it has no version of the protocol in common with this node; upgrade one release at a time", t.node, host))
+		p.opt.Refused(fmt.Sprintf("node %d at %s was refused: it has no protocol version in common with this node; "+
+			"upgrade one release at a time", t.node, host))
 	}
 }
 
-// staysDoubled notes that a process was refused as a second one of a server, and reports whether
-// that has gone on for two leases. A true second process inquires without end. But after a pause or
-// a broken network, inquiries of the one process arrive late, when it is connected again.
-func (p *Peers) staysDoubled(id placement.NodeID) bool {
+// duplicatePersists records a duplicateProcess refusal, and reports whether such refusals have continued for
+// two lease periods. A real duplicate keeps inquiring. A single process can also cause a few refusals after a
+// pause or a partition, when its inquiries arrive after it has reconnected.
+func (p *Peers) duplicatePersists(id placement.NodeID) bool {
 	peer, now, long := (*p.table.Load())[id], p.opt.Clock.Now(), 2*p.opt.Times.Lease
 	if peer == nil {
 		return false
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if peer.doubledLast == 0 || now-peer.doubledLast > long {
-		peer.doubledSince = now
+	if peer.duplicateLast == 0 || now-peer.duplicateLast > long {
+		peer.duplicateSince = now
 	}
-	peer.doubledLast = now
-	return now-peer.doubledSince >= long
+	peer.duplicateLast = now
+	return now-peer.duplicateSince >= long
 }

@@ -56,7 +56,7 @@ func nobodyDials(f *fleet) {
 	two.SetPeers([]Peer{{Node: 3, Addrs: []string{nowhere}}})
 	one.SetPeers([]Peer{{Node: 2, Addrs: []string{addr}}, {Node: 3, Addrs: []string{nowhere}}})
 	eventually(t, func() bool { return one.Status()[0].DeniesMembership })
-	heard(t, refused, "node 1 at 10.0.0.1", "no member of this cluster any more")
+	heard(t, refused, "node 1 at 10.0.0.1", "no longer a member of this cluster")
 	if one.Status()[1].DeniesMembership {
 		t.Error("one that is not there has said something")
 	}
@@ -135,5 +135,5 @@ func gone(f *fleet) {
 	two.SetPeers(to)
 	three.SetPeers(to)
 	eventually(t, func() bool { return two.Status()[0].DeniesMembership && three.Status()[0].Raft })
-	heard(t, refused, "node 2 at 10.0.0.2", "no member of this cluster any more")
+	heard(t, refused, "node 2 at 10.0.0.2", "no longer a member of this cluster")
 }

@@ -10,22 +10,22 @@ import (
 	"petal/placement"
 )
 
-// releaseCertainRefusal is the first release that answers unknownServer on a raft connection
-// only to a server that was surely removed. Older releases also send it while they stop.
+// releaseCertainRefusal is the first meta.Release (petal 0.2) that sends unknownNode on a raft connection
+// only to nodes that were definitely removed. Petal 0.1 also sends it while shutting down.
 const releaseCertainRefusal = 3
 
-// handleRefusal calls Options.Expelled if a server says for certain that this one is no member.
+// handleRefusal calls Options.Expelled if a peer states definitely that this node is not a member.
 func (p *Peers) handleRefusal(by placement.NodeID, class wire.Class, g *greeting) {
 	number, _, _ := strings.Cut(g.Release, " ")
 	release, err := strconv.Atoi(number)
-	if g.Refusal == unknownServer && class == wire.ClassRaft && err == nil && release >= releaseCertainRefusal && p.opt.Expelled != nil {
+	if g.Refusal == unknownNode && class == wire.ClassRaft && err == nil && release >= releaseCertainRefusal && p.opt.Expelled != nil {
 		p.opt.Expelled(by)
 	}
 }
 
-// Introduce sends a Hello to all members. It returns when each of them is connected, has refused
-// or cannot be reached, or when ctx ends. So a server that was removed while it was down learns
-// this (Options.Expelled) before it serves anybody.
+// Introduce contacts all members. It returns when each has connected, refused or proved unreachable, or when
+// ctx is done. A node that was removed while it was down thus finds out (Options.Expelled) before it serves
+// any host.
 func (p *Peers) Introduce(ctx context.Context) {
 	var wg sync.WaitGroup
 	for id, peer := range *p.table.Load() {
@@ -34,8 +34,8 @@ func (p *Peers) Introduce(ctx context.Context) {
 	wg.Wait()
 }
 
-// introduce does this with one member. A member that dials this server does so soon after this
-// server's start. If it has not, it may have no reason to, and this server inquires.
+// introduce contacts one member; dials is set if that member dials this node. It normally does so soon after
+// this node starts. If it does not, it may not regard this node as a member, so this node inquires.
 func (b *bundle) introduce(ctx context.Context, dials bool) {
 	opt := b.opt()
 	limit := opt.Clock.Now() + 2*opt.Times.Election

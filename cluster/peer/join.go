@@ -15,11 +15,11 @@ import (
 	"petal/placement"
 )
 
-// Joining takes one exchange on a connection of its own, whose TLS protocol is "petal-join/1".
-// The newcomer has no certificate. It verifies the cluster by the fingerprint in its token, and
-// sends the token's secret. Each side sends a length (u32, big-endian) and as many bytes of JSON.
+// Joining takes one exchange on a separate connection, with the TLS protocol "petal-join/1". The new node has
+// no certificate. It verifies the cluster against the fingerprint in its token, and sends the token's secret.
+// Each side sends a length (u32, big-endian) followed by that many bytes of JSON.
 
-// JoinRequest holds what a newcomer says about itself.
+// JoinRequest describes the node that wants to join.
 type JoinRequest struct {
 	CSR     []byte   `json:"csr"` // pki.Key.Request
 	Name    string   `json:"name"`
@@ -31,36 +31,36 @@ type JoinRequest struct {
 	Extra   []byte   `json:"extra,omitempty"` // for the caller's own use
 }
 
-// JoinAnswer holds what the newcomer needs as a member.
+// JoinAnswer holds what the new node needs to act as a member.
 type JoinAnswer struct {
-	Node      placement.NodeID `json:"server"`    // the newcomer's number from this moment
+	Node      placement.NodeID `json:"server"`    // the ID assigned to the new node
 	Cert      []byte           `json:"cert"`      // for the key of its CSR, PEM
 	Authority []byte           `json:"authority"` // PEM
-	SealKey   []byte           `json:"sealKey"`   // opens the secrets in the agreed state
+	SealKey   []byte           `json:"sealKey"`   // decrypts the secrets in the cluster state
 	Members   []Peer           `json:"members"`   // the other members
 	Extra     []byte           `json:"extra,omitempty"`
 }
 
-// Joiner accepts new members. The root of the cluster implements it. Join is called once for each
-// request, from any goroutine. It may wait until ctx ends, which is when the newcomer gives up.
-// The errors below reach the newcomer unchanged, and any other error as its text.
+// Joiner admits new members; package cluster implements it. Join is called once for each request, from any
+// goroutine. It may block until ctx is done, which is when the new node gives up. The errors below reach the
+// new node with their identity intact; any other error arrives only as text.
 type Joiner interface {
 	Join(ctx context.Context, secret [16]byte, request *JoinRequest) (*JoinAnswer, error)
 }
 
-// The reasons for which a newcomer is refused.
+// Reasons for refusing a new node.
 var (
 	ErrTokenUnknown = errors.New("peer: the cluster does not know this join token")
-	ErrTokenUsed    = errors.New("peer: this join token has been used: make another")
-	ErrTokenExpired = errors.New("peer: this join token has expired: make another")
-	// ErrOtherCluster means that the server at the token's address belongs to another cluster than
-	// the token.
-	ErrOtherCluster = errors.New("peer: the node at that address is not of the cluster that the join token was made for, or a node has been taken out of it since: make another token")
-	// ErrNotReady means that the cluster has no majority at present, or that the server that was
-	// asked accepts no newcomers.
-	ErrNotReady = errors.New("peer: the cluster can't let anybody in at present: try again")
-	// ErrRefused means that the cluster has refused the newcomer. The text that follows gives the
-	// reason.
+	ErrTokenUsed    = errors.New("peer: this join token has been used: create a new token")
+	ErrTokenExpired = errors.New("peer: this join token has expired: create a new token")
+	// ErrOtherCluster means that the node at the token's address does not match the token's cluster or
+	// authority.
+	ErrOtherCluster = errors.New("peer: the node at that address is not in the cluster of this join token, " +
+		"or a node has been removed since the token was created: create a new token")
+	// ErrNotReady means that the cluster currently has no majority, or that the contacted node does not
+	// accept new nodes.
+	ErrNotReady = errors.New("peer: the cluster cannot accept new nodes at the moment: try again")
+	// ErrRefused means that the cluster refused the new node. The reason follows in the error text.
 	ErrRefused = errors.New("peer: the cluster refused")
 )
 
@@ -69,7 +69,7 @@ var joinErrors = map[string]error{
 	"unknown": ErrTokenUnknown, "used": ErrTokenUsed, "expired": ErrTokenExpired, "not-ready": ErrNotReady, "refused": ErrRefused,
 }
 
-// joinMessage is the message of either side.
+// joinMessage is a join request or its answer.
 type joinMessage struct {
 	Secret  []byte       `json:"secret,omitempty"`
 	Request *JoinRequest `json:"request,omitempty"`
@@ -79,7 +79,7 @@ type joinMessage struct {
 	Hint    string       `json:"hint,omitempty"`
 }
 
-// hintedError is an error of the other side, with advice.
+// hintedError is an error from the other side, with advice on how to fix it.
 type hintedError struct {
 	error
 	hint string
@@ -87,20 +87,18 @@ type hintedError struct {
 
 func (a hintedError) Unwrap() error { return a.error }
 
-// Hint returns the advice.
 func (a hintedError) Hint() string { return a.hint }
 
-// These are the limits of joining.
 const (
-	joinRequestMax = 12 << 10 // the newcomer is unauthenticated: see unauthenticatedBytes
+	joinRequestMax = 12 << 10 // the new node is unauthenticated; see unauthenticatedBytes
 	joinAnswerMax  = 1 << 20
 	joinTextMax    = 1 << 10
-	// joinPatience is how long the cluster may take to agree on a newcomer.
-	joinPatience = 30 * time.Second
+	// joinTimeout is how long the cluster may take to admit a new node.
+	joinTimeout = 30 * time.Second
 )
 
-// Join asks for membership at each address of the token in turn, until one answers. The error is
-// one of those above, that of ctx, or the reason why no address could be reached.
+// Join requests membership at each of the token's addresses until one answers. The error is one of those
+// above, the error of ctx, or the reason why no address was reachable.
 func Join(ctx context.Context, token Token, request *JoinRequest) (*JoinAnswer, error) {
 	if len(token.Addrs) == 0 {
 		return nil, fmt.Errorf("%w: it has no address", ErrTokenMistyped)
@@ -131,7 +129,7 @@ func answered(err error) bool {
 }
 
 func joinAt(ctx context.Context, addr string, token Token, request *JoinRequest) (*JoinAnswer, error) {
-	ctx, cancel := context.WithTimeout(ctx, joinPatience)
+	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	raw, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
 	if err != nil {
@@ -160,7 +158,7 @@ func joinAt(ctx context.Context, addr string, token Token, request *JoinRequest)
 		return nil, m.err()
 	}
 	if m.Answer == nil || m.Answer.Node == 0 {
-		return nil, fmt.Errorf("%w without saying why", ErrRefused)
+		return nil, fmt.Errorf("%w without giving a reason", ErrRefused)
 	}
 	return m.Answer, nil
 }
@@ -180,22 +178,21 @@ func (m *joinMessage) err() error {
 	return err
 }
 
-// serveJoin answers one request. The newcomer is still unauthenticated, so the limit on its
-// bytes stays.
+// serveJoin answers one request. The new node is still unauthenticated, so its byte limit stays in force.
 func (p *Peers) serveJoin(s *unauthenticatedConn, t *tls.Conn) error {
 	defer s.Conn.Close()
 	var m joinMessage
 	if err := readJoin(t, &m, joinRequestMax); err != nil {
 		return err
 	}
-	if err := s.Conn.SetDeadline(time.Now().Add(joinPatience)); err != nil {
+	if err := s.Conn.SetDeadline(time.Now().Add(joinTimeout)); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(p.ctx, joinPatience)
+	ctx, cancel := context.WithTimeout(p.ctx, joinTimeout)
 	defer cancel()
 	answer, err := p.join(ctx, &m)
 	if err != nil {
-		p.opt.Log.Warn("nobody joined", "from", s.RemoteAddr(), "err", err)
+		p.opt.Log.Warn("join failed", "from", s.RemoteAddr(), "err", err)
 		return writeJoin(t, errorMessage(err), joinAnswerMax)
 	}
 	p.opt.Log.Info("joined", "from", s.RemoteAddr(), "server", answer.Node)
@@ -212,7 +209,7 @@ func (p *Peers) join(ctx context.Context, m *joinMessage) (*JoinAnswer, error) {
 	return p.opt.Joiner.Join(ctx, [16]byte(m.Secret), m.Request)
 }
 
-// errorMessage converts an error for the wire.
+// errorMessage encodes an error for the wire.
 func errorMessage(err error) *joinMessage {
 	for name, known := range joinErrors {
 		if errors.Is(err, known) {
@@ -233,26 +230,26 @@ func errorMessage(err error) *joinMessage {
 
 func truncate(text string) string { return text[:min(len(text), joinTextMax)] }
 
-func writeJoin(w io.Writer, m *joinMessage, most int) error {
+func writeJoin(w io.Writer, m *joinMessage, limit int) error {
 	b, err := json.Marshal(m)
 	if err != nil {
 		return err
 	}
-	if len(b) > most {
-		return fmt.Errorf("peer: %d bytes to join with, more than %d", len(b), most)
+	if len(b) > limit {
+		return fmt.Errorf("peer: the join message is too long (%d bytes; the limit is %d)", len(b), limit)
 	}
 	_, err = w.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(b))), b...))
 	return err
 }
 
-func readJoin(r io.Reader, m *joinMessage, most int) error {
+func readJoin(r io.Reader, m *joinMessage, limit int) error {
 	var n [4]byte
 	if _, err := io.ReadFull(r, n[:]); err != nil {
 		return err
 	}
 	length := binary.BigEndian.Uint32(n[:])
-	if length > uint32(most) {
-		return fmt.Errorf("peer: %d bytes to join with, more than %d", length, most)
+	if length > uint32(limit) {
+		return fmt.Errorf("peer: the join message is too long (%d bytes; the limit is %d)", length, limit)
 	}
 	b := make([]byte, length)
 	if _, err := io.ReadFull(r, b); err != nil {

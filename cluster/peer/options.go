@@ -15,31 +15,30 @@ import (
 	"petal/placement"
 )
 
-// Handler receives messages and changes of connections. Its methods are called from many
-// goroutines. For the data classes of one peer the order is: Up, then any Receive, then Down when
-// every Receive has returned, then the next Up. Each connection has one goroutine that calls
-// Receive. So the messages of a class come in order, and a Receive that waits delays its class.
+// Handler receives messages and connection changes. Its methods are called from many goroutines. For the data
+// classes of one peer, the order is: Up, any number of Receive calls, Down once every Receive has returned,
+// then the next Up. Each connection calls Receive from one goroutine, so the messages of a class arrive in
+// order, and a Receive that blocks delays its class.
 type Handler interface {
-	// Receive handles a message. incarnation is the sender's (R1); it is 0 in the raft class when
-	// the sender has none yet. The message belongs to the handler until Receive returns: see
-	// wire.Message. The checksums of the data have not been verified: see wire.Message.Verify.
+	// Receive handles a message. incarnation is the sender's (R1); it is 0 in the raft class if the sender
+	// has none yet. The handler owns the message until Receive returns (see wire.Message). The data checksums
+	// have not been verified (see wire.Message.Verify).
 	Receive(from placement.NodeID, incarnation uint64, m *wire.Message)
 	// Up is called when the data classes of peer are connected, with the peer's incarnation.
 	Up(peer placement.NodeID, incarnation uint64)
-	// Down is called when they are not connected any more. Messages sent since Up may be lost.
-	// Messages that the peer has sent since then and that have not arrived never will.
+	// Down is called when the data classes are disconnected. Messages sent since Up may have been lost. The
+	// peer's messages that have not arrived yet never will.
 	Down(peer placement.NodeID)
 }
 
-// Peer is a server to connect with.
+// Peer is a node to connect to.
 type Peer struct {
 	Node  placement.NodeID `json:"Server"` // the answer to a join request uses this key
 	Addrs []string         // host:port, tried in order
 	Name  string           // for the log
 }
 
-// Options of New. Cluster, Self, Pool and Handler are required, and TLS unless
-// Plain.
+// Options configures New. Cluster, Self, Pool and Handler are required, as is TLS unless Plain is set.
 type Options struct {
 	Cluster     [16]byte
 	Self        placement.NodeID
@@ -51,27 +50,27 @@ type Options struct {
 	Listen    []string
 	Listeners []net.Listener
 
-	// TLS is this server's identity. With Plain it is used only for joining, and may be nil.
+	// TLS is this node's identity. With Plain it is used only for joining, and may be nil.
 	TLS *pki.Identity
-	// Plain disables encryption and authentication: a server is believed to be the one that it
-	// claims to be. It is for networks that nobody else can use.
+	// Plain disables encryption and authentication, so a peer's claimed identity is trusted. It is for
+	// networks that nobody else can access.
 	Plain bool
 
 	Pool    *slab.Pool
 	Handler Handler
-	Joiner  Joiner // nil: no server can join through this one
+	Joiner  Joiner // nil: no node can join through this one
 
-	// Advertise is the address at which others dial this server, host:port. It may be empty if they
-	// know the address.
+	// Advertise is the host:port at which other nodes dial this node. It may be empty if they know the
+	// address.
 	Advertise string
-	// WasRemoved reports whether a server that is no member was one. If it is nil, that is known
-	// only of servers that SetPeers has dropped.
+	// WasRemoved reports whether a non-member used to be a member. If it is nil, only the nodes that SetPeers
+	// has dropped count as removed.
 	WasRemoved func(placement.NodeID) bool
-	// Expelled is called with a server that says for certain that this one is no member any more. It
-	// is called from any goroutine and must return soon. It may be nil.
+	// Expelled, if set, is called when a peer states definitely that this node is no longer a member. It is
+	// called from any goroutine and must not block.
 	Expelled func(by placement.NodeID)
-	// Refused is called with a text about each refused connection whose peer belongs to this cluster
-	// or to another one. It is called from any goroutine and must return soon. It may be nil.
+	// Refused, if set, is called with a message for the administrator about a refused connection from a petal
+	// node. It is called from any goroutine and must not block.
 	Refused func(text string)
 
 	Clock times.Clock // nil: the clock of the machine
@@ -81,26 +80,24 @@ type Options struct {
 	// Dial connects to an address. The default is TCP.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 
-	keyBytes uint64 // how many bytes a key of TLS may encrypt; for tests
+	keyBytes uint64 // overrides keyBytesMax in tests
 }
 
-// These are the limits of package peer.
 const (
-	// keyBytesMax is how many bytes one key of TLS encrypts. RFC 8446 section 5.5 sets the limit for
-	// AES-GCM at 2^24.5 full records, 388 GB.
+	// keyBytesMax limits the data encrypted with one TLS key. RFC 8446 section 5.5 sets the limit for AES-GCM
+	// at 2^24.5 full records, or 388 GB.
 	keyBytesMax = 256 << 30
 
-	// A window is how many bytes of a class a receiver accepts before it has handled any.
+	// A window is the maximum number of unhandled bytes that a receiver accepts in one class.
 	windowForeground = 32 << 20
 	windowBackground = 4 << 20
 
-	// A queue that is longer than this, in bytes or messages, means that the peer does not accept
-	// what it is sent. The bundle is then disconnected.
+	// A queue that exceeds either limit means that the peer is not reading. The bundle is then disconnected.
 	queueBytesMax    = 64 << 20
 	queueMessagesMax = 64 << 10
 
-	// These limits apply to unauthenticated connections: how many there may be, in total and per
-	// address, and how many bytes each may send.
+	// Limits on unauthenticated connections: their total number, their number per address, and the bytes that
+	// each may send.
 	unauthenticatedMax        = 128
 	unauthenticatedPerAddress = 16
 	unauthenticatedBytes      = 16 << 10
@@ -113,10 +110,10 @@ var windows = [wire.Classes]int64{
 
 func (o *Options) defaults() error {
 	if o.Cluster == ([16]byte{}) || o.Self == 0 || o.Pool == nil || o.Handler == nil {
-		return errors.New("peer: options without cluster, self, pool or handler")
+		return errors.New("peer: the options need Cluster, Self, Pool and Handler")
 	}
 	if o.TLS == nil && !o.Plain {
-		return errors.New("peer: a certificate is needed, or the explicit setting to go without encryption")
+		return errors.New("peer: a certificate is needed, unless encryption is explicitly disabled")
 	}
 	o.keyBytes = cmp.Or(o.keyBytes, keyBytesMax)
 	if o.Clock == nil {
@@ -136,20 +133,17 @@ func (o *Options) defaults() error {
 	return nil
 }
 
-// silence is how long a connection may be silent before it counts as lost. A shorter time gains
-// nothing, because the lease of a server that has died must end first. TCP_USER_TIMEOUT is no
-// replacement. It does not notice a stopped process, and it ends a connection whose buffers are
-// full for that long because its receiver is slow.
+// silence is how long a connection may be silent before it counts as lost. A shorter time gains nothing,
+// because a dead node's lease must expire first. TCP_USER_TIMEOUT is no substitute: it misses a stopped
+// process, and it closes a connection whose buffers stay full because the receiver is slow.
 func (o *Options) silence() time.Duration { return o.Times.Lease }
 
-// pingEvery is how often pings are sent: as often as leases are renewed.
 func (o *Options) pingEvery() time.Duration { return o.Times.Renewal }
 
-// handshake is how long a connection may take until it can be used.
+// handshake is the timeout for establishing a connection.
 func (o *Options) handshake() time.Duration { return o.Times.Lease }
 
-// inquiry is how long a server waits to be dialled before it inquires, and then the time between
-// its inquiries.
+// inquiry is how long a node waits to be dialled before it inquires, and the interval between inquiries.
 func (o *Options) inquiry() time.Duration { return o.Times.Lease / 2 }
 
 // backoff returns the first and the longest pause between attempts to connect.

@@ -14,11 +14,11 @@ import (
 	"petal/placement"
 )
 
-// Peers is this server's end of its connections with all others. All methods may be called from
-// any goroutine, except that a Handler's method must not call Close.
+// Peers is this node's end of its connections to all other nodes. All methods may be called from any
+// goroutine, except that a Handler method must not call Close.
 type Peers struct {
 	opt    Options
-	ctx    context.Context // ends when Close is called
+	ctx    context.Context // cancelled by Close
 	cancel context.CancelFunc
 	wg     sync.WaitGroup // goroutines that accept, shake hands and dial
 
@@ -32,26 +32,30 @@ type Peers struct {
 	mu        sync.Mutex
 	members   map[placement.NodeID]Peer
 	removed   map[placement.NodeID]bool   // former members
-	moved     map[placement.NodeID]string // addresses that members have given in a Hello, for members that this server dials
-	stopping  map[placement.NodeID]bool   // removed members with connections or callbacks that have not ended
+	moved     map[placement.NodeID]string // addresses announced in a Hello by members that this node dials
+	stopping  map[placement.NodeID]bool   // removed members whose connections or callbacks are still active
 	listeners []net.Listener
 	closed    bool
 }
 
-// New listens and begins to connect with the servers that SetPeers names. It returns an error if
-// options are missing or an address cannot be listened on.
+// New starts listening, and connects to the nodes that are later passed to SetPeers. It returns an error if a
+// required option is missing or it cannot listen on an address.
 func New(opt Options) (*Peers, error) {
 	if err := opt.defaults(); err != nil {
 		return nil, err
 	}
-	p := &Peers{opt: opt, listeners: slices.Clone(opt.Listeners), members: map[placement.NodeID]Peer{}, removed: map[placement.NodeID]bool{}, moved: map[placement.NodeID]string{}, stopping: map[placement.NodeID]bool{}, started: make(chan struct{})}
+	p := &Peers{
+		opt: opt, listeners: slices.Clone(opt.Listeners), started: make(chan struct{}),
+		members: map[placement.NodeID]Peer{}, removed: map[placement.NodeID]bool{},
+		moved: map[placement.NodeID]string{}, stopping: map[placement.NodeID]bool{},
+	}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	if p.incarnation.Store(opt.Incarnation); opt.Incarnation != 0 {
 		close(p.started)
 	}
 	p.table.Store(&map[placement.NodeID]*peer{})
 	p.unauthenticated.init()
-	// Session numbers must grow across restarts, even for a process that has no incarnation yet.
+	// Session numbers must increase across restarts, even for a process that has no incarnation yet.
 	p.sessions.Store(uint64(time.Now().UnixMicro()))
 	for _, addr := range opt.Listen {
 		l, err := net.Listen("tcp", addr)
@@ -67,7 +71,7 @@ func New(opt Options) (*Peers, error) {
 	return p, nil
 }
 
-// Addrs returns the addresses that the server listens on.
+// Addrs returns the addresses that the node listens on.
 func (p *Peers) Addrs() (addrs []net.Addr) {
 	for _, l := range p.listeners {
 		addrs = append(addrs, l.Addr())
@@ -75,9 +79,8 @@ func (p *Peers) Addrs() (addrs []net.Addr) {
 	return addrs
 }
 
-// Start sets the incarnation that raft has given to this start of the server. Before that only
-// the raft class connects, since the incarnation comes through it. A process has one
-// incarnation: later calls do nothing.
+// Start sets the incarnation that raft has assigned to this process. Until then only the raft class connects,
+// because the incarnation is obtained through it. Later calls do nothing.
 func (p *Peers) Start(incarnation uint64) {
 	if incarnation == 0 || !p.incarnation.CompareAndSwap(0, incarnation) {
 		return
@@ -88,9 +91,8 @@ func (p *Peers) Start(incarnation uint64) {
 	}
 }
 
-// SetPeers sets the members; this server itself may be among them. Servers that are no longer
-// members are disconnected: when SetPeers returns, nothing more is sent to them, and Down
-// follows.
+// SetPeers sets the members, which may include this node. Former members are disconnected: once SetPeers
+// returns, nothing more is sent to them, and Down follows.
 func (p *Peers) SetPeers(peers []Peer) {
 	p.mu.Lock()
 	if p.closed {
@@ -126,8 +128,7 @@ func (p *Peers) SetPeers(peers []Peer) {
 	}
 	p.table.Store(&table)
 	for _, old := range gone {
-		// stop runs on another goroutine, because the caller may have been called by the connection
-		// that it would wait for.
+		// Stop on another goroutine, because the caller may be running on a connection that stop waits for.
 		p.stopping[old.id] = true
 		p.wg.Go(func() { p.retire(old) })
 	}
@@ -138,8 +139,8 @@ func (p *Peers) SetPeers(peers []Peer) {
 	}
 }
 
-// retire ends a peer. If the server has become a member again meanwhile, its new connections
-// begin only after that, so that Up comes after Down.
+// retire stops a peer. If the node has become a member again meanwhile, its new connections start only
+// afterwards, so that Up follows Down.
 func (p *Peers) retire(old *peer) {
 	old.stop()
 	p.mu.Lock()
@@ -167,10 +168,10 @@ func (p *Peers) newPeer(id placement.NodeID) *peer {
 	return peer
 }
 
-// lookup returns the peer that sent a Hello, or nil and the reason to refuse it. A server that
-// has a certificate of this cluster but is not known as a member may use the raft class: it may
-// have joined while this server was down, and may be the one that can tell it so. In the raft
-// class, therefore, only a server that was surely removed gets unknownServer.
+// lookup returns the peer that sent a Hello, or nil and the reason to refuse it. A node that has a
+// certificate of this cluster but is not a known member may use the raft class: it may have joined while this
+// node was down, and may be the only source of that news. In the raft class, therefore, only a node that was
+// definitely removed gets unknownNode.
 func (p *Peers) lookup(id placement.NodeID, class wire.Class) (*peer, refusal) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -179,11 +180,11 @@ func (p *Peers) lookup(id placement.NodeID, class wire.Class) (*peer, refusal) {
 	case p.closed:
 		return nil, busy
 	case p.removed[id] || !member && p.opt.WasRemoved != nil && p.opt.WasRemoved(id):
-		return nil, unknownServer
+		return nil, unknownNode
 	case p.stopping[id], !member && class == wire.ClassRaft && len(p.members)+unknownMembersMax <= len(*p.table.Load()):
 		return nil, busy
 	case !member && class != wire.ClassRaft:
-		return nil, unknownServer
+		return nil, unknownNode
 	}
 	table := *p.table.Load()
 	if table[id] == nil {
@@ -194,7 +195,7 @@ func (p *Peers) lookup(id placement.NodeID, class wire.Class) (*peer, refusal) {
 	return table[id], welcome
 }
 
-// unknownMembersMax is how many servers that are not known as members may be connected.
+// unknownMembersMax limits the connected nodes that are not known members.
 const unknownMembersMax = 64
 
 func (p *Peers) addrs(id placement.NodeID) []string {
@@ -207,9 +208,9 @@ func (p *Peers) addrs(id placement.NodeID) []string {
 	return addrs
 }
 
-// Send queues m for a server and never waits. It returns false if the server is not connected or
-// m cannot be sent; then m will never be sent. The caller may reuse m at once, but the memory
-// that Data refers to must not change until it has been written.
+// Send queues m for a node and never blocks. It returns false if the node is not connected or m cannot be
+// sent; m is then never sent. The caller may reuse m immediately, but must not modify the memory that Data
+// refers to until it has been written.
 func (p *Peers) Send(to placement.NodeID, m *wire.Message) bool {
 	peer := (*p.table.Load())[to]
 	class := m.Kind.Class()
@@ -224,8 +225,8 @@ func (p *Peers) Send(to placement.NodeID, m *wire.Message) bool {
 	return peer.bundle[bundleOf[class]].send(class, m)
 }
 
-// Recheck disconnects every peer that would not be accepted any more. It is to be called after
-// the authority or the known keys of the servers have changed.
+// Recheck disconnects every peer whose certificate is no longer trusted. Call it after the authority or the
+// nodes' known keys change.
 func (p *Peers) Recheck() {
 	for _, peer := range *p.table.Load() {
 		for _, b := range peer.bundle {
@@ -234,14 +235,14 @@ func (p *Peers) Recheck() {
 	}
 }
 
-// Connected reports whether messages of a class go to a server at present.
+// Connected reports whether a node is currently connected for a class.
 func (p *Peers) Connected(to placement.NodeID, class wire.Class) bool {
 	peer := (*p.table.Load())[to]
 	return peer != nil && class < wire.Classes && peer.bundle[bundleOf[class]].ready[class].Load() != nil
 }
 
-// Close ends all connections. When it returns, Down has been called for each peer that was up,
-// and no method of the handler runs or will be called.
+// Close closes all connections. When it returns, Down has been called for each peer that was up, and no
+// Handler method is running or will be called.
 func (p *Peers) Close() error {
 	p.mu.Lock()
 	if p.closed {

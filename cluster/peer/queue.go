@@ -8,15 +8,14 @@ import (
 	"petal/cluster/wire"
 )
 
-// queue holds the messages to be sent on one connection. Messages are encoded when they are
-// pushed. Messages that are pushed during a write go out together with the next write.
+// queue holds the messages to be sent on one connection. Messages are encoded when they are pushed. Those
+// pushed during a write are sent together in the next write.
 //
-// Invariant: while closed is false, bytes and messages count what has been pushed and not yet
-// been written.
+// Invariant: while closed is false, bytes and messages count the messages pushed but not yet written.
 type queue struct {
 	mu      sync.Mutex
 	wake    sync.Cond
-	waiting bool // the writer sleeps and must be woken
+	waiting bool // the writer is sleeping and must be woken
 	closed  bool
 
 	pending  sendBatch
@@ -24,12 +23,12 @@ type queue struct {
 	bytes    int64
 	messages int
 
-	allowed int64 // total number of bytes that the receiver accepts, counted from the beginning
-	taken   int64 // total number of bytes that the writer has taken
+	allowed int64 // total bytes that the receiver has granted since the connection opened
+	taken   int64 // total bytes that the writer has taken
 }
 
-// sendBatch is a sequence of messages. It holds their encoded heads one after another, their data
-// separately, and how much of it has been written.
+// sendBatch is a sequence of messages: their concatenated encodings (see wire.Message.Append), their data,
+// and the progress of writing them.
 type sendBatch struct {
 	heads []byte
 	refs  []cache.Ref // each from doneRefs on holds one reference
@@ -45,11 +44,10 @@ type item struct {
 	bytes int // on the wire
 }
 
-// rest returns the messages that are not written yet.
+// rest returns the unwritten messages.
 func (p *sendBatch) rest() []item { return p.items[p.doneItems:] }
 
-// done drops the first n unwritten messages and releases their data. It returns how many bytes
-// they had.
+// done drops the first n unwritten messages, releases their data, and returns their size in bytes.
 func (p *sendBatch) done(n int) (bytes int64) {
 	for _, it := range p.rest()[:n] {
 		for i := range it.refs {
@@ -63,8 +61,7 @@ func (p *sendBatch) done(n int) (bytes int64) {
 	return bytes
 }
 
-// reset empties a batch whose messages have all been written. It keeps the memory, unless that
-// is large.
+// reset empties a fully written batch. It keeps the memory for reuse unless it is large.
 func (p *sendBatch) reset() {
 	if cap(p.heads) > keepBytes {
 		*p = sendBatch{}
@@ -74,15 +71,15 @@ func (p *sendBatch) reset() {
 	*p = sendBatch{heads: p.heads[:0], refs: p.refs[:0], items: p.items[:0]}
 }
 
-// control holds the messages to be sent about the connection itself. There is at most one of each
-// kind, because only the last one counts. They need no credit, because they bring the credit.
+// control holds the pending connection control messages. Only the latest of each kind matters. They need no
+// credit, because credit itself is sent this way.
 type control struct {
 	ping, pong, credit bool
 	pongAt             time.Duration
 	handled            int64
 }
 
-// keepBytes is how much memory for heads a queue keeps when it is empty.
+// keepBytes is the largest buffer that is kept for reuse.
 const keepBytes = 256 << 10
 
 func newQueue(allowed int64) *queue {
@@ -91,7 +88,6 @@ func newQueue(allowed int64) *queue {
 	return q
 }
 
-// outcome is the result of a push.
 type outcome uint8
 
 const (
@@ -100,7 +96,7 @@ const (
 	overfull
 )
 
-// push queues m. The caller has called Check and set the time of sending.
+// push queues m. The caller has called Check and set m.Sent.
 func (q *queue) push(m *wire.Message) outcome {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -135,7 +131,7 @@ func (q *queue) signal() {
 	}
 }
 
-// setControl changes the messages to be sent about the connection.
+// setControl updates the pending control messages.
 func (q *queue) setControl(f func(c *control)) {
 	q.mu.Lock()
 	f(&q.control)
@@ -143,8 +139,7 @@ func (q *queue) setControl(f func(c *control)) {
 	q.mu.Unlock()
 }
 
-// allow raises the number of bytes that the receiver accepts in all. It reports false if the new
-// number is lower than an earlier one.
+// allow raises the total number of bytes that the receiver accepts. It returns false if total has decreased.
 func (q *queue) allow(total int64) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -156,10 +151,9 @@ func (q *queue) allow(total int64) bool {
 	return true
 }
 
-// take waits until there is something to write. current is the batch that the writer took
-// earlier; once it has been written, it is exchanged for everything that is pending. n is how
-// many messages of current to write now, and c what to write before them. bytes and messages are
-// what the writer has written since the last call. ok is false when the queue is closed.
+// take blocks until there is something to write. current is the writer's batch; once it is fully written,
+// take swaps it with the pending batch. bytes and messages are the amounts written since the last call. The
+// writer must next write c, then n messages of current. ok is false if the queue is closed.
 func (q *queue) take(current *sendBatch, bytes int64, messages int) (n int, c control, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -181,14 +175,13 @@ func (q *queue) take(current *sendBatch, bytes int64, messages int) (n int, c co
 	return 0, c, false
 }
 
-// These are the limits of one write. A vector has at most 1024 parts.
+// Limits of one write. An I/O vector has at most 1024 parts.
 const (
 	writeBytesMax = 1 << 20
 	writePartsMax = 1000
 )
 
-// affordable returns how many of the items there is credit for, at most as many
-// as make one write, and takes the credit.
+// affordable returns how many items fit in both the available credit and one write, and consumes the credit.
 func (q *queue) affordable(items []item) (n int) {
 	bytes, parts := 0, 0
 	for n < len(items) {
@@ -204,7 +197,7 @@ func (q *queue) affordable(items []item) (n int) {
 	return n
 }
 
-// close makes the queue refuse messages and drops those that it has.
+// close drops the queued messages and refuses new ones.
 func (q *queue) close() {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -9,27 +9,25 @@ import (
 )
 
 const (
-	// readAhead is the size of the reader's buffer. Small data are copied out of it, because one
-	// system call for many messages costs less than one for each.
+	// readAhead is the size of the reader's buffer. Small payloads are copied out of it, because that is
+	// cheaper than one system call for each message.
 	readAhead = 64 << 10
-	// directMin is the length from which data that is not buffered yet is read straight into its
-	// slab memory.
+	// directMin is the minimum amount of unbuffered data that is read directly into slab memory.
 	directMin = 8 << 10
-	// afterBulk is how much is read ahead after large data. It is enough for the next header, and
-	// otherwise small, because more large data is likely to follow, and that should not be buffered.
+	// afterBulk limits read-ahead after a large payload. It covers the next header but little more, because
+	// another large payload is likely to follow and should bypass the buffer.
 	afterBulk = 1 << 10
 )
 
-// reader reads messages from a connection.
 type reader struct {
 	c          *conn
 	buf        []byte
-	head, tail int // buf[head:tail] was received and not used yet
+	head, tail int // buf[head:tail] is received but not yet consumed
 	m          wire.Message
-	bulk       bool // the last data were large, so read less ahead
+	bulk       bool // the last payload was large, so read ahead less
 }
 
-// read passes received messages to the handler until the connection ends.
+// read passes received messages to the handler until the connection closes.
 func (c *conn) read() error {
 	r := reader{c: c, buf: make([]byte, readAhead)}
 	for {
@@ -96,8 +94,8 @@ func (r *reader) readData(n int) error {
 	return nil
 }
 
-// readBody reads a body of n bytes, which follows head bytes of header and detail. It stays in
-// the buffer if it fits.
+// readBody reads an n-byte body that follows head bytes of header and detail. The body stays in the buffer if
+// it fits.
 func (r *reader) readBody(head, n int) error {
 	if head+n <= len(r.buf) {
 		if err := r.fill(head + n); err != nil {
@@ -146,15 +144,14 @@ func (r *reader) fill(n int) error {
 	return nil
 }
 
-// countReceived counts n received bytes.
 func (r *reader) countReceived(n int) {
 	if n > 0 {
 		r.c.counters.recvBytes.Add(uint64(n))
 	}
 }
 
-// deliver passes a message to the handler or, if it is about the connection, to the connection.
-// bytes is its length on the wire.
+// deliver passes a control message to the connection, and any other message to the handler. bytes is the
+// message's length on the wire.
 func (r *reader) deliver(bytes int) error {
 	c, m := r.c, &r.m
 	now := c.bundle.opt().Clock.Now()
@@ -167,7 +164,7 @@ func (r *reader) deliver(bytes int) error {
 	}
 	c.arrived += int64(bytes)
 	if c.arrived-c.handled.Load() > c.window {
-		return fmt.Errorf("more than the %d bytes that it has credit for", c.window)
+		return fmt.Errorf("the peer sent more than its credit of %d bytes", c.window)
 	}
 	c.counters.recvMessages.Add(1)
 	m.Age = c.offsets.age(m.Sent, now)

@@ -315,7 +315,7 @@ func TestWhoIsNoPeer(t *testing.T) {
 		eventually(t, func() bool {
 			b.mu.Lock()
 			defer b.mu.Unlock()
-			return b.reason != nil && strings.HasSuffix(b.reason.Error(), unknownServer.String())
+			return b.reason != nil && strings.HasSuffix(b.reason.Error(), unknownNode.String())
 		})
 	}
 	if one.Connected(2, wire.ClassRaft) {

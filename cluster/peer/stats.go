@@ -11,21 +11,21 @@ import (
 	"petal/placement"
 )
 
-// counters holds the figures of one class of a peer, over all its connections.
+// counters holds the totals for one class of a peer, across all its connections.
 type counters struct {
 	sentBytes, sentMessages, recvBytes, recvMessages, writes atomic.Uint64
 }
 
-// ClassStats holds the figures of one class of a peer since this process began.
+// ClassStats holds the totals for one class of a peer since this process started.
 type ClassStats struct {
 	SentBytes, SentMessages uint64 // bytes on the network, without the overhead of TLS
 	RecvBytes, RecvMessages uint64
-	Writes                  uint64 // system calls, or buffers of TLS records written with one
+	Writes                  uint64 // socket writes; with TLS, each carries a batch of records
 	QueuedBytes             int64  // not yet written
 	QueuedMessages          int
 }
 
-// Status describes a peer as this server sees it.
+// Status describes a peer as this node sees it.
 type Status struct {
 	Node             placement.NodeID
 	Name             string
@@ -35,12 +35,12 @@ type Status struct {
 	Since            time.Duration // when the data classes were last connected, on the clock of Options
 	Resets           uint64        // how often the data classes lost their connections
 	Why              error         // why the data classes are not connected
-	DeniesMembership bool          // it says that this server is no member any more
-	Superseded       bool          // it knows a later start of this server than this process
+	DeniesMembership bool          // the peer reports that this node is no longer a member
+	Superseded       bool          // the peer knows a newer or another process running as this node
 	Class            [wire.Classes]ClassStats
 }
 
-// Status returns what is known of each peer, in the order of their ids.
+// Status returns the status of each peer, ordered by ID.
 func (p *Peers) Status() []Status {
 	var all []Status
 	for id, peer := range *p.table.Load() {
@@ -58,7 +58,7 @@ func (p *peer) status(s *Status) {
 	for _, b := range p.bundle {
 		b.mu.Lock()
 		if b.which == bundleRaft {
-			s.Raft, s.DeniesMembership = b.state == up, b.state != up && errors.Is(b.reason, unknownServer)
+			s.Raft, s.DeniesMembership = b.state == up, b.state != up && errors.Is(b.reason, unknownNode)
 		} else {
 			s.Data, s.Incarnation, s.Since, s.Resets, s.Why = b.state == up, b.highest, b.since, b.resets, b.reason
 		}

@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// Token holds what a new server needs to join a cluster: the addresses of members, the
-// fingerprint by which it recognizes the cluster, and a secret that proves that the server may
+// Token holds what a new node needs to join a cluster: the addresses of members, the
+// fingerprint by which it recognizes the cluster, and a secret that proves that the node may
 // join.
 //
 // Its text is "petal-" and the base64 (RFC 4648 section 5, no padding) of
@@ -20,8 +20,8 @@ import (
 //	17 32  SHA-256 of the authority's certificate
 //	49 16  secret
 //	65  1  number of addresses; each is
-//	   +1  its length, and so many bytes
-//	..  4  CRC32C of all before, big-endian
+//	   +1  its length, followed by the address
+//	..  4  CRC32C of the preceding bytes, big-endian
 type Token struct {
 	Cluster     [16]byte
 	Fingerprint [32]byte // pki.Fingerprint
@@ -39,9 +39,9 @@ const (
 	tokenMax = len(tokenPrefix) + (tokenFixed+addrsMax*(1+addrMax)+4)*4/3 + 4
 )
 
-// The errors that a token's text may have.
+// Errors of ParseToken.
 var (
-	ErrTokenMistyped = errors.New("peer: this is not a join token, or not all of it: copy it again")
+	ErrTokenMistyped = errors.New("peer: this is not a join token, or it is incomplete: copy it again")
 	ErrTokenVersion  = errors.New("peer: this join token was made by a newer petal: upgrade this node first")
 )
 
@@ -51,8 +51,7 @@ func NewSecret() (s [16]byte) {
 	return s
 }
 
-// String returns the token's text. It contains only the first eight addresses of at most 255
-// bytes.
+// String returns the token's text. It includes at most eight addresses, and skips any longer than 255 bytes.
 func (t Token) String() string {
 	b := append([]byte{tokenVersion}, t.Cluster[:]...)
 	b = append(b, t.Fingerprint[:]...)
@@ -84,7 +83,7 @@ func ParseToken(text string) (t Token, err error) {
 	if !ok || err != nil || len(b) < 5 || string(appendSum(b[:len(b)-4:len(b)-4])) != string(b) {
 		return t, ErrTokenMistyped
 	}
-	if b[0] > tokenVersion { // checked after the checksum, because a mistyped version is no newer one
+	if b[0] > tokenVersion { // checked after the checksum, so that a typo is not mistaken for a newer version
 		return t, ErrTokenVersion
 	}
 	b = b[:len(b)-4]
@@ -107,6 +106,5 @@ func ParseToken(text string) (t Token, err error) {
 	return t, nil
 }
 
-// Redacted returns a text for logs. It contains the cluster and the addresses, but not the
-// secret.
+// Redacted describes the token for logs, without its secret.
 func (t Token) Redacted() string { return fmt.Sprintf("token of cluster %x at %v", t.Cluster, t.Addrs) }

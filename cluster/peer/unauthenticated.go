@@ -7,9 +7,8 @@ import (
 	"sync"
 )
 
-// unauthenticatedConns are the connections whose peers have not proved yet who they are. It
-// bounds their number, in all and per address, so that a peer that opens connections and sends
-// nothing cannot keep others out.
+// unauthenticatedConns tracks the connections whose peers have not yet authenticated. It limits their number,
+// in total and per address, so that a client that opens idle connections cannot lock others out.
 type unauthenticatedConns struct {
 	mu     sync.Mutex
 	open   map[*unauthenticatedConn]struct{}
@@ -17,11 +16,11 @@ type unauthenticatedConns struct {
 	closed bool
 }
 
-// unauthenticatedConn is one of these connections. It can read only a limited number of bytes.
+// unauthenticatedConn is a connection with a limit on the bytes that can be read.
 type unauthenticatedConn struct {
 	net.Conn
 	addr  netip.Addr
-	left  int // bytes that may still be read, -1: any number
+	left  int // bytes that may still be read; -1: no limit
 	first []byte
 }
 
@@ -45,7 +44,7 @@ func (s *unauthenticatedConns) add(raw net.Conn) *unauthenticatedConn {
 	return x
 }
 
-// remove takes x out, after its peer has been authenticated or the connection has been closed.
+// remove forgets x, once its peer has authenticated or the connection is closed.
 func (s *unauthenticatedConns) remove(x *unauthenticatedConn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -96,5 +95,4 @@ func (x *unauthenticatedConn) peek() (byte, error) {
 	return b[0], nil
 }
 
-// liftLimit lifts the limit.
 func (x *unauthenticatedConn) liftLimit() { x.left = -1 }

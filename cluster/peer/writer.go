@@ -7,7 +7,7 @@ import (
 	"petal/cluster/wire"
 )
 
-// write sends queued messages until the connection ends.
+// write sends queued messages until the connection closes.
 func (c *conn) write() error {
 	var (
 		w        = writer{c: c}
@@ -16,11 +16,11 @@ func (c *conn) write() error {
 	)
 	defer func() { w.current.done(len(w.current.rest())) }()
 	for {
-		n, say, ok := c.queue.take(&w.current, bytes, messages)
+		n, pending, ok := c.queue.take(&w.current, bytes, messages)
 		if !ok {
 			return net.ErrClosed
 		}
-		if err := w.send(n, say); err != nil {
+		if err := w.send(n, pending); err != nil {
 			return err
 		}
 		bytes, messages = w.current.done(n), n
@@ -28,7 +28,6 @@ func (c *conn) write() error {
 	}
 }
 
-// writer writes messages to the connection.
 type writer struct {
 	c        *conn
 	current  sendBatch
@@ -36,43 +35,42 @@ type writer struct {
 	credited int64 // the value of handled in the last Credit
 	vector   [][]byte
 	out      net.Buffers
-	joined   []byte // with TLS: what is to be the next record
-	gathered int    // with TLS: bytes that are encrypted and not written
+	joined   []byte // with TLS: plaintext of the next record
+	gathered int    // with TLS: bytes encrypted but not yet written
 }
 
-// send writes the messages about the connection, and then the next n messages.
-func (w *writer) send(n int, say control) error {
-	w.encode(say)
+// send writes the control messages, and then the next n queued messages.
+func (w *writer) send(n int, pending control) error {
+	w.encode(pending)
 	if w.c.gather != nil {
 		return w.sendRecords(n)
 	}
 	return w.sendVector(n)
 }
 
-// encode encodes the messages about the connection. It reads the clock for their times, as late
-// as possible before the write.
-func (w *writer) encode(say control) {
+// encode encodes the control messages. It reads the clock as late as possible before the write.
+func (w *writer) encode(pending control) {
 	w.control = w.control[:0]
-	if say == (control{}) {
+	if pending == (control{}) {
 		return
 	}
 	m := wire.Message{Sent: w.c.bundle.opt().Clock.Now()}
-	if say.ping {
+	if pending.ping {
 		m.Kind = wire.Ping
 		w.control = m.Append(w.control)
 	}
-	if say.pong {
-		m.Kind, m.At = wire.Pong, say.pongAt
+	if pending.pong {
+		m.Kind, m.At = wire.Pong, pending.pongAt
 		w.control = m.Append(w.control)
 	}
-	if say.credit && say.handled > w.credited { // two goroutines that returned room may have overtaken each other
-		w.credited = say.handled
-		m.Kind, m.Index = wire.Credit, uint64(say.handled+w.c.window)
+	if pending.credit && pending.handled > w.credited { // concurrent calls of ReturnRoom may report out of order
+		w.credited = pending.handled
+		m.Kind, m.Index = wire.Credit, uint64(pending.handled+w.c.window)
 		w.control = m.Append(w.control)
 	}
 }
 
-// sendVector writes heads and data without copying them, with writev.
+// sendVector writes the messages with writev, without copying them.
 func (w *writer) sendVector(n int) error {
 	p := &w.current
 	v := w.vector[:0]
@@ -84,7 +82,7 @@ func (w *writer) sendVector(n int) error {
 	for _, it := range p.rest()[:n] {
 		head += it.head
 		if it.refs == 0 {
-			continue // its head and the next one are one part of the vector
+			continue // adjacent encodings share one part of the vector
 		}
 		v = append(v, p.heads[start:head])
 		start = head
@@ -106,13 +104,13 @@ func (w *writer) sendVector(n int) error {
 	return err
 }
 
-// These are for TLS.
+// Limits for TLS.
 const (
-	recordMax = 16 << 10  // the most that one record holds; smaller parts are joined
-	gatherMax = 192 << 10 // so many bytes of records go to the socket in one call, and a chunk more
+	recordMax = 16 << 10  // maximum record payload; smaller parts are joined
+	gatherMax = 192 << 10 // flush threshold; one write may exceed it by a chunk
 )
 
-// sendRecords encrypts the messages into few records, and writes these with few calls.
+// sendRecords encrypts the messages into as few records as possible, and writes them in batches.
 func (w *writer) sendRecords(n int) error {
 	p := &w.current
 	w.c.gather.hold()
@@ -135,8 +133,8 @@ func (w *writer) sendRecords(n int) error {
 	return w.flush()
 }
 
-// add encrypts the records that b fills, and keeps its end for the next one. Whole records are not
-// copied for that.
+// add encrypts the records that b completes, and keeps the remainder for the next record. Whole records
+// within b are not copied.
 func (w *writer) add(b []byte) error {
 	n := min(len(b), recordMax-len(w.joined))
 	if w.joined = append(w.joined, b[:n]...); n == len(b) {
@@ -162,7 +160,6 @@ func (w *writer) encrypt(b []byte) error {
 	return err
 }
 
-// flush writes the records.
 func (w *writer) flush() error {
 	err := w.c.gather.flush()
 	w.count(int64(w.gathered))

@@ -1,33 +1,31 @@
 package qos
 
-import (
-	"time"
-)
+import "time"
 
-// Limits are those of a disk, for all its hosts at all nodes together. The zero value has none.
+// Limits holds the limits of a disk, summed over all hosts and nodes. The zero value means no limits.
 type Limits struct {
-	IOPS      uint64        // commands a second; 0: any number
-	Bandwidth uint64        // bytes a second; 0: any number
-	Burst     time.Duration // what they allow in so long is saved up while the disk is used less
+	IOPS      uint64        // commands per second; 0 means no limit
+	Bandwidth uint64        // bytes per second; 0 means no limit
+	Burst     time.Duration // unused budget accumulates for up to this long
 }
 
-// Cost says for how long something uses up each limit: that of commands, and that of bytes.
+// Cost is the time for which a command uses up each limit: first the limit on commands, then the limit on
+// bytes.
 type Cost [2]time.Duration
 
 const (
-	// HoldMax is the longest that an answer waits for a limit, because hosts take a command that
-	// lasts 30 s for lost. A host that has more in flight than the limit allows in so long exceeds it.
+	// HoldMax is the longest that a limit delays an answer, because hosts consider a command lost after 30 s.
+	// A host can exceed the limit by keeping more in flight than the limit allows in this time.
 	HoldMax = 10 * time.Second
 
-	// quantum is how much of a budget a node has at hand. Less would take more messages, and more
-	// would have answers leave in larger groups.
+	// quantum is the amount of budget that a node keeps locally. Less would need more messages, and more
+	// would release answers in larger bursts.
 	quantum = 25 * time.Millisecond
 
-	// burstMin keeps the time that messages and timers take from being lost to a budget.
+	// burstMin keeps message and timer latency from reducing the effective budget.
 	burstMin = 4 * quantum
 )
 
-// costOf returns what a command costs that moves so many bytes.
 func (l *Limits) costOf(bytes int) (c Cost) {
 	if l.IOPS > 0 {
 		c[0] = time.Second / time.Duration(l.IOPS)
@@ -38,8 +36,8 @@ func (l *Limits) costOf(bytes int) (c Cost) {
 	return c
 }
 
-// Take takes an amount from the disk's budget, if this is the node that keeps it. It returns how long the
-// node that asked has to wait until the amount is its own, at most HoldMax.
+// Take withdraws an amount from the disk's budget, on the node that keeps the budget. It returns how long the
+// requesting node must wait before it may use the amount, at most HoldMax.
 func (p *Pacer) Take(amount Cost) (wait time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -54,7 +52,7 @@ func (p *Pacer) Take(amount Cost) (wait time.Duration) {
 	return wait
 }
 
-// wanted returns the amount to ask for, if the allowance runs low and no question is open. mu is held.
+// wanted returns the amount to request, if the allowance is low and no request is pending. mu is held.
 func (p *Pacer) wanted() (amount Cost, ok bool) {
 	if p.asking || p.limits.Load() == nil || min(p.allowance[0], p.allowance[1]) > quantum/2 {
 		return amount, false
@@ -66,7 +64,7 @@ func (p *Pacer) wanted() (amount Cost, ok bool) {
 	return amount, true
 }
 
-// ask gets an amount for the allowance. It is void if the limits change meanwhile.
+// ask requests an amount for the allowance. The grant is discarded if the limits change meanwhile.
 func (p *Pacer) ask(amount Cost, under *Limits) {
 	granted := func() {
 		p.mu.Lock()

@@ -1,18 +1,17 @@
-// Package qos keeps the hosts of a disk to its limits, and shares a node that is full between its
-// disks. Both work by holding answers back, never commands. A host has only so many commands in
-// flight, so it sends fewer, and every command takes effect when and in the order in which it would
-// without limits. A write that waited before it began could arrive after its host has given the path
-// up and written the block through another node (R13 of docs/internals/protocol.md).
+// Package qos enforces the I/O limits of disks, and shares a saturated node fairly between its disks. Both
+// work by delaying answers, never commands. A host keeps a bounded number of commands in flight, so late
+// answers slow it down, while every command takes effect at the same point and in the same order as without
+// limits. A write that was delayed before it started could take effect after its host had abandoned the path
+// and rewritten the block through another node (R13 of docs/internals/protocol.md).
 //
 //	host ---- command ----> Begin ... disk ... End
-//	     <--- answer ------ Hold: at once, or when the disk has both an allowance and room
+//	     <--- answer ------ Hold: as soon as the disk has both allowance and room
 //
-// Allowance. One node keeps a disk's budget (Take). Each node gets small amounts from it a little
-// ahead of need, one at a time, so nodes that want more than there is get equal parts, and a node that
-// is alone gets all.
+// Allowance. One node keeps a disk's budget (Take). Each node draws small amounts from it, one at a time and
+// slightly ahead of need. Competing nodes thus get equal shares, and a single node gets the whole budget.
 //
-// Room. A node is full when its disks together have nodeLoad in flight. A disk that has more than
-// an equal part of that gets its answers only as its other commands end.
+// Room. A node is saturated when its disks together have nodeLoad in flight. A disk with more than an equal
+// share of that load gets its answers only as its other commands complete.
 //
-// The package has no goroutine or clock of its own, and knows nothing of the network.
+// The package has no goroutines, uses only the clock that it is given, and does not use the network.
 package qos

@@ -10,44 +10,44 @@ import (
 	"petal/cluster/times"
 )
 
-// The load of a command is 1, and 1 more for each loadBytes that it moves.
+// The load of a command is 1, plus 1 for each loadBytes that it transfers.
 const (
 	loadBytes = 256 << 10
-	nodeLoad  = 64 // from so much in flight on, more makes a node's commands take longer, and no more of them end
-	shareMin  = 8  // a disk may have so much in flight, however many others there are
+	nodeLoad  = 64 // load that saturates a node; beyond it, latency rises but throughput does not
+	shareMin  = 8  // load that a disk may always have, however many disks are busy
 
-	shareHoldMax = time.Second      // the longest that an answer waits for room: other commands may stand still
-	shareTick    = time.Millisecond // how soon it is looked at again
+	shareHoldMax = time.Second      // longest delay of an answer for fair sharing, because the other commands may be stalled
+	shareTick    = time.Millisecond // interval at which such answers are rechecked
 )
 
 func loadOf(bytes int) int64 { return 1 + int64(bytes/loadBytes) }
 
-// Node is what the disks at one node share.
+// Node is the state shared by the disks on one node.
 type Node struct {
 	clock times.Clock
 	load  atomic.Int64 // of all commands in flight
-	busy  atomic.Int64 // disks that have any
+	busy  atomic.Int64 // disks with commands in flight
 }
 
 // NewNode returns a node without disks.
 func NewNode(clock times.Clock) *Node { return &Node{clock: clock} }
 
-// Pacer says when the answers of one disk leave one node. It is safe for concurrent use, and no method
-// blocks. For a disk without limits at a node that is not full, it takes no lock.
+// Pacer decides when one node sends the answers for one disk. It is safe for concurrent use, and no method
+// blocks. It takes no lock for a disk without limits on a node that is not saturated.
 type Pacer struct {
 	node    *Node
 	budget  func(Cost, func(wait time.Duration))
-	limits  atomic.Pointer[Limits] // nil: none; changed under mu
-	load    atomic.Int64           // of its commands in flight
+	limits  atomic.Pointer[Limits] // nil: no limits; written under mu
+	load    atomic.Int64           // of the disk's commands in flight
 	waiting atomic.Int64           // len(held) - first
 
 	mu        sync.Mutex
-	held      []heldAnswer // from first on, oldest first
+	held      []heldAnswer // the delayed answers are held[first:], oldest first
 	first     int
-	allowance Cost          // what this node may still spend; less than nothing after a large command
-	asking    bool          // for more of it
-	wakeAt    time.Duration // when a timer looks at held next; 0: none does
-	paidAt    Cost          // at the node that keeps the budget: when the limits make up for all that was taken
+	allowance Cost          // budget that this node may still spend; negative after a large command
+	asking    bool          // a request for more allowance is pending
+	wakeAt    time.Duration // when a timer next checks held; 0 if no timer is set
+	paidAt    Cost          // on the node that keeps the budget: the time at which each limit has covered all that was taken
 	waited    time.Duration
 }
 
@@ -58,13 +58,14 @@ type heldAnswer struct {
 	answer  func()
 }
 
-// NewPacer returns the pacer of a disk, without limits. budget brings an amount to Take of the node that
-// keeps the disk's budget, and calls done with the result, soon and in any case. It must not block.
+// NewPacer returns a pacer for a disk, initially without limits. budget must pass an amount to Take on the
+// node that keeps the disk's budget, and call done with the result. It must not block, and must call done
+// promptly even on failure.
 func (n *Node) NewPacer(budget func(amount Cost, done func(wait time.Duration))) *Pacer {
 	return &Pacer{node: n, budget: budget}
 }
 
-// SetLimits sets the limits. If they are new ones, the disk begins with its whole burst and no debt.
+// SetLimits sets the limits. If they change, the disk starts with its full burst and no debt.
 func (p *Pacer) SetLimits(l Limits) {
 	now := &l
 	if l.IOPS == 0 && l.Bandwidth == 0 {
@@ -82,7 +83,7 @@ func (p *Pacer) SetLimits(l Limits) {
 	}
 }
 
-// Begin says that the disk begins a command that moves so many bytes.
+// Begin records the start of a command that transfers the given number of bytes.
 func (p *Pacer) Begin(bytes int) {
 	n := loadOf(bytes)
 	p.node.load.Add(n)
@@ -91,7 +92,7 @@ func (p *Pacer) Begin(bytes int) {
 	}
 }
 
-// End says that the disk has ended such a command, well or not.
+// End records the completion of a command, successful or not.
 func (p *Pacer) End(bytes int) {
 	n := loadOf(bytes)
 	p.node.load.Add(-n)
@@ -100,9 +101,9 @@ func (p *Pacer) End(bytes int) {
 	}
 }
 
-// Hold counts a command that has succeeded against the limits, and calls answer when its host may be told:
-// at once, or from any goroutine within HoldMax. Nobody waits for an answer whose aborted is set; who
-// sets it calls Aborted then.
+// Hold charges a successful command to the limits, and calls answer when the host may receive the result:
+// immediately, or from any goroutine within HoldMax. An aborted command's answer is not delayed. A caller
+// that sets aborted must then call Aborted.
 func (p *Pacer) Hold(bytes int, aborted *atomic.Bool, answer func()) {
 	room := p.room()
 	if room > 0 && p.limits.Load() == nil && p.waiting.Load() == 0 {
@@ -120,11 +121,12 @@ func (p *Pacer) Hold(bytes int, aborted *atomic.Bool, answer func()) {
 	}
 	p.held = append(p.held, heldAnswer{bytes, p.node.clock.Now(), aborted, answer})
 	p.waiting.Add(1)
-	// The commands that earlier answers bring about are not here yet, so not all of the room is free.
+	// The commands that hosts send in response to earlier answers have not arrived yet, so not all of the
+	// room is free.
 	p.release(min(room, 2*loadOf(bytes)))
 }
 
-// Aborted gives the answers of commands that have been aborted.
+// Aborted releases the held answers of aborted commands.
 func (p *Pacer) Aborted() {
 	for {
 		p.mu.Lock()
@@ -141,7 +143,7 @@ func (p *Pacer) Aborted() {
 	}
 }
 
-// Stats returns how many answers are held, and for how long all those together were that have left.
+// Stats returns the number of held answers, and the total delay of those already released.
 func (p *Pacer) Stats() (held int, waited time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -152,14 +154,13 @@ func (p *Pacer) Stats() (held int, waited time.Duration) {
 func (p *Pacer) room() int64 {
 	own := p.load.Load()
 	others := p.node.load.Load() - own
-	if others <= 0 { // it may have any, but gets there by steps: another host may only be between two commands
+	if others <= 0 { // no limit, but grow in steps, because another host may just be between two commands
 		return max(nodeLoad-own, 2)
 	}
 	return max(nodeLoad-others, nodeLoad/max(p.node.busy.Load(), 2), shareMin) - own
 }
 
-// release gives the answers that are due, and sees to it that the others will be. It is called with mu held,
-// and unlocks it.
+// release sends the answers that are due, and schedules the rest. It is called with mu held, and unlocks it.
 func (p *Pacer) release(room int64) {
 	for {
 		answer := p.next(&room)
@@ -180,7 +181,7 @@ func (p *Pacer) release(room int64) {
 	}
 }
 
-// next takes the oldest answer if it is due, and pays for it. mu is held.
+// next removes the oldest answer if it is due, and charges it to the allowance. mu is held.
 func (p *Pacer) next(room *int64) (answer func()) {
 	if p.first == len(p.held) {
 		return nil
@@ -207,7 +208,7 @@ func (p *Pacer) next(room *int64) (answer func()) {
 	return h.answer
 }
 
-// wake has the answers looked at again at a time, or sooner. mu is held.
+// wake schedules a check of the held answers for no later than at. mu is held.
 func (p *Pacer) wake(at time.Duration) {
 	if p.wakeAt != 0 && p.wakeAt <= at {
 		return

@@ -9,22 +9,21 @@ import (
 
 // Real is the machine's clock.
 //
-// A lease must not outlive a suspended machine, so it is CLOCK_BOOTTIME that
-// counts. Reading that costs a system call; time.Now reads CLOCK_MONOTONIC and
-// CLOCK_REALTIME without one. Between suspensions BOOTTIME and MONOTONIC are a
-// constant apart, and a suspension shows as REALTIME leaping ahead of
-// MONOTONIC: only then, or when somebody sets the clock, is the constant read
-// anew.
+// A lease must expire even while the machine is suspended, so Real follows CLOCK_BOOTTIME. Reading that clock
+// costs a system call, whereas time.Now reads CLOCK_MONOTONIC and CLOCK_REALTIME without one. BOOTTIME and
+// MONOTONIC differ by a constant between suspensions, and a suspension makes REALTIME jump ahead of
+// MONOTONIC. Real therefore rereads the constant only after such a jump, which also occurs when the clock is
+// set.
 type Real struct{}
 
 var _ Clock = Real{}
 
-// leapMax is how far REALTIME and MONOTONIC may part unnoticed.
+// leapMax is the largest jump of REALTIME against MONOTONIC that is ignored.
 const leapMax = time.Millisecond
 
-// ahead is how far BOOTTIME is ahead of the time since base, when REALTIME had
-// parted from MONOTONIC so far. Invariant: boot never becomes less.
-type ahead struct{ boot, parted time.Duration }
+// ahead caches boot, which is BOOTTIME minus the time since base. skew is how far REALTIME had diverged from
+// MONOTONIC at that measurement. Invariant: boot never decreases.
+type ahead struct{ boot, skew time.Duration }
 
 var (
 	base   = time.Now()
@@ -36,24 +35,23 @@ func init() {
 	offset.Store(&ahead{boot: bootTime() - mono})
 }
 
-// Now reads CLOCK_BOOTTIME, or what amounts to it.
+// Now returns the equivalent of CLOCK_BOOTTIME.
 func (Real) Now() time.Duration {
 	now := time.Now()
 	mono := now.Sub(base)
-	parted := time.Duration(now.UnixNano()-base.UnixNano()) - mono
+	skew := time.Duration(now.UnixNano()-base.UnixNano()) - mono
 	o := offset.Load()
-	if d := parted - o.parted; d < -leapMax || d > leapMax {
-		o = o.renew(mono, parted)
+	if d := skew - o.skew; d < -leapMax || d > leapMax {
+		o = o.renew(mono, skew)
 	}
 	return mono + o.boot
 }
 
-// renew reads anew how far BOOTTIME is ahead. mono was read before it, so the
-// time between the two is taken for suspension: the clock may be early by that
-// much from then on, never late.
-func (o *ahead) renew(mono, parted time.Duration) *ahead {
+// renew measures boot again. mono was read earlier, so the time between the two readings counts as
+// suspension: the clock may be ahead by that much from then on, but never behind.
+func (o *ahead) renew(mono, skew time.Duration) *ahead {
 	for {
-		n := &ahead{boot: max(o.boot, bootTime()-mono), parted: parted}
+		n := &ahead{boot: max(o.boot, bootTime()-mono), skew: skew}
 		if offset.CompareAndSwap(o, n) {
 			return n
 		}

@@ -42,12 +42,12 @@ func TestRealIsBootTime(t *testing.T) {
 	check("at first")
 	o := offset.Load()
 	// As if it had slept an hour since the offset was read.
-	offset.Store(&ahead{boot: o.boot - time.Hour, parted: o.parted - time.Hour})
+	offset.Store(&ahead{boot: o.boot - time.Hour, skew: o.skew - time.Hour})
 	early = 0
 	check("after a suspension")
 	// As if the clock had been set back: nothing changes.
 	o = offset.Load()
-	offset.Store(&ahead{boot: o.boot, parted: o.parted + time.Hour})
+	offset.Store(&ahead{boot: o.boot, skew: o.skew + time.Hour})
 	check("after the clock was set")
 }
 

@@ -1,6 +1,6 @@
-// Package times holds the clock that a node's parts run by and the intervals
-// that the cluster's safety and patience rest on. All of a cluster's nodes use
-// the same Times; Scale stretches them together on slow machines.
+// Package times defines the clock that a node's components use, and the intervals on which the cluster's
+// safety and timeouts depend. All nodes of a cluster use the same Times. Scale stretches all intervals
+// together for slow machines.
 package times
 
 import (
@@ -8,36 +8,36 @@ import (
 	"time"
 )
 
-// Clock is monotonic time, and calls for later. Real is the machine's; the
-// simulator has its own. A node's parts take time from nowhere else.
+// Clock provides monotonic time and timers. Real is the machine's clock; the simulator has its own. A node's
+// components use no other source of time.
 type Clock interface {
-	// Now is the time since some fixed moment of the machine's past, suspended
-	// time included (CLOCK_BOOTTIME). It never goes back.
+	// Now returns the time since a fixed point in the past, including time spent suspended (CLOCK_BOOTTIME).
+	// It never decreases.
 	Now() time.Duration
 	// AfterFunc calls f once, d from now, from any goroutine.
 	AfterFunc(d time.Duration, f func()) Timer
 }
 
-// Timer is a call to come.
+// Timer is a scheduled call.
 type Timer interface {
-	// Stop prevents the call; it reports false if it has begun or was stopped.
+	// Stop prevents the call. It returns false if the call has already started or was already stopped.
 	Stop() bool
 }
 
 // Times are the intervals of a cluster.
 type Times struct {
-	Lease     time.Duration // a grant counts so long from when its request was sent
-	Renewal   time.Duration // between requests
-	Guard     time.Duration // the leader takes a lease for ended so long after its grant
+	Lease     time.Duration // validity of a lease, from the time its request was sent
+	Renewal   time.Duration // between lease requests
+	Guard     time.Duration // time after a grant at which the leader considers the lease expired
 	Collect   time.Duration // how long the leader gathers requests for one quorum round
 	Tick      time.Duration // of raft
 	Heartbeat time.Duration // of raft
-	Election  time.Duration // of raft: least time without a leader; the most is twice that
-	Admission time.Duration // a head takes no message that was longer under way (R13); a lease with less left admits nothing
-	Command   time.Duration // a coordinator resends no older command (R13)
-	Complain  time.Duration // a member that can't replicate to another for so long says so
-	Barrier   time.Duration // a barrier gives up after that
-	Replace   time.Duration // a voter down for so long is replaced
+	Election  time.Duration // of raft: the minimum election timeout; the maximum is twice this
+	Admission time.Duration // a head rejects messages older than this (R13); a lease with less time left admits nothing
+	Command   time.Duration // a coordinator does not resend commands older than this (R13)
+	Complain  time.Duration // a member reports another member that it has been unable to replicate to for this long
+	Barrier   time.Duration // timeout of a barrier
+	Replace   time.Duration // a voter that is down for this long is replaced
 }
 
 // Default returns the times of docs/internals/protocol.md.
@@ -58,11 +58,14 @@ func (t Times) Scale(f float64) Times {
 }
 
 func (t *Times) all() []*time.Duration {
-	return []*time.Duration{&t.Lease, &t.Renewal, &t.Guard, &t.Collect, &t.Tick, &t.Heartbeat, &t.Election, &t.Admission, &t.Command, &t.Complain, &t.Barrier, &t.Replace}
+	return []*time.Duration{
+		&t.Lease, &t.Renewal, &t.Guard, &t.Collect, &t.Tick, &t.Heartbeat, &t.Election,
+		&t.Admission, &t.Command, &t.Complain, &t.Barrier, &t.Replace,
+	}
 }
 
-// Check returns an error unless the relations hold that the protocol needs; it
-// names the first that does not.
+// Check verifies the relations between the intervals that the protocol requires. The error names the first
+// one that is violated.
 func (t Times) Check() error {
 	for _, d := range t.all() {
 		if *d <= 0 {
@@ -73,15 +76,17 @@ func (t Times) Check() error {
 		holds     bool
 		rule, why string
 	}{
-		{t.Guard >= t.Lease+t.Lease/50+t.Lease/10, "guard >= lease + 12 %", "clocks may drift by 1 % each and a lease must have ended where it is held before it has ended for the leader"},
-		{t.Renewal <= t.Lease/4, "renewal <= lease / 4", "some renewals may be lost without losing the lease"},
+		{t.Guard >= t.Lease+t.Lease/50+t.Lease/10, "guard >= lease + 12 %",
+			"each clock may drift by 1 %, and a lease must expire for its holder before it expires for the leader"},
+		{t.Renewal <= t.Lease/4, "renewal <= lease / 4", "a lease must survive a few lost renewals"},
 		{t.Collect < t.Renewal, "collect < renewal", "a renewal must be answered before the next"},
-		{2*t.Election < t.Lease, "2 x election < lease", "losing the raft leader alone must not cost anyone a lease"},
+		{2*t.Election < t.Lease, "2 x election < lease", "losing the raft leader alone must not make any lease expire"},
 		{t.Heartbeat >= t.Tick && t.Heartbeat%t.Tick == 0, "heartbeat is a multiple of tick", "raft counts ticks"},
 		{t.Election >= 4*t.Heartbeat, "election >= 4 x heartbeat", "one lost heartbeat must not end a term"},
 		{t.Admission < t.Lease, "admission < lease", "a lease with less than the admission window left admits nothing"},
-		{t.Command > t.Guard+t.Admission/2, "command > guard + admission / 2", "a command must live through a failover"},
-		{t.Command/2 <= t.Lease, "command <= 2 x lease", "all nodes agree on the lease alone, and must remember what they have done for as long as any of the others may send it again"},
+		{t.Command > t.Guard+t.Admission/2, "command > guard + admission / 2", "a command must survive a failover"},
+		{t.Command/2 <= t.Lease, "command <= 2 x lease",
+			"nodes agree only on the lease, and must remember a command for as long as another node may resend it"},
 		{t.Replace > 4*t.Guard, "replace > 4 x guard", "a node that restarts must not lose its vote"},
 	} {
 		if !r.holds {

@@ -10,14 +10,11 @@ import (
 	"petal/placement"
 )
 
-// Sizes, in bytes.
+// Sizes and limits, in bytes.
 const (
 	HeaderSize = 64
-	// MaxDetail is the greatest detail, of all kinds.
-	MaxDetail = 384
-	// MaxData is the greatest data: one chunk.
-	MaxData = placement.ChunkSize
-	// MaxPayload is the greatest payload.
+	MaxDetail  = 384
+	MaxData    = placement.ChunkSize
 	MaxPayload = MaxBody
 
 	wordSize = 8
@@ -25,10 +22,10 @@ const (
 	timeMask = 1<<48 - 1
 )
 
-// Header is the first bytes of a message: see the package's drawing.
+// Header is the fixed first part of a message. The package comment shows its layout.
 type Header [HeaderSize]byte
 
-// The drawing, asserted: where the last field ends is the size.
+// Compile-time check that the last field ends at HeaderSize.
 const _ = uint(HeaderSize-(atCRC+4)) | uint((atCRC+4)-HeaderSize)
 
 const (
@@ -46,15 +43,14 @@ const (
 	atCRC     = atSent + 6
 )
 
-// magic begins every message: "ptl" and a byte that is no text.
+// magic starts every message: "ptl" and a non-printing byte.
 var magic = [4]byte{'p', 't', 'l', 0x1a}
 
-// Errors of decoding. They end the connection: nothing behind such a message
-// can be trusted.
+// Decoding errors. They close the connection, because nothing after such a message can be trusted.
 var (
-	// ErrCorrupt: no petal wrote this.
+	// ErrCorrupt means that the message is damaged or was not written by petal.
 	ErrCorrupt = errors.New("wire: damaged message")
-	// ErrVersion: sound, but of a version that this program does not know.
+	// ErrVersion means that the message is intact but has a newer version.
 	ErrVersion = errors.New("wire: message of a newer version")
 )
 
@@ -64,9 +60,8 @@ func corrupt(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", ErrCorrupt, fmt.Sprintf(format, args...))
 }
 
-// Lengths returns how many bytes of detail and of payload follow. It checks no
-// more than is needed to trust the lengths so far as to read the detail, which
-// is at most MaxDetail bytes; the payload's length is to be trusted only after
+// Lengths returns the lengths of the detail and the payload that follow the header. It checks only enough to
+// make reading the detail safe: detail is at most MaxDetail. The payload length can be trusted only after
 // Decode.
 func (h *Header) Lengths() (detail, payload int, err error) {
 	if [4]byte(h[:4]) != magic {
@@ -79,9 +74,8 @@ func (h *Header) Lengths() (detail, payload int, err error) {
 	return detail, payload, nil
 }
 
-// Check returns an error unless the message can be encoded: its data and body
-// are as long as its kind and its fields say, and its fields are within their
-// limits.
+// Check returns an error unless the message can be encoded. The lengths of its data and body must match its
+// kind and fields, and the fields must be within their limits.
 func (m *Message) Check() error {
 	r := &kinds[m.Kind]
 	switch {
@@ -105,7 +99,7 @@ func (m *Message) Check() error {
 	return nil
 }
 
-// check looks at the fields, of which receivers rely on being within limits.
+// check validates the field limits that receivers rely on.
 func (m *Message) check(r *row) error {
 	if r.fields&fieldKey != 0 && m.Key.Chunk > maxChunk {
 		return corrupt("%v of chunk %d", m.Kind, m.Key.Chunk)
@@ -121,17 +115,17 @@ func (m *Message) check(r *row) error {
 	}
 	if r.fields&fieldSpan == 0 {
 		if r.form == formBlocks && m.Mask == 0 && m.Kind == Replicate {
-			return corrupt("%v of no block", m.Kind)
+			return corrupt("%v without blocks", m.Kind)
 		}
 		if m.Kind == Fetched && m.Flags&FlagZero != 0 && m.Mask != 0 {
-			return corrupt("%v of data and of none", m.Kind)
+			return corrupt("%v with both data blocks and the zero flag", m.Kind)
 		}
 		return nil
 	}
 	return m.checkSpan(r)
 }
 
-// sealsFit reports whether the seals agree with what else the message says of their blocks.
+// sealsFit reports whether the seals are consistent with the message's masks and flags.
 func (m *Message) sealsFit() bool {
 	if m.Kind == Replicate {
 		return m.Seals.Mask == m.Mask && m.Flags&FlagZero != 0
@@ -143,7 +137,7 @@ func (m *Message) checkSpan(r *row) error {
 	touched := SpanMask(m.From, m.To)
 	switch {
 	case r.form == formReply && m.Mask == 0:
-		return nil // no data; From is a byte's number, or nothing
+		return nil // no data; From is a byte offset or unused
 	case r.form == formReply && m.Mask&^touched != 0:
 		return corrupt("%v of bytes %d to %d with data of blocks %#x", m.Kind, m.From, m.To, m.Mask)
 	case touched == 0 || m.From%sectorSize != 0 || m.To%sectorSize != 0:
@@ -154,11 +148,11 @@ func (m *Message) checkSpan(r *row) error {
 	return nil
 }
 
-// sectorSize is the least logical block of a disk.
+// sectorSize is the smallest logical block size of a disk.
 const sectorSize = 512
 
-// Append encodes header, detail and body behind b; the data, if any, follow on
-// the wire as they are. The message has passed Check.
+// Append appends the header, detail and body to b. Any data follows unchanged on the wire. The message must
+// have passed Check.
 func (m *Message) Append(b []byte) []byte {
 	r := &kinds[m.Kind]
 	sums := 0
@@ -179,7 +173,7 @@ func (m *Message) Append(b []byte) []byte {
 	b = le.AppendUint64(b, m.VVer)
 	b = le.AppendUint64(b, uint64(m.Key.Chunk))
 	b = le.AppendUint32(b, uint32(payload))
-	b = le.AppendUint64(b, uint64(m.Sent/time.Microsecond)<<16) // and room for the length of the detail
+	b = le.AppendUint64(b, uint64(m.Sent/time.Microsecond)<<16) // the low 16 bits get the detail length below
 	b = le.AppendUint32(b, 0)
 	b = m.appendDetail(b, r, sums)
 	le.PutUint16(b[at+atDetail:], uint16(len(b)-at-HeaderSize))
@@ -187,7 +181,6 @@ func (m *Message) Append(b []byte) []byte {
 	return append(b, m.Body...)
 }
 
-// headSum is the checksum of a header and its detail.
 func headSum(header, detail []byte) uint32 {
 	return crc32.Update(crc32.Update(0, castagnoli, header[:atCRC]), castagnoli, detail)
 }
@@ -218,7 +211,7 @@ func (m *Message) appendDetail(b []byte, r *row, sums int) []byte {
 		b = appendStamp(b, m.Committed)
 	}
 	if f&fieldLoad != 0 {
-		b = le.AppendUint64(b, uint64(m.Load.Queue)) // and four bytes that nobody reads
+		b = le.AppendUint64(b, uint64(m.Load.Queue)) // includes four unused bytes
 		b = le.AppendUint64(b, m.Load.Avail)
 	}
 	if f&fieldHead != 0 {

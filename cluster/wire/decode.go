@@ -6,13 +6,11 @@ import (
 	"petal/placement"
 )
 
-// Decode fills m from a header and its detail: head is HeaderSize bytes and as
-// many as Lengths said. It does not keep head. Data and Body of m are empty
-// afterwards, but their memory stays for the caller to use. What follows on the
-// wire are DataLength bytes of data, or BodyLength bytes of a body, which
-// DecodeBody checks.
+// Decode fills m from head, which holds a header and the detail of the length that Lengths returned. It does
+// not retain head. Afterwards m.Data and m.Body are empty but keep their capacity. Next on the wire is either
+// DataLength bytes of data, or a body for DecodeBody.
 //
-// The error is ErrVersion or ErrCorrupt; then m is not to be used.
+// The error is ErrVersion or ErrCorrupt, after which m must not be used.
 func (m *Message) Decode(head []byte) (err error) {
 	h := (*Header)(head)
 	detail, payload, err := h.Lengths()
@@ -23,7 +21,7 @@ func (m *Message) Decode(head []byte) (err error) {
 		return corrupt("%d bytes of header and detail, not %d", len(head), HeaderSize+detail)
 	}
 	if le.Uint32(h[atCRC:]) != headSum(h[:], head[HeaderSize:]) {
-		return corrupt("checksum of the header")
+		return corrupt("header checksum mismatch")
 	}
 	if v := h[atVersion]; v != Version {
 		if v > Version {
@@ -99,8 +97,8 @@ func (m *Message) detail(b []byte, r *row, payload int) error {
 	return m.lengths(d.rest, r, payload)
 }
 
-// lengths holds the payload and the sums, which are what is left of the
-// detail, against what the fields say.
+// lengths checks the lengths of the payload and of the checksums against the fields, and decodes the
+// checksums and seals. sums is the rest of the detail.
 func (m *Message) lengths(sums []byte, r *row, payload int) error {
 	n := 0
 	if r.fields&fieldSums != 0 {
@@ -108,7 +106,7 @@ func (m *Message) lengths(sums []byte, r *row, payload int) error {
 	}
 	if len(sums) > 4*n && r.fields&fieldSeals != 0 {
 		if m.Seals = new(placement.Seals); !m.Seals.Parse(sums[4*n:]) || !m.sealsFit() {
-			return corrupt("%v with seals that make no sense", m.Kind)
+			return corrupt("%v with invalid seals", m.Kind)
 		}
 		sums = sums[:4*n]
 	}
@@ -130,7 +128,7 @@ func (m *Message) lengths(sums []byte, r *row, payload int) error {
 	return nil
 }
 
-// details takes the fields of a detail one after another.
+// details reads the fields of a detail in sequence.
 type details struct {
 	rest   []byte
 	fields field
@@ -153,11 +151,11 @@ func (d *details) u64() uint64 {
 // HasBody reports whether the payload of messages of kind k is a body.
 func (k Kind) HasBody() bool { return kinds[k].form == formBody }
 
-// DecodeBody makes body the message's Body if it is what the header and detail
-// at head, which m was decoded from, were sent with. It is not copied.
+// DecodeBody verifies body against the checksum in head, from which m was decoded, and sets m.Body to it
+// without copying.
 func (m *Message) DecodeBody(head, body []byte) error {
 	if le.Uint32(head[HeaderSize+4:]) != Sum(body) {
-		return corrupt("checksum of the body of %v", m.Kind)
+		return corrupt("body checksum mismatch in %v", m.Kind)
 	}
 	m.Body = body
 	return nil

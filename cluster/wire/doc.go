@@ -1,6 +1,6 @@
-// Package wire has the messages between the servers of a cluster: one Message for
-// all kinds, a table of the kinds, and the codec. Nothing in it waits, and it
-// trusts no byte that it decodes. Package peer handles connections, credits and
+// Package wire defines the messages between the nodes of a cluster: one Message type
+// for all kinds, a table of the kinds, and the codec. It never blocks, and validates
+// everything that it decodes. Package peer handles connections, credits and
 // time. The packages that send a message define its meaning (replica, meta).
 //
 // A message is a header, a detail whose parts depend on the kind, and a
@@ -17,7 +17,7 @@
 //	 4  1  version
 //	 5  1  kind
 //	 6  2  flags
-//	 8  4  op: coordinator           the command that this is about (R12)
+//	 8  4  op: coordinator           the command that the message refers to (R12)
 //	12  4  op: incarnation
 //	16  8  op: number
 //	24  8  ver of the link (R1)
@@ -26,35 +26,34 @@
 //	48  4  payload, in bytes
 //	52  2  detail, in bytes
 //	54  6  sent: microseconds of the sender's clock, modulo 2^48 (R13)
-//	60  4  CRC32C of the bytes before and of the detail
+//	60  4  CRC32C of the preceding bytes and of the detail
 //
-// The detail is a word of four small numbers, 8 bytes, followed by those fields
-// that the kind's row in the table names, in this order:
+// The detail starts with a fixed 8-byte word. The fields listed in the kind's row
+// of the table follow, in this order:
 //
 //	+0  1  status   +1  1  excluded   +2  1  code   +3  1  pair   +4  4  CRC32C of the body
-//	key        8  family u32, node u32
+//	key        8  family u32, epoch u32
 //	link       8  gmap u32, position u32
 //	span       8  from u32, to u32: bytes of the chunk
 //	masks      8  bucket u16, mask u16, zeros u16, bad u16
 //	stamp     16  ver u64, seq u64
 //	committed 16  ver u64, seq u64
 //	load      16  queue u32, 0 u32, avail u64
-//	head       8  server u32, 0 u32
+//	head       8  node u32, 0 u32
 //	index      8
 //	at         8  microseconds
 //	brick      8  number u32, 0 u32
 //	sums     4*n  CRC32C of each piece of data: see Message.Pieces
-//	seals         the rest, mostly nothing: see placement.Seals
+//	seals         the rest, usually empty: see placement.Seals
 //
-// Bytes 0 to 3 and 48 to 63 keep their meaning in every version: they suffice to
-// check the CRC, and only then is the version believed, so that a damaged version
-// is damage and not a newer program.
+// Bytes 0 to 3 and 48 to 63 have the same meaning in every version, and are enough
+// to check the CRC. The version is read only after that check, so a damaged version
+// field is reported as corruption and not as a newer version.
 //
-// The checksums of data are made where data enter the cluster and travel with
-// them from end to end: the receiver of a Write or a Replicate calls
-// Message.Verify before it journals, and journals them with the data. A damaged
-// header or body ends the connection, for nothing behind it can be trusted;
-// damaged data fail their message only.
+// Data checksums are end-to-end: they are computed where the data enters the cluster.
+// The receiver of a Write or a Replicate calls Message.Verify, and then journals the
+// checksums with the data. A damaged header or body closes the connection, because
+// nothing after it can be trusted. Damaged data fails only its own message.
 //
 // The rules R1 to R14 are in docs/internals/protocol.md.
 package wire

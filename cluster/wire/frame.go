@@ -7,10 +7,10 @@ import (
 	"petal/cluster/slab"
 )
 
-// ErrShort: the bytes are the beginning of a message.
+// ErrShort means that the input ends before the message does.
 var ErrShort = errors.New("wire: more bytes needed")
 
-// AppendFrame encodes the whole message behind b, data included.
+// AppendFrame appends the whole message to b, including its data.
 func (m *Message) AppendFrame(b []byte) ([]byte, error) {
 	if err := m.Check(); err != nil {
 		return b, err
@@ -22,9 +22,8 @@ func (m *Message) AppendFrame(b []byte) ([]byte, error) {
 	return b, nil
 }
 
-// DecodeFrame decodes the message at the beginning of b and returns how long it
-// is. Data are copied to memory of pool, of which m holds one reference; Body is
-// in b. The error is ErrShort, or Decode's.
+// DecodeFrame decodes the message at the start of b and returns its length. Data is copied to memory from
+// pool, to which m holds one reference. Body aliases b. The error is ErrShort or an error of Decode.
 func (m *Message) DecodeFrame(b []byte, pool *slab.Pool) (n int, err error) {
 	if len(b) < HeaderSize {
 		return 0, ErrShort

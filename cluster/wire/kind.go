@@ -2,27 +2,22 @@ package wire
 
 import "fmt"
 
-// Version is the version of the format. Each version brought:
-//
-//	1  first
+// Version is the current version of the format. There has been no other.
 const Version = 1
 
-// Class says which of a pair's connections a message travels on. Messages of
-// one class arrive in the order in which they were sent; classes overtake each
-// other.
+// Class selects the connection on which a message travels between two nodes. Messages of one class arrive in
+// the order in which they were sent. There is no order between classes.
 type Class uint8
 
-// The classes.
 const (
 	ClassReplicate  Class = 0 // between members of a link, ordered (R3)
 	ClassRequest    Class = 1 // from coordinators to members, and the replies
 	ClassBackground Class = 2 // copying, comparing
-	ClassRaft       Class = 3 // agreement, leases, barriers: goes on when data are stuck
+	ClassRaft       Class = 3 // consensus, leases, barriers; continues when data traffic is stalled
 
 	Classes = 4
 
-	// ClassAny is the class of messages that are about their connection. Package peer sends and handles
-	// them; no other package sees one.
+	// ClassAny is the class of connection control messages. Only package peer sends and handles them.
 	ClassAny Class = 0xff
 )
 
@@ -38,69 +33,74 @@ func (c Class) String() string {
 	return fmt.Sprintf("class %d", uint8(c))
 }
 
-// Kind says what a message is.
+// Kind is the type of a message.
 type Kind uint8
 
-// The kinds. The numbers are the protocol's.
+// The numbers of the kinds are part of the protocol.
 const (
-	// About the connection.
-	Hello   Kind = 1 // from the server that dials (R1); body: a greeting
-	Welcome Kind = 2 // from the server that answers; body: a greeting; At: the Hello's Sent
-	Ready   Kind = 3 // the connection is in use; At: the Welcome's Sent
+	// Connection control.
+	Hello   Kind = 1 // from the dialling node (R1); body: a greeting
+	Welcome Kind = 2 // from the accepting node; body: a greeting; At: the Hello's Sent
+	Ready   Kind = 3 // the connection is established; At: the Welcome's Sent
 	Ping    Kind = 4 // asks whether the other side is alive
 	Pong    Kind = 5 // At: the Ping's Sent
-	Credit  Kind = 6 // Index: how many bytes may be sent on this connection, counted from its beginning
+	Credit  Kind = 6 // Index: total bytes that may be sent since the connection opened
 
 	// Coordinator and member.
 	Write           Kind = 16 // to the head: write the data
 	Read            Kind = 17 // to any member: read [From, To)
 	Zero            Kind = 18 // to the head: make [From, To) read as zeros
-	CompareAndWrite Kind = 19 // to the head: the data are the expected bytes, then those to write
+	CompareAndWrite Kind = 19 // to the head: the data is the expected bytes, then the new bytes
 	Reply           Kind = 20 // answers any of these, with its Op
-	Cancel          Kind = 21 // to the head: end the command Op (R12)
+	Cancel          Kind = 21 // to the head: cancel the command Op (R12)
 	CancelReply     Kind = 22 // Status OK: the command has taken effect; Canceled: it never will
-	Mapped          Kind = 23 // to the head of Link, or of the links in the body (placement.Positions): list the chunks with data from the key's to chunk Index; Code: at most 1<<Code chunks; 0: as many as fit; behind the body: an epoch node, u32, only what is newer counts
-	MappedReply     Kind = 24 // body: chunks and masks
-	Flush           Kind = 25 // to a member: make lazy writes durable
-	FlushReply      Kind = 26
 
-	// Background work to the head, about the blocks that [From, To) touches. Reply answers. Only to servers of release 4 or later.
-	Erase     Kind = 27 // erase them at the child of a fold
-	MoveSeals Kind = 28 // give the parent of a fold the seals that they have at the child; Bad of the Reply has those that it had before
-	Lose      Kind = 29 // mark them as lost
+	// Mapped covers the chunks from Key.Chunk to Index in Link, or in the links in the body
+	// (placement.Positions). If an epoch (u32) follows in the body, only newer data counts. The reply lists
+	// at most 1<<Code chunks, or as many as fit if Code is 0.
+	Mapped      Kind = 23 // to the head: list the chunks that have data
+	MappedReply Kind = 24 // body: chunks and masks
+	Flush       Kind = 25 // to a member: make lazy writes durable
+	FlushReply  Kind = 26
 
-	// Members of one link. Link and Ver are in all of them, Index is the attempt to
-	// rejoin that they belong to, and Code says what else package replica needs.
-	Replicate   Kind = 32 // the next record of a bucket; Committed rides along (R3, R4)
+	// Background requests to the head, for the blocks that [From, To) touches. Reply answers them. They need
+	// petal 0.3 or later.
+	Erase     Kind = 27 // erase the blocks in the child epoch of a merge
+	MoveSeals Kind = 28 // copy the blocks' seals from the child epoch of a merge to the parent; Bad of the Reply: blocks that already had them
+	Lose      Kind = 29 // mark the blocks as lost
+
+	// Between members of one link. All carry Link and Ver. Index identifies the rejoin attempt, and package
+	// replica defines Code.
+	Replicate   Kind = 32 // the next record of a bucket; also carries Committed (R3, R4)
 	Ack         Kind = 33 // the bucket's records up to Stamp are durable here
 	Summary     Kind = 34 // opening: the last record of each bucket; body: Progress list (R10)
-	Want        Kind = 35 // opening: asks for the bucket's records behind Committed, up to Stamp
+	Want        Kind = 35 // opening: requests the bucket's records after Committed, up to Stamp
 	Opened      Kind = 36 // the configuration Ver is open: commit and serve
-	Rejoin      Kind = 37 // an excluded member is back; body: Progress list, its tail included (R9)
-	Missing     Kind = 38 // what the receiver lacks of the bucket up to Stamp; body: Mark list (R9, R11)
-	LinkControl Kind = 39 // tells what is committed, or asks for it; body: Progress list (R4)
+	Rejoin      Kind = 37 // an excluded member has returned; body: Progress list, including its tail (R9)
+	Missing     Kind = 38 // the blocks of the bucket that the receiver lacks, up to Stamp; body: Mark list (R9, R11)
+	LinkControl Kind = 39 // announces or requests the commit positions; body: Progress list (R4)
 
 	// Copying in the background.
-	Fetch   Kind = 48 // asks for the blocks of Mask; Index names the question; VVer is the oldest epoch node to look at, or 0
-	Fetched Kind = 49 // data of Mask; Zeros read as zeros; Bad can't be had
+	Fetch   Kind = 48 // requests the blocks of Mask; Index identifies the request; VVer is the oldest epoch to read, or 0
+	Fetched Kind = 49 // data of Mask; Zeros read as zeros; Bad are unavailable
 
-	// Calls to a brick, for shards and scrubs (package shard). Op names the call, Ver is the link's, and
-	// VVer that of its shard places. Only to servers of release 3 or later.
-	Call     Kind = 50 // asks for what Code says; body: Mark list
-	Put      Kind = 51 // blocks of a shard, number Index of its run; FlagMore: the run goes on
-	Got      Kind = 52 // what there is of chunk number Index of a Call that reads; Bad is there and can't be read
-	CallDone Kind = 53 // ends a Call or a run of Put; body: by the Code
+	// Calls to a brick, for shards and scrubs (package shard). Op identifies the call, Ver is the link's
+	// version, and VVer is the version of its shard places. They need petal 0.2 or later.
+	Call     Kind = 50 // Code selects the operation; body: Mark list
+	Put      Kind = 51 // blocks of a shard, number Index in its run; FlagMore: the run continues
+	Got      Kind = 52 // the stored blocks of chunk number Index of a reading Call; Bad exist but are unreadable
+	CallDone Kind = 53 // completes a Call or a run of Put; body: depends on Code
 
-	// Agreement. This package does not interpret these bodies.
-	Raft        Kind = 64 // from one of package meta's groups to another
-	Barrier     Kind = 65 // asks that nothing older than VVer takes effect any more; Index names the question; body: further disks
-	BarrierDone Kind = 66 // nothing older will take effect; body: links and their vers
+	// Consensus. This package does not interpret these bodies.
+	Raft        Kind = 64 // between the raft instances of two nodes
+	Barrier     Kind = 65 // requests that nothing older than VVer take effect; Index identifies the request; body: more disks
+	BarrierDone Kind = 66 // nothing older will take effect; body: links and their versions
 
 	// For administrators.
-	Sessions     Kind = 67 // asks which sessions the server has; Index names the question
+	Sessions     Kind = 67 // requests the node's session counts; Index identifies the request
 	SessionsHere Kind = 68 // body: targets and how many sessions each has
-	Ask          Kind = 69 // a question of the kind that Code names; Index names the question; only to servers of release 3 or later
-	Answer       Kind = 70 // to the question Index, of the same Code
+	Ask          Kind = 69 // a query whose type is Code; Index identifies the request; needs petal 0.2 or later
+	Answer       Kind = 70 // answers the Ask with the same Index and Code
 )
 
 // field is a set of parts of the detail.
@@ -124,37 +124,36 @@ const (
 
 var fieldSizes = [...]int{8, 8, 8, 8, 16, 16, 16, 8, 8, 8, 8, 0, 0}
 
-// form says what a kind's payload is and how long.
+// form determines the type and length of a kind's payload.
 type form uint8
 
 const (
 	formNone   form = iota // no payload
-	formBody               // Body, as long as the row allows
+	formBody               // Body, up to the row's limit
 	formSpan               // data of [From, To): a piece for each block that it touches
 	formPair               // data of [From, To) twice, inside one block
 	formReply              // data of [From, To), but only of the blocks of Mask
 	formBlocks             // whole blocks: those of Mask, none with FlagZero
 )
 
-// Greatest bodies, in bytes.
+// Maximum body sizes, in bytes.
 const (
 	maxGreeting = 1 << 10
 	MaxList     = 256 << 10 // of a link's message: 4096 Progress
 	MaxBody     = 1 << 20   // of Raft: a message, or a piece of a snapshot; of SessionsHere
 )
 
-// row has all that the codec knows about a kind.
+// row describes a kind to the codec.
 type row struct {
 	name   string
 	class  Class
 	form   form
 	fields field
-	body   int // greatest, in bytes
+	body   int // maximum length, in bytes
 }
 
 const linkFields = fieldLink | fieldMasks | fieldStamp | fieldCommitted | fieldIndex
 
-// kinds is the table of all kinds: a kind is what its row says.
 var kinds = [256]row{
 	Hello:   {"hello", ClassAny, formBody, fieldAt, maxGreeting},
 	Welcome: {"welcome", ClassAny, formBody, fieldAt, maxGreeting},

@@ -2,22 +2,21 @@ package wire
 
 import "petal/placement"
 
-// Progress is what a member has of a bucket: an element of the body of Summary,
-// Rejoin and LinkControl (R10, R9, R4).
+// Progress is a member's position in a bucket. It is an element of the body of Summary, Rejoin and
+// LinkControl (R10, R9, R4).
 type Progress struct {
 	Bucket    placement.Bucket
-	Durable   placement.Stamp // last record here
-	Committed placement.Stamp // last that is committed
+	Durable   placement.Stamp // last record that is durable on the member
+	Committed placement.Stamp // last committed record
 }
 
-// Mark names blocks of one chunk at one node: an element of the body of Missing
-// (R9).
+// Mark identifies blocks of one chunk in one epoch. It is an element of the body of Missing (R9).
 type Mark struct {
 	Key  placement.Key
 	Mask placement.Mask
 }
 
-// Sizes of the elements, in bytes, and how many make the longest list.
+// Element sizes in bytes, and the maximum number of elements in a list.
 const (
 	ProgressSize = 2 + 4*8
 	MarkSize     = 8 + 8 + 2
@@ -25,7 +24,7 @@ const (
 	MarksMax     = MaxList / MarkSize
 )
 
-// AppendProgress encodes p behind the list b.
+// AppendProgress appends p to the list b.
 //
 //	0  2  bucket   2  8+8  durable: ver, seq   18  8+8  committed
 func AppendProgress(b []byte, p Progress) []byte {
@@ -33,8 +32,8 @@ func AppendProgress(b []byte, p Progress) []byte {
 	return appendStamp(appendStamp(b, p.Durable), p.Committed)
 }
 
-// ParseProgress calls f with each element of the list b until f returns false.
-// It returns ErrCorrupt, before the first call, unless b is such a list.
+// ParseProgress calls f for each element of the list b until f returns false. If b is malformed, it returns
+// ErrCorrupt without calling f.
 func ParseProgress(b []byte, f func(Progress) bool) error {
 	if len(b)%ProgressSize != 0 {
 		return corrupt("list of %d bytes", len(b))
@@ -57,9 +56,9 @@ func stampAt(b []byte) placement.Stamp {
 	return placement.Stamp{Ver: le.Uint64(b), Seq: le.Uint64(b[8:])}
 }
 
-// AppendMark encodes m behind the list b.
+// AppendMark appends m to the list b.
 //
-//	0  4  family   4  4  node   8  8  chunk   16  2  mask
+//	0  4  family   4  4  epoch   8  8  chunk   16  2  mask
 func AppendMark(b []byte, m Mark) []byte {
 	b = le.AppendUint32(b, uint32(m.Key.Family))
 	b = le.AppendUint32(b, uint32(m.Key.Node))
@@ -67,9 +66,8 @@ func AppendMark(b []byte, m Mark) []byte {
 	return le.AppendUint16(b, uint16(m.Mask))
 }
 
-// ParseMarks calls f with each element of the list b until f returns false. It
-// returns ErrCorrupt, before the first call, unless b is such a list: each names
-// at least one block of a chunk that can be.
+// ParseMarks calls f for each element of the list b until f returns false. If b is malformed, or an element
+// has an invalid key or an empty mask, it returns ErrCorrupt without calling f.
 func ParseMarks(b []byte, f func(Mark) bool) error {
 	if len(b)%MarkSize != 0 {
 		return corrupt("list of %d bytes", len(b))

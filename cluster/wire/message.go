@@ -11,72 +11,70 @@ import (
 	"petal/placement"
 )
 
-// Load says how busy a server is. Coordinators choose by it where to read (docs/internals/protocol.md,
+// Load describes how busy a node is. Coordinators use it to choose where to read (docs/internals/protocol.md,
 // Coordinators).
 type Load struct {
-	Queue uint32 // operations at its disks
-	Avail uint64 // bytes that it can still allocate
+	Queue uint32 // operations queued at the node's drives
+	Avail uint64 // bytes that the node can still allocate
 }
 
-// Message is a message of any kind. The kind's row in the table says which fields it carries:
-// others are not sent, and are zero at the receiver.
+// Message is a message of any kind. The kind's row in the table lists the fields that it carries. Other
+// fields are not sent, and are zero at the receiver.
 //
-// The sender may reuse a message at once. Body is copied if it is needed longer; Data is referred
-// to, so its memory must not change until it has been written. A received message belongs to its
-// receiver until Receive returns; the receiver may keep Data longer by Retain of its buffers.
+// The sender may reuse a message immediately. Body is copied if necessary, but Data is sent by reference and
+// must not be modified until it has been written. The receiver owns a message until Receive returns, and may
+// keep Data longer by calling Retain on its buffers.
 type Message struct {
 	Kind   Kind
 	Flags  Flags
 	Status Status
-	Code   uint8 // has a meaning of its own for each kind
-	Pair   Pair  // the members of the link, where the servers do not identify them
+	Code   uint8 // meaning depends on the kind
+	Pair   Pair  // the sending and receiving members, if the nodes do not identify them
 
-	Op   placement.OpID // the command that this is about (R12)
+	Op   placement.OpID // the command that the message refers to (R12)
 	Ver  uint64         // of the link (R1); from a coordinator only a hint
 	VVer uint64         // of the virtual disk (R1)
 	Link placement.LinkID
 	Key  placement.Key
 
-	// From and To are bytes of the chunk, multiples of 512: [From, To). In a
-	// Reply without data From may be any byte: see Miscompare.
+	// [From, To) is a byte range of the chunk, in multiples of 512. In a Reply without data, From may be any
+	// byte offset; see Miscompare.
 	From, To uint32
 
 	Bucket placement.Bucket
-	Mask   placement.Mask // the blocks that the message is about, or whose data are in Data
+	Mask   placement.Mask // the blocks that the message refers to, or whose data is in Data
 	Zeros  placement.Mask // Reply, Fetched: blocks that read as zeros
-	Bad    placement.Mask // Reply, Fetched: blocks that can't be had
-	// Seals are the blocks of a Replicate or Fetched that are read from shards; nil: none. Nobody changes them.
+	Bad    placement.Mask // Reply, Fetched: blocks that are unavailable
+	// Seals lists the blocks of a Replicate or Fetched that are read from shards, or is nil. It is read-only.
 	Seals *placement.Seals
-	Brick uint32 // of the receiver, by its number
+	Brick uint32 // brick number on the receiving node
 
 	Stamp     placement.Stamp
 	Committed placement.Stamp
-	Excluded  placement.Members // members out of date that lack this record (R8)
+	Excluded  placement.Members // out-of-date members that lack this record (R8)
 
 	Load  Load
-	Head  placement.NodeID // the server to ask instead, as a hint
-	Index uint64           // raft's, or a count
-	At    time.Duration    // a time of the receiver's own clock, given back; microseconds count
+	Head  placement.NodeID // hint: the node to ask instead
+	Index uint64           // a raft index or a counter
+	At    time.Duration    // an echoed reading of the receiver's clock, in whole microseconds
 
 	// Sum[i] is the CRC32C of the i-th piece of Data: see Pieces.
 	Sum  [placement.BlocksPerChunk]uint32
 	Data cache.Refs
 	Body []byte
 
-	// Sent is the sender's clock when the message was sent, in whole microseconds. It can only be
-	// compared with that of other messages of the same connection.
+	// Sent is the sender's clock at the time of sending, in whole microseconds. It is comparable only between
+	// messages of the same connection.
 	Sent time.Duration
-	// Age is an upper bound of the time that the message was under way, as estimated on receipt (R13).
-	// It is not sent.
+	// Age is an upper bound on the message's time in transit, estimated on receipt (R13). It is not sent.
 	Age time.Duration
-	// Room is the part of the receiver's promised room that the message takes: see Room. It is not
-	// sent.
+	// Room is the message's share of the receive window. It is not sent.
 	Room Room
 }
 
-// Pair says which member of a link sends a message to which. It is needed while a server has two
-// members, because the link moves from one of its bricks to another. The zero Pair means the only
-// member of each server. Releases before 3 know no other.
+// Pair identifies the sending and the receiving member of a link. It is needed while a node has two members,
+// because the link is moving between the node's bricks. The zero Pair means each node's only member, and is
+// the only value that petal 0.1 understands.
 type Pair uint8
 
 // PairOf returns the pair of two members.
@@ -92,15 +90,14 @@ func (p Pair) valid() bool {
 	return p == 0 || p>>7 == 1 && from < placement.MaxSlots && to < placement.MaxSlots
 }
 
-// Room is a part of the bytes that a connection's receiver has promised to take. It goes back to
-// the sender when Receive returns, unless the receiver keeps it: then it goes back with Return. So
-// a receiver with more work than it can do slows down its senders.
+// Room is a share of a connection's flow control window. It is returned to the sender when Receive returns,
+// unless the receiver calls Keep to hold it until Return. An overloaded receiver thus slows down its senders.
 type Room struct {
 	From  interface{ ReturnRoom(bytes int) }
 	Bytes int
 }
 
-// Keep takes over the message's room. The caller has to call Return once.
+// Keep takes over the message's Room. The caller must call Return on it exactly once.
 func (m *Message) Keep() Room {
 	r := m.Room
 	m.Room = Room{}
@@ -123,7 +120,6 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // Sum returns the CRC32C of b, the checksum of all of petal's data.
 func Sum(b []byte) uint32 { return sumOn(0, b) }
 
-// sumOn continues a checksum.
 func sumOn(sum uint32, b []byte) uint32 {
 	slab.Preload(b)
 	return crc32.Update(sum, castagnoli, b)
@@ -139,8 +135,8 @@ func SpanMask(from, to uint32) placement.Mask {
 }
 
 // Pieces calls f with the length of each piece of the message's data, in order,
-// and returns how many there are. A piece is the part of one block that the data
-// hold, and has a checksum of its own. f may be nil.
+// and returns how many there are. A piece is the part of the data that falls in one
+// block, and has a separate checksum. f may be nil.
 //
 //	Write              [From, To): one piece for each block that it touches
 //	Reply              the same, but only blocks of Mask
@@ -183,7 +179,7 @@ func (m *Message) spanPieces(mask placement.Mask, f func(i, length int)) int {
 	return n
 }
 
-// DataLength returns how many bytes of data the message has according to its fields.
+// DataLength returns the data length in bytes that the message's fields imply.
 func (m *Message) DataLength() int {
 	switch kinds[m.Kind].form {
 	case formSpan:

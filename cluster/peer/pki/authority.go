@@ -18,21 +18,20 @@ import (
 	"petal/placement"
 )
 
-// The authority's certificate is valid at any time. A cluster may be created while the calendar
-// is wrong, for example on a machine whose battery is empty, and its certificate must still be
-// valid when the calendar is right. The end date is the one that RFC 5280 section 4.1.2.5 gives
-// for certificates without an end.
+// The authority's certificate is always valid. A cluster may be created while the system date is wrong, for
+// example on a machine with a dead clock battery, and the certificate must remain valid once the date is
+// corrected. The end date is the one that RFC 5280 section 4.1.2.5 specifies for certificates that never
+// expire.
 var (
 	authorityBegin = time.Unix(0, 0)
 	authorityEnd   = time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)
 )
 
-// The lifetime of servers' certificates. Clocks may be wrong by a day, so certificates begin a
-// day early.
+// The lifetime of node certificates. Clocks may be wrong by a day, so validity starts a day early.
 const (
 	clockError = 24 * time.Hour
-	// ServerLife is how long servers' certificates last, unless Authority.Life says otherwise. They
-	// are renewed when a third of it is left. That leaves time to notice if renewal fails.
+	// ServerLife is the default for Authority.Life. Certificates are renewed when a third of their lifetime
+	// remains, which leaves time to notice a failed renewal.
 	ServerLife = 365 * 24 * time.Hour
 )
 
@@ -43,10 +42,10 @@ type Authority struct {
 	key  *ecdsa.PrivateKey
 }
 
-// NewAuthority makes the first authority of a cluster, with a new key.
+// NewAuthority creates the first authority of a cluster, with a new key.
 func NewAuthority(cluster [16]byte) (*Authority, error) { return newAuthority(cluster, 0) }
 
-// Successor makes the authority that replaces this one, with a new key.
+// Successor creates the authority that replaces this one, with a new key.
 func (a *Authority) Successor() (*Authority, error) {
 	next, err := newAuthority(a.Cluster(), Generation(a.Cert)+1)
 	if err == nil {
@@ -59,7 +58,7 @@ func (a *Authority) Successor() (*Authority, error) {
 func Generation(authority *x509.Certificate) int { return generation(authority.Subject) }
 
 func generation(authority pkix.Name) int {
-	n, _ := strconv.Atoi(authority.SerialNumber) // the first has none
+	n, _ := strconv.Atoi(authority.SerialNumber) // empty for the first authority
 	return n
 }
 
@@ -97,7 +96,7 @@ func sign(template, parent *x509.Certificate, public *ecdsa.PublicKey, key *ecds
 	return x509.ParseCertificate(der)
 }
 
-// OpenAuthority makes an authority from the results of CertPEM and KeyPEM.
+// OpenAuthority restores an authority from the results of CertPEM and KeyPEM.
 func OpenAuthority(cert, key []byte) (*Authority, error) {
 	c, err := parseCert(cert)
 	if err != nil {
@@ -108,10 +107,10 @@ func OpenAuthority(cert, key []byte) (*Authority, error) {
 		return nil, err
 	}
 	if n, err := nameOf(c); err != nil || n.Node != 0 || !c.IsCA {
-		return nil, fmt.Errorf("%w: not an authority's", ErrName)
+		return nil, fmt.Errorf("%w: not an authority's certificate", ErrName)
 	}
 	if !k.PublicKey.Equal(c.PublicKey) {
-		return nil, errors.New("pki: the authority's key is not that of its certificate")
+		return nil, errors.New("pki: the authority's key does not match its certificate")
 	}
 	return &Authority{Cert: c, key: k}, nil
 }
@@ -119,26 +118,26 @@ func OpenAuthority(cert, key []byte) (*Authority, error) {
 // CertPEM returns the authority's certificate, which is public.
 func (a *Authority) CertPEM() []byte { return certPEM(a.Cert) }
 
-// KeyPEM returns the authority's key. Whoever has it can pose as any server.
+// KeyPEM returns the authority's private key, with which any node can be impersonated.
 func (a *Authority) KeyPEM() ([]byte, error) { return keyPEM(a.key) }
 
 // Cluster returns the cluster that the authority belongs to.
 func (a *Authority) Cluster() [16]byte {
-	n, _ := nameOf(a.Cert) // checked when it was made
+	n, _ := nameOf(a.Cert) // validated when the authority was created
 	return n.Cluster
 }
 
-// Fingerprint returns the SHA-256 of an authority's certificate. A token contains it, so that a
-// new server can check that it talks to the right cluster.
+// Fingerprint returns the SHA-256 of an authority's certificate. Join tokens contain it, so that a new node
+// can verify that it has reached the right cluster.
 func Fingerprint(cert *x509.Certificate) [sha256.Size]byte { return sha256.Sum256(cert.Raw) }
 
-// Sign makes a certificate for a server from its request (PEM): see NewRequest. It uses only the
-// key in the request, and checks that the sender holds it. The certificate is returned as PEM.
+// Sign issues a node's certificate from its request (see Key.Request). Both are PEM. Sign uses only the
+// request's public key, and checks that the sender holds the private key.
 func (a *Authority) Sign(request []byte, node placement.NodeID, now time.Time) ([]byte, error) {
 	if node == 0 {
-		return nil, errors.New("pki: no node has number 0")
+		return nil, errors.New("pki: the node number must not be 0")
 	}
-	der, err := one(request, blockRequest)
+	der, err := decodeBlock(request, blockRequest)
 	if err != nil {
 		return nil, err
 	}

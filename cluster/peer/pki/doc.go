@@ -1,25 +1,23 @@
-// Package pki contains a cluster's own certificate authority and the certificates of its servers.
-// It creates them, stores them in a directory, and configures TLS 1.3 to accept no others. It
-// knows no network and no host names: a certificate says which server of which cluster its holder
-// is, whatever its address.
+// Package pki implements a cluster's private certificate authority and the certificates of its nodes. It
+// creates them, stores them in a directory, and configures TLS 1.3 to accept no others. It does not use the
+// network or host names: a certificate identifies a node of a cluster, regardless of the node's address.
 //
-//	authority   CN "petal cluster", URI petal://CLUSTER          without an end
-//	     |      key: with whoever may sign, sealed in the agreed state
+//	authority   CN "petal cluster", URI petal://CLUSTER          never expires
+//	     |      key: encrypted in the cluster state
 //	     v
-//	server      URI petal://CLUSTER/server/7                      1 year,
-//	            key: in its directory, never leaves it            renewed after 8 months,
-//	                                                              or if it has not begun
+//	node        URI petal://CLUSTER/server/7                     valid for 1 year; renewed after
+//	            key: never leaves the node's directory           8 months, or if not yet valid
 //
-// Keys are ECDSA P-256. Servers do not check revocation lists. Package peer knows the members and
-// refuses servers that were removed. When a server is removed, the authority whose key it knew is
-// replaced by another one. Members are also known by their keys (Identity.Known), so a member
-// that was down when the authority was replaced is still accepted.
+// Keys are ECDSA P-256. Nodes do not check revocation lists; package peer knows the members and refuses
+// removed nodes. Removing a node also replaces the authority, because the node knew its key. Members are
+// additionally recognized by their public keys (Identity.Known), so a member that was down during the
+// replacement is still accepted.
 //
-// A directory holds two files, each replaced as a whole:
+// A directory holds two files, each replaced atomically:
 //
 //	ca.pem    the authority's certificate, 0644
-//	node.pem  the server's certificate and its key, 0600: in one file, so that
-//	          no crash leaves one of them without the other
+//	node.pem  the node's certificate and key, 0600; they share a file so that
+//	          a crash cannot leave one without the other
 package pki
 
 import (
@@ -34,7 +32,7 @@ import (
 	"petal/placement"
 )
 
-// Name is what a certificate certifies: that its holder is this server of this cluster.
+// Name is the identity in a certificate: a node of a cluster.
 type Name struct {
 	Cluster [16]byte
 	Node    placement.NodeID // 0: the authority itself
@@ -58,15 +56,15 @@ func (n Name) url() *url.URL {
 	return u
 }
 
-// The reasons for which a certificate may be refused.
+// Reasons for refusing a certificate.
 var (
-	// ErrName means that the certificate does not say which server of which cluster its holder is.
+	// ErrName means that the certificate does not name a node of a cluster.
 	ErrName = errors.New("pki: certificate names no node of a petal cluster")
-	// ErrOther means that the certificate belongs to another server or to another cluster.
-	ErrOther = errors.New("pki: certificate of another")
+	// ErrOther means that the certificate belongs to another node or cluster.
+	ErrOther = errors.New("pki: the certificate belongs to another node or cluster")
 )
 
-// nameOf returns what a certificate certifies.
+// nameOf returns the Name in a certificate.
 func nameOf(c *x509.Certificate) (n Name, err error) {
 	if len(c.URIs) != 1 || c.URIs[0].Scheme != scheme {
 		return n, ErrName
@@ -81,22 +79,21 @@ func nameOf(c *x509.Certificate) (n Name, err error) {
 		return n, nil
 	}
 	digits, ok := strings.CutPrefix(u.Path, "/server/")
-	server, err := strconv.ParseUint(digits, 10, 32)
-	if !ok || err != nil || server == 0 {
+	node, err := strconv.ParseUint(digits, 10, 32)
+	if !ok || err != nil || node == 0 {
 		return n, ErrName
 	}
-	n.Node = placement.NodeID(server)
-	if n.String() != u.String() { // one way to write each name
+	n.Node = placement.NodeID(node)
+	if n.String() != u.String() { // accept only the canonical spelling
 		return Name{}, ErrName
 	}
 	return n, nil
 }
 
-// NameOf returns the server that a certificate chain belongs to. TLS must have verified the
-// chain.
+// NameOf returns the node that a certificate chain belongs to. TLS must have verified the chain.
 func NameOf(chain []*x509.Certificate) (Name, error) {
 	if len(chain) == 0 {
-		return Name{}, fmt.Errorf("%w: none given", ErrName)
+		return Name{}, fmt.Errorf("%w: no certificate was presented", ErrName)
 	}
 	n, err := nameOf(chain[0])
 	if err == nil && n.Node == 0 {

@@ -14,17 +14,17 @@ import (
 	"petal/placement"
 )
 
-// Identity is a server's certificate with its key, and the authority that the server trusts. All
-// methods may be called from any goroutine.
+// Identity is a node's certificate and key, and the authority that the node trusts. All methods may be called
+// from any goroutine.
 type Identity struct {
 	authority atomic.Pointer[x509.Certificate]
-	shown     atomic.Pointer[x509.Certificate] // a later authority that a known server has shown; nil if there is none
+	shown     atomic.Pointer[x509.Certificate] // a newer authority presented by a known node, or nil
 	name      Name
 	current   atomic.Pointer[tls.Certificate]
 
-	// Known returns the public key of a known server, in the form of Public, or nil. Whoever holds
-	// that key is accepted as that server, whichever authority has signed its certificate. Known
-	// must be set before the first connection. If it is nil, no server is known.
+	// Known returns a node's public key in the format of Public, or nil if the node is unknown. The holder of
+	// that key is accepted as that node, whichever authority signed its certificate. Known must be set before
+	// the first connection. If it is nil, no node is known.
 	Known func(placement.NodeID) []byte
 }
 
@@ -44,31 +44,30 @@ func NewIdentity(key Key, cert, authority []byte) (*Identity, error) {
 	if id.name, err = NameOf([]*x509.Certificate{leaf}); err != nil {
 		return nil, err
 	}
-	// The other side decides whether the certificate is valid at this moment. So an expired one can
-	// still be loaded, and renewed.
-	if err := leaf.CheckSignatureFrom(ca); err != nil && generation(leaf.Issuer) >= Generation(ca) { // else it has followed: see Store
-		return nil, fmt.Errorf("pki: certificate of another authority: %w", err)
+	// Validity dates are checked only by the peer, so that an expired certificate can be loaded and renewed.
+	// a certificate from an older authority is allowed; see Store
+	if err := leaf.CheckSignatureFrom(ca); err != nil && generation(leaf.Issuer) >= Generation(ca) {
+		return nil, fmt.Errorf("pki: the certificate was signed by another authority: %w", err)
 	}
 	if of, err := nameOf(ca); err != nil || of != (Name{Cluster: id.name.Cluster}) {
-		return nil, fmt.Errorf("%w: the authority is not of cluster %x", ErrOther, id.name.Cluster)
+		return nil, fmt.Errorf("%w: the authority does not belong to cluster %x", ErrOther, id.name.Cluster)
 	}
 	return id, id.use(key.key, leaf)
 }
 
-// use makes leaf the certificate that is shown to peers from this moment.
+// use makes leaf the certificate that is presented to peers.
 func (id *Identity) use(key *ecdsa.PrivateKey, leaf *x509.Certificate) error {
 	if !key.PublicKey.Equal(leaf.PublicKey) {
-		return errors.New("pki: the key is not that of the certificate")
+		return errors.New("pki: the key does not match the certificate")
 	}
 	id.current.Store(&tls.Certificate{Certificate: [][]byte{leaf.Raw, id.authority.Load().Raw}, PrivateKey: key, Leaf: leaf})
 	return nil
 }
 
-// Issue creates the identity of a server with a new key. It is used for the authority's own
-// server, and for renewal on a server that has the authority's key.
+// Issue creates a node's identity with a new key, on a node that holds the authority's key.
 func (a *Authority) Issue(name Name, now time.Time) (*Identity, error) {
 	if name.Cluster != a.Cluster() || name.Node == 0 {
-		return nil, fmt.Errorf("%w: %v is not of cluster %x", ErrOther, name, a.Cluster())
+		return nil, fmt.Errorf("%w: %v does not belong to cluster %x", ErrOther, name, a.Cluster())
 	}
 	key, err := NewKey()
 	if err != nil {
@@ -85,11 +84,11 @@ func (a *Authority) issue(key Key, name Name, now time.Time) (*Identity, error) 
 	return NewIdentity(key, certPEM(leaf), a.CertPEM())
 }
 
-// Reissue gives an identity a new certificate, signed by this authority, for its present key, by
-// which the other servers know it. Connections made afterwards use the new certificate.
+// Reissue gives an identity a new certificate signed by this authority. It keeps the identity's key, by which
+// the other nodes know it. Later connections use the new certificate.
 func (a *Authority) Reissue(id *Identity, now time.Time) error {
 	if id.name.Cluster != a.Cluster() {
-		return fmt.Errorf("%w: %v is not of cluster %x", ErrOther, id.name, a.Cluster())
+		return fmt.Errorf("%w: %v does not belong to cluster %x", ErrOther, id.name, a.Cluster())
 	}
 	newer, err := a.issue(Key{id.current.Load().PrivateKey.(*ecdsa.PrivateKey)}, id.name, now)
 	if err != nil {
@@ -103,22 +102,21 @@ func (a *Authority) Reissue(id *Identity, now time.Time) error {
 	return nil
 }
 
-// Name returns the server that the identity belongs to.
+// Name returns the node that the identity belongs to.
 func (id *Identity) Name() Name { return id.name }
 
-// AuthorityPEM returns the certificate of the authority that the server trusts.
+// AuthorityPEM returns Authority as PEM.
 func (id *Identity) AuthorityPEM() []byte { return certPEM(id.authority.Load()) }
 
-// Authority returns that certificate.
+// Authority returns the certificate of the authority that the node trusts.
 func (id *Identity) Authority() *x509.Certificate { return id.authority.Load() }
 
 // NotAfter returns when the certificate expires.
 func (id *Identity) NotAfter() time.Time { return id.current.Load().Leaf.NotAfter }
 
-// Due returns how long after now the certificate should be renewed: when a third of its life is
-// left. The result is 0 or less if it should be renewed at once. That is also so if the
-// certificate is not valid yet, because the calendar was ahead when it was issued. Peers would
-// refuse such a certificate, and its regular renewal might be years away.
+// Due returns the time until the certificate should be renewed, which is when a third of its lifetime
+// remains. Zero or less means immediately. That includes a certificate that is not yet valid because the
+// clock was ahead when it was issued: peers would refuse it, and its regular renewal might be years away.
 func (id *Identity) Due(now time.Time) time.Duration {
 	leaf := id.current.Load().Leaf
 	if now.Before(leaf.NotBefore) {
@@ -127,9 +125,9 @@ func (id *Identity) Due(now time.Time) time.Duration {
 	return leaf.NotAfter.Add(-leaf.NotAfter.Sub(leaf.NotBefore.Add(clockError)) / 3).Sub(now)
 }
 
-// ServerConfig returns the TLS configuration for accepting connections. protocol is the name
-// (ALPN) of the protocol that needs a certificate of this cluster, and open the name of one that
-// needs none. Other protocols are refused.
+// ServerConfig returns the TLS configuration for accepting connections. protocol is the ALPN name that
+// requires a certificate of this cluster, and open is the ALPN name that requires none. Other protocols are
+// refused.
 func (id *Identity) ServerConfig(protocol, open string) *tls.Config {
 	c := id.config(protocol)
 	c.ClientAuth = tls.RequireAnyClientCert // VerifyConnection verifies
@@ -145,14 +143,13 @@ func (id *Identity) ServerConfig(protocol, open string) *tls.Config {
 	return c
 }
 
-// Certificate returns what the server shows to peers at present: its certificate, the
-// authority's, and the key.
+// Certificate returns the node's current certificate chain and key.
 func (id *Identity) Certificate() *tls.Certificate { return id.current.Load() }
 
-// ClientConfig returns the TLS configuration for connecting to the server called peer.
+// ClientConfig returns the TLS configuration for connecting to peer.
 func (id *Identity) ClientConfig(protocol string, peer Name) *tls.Config {
 	c := id.config(protocol)
-	c.InsecureSkipVerify = true // of host names, which the certificates do not contain: VerifyConnection verifies
+	c.InsecureSkipVerify = true // the certificates have no host names; VerifyConnection verifies them
 	c.VerifyConnection = func(s tls.ConnectionState) error { return id.verify(s, protocol, peer) }
 	return c
 }
@@ -162,8 +159,8 @@ func (id *Identity) config(protocol string) *tls.Config {
 		MinVersion: tls.VersionTLS13, NextProtos: []string{protocol},
 		GetCertificate:       func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return id.current.Load(), nil },
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return id.current.Load(), nil },
-		// Connections live long and carry bulk data. So there is nothing to resume, and no reason to
-		// begin with small records.
+		// Connections are long-lived and carry bulk data, so neither resumption nor small initial records
+		// help.
 		SessionTicketsDisabled: true, DynamicRecordSizingDisabled: true,
 	}
 }
@@ -175,11 +172,12 @@ func negotiated(s tls.ConnectionState, protocol string) error {
 	return nil
 }
 
-// verify accepts a certificate of this cluster if the authority has signed it, or if its key is
-// the one by which the server is known. If want.Server is not 0, the certificate must be that
-// server's. So a server that was down while the authority was replaced is accepted. It learns the
-// new authority from a server that it knows, and then also accepts servers that are new to it. An
-// unknown server with a certificate of a replaced authority is refused.
+// verify accepts a certificate of this cluster if the authority signed it, or if it has the node's known key.
+// If want.Node is not 0, the certificate must belong to that node.
+//
+// A node that was down while the authority was replaced is therefore accepted. It learns the new authority
+// from a node that it knows, and can then accept nodes that it does not know. An unknown node with a
+// certificate from a replaced authority is refused.
 func (id *Identity) verify(s tls.ConnectionState, protocol string, want Name) error {
 	if err := negotiated(s, protocol); err != nil {
 		return err
@@ -204,7 +202,7 @@ func (id *Identity) verify(s tls.ConnectionState, protocol string, want Name) er
 	return verifyChain(leaf, id.authority.Load())
 }
 
-// learn remembers the authority that a known server shows, if it is the latest so far.
+// learn remembers the authority that a known node presents, if it is the newest so far.
 func (id *Identity) learn(chain []*x509.Certificate) {
 	latest := id.authority.Load()
 	if later := id.shown.Load(); later != nil {
@@ -218,12 +216,12 @@ func (id *Identity) learn(chain []*x509.Certificate) {
 	}
 }
 
-// Verify returns an error if the peer of an existing connection would not be accepted any more.
+// Verify returns an error if the peer of an existing connection is no longer trusted.
 func (id *Identity) Verify(s tls.ConnectionState) error {
 	return id.verify(s, s.NegotiatedProtocol, Name{})
 }
 
-// verifyChain checks that authority has signed leaf and that it is valid now.
+// verifyChain checks that leaf is signed by authority and is currently valid.
 func verifyChain(leaf, authority *x509.Certificate) error {
 	roots := x509.NewCertPool()
 	roots.AddCert(authority)
@@ -231,8 +229,8 @@ func verifyChain(leaf, authority *x509.Certificate) error {
 	return err
 }
 
-// JoinConfig returns the TLS configuration for a new server, which has no certificate yet. It
-// trusts the authority whose certificate has this fingerprint, for servers of this cluster.
+// JoinConfig returns the TLS configuration for a new node, which has no certificate yet. It trusts the nodes
+// of this cluster whose authority has the given fingerprint.
 func JoinConfig(protocol string, cluster [16]byte, fingerprint [32]byte) *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13, NextProtos: []string{protocol}, SessionTicketsDisabled: true,

@@ -29,17 +29,17 @@ func keyPEM(k *ecdsa.PrivateKey) ([]byte, error) {
 	return pem.EncodeToMemory(&pem.Block{Type: blockKey, Bytes: der}), nil
 }
 
-// one returns the content of the block in b. There must be only one, and its type must be typ.
-func one(b []byte, typ string) ([]byte, error) {
+// decodeBlock returns the contents of the only PEM block in b, which must have type typ.
+func decodeBlock(b []byte, typ string) ([]byte, error) {
 	block, rest := pem.Decode(b)
 	if block == nil || block.Type != typ || len(bytes.TrimSpace(rest)) > 0 {
-		return nil, fmt.Errorf("pki: not one PEM block %q", typ)
+		return nil, fmt.Errorf("pki: expected exactly one PEM block of type %q", typ)
 	}
 	return block.Bytes, nil
 }
 
 func parseCert(b []byte) (*x509.Certificate, error) {
-	der, err := one(b, blockCert)
+	der, err := decodeBlock(b, blockCert)
 	if err != nil {
 		return nil, err
 	}
@@ -47,7 +47,7 @@ func parseCert(b []byte) (*x509.Certificate, error) {
 }
 
 func parseKey(b []byte) (*ecdsa.PrivateKey, error) {
-	der, err := one(b, blockKey)
+	der, err := decodeBlock(b, blockKey)
 	if err != nil {
 		return nil, err
 	}
@@ -62,7 +62,7 @@ func parseKey(b []byte) (*ecdsa.PrivateKey, error) {
 	return key, nil
 }
 
-// Key is a server's key before it has a certificate.
+// Key is a node's private key before it has a certificate.
 type Key struct{ key *ecdsa.PrivateKey }
 
 // NewKey creates a key.
@@ -71,7 +71,7 @@ func NewKey() (Key, error) {
 	return Key{k}, err
 }
 
-// Request returns the request to be signed, as PEM. It contains nothing secret.
+// Request returns a certificate signing request as PEM. It contains nothing secret.
 func (k Key) Request() ([]byte, error) {
 	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, k.key)
 	if err != nil {

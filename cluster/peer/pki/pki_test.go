@@ -238,7 +238,7 @@ func TestStoreAndLoad(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for name, mode := range map[string]fs.FileMode{fileServer: 0o600, fileAuthority: 0o644, ".": 0o700} {
+	for name, mode := range map[string]fs.FileMode{fileNode: 0o600, fileAuthority: 0o644, ".": 0o700} {
 		info, err := os.Stat(filepath.Join(dir, name))
 		if err != nil || info.Mode().Perm() != mode {
 			t.Errorf("%s: %v, %v", name, info.Mode(), err)
@@ -255,14 +255,14 @@ func TestStoreAndLoad(t *testing.T) {
 	if len(files) != 2 {
 		t.Errorf("left behind: %v", files)
 	}
-	b, _ := os.ReadFile(filepath.Join(dir, fileServer))
+	b, _ := os.ReadFile(filepath.Join(dir, fileNode))
 	for n := 0; n < len(b)-1; n += 16 { // wherever the file is cut off, it is refused and not misread
-		os.WriteFile(filepath.Join(dir, fileServer), b[:n], 0o600)
+		os.WriteFile(filepath.Join(dir, fileNode), b[:n], 0o600)
 		if _, err := Load(dir); err == nil {
 			t.Errorf("cut to %d of %d bytes: loaded", n, len(b))
 		}
 	}
-	os.WriteFile(filepath.Join(dir, fileServer), b, 0o600)
+	os.WriteFile(filepath.Join(dir, fileNode), b, 0o600)
 	os.WriteFile(filepath.Join(dir, fileAuthority), authority(t, cluster).CertPEM(), 0o644)
 	if _, err := Load(dir); err == nil {
 		t.Error("loaded with another authority")

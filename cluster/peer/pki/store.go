@@ -9,35 +9,33 @@ import (
 	"path/filepath"
 )
 
-// The names of the files in a directory.
 const (
 	fileAuthority = "ca.pem"
-	fileServer    = "node.pem"
+	fileNode      = "node.pem"
 )
 
-// Store writes the identity into a directory, which it creates if necessary. The identity is
-// durable on return. A crash before that leaves the previous one.
+// Store durably writes the identity to a directory, which it creates if necessary. A crash during Store
+// leaves the previous identity.
 func (id *Identity) Store(dir string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
 	current := id.current.Load()
-	key, err := keyPEM(current.PrivateKey.(*ecdsa.PrivateKey)) // use has stored one of this type
+	key, err := keyPEM(current.PrivateKey.(*ecdsa.PrivateKey)) // Identity.use stores only this type
 	if err != nil {
 		return err
 	}
-	// After a crash between the two writes, the certificate may be signed by the authority that this
-	// one replaced. Load accepts that, because a server that has the agreed state gets a new
-	// certificate with it.
+	// A crash between the two writes may leave a certificate signed by the previous authority. Load accepts
+	// that, because a node that has the cluster state can issue itself a new certificate.
 	if err := replace(filepath.Join(dir, fileAuthority), id.AuthorityPEM(), 0o644); err != nil {
 		return err
 	}
-	return replace(filepath.Join(dir, fileServer), append(certPEM(current.Leaf), key...), 0o600)
+	return replace(filepath.Join(dir, fileNode), append(certPEM(current.Leaf), key...), 0o600)
 }
 
 // Load reads what Store wrote. The error is fs.ErrNotExist if nothing was stored.
 func Load(dir string) (*Identity, error) {
-	server, err := os.ReadFile(filepath.Join(dir, fileServer))
+	node, err := os.ReadFile(filepath.Join(dir, fileNode))
 	if err != nil {
 		return nil, err
 	}
@@ -45,27 +43,27 @@ func Load(dir string) (*Identity, error) {
 	if err != nil {
 		return nil, err
 	}
-	cert, rest := pem.Decode(server)
+	cert, rest := pem.Decode(node)
 	if cert == nil {
-		return nil, fmt.Errorf("pki: %s: no certificate", filepath.Join(dir, fileServer))
+		return nil, fmt.Errorf("pki: %s: no certificate", filepath.Join(dir, fileNode))
 	}
 	key, err := parseKey(rest)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, fileServer), err)
+		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, fileNode), err)
 	}
 	if ca, err := parseCert(authority); err != nil {
 		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, fileAuthority), err)
-	} else if err := ca.CheckSignatureFrom(ca); err != nil { // the other cases compare the whole certificate
-		return nil, fmt.Errorf("%s: its signature: %w", filepath.Join(dir, fileAuthority), err)
+	} else if err := ca.CheckSignatureFrom(ca); err != nil { // other damage is detected by comparing the whole certificate
+		return nil, fmt.Errorf("%s: invalid signature: %w", filepath.Join(dir, fileAuthority), err)
 	}
 	id, err := NewIdentity(Key{key}, pem.EncodeToMemory(cert), authority)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, fileServer), err)
+		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, fileNode), err)
 	}
 	return id, nil
 }
 
-// replace writes a file durably, and as a whole or not at all.
+// replace writes a file durably and atomically.
 func replace(name string, content []byte, mode fs.FileMode) error {
 	f, err := os.OpenFile(name+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, mode)
 	if err != nil {
@@ -73,7 +71,7 @@ func replace(name string, content []byte, mode fs.FileMode) error {
 	}
 	_, err = f.Write(content)
 	if err == nil {
-		err = f.Chmod(mode) // whatever the umask is
+		err = f.Chmod(mode) // override the umask
 	}
 	if err == nil {
 		err = f.Sync()

@@ -10,8 +10,8 @@ import (
 	"fmt"
 )
 
-// Secrets for one server are encrypted with the key by which the server is known: HPKE (RFC
-// 9180), DHKEM(P-256, HKDF-SHA256), HKDF-SHA256, AES-256-GCM.
+// A secret for one node is encrypted with that node's public key, using HPKE (RFC 9180) with DHKEM(P-256,
+// HKDF-SHA256), HKDF-SHA256 and AES-256-GCM.
 
 func publicOf(c *x509.Certificate) []byte {
 	public, ok := c.PublicKey.(*ecdsa.PublicKey)
@@ -26,10 +26,9 @@ func publicOf(c *x509.Certificate) []byte {
 // same when certificates are renewed.
 func (id *Identity) Public() []byte { return publicOf(id.current.Load().Leaf) }
 
-// PublicOfRequest returns the key that Public will return for the server that made a request
-// (PEM).
+// PublicOfRequest returns the public key in a certificate request (PEM), in the format of Public.
 func PublicOfRequest(request []byte) ([]byte, error) {
-	der, err := one(request, blockRequest)
+	der, err := decodeBlock(request, blockRequest)
 	if err != nil {
 		return nil, err
 	}
@@ -40,8 +39,7 @@ func PublicOfRequest(request []byte) ([]byte, error) {
 	return publicOf(&x509.Certificate{PublicKey: r.PublicKey}), nil
 }
 
-// Wrap encrypts a secret for the server with this public key. Unwrap must be called with the same
-// purpose.
+// Wrap encrypts a secret for the node with this public key. Unwrap must be called with the same purpose.
 func Wrap(public, secret []byte, purpose string) ([]byte, error) {
 	key, err := ecdh.P256().NewPublicKey(public)
 	if err != nil {
@@ -54,7 +52,7 @@ func Wrap(public, secret []byte, purpose string) ([]byte, error) {
 	return hpke.Seal(to, hpke.HKDFSHA256(), hpke.AES256GCM(), []byte(purpose), secret)
 }
 
-// Unwrap decrypts what Wrap made for this identity.
+// Unwrap decrypts a secret that Wrap encrypted for this identity.
 func (id *Identity) Unwrap(wrapped []byte, purpose string) ([]byte, error) {
 	key, ok := id.current.Load().PrivateKey.(*ecdsa.PrivateKey)
 	if !ok {
