@@ -167,7 +167,7 @@ func newGMap(id uint32, scheme Scheme, ring []NodeID, links int) *GMap {
 func checkRing(id uint32, scheme Scheme, nodes []Place, limit int) error {
 	switch n := len(nodes); {
 	case id == 0:
-		return fmt.Errorf("%w: the gmap number must not be 0", ErrInvalidGMap)
+		return fmt.Errorf("%w: a gmap cannot have the number 0", ErrInvalidGMap)
 	case scheme.Copies() == 0:
 		return fmt.Errorf("%w: gmap %d uses unknown %v", ErrInvalidGMap, id, scheme)
 	case scheme.Seals() && n < scheme.Width():
@@ -181,7 +181,7 @@ func checkRing(id uint32, scheme Scheme, nodes []Place, limit int) error {
 	}
 	for i, p := range nodes {
 		if p.Server == 0 {
-			return fmt.Errorf("%w: gmap %d contains the invalid node number 0", ErrInvalidGMap, id)
+			return fmt.Errorf("%w: gmap %d contains node 0, which is invalid", ErrInvalidGMap, id)
 		}
 		if slices.ContainsFunc(nodes[:i], func(q Place) bool { return q.Server == p.Server }) {
 			return fmt.Errorf("%w: gmap %d contains node %d twice", ErrInvalidGMap, id, p.Server)
