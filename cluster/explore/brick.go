@@ -5,28 +5,27 @@ import (
 	"petal/placement"
 )
 
-// brick models what the link needs of one disk: a journal that becomes durable
-// record by record, home blocks, marks, missing blocks, and the index of R11.
-// Blocks hold the number of the write they come from; zero is empty.
+// brick models the parts of a brick that a link uses: a journal that becomes durable record by record,
+// destaged blocks, marks, missing blocks, and the index of R11. A block's value is the number of the write
+// that produced it, or 0 if it is empty.
 type brick struct {
-	recs    [maxRecs]rec // the journal, in order of appending
-	nrecs   uint8
-	todo    [maxTodo]todo // what is not durable yet; within a class in order
-	ntodo   uint8
-	home    [maxBlocks]uint8         // destaged
-	last    [maxBlocks]stamp         // per bucket: known to be committed, durably
-	gone    [maxBlocks]stamp         // per bucket: the journal has no record up to here
-	floor   [maxBlocks]stamp         // per bucket: the index knows every record above it
-	index   [maxWrites]indexed       // by write
-	missing uint8                    // blocks; as reads see it
-	missed  uint8                    // durable
-	both    uint8                    // records up to this version may not name all who are out of sync now, durable
-	marks   [maxMembers]uint8        // blocks that a member lacks, durable (but for what recs say)
-	past    [maxBlocks]commitHistory // per bucket: its committed records (but for those in recs)
+	recs        [maxRecs]rec // the journal, in append order
+	nrecs       uint8
+	todo        [maxTodo]todo // pending updates; those of one class become durable in order
+	ntodo       uint8
+	destaged    [maxBlocks]uint8         // destaged block values
+	last        [maxBlocks]stamp         // per bucket: last stamp durably known to be committed
+	gone        [maxBlocks]stamp         // per bucket: records up to this stamp have left the journal
+	floor       [maxBlocks]stamp         // per bucket: the index has every record after this stamp
+	index       [maxWrites]indexed       // by write
+	missing     uint8                    // missing blocks, as seen by reads
+	missed      uint8                    // missing blocks, as stored durably
+	resyncBound uint8                    // durable; records up to this ver may omit members that are out of sync
+	marks       [maxMembers]uint8        // durable marks for each member, not including those in recs
+	past        [maxBlocks]commitHistory // per bucket: committed records, not including those in recs
 }
 
-// commitHistory is the history of a bucket: by ver the number of the last record that was
-// committed.
+// commitHistory holds the number of the last committed record of a bucket for each ver.
 type commitHistory [maxVers]uint8
 
 func (p *commitHistory) add(s stamp) { p[s.ver] = max(p[s.ver], s.seq) }
@@ -37,7 +36,7 @@ func (p *commitHistory) join(q *commitHistory) {
 	}
 }
 
-// common is the greatest stamp of the history that is not after s.
+// common returns the highest stamp in the history that is not after s.
 func (p *commitHistory) common(s stamp) stamp {
 	for v := int(s.ver); v > 0; v-- {
 		switch seq := p[v]; {
@@ -50,7 +49,7 @@ func (p *commitHistory) common(s stamp) stamp {
 	return stamp{}
 }
 
-// history is all that was ever committed of a bucket.
+// history returns the full commit history of a bucket.
 func (d *brick) history(bucket uint8) commitHistory {
 	p := d.past[bucket]
 	for _, r := range d.recs[:d.nrecs] {
@@ -63,15 +62,15 @@ func (d *brick) history(bucket uint8) commitHistory {
 
 // rec is a record in the journal.
 type rec struct {
-	stamp     stamp // of the record, or of the sync point
-	write     uint8 // id
-	val       uint8 // what the block holds after it: id+1 of the write or, recovered from home, of a later one
+	stamp     stamp
+	write     uint8 // ID of the write
+	val       uint8 // resulting block value: ID+1 of this write or, if recovered from destaged data, of a later one
 	bucket    uint8
 	block     uint8
 	excluded  placement.Members
 	durable   bool
 	committed bool // volatile
-	after     bool // appended after the block went missing last: its commit clears that
+	after     bool // appended after the block last became missing, so its commit makes the block present
 }
 
 type indexed struct {
@@ -83,18 +82,18 @@ type indexed struct {
 type todoKind uint8
 
 const (
-	todoRecord todoKind = iota + 1 // a record
-	todoMark                       // EffectMark
-	todoVoid                       // EffectDiscard
-	todoMiss                       // EffectStoreSyncPoint
-	todoSeal                       // EffectFinishSyncPoint
-	todoHand                       // marks that came with EffectStoreSyncPoint
-	todoDrop                       // EffectDropMarks
+	todoRecord   todoKind = iota + 1 // a journal record
+	todoMark                         // EffectMark
+	todoDiscard                      // EffectDiscard
+	todoMiss                         // EffectStoreSyncPoint
+	todoFinish                       // EffectFinishSyncPoint
+	todoHandover                     // marks that came with EffectStoreSyncPoint
+	todoDrop                         // EffectDropMarks
 )
 
 type todo struct {
 	kind    todoKind
-	stamp   stamp // of the record, or of the cut
+	stamp   stamp // stamp of the record or sync point
 	bucket  uint8
 	blocks  uint8
 	members placement.Members
@@ -119,8 +118,7 @@ func (d *brick) later(t todo) { d.todo[d.ntodo] = t; d.ntodo++ }
 
 func (d *brick) room() bool { return d.nrecs < maxRecs && d.ntodo+4 <= maxTodo }
 
-// class is a kind of things that become durable in order; between classes there
-// is none.
+// class groups the updates that become durable in order. There is no order between classes.
 type class uint8
 
 const (
@@ -133,13 +131,13 @@ func (k todoKind) class() class {
 	switch k {
 	case todoRecord:
 		return records
-	case todoVoid:
+	case todoDiscard:
 		return voids
 	}
 	return rest
 }
 
-// next returns the first thing to do of a class; -1 if there is none.
+// next returns the index of the first pending update of a class, or -1.
 func (d *brick) next(c class) int {
 	for i := range d.todo[:d.ntodo] {
 		if d.todo[i].kind.class() == c {
@@ -155,7 +153,7 @@ func (d *brick) did(i int) {
 	d.todo[d.ntodo] = todo{}
 }
 
-// append takes a record: not durable yet.
+// append adds a record that is not durable yet.
 func (d *brick) append(r rec) {
 	r.after = true
 	d.recs[d.nrecs] = r
@@ -164,8 +162,8 @@ func (d *brick) append(r rec) {
 	d.later(todo{kind: todoRecord, stamp: r.stamp, bucket: r.bucket})
 }
 
-// miss makes blocks missing to reads, at once; the caller says when that is
-// durable. What was appended before does not make them good.
+// miss immediately makes blocks missing for reads; the caller queues the durable update. Records appended
+// earlier do not make the blocks present again.
 func (d *brick) miss(blocks uint8) {
 	d.missing |= blocks
 	for i := range d.recs[:d.nrecs] {
@@ -187,7 +185,7 @@ func (d *brick) commit(bucket uint8, s stamp) bool {
 	return true
 }
 
-// inDoubt is the conflict of R4.
+// inDoubt reports whether a block has an uncommitted record (R4).
 func (d *brick) inDoubt(block uint8) bool {
 	for _, r := range d.recs[:d.nrecs] {
 		if r.block == block && !r.committed {
@@ -197,9 +195,9 @@ func (d *brick) inDoubt(block uint8) bool {
 	return false
 }
 
-// value is what a read of a block returns that is not missing.
+// value returns the result of reading a block that is not missing.
 func (d *brick) value(block uint8) uint8 {
-	v := d.home[block]
+	v := d.destaged[block]
 	for _, r := range d.recs[:d.nrecs] {
 		if r.block == block && r.committed && r.after {
 			v = r.val
@@ -208,7 +206,7 @@ func (d *brick) value(block uint8) uint8 {
 	return v
 }
 
-// prepared is what a read returns that shows records in doubt (M5).
+// prepared is like value, but includes records in doubt (M5).
 func (d *brick) prepared(block uint8) uint8 {
 	v := d.value(block)
 	for _, r := range d.recs[:d.nrecs] {
@@ -219,7 +217,7 @@ func (d *brick) prepared(block uint8) uint8 {
 	return v
 }
 
-// destage moves all that is committed home; false if there was nothing.
+// destage destages all committed records and reports whether there were any.
 func (d *brick) destage() bool {
 	some := false
 	for i := 0; i < int(d.nrecs); {
@@ -230,7 +228,7 @@ func (d *brick) destage() bool {
 		}
 		some = true
 		if r.after {
-			d.home[r.block] = r.val
+			d.destaged[r.block] = r.val
 			d.missed &^= 1 << r.block
 		}
 		if d.last[r.bucket].before(r.stamp) {
@@ -255,12 +253,12 @@ func (d *brick) fill(block, val uint8) {
 	if d.missing>>block&1 == 0 {
 		return
 	}
-	d.home[block] = val
+	d.destaged[block] = val
 	d.missing &^= 1 << block
 	d.missed &^= 1 << block
 }
 
-// dropping reports whether a drop of marks is still to be done.
+// dropping reports whether an EffectDropMarks is still pending.
 func (d *brick) dropping(e *link.Effect) bool {
 	for _, t := range d.todo[:d.ntodo] {
 		if t.kind == todoDrop && t.members.Has(e.Member) && t.stamp.ver == uint8(e.Ver) {
@@ -270,7 +268,7 @@ func (d *brick) dropping(e *link.Effect) bool {
 	return false
 }
 
-// lacking are the blocks that would be missing after a crash.
+// lacking returns the blocks that would be missing after a crash.
 func (d *brick) lacking() uint8 {
 	b := d.missed
 	for _, r := range d.recs[:d.nrecs] {
@@ -281,7 +279,7 @@ func (d *brick) lacking() uint8 {
 	return b
 }
 
-// lacks are the marks for a member.
+// lacks returns the blocks that are marked for a member.
 func (d *brick) lacks(m placement.Member) uint8 {
 	b := d.marks[m]
 	for _, r := range d.recs[:d.nrecs] {
@@ -292,8 +290,8 @@ func (d *brick) lacks(m placement.Member) uint8 {
 	return b
 }
 
-// dropMarks forgets the marks for a member that were made under a lower ver. The
-// machine makes no others before it has heard that it is done.
+// dropMarks deletes the marks for a member that were made before ver. The machine creates no new marks until
+// it is notified of the deletion.
 func (d *brick) dropMarks(m placement.Member, ver uint8) {
 	d.marks[m] = 0
 	for i := range d.recs[:d.nrecs] {
@@ -303,7 +301,7 @@ func (d *brick) dropMarks(m placement.Member, ver uint8) {
 	}
 }
 
-// crash keeps what is durable. The index is what the journal says.
+// crash discards all volatile state and rebuilds the index from the journal.
 func (d *brick) crash() {
 	for i := 0; i < int(d.nrecs); {
 		if !d.recs[i].durable {
@@ -318,8 +316,8 @@ func (d *brick) crash() {
 	d.reindex()
 }
 
-// rot loses the last record of the journal; false if there is none.
-func (d *brick) rot() bool {
+// corrupt drops the last record of the journal, and reports whether there was one.
+func (d *brick) corrupt() bool {
 	if d.nrecs == 0 {
 		return false
 	}

@@ -5,7 +5,7 @@ import (
 	"petal/placement"
 )
 
-// codec writes or reads a world, byte by byte: one description for both ways.
+// codec encodes or decodes a world. The same code describes both directions.
 type codec struct {
 	b    []byte
 	read bool
@@ -51,7 +51,7 @@ func (c *codec) stamp(ps ...*stamp) {
 }
 
 func (c *codec) world(w *world, k *Case) {
-	c.u8(&w.nlog, &w.rejoin.member, &w.rejoin.ver, &w.bar, &w.rotten)
+	c.u8(&w.nlog, &w.rejoin.member, &w.rejoin.ver, &w.bar, &w.corrupted)
 	if k.moves() {
 		c.set(&w.filling, &w.coming)
 	}
@@ -72,9 +72,9 @@ func (c *codec) world(w *world, k *Case) {
 		}
 	}
 	u := &w.used
-	c.u8(&u.Reads, &u.Crashes, &u.Cuts, &u.Rots, &u.Fences, &u.Aborts, &u.Fetches, &u.Lapses, &u.Adds, &u.Deaths)
+	c.u8(&u.Reads, &u.Crashes, &u.Disconnects, &u.Corruptions, &u.Fences, &u.Aborts, &u.Fetches, &u.Lapses, &u.Adds, &u.Deaths)
 	for i := range k.Members {
-		c.server(&w.srv[i], k)
+		c.node(&w.nodes[i], k)
 		for j := range k.Members {
 			c.queue(&w.q[i][j])
 		}
@@ -86,7 +86,7 @@ func (c *codec) world(w *world, k *Case) {
 	}
 }
 
-func (c *codec) server(s *server, k *Case) {
+func (c *codec) node(s *node, k *Case) {
 	c.bits(&s.up, &s.dead, &s.leased, &s.raft, &s.vv, &s.fetch.on, &s.syncPoints[0].on, &s.syncPoints[1].on)
 	c.u8(&s.applied, &s.fenced, &s.slot)
 	for i := range s.syncPoints {
@@ -98,9 +98,9 @@ func (c *codec) server(s *server, k *Case) {
 	if s.fetch.on {
 		c.u8(&s.fetch.block, &s.fetch.val, &s.fetch.ver)
 	}
-	d := &s.disk
+	d := &s.brick
 	if k.trusts() {
-		c.u8(&d.both, &s.trust.both, &s.trust.session)
+		c.u8(&d.resyncBound, &s.trust.bound, &s.trust.session)
 	}
 	c.u8(&d.nrecs, &d.ntodo, &d.missing, &d.missed)
 	for i := range d.recs[:d.nrecs] {
@@ -117,7 +117,7 @@ func (c *codec) server(s *server, k *Case) {
 		c.set(&t.members)
 	}
 	for i := range k.Blocks {
-		c.u8(&d.home[i])
+		c.u8(&d.destaged[i])
 		c.stamp(&d.last[i], &d.gone[i], &d.floor[i])
 		c.past(&d.past[i])
 	}

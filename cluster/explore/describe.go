@@ -9,19 +9,19 @@ import (
 
 var moveFormats = [...]string{
 	mvAdmit: "%[2]s admits W%[4]d", mvSync: "%[2]s makes durable ",
-	mvDestage: "%[2]s destages", mvRead: "read of block %[5]d at %[2]s", mvGrant: "%[2]s gets a lease", mvExpire: "%[2]s's lease ends",
-	mvApply: "%[2]s applies", mvLeap: "%[2]s applies all up to now", mvCrash: "%[2]s crashes",
-	mvRot: "%[2]s crashes, its last record rots", mvRestart: "%[2]s restarts",
+	mvDestage: "%[2]s destages", mvRead: "%[2]s reads block %[5]d", mvGrant: "%[2]s gets a lease", mvExpire: "%[2]s's lease ends",
+	mvApply: "%[2]s applies", mvLeap: "%[2]s applies the whole log", mvCrash: "%[2]s crashes",
+	mvCorrupt: "%[2]s crashes and loses its last record", mvRestart: "%[2]s restarts",
 	mvDeliver: "%[2]s to %[3]s", mvDisconnect: "%[2]s and %[3]s lose their connection", mvConnect: "%[2]s and %[3]s connect",
-	mvCutRaft:  "%[2]s is cut from raft",
-	mvHealRaft: "%[2]s sees raft again", mvExclude: "raft excludes %[2]s", mvFence: "raft fences %[2]s", mvRejoined: "raft takes %[2]s in",
-	mvTell: "%[2]s tells what is committed", mvAbort: "%[2]s gives up the join", mvSendSyncPoint: "%[2]s sends the sync point of bucket %[5]d",
-	mvFetch: "%[2]s fetches block %[6]d from %[3]s", mvFill: "%[2]s fills it in", mvPreempt: "raft preempts the nexus of W1",
+	mvPartition: "%[2]s is partitioned from raft",
+	mvHealRaft:  "%[2]s reaches raft again", mvExclude: "raft excludes %[2]s", mvFence: "raft fences %[2]s", mvRejoined: "raft lets %[2]s rejoin",
+	mvAnnounce: "%[2]s announces its commits", mvAbort: "%[2]s aborts the join", mvSendSyncPoint: "%[2]s sends the sync point of bucket %[5]d",
+	mvFetch: "%[2]s fetches block %[6]d from %[3]s", mvFill: "%[2]s stores the fetched block", mvPreempt: "raft preempts the nexus of W1",
 	mvAnswer: "the preemption is answered",
-	mvAdd:    "raft adds %[2]s", mvDrop: "raft drops %[2]s", mvFilled: "%[2]s has all", mvDie: "%[2]s is lost permanently",
+	mvAdd:    "raft adds %[2]s", mvDrop: "raft drops %[2]s", mvFilled: "%[2]s has all data", mvDie: "%[2]s is lost permanently",
 }
 
-// describe says in words what the move is in s, before it is made.
+// describe returns a description of a move that is about to be made in s.
 func (s *state) describe(mv move) string {
 	text := fmt.Sprintf(moveFormats[mv.kind]+"\x00", mv.a+1, nodeName(mv.a), nodeName(mv.b), mv.c+1, mv.b, mv.c)
 	for i := range text {
@@ -35,11 +35,11 @@ func (s *state) describe(mv move) string {
 	case mvDeliver:
 		text += ": " + w.q[mv.a][mv.b].m[0].String()
 	case mvSync:
-		text += [...]string{"a record", "a void", "a mark"}[mv.b]
+		text += [...]string{"a record", "a discard", "a mark"}[mv.b]
 	case mvRead:
-		text += fmt.Sprintf(" -> %d", w.srv[mv.a].disk.value(mv.b))
+		text += fmt.Sprintf(" -> %d", w.nodes[mv.a].brick.value(mv.b))
 	case mvApply:
-		e := w.log[w.srv[mv.a].applied]
+		e := w.log[w.nodes[mv.a].applied]
 		switch e.kind {
 		case entryConfig:
 			text += " " + e.String()
@@ -54,7 +54,7 @@ func (s *state) describe(mv move) string {
 
 func nodeName(x uint8) string { return string(rune('A' + x)) }
 
-// String names the nodes by slot: in sync, (out of sync), [blank], and the head.
+// String lists the nodes by slot, as A if in sync, (A) if out of sync and [A] if blank, followed by the head.
 func (e *entry) String() string {
 	t := ""
 	for i, who := range e.who {

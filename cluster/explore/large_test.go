@@ -6,25 +6,25 @@ import (
 	"time"
 )
 
-// largeCases take minutes and gigabytes: for make soak.
+// largeCases need minutes and gigabytes, so only make soak runs them.
 var largeCases = []Case{
 	{Name: "crashes", Members: 2, Blocks: oneBlock, Writes: twoWrites, MaxVer: 5, Max: Budget{Reads: 2, Crashes: 2}},
-	{Name: "crash-lapse", Members: 2, Blocks: oneBlock, Writes: twoWrites, MaxVer: 4, Max: Budget{Reads: 2, Crashes: 1, Lapses: 1, Cuts: 1}},
+	{Name: "crash-lapse", Members: 2, Blocks: oneBlock, Writes: twoWrites, MaxVer: 4, Max: Budget{Reads: 2, Crashes: 1, Lapses: 1, Disconnects: 1}},
 	{Name: "lapses", Members: 2, Blocks: oneBlock, Writes: oneWrite, MaxVer: 4, Max: Budget{Reads: 2, Lapses: 3}},
 	{Name: "barrier-lapse", Members: 2, Blocks: oneBlock, Writes: oneWrite, MaxVer: 3, Barrier: true, Max: Budget{Reads: 1, Crashes: 1, Lapses: 1}},
-	{Name: "rot", Members: 2, Blocks: oneBlock, Writes: twoWrites, MaxVer: 4, Destage: true, Max: Budget{Reads: 2, Crashes: 1, Rots: 1}},
-	{Name: "fences", Members: 2, Blocks: oneBlock, Writes: twoWrites, MaxVer: 5, Max: Budget{Reads: 2, Cuts: 1, Fences: 2}},
+	{Name: "rot", Members: 2, Blocks: oneBlock, Writes: twoWrites, MaxVer: 4, Destage: true, Max: Budget{Reads: 2, Crashes: 1, Corruptions: 1}},
+	{Name: "fences", Members: 2, Blocks: oneBlock, Writes: twoWrites, MaxVer: 5, Max: Budget{Reads: 2, Disconnects: 1, Fences: 2}},
 	{Name: "rejoin", Members: 2, Blocks: []uint8{0, 0}, Writes: []uint8{0, 1, 0}, MaxVer: 7, Start: Degraded, Max: Budget{Reads: 2, Crashes: 2, Fetches: 1}},
 	{Name: "rejoin-rot", Members: 2, Blocks: []uint8{0, 0}, Writes: []uint8{0, 1}, MaxVer: 7, Destage: true, Start: Degraded,
-		Max: Budget{Reads: 2, Crashes: 2, Rots: 1}},
+		Max: Budget{Reads: 2, Crashes: 2, Corruptions: 1}},
 	{Name: "rejoin-buckets", Members: 2, Blocks: []uint8{0, 1}, Writes: []uint8{0, 1, 1}, MaxVer: 6, Start: Degraded,
-		Max: Budget{Reads: 1, Crashes: 1, Cuts: 1, Aborts: 1}},
+		Max: Budget{Reads: 1, Crashes: 1, Disconnects: 1, Aborts: 1}},
 	{Name: "joined", Members: 2, Blocks: []uint8{0, 0}, Writes: []uint8{0, 1}, MaxVer: 8, Destage: true, Start: Joined,
 		Max: Budget{Reads: 1, Crashes: 2, Fetches: 1, Fences: 1}},
 	{Name: "source-down", Members: 2, Blocks: []uint8{0, 0}, Writes: []uint8{0, 1}, MaxVer: 9, Start: SourceDown,
 		Max: Budget{Reads: 2, Crashes: 2, Fetches: 1}},
 	{Name: "head-with-tail", Members: 2, Blocks: []uint8{0, 0}, Writes: []uint8{0, 1, 0}, MaxVer: 8, Start: HeadWithTail,
-		Max: Budget{Reads: 2, Crashes: 2, Cuts: 1}},
+		Max: Budget{Reads: 2, Crashes: 2, Disconnects: 1}},
 	{Name: "three-crash", Members: 3, Blocks: oneBlock, Writes: oneWrite, MaxVer: 3, Max: Budget{Reads: 2, Crashes: 1}},
 	{Name: "three-rejoin", Members: 3, Blocks: []uint8{0, 0}, Writes: []uint8{0, 1}, MaxVer: 5, Start: Degraded, Max: Budget{Reads: 1, Crashes: 1}},
 	{Name: "three-source-down", Members: 3, Blocks: []uint8{0, 0}, Writes: []uint8{0, 1}, MaxVer: 10, Start: SourceDownOfThree,
@@ -36,10 +36,10 @@ var largeCases = []Case{
 		Max: Budget{Reads: 2, Fetches: 1}},
 
 	{Name: "move", Members: 2, Copies: 1, Blocks: oneBlock, Writes: twoWrites, MaxVer: 7, Leaves: []uint8{0, 1},
-		Max: Budget{Reads: 2, Adds: 2, Crashes: 1, Cuts: 1, Fetches: 2}},
+		Max: Budget{Reads: 2, Adds: 2, Crashes: 1, Disconnects: 1, Fetches: 2}},
 	{Name: "move-dirty", Members: 2, Copies: 1, Blocks: []uint8{0, 0}, Writes: twoWrites, MaxVer: 9, Start: Added, Leaves: []uint8{0, 1},
 		Broken: KeepData, Max: Budget{Reads: 1, Adds: 2, Crashes: 2, Fetches: 2}},
-	{Name: "added", Members: 3, Copies: 2, Blocks: oneBlock, Writes: twoWrites, MaxVer: 5, Start: Added, Max: Budget{Reads: 1, Crashes: 1, Cuts: 1}},
+	{Name: "added", Members: 3, Copies: 2, Blocks: oneBlock, Writes: twoWrites, MaxVer: 5, Start: Added, Max: Budget{Reads: 1, Crashes: 1, Disconnects: 1}},
 	{Name: "arrived", Members: 3, Copies: 2, Blocks: oneBlock, Writes: twoWrites, MaxVer: 6, Start: Arrived, Leaves: []uint8{0},
 		Max: Budget{Reads: 1, Crashes: 1, Fetches: 2}},
 	{Name: "dropped", Members: 3, Copies: 2, Blocks: oneBlock, Writes: twoWrites, MaxVer: 6, Start: Filled, Leaves: []uint8{0, 1},
@@ -52,12 +52,11 @@ var largeCases = []Case{
 		Max: Budget{Reads: 1, Crashes: 1}},
 }
 
-// largeStates bounds a large case: about 60 bytes a state stay, and the states
-// of two depths are kept whole.
+// largeStates limits a large search. It keeps about 60 bytes for each state, plus the full states of two
+// depths.
 const largeStates = 20_000_000
 
-// TestLarge searches further than there is time for in go test. A case that is
-// too large is searched as far as largeStates go.
+// TestLarge searches the largeCases, each up to largeStates states.
 func TestLarge(t *testing.T) {
 	if os.Getenv("PETAL_SOAK") == "" {
 		t.Skip("PETAL_SOAK is not set: minutes and gigabytes")

@@ -5,12 +5,11 @@ import (
 	"petal/placement"
 )
 
-// place gives a node the place in the link that it has by a new configuration, and
-// tells its machine who the others are, before it tells the configuration. Who has
-// no place any more, or another one, or has become blank, throws away what it has; its
-// machine ends.
+// place moves a node to its slot in a new configuration, and reports the new peers to its machine before the
+// machine receives that configuration. A node that has left, changed slots or become blank gets a new
+// machine, or none. A node that has left or become blank also discards its data.
 func (s *state) place(x int, old, now *entry) {
-	v := &s.w.srv[x]
+	v := &s.w.nodes[x]
 	slot, member := now.slot(x)
 	before, was := old.slot(x)
 	begins := !was || !member || before != slot || now.blank.Has(slot) && !old.blank.Has(slot)
@@ -42,9 +41,9 @@ func (s *state) place(x int, old, now *entry) {
 	}
 }
 
-// startMachine makes a machine of what the brick has.
+// startMachine creates a machine from the brick's contents.
 func (s *state) startMachine(x int, slot placement.Member) {
-	s.w.srv[x].slot = uint8(slot) + 1
+	s.w.nodes[x].slot = uint8(slot) + 1
 	s.m[x] = s.machine(int(slot))
 	s.made[x][slot] = s.m[x]
 	for b := range s.k.Blocks {
@@ -53,37 +52,37 @@ func (s *state) startMachine(x int, slot placement.Member) {
 }
 
 func (s *state) discardAll(x int) {
-	v := &s.w.srv[x]
+	v := &s.w.nodes[x]
 	v.syncPoints, v.fetch = [maxBlocks]pendingSyncPoint{}, fetched{}
 	if s.k.Broken&KeepData != 0 {
-		v.disk.crash()
+		v.brick.crash()
 		return
 	}
-	v.disk = brick{}
-	v.again()
+	v.brick = brick{}
+	v.endAttempt()
 }
 
-// connected reports whether a node, +1, is there and x has a connection to it.
+// connected reports whether x has a connection to the node who-1. who is 0 for an empty slot.
 func (s *state) connected(x int, who uint8) bool {
 	return who != 0 && int(who) != x+1 && s.w.net[pairOf(x, int(who)-1)] == netUp
 }
 
 // begins reports whether the next command that a node applies makes it a member.
 func (s *state) begins(x int) bool {
-	_, member := s.w.log[s.w.srv[x].applied].slot(x)
+	_, member := s.w.log[s.w.nodes[x].applied].slot(x)
 	return member
 }
 
-// knows reports whether y is a member by what x has applied, and x is one.
+// knows reports whether x is a member and y is one too, according to the log that x has applied.
 func (s *state) knows(x, y int) bool {
 	_, member := s.w.view(x).slot(y)
-	return member && s.w.srv[x].slot != 0
+	return member && s.w.nodes[x].slot != 0
 }
 
-// whole are the members in sync that miss nothing, as far as raft knows.
-func (w *world) whole() placement.Members { return w.current().insync &^ w.filling }
+// complete returns the members in sync that have no missing blocks, according to raft.
+func (w *world) complete() placement.Members { return w.current().insync &^ w.filling }
 
-// eachChange are the changes of members that raft may agree on.
+// eachChange calls f for the membership changes that raft may commit.
 func (s *state) eachChange(f func(move)) {
 	w, k := &s.w, s.k
 	c := w.current()
@@ -102,13 +101,13 @@ func (s *state) eachChange(f func(move)) {
 	}
 }
 
-// mayDrop: somebody else has all.
+// mayDrop reports whether another member has all the data.
 func (s *state) mayDrop(c *entry, x int) bool {
 	m, ok := c.slot(x)
-	return ok && (s.w.whole().Without(m) != 0 || s.k.Broken&DropSource != 0 && c.insync.Without(m) != 0)
+	return ok && (s.w.complete().Without(m) != 0 || s.k.Broken&DropSource != 0 && c.insync.Without(m) != 0)
 }
 
-// add gives a node a place in the link, the first that is free.
+// add puts a node into the link's first free slot.
 func (s *state) add(x int) {
 	c := s.w.current()
 	for i := range c.who {
@@ -122,7 +121,6 @@ func (s *state) add(x int) {
 	}
 }
 
-// remove takes a member out of the link.
 func (s *state) remove(x int) {
 	c := s.w.current()
 	m, _ := c.slot(x)
@@ -142,11 +140,11 @@ func (s *state) changed(c entry) {
 	s.full = s.full || !s.w.change(c, s.k)
 }
 
-// mayFill: a member that misses nothing more may say so.
+// mayFill reports whether a member may propose that it has no missing blocks left.
 func (s *state) mayFill(x int) bool {
-	w, v := &s.w, &s.w.srv[x]
+	w, v := &s.w, &s.w.nodes[x]
 	c := w.current()
 	m, in := c.member(x)
 	return in && w.filling.Has(m) && v.raft && s.m[x].State() == link.Open && s.m[x].Config().Ver == uint64(c.ver) &&
-		v.disk.missing == 0 && v.disk.lacking() == 0
+		v.brick.missing == 0 && v.brick.lacking() == 0
 }

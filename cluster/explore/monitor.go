@@ -1,13 +1,12 @@
 package explore
 
-// The monitor is an automaton that has taken every step of every linearizable
-// register that could have answered the clients as the cluster did: a set of
-// (value, writes that have taken effect), one per block. It is a bit set; when
-// it is empty, no register explains the answers.
+// The monitor checks linearizability. For each block it tracks every state that a linearizable register could
+// be in after giving the same answers as the cluster. A state is a pair (value, writes that have taken
+// effect), and the states are kept in a bit set. If the set becomes empty, no register explains the answers.
 
 func bit(value, effect uint8) uint32 { return 1 << (uint32(value)<<maxWrites + uint32(effect)) }
 
-// closure lets every write in flight of the block take effect, that may.
+// closure adds the states in which any of the block's writes in flight have taken effect.
 func (w *world) closure(k *Case, block uint8) {
 	for grew := true; grew; {
 		grew = false
@@ -17,7 +16,7 @@ func (w *world) closure(k *Case, block uint8) {
 					continue
 				}
 				for i := range k.Writes {
-					// What a preemption has overtaken takes effect no more.
+					// A preempted write cannot take effect after the barrier is answered.
 					if k.Writes[i] != block || w.wst[i] == wNew || e>>i&1 != 0 || i == 0 && w.bar == barAnswered {
 						continue
 					}
@@ -30,14 +29,14 @@ func (w *world) closure(k *Case, block uint8) {
 	}
 }
 
-// answerWrite is the answer to write i: it has taken effect.
+// answerWrite keeps the states in which write i has taken effect.
 func (w *world) answerWrite(k *Case, i uint8) {
 	b := k.Writes[i]
 	w.closure(k, b)
 	w.keep(b, func(_, e uint8) bool { return e>>i&1 != 0 })
 }
 
-// answerRead is the answer to a read of a block.
+// answerRead keeps the states in which the block has the value that was read.
 func (w *world) answerRead(k *Case, block, value uint8) {
 	w.closure(k, block)
 	w.keep(block, func(v, _ uint8) bool { return v == value })

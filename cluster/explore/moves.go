@@ -7,40 +7,40 @@ import (
 	"petal/placement"
 )
 
-// moveKind is what may happen next.
+// moveKind is the kind of a step in the search. The letters refer to the fields of move.
 type moveKind uint8
 
 const (
 	mvInvoke        moveKind = iota + 1 // a client sends the next write
-	mvAdmit                             // a head admits write a
-	mvSync                              // the next thing of class b becomes durable at a
-	mvDestage                           // all that is committed at a is destaged
+	mvAdmit                             // a admits write c
+	mvSync                              // the next update of class b becomes durable at a
+	mvDestage                           // a destages its committed records
 	mvRead                              // a client reads block b at a
 	mvGrant                             // a gets a lease
 	mvExpire                            // a's lease ends
 	mvApply                             // a applies the next command of the log
-	mvLeap                              // a applies all there is
+	mvLeap                              // a applies the rest of the log
 	mvCrash                             // a crashes
-	mvRot                               // a crashes, and the last record of its journal rots
+	mvCorrupt                           // a crashes and loses the last record of its journal
 	mvRestart                           // a restarts
 	mvDeliver                           // the first message from a to b arrives
-	mvDisconnect                        // the connection of a and b breaks, or the end of a crash is noticed
-	mvConnect                           // it comes up
-	mvCutRaft                           // a is cut from raft
-	mvHealRaft                          //
+	mvDisconnect                        // the connection between a and b breaks, or a crash is noticed
+	mvConnect                           // a and b connect
+	mvPartition                         // a is partitioned from raft
+	mvHealRaft                          // a reaches raft again
 	mvExclude                           // raft excludes a
-	mvFence                             // raft begins to exclude a, which lives
-	mvRejoined                          // raft takes a member in again
-	mvTell                              // a tells what is committed
+	mvFence                             // raft fences a, which is alive
+	mvRejoined                          // raft lets a member rejoin
+	mvAnnounce                          // a announces its commits
 	mvAbort                             // a aborts a rejoin that has timed out
 	mvSendSyncPoint                     // a sends the sync point of bucket b
-	mvFetch                             // a fetches block c, missing there, from b
-	mvFill                              // it arrives
+	mvFetch                             // a fetches its missing block c from b
+	mvFill                              // the fetched block arrives
 	mvPreempt                           // raft preempts the nexus of write 0
-	mvAnswer                            // and says that it is done
+	mvAnswer                            // the preemption is answered
 	mvAdd                               // raft adds a to the link
-	mvDrop                              // raft drops a from it
-	mvFilled                            // a misses nothing more, and raft knows
+	mvDrop                              // raft drops a from the link
+	mvFilled                            // raft records that a has no missing blocks
 	mvDie                               // a is lost permanently
 )
 
@@ -53,14 +53,14 @@ type move struct {
 func (s *state) each(f func(move)) {
 	w, k := &s.w, s.k
 	for x := range k.Members {
-		if w.srv[x].up {
+		if w.nodes[x].up {
 			s.eachUp(x, f)
-		} else if w.srv[x].raft && !w.srv[x].dead {
+		} else if w.nodes[x].raft && !w.nodes[x].dead {
 			f(move{kind: mvRestart, a: uint8(x)})
 		}
-		if w.srv[x].raft {
-			if w.used.Lapses < k.Max.Lapses && w.srv[x].up {
-				f(move{kind: mvCutRaft, a: uint8(x)})
+		if w.nodes[x].raft {
+			if w.used.Lapses < k.Max.Lapses && w.nodes[x].up {
+				f(move{kind: mvPartition, a: uint8(x)})
 			}
 		} else {
 			f(move{kind: mvHealRaft, a: uint8(x)})
@@ -82,9 +82,9 @@ func (s *state) each(f func(move)) {
 	}
 }
 
-// eachUp are the moves of a node that is up.
+// eachUp calls f for the moves of a node that is up.
 func (s *state) eachUp(x int, f func(move)) {
-	w, k, v, m := &s.w, s.k, &s.w.srv[x], s.m[x]
+	w, k, v, m := &s.w, s.k, &s.w.nodes[x], s.m[x]
 	a := uint8(x)
 	one := func(on bool, kind moveKind) {
 		if on {
@@ -99,11 +99,11 @@ func (s *state) eachUp(x int, f func(move)) {
 		}
 	}
 	for c := records; c <= rest; c++ {
-		if v.disk.next(c) >= 0 {
+		if v.brick.next(c) >= 0 {
 			f(move{kind: mvSync, a: a, b: uint8(c)})
 		}
 	}
-	one(k.Destage && v.disk.nrecs > 0, mvDestage)
+	one(k.Destage && v.brick.nrecs > 0, mvDestage)
 	if w.used.Reads < k.Max.Reads {
 		for b := range k.Blocks {
 			if s.mayRead(x, b) {
@@ -117,8 +117,8 @@ func (s *state) eachUp(x int, f func(move)) {
 	one(k.Leaps && v.raft && v.applied+1 < w.nlog, mvLeap)
 	one(w.used.Crashes < k.Max.Crashes && m != s.idle, mvCrash)
 	one(s.mayFill(x), mvFilled)
-	one(w.used.Crashes < k.Max.Crashes && w.used.Rots < k.Max.Rots && s.mayRot(x), mvRot)
-	one(m.TickIn() < timeout/4 && (k.Fault&link.FaultNoOrder == 0 || w.q[x][0].n+w.q[x][1].n == 0), mvTell)
+	one(w.used.Crashes < k.Max.Crashes && w.used.Corruptions < k.Max.Corruptions && s.mayCorrupt(x), mvCorrupt)
+	one(m.TickIn() < timeout/4 && (k.Fault&link.FaultNoOrder == 0 || w.q[x][0].n+w.q[x][1].n == 0), mvAnnounce)
 	one(w.used.Aborts < k.Max.Aborts && m.Joining(), mvAbort)
 	for b := range k.Blocks {
 		if b < maxBlocks && v.syncPoints[b].on {
@@ -127,10 +127,10 @@ func (s *state) eachUp(x int, f func(move)) {
 	}
 	if v.fetch.on {
 		f(move{kind: mvFill, a: a})
-	} else if w.used.Fetches < k.Max.Fetches && v.disk.missing != 0 && m.State() == link.Open {
+	} else if w.used.Fetches < k.Max.Fetches && v.brick.missing != 0 && m.State() == link.Open {
 		for y := range k.Members {
 			for b := range k.Blocks {
-				if y != x && v.disk.missing>>b&1 != 0 && s.mayFetch(x, y, b) {
+				if y != x && v.brick.missing>>b&1 != 0 && s.mayFetch(x, y, b) {
 					f(move{mvFetch, a, uint8(y), uint8(b)})
 				}
 			}
@@ -142,7 +142,7 @@ func (s *state) eachConfig(x int, f func(move)) {
 	w, k := &s.w, s.k
 	c := w.current()
 	m, in := c.member(x)
-	if k.Max.Deaths > w.used.Deaths && !w.srv[x].dead && w.coming.Has(m) && c.who[m] == uint8(x)+1 {
+	if k.Max.Deaths > w.used.Deaths && !w.nodes[x].dead && w.coming.Has(m) && c.who[m] == uint8(x)+1 {
 		f(move{kind: mvDie, a: uint8(x)})
 	}
 	if !in || c.insync.Len() == 1 || c.ver >= k.MaxVer {
@@ -153,13 +153,13 @@ func (s *state) eachConfig(x int, f func(move)) {
 		f(move{kind: mvExclude, a: uint8(x)})
 	}
 	wanted := leaves && s.survivor(x) || w.used.Fences < k.Max.Fences && c.insync.Without(m)&^w.coming != 0
-	if wanted && !s.asked() && w.srv[x].up {
+	if wanted && !s.fencing() && w.nodes[x].up {
 		f(move{kind: mvFence, a: uint8(x)})
 	}
 }
 
-// asked reports whether somebody is fenced.
-func (s *state) asked() bool {
+// fencing reports whether any member is fenced under the current ver.
+func (s *state) fencing() bool {
 	w := &s.w
 	c := w.current()
 	for _, e := range w.log[:w.nlog] {
@@ -170,25 +170,26 @@ func (s *state) asked() bool {
 	return false
 }
 
-// survivor reports whether the link can continue without x: another member is in sync
-// and alive, and was whole once.
+// survivor reports whether the link can continue without x. Another member must be in sync and alive, and
+// must have been complete at some time.
 func (s *state) survivor(x int) bool {
 	w := &s.w
 	c := w.current()
 	for y := range s.k.Members {
-		if m, in := c.member(y); y != x && in && w.srv[y].up && w.srv[y].leased && (!w.coming.Has(m) || s.k.Broken&KeepComing != 0) {
+		if m, in := c.member(y); y != x && in && w.nodes[y].up && w.nodes[y].leased && (!w.coming.Has(m) || s.k.Broken&KeepComing != 0) {
 			return true
 		}
 	}
 	return false
 }
 
-// mayExclude is R6, for a member in sync: the link can continue, and this one has stopped.
+// mayExclude implements R6 for a member in sync: the link must be able to continue, and the member must have
+// stopped.
 func (s *state) mayExclude(x int) bool {
 	w, k := &s.w, s.k
 	c := w.current()
-	over := !w.srv[x].leased || w.srv[x].fenced == c.ver || k.Broken&ExcludeLeased != 0 && !w.srv[x].raft || k.Broken&ExcludeUnfenced != 0 && s.asked()
-	return s.survivor(x) && over && (w.rotten == 0 || int(w.rotten) == x+1)
+	over := !w.nodes[x].leased || w.nodes[x].fenced == c.ver || k.Broken&ExcludeLeased != 0 && !w.nodes[x].raft || k.Broken&ExcludeUnfenced != 0 && s.fencing()
+	return s.survivor(x) && over && (w.corrupted == 0 || int(w.corrupted) == x+1)
 }
 
 func (s *state) eachPair(f func(move)) {
@@ -197,29 +198,29 @@ func (s *state) eachPair(f func(move)) {
 		for b := a + 1; b < k.Members; b++ {
 			switch w.net[pairOf(a, b)] {
 			case netUp:
-				if w.used.Cuts < k.Max.Cuts {
+				if w.used.Disconnects < k.Max.Disconnects {
 					f(move{kind: mvDisconnect, a: uint8(a), b: uint8(b)})
 				}
 			case netDying:
 				f(move{kind: mvDisconnect, a: uint8(a), b: uint8(b)})
 			case netDown:
-				if w.srv[a].up && w.srv[b].up {
+				if w.nodes[a].up && w.nodes[b].up {
 					f(move{kind: mvConnect, a: uint8(a), b: uint8(b)})
 				}
 			}
-			if w.q[a][b].n > 0 && w.srv[b].up {
+			if w.q[a][b].n > 0 && w.nodes[b].up {
 				f(move{kind: mvDeliver, a: uint8(a), b: uint8(b)})
 			}
-			if w.q[b][a].n > 0 && w.srv[a].up {
+			if w.q[b][a].n > 0 && w.nodes[a].up {
 				f(move{kind: mvDeliver, a: uint8(b), b: uint8(a)})
 			}
 		}
 	}
 }
 
-// mayRead: the machine says so and the block is here.
+// mayRead reports whether the machine allows a read and the block is not missing.
 func (s *state) mayRead(x, block int) bool {
-	d := &s.w.srv[x].disk
+	d := &s.w.nodes[x].brick
 	if d.missing>>block&1 != 0 && s.k.Broken&ServeMissing == 0 {
 		return false
 	}
@@ -227,13 +228,13 @@ func (s *state) mayRead(x, block int) bool {
 }
 
 func (s *state) mayFetch(x, y, block int) bool {
-	return s.w.srv[y].up && s.w.net[pairOf(x, y)] == netUp && s.m[y].Config().Ver == s.m[x].Config().Ver && s.mayRead(y, block)
+	return s.w.nodes[y].up && s.w.net[pairOf(x, y)] == netUp && s.m[y].Config().Ver == s.m[x].Config().Ver && s.mayRead(y, block)
 }
 
-// mayRot: somebody else in sync has what x loses.
-func (s *state) mayRot(x int) bool {
-	d := &s.w.srv[x].disk
-	if s.w.rotten != 0 {
+// mayCorrupt reports whether another member in sync has the block that x would lose.
+func (s *state) mayCorrupt(x int) bool {
+	d := &s.w.nodes[x].brick
+	if s.w.corrupted != 0 {
 		return false
 	}
 	c, block := s.w.current(), -1
@@ -243,24 +244,24 @@ func (s *state) mayRot(x int) bool {
 		}
 	}
 	for y := range s.k.Members {
-		if _, in := c.member(y); y != x && block >= 0 && in && s.w.srv[y].disk.missing>>block&1 == 0 {
+		if _, in := c.member(y); y != x && block >= 0 && in && s.w.nodes[y].brick.missing>>block&1 == 0 {
 			return true
 		}
 	}
 	return false
 }
 
-// barrierDone is the rule of docs/internals/protocol.md, Barriers: every leased member has answered under
-// the current ver, every other is excluded; or nobody is leased.
+// barrierDone implements docs/internals/protocol.md, Barriers. Either every member with a lease has answered
+// under the current ver and all others are excluded, or no member has a lease.
 func (s *state) barrierDone() bool {
 	w := &s.w
 	c := w.current()
 	leased := false
 	for x := range s.k.Members {
-		leased = leased || w.srv[x].leased
+		leased = leased || w.nodes[x].leased
 	}
 	for x := range s.k.Members {
-		v := &w.srv[x]
+		v := &w.nodes[x]
 		_, in := c.member(x)
 		if !v.leased {
 			if leased && in && s.k.Broken&BarrierLease == 0 {
@@ -272,7 +273,7 @@ func (s *state) barrierDone() bool {
 		if !v.up || !v.vv || m.Config().Ver != uint64(c.ver) || in && m.State() != link.Open {
 			return false
 		}
-		for _, r := range v.disk.recs[:v.disk.nrecs] {
+		for _, r := range v.brick.recs[:v.brick.nrecs] {
 			if r.write == 0 && !r.committed && m.Head() {
 				return false
 			}
@@ -281,7 +282,7 @@ func (s *state) barrierDone() bool {
 	return true
 }
 
-// do makes a move; false if it turned out impossible within the bounds.
+// do makes a move. It returns false if the move has no effect or exceeds the model's bounds.
 func (s *state) do(mv move) bool {
 	w, k := &s.w, s.k
 	x, y := int(mv.a), int(mv.b)
@@ -292,46 +293,46 @@ func (s *state) do(mv move) bool {
 	case mvSync:
 		s.sync(x, class(mv.b))
 	case mvDestage:
-		return w.srv[x].disk.destage()
+		return w.nodes[x].brick.destage()
 	case mvRead:
 		w.used.Reads++
-		v := w.srv[x].disk.value(mv.b)
+		v := w.nodes[x].brick.value(mv.b)
 		if k.Broken&ReadPrepared != 0 && !s.m[x].Head() {
-			v = w.srv[x].disk.prepared(mv.b)
+			v = w.nodes[x].brick.prepared(mv.b)
 		}
 		w.answerRead(k, mv.b, v)
 	case mvGrant:
-		w.srv[x].leased = true
+		w.nodes[x].leased = true
 		s.step(x, &link.Event{Kind: link.EventLease, Until: forever, Index: uint64(w.nlog)}, 0)
 	case mvExpire:
-		w.srv[x].leased = false
+		w.nodes[x].leased = false
 		s.step(x, &link.Event{Kind: link.EventLease}, 0)
 	case mvApply:
 		s.apply(x, 1)
 	case mvLeap:
-		s.apply(x, int(w.nlog-w.srv[x].applied))
-	case mvCrash, mvRot:
+		s.apply(x, int(w.nlog-w.nodes[x].applied))
+	case mvCrash, mvCorrupt:
 		w.used.Crashes++
-		if mv.kind == mvRot {
-			w.used.Rots++
+		if mv.kind == mvCorrupt {
+			w.used.Corruptions++
 		}
-		s.crash(x, mv.kind == mvRot)
+		s.crash(x, mv.kind == mvCorrupt)
 	case mvRestart:
 		s.restart(x)
 	case mvDeliver:
 		s.deliver(x, y)
 	case mvDisconnect:
 		if w.net[pairOf(x, y)] == netUp {
-			w.used.Cuts++
+			w.used.Disconnects++
 		}
 		s.disconnect(x, y)
 	case mvConnect:
 		s.connect(x, y)
-	case mvCutRaft:
+	case mvPartition:
 		w.used.Lapses++
-		w.srv[x].raft = false
+		w.nodes[x].raft = false
 	case mvHealRaft:
-		w.srv[x].raft = true
+		w.nodes[x].raft = true
 	case mvExclude:
 		m, _ := c.slot(x)
 		left := c.insync.Without(m)
@@ -348,7 +349,7 @@ func (s *state) do(mv move) bool {
 		s.full = s.full || !w.agree(entry{kind: entryFence, ver: c.ver, head: uint8(m)})
 	case mvRejoined:
 		s.rejoined()
-	case mvTell:
+	case mvAnnounce:
 		s.step(x, &link.Event{Kind: link.EventTick}, 0)
 	case mvAbort:
 		w.used.Aborts++
@@ -357,12 +358,12 @@ func (s *state) do(mv move) bool {
 		s.sendSyncPoint(x, mv.b)
 	case mvFetch:
 		w.used.Fetches++
-		w.srv[x].fetch = fetched{true, mv.c, w.srv[y].disk.value(mv.c), uint8(s.m[y].Config().Ver)}
+		w.nodes[x].fetch = fetched{true, mv.c, w.nodes[y].brick.value(mv.c), uint8(s.m[y].Config().Ver)}
 	case mvFill:
-		f := w.srv[x].fetch
-		w.srv[x].fetch = fetched{}
+		f := w.nodes[x].fetch
+		w.nodes[x].fetch = fetched{}
 		if s.m[x].State() == link.Open && s.m[x].Config().Ver == uint64(f.ver) || k.Broken&FillLate != 0 {
-			w.srv[x].disk.fill(f.block, f.val)
+			w.nodes[x].brick.fill(f.block, f.val)
 		}
 	case mvPreempt:
 		w.bar = barAgreed
@@ -379,10 +380,10 @@ func (s *state) do(mv move) bool {
 		w.filling, w.coming = w.filling.Without(m), w.coming.Without(m)
 	case mvDie:
 		w.used.Deaths++
-		if w.srv[x].up {
+		if w.nodes[x].up {
 			s.crash(x, false)
 		}
-		w.srv[x].dead = true
+		w.nodes[x].dead = true
 	}
 	return !s.full
 }
@@ -394,10 +395,9 @@ func (s *state) admit(x, i int) {
 	s.take(x, link.Record{Bucket: b, Stamp: st, Excluded: excluded, Ref: uint64(i)}, placement.Stamp{}, uint8(i)+1)
 }
 
-// apply has a node apply the next n commands of the log: it sees only what they
-// come to.
+// apply makes a node apply the next n commands of the log. The node sees only the resulting configuration.
 func (s *state) apply(x, n int) {
-	w, v := &s.w, &s.w.srv[x]
+	w, v := &s.w, &s.w.nodes[x]
 	old := *w.view(x)
 	done := w.log[v.applied : int(v.applied)+n]
 	v.applied += uint8(n)
@@ -416,7 +416,7 @@ func (s *state) apply(x, n int) {
 	s.step(x, &link.Event{Kind: link.EventConfig, Config: config(now), Index: uint64(v.applied)}, 0)
 }
 
-// rejoined agrees to a proposal, or finds that the ver has changed.
+// rejoined commits the pending proposal, unless the ver has changed.
 func (s *state) rejoined() {
 	w := &s.w
 	c := w.current()
@@ -431,14 +431,14 @@ func (s *state) rejoined() {
 }
 
 func (s *state) sendSyncPoint(x int, b uint8) {
-	g := s.w.srv[x].syncPoints[b]
-	s.w.srv[x].syncPoints[b] = pendingSyncPoint{}
+	g := s.w.nodes[x].syncPoints[b]
+	s.w.nodes[x].syncPoints[b] = pendingSyncPoint{}
 	if uint64(g.ver) != s.m[x].Config().Ver {
 		return
 	}
 	s.post(x, placement.Member(g.to),
 		packet{kind: link.MsgSyncPoint, ver: g.ver, bucket: b, stamp: g.stamp, prev: g.common, session: g.session, first: true, last: true, marks: g.marks,
-			others: s.marksForOthers(x, placement.Member(g.to), b), history: s.w.srv[x].disk.history(b)})
+			others: s.marksForOthers(x, placement.Member(g.to), b), history: s.w.nodes[x].brick.history(b)})
 	s.step(x, &link.Event{Kind: link.EventSyncPointSent, Member: placement.Member(g.to), Bucket: placement.Bucket(b), Session: uint64(g.session)}, 0)
 }
 
@@ -447,7 +447,7 @@ func (s *state) answerBarrier() {
 	w.closure(s.k, s.k.Writes[0])
 	w.bar = barAnswered
 	for x := range s.k.Members {
-		if w.srv[x].leased {
+		if w.nodes[x].leased {
 			return
 		}
 	}

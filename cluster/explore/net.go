@@ -5,7 +5,7 @@ import (
 	"petal/placement"
 )
 
-// sendMsg puts a machine's message in flight, with what the shell adds to it.
+// sendMsg sends a machine's message, with the data that the shell would add.
 func (s *state) sendMsg(x int, e *link.Effect) {
 	m := &e.Msg
 	p := packet{
@@ -22,7 +22,7 @@ func (s *state) sendMsg(x int, e *link.Effect) {
 	s.post(x, e.Member, p)
 }
 
-// post sends to whom the sender takes for the member.
+// post queues a packet for the node that occupies slot m in the sender's view.
 func (s *state) post(from int, m placement.Member, p packet) {
 	to := int(s.w.view(from).who[m]) - 1
 	if to < 0 || s.w.net[pairOf(from, to)] != netUp {
@@ -37,8 +37,8 @@ func (s *state) post(from int, m placement.Member, p packet) {
 	q.n++
 }
 
-// deliver hands over the first packet from one node to another, which takes it for
-// one of the member that it knows the sender as.
+// deliver delivers the first packet from one node to another. The receiver determines the sender's slot from
+// its own view.
 func (s *state) deliver(from, to int) {
 	q := &s.w.q[from][to]
 	p := q.m[0]
@@ -69,9 +69,9 @@ func (s *state) deliver(from, to int) {
 	s.inHand = nil
 }
 
-// take gives a record to the brick, and tells the machine.
+// take appends a record to the brick and notifies the machine.
 func (s *state) take(x int, r link.Record, committed placement.Stamp, val uint8) {
-	d := &s.w.srv[x].disk
+	d := &s.w.nodes[x].brick
 	if !d.room() {
 		s.full = true
 		return
@@ -81,10 +81,10 @@ func (s *state) take(x int, r link.Record, committed placement.Stamp, val uint8)
 	s.step(x, &link.Event{Kind: link.EventAppended, Rec: r, Committed: committed}, 0)
 }
 
-// connect brings a pair's connection up, if both ends live.
+// connect connects two nodes if both are up.
 func (s *state) connect(a, b int) {
 	w := &s.w
-	if !w.srv[a].up || !w.srv[b].up || w.net[pairOf(a, b)] != netDown {
+	if !w.nodes[a].up || !w.nodes[b].up || w.net[pairOf(a, b)] != netDown {
 		return
 	}
 	w.net[pairOf(a, b)] = netUp
@@ -92,40 +92,40 @@ func (s *state) connect(a, b int) {
 	s.peer(link.EventUp, b, a)
 }
 
-// peer tells x of its connection to y, if both are members for all that x knows.
+// peer notifies x of a change in its connection to y, if both are members in x's view.
 func (s *state) peer(kind link.EventKind, x, y int) {
 	if m, ok := s.w.view(x).slot(y); ok {
 		s.step(x, &link.Event{Kind: kind, Member: m}, 0)
 	}
 }
 
-// disconnect loses all that is in flight.
+// disconnect breaks a connection and drops the packets in flight.
 func (s *state) disconnect(a, b int) {
 	w := &s.w
 	w.net[pairOf(a, b)] = netDown
 	w.q[a][b], w.q[b][a] = queue{}, queue{}
 	for _, e := range [2][2]int{{a, b}, {b, a}} {
-		if w.srv[e[0]].up {
-			w.srv[e[0]].again()
+		if w.nodes[e[0]].up {
+			w.nodes[e[0]].endAttempt()
 			s.peer(link.EventDown, e[0], e[1])
 		}
 	}
 }
 
-// again forgets an attempt to let the other in.
-func (v *server) again() { v.trust.both, v.trust.session = v.disk.both, 0 }
+// endAttempt finishes another member's attempt to rejoin.
+func (v *node) endAttempt() { v.trust.bound, v.trust.session = v.brick.resyncBound, 0 }
 
-// crash loses what is volatile. What the node sent may still arrive.
-func (s *state) crash(x int, rot bool) {
+// crash discards a node's volatile state. Packets that it has sent may still arrive.
+func (s *state) crash(x int, corrupt bool) {
 	w := &s.w
-	v := &w.srv[x]
-	v.disk.crash()
-	if rot {
-		v.disk.rot()
-		w.rotten = uint8(x) + 1
+	v := &w.nodes[x]
+	v.brick.crash()
+	if corrupt {
+		v.brick.corrupt()
+		w.corrupted = uint8(x) + 1
 	}
-	*v = server{raft: v.raft, disk: v.disk}
-	v.again()
+	*v = node{raft: v.raft, brick: v.brick}
+	v.endAttempt()
 	s.m[x] = s.idle
 	for y := range s.k.Members {
 		if y == x || w.net[pairOf(x, y)] == netDown {
@@ -133,17 +133,17 @@ func (s *state) crash(x int, rot bool) {
 		}
 		w.q[y][x] = queue{}
 		w.net[pairOf(x, y)] = netDying
-		if !w.srv[y].up {
+		if !w.nodes[y].up {
 			s.disconnect(x, y)
 		}
 	}
 }
 
-// restart brings a node back: raft agrees on its start, what its brick has goes
-// to the machine, and it uses no configuration before that.
+// restart starts a crashed node. Raft commits its start, it restores its machine from its brick, and it uses
+// no configuration from before the start.
 func (s *state) restart(x int) {
 	w := &s.w
-	v := &w.srv[x]
+	v := &w.nodes[x]
 	v.up = true
 	c := w.current()
 	if m, in := c.member(x); s.k.Broken&ForgetExclusion != 0 && !in && !s.anyUp(c) {
@@ -166,16 +166,16 @@ func (s *state) restart(x int) {
 
 func (s *state) anyUp(c entry) bool {
 	for x := range s.k.Members {
-		if _, in := c.member(x); in && s.w.srv[x].up {
+		if _, in := c.member(x); in && s.w.nodes[x].up {
 			return true
 		}
 	}
 	return false
 }
 
-// restore tells the machine what the brick has of a bucket.
+// restore loads a bucket from the brick into the machine.
 func (s *state) restore(x int, b uint8) {
-	d := &s.w.srv[x].disk
+	d := &s.w.nodes[x].brick
 	var prepared []link.Record
 	for i := range d.recs[:d.nrecs] {
 		r := &d.recs[i]

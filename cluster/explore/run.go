@@ -7,17 +7,17 @@ import (
 	"petal/placement"
 )
 
-// state is a world with its machines: one point of the search.
+// state is one point of the search: a world and its machines.
 type state struct {
 	k *Case
 	w world
-	m [maxMembers]*link.Machine // of a node that has none: idle
+	m [maxMembers]*link.Machine // idle for a node without a machine
 
 	idle   *link.Machine
-	made   [maxMembers][maxMembers]*link.Machine // free memory: by node and slot
-	full   bool                                  // a bound of the model was hit: the move is not made
+	made   [maxMembers][maxMembers]*link.Machine // machines for reuse, by node and slot
+	full   bool                                  // the move exceeded a bound of the model and is discarded
 	inHand *packet                               // the message being received
-	fx     [][]link.Effect                       // free memory for effects
+	fx     [][]link.Effect                       // effect slices for reuse
 }
 
 const (
@@ -38,8 +38,8 @@ func (s *state) machine(slot int) *link.Machine {
 	return link.New(link.Options{Self: placement.Member(slot), Copies: s.k.copies(), Complain: timeout, Window: 8, Fault: s.k.Fault})
 }
 
-// step gives a machine an event and does what it says. What the brick does at
-// once is answered when all effects are done.
+// step passes an event to a machine and performs the effects. Effects that the brick completes immediately
+// are reported back after all effects have been performed.
 func (s *state) step(x int, ev *link.Event, now time.Duration) {
 	if s.m[x] == s.idle {
 		return
@@ -55,13 +55,13 @@ func (s *state) step(x int, ev *link.Event, now time.Duration) {
 	for i := range fx {
 		switch fx[i].Kind {
 		case link.EffectRecordVersion:
-			if v := &s.w.srv[x]; !fx[i].Solo && (s.k.Broken&RecordVersionOfTwoOnly == 0 || s.m[x].Config().Slots.Len() == 2) {
-				v.disk.both = uint8(fx[i].Ver)
-				v.again()
+			if v := &s.w.nodes[x]; !fx[i].Solo && (s.k.Broken&RecordVersionOfTwoOnly == 0 || s.m[x].Config().Slots.Len() == 2) {
+				v.brick.resyncBound = uint8(fx[i].Ver)
+				v.endAttempt()
 			}
 			s.step(x, &link.Event{Kind: link.EventVersionRecorded, Ver: fx[i].Ver}, now)
 		case link.EffectDropMarks:
-			if !s.w.srv[x].disk.dropping(&fx[i]) {
+			if !s.w.nodes[x].brick.dropping(&fx[i]) {
 				s.step(x, &link.Event{Kind: link.EventDropped}, now)
 			}
 		}
@@ -70,7 +70,7 @@ func (s *state) step(x int, ev *link.Event, now time.Duration) {
 }
 
 func (s *state) effect(x int, e *link.Effect) {
-	d := &s.w.srv[x].disk
+	d := &s.w.nodes[x].brick
 	if d.ntodo+2 > maxTodo {
 		s.full = true
 		return
@@ -92,7 +92,7 @@ func (s *state) effect(x int, e *link.Effect) {
 		d.past[e.Bucket].join(&s.inHand.history)
 		for m, blocks := range s.inHand.others {
 			if blocks != 0 {
-				d.later(todo{kind: todoHand, blocks: blocks, members: placement.Members(0).With(placement.Member(m))})
+				d.later(todo{kind: todoHandover, blocks: blocks, members: placement.Members(0).With(placement.Member(m))})
 			}
 		}
 		d.miss(s.inHand.marks)
@@ -102,21 +102,21 @@ func (s *state) effect(x int, e *link.Effect) {
 		if d.floor[b].before(small(e.Stamp)) {
 			d.floor[b] = small(e.Stamp)
 		}
-		d.later(todo{kind: todoSeal, stamp: small(e.Stamp), bucket: b})
+		d.later(todo{kind: todoFinish, stamp: small(e.Stamp), bucket: b})
 	case link.EffectDropMarks:
 		s.drop(x, e)
 	case link.EffectOpened:
-		if s.w.rotten == uint8(x)+1 && s.m[x].Config().InSync.Len() > 1 {
-			s.w.rotten = 0
+		if s.w.corrupted == uint8(x)+1 && s.m[x].Config().InSync.Len() > 1 {
+			s.w.corrupted = 0
 		}
 	case link.EffectPropose:
 		s.propose(x, e)
 	}
 }
 
-// drop forgets marks, at once if there are none.
+// drop queues the deletion of marks. If there is nothing to wait for, step completes it immediately.
 func (s *state) drop(x int, e *link.Effect) {
-	d := &s.w.srv[x].disk
+	d := &s.w.nodes[x].brick
 	if s.k.Broken&KeepMarks == 0 && d.lacks(e.Member) != 0 || d.next(rest) >= 0 {
 		d.later(todo{kind: todoDrop, stamp: stamp{ver: uint8(e.Ver)}, members: placement.Members(0).With(e.Member)})
 	}
@@ -128,19 +128,19 @@ func (s *state) propose(x int, e *link.Effect) {
 	switch {
 	case e.What == link.ProposeRejoined:
 		w.rejoin.member, w.rejoin.ver = uint8(e.Member), uint8(e.Ver)
-	case !w.srv[x].raft || uint8(e.Ver) != c.ver:
+	case !w.nodes[x].raft || uint8(e.Ver) != c.ver:
 	case e.What == link.ProposeReopen:
 		s.full = s.full || !w.reconfigure(c.insync, int(c.head), s.k)
 	case e.What == link.ProposeFenced:
-		w.srv[x].fenced = c.ver
+		w.nodes[x].fenced = c.ver
 	}
 }
 
-// commit shows a record and, at the head, answers its client: whoever resends
-// the write there is told that it is done (R12).
+// commit makes a record visible. At the head it also answers the client, because a client that resends the
+// write there learns that it took effect (R12).
 func (s *state) commit(x int, r link.Record) {
 	w := &s.w
-	if !w.srv[x].disk.commit(uint8(r.Bucket), small(r.Stamp)) {
+	if !w.nodes[x].brick.commit(uint8(r.Bucket), small(r.Stamp)) {
 		return
 	}
 	if i := uint8(r.Ref); s.m[x].Head() && w.wst[i] == wTaken {
@@ -150,7 +150,7 @@ func (s *state) commit(x int, r link.Record) {
 }
 
 func (s *state) discard(x int, r link.Record) {
-	d := &s.w.srv[x].disk
+	d := &s.w.nodes[x].brick
 	if s.m[x].State() == link.Open { // FaultDropInDoubt
 		for i := range d.recs[:d.nrecs] {
 			if d.recs[i].stamp == small(r.Stamp) {
@@ -165,10 +165,10 @@ func (s *state) discard(x int, r link.Record) {
 		d.miss(t.blocks)
 		d.later(t)
 	}
-	d.later(todo{kind: todoVoid, stamp: small(r.Stamp), bucket: uint8(r.Bucket)})
+	d.later(todo{kind: todoDiscard, stamp: small(r.Stamp), bucket: uint8(r.Bucket)})
 }
 
-// inBucket are the blocks of a bucket.
+// inBucket returns the blocks of a bucket.
 func (k *Case) inBucket(b uint8) (blocks uint8) {
 	for i, n := range k.Blocks {
 		if n == b {
@@ -178,9 +178,9 @@ func (k *Case) inBucket(b uint8) (blocks uint8) {
 	return blocks
 }
 
-// sendRange sends records from the journal or, by the index, from home (R11).
+// sendRange sends records from the journal or, using the index, from destaged data (R11).
 func (s *state) sendRange(x int, e *link.Effect) {
-	d := &s.w.srv[x].disk
+	d := &s.w.nodes[x].brick
 	b, prev, last := uint8(e.Bucket), small(e.Prev), small(e.Stamp)
 	if prev.before(d.floor[b]) {
 		s.sendWhole(x, e)
@@ -214,20 +214,19 @@ func (s *state) sendRange(x int, e *link.Effect) {
 	}
 }
 
-// sendWhole stands in for a range that the index no longer has.
+// sendWhole sends a sync point for the whole bucket, in place of records that have left the index.
 func (s *state) sendWhole(x int, e *link.Effect) {
 	s.post(x, e.Member, packet{
 		kind: link.MsgSyncPoint, ver: uint8(e.Ver), bucket: uint8(e.Bucket), stamp: small(e.Stamp), first: true, last: true,
-		prev: small(e.Prev), marks: s.k.inBucket(uint8(e.Bucket)) &^ s.w.srv[x].disk.missing,
-		others: s.marksForOthers(x, e.Member, uint8(e.Bucket)), history: s.w.srv[x].disk.history(uint8(e.Bucket)),
+		prev: small(e.Prev), marks: s.k.inBucket(uint8(e.Bucket)) &^ s.w.nodes[x].brick.missing,
+		others: s.marksForOthers(x, e.Member, uint8(e.Bucket)), history: s.w.nodes[x].brick.history(uint8(e.Bucket)),
 	})
 }
 
-// collectSyncPoint collects what a sync point consists of: the marks, and the blocks
-// that the member should have but, judging by its last stamp, lacks. If that is not
-// known, it is all blocks that are here.
+// collectSyncPoint computes the blocks of a sync point: the marks, and the blocks that the member once had
+// but, judging by its last stamp, has lost. If those are unknown, it uses all blocks that the head has.
 func (s *state) collectSyncPoint(x int, e *link.Effect) {
-	d := &s.w.srv[x].disk
+	d := &s.w.nodes[x].brick
 	b, prev := uint8(e.Bucket), small(e.Prev)
 	g := pendingSyncPoint{on: true, to: uint8(e.Member), ver: uint8(e.Ver), session: uint8(e.Session), stamp: small(e.Stamp),
 		common: small(e.Common), marks: d.lacks(e.Member)}
@@ -243,7 +242,7 @@ func (s *state) collectSyncPoint(x int, e *link.Effect) {
 		}
 	}
 	if s.k.Broken&ForgetJoin == 0 {
-		d.both = max(d.both, g.ver)
+		d.resyncBound = max(d.resyncBound, g.ver)
 	}
 	if s.k.Broken&TrustTail == 0 {
 		if all || prev.before(till) && prev.before(d.floor[b]) {
@@ -256,41 +255,39 @@ func (s *state) collectSyncPoint(x int, e *link.Effect) {
 		}
 	}
 	g.marks &= s.k.inBucket(b)
-	s.w.srv[x].syncPoints[b] = g
+	s.w.nodes[x].syncPoints[b] = g
 	if s.k.Broken&ForgetCommits == 0 && d.last[b].before(g.stamp) {
 		d.last[b] = g.stamp
 	}
 }
 
-// trusted is the version up to which records may not name the joiner; 0 if that is not
-// known.
+// trusted returns the resync bound, up to which records may omit the joiner, or 0 if it is unknown.
 func (s *state) trusted(x int, session uint8) uint8 {
-	v := &s.w.srv[x]
+	v := &s.w.nodes[x]
 	if !s.k.trusts() {
 		return 0
 	}
 	if v.trust.session != session {
-		v.again()
+		v.endAttempt()
 		v.trust.session = session
 	}
-	return v.trust.both
+	return v.trust.bound
 }
 
-// marksForOthers are the marks of a bucket that are sent with a sync point for the
-// other members out of sync.
+// marksForOthers returns the bucket's marks for the other members out of sync, which accompany a sync point.
 func (s *state) marksForOthers(x int, to placement.Member, b uint8) (others [maxMembers]uint8) {
 	out := s.m[x].Config().Slots &^ s.m[x].Config().InSync
 	for m := range others {
 		if who := placement.Member(m); who != to && out.Has(who) && s.k.Broken&NoHandover == 0 {
-			others[m] = s.w.srv[x].disk.lacks(who) & s.k.inBucket(b)
+			others[m] = s.w.nodes[x].brick.lacks(who) & s.k.inBucket(b)
 		}
 	}
 	return others
 }
 
-// sync makes the first thing of a class durable.
+// sync makes the first pending update of a class durable.
 func (s *state) sync(x int, c class) {
-	d := &s.w.srv[x].disk
+	d := &s.w.nodes[x].brick
 	i := d.next(c)
 	t := d.todo[i]
 	d.did(i)
@@ -313,7 +310,7 @@ func (s *state) sync(x int, c class) {
 	case todoMiss:
 		d.missed |= t.blocks & d.missing
 		return
-	case todoHand:
+	case todoHandover:
 		d.marks[t.members.First()] |= t.blocks
 		return
 	case todoDrop:
@@ -321,7 +318,7 @@ func (s *state) sync(x int, c class) {
 			d.dropMarks(t.members.First(), t.stamp.ver)
 		}
 		ev.Kind = link.EventDropped
-	case todoVoid:
+	case todoDiscard:
 		for i := range d.recs[:d.nrecs] {
 			if d.recs[i].stamp == t.stamp && d.recs[i].bucket == t.bucket {
 				d.index[d.recs[i].write] = indexed{}
@@ -330,7 +327,7 @@ func (s *state) sync(x int, c class) {
 			}
 		}
 		ev.Kind = link.EventDiscarded
-	case todoSeal:
+	case todoFinish:
 		if d.last[t.bucket].before(t.stamp) {
 			d.last[t.bucket] = t.stamp
 		}

@@ -8,12 +8,12 @@ import (
 	"petal/cluster/link"
 )
 
-// Result is what a search found.
+// Result is the outcome of a search.
 type Result struct {
 	States, Moves int
 	Depth         int
-	Complete      bool     // every state was seen; else MaxStates ended it
-	Trace         []string // the shortest way to a violation; nil: none
+	Complete      bool     // every state was visited; false if the search stopped early
+	Trace         []string // the shortest path to a violation, or nil
 	Violation     string
 }
 
@@ -28,14 +28,14 @@ func (r *Result) String() string {
 	return t + ", complete"
 }
 
-// searcher goes through the states breadth first. A state is kept as its bytes
-// until its successors are made, and as 64 bits of hash forever.
+// searcher visits the states breadth first. It keeps a state's encoding until its successors are generated,
+// and its 64-bit hash permanently.
 type searcher struct {
 	k      *Case
 	s, t   *state
 	seen   *hashSet
 	seed   maphash.Seed
-	parent []int32 // of each state, for the trace
+	parent []int32 // parent of each state, for the trace
 	how    []move
 	buf    []byte
 }
@@ -75,7 +75,7 @@ func (q *searcher) add(parent int32, mv move) bool {
 	return true
 }
 
-// expand makes all successors of a state; true ends the search.
+// expand generates all successors of a state, and reports whether the search should stop.
 func (q *searcher) expand(b []byte, id int32, next *frontier, res *Result, maxStates int) (stop bool) {
 	q.s.decode(b)
 	var moves []move
@@ -133,34 +133,36 @@ func (q *searcher) trace(id int32, last move) []string {
 	return t
 }
 
-// doUnobservable makes at once those moves whose time no other move can observe. A
-// message of an older ver than its receiver's is dropped whenever it arrives. That
-// nothing more comes from a crashed node matters to a join only. A node that is no
-// member neither serves nor sends: it applies what does not make it one, and its
-// connections come up.
+// doUnobservable reduces the state space by immediately making the moves whose timing no other move can
+// observe:
+//
+//   - A node that is not a member neither serves nor sends. It applies all commands that do not make it a
+//     member, and its connections come up.
+//   - A message with an older ver than its receiver's is dropped whenever it arrives.
+//   - The moment at which a crashed node's connection closes matters only to a join.
 func (s *state) doUnobservable() {
 	w := &s.w
 	for x := range s.k.Members {
-		for v := &w.srv[x]; v.slot == 0 && v.up && v.raft && v.applied < w.nlog && !s.begins(x); {
+		for v := &w.nodes[x]; v.slot == 0 && v.up && v.raft && v.applied < w.nlog && !s.begins(x); {
 			s.apply(x, 1)
 		}
 	}
 	for a := range s.k.Members {
 		for b := range s.k.Members {
-			for a != b && s.k.Fault == 0 && w.srv[b].up && w.q[a][b].n > 0 && uint64(w.q[a][b].m[0].ver) < uint64(s.w.view(b).ver) {
+			for a != b && s.k.Fault == 0 && w.nodes[b].up && w.q[a][b].n > 0 && uint64(w.q[a][b].m[0].ver) < uint64(s.w.view(b).ver) {
 				s.deliver(a, b)
 			}
 			if a < b && w.net[pairOf(a, b)] == netDying && w.q[a][b].n == 0 && w.q[b][a].n == 0 && !s.m[a].Joining() && !s.m[b].Joining() {
 				s.disconnect(a, b)
 			}
-			if a < b && w.net[pairOf(a, b)] == netDown && w.srv[a].up && w.srv[b].up && !s.knows(a, b) && !s.knows(b, a) {
+			if a < b && w.net[pairOf(a, b)] == netDown && w.nodes[a].up && w.nodes[b].up && !s.knows(a, b) && !s.knows(b, a) {
 				s.connect(a, b)
 			}
 		}
 	}
 }
 
-// violation says what is wrong with a state, or nothing.
+// violation describes the safety violation in a state, or returns "".
 func (s *state) violation() string {
 	if !s.w.explained(s.k) {
 		return "no register explains the answers"
@@ -168,8 +170,8 @@ func (s *state) violation() string {
 	lost := uint8(1<<len(s.k.Blocks) - 1)
 	c := s.w.current()
 	for x := range s.k.Members {
-		if m, ok := c.slot(x); ok && !c.blank.Has(m) && !s.w.srv[x].dead {
-			lost &= s.w.srv[x].disk.lacking()
+		if m, ok := c.slot(x); ok && !c.blank.Has(m) && !s.w.nodes[x].dead {
+			lost &= s.w.nodes[x].brick.lacking()
 		}
 	}
 	if lost != 0 {
@@ -178,15 +180,15 @@ func (s *state) violation() string {
 	return ""
 }
 
-// stuck says what is wrong with a state from which nothing more can happen: all
-// faults are healed, so all members should be open and all writes answered.
+// stuck describes the liveness violation in a state without further moves, or returns "". All faults have
+// healed in such a state, so every member should be in sync and open.
 func (s *state) stuck() string {
 	c := s.w.current()
 	if c.ver >= s.k.MaxVer || s.w.nlog == maxLog {
 		return ""
 	}
 	for x := range s.k.Members {
-		if _, member := c.slot(x); !member || s.w.srv[x].dead {
+		if _, member := c.slot(x); !member || s.w.nodes[x].dead {
 			continue
 		}
 		if _, in := c.member(x); !in || s.m[x].State() != link.Open {
@@ -201,7 +203,7 @@ func (s *state) encode(b []byte) []byte {
 	c.world(&s.w, s.k)
 	b = c.b
 	for x := range s.k.Members {
-		if s.w.srv[x].slot != 0 {
+		if s.w.nodes[x].slot != 0 {
 			b = s.m[x].AppendState(b)
 		}
 	}
@@ -214,7 +216,7 @@ func (s *state) decode(b []byte) {
 	c.world(&s.w, s.k)
 	b = c.b
 	for x := range s.k.Members {
-		slot := s.w.srv[x].slot
+		slot := s.w.nodes[x].slot
 		if slot == 0 {
 			s.m[x] = s.idle
 			continue

@@ -4,7 +4,7 @@ import (
 	"petal/placement"
 )
 
-// begin makes the first state of the case.
+// begin builds the initial state of the case.
 func (s *state) begin() {
 	w := &s.w
 	for b := range s.k.Blocks {
@@ -16,7 +16,7 @@ func (s *state) begin() {
 	}
 	w.agree(first)
 	for x := range s.k.Members {
-		w.srv[x].up, w.srv[x].leased, w.srv[x].raft = true, true, true
+		w.nodes[x].up, w.nodes[x].leased, w.nodes[x].raft = true, true, true
 	}
 	for x := range s.k.Members {
 		s.apply(x, 1)
@@ -34,17 +34,17 @@ func (s *state) begin() {
 			s.excludeSource()
 		}
 	case Added, Arrived, Filled:
-		s.addLastServer()
+		s.addLastNode()
 	case RecordLostInMove:
 		s.recordLostInMove()
 	case DroppedWithoutLease, DroppedWithLease:
 		x := uint8(s.k.copies() - 1)
 		if s.k.Start == DroppedWithoutLease {
 			s.write()
-			s.all(move{kind: mvCutRaft, a: x}, move{kind: mvExpire, a: x})
+			s.all(move{kind: mvPartition, a: x}, move{kind: mvExpire, a: x})
 		} else {
 			s.degrade()
-			s.all(move{kind: mvCutRaft, a: x})
+			s.all(move{kind: mvPartition, a: x})
 		}
 		s.all(move{kind: mvDrop, a: x}, move{kind: mvAdd, a: x + 1})
 	case Replaced:
@@ -60,7 +60,7 @@ func (s *state) begin() {
 		s.all(move{kind: mvAdmit})
 		s.degrade()
 		s.quiesce()
-		s.all(move{kind: mvAdmit, c: uint8(len(s.k.Writes) - 1)}, move{kind: mvDestage}, move{kind: mvRot, a: 1}, move{kind: mvCrash},
+		s.all(move{kind: mvAdmit, c: uint8(len(s.k.Writes) - 1)}, move{kind: mvDestage}, move{kind: mvCorrupt, a: 1}, move{kind: mvCrash},
 			move{kind: mvDisconnect, b: 1})
 		s.comeBack(0)
 		s.comeBack(1)
@@ -84,13 +84,13 @@ func (s *state) begin() {
 	w.used = Budget{}
 }
 
-// quiesce makes all moves that wait for nobody.
+// quiesce makes all moves that happen without a client, raft or the adversary.
 func (s *state) quiesce() {
 	for again := true; again; {
 		again = false
 		s.each(func(mv move) {
 			switch mv.kind {
-			case mvSync, mvApply, mvDeliver, mvTell, mvSendSyncPoint:
+			case mvSync, mvApply, mvDeliver, mvAnnounce, mvSendSyncPoint:
 				if !again {
 					again = true
 					s.do(mv)
@@ -153,8 +153,8 @@ func (s *state) excludeHeadWithTail() {
 	}
 }
 
-// degrade excludes the last member, and has head write what there is to write
-// but for the last, then brings the member back, out of sync.
+// degrade excludes the last member, lets the head make all writes but the last, and then restarts the member,
+// which is out of sync.
 func (s *state) degrade() {
 	x := uint8(s.k.copies() - 1)
 	for _, mv := range []move{{kind: mvCrash, a: x}, {kind: mvDisconnect, a: 0, b: x}, {kind: mvDisconnect, a: x - 1, b: x}, {kind: mvExclude, a: x}} {
@@ -173,8 +173,8 @@ func (s *state) degrade() {
 	s.comeBack(x)
 }
 
-// marked has member 1 copy what member 0 had marked for it, and write it again while
-// 0 is out: so 0 misses what it once had marked. Then 1 falls out again.
+// marked builds the start state Marked. Member 1 copies a block that member 0 had marked for it, and rewrites
+// it while 0 is out of sync. So 0 is missing a block that it once had marked. Then 1 is excluded again.
 func (s *state) marked() {
 	out := func(x uint8) {
 		s.all(move{kind: mvCrash, a: x}, move{kind: mvDisconnect, b: 1}, move{kind: mvExclude, a: x})
@@ -193,13 +193,13 @@ func (s *state) marked() {
 	in(0)
 	out(1)
 	s.comeBack(1)
-	if s.w.current().insync != 1 || s.w.srv[0].disk.missing != 1 || s.w.srv[1].disk.missing != 0 {
-		panic("explore: the start is not as it should be")
+	if s.w.current().insync != 1 || s.w.nodes[0].brick.missing != 1 || s.w.nodes[1].brick.missing != 0 {
+		panic("explore: unexpected start state")
 	}
 }
 
-// commitUnheard has member 2 fall out with write 0 while member 1 is out. Member 2 has
-// not heard that the write was committed. The rest is as in SourceDownOfThree.
+// commitUnheard excludes member 2 while member 1 is out of sync. Member 2 has write 0 but does not know that
+// it was committed. The rest is as in SourceDownOfThree.
 func (s *state) commitUnheard() {
 	s.all(move{kind: mvCrash, a: 1}, move{kind: mvDisconnect, a: 0, b: 1}, move{kind: mvDisconnect, a: 1, b: 2}, move{kind: mvExclude, a: 1})
 	for _, mv := range []move{
@@ -214,9 +214,9 @@ func (s *state) commitUnheard() {
 	s.comeBack(2)
 }
 
-// remembered has 1 see 2 fall out with nothing, and be cut off itself while 2 is
-// let in, makes write 0 and falls out again without having heard that it was
-// committed; then it is as in SourceDownOfThree.
+// remembered builds the start state Remembered. Member 1 sees member 2 excluded without data, and is then
+// excluded itself. Member 2 rejoins, stores write 0, and is excluded again before it learns of the commit.
+// The rest is as in SourceDownOfThree.
 func (s *state) remembered() {
 	s.all(move{kind: mvCrash, a: 2}, move{kind: mvDisconnect, a: 0, b: 2}, move{kind: mvDisconnect, a: 1, b: 2}, move{kind: mvExclude, a: 2},
 		move{kind: mvFence, a: 1}, move{kind: mvDisconnect, a: 0, b: 1}, move{kind: mvExclude, a: 1})
@@ -234,9 +234,9 @@ func (s *state) remembered() {
 	s.comeBack(2)
 }
 
-// headWithTailOfThree has the head fall out with write 0 in its tail. Member 2 is
-// stopped before it opens without the head. Member 1, which has made write 1, lets it
-// rejoin and then falls out too. Then the first head comes back.
+// headWithTailOfThree excludes the head with write 0 in its tail. Member 2 is stopped before it opens without
+// the head. Member 1 makes write 1, lets member 2 rejoin, and is then excluded too. Finally the original head
+// returns.
 func (s *state) headWithTailOfThree() {
 	for _, mv := range []move{{kind: mvAdmit, a: 0}, {kind: mvSync, a: 0}, {kind: mvCrash, a: 0}, {kind: mvDisconnect, a: 0, b: 1},
 		{kind: mvDisconnect, a: 0, b: 2}, {kind: mvExclude, a: 0},
@@ -249,7 +249,7 @@ func (s *state) headWithTailOfThree() {
 	s.comeBack(0)
 }
 
-// all makes moves, each with what follows of itself.
+// all makes the moves, and calls quiesce after each.
 func (s *state) all(moves ...move) {
 	for _, mv := range moves {
 		s.do(mv)
@@ -257,11 +257,11 @@ func (s *state) all(moves ...move) {
 	}
 }
 
-// recordLostInMove has the third member lose the last record of a time when there were
-// three, and the head forget what that member had.
+// recordLostInMove makes the third member lose a record from the time when the link had three members, and
+// makes the head forget which records that member had.
 func (s *state) recordLostInMove() {
-	s.addLastServer()
-	s.all(move{kind: mvAdmit, c: 1}, move{kind: mvDestage}, move{kind: mvRot, a: 2}, move{kind: mvDisconnect, b: 2},
+	s.addLastNode()
+	s.all(move{kind: mvAdmit, c: 1}, move{kind: mvDestage}, move{kind: mvCorrupt, a: 2}, move{kind: mvDisconnect, b: 2},
 		move{kind: mvDisconnect, a: 1, b: 2}, move{kind: mvExclude, a: 2},
 		move{kind: mvCrash, a: 1}, move{kind: mvDisconnect, b: 1}, move{kind: mvExclude, a: 1}, move{kind: mvDrop, a: 1}, move{kind: mvCrash})
 	s.comeBack(0)
@@ -275,8 +275,7 @@ func (s *state) write() {
 	}
 }
 
-// addLastServer adds the last node.
-func (s *state) addLastServer() {
+func (s *state) addLastNode() {
 	x := uint8(s.k.Members - 1)
 	s.write()
 	s.all(move{kind: mvAdd, a: x})
@@ -288,12 +287,12 @@ func (s *state) addLastServer() {
 		return
 	}
 	for b := range s.k.Blocks {
-		if s.w.srv[x].disk.missing>>b&1 != 0 {
+		if s.w.nodes[x].brick.missing>>b&1 != 0 {
 			s.all(move{kind: mvFetch, a: x, c: uint8(b)}, move{kind: mvFill, a: x})
 		}
 	}
 	s.all(move{kind: mvFilled, a: x})
-	if c := s.w.current(); s.w.whole() != c.slots() {
-		panic("explore: the newcomer is not whole")
+	if c := s.w.current(); s.w.complete() != c.slots() {
+		panic("explore: the new member is not complete")
 	}
 }

@@ -1,7 +1,6 @@
 package explore
 
-// hashSet is a set of 64-bit hashes, eight bytes each: open addressing, at most
-// two thirds full.
+// hashSet is a set of 64-bit hashes. It uses open addressing and is at most two thirds full.
 type hashSet struct {
 	slots []uint64
 	n     int
@@ -35,8 +34,7 @@ func (t *hashSet) add(h uint64) bool {
 	}
 }
 
-// frontier holds the states of one depth, as bytes in large pieces that are
-// let go of as they are read.
+// frontier holds the encoded states of one depth, in large buffers that are released as they are read.
 type frontier struct {
 	pieces [][]byte
 	n      int

@@ -6,9 +6,8 @@ import (
 	"testing"
 )
 
-// TestWalks goes at random through cases that are too large to be searched, each time
-// to the end, where all should be well: as far down as no search comes, and along few
-// of the ways.
+// TestWalks checks cases that are too large to search, by random walks to a final state. The walks go deeper
+// than any search, but cover few paths.
 func TestWalks(t *testing.T) {
 	walks := 500
 	if os.Getenv("PETAL_SOAK") != "" {
@@ -16,7 +15,7 @@ func TestWalks(t *testing.T) {
 	}
 	starts := []Start{Healthy, Degraded, TwoOut, SourceDownOfThree, CommitUnheard, Remembered, HeadWithTailOfThree}
 	for i, name := range []string{"healthy", "degraded", "two-out", "source-down", "commit-unheard", "remembered", "head-with-tail"} {
-		k := three(starts[i], maxVers-1, Budget{Reads: 20, Crashes: 3, Cuts: 2, Lapses: 1, Fences: 1, Fetches: 3, Aborts: 1})
+		k := three(starts[i], maxVers-1, Budget{Reads: 20, Crashes: 3, Disconnects: 2, Lapses: 1, Fences: 1, Fetches: 3, Aborts: 1})
 		t.Run(name, func(t *testing.T) {
 			if v := walk(&k, walks); v != "" {
 				t.Error(v)
@@ -34,11 +33,11 @@ func TestWalks(t *testing.T) {
 	}
 }
 
-// moving has nodes come and go all the time, while all may happen to them.
+// moving returns a case in which nodes keep joining and leaving under all kinds of faults.
 func moving(at Start) Case {
 	k := Case{
 		Members: 3, Copies: 2, Leaves: []uint8{0, 1}, Blocks: []uint8{0, 0}, Writes: []uint8{0, 1, 1}, MaxVer: maxVers - 1, Trust: true, Leaps: true, Start: at,
-		Max: Budget{Reads: 20, Adds: 3, Fetches: 8, Crashes: 3, Cuts: 2, Lapses: 1, Fences: 1, Aborts: 1, Deaths: 1},
+		Max: Budget{Reads: 20, Adds: 3, Fetches: 8, Crashes: 3, Disconnects: 2, Lapses: 1, Fences: 1, Aborts: 1, Deaths: 1},
 	}
 	if at == Healthy || at == TwoOut {
 		k.Members, k.Copies = 4, 3
@@ -46,7 +45,7 @@ func moving(at Start) Case {
 	return k
 }
 
-// TestWalksFind: they find what is broken, too.
+// TestWalksFind checks that the walks detect a broken rule.
 func TestWalksFind(t *testing.T) {
 	k := three(SourceDownOfThree, 9, Budget{Reads: 20})
 	k.Broken = NoHandover
@@ -55,7 +54,7 @@ func TestWalksFind(t *testing.T) {
 	}
 }
 
-// walk makes walks and returns what is wrong, with the way to it.
+// walk makes random walks and returns the first violation with its trace.
 func walk(k *Case, walks int) string {
 	first := newState(k)
 	first.begin()

@@ -5,8 +5,8 @@ import (
 	"petal/placement"
 )
 
-// Bounds of the model's arrays. A move that would exceed one is not made: the
-// case is then complete only within the bound, so they are generous.
+// These constants bound the model's arrays. A move that would exceed a bound is skipped, which makes the
+// search complete only within that bound, so they are generous.
 const (
 	maxMembers = placement.MaxSlots // nodes, and slots
 	maxPairs   = maxMembers * (maxMembers - 1) / 2
@@ -19,22 +19,22 @@ const (
 	maxVers    = 12
 )
 
-// world is a whole small cluster around one link, but for the machines, which
-// are the real ones. It has no pointers, so a copy of it is a copy.
+// world models a small cluster around one link, except for the machines, which are real. It contains no
+// pointers, so assignment makes a deep copy.
 type world struct {
-	log     [maxLog]entry // what raft agreed upon
-	nlog    uint8
-	rejoin  struct{ member, ver uint8 } // a proposal on its way to raft; ver 0: none
-	filling placement.Members           // as agreed: in sync, and miss blocks
-	coming  placement.Members           // as agreed: were never whole
-	srv     [maxMembers]server
-	q       [maxMembers][maxMembers]queue // q[from][to]
-	net     [maxPairs]netState            // see pairOf
-	wst     [maxWrites]uint8              // wNew...
-	mon     [maxBlocks]uint32             // the monitor
-	bar     uint8                         // barUnasked...
-	rotten  uint8                         // member + 1 whose lost record is not made good yet
-	used    Budget                        // what the adversary has spent
+	log       [maxLog]entry // the committed raft log
+	nlog      uint8
+	rejoin    struct{ member, ver uint8 } // a pending proposal; ver is 0 if there is none
+	filling   placement.Members           // according to raft: members in sync with missing blocks
+	coming    placement.Members           // according to raft: members that were never complete
+	nodes     [maxMembers]node
+	q         [maxMembers][maxMembers]queue // q[from][to]
+	net       [maxPairs]netState            // see pairOf
+	wst       [maxWrites]uint8              // wNew...
+	mon       [maxBlocks]uint32             // the monitor's states, by block
+	bar       uint8                         // barUnasked...
+	corrupted uint8                         // 1 + the node whose lost record has not been restored yet, or 0
+	used      Budget                        // the budget spent so far
 }
 
 // entry is one command of the raft log.
@@ -47,7 +47,7 @@ type entry struct {
 	who    [maxMembers]uint8 // the node in each slot, +1
 }
 
-// slot returns the node's place in the link; false if it has none.
+// slot returns a node's slot, or false if it has none.
 func (e *entry) slot(x int) (placement.Member, bool) {
 	for i, who := range e.who {
 		if int(who) == x+1 {
@@ -57,13 +57,13 @@ func (e *entry) slot(x int) (placement.Member, bool) {
 	return 0, false
 }
 
-// member returns the node's place and whether it is in sync.
+// member returns a node's slot and whether it is in sync.
 func (e entry) member(x int) (m placement.Member, in bool) {
 	m, ok := e.slot(x)
 	return m, ok && e.insync.Has(m)
 }
 
-// slots are those that have a member.
+// slots returns the occupied slots.
 func (e *entry) slots() (s placement.Members) {
 	for i, who := range e.who {
 		if who != 0 {
@@ -76,7 +76,7 @@ func (e *entry) slots() (s placement.Members) {
 const (
 	entryConfig = iota + 1
 	entryVVer   // the nexus of write 0 is preempted
-	entryFence  // head is the member to stop, under ver
+	entryFence  // the member in head must stop serving under ver
 )
 
 const (
@@ -91,32 +91,31 @@ const (
 	barAnswered
 )
 
-// server is one member of the link: what its process holds besides the
-// machine, and its brick.
-type server struct {
+// node holds a node's brick and its volatile state other than the machine.
+type node struct {
 	up         bool
-	dead       bool  // and never comes back
-	slot       uint8 // slot that its machine is of, +1; 0: it has none
-	leased     bool  // the leader must wait for its end
+	dead       bool  // permanently lost
+	slot       uint8 // 1 + the slot of its machine, or 0 if it has none
+	leased     bool  // has a lease, whose end the leader must wait for
 	raft       bool  // connected to raft
 	vv         bool  // has applied entryVVer
 	fenced     uint8
-	applied    uint8                       // entries of the log
+	applied    uint8                       // number of log entries applied
 	syncPoints [maxBlocks]pendingSyncPoint // per bucket
 	fetch      fetched
-	trust      struct{ both, session uint8 } // brick.both before the current attempt to let the other in
-	disk       brick
+	trust      struct{ bound, session uint8 } // the resync bound before the other member's current attempt to rejoin
+	brick      brick
 }
 
 // pendingSyncPoint is a sync point that is about to be sent (EffectSendSyncPoint).
 type pendingSyncPoint struct {
 	on               bool
 	to, ver, session uint8
-	marks            uint8 // SyncPoint: blocks
+	marks            uint8 // blocks
 	stamp, common    stamp
 }
 
-// fetched is a block on its way to where it is missing.
+// fetched is a block in flight to a member that is missing it.
 type fetched struct {
 	on              bool
 	block, val, ver uint8
@@ -127,7 +126,7 @@ type netState uint8
 
 const (
 	netUp    netState = iota
-	netDying          // one end crashed; what it sent may still arrive
+	netDying          // one end has crashed; packets that it sent may still arrive
 	netDown
 )
 
@@ -138,13 +137,13 @@ func pairOf(a, b int) int {
 	return b*(b-1)/2 + a
 }
 
-// queue is what is in flight from one member to another.
+// queue holds the packets in flight from one node to another.
 type queue struct {
 	n uint8
 	m [maxQueue]packet
 }
 
-// packet is a link.Msg with what the shell adds.
+// packet is a link.Msg with the data that the shell adds.
 type packet struct {
 	kind        link.MsgKind
 	ver, bucket uint8
@@ -156,8 +155,8 @@ type packet struct {
 	first, last bool
 	list        [maxBlocks]listed
 	nlist       uint8
-	write, val  uint8             // Replicate, Recover: id of the write, and what the block holds after it
-	marks       uint8             // Cut: blocks
+	write, val  uint8             // Replicate, Recover: ID of the write and the resulting block value
+	marks       uint8             // SyncPoint: blocks
 	others      [maxMembers]uint8 // SyncPoint: blocks that others lack
 	history     commitHistory     // SyncPoint
 }
@@ -177,7 +176,7 @@ func small(s placement.Stamp) stamp { return stamp{uint8(s.Ver), uint8(s.Seq)} }
 func (s stamp) before(t stamp) bool { return s.ver < t.ver || s.ver == t.ver && s.seq < t.seq }
 func (s stamp) atMost(t stamp) bool { return !t.before(s) }
 
-// current is the configuration that raft has agreed upon.
+// current returns the latest committed configuration.
 func (w *world) current() entry {
 	for i := int(w.nlog) - 1; ; i-- {
 		if w.log[i].kind == entryConfig {
@@ -186,7 +185,7 @@ func (w *world) current() entry {
 	}
 }
 
-// agree appends a command; false if the log is full.
+// agree appends a command to the log. It returns false if the log is full.
 func (w *world) agree(e entry) bool {
 	if w.nlog == maxLog {
 		return false
@@ -196,14 +195,14 @@ func (w *world) agree(e entry) bool {
 	return true
 }
 
-// reconfigure agrees on who is in sync and who leads.
+// reconfigure commits a new set of members in sync and a new head.
 func (w *world) reconfigure(insync placement.Members, head int, k *Case) bool {
 	c := w.current()
 	c.insync, c.head = insync, uint8(head)
 	return w.change(c, k)
 }
 
-// change agrees on c under a new version.
+// change commits c under a new version.
 func (w *world) change(c entry, k *Case) bool {
 	if c.ver >= k.MaxVer {
 		return false
@@ -221,9 +220,9 @@ func config(e entry) placement.Config {
 	return placement.Config{Ver: uint64(e.ver), InSync: e.insync, Head: placement.Member(e.head), Slots: e.slots(), Blank: e.blank}
 }
 
-// view is the configuration that a node has applied.
+// view returns the configuration that a node has applied.
 func (w *world) view(x int) *entry {
-	for i := int(w.srv[x].applied) - 1; i >= 0; i-- {
+	for i := int(w.nodes[x].applied) - 1; i >= 0; i-- {
 		if w.log[i].kind == entryConfig {
 			return &w.log[i]
 		}
