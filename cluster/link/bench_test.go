@@ -9,8 +9,8 @@ import (
 	"petal/placement"
 )
 
-// mirrored returns a function that takes one write through a head and a member, both
-// open. That is the hot path.
+// mirrored returns a function that runs one write through an open head and a second member. This is the hot
+// path.
 func mirrored(t testing.TB) (write func(placement.Bucket)) {
 	var m [2]*Machine
 	ev := new(Event)
@@ -55,7 +55,7 @@ func mirrored(t testing.TB) (write func(placement.Bucket)) {
 	}
 }
 
-// BenchmarkMirroredWrite is all that both members' machines do for one write.
+// BenchmarkMirroredWrite measures both members' machines for one write.
 func BenchmarkMirroredWrite(b *testing.B) {
 	write := mirrored(b)
 	b.ReportAllocs()

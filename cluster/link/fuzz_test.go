@@ -7,12 +7,11 @@ import (
 	"petal/placement"
 )
 
-// hostile keeps the invariants from being held against a machine whose peers lie.
+// hostile disables the invariant checks, which do not hold if peers send false messages.
 const hostile Fault = 1 << 31
 
-// FuzzMachine passes arbitrary messages, from members that lie, to a machine among the
-// events of an honest shell. Nothing may make it panic, or keep more than a few
-// buckets' worth of what it was told.
+// FuzzMachine mixes arbitrary messages from other members with the events of a correct shell. It checks that
+// the machine neither panics nor retains more than a few buckets' worth of state.
 func FuzzMachine(f *testing.F) {
 	for self := byte(0); self < 3; self++ {
 		all := []byte{self, 3}
@@ -43,7 +42,7 @@ func FuzzMachine(f *testing.F) {
 	})
 }
 
-// honest is a shell that carries out every effect, sooner or later.
+// honest is a shell that eventually performs every effect.
 type honest struct {
 	m    *Machine
 	take func() byte
@@ -117,7 +116,7 @@ func (h *honest) event(copies int) {
 	}
 }
 
-// append is what a shell does with a record that it was told to take.
+// append handles a record for which the machine returned Take.
 func (h *honest) append(r Record) {
 	if s, _, v := h.m.Admit(r.Bucket, h.now); v != Take || s != r.Stamp {
 		return

@@ -12,21 +12,21 @@ import (
 	"petal/placement"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write what the transcripts in testdata should say")
+var rewrite = flag.Bool("rewrite", false, "update the expected output in testdata")
 
-// TestTranscripts runs testdata/*.txt: comments, commands, and after ---- what
-// each command makes the machines do, up to an empty line.
+// TestTranscripts runs the scripts in testdata/*.txt. Each section has comments and commands, then "----" and
+// the expected actions of the machines, up to an empty line. Members are named A, B and C.
 //
-//	copies N              a link of N members, all connected, nobody knows a configuration
-//	config VER IN HEAD    all members that are up apply it: IN are letters, as in ABC
-//	lease M               M gets a lease; lapse M ends it
-//	write M BUCKET        a write at head M
-//	durable M             the brick of M does all it has to
-//	deliver               all messages arrive, and those they cause, in turn
-//	deliver M M           what the first has sent to the second arrives
-//	tick M                time passes at M; patience M: all of it
-//	crash M, restart M    M's machine is gone; it is there again, with what is durable
-//	read M BUCKET         may M serve a read, with records in doubt if there are
+//	copies N              creates a link of N connected members without a configuration
+//	config VER IN HEAD    all running members apply a configuration; IN lists the members in sync, as in ABC
+//	lease M, lapse M      M's lease starts or ends
+//	write M BUCKET        M receives a write
+//	durable M             M's brick completes all its work
+//	deliver               delivers all messages, including those that they cause
+//	deliver M M           delivers the messages from the first member to the second
+//	tick M, timeout M     M gets a tick; with timeout, its timers have expired
+//	crash M, restart M    M loses its machine, or recreates it from its durable state
+//	read M BUCKET         asks whether M may serve a read, given its records in doubt
 func TestTranscripts(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
@@ -44,7 +44,7 @@ func TestTranscripts(t *testing.T) {
 					t.Fatal(err)
 				}
 			} else if got != string(want) {
-				t.Errorf("%s says otherwise; explain the difference, then -rewrite:\n%s", f, got)
+				t.Errorf("%s differs; if the change is intended, run with -rewrite:\n%s", f, got)
 			}
 		})
 	}
@@ -76,7 +76,7 @@ func replay(t *testing.T, text string) string {
 	return out.String()
 }
 
-// stage is a link whose bricks and connections a transcript commands.
+// stage is a link whose bricks and connections are controlled by a transcript.
 type stage struct {
 	t    *testing.T
 	out  *strings.Builder
@@ -85,10 +85,10 @@ type stage struct {
 	cfg  placement.Config
 	idx  uint64
 	now  time.Duration
-	todo [][]Event  // of each brick
-	disk [][]Record // in each journal, not known to be committed
+	todo [][]Event  // pending completions of each brick
+	disk [][]Record // each journal's records that are not known to be committed
 	done []map[placement.Bucket]placement.Stamp
-	q    [][][]Effect // sent from, to
+	q    [][][]Effect // messages in flight, by sender and receiver
 }
 
 func (s *stage) run(f []string) {
@@ -117,7 +117,7 @@ func (s *stage) run(f []string) {
 		s.deliver(f[1:])
 	case "tick":
 		s.step(m(1), Event{Kind: EventTick})
-	case "patience":
+	case "timeout":
 		s.now += time.Minute
 		s.step(m(1), Event{Kind: EventTick})
 	case "crash":
@@ -132,7 +132,7 @@ func (s *stage) run(f []string) {
 		}
 		s.say(m(1), "%s", s.m[m(1)].MayRead(b, conflict, s.now))
 	default:
-		s.t.Fatalf("%q is no command", f)
+		s.t.Fatalf("unknown command %q", f)
 	}
 }
 
@@ -193,7 +193,7 @@ func (s *stage) durable(i int) {
 	}
 }
 
-// step gives a machine an event, and notes what it wants.
+// step passes an event to a machine and records the effects.
 func (s *stage) step(i int, ev Event) {
 	if s.m[i] == nil {
 		return
@@ -226,10 +226,10 @@ func (s *stage) effect(i int, e Effect) {
 		later(Event{Kind: EventMarked, Rec: e.Rec})
 	case EffectRecordVersion:
 		later(Event{Kind: EventVersionRecorded, Ver: e.Ver})
-	case EffectDropMarks: // there are none
+	case EffectDropMarks: // the transcripts have no marks to drop
 		s.step(i, Event{Kind: EventDropped})
 	case EffectSendRange:
-		s.say(i, "send %c what is in %d after %s up to %s", 'A'+e.Member, b, e.Prev, e.Stamp)
+		s.say(i, "send %c the records of %d after %s up to %s", 'A'+e.Member, b, e.Prev, e.Stamp)
 		s.sendRange(i, e)
 	case EffectSendSyncPoint:
 		s.say(i, "sends sync point %d at %s for %c, which is at %s: common up to %s", b, e.Stamp, 'A'+e.Member, e.Prev, e.Common)
@@ -245,7 +245,7 @@ func (s *stage) effect(i int, e Effect) {
 	case EffectOpened:
 		s.say(i, "serves under %d", e.Ver)
 	case EffectClosed:
-		s.say(i, "serves no more: %s", e.Cause)
+		s.say(i, "stops serving: %s", e.Cause)
 	case EffectPropose:
 		s.say(i, "proposes %s %c under %d", e.What, 'A'+e.Member, e.Ver)
 	}
@@ -304,7 +304,7 @@ func (s *stage) deliverAll(i, j int) (some bool) {
 	return some
 }
 
-// crash leaves what is durable.
+// crash discards a member's volatile state.
 func (s *stage) crash(x int) {
 	lost := map[Record]bool{}
 	for _, ev := range s.todo[x] {
@@ -323,8 +323,8 @@ func (s *stage) crash(x int) {
 	}
 }
 
-// restart gives a new machine the journal. It knows only those records to be committed
-// that a sync point covers.
+// restart restores a new machine from the journal. Only records covered by a sync point are known to be
+// committed.
 func (s *stage) restart(x int) {
 	s.m[x] = New(Options{Self: placement.Member(x), Copies: len(s.m), Complain: time.Second})
 	byBucket := map[placement.Bucket][]Record{}

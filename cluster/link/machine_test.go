@@ -7,15 +7,14 @@ import (
 	"petal/placement"
 )
 
-// pair is a link of members whose shells do at once what effects say, with
-// bricks that are durable when told.
+// pair is a link whose shells perform effects immediately. Its bricks make records durable only on request.
 type pair struct {
 	t    *testing.T
 	m    []*Machine
 	now  time.Duration
-	recs [][]Record // durable wanted
+	recs [][]Record // records that are not durable yet
 
-	lossy bool // messages get lost
+	lossy bool // messages are dropped
 }
 
 func newPair(t *testing.T, n int) *pair {

@@ -9,8 +9,8 @@ import (
 
 func at(ver, seq uint64) placement.Stamp { return placement.Stamp{Ver: ver, Seq: seq} }
 
-// TestOtherVersionsCountForNothing: R1. A message of another version changes nothing
-// and gets no answer, whatever it says and whatever state the member is in.
+// TestOtherVersionsCountForNothing checks R1: in every state, a message of another version changes nothing
+// and gets no reply.
 func TestOtherVersionsCountForNothing(t *testing.T) {
 	config := func(ver uint64, in placement.Members) Event {
 		return Event{Kind: EventConfig, Config: placement.Config{Ver: ver, InSync: in, Head: in.First()}, Index: ver}
@@ -56,15 +56,15 @@ func TestOtherVersionsCountForNothing(t *testing.T) {
 	}
 }
 
-// durableOnly makes the next record durable, without a word to the others.
+// durableOnly makes the next record durable without sending any messages.
 func (p *pair) durableOnly(i int) {
 	r := p.recs[i][0]
 	p.recs[i] = p.recs[i][1:]
 	p.m[i].Step(&Event{Kind: EventDurable, Rec: r}, p.now)
 }
 
-// TestOnlyTheNextRecord: R3. A member takes the next record of a bucket from its
-// head, and no other; one that it has it acknowledges again.
+// TestOnlyTheNextRecord checks R3: a member accepts only the next record of a bucket, and only from its head.
+// It acknowledges duplicates again.
 func TestOnlyTheNextRecord(t *testing.T) {
 	p := newPair(t, 3)
 	p.openAll()
@@ -88,7 +88,7 @@ func TestOnlyTheNextRecord(t *testing.T) {
 			t.Errorf("%d: %s from %d at %d: %s, want %s", i, c.s, c.from, c.at, v, c.want)
 		}
 	}
-	for _, i := range []int{1, 0} { // the head last, else it opens with the others
+	for _, i := range []int{1, 0} { // the head goes last, so that it does not open together with the others
 		p.m[i].Step(&Event{Kind: EventConfig, Config: placement.Config{Ver: 2, InSync: 7}, Index: 2}, p.now)
 		if v := p.m[i].Accept(0, &Msg{Kind: MsgReplicate, Ver: 2, Bucket: 1, Stamp: at(2, 1)}); i == 1 && v != NotOpen {
 			t.Errorf("before the link is open: %s", v)
@@ -96,9 +96,8 @@ func TestOnlyTheNextRecord(t *testing.T) {
 	}
 }
 
-// TestResendAfterReconnect: R3. What was in flight when a connection broke comes
-// again on the next one, from the first record that is not acknowledged on, in
-// order; and is committed when the member has it.
+// TestResendAfterReconnect checks R3: after a reconnection, the head resends the unacknowledged records in
+// order, and commits them once the member has them.
 func TestResendAfterReconnect(t *testing.T) {
 	p := newPair(t, 2)
 	p.openAll()
@@ -127,8 +126,8 @@ func TestResendAfterReconnect(t *testing.T) {
 	}
 }
 
-// TestAckBeyondWhatWasSent: R2. An acknowledgement of more than was sent counts for
-// nothing: it does not commit a record that is sent later.
+// TestAckBeyondWhatWasSent checks R2: an acknowledgement of records that were never sent is ignored, and does
+// not commit a later record.
 func TestAckBeyondWhatWasSent(t *testing.T) {
 	p := newPair(t, 2)
 	p.openAll()
@@ -142,8 +141,8 @@ func TestAckBeyondWhatWasSent(t *testing.T) {
 	}
 }
 
-// TestNoOpenWhileDiscarding: R9. A record that is being discarded must not count as one
-// that this member has, nor be committed with the union.
+// TestNoOpenWhileDiscarding checks R9: a record that is being discarded is neither reported as present nor
+// committed during opening.
 func TestNoOpenWhileDiscarding(t *testing.T) {
 	p := newPair(t, 2)
 	p.openAll()
@@ -171,8 +170,8 @@ func TestNoOpenWhileDiscarding(t *testing.T) {
 	}
 }
 
-// TestRecoveredInOrder: R3, R10. While the link opens, a member takes only the record
-// that follows its last one.
+// TestRecoveredInOrder checks R3 and R10: during opening, a member accepts only the record that follows its
+// last one.
 func TestRecoveredInOrder(t *testing.T) {
 	p := newPair(t, 2)
 	p.openAll()
@@ -190,7 +189,7 @@ func TestRecoveredInOrder(t *testing.T) {
 		{at(1, 2), at(1, 3), Gap},
 		{at(0, 0), at(1, 2), Gap},
 		{at(0, 0), at(1, 1), Duplicate},
-		{at(1, 1), at(3, 1), Gap}, // a new one is no recovered one
+		{at(1, 1), at(3, 1), Gap}, // a record of the current ver cannot be recovered
 	} {
 		if v := p.m[1].Accept(0, &Msg{Kind: MsgRecover, Ver: 3, Bucket: 1, Stamp: c.s, Prev: c.prev}); v != c.want {
 			t.Errorf("%d: %s after %s: %s, want %s", i, c.s, c.prev, v, c.want)
@@ -198,8 +197,8 @@ func TestRecoveredInOrder(t *testing.T) {
 	}
 }
 
-// TestNoCommitBeforeHeadIsDurable: R4. A record that is durable at a member and not at
-// the head is not committed there, whatever record follows it.
+// TestNoCommitBeforeHeadIsDurable checks R4: a member does not commit a record that is not yet durable at the
+// head, even when later records arrive.
 func TestNoCommitBeforeHeadIsDurable(t *testing.T) {
 	p := newPair(t, 2)
 	p.openAll()
@@ -216,8 +215,8 @@ func TestNoCommitBeforeHeadIsDurable(t *testing.T) {
 	}
 }
 
-// TestNoRecordsBeforeSyncPoint: R9. A member out of sync takes records of a bucket only
-// after it has stored its sync point, and not after one of an earlier attempt.
+// TestNoRecordsBeforeSyncPoint checks R9: a member out of sync accepts records of a bucket only after it has
+// stored a sync point of the current attempt.
 func TestNoRecordsBeforeSyncPoint(t *testing.T) {
 	p := newPair(t, 2)
 	p.openAll()
@@ -244,7 +243,7 @@ func TestNoRecordsBeforeSyncPoint(t *testing.T) {
 	if v := accepts(2); v != OutOfDate {
 		t.Errorf("of another one: %s", v)
 	}
-	m.Step(&Event{Kind: EventMessage, Member: 0, Msg: &Msg{Kind: MsgAsk, Ver: 2}}, p.now) // the head begins again
+	m.Step(&Event{Kind: EventMessage, Member: 0, Msg: &Msg{Kind: MsgAsk, Ver: 2}}, p.now) // the head starts over
 	if v := accepts(1); v != OutOfDate {
 		t.Errorf("after the attempt: %s", v)
 	}

@@ -7,7 +7,7 @@ import (
 	"petal/placement"
 )
 
-// TestLease: when a lease counts, when it is too short, and that its end is a
+// TestLease checks when a lease takes effect, when it is too short for writes, and that its end acts as a
 // restart (R5).
 func TestLease(t *testing.T) {
 	p := newPair(t, 1)
@@ -23,7 +23,7 @@ func TestLease(t *testing.T) {
 	}
 	p.step(0, Event{Kind: EventConfig, Config: placement.Config{Ver: 1, InSync: 1}, Index: 5})
 	p.step(0, Event{Kind: EventLease, Until: 3 * time.Second, Index: 7})
-	want(0, NotOpen, NotOpen) // index 7 is not applied: the grant does not count yet
+	want(0, NotOpen, NotOpen) // index 7 is not applied, so the grant is not in effect
 	p.step(0, Event{Kind: EventLease, Until: 4 * time.Second, Index: 9})
 	p.step(0, Event{Kind: EventConfig, Config: placement.Config{Ver: 1, InSync: 1}, Index: 7})
 	want(0, Take, Serve)
@@ -32,7 +32,7 @@ func TestLease(t *testing.T) {
 	if !m.StillMayRead(1, 3*time.Second-1) || m.StillMayRead(1, 3*time.Second) || m.StillMayRead(0, 0) {
 		t.Error("a read after its lease, or its ver")
 	}
-	// A renewal that comes too late finds a restart, whatever it says.
+	// A late renewal does not prevent the restart.
 	p.now = 3 * time.Second
 	p.step(0, Event{Kind: EventLease, Until: time.Minute, Index: 7})
 	want(4*time.Second, NotOpen, NotOpen)
@@ -40,8 +40,8 @@ func TestLease(t *testing.T) {
 	want(4*time.Second, Take, Serve)
 }
 
-// TestSoloAcknowledgesUnderALease: a record that becomes durable after the end
-// of the lease is in doubt until the next ver.
+// TestSoloAcknowledgesUnderALease checks that a record that becomes durable after the lease has ended stays
+// in doubt until the next ver.
 func TestSoloAcknowledgesUnderALease(t *testing.T) {
 	p := newPair(t, 1)
 	p.openAll()
@@ -64,7 +64,7 @@ func TestSoloAcknowledgesUnderALease(t *testing.T) {
 	}
 }
 
-// proposals are what m proposes at a tick.
+// proposals returns the proposals that m makes at a tick.
 func proposals(m *Machine, now time.Duration) (all []Effect) {
 	for _, e := range m.Step(&Event{Kind: EventTick}, now) {
 		if e.Kind == EffectPropose {
@@ -74,8 +74,8 @@ func proposals(m *Machine, now time.Duration) (all []Effect) {
 	return all
 }
 
-// TestComplaint: the head complains of a member that does not acknowledge, and of no
-// other (docs/internals/protocol.md, Exclusion).
+// TestComplaint checks that the head complains only about a member that does not acknowledge
+// (docs/internals/protocol.md, Exclusion).
 func TestComplaint(t *testing.T) {
 	p := newPair(t, 3)
 	p.openAll()
@@ -99,7 +99,7 @@ func TestComplaint(t *testing.T) {
 	}
 }
 
-// TestBrickFailure: a record that cannot be made durable ends the member's part.
+// TestBrickFailure checks that a member stops serving when a record cannot be made durable.
 func TestBrickFailure(t *testing.T) {
 	p := newPair(t, 2)
 	p.openAll()
@@ -113,9 +113,9 @@ func TestBrickFailure(t *testing.T) {
 	}
 }
 
-// TestFailedUnderTheNextVersion: a member that reports its failed brick serves nothing
-// under the version that the report is about, even if that version came meanwhile: the
-// others may continue without the member at once (R6).
+// TestFailedUnderTheNextVersion checks that a member that reports a failed brick does not serve under the
+// version in the report, even if that version arrived after the failure. The others may exclude the member
+// immediately (R6).
 func TestFailedUnderTheNextVersion(t *testing.T) {
 	p := newPair(t, 2)
 	p.openAll()
@@ -130,9 +130,9 @@ func TestFailedUnderTheNextVersion(t *testing.T) {
 	}
 }
 
-// TestMendedBrickReopens: a member whose brick works again before the others have gone
-// on without it serves again, but under a new version.
-func TestMendedBrickReopens(t *testing.T) {
+// TestRepairedBrickReopens checks that a member whose brick recovers before it is excluded serves again under
+// a new version.
+func TestRepairedBrickReopens(t *testing.T) {
 	p := newPair(t, 2)
 	p.openAll()
 	p.step(1, Event{Kind: EventDurable, Failed: true})
@@ -142,8 +142,8 @@ func TestMendedBrickReopens(t *testing.T) {
 	}
 }
 
-// TestFailedBrickStaysOut: a member that was excluded for its brick does not request to
-// rejoin, even if it lacks nothing: it could not keep what comes.
+// TestFailedBrickStaysOut checks that a member with a failed brick does not ask to rejoin even if it lacks
+// nothing, because it could not store new records.
 func TestFailedBrickStaysOut(t *testing.T) {
 	for _, failed := range []bool{false, true} {
 		p := newPair(t, 2)
@@ -170,7 +170,7 @@ func TestFailedBrickStaysOut(t *testing.T) {
 	}
 }
 
-// TestWindow: a head has no more in flight than it may.
+// TestWindow checks that a head respects the limit on records in flight.
 func TestWindow(t *testing.T) {
 	p := newPair(t, 2)
 	p.m[0].o.Window = 3
@@ -188,7 +188,8 @@ func TestWindow(t *testing.T) {
 	}
 }
 
-// TestRestoreStopsAtAGap: what is behind a gap was acknowledged by nobody (R3).
+// TestRestoreStopsAtAGap checks that Restore drops the records after a gap, which no member has acknowledged
+// (R3).
 func TestRestoreStopsAtAGap(t *testing.T) {
 	st := func(v, s uint64) placement.Stamp { return placement.Stamp{Ver: v, Seq: s} }
 	for _, c := range []struct {
@@ -213,18 +214,18 @@ func TestRestoreStopsAtAGap(t *testing.T) {
 	}
 }
 
-// TestIllegalEdgePanics names both states.
+// TestIllegalEdgePanics checks that an illegal transition panics with the names of both states.
 func TestIllegalEdgePanics(t *testing.T) {
 	defer func() {
-		if got := recover(); got != "link: idle to open" {
+		if got := recover(); got != "link: illegal transition from idle to open" {
 			t.Errorf("got %v", got)
 		}
 	}()
 	New(Options{Copies: 1}).become(Open)
 }
 
-// TestBlankMemberCopiesAll: the head tells a blank member to copy everything, though it
-// knows what the slot's last member had. Its records name no member in an empty slot
+// TestBlankMemberCopiesAll checks that the head makes a blank member copy everything, although it knows which
+// records the slot's previous member had. It also checks that records do not list empty slots as excluded
 // (R8).
 func TestBlankMemberCopiesAll(t *testing.T) {
 	for _, blank := range []bool{false, true} {

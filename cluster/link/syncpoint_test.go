@@ -7,9 +7,9 @@ import (
 	"petal/placement"
 )
 
-// TestNoSyncPointWhileMarking: R10 with a third member out. While the marks of a record
-// in doubt are on their way to the disk a member takes part in no exchange: a
-// SyncPoint would make it discard records that both have, since it may not commit them yet.
+// TestNoSyncPointWhileMarking checks R10 with a third member out of sync. A member does not join the exchange
+// until the marks of its records in doubt are durable. Until then it cannot commit the common records, so a
+// SyncPoint would make it discard them.
 func TestNoSyncPointWhileMarking(t *testing.T) {
 	m := New(Options{Self: 1, Copies: 3, Complain: 2 * time.Second})
 	rec := Record{Bucket: 5, Stamp: placement.Stamp{Ver: 1, Seq: 1}, Ref: 1}
@@ -55,8 +55,8 @@ func TestNoSyncPointWhileMarking(t *testing.T) {
 	}
 }
 
-// TestNextJoinerIsAsked: one member rejoins at a time. If it goes away, the head asks
-// another one, whose request it ignored meanwhile.
+// TestNextJoinerIsAsked checks that, when a rejoining member disconnects, the head asks another member whose
+// request it had ignored.
 func TestNextJoinerIsAsked(t *testing.T) {
 	p := newPair(t, 3)
 	p.openAll()

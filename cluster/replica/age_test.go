@@ -8,9 +8,8 @@ import (
 	"petal/placement"
 )
 
-// TestAgeCountsAtTheHead: R13. An operation of another node that was young when
-// it came, and waits here for its block, is refused when it has become too old:
-// its coordinator may have given it up.
+// TestAgeCountsAtTheHead checks R13: an operation from another node is refused if it becomes too old while it
+// waits for its block lock, because its coordinator may have abandoned it.
 func TestAgeCountsAtTheHead(t *testing.T) {
 	for _, c := range []struct {
 		age, wait time.Duration
@@ -24,7 +23,7 @@ func TestAgeCountsAtTheHead(t *testing.T) {
 		w := newWorld(t, 1, 2, placement.Mirror)
 		w.opened()
 		n, chunk := w.nodes[0], w.chunkOf(0, 0)
-		w.cut(1, 2)
+		w.partition(1, 2)
 		first := w.write(n, chunk, 0, pattern(1, 4096))
 		x := w.op(n, Write, chunk, 0, 4096)
 		x.ID.Coordinator, x.Age = 2, c.age
@@ -43,7 +42,7 @@ func TestAgeCountsAtTheHead(t *testing.T) {
 	}
 }
 
-// TestAgeOfTheMessageCounts: R13. The age of a message counts as that of its operation.
+// TestAgeOfTheMessageCounts checks R13: an operation inherits the age of its message.
 func TestAgeOfTheMessageCounts(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
@@ -64,9 +63,9 @@ func TestAgeOfTheMessageCounts(t *testing.T) {
 	}
 }
 
-// TestDiscardedWriteIsNotAcknowledged: R9. A head is excluded with a write in doubt that no other
-// member has. When the member rejoins again, it gives the write up, and the waiting operation is
-// not acknowledged: its coordinator has to ask the new head.
+// TestDiscardedWriteIsNotAcknowledged checks R9. A head is excluded with a write in doubt that no other
+// member has. When it rejoins, it discards the write and does not acknowledge it, so the coordinator must ask
+// the new head.
 func TestDiscardedWriteIsNotAcknowledged(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
@@ -74,7 +73,7 @@ func TestDiscardedWriteIsNotAcknowledged(t *testing.T) {
 	old, other := pattern(1, 4096), pattern(3, 4096)
 	w.ok(w.write(w.nodes[0], c, 0, old))
 	w.run(10 * time.Millisecond)
-	w.cut(1, 2)
+	w.partition(1, 2)
 	x := w.write(w.nodes[0], c, 0, pattern(2, 4096))
 	w.run(10 * time.Millisecond)
 	w.exclude(1)

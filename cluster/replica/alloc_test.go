@@ -9,9 +9,8 @@ import (
 	"petal/placement"
 )
 
-// TestWriteAllocatesNothing: a whole block to a link of one member, as a node
-// alone does all day. The brick and the world allocate for themselves, so they
-// are left out: a store that takes everything.
+// TestWriteAllocatesNothing checks the common case on a single node: a whole block on a link with one member.
+// It uses a stub store, because the brick and the test's world allocate.
 func TestWriteAllocatesNothing(t *testing.T) {
 	w := newWorld(t, 1, 1, placement.Stripe)
 	w.opened()
@@ -28,7 +27,7 @@ func TestWriteAllocatesNothing(t *testing.T) {
 		op.Bufs.Release()
 		ended++
 	}
-	for range historyMax + 10 { // until memory of the past is full
+	for range historyMax + 10 { // fill the history
 		n.s.Do(op)
 		st.durable()
 	}

@@ -11,9 +11,8 @@ import (
 	"petal/placement"
 )
 
-// TestBackfillBackoff: a pass after which all members have said that they do not have the missing
-// blocks makes for a longer pause, up to backfillIdle. A pass without all answers makes for the
-// shortest.
+// TestBackfillBackoff checks that the pause grows, up to backfillIdle, after each pass in which all members
+// report the blocks as absent. A pass with missing replies resets it to the minimum.
 func TestBackfillBackoff(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
@@ -46,8 +45,8 @@ func TestBackfillBackoff(t *testing.T) {
 	}
 }
 
-// TestNewPeerEndsBackoff: a member that comes back, or a new version, may bring the missing blocks,
-// so they are asked for at once.
+// TestNewPeerEndsBackoff checks that missing blocks are requested immediately when a member reconnects or the
+// version changes.
 func TestNewPeerEndsBackoff(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
@@ -56,7 +55,7 @@ func TestNewPeerEndsBackoff(t *testing.T) {
 		what    string
 		happens func()
 	}{
-		{"a connection", func() { w.cut(1, 2); w.heal(1, 2) }},
+		{"a connection", func() { w.partition(1, 2); w.heal(1, 2) }},
 		{"a version", func() { w.link(link10).config.Ver++; w.apply() }},
 	} {
 		l.lock()
@@ -71,8 +70,8 @@ func TestNewPeerEndsBackoff(t *testing.T) {
 	w.opened()
 }
 
-// TestBackfillAnswers: a block that a member gives ends the growth of the pauses. A block that no
-// member gives counts as absent only if all have answered.
+// TestBackfillAnswers checks that a received block resets the backoff, and that a block is considered absent
+// only if all members have answered.
 func TestBackfillAnswers(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
@@ -104,7 +103,7 @@ func TestBackfillAnswers(t *testing.T) {
 	}
 }
 
-// refusing is a brick that takes nothing that is copied.
+// refusing is a brick that rejects all copied blocks.
 type refusing struct {
 	spy
 	err error
@@ -112,8 +111,8 @@ type refusing struct {
 
 func (d *refusing) AppendFill(*brick.Record) error { return d.err }
 
-// TestRefusedBackfillBacksOff: a member whose brick does not take what it copies tries it now
-// and then, and not all the time; it calls itself full only where it is.
+// TestRefusedBackfillBacksOff checks that a member backs off when its brick rejects copied blocks, and
+// reports itself as full only if it is.
 func TestRefusedBackfillBacksOff(t *testing.T) {
 	for _, err := range []error{syscall.ENOSPC, syscall.EIO} {
 		w := newWorld(t, 9, 2, placement.Mirror)
@@ -137,13 +136,13 @@ func TestRefusedBackfillBacksOff(t *testing.T) {
 	}
 }
 
-// TestNothingLeftAtTheEnd: a member that has copied all says that nothing is left, though
-// its map does not know of the copies yet.
+// TestNothingLeftAtTheEnd checks that a member that has copied everything reports no missing blocks, even
+// before the copies reach its map.
 func TestNothingLeftAtTheEnd(t *testing.T) {
 	w, c, _ := written(t)
 	w.nodes[0].destage()
 	w.nodes[1].destage()
-	w.goOnAlone()
+	w.continueAlone()
 	w.ok(w.write(w.nodes[0], c, 0, pattern(2, 65536)))
 	w.nodes[1].start()
 	left := func() (blocks uint64) {

@@ -9,9 +9,8 @@ import (
 	"petal/placement"
 )
 
-// TestBarrierAskedAgain: a barrier is asked for again and again until it is answered. That costs
-// nothing, and it is answered once. Requests that no node waits for any more are forgotten: here
-// that for a deleted disk, and one for a link that does not open.
+// TestBarrierAskedAgain checks that repeated requests for a barrier are merged and answered once. It also
+// checks that requests expire, here for a deleted disk and for a link that does not open.
 func TestBarrierAskedAgain(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
@@ -38,7 +37,7 @@ func TestBarrierAskedAgain(t *testing.T) {
 		t.Errorf("%d barriers are left; %d answers, want 1", got, answers)
 	}
 
-	w.nodes[1].stop(true) // nobody excludes it
+	w.nodes[1].stop(true) // it is not excluded
 	for i := range w.links {
 		w.links[i].config.Ver++
 	}
@@ -54,7 +53,7 @@ func TestBarrierAskedAgain(t *testing.T) {
 		kept = max(kept, len(l.barriers))
 	}
 	if kept == 0 || kept > 2 || len(n.s.barriers) > 2 {
-		t.Errorf("%d barriers at a link, %d at the server, want 2", kept, len(n.s.barriers))
+		t.Errorf("%d barriers at a link, %d at the node, want 2", kept, len(n.s.barriers))
 	}
 }
 
@@ -74,8 +73,8 @@ func (c *watchedClock) Now() time.Duration {
 	return c.Clock.Now()
 }
 
-// TestMembersBeginWithoutTheServersMutex: a link member, even a new one, does nothing while the
-// node's mutex is held, because what follows from it may need that mutex.
+// TestMembersBeginWithoutTheServersMutex checks that no link member, not even a new one, runs while Server.mu
+// is held, because its effects may need that mutex.
 func TestMembersBeginWithoutTheServersMutex(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
@@ -89,7 +88,7 @@ func TestMembersBeginWithoutTheServersMutex(t *testing.T) {
 	s.SetLease(w.now+time.Second, 1)
 	s.apply(w.state(1))
 	if watched.held > 0 {
-		t.Errorf("the clock was looked at %d times under the server's mutex", watched.held)
+		t.Errorf("the clock was looked at %d times under the node's mutex", watched.held)
 	}
 	for _, l := range s.allMembers() {
 		if l.peers != placement.Members(0).With(1-l.self) || l.leaseUntil != w.now+time.Second {
@@ -99,7 +98,8 @@ func TestMembersBeginWithoutTheServersMutex(t *testing.T) {
 	s.Close()
 }
 
-// TestBarrierOfSeveralDisks: it waits for the version of each disk, and for the writes to each.
+// TestBarrierOfSeveralDisks checks that a barrier waits for the version of each disk, and for the writes to
+// each.
 func TestBarrierOfSeveralDisks(t *testing.T) {
 	for at := range 2 {
 		w := newWorld(t, 1, 2, placement.Mirror)

@@ -14,10 +14,10 @@ import (
 type try struct {
 	Op
 	over bool
-	data []byte // of a read that succeeded
+	data []byte // result of a successful read
 }
 
-// op makes an operation of a node's coordinator.
+// op creates an operation of a node's coordinator.
 func (w *world) op(n *node, kind OpKind, c placement.Chunk, from, to uint32) *try {
 	w.opNo++
 	x := &try{}
@@ -41,7 +41,7 @@ func (w *world) op(n *node, kind OpKind, c placement.Chunk, from, to uint32) *tr
 	return x
 }
 
-// pattern fills memory so that each 512 bytes tell which write they are of.
+// pattern returns data in which every 512 bytes identify the write.
 func pattern(tag byte, n int) []byte {
 	b := make([]byte, n)
 	for i := range b {
@@ -77,7 +77,7 @@ func (w *world) read(n *node, c placement.Chunk, from, to uint32) *try {
 	return x
 }
 
-// done waits for the end of operations.
+// done waits for operations to complete.
 func (w *world) done(xs ...*try) {
 	w.t.Helper()
 	w.until("operations end", 10*time.Second, func() bool {
@@ -100,7 +100,7 @@ func (w *world) ok(xs ...*try) {
 	}
 }
 
-// want reads whole blocks at a node and compares.
+// want reads whole blocks at a node and compares them with data.
 func (w *world) want(n *node, c placement.Chunk, from uint32, data []byte) {
 	w.t.Helper()
 	x := w.read(n, c, from, from+uint32(len(data)))
@@ -111,7 +111,7 @@ func (w *world) want(n *node, c placement.Chunk, from uint32, data []byte) {
 		for got[i] == data[i] {
 			i++
 		}
-		w.t.Fatalf("server %d chunk %d: byte %d is %#x, want %#x", n.id, c, int(from)+i, got[i], data[i])
+		w.t.Fatalf("node %d chunk %d: byte %d is %#x, want %#x", n.id, c, int(from)+i, got[i], data[i])
 	}
 }
 
@@ -156,7 +156,7 @@ func TestSingleCopy(t *testing.T) {
 	w.ok(w.write(n, 3, 512*7, small)) // parts of two blocks
 	copy(a[512*7:], small)
 	w.want(n, 3, 0, a)
-	w.ok(w.write(n, 3, 512, small[:512])) // inside one
+	w.ok(w.write(n, 3, 512, small[:512])) // inside one block
 	copy(a[512:], small[:512])
 	w.want(n, 3, 0, a)
 	z := w.op(n, Zero, 3, 512*3, 512*40)
@@ -180,7 +180,7 @@ func TestSingleCopy(t *testing.T) {
 	w.want(n, 3, 0, a)
 }
 
-// caw does a compare-and-write and wants it to end so.
+// caw performs a compare-and-write and checks its status.
 func (w *world) caw(n *node, c placement.Chunk, from uint32, old, data []byte, want wire.Status) *try {
 	w.t.Helper()
 	x := w.op(n, CompareAndWrite, c, from, from+uint32(len(old)))

@@ -7,7 +7,7 @@ import (
 	"petal/placement"
 )
 
-// busiest is a brick that counts how many reads for others it has at a time.
+// busiest is a brick that records its highest number of concurrent reads for other members.
 type busiest struct {
 	spy
 	now, most int
@@ -27,9 +27,8 @@ func (d *busiest) Read(op *brick.ReadOp) {
 	d.spy.Read(op)
 }
 
-// TestCopyingYieldsToHosts: a node that hosts use reads few chunks at a time for members that
-// copy. Otherwise it reads as many as they ask for. The limit is for all links together, and no
-// link is left out.
+// TestCopyingYieldsToHosts checks that a node with host I/O reads only a few chunks at a time for copying,
+// and otherwise as many as requested. The limit applies to all links together, and no link starves.
 func TestCopyingYieldsToHosts(t *testing.T) {
 	for _, hosts := range []bool{false, true} {
 		w := manyLinks(t, 2, 2, 16)
@@ -67,8 +66,8 @@ func TestCopyingYieldsToHosts(t *testing.T) {
 	}
 }
 
-// TestFilledNeedsACompleteMember: blocks count as lost only if a complete member has said that it
-// does not have them, and no absent member may have them.
+// TestFilledNeedsACompleteMember checks that blocks are considered lost only if a complete member has
+// reported that it lacks them, and no absent member may have them.
 func TestFilledNeedsACompleteMember(t *testing.T) {
 	w := newWorld(t, 1, 3, placement.Mirror3)
 	w.opened()
@@ -102,8 +101,8 @@ func TestFilledNeedsACompleteMember(t *testing.T) {
 	l.filling = 0
 }
 
-// TestCopyQueuePassesTurnOn: a member that waited for a place to copy, and has nothing to copy when
-// its turn comes, keeps no other waiting.
+// TestCopyQueuePassesTurnOn checks that a member that has nothing to copy when its turn comes does not stall
+// the queue.
 func TestCopyQueuePassesTurnOn(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()

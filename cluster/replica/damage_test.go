@@ -11,8 +11,8 @@ import (
 	"petal/placement"
 )
 
-// TestDamagedInTransit: data that do not match their sums are neither journalled
-// by a head nor by another member (docs/internals/storage.md, Checksums).
+// TestDamagedInTransit checks that neither the head nor another member journals data that does not match its
+// checksums (docs/internals/storage.md, Checksums).
 func TestDamagedInTransit(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
@@ -36,7 +36,7 @@ func TestDamagedInTransit(t *testing.T) {
 	}
 	w.want(w.nodes[0], c, 0, a)
 
-	w.lends = true // the head knows nothing of the record that follows
+	w.lends = true // the head never saw the next record
 	m.Sum[0]--
 	m.Kind, m.Link, m.Bucket, m.Mask, m.From, m.To = wire.Replicate, placement.LinkID{GMap: 1}, placement.BucketOf(testFamily, c), 1, 0, 0
 	m.Stamp = placement.Stamp{Ver: 1, Seq: 2}
@@ -55,7 +55,7 @@ func TestDamagedInTransit(t *testing.T) {
 	x.Buf.Release()
 }
 
-// TestBadBlockIsReadElsewhereAndRepaired: a block that is bad on one copy is read from the other,
+// TestBadBlockIsReadElsewhereAndRepaired checks that a block that is bad on one copy is read from the other,
 // and then repaired.
 func TestBadBlockIsReadElsewhereAndRepaired(t *testing.T) {
 	for _, at := range []int{0, 1} { // at the head, and at the other
@@ -67,11 +67,11 @@ func TestBadBlockIsReadElsewhereAndRepaired(t *testing.T) {
 		w.run(10 * time.Millisecond)
 		n := w.nodes[at]
 		n.destage()
-		n.rot(t, a[8192:8192+64])
+		n.corrupt(t, a[8192:8192+64])
 		x := w.read(n, c, 0, 65536)
 		w.done(x)
 		if at == 1 && x.Status != wire.Redirect || at == 0 && x.Status != wire.OK {
-			t.Fatalf("server %d: %v", n.id, x.Status)
+			t.Fatalf("node %d: %v", n.id, x.Status)
 		}
 		if at == 0 && string(x.data) != string(a) {
 			t.Error("what was read is not what was written")
@@ -85,8 +85,8 @@ func TestBadBlockIsReadElsewhereAndRepaired(t *testing.T) {
 	}
 }
 
-// TestBlockBadOnAllCopies: a block that is bad on all copies is a medium error, and the other
-// blocks can be read.
+// TestBlockBadOnAllCopies checks that a block that is bad on all copies is a medium error, and that the other
+// blocks remain readable.
 func TestBlockBadOnAllCopies(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
@@ -96,11 +96,12 @@ func TestBlockBadOnAllCopies(t *testing.T) {
 	w.run(10 * time.Millisecond)
 	for _, n := range w.nodes {
 		n.destage()
-		n.rot(t, a[8192:8192+64])
+		n.corrupt(t, a[8192:8192+64])
 	}
 	x := w.read(w.nodes[0], c, 0, 65536)
 	w.done(x)
-	if x.Status != wire.Medium || x.Bad != 1<<2 || len(x.data) != 65536 || string(x.data[12288:]) != string(a[12288:]) || string(x.data[:8192]) != string(a[:8192]) {
+	if x.Status != wire.Medium || x.Bad != 1<<2 || len(x.data) != 65536 ||
+		string(x.data[12288:]) != string(a[12288:]) || string(x.data[:8192]) != string(a[:8192]) {
 		t.Errorf("%v, bad %#x", x.Status, x.Bad)
 	}
 	w.want(w.nodes[0], c, 12288, a[12288:])
@@ -109,12 +110,12 @@ func TestBlockBadOnAllCopies(t *testing.T) {
 	if y.Status != wire.Medium {
 		t.Errorf("a write of a part: %v", y.Status)
 	}
-	w.ok(w.write(w.nodes[0], c, 8192, a[:4096])) // the whole block heals it
+	w.ok(w.write(w.nodes[0], c, 8192, a[:4096])) // overwriting the whole block repairs it
 	w.want(w.nodes[0], c, 8192, a[:4096])
 }
 
-// rot changes a byte on the node's disk, where these bytes lie.
-func (n *node) rot(t *testing.T, what []byte) {
+// corrupt finds the given bytes on the node's drive and changes one of them.
+func (n *node) corrupt(t *testing.T, what []byte) {
 	t.Helper()
 	names, err := n.disk.FS.List("data")
 	if err != nil {
@@ -144,8 +145,8 @@ func (n *node) rot(t *testing.T, what []byte) {
 
 func refOf(b *slab.Buf) cache.Ref { return cache.Ref{Buf: b, Len: b.Len()} }
 
-// TestDamagedRecordIsSentAgain: a record that arrives damaged is sent again at once, and the member
-// is not excluded for it.
+// TestDamagedRecordIsSentAgain checks that a record that arrives damaged is resent immediately, and that the
+// member is not excluded.
 func TestDamagedRecordIsSentAgain(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()

@@ -9,9 +9,8 @@ import (
 	"petal/placement"
 )
 
-// TestPartialWriteWaitsForOpenLink: R10. A new head has a record of a
-// block in doubt and no lease yet; a write of a part of the block comes. What it
-// completes the block with must have that record in it.
+// TestPartialWriteWaitsForOpenLink checks R10. A new head has a record in doubt and no lease yet, and
+// receives a partial write to the same block. The read-modify-write must include that record.
 func TestPartialWriteWaitsForOpenLink(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
@@ -20,14 +19,14 @@ func TestPartialWriteWaitsForOpenLink(t *testing.T) {
 	w.ok(w.write(w.nodes[0], c, 0, a))
 	w.run(10 * time.Millisecond)
 	w.drop = func(_, _ placement.NodeID, m *wire.Message) bool {
-		return m.Kind == wire.LinkControl || m.Kind == wire.Replicate && m.Stamp.Seq > 2 // the commit is not told
+		return m.Kind == wire.LinkControl || m.Kind == wire.Replicate && m.Stamp.Seq > 2 // drop the commit notice
 	}
 	w.ok(w.write(w.nodes[0], c, 0, b))
 	w.nodes[1].noLease = true
 	w.run(1990 * time.Millisecond)
 	w.nodes[0].stop(true)
 	w.exclude(1)
-	w.run(300 * time.Millisecond) // its lease is over: it can't open
+	w.run(300 * time.Millisecond) // its lease has ended, so it cannot open
 	w.drop = nil
 	small := pattern(3, 512)
 	x := w.op(w.nodes[1], Write, c, 1024, 1536)
@@ -40,16 +39,15 @@ func TestPartialWriteWaitsForOpenLink(t *testing.T) {
 	w.nodes[1].noLease = false
 	w.done(x)
 	want := bytes.Clone(b)
-	if x.Status != wire.OK { // it has waited for too long: once more
+	if x.Status != wire.OK { // it timed out; try again
 		w.ok(w.write(w.nodes[1], c, 1024, small))
 	}
 	copy(want[1024:], small)
 	w.want(w.nodes[1], c, 0, want)
 }
 
-// TestAdmittedOnlyUnderItsVersion: an operation that waits for its block while
-// the link gets a new version is refused: another head may have carried it out,
-// or have heard that it is cancelled.
+// TestAdmittedOnlyUnderItsVersion checks that an operation is refused if the link's version changes while it
+// waits for its block lock. Another head may have performed or canceled it.
 func TestAdmittedOnlyUnderItsVersion(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
@@ -60,7 +58,7 @@ func TestAdmittedOnlyUnderItsVersion(t *testing.T) {
 	w.run(time.Millisecond)
 	w.link(placement.LinkID{GMap: 1}).config.Ver++
 	w.apply()
-	w.ok(first) // the union has it
+	w.ok(first) // opening commits it
 	w.done(second)
 	if second.Status != wire.NotReady {
 		t.Errorf("the second ends %v", second.Status)
@@ -69,9 +67,8 @@ func TestAdmittedOnlyUnderItsVersion(t *testing.T) {
 	w.want(n, c, 0, pattern(1, 4096))
 }
 
-// TestCopyOfABadBlockIsNotOlder: R4. The head's block goes bad, while the other
-// member has not heard yet that its latest record is committed: that one must
-// not give what was before.
+// TestCopyOfABadBlockIsNotOlder checks R4. The head's block is corrupted while the other member does not yet
+// know that the latest record is committed. That member must not return the older data.
 func TestCopyOfABadBlockIsNotOlder(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
@@ -82,14 +79,14 @@ func TestCopyOfABadBlockIsNotOlder(t *testing.T) {
 	w.drop = func(_, _ placement.NodeID, m *wire.Message) bool { return m.Kind == wire.LinkControl }
 	w.ok(w.write(n, c, 0, a))
 	n.destage()
-	n.rot(t, a[:512])
+	n.corrupt(t, a[:512])
 	x := w.read(n, c, 0, 4096)
 	w.run(20 * time.Millisecond)
 	if x.over && x.Status == wire.OK && !bytes.Equal(x.data[:4096], a[:4096]) {
 		t.Error("an older block was read")
 	}
 	w.drop = nil
-	w.ok(w.write(n, c, 8192, a[:4096])) // takes the notice along
+	w.ok(w.write(n, c, 8192, a[:4096])) // carries the commit notice
 	w.done(x)
 	if x.Status != wire.OK || !bytes.Equal(x.data[:4096], a[:4096]) {
 		t.Errorf("the read ends %v", x.Status)

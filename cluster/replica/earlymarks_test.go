@@ -11,8 +11,7 @@ import (
 	"petal/placement"
 )
 
-// lister is a brick that counts how often chunks are listed, and how often while the
-// writes of their bucket are held.
+// lister is a brick that counts listings, and separately those made while the bucket's writes are held.
 type lister struct {
 	spy
 	lists, held int
@@ -29,9 +28,9 @@ func (d *lister) Keys(f placement.Family, b placement.Bucket, from placement.Key
 	return d.spy.Keys(f, b, from, dst)
 }
 
-// TestNewMemberDelaysNoWrites: a member that is added to a busy link gets the lists of what there
-// is before the sync points of its buckets, so no write waits for a list. It gets all of the data,
-// also what was zeroed meanwhile, and even if the connection breaks in between.
+// TestNewMemberDelaysNoWrites checks that a member added to a busy link receives its lists before the sync
+// points, so that no write waits for a listing. The member must get all data, including chunks zeroed
+// meanwhile, even if the connection breaks.
 func TestNewMemberDelaysNoWrites(t *testing.T) {
 	for _, breaks := range []bool{false, true} {
 		w := newWorldOf(t, 7, 4, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1, 2} })
@@ -53,7 +52,7 @@ func TestNewMemberDelaysNoWrites(t *testing.T) {
 					w.after(0, func() { zero(10) })
 				}
 				if breaks && parts == 30 {
-					w.after(0, func() { w.cut(1, 3) })
+					w.after(0, func() { w.partition(1, 3) })
 					w.after(50*time.Millisecond, func() { w.heal(1, 3) })
 				}
 			}
@@ -69,8 +68,8 @@ func TestNewMemberDelaysNoWrites(t *testing.T) {
 	}
 }
 
-// TestEarlyMarksOneLinkAtATime: a node that lets new members into several links lists the data of
-// one link after another, and a new member that has nothing is not listed.
+// TestEarlyMarksOneLinkAtATime checks that a node with new members in several links lists one link at a time,
+// and that an empty new member does not list its own blocks.
 func TestEarlyMarksOneLinkAtATime(t *testing.T) {
 	w := manyLinks(t, 3, 2, 9)
 	w.opened()
@@ -104,8 +103,8 @@ func TestEarlyMarksOneLinkAtATime(t *testing.T) {
 	w.same()
 }
 
-// TestEarlyMarksAndOldRelease: a member of a release that does not know these lists gets everything
-// with the sync point.
+// TestEarlyMarksAndOldRelease checks that a member of a version without early marks receives everything with
+// the sync point.
 func TestEarlyMarksAndOldRelease(t *testing.T) {
 	w := newWorldOf(t, 7, 3, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1, 2} })
 	w.release = uint32(meta.EarlyMarks) - 1
@@ -121,9 +120,9 @@ func TestEarlyMarksAndOldRelease(t *testing.T) {
 	w.same()
 }
 
-// TestLateRejoin: a new member's Rejoin of an older version arrives late, when the head is open
-// under the next version, which the member has not applied. The member would ignore lists that it
-// got now, and would not get them again.
+// TestLateRejoin checks a new member's Rejoin that arrives after the head has opened the next version, which
+// the member has not applied. The member would ignore lists sent at that point, and would never get them
+// again.
 func TestLateRejoin(t *testing.T) {
 	w := newWorldOf(t, 7, 4, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1, 2} })
 	w.opened()

@@ -13,8 +13,7 @@ import (
 	"petal/placement"
 )
 
-// dying is a brick whose disk stands still at some moment, and then fails: what it
-// has not made durable by then never will be.
+// dying is a brick whose drive stalls and then fails. Records that are not durable by then are lost.
 type dying struct {
 	spy
 	still bool
@@ -55,7 +54,7 @@ func (d *dying) Failed() error {
 	return d.spy.Failed()
 }
 
-// startOn is start on a store of the test's.
+// startOn is start with a wrapped store.
 func (n *node) startOn(wrap func(spy) Store) {
 	w := n.w
 	b, rec, err := brick.Open(n.options())
@@ -76,14 +75,13 @@ func (n *node) startOn(wrap func(spy) Store) {
 			l.config.Ver++
 		}
 	}
-	n.home(n.life)
+	n.destagePeriodically(n.life)
 	w.apply()
 	w.wires()
 }
 
-// TestDiskDies: when the head's disk fails with writes in flight, some of the same block, all of
-// them are answered, and so are those that are sent again. So coordinators can go to the other
-// copy.
+// TestDiskDies checks that all writes in flight, some to the same block, are answered when the head's drive
+// fails, and so are resent writes. Coordinators can then switch to the other copy.
 func TestDiskDies(t *testing.T) {
 	w := newWorld(t, 9, 2, placement.Mirror)
 	w.lends = true
@@ -98,7 +96,7 @@ func TestDiskDies(t *testing.T) {
 	w.ok(w.write(h, c, 0, pattern(1, 4096)))
 	d.still = true
 	x := w.write(h, c, 0, pattern(2, 4096))
-	queued := w.write(h, c, 0, pattern(3, 4096)) // behind its lock
+	queued := w.write(h, c, 0, pattern(3, 4096)) // waits for the block lock
 	w.run(time.Millisecond)
 	d.fail()
 	w.done(x, queued)
@@ -116,7 +114,7 @@ func TestDiskDies(t *testing.T) {
 	}
 }
 
-// TestIdleDiskDies: a disk that fails while nothing is written is noticed and complained of, too.
+// TestIdleDiskDies checks that a drive failure is detected and reported even without writes.
 func TestIdleDiskDies(t *testing.T) {
 	w := newWorld(t, 9, 2, placement.Mirror)
 	w.opened()
@@ -131,7 +129,7 @@ func TestIdleDiskDies(t *testing.T) {
 	w.auto = false
 	w.run(time.Second)
 	if told() {
-		t.Fatal("a server complains of itself though its disk is well")
+		t.Fatal("a node complains of itself though its disk is well")
 	}
 	d.fail()
 	w.run(time.Second)
@@ -140,9 +138,9 @@ func TestIdleDiskDies(t *testing.T) {
 	}
 }
 
-// TestBlankCatchesUp: the cluster state changes while a node discards old data. The node gets
-// the new state when it has finished. Otherwise its lease, which is from a later state, would never
-// count, and it would never request to rejoin.
+// TestBlankCatchesUp checks that a node applies a cluster state that arrived while it was discarding old
+// data. Otherwise its lease, which depends on the later state, would never take effect, and it would never
+// ask to rejoin.
 func TestBlankCatchesUp(t *testing.T) {
 	w := newWorld(t, 9, 2, placement.Mirror)
 	w.opened()
@@ -165,7 +163,7 @@ func TestBlankCatchesUp(t *testing.T) {
 	w.same()
 }
 
-// crowded is a brick with room for no record, when the test says so.
+// crowded is a brick that can be made to refuse all records for lack of space.
 type crowded struct {
 	spy
 	avail uint64
@@ -180,8 +178,8 @@ func (d *crowded) Append(r *brick.Record) error {
 
 func (d *crowded) Space() (used, avail, total uint64) { return 0, d.avail, 1 << 40 }
 
-// TestNoSpaceAtAMember: a member that finds no space for a record leaves the link,
-// says why, and comes back when there is space. Meanwhile the other continues.
+// TestNoSpaceAtAMember checks that a member without space for a record leaves the link, reports why, and
+// rejoins when there is space. The other member continues meanwhile.
 func TestNoSpaceAtAMember(t *testing.T) {
 	w := newWorld(t, 9, 2, placement.Mirror)
 	w.opened()
@@ -224,8 +222,8 @@ func (d *crowded) AppendFill(r *brick.Record) error {
 	return d.spy.AppendFill(r)
 }
 
-// TestNoSpaceToFill: a member that finds no space for what it copies says so, stays,
-// and continues when there is some.
+// TestNoSpaceToFill checks that a member without space for copied blocks reports that, stays in the link, and
+// resumes when there is space.
 func TestNoSpaceToFill(t *testing.T) {
 	w := newWorld(t, 9, 2, placement.Mirror)
 	w.opened()

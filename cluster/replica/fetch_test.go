@@ -9,7 +9,7 @@ import (
 	"petal/placement"
 )
 
-// TestFetchedWithoutData: an answer that names blocks and brings none is no answer.
+// TestFetchedWithoutData checks that a reply that lists blocks without their data is ignored.
 func TestFetchedWithoutData(t *testing.T) {
 	w := newWorld(t, 7, 2, placement.Mirror)
 	w.opened()

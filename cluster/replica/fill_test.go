@@ -9,8 +9,8 @@ import (
 	"petal/placement"
 )
 
-// TestUnavailableBlocksStayMissing: R9. A block that its only copy can't read any more is not taken
-// for one that was never written. It stays missing, and reading it is a medium error.
+// TestUnavailableBlocksStayMissing checks R9: a block whose only copy is unreadable is not mistaken for an
+// unwritten block. It stays missing, and reading it is a medium error.
 func TestUnavailableBlocksStayMissing(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
@@ -21,7 +21,7 @@ func TestUnavailableBlocksStayMissing(t *testing.T) {
 	data := pattern(1, 65536)
 	w.ok(w.write(w.nodes[0], c, 0, data))
 	w.nodes[0].destage()
-	w.nodes[0].rot(t, data[:512])
+	w.nodes[0].corrupt(t, data[:512])
 	w.nodes[1].start()
 	w.until("it is let in", 10*time.Second, func() bool { return w.link(link10).config.InSync.Len() == 2 })
 	w.run(backfillLostAfter)
@@ -30,18 +30,18 @@ func TestUnavailableBlocksStayMissing(t *testing.T) {
 		x := w.read(n, c, 0, 4096)
 		w.done(x)
 		if x.Status == wire.OK {
-			t.Errorf("server %d reads it: %x...", n.id, x.data[:4])
+			t.Errorf("node %d reads it: %x...", n.id, x.data[:4])
 		}
-		w.want(n, c, 4096, data[4096:]) // the rest is there
+		w.want(n, c, 4096, data[4096:]) // the other blocks are readable
 	}
-	// The link does not wait for blocks that no member has: otherwise no member could ever leave it.
+	// The link does not wait for blocks that no member has. Otherwise no member could ever leave it.
 	if l := w.link(link10); l.filling != 0 || w.nodes[1].brick.MissingCount(link10) != 1 {
 		t.Errorf("filling %v, %d blocks are missing", l.filling, w.nodes[1].brick.MissingCount(link10))
 	}
 }
 
-// TestLateFetchIsIgnored: R9. Blocks that were asked for under an earlier
-// version may be missing again, since something was written to them.
+// TestLateFetchIsIgnored checks R9: blocks requested under an earlier version are ignored, because they may
+// have been rewritten since.
 func TestLateFetchIsIgnored(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
@@ -58,11 +58,11 @@ func TestLateFetchIsIgnored(t *testing.T) {
 	w.run(10 * time.Millisecond)
 }
 
-// TestHeadReadsMissingBlocksElsewhere: R9. A head that has not copied its missing blocks yet gets
-// them from a member that has them, for a reader and for a write that changes one in part.
+// TestHeadReadsMissingBlocksElsewhere checks R9: a head fetches blocks that it has not copied yet from
+// another member, both for reads and for partial writes.
 func TestHeadReadsMissingBlocksElsewhere(t *testing.T) {
 	w, c, data := written(t)
-	w.goOnAlone()
+	w.continueAlone()
 	image := w.nodes[0].disk.Crash(1)
 	b := pattern(2, 8192)
 	copy(data[4096:], b)
@@ -72,7 +72,7 @@ func TestHeadReadsMissingBlocksElsewhere(t *testing.T) {
 	w.nodes[0].back(image)
 	w.nodes[0].start()
 	w.nodes[0].s.SetFillRate(1)
-	w.nodes[0].s.fill.take(w.now, 1<<30) // nothing is copied for long
+	w.nodes[0].s.fill.take(w.now, 1<<30) // suspend backfill
 	w.opened()
 	if w.nodes[0].brick.MissingCount(link10) == 0 {
 		t.Fatal("it misses nothing: the test shows nothing")

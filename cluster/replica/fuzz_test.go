@@ -9,7 +9,7 @@ import (
 	"petal/placement"
 )
 
-// FuzzReceive: whatever another node sends, nothing panics.
+// FuzzReceive checks that no message from another node causes a panic.
 func FuzzReceive(f *testing.F) {
 	key := placement.Key{Family: testFamily, Node: testEpoch, Chunk: 1}
 	bucket := placement.BucketOf(testFamily, 1)
@@ -50,7 +50,7 @@ func FuzzReceive(f *testing.F) {
 		w.opened()
 		n := w.nodes[to%2]
 		a := pattern(1, 4096)
-		c := w.chunkOf(uint32(to%2), 0) // of the link whose head it is
+		c := w.chunkOf(uint32(to%2), 0) // a chunk for which the receiver is the head
 		w.ok(w.write(n, c, 0, a))
 		for {
 			var m wire.Message
@@ -64,14 +64,13 @@ func FuzzReceive(f *testing.F) {
 			m.Data.Release()
 		}
 		w.run(5 * time.Millisecond)
-		w.read(n, c, 0, 4096) // a member may lie, so anything may come of it
+		w.read(n, c, 0, 4096) // any result is possible after a forged message
 		w.run(2 * time.Second)
 		n.s.Status()
 	})
 }
 
-// FuzzParseMapped: what parses is in order, within bounds, and says the same
-// when it is encoded again.
+// FuzzParseMapped checks that a parsed list is sorted, within bounds, and encodes to the same bytes.
 func FuzzParseMapped(f *testing.F) {
 	f.Add(AppendMapped(nil, []MappedChunk{{1, 2}, {3, 0xffff}}))
 	f.Add([]byte{1})

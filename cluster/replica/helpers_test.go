@@ -7,9 +7,7 @@ import (
 	"petal/placement"
 )
 
-// Where many tests begin.
-
-// written is a world of two nodes that have a chunk, whole and committed.
+// written returns a world of two nodes with one fully written and committed chunk.
 func written(t *testing.T) (w *world, c placement.Chunk, data []byte) {
 	t.Helper()
 	w = newWorld(t, 1, 2, placement.Mirror)
@@ -21,8 +19,8 @@ func written(t *testing.T) (w *world, c placement.Chunk, data []byte) {
 	return w, c, data
 }
 
-// goOnAlone takes the second node away; the first continues without it.
-func (w *world) goOnAlone() {
+// continueAlone removes the second node, so that the first continues without it.
+func (w *world) continueAlone() {
 	w.t.Helper()
 	w.nodes[1].stop(true)
 	w.exclude(2)

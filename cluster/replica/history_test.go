@@ -15,7 +15,7 @@ import (
 // gmapOf spreads the buckets of a test over two gmaps.
 func gmapOf(b placement.Bucket) uint32 { return 1 + uint32(b)%2 }
 
-// remembered is the slow twin of a history: all that was ever added.
+// remembered is a simple model of a history that never drops records.
 type remembered struct {
 	all   []committedRecord
 	floor map[placement.Bucket]placement.Stamp
@@ -30,8 +30,8 @@ func (r *remembered) since(b placement.Bucket, prev, last placement.Stamp) (out 
 	return out
 }
 
-// TestHistoryAgainstModel: R11. A history returns all records between two stamps, or says that it
-// has forgotten some; and it has not forgotten the latest ones.
+// TestHistoryAgainstModel checks R11: a history either returns all records between two stamps or reports that
+// it has dropped some, and it retains the latest records.
 func TestHistoryAgainstModel(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	for range 20 {
@@ -42,7 +42,7 @@ func TestHistoryAgainstModel(t *testing.T) {
 		var last [buckets]placement.Stamp
 		for b := range placement.Bucket(buckets) {
 			last[b] = placement.Stamp{Ver: 1, Seq: uint64(rng.IntN(3))}
-			h.setFloor(gmapOf(b), b, last[b]) // what the journal no longer tells of
+			h.setFloor(gmapOf(b), b, last[b]) // records that have left the journal
 			twin.floor[b] = last[b]
 		}
 		known, lost := 0, 0
@@ -87,8 +87,8 @@ func TestHistoryAgainstModel(t *testing.T) {
 	}
 }
 
-// TestHistoryOfALinkLeft: R11. What was remembered of a link that was left does not count when the
-// link is back, though its buckets are the same.
+// TestHistoryOfALinkLeft checks R11: the history from before a node left a link is ignored when it joins the
+// same link again.
 func TestHistoryOfALinkLeft(t *testing.T) {
 	var h history
 	h.init(times.Default())
@@ -108,7 +108,7 @@ func TestHistoryOfALinkLeft(t *testing.T) {
 			t.Errorf("bucket %d: %d records, known: %t; want %d", b, n, ok, want)
 		}
 	}
-	for range 8 { // those of the link's first time
+	for range 8 { // records of the first membership
 		h.forget()
 	}
 	if !h.since(1, 1, placement.Stamp{Ver: 1, Seq: 2}, placement.Stamp{Ver: 3, Seq: 1}, func(*committedRecord) {}) {
@@ -116,8 +116,8 @@ func TestHistoryOfALinkLeft(t *testing.T) {
 	}
 }
 
-// TestHistoryAcrossASyncPoint: a member that rejoined and then restarted knows that it lacks the
-// records of the time between.
+// TestHistoryAcrossASyncPoint checks that a member that rejoined and then restarted knows that its history
+// lacks the records of its absence.
 func TestHistoryAcrossASyncPoint(t *testing.T) {
 	open := func(d *brick.Disk) (*brick.Brick, *brick.Recovery) {
 		o := brick.Options{Pool: slab.New(8 << 20), HoldPrepared: true, JournalBytes: 1 << 20, SegmentBytes: 128 << 10, CapacityBytes: 16 << 20}
@@ -149,8 +149,8 @@ func TestHistoryAcrossASyncPoint(t *testing.T) {
 	}
 	write(1)
 	write(2)
-	b.AddMissing(id, bucket, nil, at(7), func(error) {}) // 3 to 7 came to others meanwhile
-	for seq := range uint64(3) {                         // each says that the one before was committed
+	b.AddMissing(id, bucket, nil, at(7), func(error) {}) // only the other members received 3 to 7
+	for seq := range uint64(3) {                         // each record marks the previous one as committed
 		write(8 + seq)
 	}
 	next := d.Crash(1)
@@ -168,9 +168,8 @@ func TestHistoryAcrossASyncPoint(t *testing.T) {
 	}
 }
 
-// TestHistoryKeepsRecentOps: R12. Operations are remembered for 10 s,
-// however many there are, up to a limit; older ones only while they take no more
-// memory than a journal's.
+// TestHistoryKeepsRecentOps checks R12: operations are remembered for 10 s, up to historyLimit, and older
+// ones only up to historyMax.
 func TestHistoryKeepsRecentOps(t *testing.T) {
 	id := func(i int) placement.OpID { return placement.OpID{Coordinator: 1, Number: uint64(i)} }
 	fill := func(n int, between time.Duration) *history {
@@ -205,6 +204,6 @@ func TestHistoryKeepsRecentOps(t *testing.T) {
 		h.addKnownOp(id(2+i), time.Hour+keepOpsFor-1)
 	}
 	if !h.tookEffect(id(1)) {
-		t.Error("an operation that another head told of is forgotten before 10 s are over")
+		t.Error("an operation reported by another head is forgotten before 10 s are over")
 	}
 }

@@ -8,9 +8,9 @@ import (
 	"petal/placement"
 )
 
-// TestOnlyAnOpenHeadCancels: R12. The answer to a cancellation is final, so only the head of an
-// open link with a lease gives one. Any other member answers which node to ask, or that the
-// outcome is not known yet, and carries the operation out when it comes.
+// TestOnlyAnOpenHeadCancels checks R12: only the head of an open link with a lease gives a final answer to a
+// cancellation. Any other member redirects it or reports an unknown outcome, and does not block the
+// operation.
 func TestOnlyAnOpenHeadCancels(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -45,14 +45,14 @@ func TestOnlyAnOpenHeadCancels(t *testing.T) {
 				t.Errorf("%v, head %d; want %v, %d", st, head, c.want, c.head)
 			}
 			if w.nodes[c.at].s.canceled(x.ID) != (c.want == wire.Canceled) {
-				t.Error("the answer says one thing and the server does another")
+				t.Error("the answer says one thing and the node does another")
 			}
 		})
 	}
 }
 
-// TestResendOfARecoveredRecordIsKnown: R12. A member that got a record from another one when the
-// link opened recognizes its operation.
+// TestResendOfARecoveredRecordIsKnown checks R12: a member recognizes the operation of a record that it
+// received during opening.
 func TestResendOfARecoveredRecordIsKnown(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
@@ -74,8 +74,7 @@ func TestResendOfARecoveredRecordIsKnown(t *testing.T) {
 	w.want(w.nodes[1], c, 0, b)
 }
 
-// TestResendOfARangeIsKnown is the same for committed records that the other
-// member had lost.
+// TestResendOfARangeIsKnown checks the same for committed records that the member had lost.
 func TestResendOfARangeIsKnown(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
@@ -95,9 +94,8 @@ func TestResendOfARangeIsKnown(t *testing.T) {
 	w.want(w.nodes[1], c, 0, b)
 }
 
-// TestResendAfterAllRestartedIsKnown: R12. A record has come home and left the
-// journal everywhere, and then everybody loses the power: the operation is known
-// still, of whatever kind it was.
+// TestResendAfterAllRestartedIsKnown checks R12: an operation of any kind is still recognized after its
+// record was destaged and left all journals, and all nodes then lost power.
 func TestResendAfterAllRestartedIsKnown(t *testing.T) {
 	oneThread(t)
 	for name, data := range map[string][]byte{"block": pattern(1, 4096), "chunk": pattern(1, 65536), "zero": nil} {
@@ -115,7 +113,7 @@ func TestResendAfterAllRestartedIsKnown(t *testing.T) {
 			w.ok(x)
 			w.nodes[0].forgetJournal()
 			for round := range map[string]int{"block": 2, "chunk": 1, "zero": 1}[name] {
-				if round > 0 { // what was read from the map is written there again
+				if round > 0 { // operations loaded from the map are stored there again
 					w.nodes[0].forgetJournal()
 				}
 				for _, n := range w.nodes {

@@ -7,9 +7,8 @@ import (
 	"petal/placement"
 )
 
-// A disk that continues, but takes more than Times.Complain for a record, is called
-// slow: by its own node and by the one that replicates to it. The others are
-// not, and nobody is when all is well.
+// TestSlowDiskIsNoticed checks that a drive that takes longer than Times.Complain per record is reported as
+// slow, by its own node and by the node that replicates to it. Healthy drives must not be reported.
 func TestSlowDiskIsNoticed(t *testing.T) {
 	for _, slow := range []time.Duration{0, 2600 * time.Millisecond} {
 		w := newWorld(t, 1, 3, placement.Mirror)
@@ -25,7 +24,7 @@ func TestSlowDiskIsNoticed(t *testing.T) {
 			}
 			w.run(50 * time.Millisecond)
 		}
-		voices := map[[2]placement.NodeID]bool{} // who, of whom
+		voices := map[[2]placement.NodeID]bool{} // reporter and subject
 		for _, p := range w.asked {
 			if p.Kind == Slow {
 				nodes := w.gmap.Members(p.Link.Position)
@@ -34,7 +33,7 @@ func TestSlowDiskIsNoticed(t *testing.T) {
 		}
 		for id := placement.NodeID(1); id <= 3; id++ {
 			if got, want := voices[[2]placement.NodeID{0, id}], slow > 0 && id == 2; got != want {
-				t.Errorf("a disk step takes %v: server %d is called slow: %t", slow, id, got)
+				t.Errorf("a disk step takes %v: node %d is called slow: %t", slow, id, got)
 			}
 		}
 		w.nodes[1].slow = 0
@@ -42,8 +41,8 @@ func TestSlowDiskIsNoticed(t *testing.T) {
 	}
 }
 
-// A member whose disk takes too long does not ask to rejoin before it is well, or
-// the head would wait for it with every write.
+// TestSlowDiskIsNotLetIn checks that a member with a slow drive does not ask to rejoin until the drive
+// recovers. Otherwise every write at the head would wait for it.
 func TestSlowDiskIsNotLetIn(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()

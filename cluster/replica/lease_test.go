@@ -9,12 +9,12 @@ import (
 	"petal/placement"
 )
 
-// R5 where reads go without the mutex, and everywhere else: what was read counts
-// only if the lease and the link's version still are what they were.
+// These tests check R5, including for reads that bypass the mutex: data may be returned only if the lease and
+// the link's version are still valid after the read.
 
 var link10 = placement.LinkID{GMap: 1}
 
-// twoVersions writes old data to a chunk and returns it with the new ones.
+// twoVersions writes old data to a chunk, and returns both that data and new data to overwrite it with.
 func (w *world) twoVersions() (c placement.Chunk, old, data []byte) {
 	w.t.Helper()
 	w.opened()
@@ -34,8 +34,7 @@ func (w *world) notOld(x *try, old []byte) {
 	}
 }
 
-// TestReadEndsWithTheLease: a member answers reads until the very moment at which its lease ends,
-// and not after it.
+// TestReadEndsWithTheLease checks that a member serves reads until exactly the end of its lease.
 func TestReadEndsWithTheLease(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	c, old, _ := w.twoVersions()
@@ -45,12 +44,12 @@ func TestReadEndsWithTheLease(t *testing.T) {
 	w.link(link10).config.Ver++
 	w.apply()
 	w.run(10 * time.Millisecond)
-	for i := range time.Duration(20) { // some time no tick comes between
+	for i := range time.Duration(20) { // in some iteration no tick intervenes
 		until := w.now + 200*time.Millisecond + i*17*time.Millisecond
 		n.s.SetLease(until, w.index)
 		w.opened()
 		w.run(until - 2*time.Millisecond - w.now)
-		w.after(0, func() {}) // the disk goes when something happens
+		w.after(0, func() {}) // the drive runs only after an event
 		w.want(n, c, 0, old)
 		w.run(until - w.now)
 		silent := n.s.member(link10).readGate.Load() != nil
@@ -68,14 +67,13 @@ func TestReadEndsWithTheLease(t *testing.T) {
 	t.Error("there always was a tick: the test shows nothing")
 }
 
-// TestReadAcrossALife: a member reads, and before it hands the data over it is
-// excluded, misses a write, and rejoins again.
+// TestReadAcrossALife checks a read during which the member is excluded, misses a write and rejoins.
 func TestReadAcrossALife(t *testing.T) {
 	for _, waited := range []bool{false, true} {
 		w := newWorld(t, 1, 2, placement.Mirror)
 		c, old, data := w.twoVersions()
 		n := w.nodes[1]
-		if waited { // for the link to open: it uses the machine then
+		if waited { // a read that waited for the link to open asks the machine, not the gate
 			w.link(link10).config.Ver++
 			w.apply()
 			w.until("the link is closed", time.Second, func() bool { return !n.s.Status()[0].Serving })
@@ -94,7 +92,7 @@ func TestReadAcrossALife(t *testing.T) {
 	}
 }
 
-// TestReadEndsWithTheLeaseOnItsWay: the lease ends while the disk reads.
+// TestReadEndsWithTheLeaseOnItsWay checks a lease that ends during the drive's read.
 func TestReadEndsWithTheLeaseOnItsWay(t *testing.T) {
 	for _, waited := range []bool{false, true} {
 		w := newWorld(t, 1, 2, placement.Mirror)
@@ -116,8 +114,8 @@ func TestReadEndsWithTheLeaseOnItsWay(t *testing.T) {
 	}
 }
 
-// TestExcludedWithALease: a member that is excluded from one link (docs/internals/protocol.md, Exclusion)
-// keeps its lease for its other links. It does not serve that link any more.
+// TestExcludedWithALease checks that a member that is excluded from one link stops serving it, although its
+// node keeps the lease for other links (docs/internals/protocol.md, Exclusion).
 func TestExcludedWithALease(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	c, old, data := w.twoVersions()
@@ -133,8 +131,8 @@ func TestExcludedWithALease(t *testing.T) {
 	}
 }
 
-// TestGrantCountsWhenItsIndexIsApplied: M15, also where reads go without the
-// mutex. The grant is of a time when this member may have been excluded.
+// TestGrantCountsWhenItsIndexIsApplied checks M15 for reads that bypass the mutex. The grant's index may
+// include this member's exclusion.
 func TestGrantCountsWhenItsIndexIsApplied(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	c, old, _ := w.twoVersions()
@@ -144,7 +142,7 @@ func TestGrantCountsWhenItsIndexIsApplied(t *testing.T) {
 	n.s.SetLease(until+time.Second, w.index+1)
 	w.run(until - 2*time.Millisecond - w.now)
 	w.after(0, func() {})
-	w.want(n, c, 0, old) // the one before lasts
+	w.want(n, c, 0, old) // the previous lease is still valid
 	w.run(until + 1 - w.now)
 	x := w.read(n, c, 0, 4096)
 	x.Local = true
@@ -154,8 +152,8 @@ func TestGrantCountsWhenItsIndexIsApplied(t *testing.T) {
 	}
 }
 
-// TestFencedServesNothing: R6. A member that confirms that it has stopped serves nothing, even long
-// before the end of its lease.
+// TestFencedServesNothing checks R6: a member that has confirmed a fence serves nothing, even long before its
+// lease ends.
 func TestFencedServesNothing(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	c, _, _ := w.twoVersions()

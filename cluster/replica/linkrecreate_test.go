@@ -9,9 +9,8 @@ import (
 	"petal/placement"
 )
 
-// TestLinksAreRecreated: a disk that is made and deleted again and again has a new
-// link each time. Nothing is left of the old ones: the superblock has room for so
-// many marks, and a link whose mark cannot be written never opens.
+// TestLinksAreRecreated checks that repeatedly creating and deleting a disk leaves nothing of its old links.
+// The superblock has limited room, and a link whose version cannot be stored there never opens.
 func TestLinksAreRecreated(t *testing.T) {
 	w := newWorld(t, 1, 1, placement.Stripe)
 	w.opened()
@@ -43,8 +42,8 @@ func TestLinksAreRecreated(t *testing.T) {
 	}
 }
 
-// TestMembersAreFoundMeanwhile: operations look for the member for their chunk while links come
-// and go. It is for the race detector.
+// TestMembersAreFoundMeanwhile looks up members while links are added and removed. It is for the race
+// detector.
 func TestMembersAreFoundMeanwhile(t *testing.T) {
 	w := newWorld(t, 1, 1, placement.Stripe)
 	w.opened()

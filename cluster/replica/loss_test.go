@@ -8,8 +8,8 @@ import (
 	"petal/placement"
 )
 
-// lonely brings it about that node 2 alone is in sync and misses what node 1
-// wrote to a chunk while it was away, half of which it has copied.
+// lonely returns a world in which only node 2 is in sync. It missed node 1's writes to a chunk, and has
+// copied only half of them.
 func lonely(t *testing.T) (w *world, c placement.Chunk, data []byte) {
 	w = newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
@@ -21,7 +21,7 @@ func lonely(t *testing.T) (w *world, c placement.Chunk, data []byte) {
 	w.ok(w.write(w.nodes[0], c, 0, data[:8192]))
 	w.nodes[1].start()
 	w.nodes[1].s.SetFillRate(1)
-	w.nodes[1].s.fill.take(w.now, 1<<30) // nothing is copied for long
+	w.nodes[1].s.fill.take(w.now, 1<<30) // suspend backfill
 	w.until("it is let in", 10*time.Second, func() bool { return w.link(link10).config.InSync.Len() == 2 })
 	w.opened()
 	w.ok(w.write(w.nodes[0], c, 8192, data[8192:]))
@@ -32,7 +32,7 @@ func lonely(t *testing.T) (w *world, c placement.Chunk, data []byte) {
 	return w, c, data
 }
 
-// bad fails unless the head says that just these blocks of a chunk are bad.
+// bad checks that the head reports exactly the given blocks of a chunk as bad.
 func (w *world) bad(c placement.Chunk, want placement.Mask, data []byte) {
 	w.t.Helper()
 	x := w.read(w.head(c), c, 0, 65536)
@@ -52,9 +52,9 @@ func (n *node) status(id placement.LinkID) LinkStatus {
 	return LinkStatus{}
 }
 
-// TestLossIsAccepted: reads wait for blocks whose only copy is away. When it is agreed that the
-// absent member's data are invalid, these blocks and no others are bad, and a write makes
-// them good. That stays so when the other member is in sync again.
+// TestLossIsAccepted checks that reads wait for blocks whose only copy is on an absent member. Once that
+// member is declared blank, exactly those blocks are bad, until they are rewritten. This must still hold
+// after the member rejoins.
 func TestLossIsAccepted(t *testing.T) {
 	w, c, data := lonely(t)
 	n := w.nodes[1]
@@ -92,7 +92,7 @@ func TestLossIsAccepted(t *testing.T) {
 	w.bad(c, 1, data)
 	for _, n := range w.nodes {
 		if st := n.status(link10); st.Unrecoverable != 1 || st.Missing != 1 {
-			t.Errorf("server %d: %+v", n.id, st)
+			t.Errorf("node %d: %+v", n.id, st)
 		}
 	}
 	w.sent[wire.Fetch] = 0
@@ -106,8 +106,8 @@ func TestLossIsAccepted(t *testing.T) {
 	w.same()
 }
 
-// TestSilenceIsNoLoss: a member that is asked for a block and does not answer may
-// have it.
+// TestSilenceIsNoLoss checks that a block is not considered lost while a member that may have it has not
+// answered.
 func TestSilenceIsNoLoss(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
@@ -116,7 +116,7 @@ func TestSilenceIsNoLoss(t *testing.T) {
 	w.ok(w.write(w.nodes[0], c, 0, data))
 	w.run(10 * time.Millisecond)
 	w.nodes[0].destage()
-	w.nodes[0].rot(t, data[:64])
+	w.nodes[0].corrupt(t, data[:64])
 	w.drop = func(_, _ placement.NodeID, m *wire.Message) bool { return m.Kind == wire.Fetched }
 	x := w.read(w.nodes[0], c, 0, 4096)
 	w.done(x)
@@ -127,21 +127,20 @@ func TestSilenceIsNoLoss(t *testing.T) {
 	w.want(w.nodes[0], c, 0, data)
 }
 
-// TestOpensDespiteUnreadableBlocks: R10. A member has lost records, and the other one has them but
-// can't read them any more. The link opens nevertheless: the member learns which blocks it misses,
-// and only these are bad.
+// TestOpensDespiteUnreadableBlocks checks R10 when one member has lost records and the other cannot read
+// them. The link must open anyway, and only the affected blocks are bad.
 func TestOpensDespiteUnreadableBlocks(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
 	c := w.chunkOf(0, 0)
 	data := pattern(1, 65536)
-	w.ok(w.write(w.nodes[0], c, 0, data[:512])) // where memory begins
+	w.ok(w.write(w.nodes[0], c, 0, data[:512])) // the first record sets the history's floor
 	w.run(20 * time.Millisecond)
 	image := w.nodes[1].disk.Crash(1)
 	w.ok(w.write(w.nodes[0], c, 0, data))
 	w.run(20 * time.Millisecond)
 	w.nodes[0].destage()
-	w.nodes[0].rot(t, data[:512])
+	w.nodes[0].corrupt(t, data[:512])
 	w.nodes[1].back(image)
 	w.nodes[1].start()
 	w.opened()
@@ -162,8 +161,8 @@ func TestOpensDespiteUnreadableBlocks(t *testing.T) {
 	w.same()
 }
 
-// TestLostWhileOut: R9. A member comes back that has lost the end of its journal
-// while it was out. The head knows what it had, and tells it to copy that, too.
+// TestLostWhileOut checks R9 for a member that lost the end of its journal while it was out of sync. The head
+// knows which records it had, and makes it copy those blocks too.
 func TestLostWhileOut(t *testing.T) {
 	w, c, data := written(t)
 	image := w.nodes[1].disk.Crash(1)

@@ -8,18 +8,16 @@ import (
 	"petal/placement"
 )
 
-// R11: what a member lacks of committed records it gets from the others when the
-// link opens, though they may have brought them home and forgotten them.
+// These tests check R11: when the link opens, a member recovers the committed records that it has lost, even
+// if the other members have destaged them and dropped them from their journals.
 
-// back starts a node again on a disk as it was before: the end of its journal
-// has rotted away.
+// back restarts a node on an earlier image of its drive, as if the end of its journal were corrupt.
 func (n *node) back(image *brick.Disk) {
 	n.stop(true)
 	n.disk = image
 }
 
-// forgetJournal brings everything home, and has the journal continue for so long
-// that it keeps nothing of what was there.
+// forgetJournal destages everything, and then writes until the earlier records have left the journal.
 func (n *node) forgetJournal() {
 	w := n.w
 	w.t.Helper()
@@ -40,7 +38,7 @@ func (n *node) forgetJournal() {
 	}
 }
 
-// restartAll starts nodes that are down, and waits until all is the same again.
+// restartAll starts the nodes that are down, and waits until all copies are equal.
 func (w *world) restartAll() {
 	w.t.Helper()
 	for _, n := range w.nodes {
@@ -62,16 +60,15 @@ func (w *world) restartAll() {
 	w.same()
 }
 
-// TestLostRecordsComeBack: a member has lost its last records, which are committed.
-// The other has them in its memory; or only in its journal, after a restart; or
-// only at home.
+// TestLostRecordsComeBack checks that a member recovers its last committed records, whether the other member
+// has them in its history, only in its journal after a restart, or only as destaged data.
 func TestLostRecordsComeBack(t *testing.T) {
 	oneThread(t)
 	for _, lost := range []int{0, 1} { // the head, and the other
 		for name, other := range map[string]func(n *node){
 			"remembered":     func(*node) {},
 			"in the journal": func(n *node) { n.stop(true) },
-			"at home":        func(n *node) { n.forgetJournal(); n.stop(true) },
+			"destaged":       func(n *node) { n.forgetJournal(); n.stop(true) },
 		} {
 			t.Run(name, func(t *testing.T) {
 				w := newWorld(t, 1, 2, placement.Mirror)
@@ -98,11 +95,11 @@ func TestLostRecordsComeBack(t *testing.T) {
 	}
 }
 
-// TestLostBeforeTheSyncPoint: the head has lost records of a time when it was alone. The member
-// that came back since has their blocks, but never had the records.
+// TestLostBeforeTheSyncPoint checks a head that has lost records from when it was alone. The member that has
+// rejoined since has their blocks, but never had the records.
 func TestLostBeforeTheSyncPoint(t *testing.T) {
 	w, c, data := written(t)
-	w.goOnAlone()
+	w.continueAlone()
 	image := w.nodes[0].disk.Crash(1)
 	b := pattern(2, 4096)
 	copy(data[4096:], b)

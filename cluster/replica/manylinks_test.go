@@ -11,8 +11,8 @@ import (
 	"petal/placement"
 )
 
-// manyLinks returns n nodes that hold a disk of many links, each on as many
-// nodes in a row as there are copies.
+// manyLinks returns n nodes that hold a disk with many links. The copies of each link are on consecutive
+// nodes.
 func manyLinks(t testing.TB, n, copies, links int) *world {
 	g := &placement.GMap{ID: 1, Scheme: placement.Mirror, Copies: copies, NumLinks: links}
 	for b := range g.Table {
@@ -26,7 +26,7 @@ func manyLinks(t testing.TB, n, copies, links int) *world {
 	})
 }
 
-// counting counts how often the superblock is written, and the space looked at.
+// counting is a brick that counts superblock writes and free space measurements.
 type counting struct {
 	Store
 	supers, spaces int
@@ -42,9 +42,9 @@ func (c *counting) Space() (used, avail, total uint64) {
 	return c.Store.Space()
 }
 
-// TestLinksShareTheirCosts: what all links of a node need at the same time is done
-// once: the superblock is written once for a state that changes all of them, and not
-// at all for one that changes none; and the space is looked at for all.
+// TestLinksShareTheirCosts checks that work is batched across a node's links. The superblock is written once
+// for a state that changes all links and not at all for one that changes none, and free space is measured
+// once for all.
 func TestLinksShareTheirCosts(t *testing.T) {
 	w := manyLinks(t, 2, 2, 128)
 	w.opened()
@@ -68,7 +68,7 @@ func TestLinksShareTheirCosts(t *testing.T) {
 	}
 }
 
-// hasty counts the calls that are to come within soonest.
+// hasty is a clock that counts the timers that are due within soonest.
 type hasty struct {
 	times.Clock
 	calls int
@@ -81,8 +81,8 @@ func (c *hasty) AfterFunc(d time.Duration, f func()) times.Timer {
 	return c.Clock.AfterFunc(d, f)
 }
 
-// TestNoticesShareATimer: of commits in many links at a time the others hear within a
-// millisecond (R4), by one timer and not by one for each link.
+// TestNoticesShareATimer checks that concurrent commits in many links are announced within a millisecond
+// (R4), using one timer for all links.
 func TestNoticesShareATimer(t *testing.T) {
 	w := manyLinks(t, 2, 2, 64)
 	w.opened()
@@ -91,7 +91,7 @@ func TestNoticesShareATimer(t *testing.T) {
 	n.s.c.Clock = c
 	for range 2 {
 		var all []*try
-		for p := uint32(0); p < 64; p += 2 { // those that it leads
+		for p := uint32(0); p < 64; p += 2 { // the links of which it is the head
 			all = append(all, w.write(n, w.chunkOf(p, 0), 0, pattern(1, 4096)))
 		}
 		w.ok(all...)
@@ -100,14 +100,13 @@ func TestNoticesShareATimer(t *testing.T) {
 	if c.calls < 2 || c.calls > 6 {
 		t.Errorf("%d timers for two times 32 commits", c.calls)
 	}
-	for p := uint32(0); p < 64; p += 2 { // it would send readers to the head
+	for p := uint32(0); p < 64; p += 2 { // without the notice it would redirect reads to the head
 		w.want(w.nodes[1], w.chunkOf(p, 0), 0, pattern(1, 4096))
 	}
 }
 
-// BenchmarkLinks measures what a node of many links does when all of them get a
-// new version, when nothing changes, for a lease, for a barrier, and in an idle
-// second; and the memory that it takes.
+// BenchmarkLinks measures the memory of a node with many links, and its cost for a new version of all links,
+// an unchanged state, a lease, a barrier and an idle second.
 func BenchmarkLinks(b *testing.B) {
 	for _, links := range []int{85, 170, 400} {
 		b.Run(fmt.Sprint(links), func(b *testing.B) {
@@ -117,7 +116,7 @@ func BenchmarkLinks(b *testing.B) {
 			w := manyLinks(b, 2, 2, links)
 			w.opened()
 			n := w.nodes[0]
-			for i := range links { // each link has had something
+			for i := range links { // write to every link
 				w.ok(w.write(w.head(w.chunkOf(uint32(i), 0)), w.chunkOf(uint32(i), 0), 0, pattern(1, 4096)))
 			}
 			runtime.GC()

@@ -9,9 +9,8 @@ import (
 	"petal/placement"
 )
 
-// TestMappedOfManyLinks: one answer is for all links that are asked for, on whichever brick
-// they lie, up to one chunk. Only their head gives it. A node of the first release names
-// one link.
+// TestMappedOfManyLinks checks that one reply covers all requested links on all bricks, and that only their
+// head answers. It also checks the request of petal 0.1, which names a single link.
 func TestMappedOfManyLinks(t *testing.T) {
 	g, err := placement.NewUniform(1, placement.Mirror, []placement.Place{{Server: 1}, {Server: 2}}, 8)
 	if err != nil {
@@ -25,7 +24,7 @@ func TestMappedOfManyLinks(t *testing.T) {
 	w.opened()
 	n := w.nodes[0]
 	var led placement.Positions
-	var all, one []placement.Chunk // with data, of the links that n leads, and of one of them
+	var all, one []placement.Chunk // chunks with data in all links that n heads, and in one of them
 	for p := range uint32(8) {
 		if cs, _ := w.chunks(p, 5); w.head(cs[0]) == n {
 			led.Add(p)

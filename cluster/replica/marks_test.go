@@ -7,8 +7,8 @@ import (
 	"petal/placement"
 )
 
-// TestEveryCopyNamesAbsentMembers: R8. One member is out, and the head of that time dies. The
-// member that is left knows what the returning one lacks, though it was not the head that wrote it.
+// TestEveryCopyNamesAbsentMembers checks R8 when the head dies while a member is out of sync. The surviving
+// member must know which blocks the returning member lacks, although it was not the head that wrote them.
 func TestEveryCopyNamesAbsentMembers(t *testing.T) {
 	for name, write := range map[string]func(w *world, c placement.Chunk, data []byte){
 		"replicated": func(w *world, c placement.Chunk, data []byte) {
@@ -21,7 +21,7 @@ func TestEveryCopyNamesAbsentMembers(t *testing.T) {
 			w.nodes[2].stop(true)
 			w.exclude(3)
 			w.opened()
-			w.cut(1, 2)
+			w.partition(1, 2)
 			w.write(w.nodes[0], c, 4096, data)
 			w.run(10 * time.Millisecond)
 			w.nodes[0].stop(true)
@@ -29,8 +29,8 @@ func TestEveryCopyNamesAbsentMembers(t *testing.T) {
 			w.heal(1, 2)
 		},
 		"written before the other was out": func(w *world, c placement.Chunk, data []byte) {
-			w.cut(1, 2)
-			w.cut(1, 3)
+			w.partition(1, 2)
+			w.partition(1, 3)
 			w.write(w.nodes[0], c, 4096, data)
 			w.run(10 * time.Millisecond)
 			w.nodes[2].stop(true)

@@ -11,10 +11,10 @@ import (
 	"petal/placement"
 )
 
-// add makes a node a member of a link: blank, in the first empty slot.
+// add adds a node to a link as a blank member, in the first empty slot.
 func (w *world) add(id placement.LinkID, s placement.NodeID) { w.addOn(id, s, 0) }
 
-// addOn is add, on one of the node's bricks.
+// addOn is like add, for a given brick of the node.
 func (w *world) addOn(id placement.LinkID, s placement.NodeID, brick uint32) {
 	l := w.link(id)
 	at := placement.Member(0)
@@ -30,7 +30,7 @@ func (w *world) addOn(id placement.LinkID, s placement.NodeID, brick uint32) {
 	w.apply()
 }
 
-// take takes a node out of a link, and its slot away.
+// take removes a node from a link.
 func (w *world) take(id placement.LinkID, s placement.NodeID) {
 	w.takeMember(id, w.link(id).on(s).First())
 }
@@ -47,7 +47,7 @@ func (w *world) takeMember(id placement.LinkID, at placement.Member) {
 	w.apply()
 }
 
-// nothing fails unless a node has nothing of a link any more, nor its superblock.
+// nothing waits until no trace of a link is left on a node, including in its superblock.
 func (w *world) nothing(n *node, id placement.LinkID) {
 	w.t.Helper()
 	w.until("nothing is left of the link", 20*time.Second, func() bool {
@@ -66,8 +66,8 @@ func (n *node) hasNothing(id placement.LinkID, number int) bool {
 	return none
 }
 
-// load writes all the time to chunks of a link, and wants each write to end well. stop
-// ends it, and wants all copies to hold what was written last.
+// load writes continuously to chunks of a link, and checks that every write succeeds. stop ends the load and
+// checks that all copies hold the last data written.
 func (w *world) load(id placement.LinkID) (stop func()) {
 	over, n := false, 0
 	last := map[placement.Chunk]byte{}
@@ -108,9 +108,8 @@ func (w *world) load(id placement.LinkID) (stop func()) {
 	}
 }
 
-// TestMembersMove: under load, a node that is added to a link at run time rejoins and copies
-// all data, and a node that is dropped keeps nothing. When that one comes back to the link, in
-// another slot, it starts afresh.
+// TestMembersMove checks, under load, that an added node joins and copies all data, and that a dropped node
+// keeps nothing. If the dropped node is added again in another slot, it starts empty.
 func TestMembersMove(t *testing.T) {
 	w := newWorldOf(t, 3, 4, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1, 2} })
 	w.opened()
@@ -119,7 +118,7 @@ func TestMembersMove(t *testing.T) {
 		n.destage()
 	}
 	stop := w.load(link10)
-	for _, move := range [][2]placement.NodeID{{3, 1}, {1, 2}, {2, 3}} { // who comes, who goes
+	for _, move := range [][2]placement.NodeID{{3, 1}, {1, 2}, {2, 3}} { // node to add, node to drop
 		w.add(link10, move[0])
 		w.healed()
 		w.take(link10, move[1])
@@ -131,7 +130,7 @@ func TestMembersMove(t *testing.T) {
 			w.want(n, c, 0, data[4+i])
 		}
 	}
-	w.nodes[0].stop(true) // what it has now is its own after a crash, too
+	w.nodes[0].stop(true) // its copy must survive a crash
 	w.nodes[0].start()
 	w.opened()
 	w.same()
@@ -148,9 +147,9 @@ func mirrored(t *testing.T) *placement.GMap {
 	return g
 }
 
-// TestDroppedWhileDown: a node that is dropped from a link while it is down discards
-// what it has of it when it starts, with what was in doubt. If the cluster state does not
-// say for certain that it was dropped, it keeps all.
+// TestDroppedWhileDown checks that a node that was dropped from a link while down discards the link's data
+// and records in doubt when it starts. It must keep everything unless the cluster state proves that it was
+// dropped.
 func TestDroppedWhileDown(t *testing.T) {
 	for _, old := range []bool{false, true} {
 		w := newWorldOf(t, 4, 3, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1, 2} })
@@ -171,7 +170,7 @@ func TestDroppedWhileDown(t *testing.T) {
 		if old {
 			w.run(5 * time.Second)
 			if n.sums(w.gmap, link10) == "" {
-				t.Error("a state that is older than what it has served makes a server discard it")
+				t.Error("a state that is older than what it has served makes a node discard it")
 			}
 			l.config.Ver = ver
 			continue
@@ -183,7 +182,7 @@ func TestDroppedWhileDown(t *testing.T) {
 	}
 }
 
-// TestCrashWhileDiscarding: a crash in the midst of it leaves the rest to the next start.
+// TestCrashWhileDiscarding checks that the next start completes a discard that a crash interrupted.
 func TestCrashWhileDiscarding(t *testing.T) {
 	w := newWorldOf(t, 5, 3, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1, 2} })
 	w.opened()
@@ -200,22 +199,22 @@ func TestCrashWhileDiscarding(t *testing.T) {
 	w.same()
 }
 
-// TestSlotIsReassigned: a node that gets another's slot in a link is not mistaken for it. It has
-// a connection of its own, and later messages of the former member are ignored.
+// TestSlotIsReassigned checks that a node that takes over a slot is not confused with its predecessor: it has
+// a separate connection, and late messages from the predecessor are ignored.
 func TestSlotIsReassigned(t *testing.T) {
 	w := newWorldOf(t, 6, 3, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1, 2} })
 	w.opened()
 	w.chunks(0, 4)
-	w.cut(1, 3)
+	w.partition(1, 3)
 	w.take(link10, 2)
 	w.add(link10, 3)
 	w.run(50 * time.Millisecond)
 	l := w.nodes[0].s.member(link10)
 	if m, ok := l.slotOf(3); !ok || m != 1 || l.peers != 0 {
-		t.Errorf("server 3 is member %d: %t; peers %v", m, ok, l.peers)
+		t.Errorf("node 3 is member %d: %t; peers %v", m, ok, l.peers)
 	}
 	if _, ok := l.slotOf(2); ok {
-		t.Error("server 2 is heard still")
+		t.Error("node 2 is heard still")
 	}
 	w.heal(1, 3)
 	w.healed()
@@ -225,7 +224,7 @@ func TestSlotIsReassigned(t *testing.T) {
 	}
 }
 
-// unreachable is a brick whose disk can't be read for a while.
+// unreachable is a brick whose drive is temporarily unreadable.
 type unreachable struct {
 	spy
 	until time.Duration
@@ -243,8 +242,8 @@ func (d *unreachable) Read(op *brick.ReadOp) {
 	d.spy.Read(op)
 }
 
-// TestCopiedFromADiskThatIsBack: a member that is to take over the only copy does not
-// count as having everything because the disk could not be read for a moment.
+// TestCopiedFromADiskThatIsBack checks that a member that is taking over the only copy is not declared
+// complete just because the source drive was briefly unreadable.
 func TestCopiedFromADiskThatIsBack(t *testing.T) {
 	w := newWorldOf(t, 7, 2, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1} })
 	w.opened()

@@ -8,10 +8,10 @@ import (
 	"petal/placement"
 )
 
-// TestListInsteadOfRecords: a member in sync that lacks more records of a bucket than are sent one
-// by one gets a list of what it misses when the link opens (R10). The cluster state says so before
-// any member serves the link, so that this member is not kept in preference to the other. It copies
-// the blocks, and is complete then.
+// TestListInsteadOfRecords checks that a member in sync that lacks more than rangeMax records of a bucket
+// receives a list of missing blocks during opening (R10). The cluster state must record this before the link
+// serves, so that this member is not kept in preference to the other. The member then copies the blocks and
+// becomes complete.
 func TestListInsteadOfRecords(t *testing.T) {
 	w := newWorld(t, 9, 2, placement.Mirror)
 	w.opened()
@@ -25,7 +25,7 @@ func TestListInsteadOfRecords(t *testing.T) {
 			w.write(h, c+placement.Chunk(k*placement.Buckets), uint32(i*4096), pattern(byte(k+i), 4096))
 		}
 	}
-	w.run(50 * time.Millisecond) // durable at the head, not there
+	w.run(50 * time.Millisecond) // durable only at the head
 	w.drop = nil
 	for _, n := range w.nodes {
 		n.stop(false)

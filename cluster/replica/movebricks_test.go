@@ -13,7 +13,7 @@ import (
 // drive is a node's second brick.
 type drive struct {
 	disk  *brick.Disk
-	brick *brick.Brick // nil: it is not open
+	brick *brick.Brick // nil if it is not open
 }
 
 func (d *drive) crash(seed uint64) {
@@ -24,14 +24,14 @@ func (d *drive) crash(seed uint64) {
 	d.brick = nil
 }
 
-// fenced is a member that is told to stop under a version.
+// fenced is a member that must stop serving under a version.
 type fenced struct {
 	member placement.Member
 	ver    uint64
-	leaves bool // permanently; else it may come back
+	leaves bool // it leaves permanently; otherwise it may rejoin
 }
 
-// open are the node's bricks that are open.
+// open returns the node's open bricks.
 func (n *node) open() []*brick.Brick {
 	if n.second == nil || n.second.brick == nil {
 		return []*brick.Brick{n.brick}
@@ -39,7 +39,7 @@ func (n *node) open() []*brick.Brick {
 	return []*brick.Brick{n.brick, n.second.brick}
 }
 
-// giveSecond starts every node again, with a second brick, and a cache that both share.
+// giveSecond restarts every node with a second brick, and a cache that the two bricks share.
 func (w *world) giveSecond() {
 	for _, n := range w.nodes {
 		d := &drive{disk: brick.NewDisk(1 << 30)}
@@ -53,8 +53,8 @@ func (w *world) giveSecond() {
 	w.run(20 * time.Millisecond)
 }
 
-// openSecond has the second brick serve, a while after the process has started: its links
-// get new versions first.
+// openSecond opens the second brick some time after the process has started. Its links get new versions
+// first.
 func (n *node) openSecond() {
 	w, life := n.w, n.life
 	w.after(time.Duration(w.rng.IntN(5000))*time.Microsecond, func() {
@@ -92,14 +92,13 @@ func (n *node) openSecond() {
 	})
 }
 
-// fence has a member stop, and then excludes it, perhaps permanently.
+// fence stops a member and then excludes it, permanently if leaves is set.
 func (w *world) fence(id placement.LinkID, m placement.Member, leaves bool) {
 	w.fences[id] = fenced{m, w.link(id).config.Ver, leaves}
 	w.apply()
 }
 
-// move takes the next step of a link that goes back and forth between the bricks of its
-// nodes, now and then.
+// move occasionally advances a link that is moving back and forth between the bricks of its nodes.
 func (r *random) move() {
 	if r.stop {
 		return
@@ -114,9 +113,9 @@ func (r *random) move() {
 	case on.Len() == 1 && c.Slots.Len() == l.copies() && whole == c.Slots:
 		w.addOn(l.id, srv, 1-w.bricks[l.id][on.First()])
 		r.moves++
-	case on.Len() == 2 && out != 0 && on&whole != 0 && w.rng.IntN(10) == 0: // it gives up
+	case on.Len() == 2 && out != 0 && on&whole != 0 && w.rng.IntN(10) == 0: // abort the move
 		w.takeMember(l.id, out.First())
-	case on.Len() == 2 && on&whole == on: // either may go, permanently or not
+	case on.Len() == 2 && on&whole == on: // either member may leave, permanently or not
 		m := on.First()
 		if w.rng.IntN(2) == 0 {
 			m = on.Without(m).First()
@@ -135,8 +134,7 @@ func (l *linkView) copies() (n int) {
 	return n
 }
 
-// TestMovesAtRandom is TestRandom while links move between the bricks of their nodes all
-// the time.
+// TestMovesAtRandom is TestRandom with links that continuously move between the bricks of their nodes.
 func TestMovesAtRandom(t *testing.T) {
 	oneThread(t)
 	for i := range uint64(12) {
@@ -157,9 +155,9 @@ func TestMovesAtRandom(t *testing.T) {
 	}
 }
 
-// TestMoveBetweenBricks: under load, a link goes from one disk of a node to the other
-// and back, be it alone, its head or not; the disk that it leaves keeps nothing, and the
-// process, or the power, may end in each phase.
+// TestMoveBetweenBricks checks, under load, that a link moves between two drives of a node and back, as the
+// only member, the head or another member. The source drive must keep nothing. The process may crash or lose
+// power in each phase.
 func TestMoveBetweenBricks(t *testing.T) {
 	for _, nodes := range [][]placement.NodeID{{1}, {1, 2}, {2, 1}} {
 		for _, crash := range []string{"", "blank", "in sync", "whole", "leaving"} {
@@ -190,8 +188,8 @@ func TestMoveBetweenBricks(t *testing.T) {
 					w.healed()
 					at("whole")
 					w.opened()
-					if crash != "" { // else they are written to
-						w.ok(w.write(w.head(cs[0]), cs[0], 0, data[0])) // by the one of the two that leads
+					if crash != "" { // otherwise the load writes to them
+						w.ok(w.write(w.head(cs[0]), cs[0], 0, data[0])) // through whichever of the two is the head
 						w.same()
 					}
 					w.fence(link10, old, true)
@@ -216,8 +214,8 @@ func TestMoveBetweenBricks(t *testing.T) {
 	}
 }
 
-// TestBothAnswerABarrier: a node that has a link on two bricks answers for both, under
-// the version that holds for both; if one of them is not open, for neither.
+// TestBothAnswerABarrier checks that a node with a link on two bricks answers a barrier under the version
+// that is valid for both, and does not answer for the link if one brick is not open.
 func TestBothAnswerABarrier(t *testing.T) {
 	w := newWorldOf(t, 9, 1, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1} })
 	w.giveSecond()
@@ -239,8 +237,8 @@ func TestBothAnswerABarrier(t *testing.T) {
 	}
 }
 
-// TestBarrierWhileADiskIsAwaited: a link has to move to a disk that is not open. No data of the
-// link there count, so the node answers for the other disk.
+// TestBarrierWhileADiskIsAwaited checks a link that is to move to a brick that is not open. That brick has no
+// valid data of the link, so the node answers for the other brick alone.
 func TestBarrierWhileADiskIsAwaited(t *testing.T) {
 	w := newWorldOf(t, 8, 1, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1} })
 	w.opened()
@@ -254,8 +252,8 @@ func TestBarrierWhileADiskIsAwaited(t *testing.T) {
 	}
 }
 
-// TestFlushAfterADiskHasFailed: a failed drive does not make a flush fail if its link has moved to
-// the other one, whether writes that were acknowledged are in progress or not.
+// TestFlushAfterADiskHasFailed checks that a failed drive does not fail a flush if its link has moved to
+// another drive, with or without lazy writes in flight.
 func TestFlushAfterADiskHasFailed(t *testing.T) {
 	for _, moved := range []bool{false, true} {
 		w := newWorldOf(t, 8, 1, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1} })

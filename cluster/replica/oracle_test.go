@@ -8,9 +8,10 @@ import (
 	"petal/placement"
 )
 
-// What the world has in raft's place: it agrees to what is proposed, and tells all.
+// This file replaces raft in the tests: it accepts proposals and distributes the resulting state to all
+// nodes.
 
-// state is what is agreed, for one node.
+// state returns one node's view of the cluster state.
 func (w *world) state(self placement.NodeID) *view {
 	links := slices.Clone(w.links)
 	v := &view{index: w.index, release: w.release, gmaps: map[uint32]*placement.GMap{w.gmap.ID: w.gmap}}
@@ -43,7 +44,7 @@ func (w *world) state(self placement.NodeID) *view {
 	return v
 }
 
-// apply gives all nodes the cluster state, a little later.
+// apply delivers the cluster state to all nodes after a short delay.
 func (w *world) apply() {
 	w.index++
 	for _, n := range w.nodes {
@@ -79,7 +80,7 @@ func (w *world) link(id placement.LinkID) *linkView {
 	return &w.links[slices.IndexFunc(w.links, func(l linkView) bool { return l.id == id })]
 }
 
-// propose is the oracle's answer to a proposal.
+// propose handles a proposal in place of raft.
 func (w *world) propose(n *node, p Proposal) {
 	w.asked = append(w.asked, p)
 	l := w.link(p.Link)
@@ -118,8 +119,7 @@ func (w *world) propose(n *node, p Proposal) {
 	w.apply()
 }
 
-// exclude takes a node out of all links where another is in sync, its lease
-// being over.
+// exclude excludes a node whose lease has ended from all links that have another member in sync.
 func (w *world) exclude(s placement.NodeID) {
 	for i := range w.links {
 		l := &w.links[i]

@@ -12,11 +12,10 @@ import (
 	"petal/placement"
 )
 
-var chunkFlag = flag.Int("chunk", -1, "the chunk to tell about")
+var chunkFlag = flag.Int("chunk", -1, "the chunk to trace")
 var seedFlag = flag.Uint64("seed", 0, "the one seed to run")
 
-// coordinator is the simplest there can be: one operation at a time, sent again
-// until it is answered permanently.
+// coordinator is a minimal coordinator. It resends one operation until it gets a final answer.
 type coordinator struct {
 	w     *world
 	n     *node
@@ -28,11 +27,11 @@ type coordinator struct {
 	dead  bool
 }
 
-// send sends the operation to the node that seems to be the right one.
+// send sends the operation to the node that appears to be the right one.
 func (x *coordinator) send() {
 	w := x.w
 	if x.dead || !x.n.alive || x.n.life != x.life {
-		x.dead = true // nobody will ever know
+		x.dead = true // the outcome stays unknown
 		return
 	}
 	l := w.link(w.gmap.LinkOf(placement.BucketOf(testFamily, x.op.Key.Chunk)))
@@ -129,14 +128,14 @@ func (x *coordinator) answer(no int, st wire.Status, data []byte) {
 	}
 }
 
-// cell is a block that the test writes and reads: what it may hold.
+// cell is a range that the test writes and reads, with the values that it may hold.
 type cell struct {
 	chunk placement.Chunk
-	from  uint32 // bytes of the chunk: a block, or a sector of one that others share
+	from  uint32 // offset in the chunk of a block, or of a sector in a shared block
 	n     uint32
 	may   map[byte]bool                  // values that a read may return now; 0 is zeros
 	busy  int                            // writes in flight
-	reads map[*coordinator]map[byte]bool // in flight: the values that each may return
+	reads map[*coordinator]map[byte]bool // reads in flight, with the values that each may return
 	last  byte
 }
 
@@ -147,9 +146,9 @@ func (c *cell) holding(tag byte) []byte {
 	return pattern(tag, int(c.n))
 }
 
-// TestRandom runs writes, reads, crashes, cuts and exclusions by a seed. Each
-// block has one writer at a time; a read must return the last value that was
-// acknowledged, or one in progress that no read has gone back behind.
+// TestRandom runs seeded random writes, reads, crashes, partitions and exclusions. Each cell has one writer
+// at a time. A read must return the last acknowledged value or that of a write in progress, and must not
+// return an older value than an earlier read.
 func TestRandom(t *testing.T) {
 	oneThread(t)
 	const seeds = 10
@@ -200,8 +199,8 @@ func randomRun(t *testing.T, seed uint64, n int, scheme placement.Scheme, moves 
 	w.after(20*time.Millisecond, r.trouble)
 	w.run(time.Duration(3+seed%5) * time.Second)
 	r.stop = true
-	for p := range w.cutOf {
-		delete(w.cutOf, p)
+	for p := range w.partitioned {
+		delete(w.partitioned, p)
 	}
 	for _, n := range w.nodes {
 		n.noLease, n.frozen, n.slow = false, false, 0
@@ -231,7 +230,7 @@ func randomRun(t *testing.T, seed uint64, n int, scheme placement.Scheme, moves 
 	return r
 }
 
-// client does one operation after another from any node.
+// client issues operations one at a time from random nodes.
 func (r *random) client() {
 	if r.stop {
 		return
@@ -291,7 +290,7 @@ func (r *random) writeCell(x *coordinator, c *cell, again func()) {
 		x.op.Buf = testPool.Get(2 * int(c.n))
 		copy(x.op.Buf.Bytes()[copy(x.op.Buf.Bytes(), c.holding(old)):], c.holding(tag))
 	}
-	r.tell(c.chunk, "byte %d %v of %d at server %d begins, op %d", c.from, kind, tag, x.n.id, x.op.ID.Number)
+	r.trace(c.chunk, "byte %d %v of %d at node %d begins, op %d", c.from, kind, tag, x.n.id, x.op.ID.Number)
 	c.busy++
 	before := map[byte]bool{}
 	for v := range c.may {
@@ -306,7 +305,7 @@ func (r *random) writeCell(x *coordinator, c *cell, again func()) {
 			w.t.Fatalf("chunk %d byte %d: compare with %d does not match, though nothing else was written", c.chunk, c.from, old)
 		}
 		c.busy--
-		r.tell(c.chunk, "op %d ends %v at server %d, sent %d times", x.op.ID.Number, st, x.to.id, x.sends)
+		r.trace(c.chunk, "op %d ends %v at node %d, sent %d times", x.op.ID.Number, st, x.to.id, x.sends)
 		if st == wire.OK {
 			clear(c.may)
 			c.may[tag], c.last = true, tag
@@ -315,7 +314,7 @@ func (r *random) writeCell(x *coordinator, c *cell, again func()) {
 		again()
 	}
 	r.watchDog(x, func() {
-		c.busy-- // it may come yet, or not: both stay possible, until one is written over it
+		c.busy-- // the write may or may not take effect, so both values stay possible until the next write
 		c.busy++
 		r.after(3*time.Second, func() { c.busy--; again() })
 	})
@@ -324,20 +323,20 @@ func (r *random) writeCell(x *coordinator, c *cell, again func()) {
 
 func (r *random) readCell(x *coordinator, c *cell, again func()) {
 	x.op = r.op(x.n, Read, c.chunk, c.from/bs*bs, c.from/bs*bs+bs)
-	may := map[byte]bool{} // at any moment of the read
+	may := map[byte]bool{} // values that were possible at any time during the read
 	for v := range c.may {
 		may[v] = true
 	}
 	c.reads[x] = may
 	x.done = func(st wire.Status, data []byte) {
-		r.tell(c.chunk, "read of byte %d from server %d: %x", c.from, x.to.id, data[:2])
+		r.trace(c.chunk, "read of byte %d from node %d: %x", c.from, x.to.id, data[:2])
 		delete(c.reads, x)
 		if st != wire.OK {
 			r.t.Fatalf("read: %v", st)
 		}
 		data = data[c.from%bs:][:c.n]
 		r.check(c, data, may)
-		if len(c.may) == 2 && c.busy == 1 { // the one in progress has been seen: from now on nothing older
+		if len(c.may) == 2 && c.busy == 1 { // the write in progress has been read, so the older value must not reappear
 			for v := range c.may {
 				if v != c.last && string(data) == string(c.holding(v)) {
 					delete(c.may, c.last)
@@ -352,8 +351,8 @@ func (r *random) readCell(x *coordinator, c *cell, again func()) {
 	x.send()
 }
 
-// tell prints what happens to a chunk that is looked into.
-func (r *random) tell(c placement.Chunk, format string, args ...any) {
+// trace prints an event of the chunk selected by -chunk.
+func (r *random) trace(c placement.Chunk, format string, args ...any) {
 	if *chunkFlag >= 0 && (*chunkFlag == int(c) || c == noChunk) {
 		fmt.Printf("%v chunk %d: %s\n", r.now, c, fmt.Sprintf(format, args...))
 	}
@@ -377,8 +376,8 @@ func (r *random) check(c *cell, data []byte, may map[byte]bool) {
 	r.t.Fatalf("chunk %d byte %d holds what nobody wrote", c.chunk, c.from)
 }
 
-// trouble is one misfortune now and then, never more than the scheme survives:
-// a second only when all links are whole.
+// trouble injects occasional faults, never more than the scheme survives. It injects the next fault only when
+// all links are complete.
 func (r *random) trouble() {
 	if r.stop {
 		return
@@ -387,13 +386,13 @@ func (r *random) trouble() {
 	next := func() { w.after(time.Duration(20+w.rng.IntN(300))*time.Millisecond, r.trouble) }
 	n := w.nodes[w.rng.IntN(len(w.nodes))]
 	kind := w.rng.IntN(6)
-	r.tell(noChunk, "trouble %d of server %d", kind, n.id)
+	r.trace(noChunk, "trouble %d of node %d", kind, n.id)
 	switch kind {
-	case 0, 1: // crash and come back at once
+	case 0, 1: // crash and restart immediately
 		n.stop(kind == 0)
 		w.after(time.Duration(w.rng.IntN(100))*time.Millisecond, func() { r.revive(n); next() })
 	case 2, 3: // crash, be excluded, come back
-		if !r.whole() {
+		if !r.complete() {
 			next()
 			return
 		}
@@ -402,16 +401,16 @@ func (r *random) trouble() {
 			w.exclude(n.id)
 			w.after(time.Duration(w.rng.IntN(800))*time.Millisecond, func() { r.revive(n); next() })
 		})
-	case 4: // a cut of a moment
+	case 4: // a brief partition
 		m := w.nodes[w.rng.IntN(len(w.nodes))]
 		if m == n {
 			next()
 			return
 		}
-		w.cut(n.id, m.id)
+		w.partition(n.id, m.id)
 		w.after(time.Duration(w.rng.IntN(300))*time.Millisecond, func() { w.heal(n.id, m.id); next() })
-	case 5: // out of touch: its lease ends, it is excluded, and learns of it late
-		if !r.whole() {
+	case 5: // a long partition: the lease ends, and the node learns of its exclusion late
+		if !r.complete() {
 			next()
 			return
 		}
@@ -429,8 +428,8 @@ func (r *random) revive(n *node) {
 	}
 }
 
-// whole reports whether every link has all its members in sync, and filled.
-func (r *random) whole() bool {
+// complete reports whether all members of every link are in sync and have no missing blocks.
+func (r *random) complete() bool {
 	for _, l := range r.links {
 		if l.config.InSync != l.config.Slots || l.filling != 0 {
 			return false
@@ -439,5 +438,5 @@ func (r *random) whole() bool {
 	return true
 }
 
-// testPool is the coordinators'.
+// testPool is the coordinators' memory pool.
 var testPool = slab.New(64 << 20)

@@ -25,7 +25,7 @@ func (w *world) healed() {
 	w.opened()
 }
 
-// same fails unless all members of each link hold the same.
+// same checks that all members of each link hold the same data.
 func (w *world) same() {
 	w.t.Helper()
 	w.run(100 * time.Millisecond) // commit notices
@@ -38,13 +38,13 @@ func (w *world) same() {
 			if m == l.config.Slots {
 				first = got
 			} else if got != first {
-				w.t.Fatalf("link %v: server %d holds\n%s\nserver %d holds\n%s", l.id, l.nodes[l.config.Slots.First()], first, l.nodes[m.First()], got)
+				w.t.Fatalf("link %v: node %d holds\n%s\nserver %d holds\n%s", l.id, l.nodes[l.config.Slots.First()], first, l.nodes[m.First()], got)
 			}
 		}
 	}
 }
 
-// sums tells what a node holds of a link.
+// sums describes a node's data of a link.
 func (n *node) sums(g *placement.GMap, id placement.LinkID) string { return n.sumsOn(n.brick, g, id) }
 
 func (n *node) sumsOn(on *brick.Brick, g *placement.GMap, id placement.LinkID) string {
@@ -73,7 +73,7 @@ func (n *node) sumsOn(on *brick.Brick, g *placement.GMap, id placement.LinkID) s
 	return out.String()
 }
 
-// destage brings home what is committed.
+// destage destages all committed records.
 func (n *node) destage() {
 	n.w.t.Helper()
 	for n.brick.StepDestage(0) || n.brick.Step() {
@@ -83,7 +83,7 @@ func (n *node) destage() {
 	}
 }
 
-// chunks fills n chunks of a link and returns what is in them.
+// chunks writes n chunks of a link and returns their contents.
 func (w *world) chunks(position uint32, n int) ([]placement.Chunk, [][]byte) {
 	w.t.Helper()
 	cs, data := make([]placement.Chunk, n), make([][]byte, n)
@@ -102,7 +102,7 @@ func TestTakeoverAndRejoin(t *testing.T) {
 			w.opened()
 			cs, data := w.chunks(0, 20)
 			w.run(10 * time.Millisecond)
-			w.node(crashed).destage() // else the records at the end of its journal are in doubt
+			w.node(crashed).destage() // otherwise the last records in its journal are in doubt
 			w.node(crashed).stop(true)
 			w.exclude(crashed)
 			w.opened()
@@ -148,7 +148,7 @@ func TestRestartInSyncCopiesNothing(t *testing.T) {
 		w.run(100 * time.Millisecond)
 		n.start()
 		w.opened()
-		for i, c := range cs { // those that did not come back are sent again
+		for i, c := range cs { // resend the unanswered writes
 			if !under[i].over || under[i].Status != wire.OK {
 				w.ok(w.write(w.head(c), c, 4096, data[i][4096:8192]))
 			}
@@ -195,9 +195,9 @@ func TestAllLosePower(t *testing.T) {
 	}
 }
 
-// TestZeroedWhileOut: a chunk that was zeroed while a member was out, of which the
-// survivor has nothing left that names it, is zero on that member too after it is
-// let in, also if the survivor has restarted and does not know what it has (R9).
+// TestZeroedWhileOut checks that a chunk that was zeroed while a member was out of sync is zero on that
+// member after it rejoins (R9). The survivor has no trace of the chunk, and may have restarted and forgotten
+// which records the member has.
 func TestZeroedWhileOut(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		w := newWorld(t, 7, 2, placement.Mirror)

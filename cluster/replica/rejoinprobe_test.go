@@ -8,8 +8,8 @@ import (
 	"petal/placement"
 )
 
-// TestRejoinProbeCountsOnce: a successful probe of the disk allows one Rejoin, with all its parts,
-// and only for a short time. The next Rejoin probes the disk again.
+// TestRejoinProbeCountsOnce checks that a successful probe allows one Rejoin with all its parts, for a short
+// time only. The next Rejoin probes the drive again.
 func TestRejoinProbeCountsOnce(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()

@@ -7,9 +7,9 @@ import (
 	"petal/placement"
 )
 
-// TestRestartedHeadCopiesOnlyMissedBlocks: R8. The remaining head is restarted while the other
-// member is away, and its journal may have forgotten what it wrote. The other member still copies
-// exactly the blocks that it has missed.
+// TestRestartedHeadCopiesOnlyMissedBlocks checks R8 when the head restarts while the other member is absent,
+// and its writes may have left its journal. The other member must still copy exactly the blocks that it
+// missed.
 func TestRestartedHeadCopiesOnlyMissedBlocks(t *testing.T) {
 	oneThread(t)
 	for _, forgets := range []bool{false, true} {
@@ -48,19 +48,19 @@ func TestRestartedHeadCopiesOnlyMissedBlocks(t *testing.T) {
 	}
 }
 
-// TestIncompleteMarks: records that do not name the other member, because it was rejoining, may
-// be lost there since; and a head that has lost records may have lost marks. A restarted head
-// notices both.
+// TestIncompleteMarks checks that a restarted head detects two cases of incomplete marks: the other member
+// has lost records that it received while rejoining, or the head has lost records that may have included
+// marks.
 func TestIncompleteMarks(t *testing.T) {
 	oneThread(t)
 	w, c, data := written(t)
-	w.goOnAlone()
+	w.continueAlone()
 	put := func(i int) {
 		copy(data[4096*i:], pattern(byte(10+i), 4096))
 		w.ok(w.write(w.nodes[0], c, uint32(4096*i), data[4096*i:4096*(i+1)]))
 	}
 	put(1)
-	w.auto = false // it rejoins, and never agreed to
+	w.auto = false // it starts to rejoin, but the proposal is never committed
 	w.nodes[1].start()
 	l := w.nodes[0].s.member(link10)
 	w.until("it is being let in", 5*time.Second, func() bool { return l.m.Joining() && l.resyncBound.durable == l.ver })

@@ -8,10 +8,9 @@ import (
 	"petal/placement"
 )
 
-// TestResyncBoundAfterLoss: R8. The bound is that from before the current attempt to let the other
-// member in. When the attempt has failed, that member may have lost what it got by it, and only
-// later records name it for certain. A member that has lost records has no bound until both are in
-// sync again.
+// TestResyncBoundAfterLoss checks R8. During an attempt to rejoin, the bound from before the attempt applies.
+// After a failed attempt the bound rises, because the member may have lost the records that it received. A
+// member that has lost records has no bound until both members are in sync again.
 func TestResyncBoundAfterLoss(t *testing.T) {
 	w, c, _ := written(t)
 	l := w.nodes[0].s.member(link10)
@@ -40,7 +39,7 @@ func TestResyncBoundAfterLoss(t *testing.T) {
 	knows("the same attempt", 1, 1, true)
 	knows("the next one", 2, 2, true)
 	note(3)
-	w.cut(1, 2)
+	w.partition(1, 2)
 	knows("the same, and the connection has broken", 2, 3, true)
 	w.heal(1, 2)
 
@@ -64,15 +63,15 @@ func TestResyncBoundAfterLoss(t *testing.T) {
 	w.opened()
 	knows("both were in sync since", 2, 5, true)
 	x.lost = true
-	w.goOnAlone()
+	w.continueAlone()
 	w.until("it is written down", time.Second, func() bool { return w.nodes[0].brick.Super().Links[link10].Solo })
 	if m := w.nodes[0].brick.Super().Links[link10]; m.ResyncBound != 0 {
 		t.Errorf("alone, and records are lost: %+v in the superblock", m)
 	}
 }
 
-// TestResyncBoundOfABucket: R8. The bound is known for a bucket with records, and not for one
-// without, whatever the number of copies.
+// TestResyncBoundOfABucket checks R8: for any number of copies, the bound is known only for buckets that have
+// records.
 func TestResyncBoundOfABucket(t *testing.T) {
 	for _, scheme := range []placement.Scheme{placement.Mirror, placement.Mirror3} {
 		w := newWorld(t, 1, 3, scheme)

@@ -9,7 +9,7 @@ import (
 	"petal/placement"
 )
 
-// again sends an operation again, to a node.
+// again resends an operation to a node.
 func (w *world) again(n *node, x *try, data []byte) *try {
 	y := w.op(n, x.Kind, x.Key.Chunk, x.From, x.To)
 	y.ID, y.Again = x.ID, true
@@ -20,9 +20,8 @@ func (w *world) again(n *node, x *try, data []byte) *try {
 	return y
 }
 
-// TestResendAfterTakeoverIsKnown: R12. The head commits a write and dies before
-// it has answered; another writes to the block at the new head; then the first
-// is sent again. It must not be carried out a second time.
+// TestResendAfterTakeoverIsKnown checks R12. The head commits a write and dies before it answers. The block
+// is overwritten at the new head, and then the first write is resent. It must not be performed a second time.
 func TestResendAfterTakeoverIsKnown(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
@@ -38,14 +37,14 @@ func TestResendAfterTakeoverIsKnown(t *testing.T) {
 	w.want(w.nodes[1], c, 0, b)
 }
 
-// TestResendAfterRestartIsKnown is the same after all have lost power: the
-// journals tell.
+// TestResendAfterRestartIsKnown checks the same after all nodes have lost power, when only the journals
+// record the operation.
 func TestResendAfterRestartIsKnown(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
 	c := w.chunkOf(0, 0)
 	a, b := pattern(1, 4096), pattern(2, 4096)
-	first := w.write(w.nodes[0], c, 0, pattern(3, 4096)) // where memory begins
+	first := w.write(w.nodes[0], c, 0, pattern(3, 4096)) // the first record sets the history's floor
 	w.ok(first)
 	x := w.write(w.nodes[0], c, 0, a)
 	w.ok(x)
@@ -62,8 +61,8 @@ func TestResendAfterRestartIsKnown(t *testing.T) {
 	w.want(w.nodes[0], c, 0, b)
 }
 
-// TestDedupAfterRejoin: the operation is carried out while a member is
-// out, which then comes back and takes over.
+// TestDedupAfterRejoin checks that a member that was out of sync during an operation recognizes it after
+// rejoining and becoming the head.
 func TestDedupAfterRejoin(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
@@ -84,8 +83,7 @@ func TestDedupAfterRejoin(t *testing.T) {
 	w.want(w.nodes[1], c, 0, b)
 }
 
-// TestCompareAndWriteOnce: a resent compare-and-write that had been carried out
-// must not miscompare against itself.
+// TestCompareAndWriteOnce checks that a resent compare-and-write does not miscompare against its own result.
 func TestCompareAndWriteOnce(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
@@ -100,11 +98,11 @@ func TestCompareAndWriteOnce(t *testing.T) {
 	copy(y.Buf.Bytes()[copy(y.Buf.Bytes(), zeros):], a)
 	w.nodes[1].s.Do(&y.Op)
 	w.ok(y)
-	w.caw(w.nodes[1], c, 512, zeros, a, wire.Miscompare) // another's does
+	w.caw(w.nodes[1], c, 512, zeros, a, wire.Miscompare) // a different operation does miscompare
 }
 
-// TestCancel: R12. What was carried out stays so; what comes after its
-// cancellation has no effect; what is in progress is waited for.
+// TestCancel checks R12: a completed operation stays in effect, an operation that arrives after its
+// cancellation has no effect, and Cancel waits for an operation in progress.
 func TestCancel(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
@@ -139,8 +137,8 @@ func TestCancel(t *testing.T) {
 	w.want(n, c, 0, a)
 }
 
-// TestNoStaleReadAfterExclusion: R5. A member that has not heard of its
-// exclusion answers no read when its lease is over, and none that began before.
+// TestNoStaleReadAfterExclusion checks R5: a member that does not know of its exclusion answers no read after
+// its lease has ended, not even one that started earlier.
 func TestNoStaleReadAfterExclusion(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
@@ -150,9 +148,9 @@ func TestNoStaleReadAfterExclusion(t *testing.T) {
 	w.run(10 * time.Millisecond)
 	w.want(w.nodes[1], c, 0, old)
 	w.nodes[1].frozen, w.nodes[1].noLease = true, true
-	w.cut(1, 2)
+	w.partition(1, 2)
 	w.run(1500 * time.Millisecond)
-	w.want(w.nodes[1], c, 0, old) // its lease lives, so nobody may have written
+	w.want(w.nodes[1], c, 0, old) // its lease is valid, so no other node can have written
 	w.nodes[1].slow = time.Second
 	w.run(240 * time.Millisecond)
 	began := w.read(w.nodes[1], c, 0, 4096)
@@ -169,8 +167,8 @@ func TestNoStaleReadAfterExclusion(t *testing.T) {
 	}
 }
 
-// TestBarrier: operations of an older VVer are refused, and the barrier waits
-// for those that were admitted.
+// TestBarrier checks that operations of an older VVer are refused, and that the barrier waits for those
+// already admitted.
 func TestBarrier(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
@@ -208,7 +206,7 @@ func TestBarrier(t *testing.T) {
 	w.want(n, c, 0, a)
 }
 
-// TestOldMessageIsRefused: R13 and R1.
+// TestOldMessageIsRefused checks R13 and R1.
 func TestOldMessageIsRefused(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
@@ -222,7 +220,7 @@ func TestOldMessageIsRefused(t *testing.T) {
 		{0, 1, 1, wire.OK},
 		{999 * time.Millisecond, 0, 1, wire.OK},
 		{1001 * time.Millisecond, 0, 1, wire.TooOld},
-		{0, 2, 1, wire.NotReady}, // of a version that never comes
+		{0, 2, 1, wire.NotReady}, // a version that is never applied
 		{0, 1, 2, wire.NotReady},
 	} {
 		y := w.op(n, Write, c, 0, 4096)
@@ -246,7 +244,7 @@ func TestOldMessageIsRefused(t *testing.T) {
 	}
 }
 
-// spaceStore is a brick of which the test says how much space it has.
+// spaceStore is a brick whose free space the test controls.
 type spaceStore struct {
 	Store
 	avail uint64
@@ -254,10 +252,9 @@ type spaceStore struct {
 
 func (s *spaceStore) Space() (used, avail, total uint64) { return 0, s.avail, 1 << 40 }
 
-// TestMemberShortOfSpace: a member that is nearly full stops allocating writes
-// before it runs out in the middle of one. What has its space already can be
-// written, and zeroed. When there is space again, the head is told, though it
-// sends nothing that would be acknowledged.
+// TestMemberShortOfSpace checks that a nearly full member stops allocating writes before it runs out of space
+// in the middle of one. Allocated blocks can still be overwritten and zeroed. When space is freed, the member
+// notifies the head, although it has no record to acknowledge.
 func TestMemberShortOfSpace(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
@@ -266,7 +263,7 @@ func TestMemberShortOfSpace(t *testing.T) {
 	w.nodes[1].s.stores[0].Store = disk
 	w.ok(w.write(n, c, 0, pattern(1, 4096)))
 	disk.avail = lowSpaceBytes - 1
-	w.run(time.Second) // it says so by itself
+	w.run(time.Second) // it reports its space unprompted
 	alloc := func(want wire.Status) {
 		t.Helper()
 		x := w.write(n, c, 4096, pattern(3, 4096))

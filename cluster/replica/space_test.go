@@ -11,7 +11,7 @@ import (
 	"petal/placement"
 )
 
-// stubborn is a brick that takes no record while it has a reason.
+// stubborn is a brick that rejects all records while its error is set.
 type stubborn struct {
 	spy
 	err error
@@ -24,9 +24,8 @@ func (d *stubborn) Append(r *brick.Record) error {
 	return d.spy.Append(r)
 }
 
-// TestNoSpaceAtTheHead: a write for which the head has no space fails with just that,
-// and changes nothing anywhere. It is no failed drive: the head stays, and what comes
-// when there is space is written.
+// TestNoSpaceAtTheHead checks that a write for which the head has no space fails with NoSpace and changes
+// nothing. This is not a drive failure: the head stays, and accepts writes again when there is space.
 func TestNoSpaceAtTheHead(t *testing.T) {
 	w := newWorld(t, 9, 2, placement.Mirror)
 	w.opened()
@@ -61,7 +60,7 @@ func TestNoSpaceAtTheHead(t *testing.T) {
 	w.same()
 }
 
-// freeing is a brick without space, to which some is on its way.
+// freeing is a full brick that is about to free some space.
 type freeing struct {
 	stubborn
 	coming bool
@@ -69,8 +68,8 @@ type freeing struct {
 
 func (d *freeing) Freeing() bool { return d.coming }
 
-// TestWriteWaitsForFreedSpace: a write that needs what was unmapped just before waits for it, but
-// not for long.
+// TestWriteWaitsForFreedSpace checks that a write waits, for a limited time, for space that was just
+// unmapped.
 func TestWriteWaitsForFreedSpace(t *testing.T) {
 	w := newWorld(t, 9, 2, placement.Mirror)
 	w.opened()

@@ -8,12 +8,11 @@ import (
 	"petal/placement"
 )
 
-// R1 at a member: what belongs to another state of the disk, to another version
-// of the link, or to another node is not believed.
+// These tests check R1 at a member: it rejects messages that belong to another version of the disk or the
+// link, or to another node.
 
-// TestRevokedWhileItWaits: an operation waits, for its block or for the link to
-// open, when the disk's state moves. No barrier knows of it, so it must not be
-// carried out afterwards.
+// TestRevokedWhileItWaits checks an operation that is waiting, for its block lock or for the link to open,
+// when the disk's version changes. No barrier covers it, so it must not be performed afterwards.
 func TestRevokedWhileItWaits(t *testing.T) {
 	old := pattern(1, 4096)
 	for _, c := range []struct {
@@ -58,9 +57,8 @@ func TestRevokedWhileItWaits(t *testing.T) {
 	}
 }
 
-// TestNewerDiskStateIsAwaited: a coordinator knows of a newer state of the disk
-// than this node. What it asks waits until that is here, too, and is answered
-// under it; so does what knows of a newer version of the link.
+// TestNewerDiskStateIsAwaited checks that an operation with a newer version of the disk or the link waits
+// until this node has applied that version, and is then answered under it.
 func TestNewerDiskStateIsAwaited(t *testing.T) {
 	for _, kind := range []OpKind{Read, Write} {
 		w := newWorld(t, 1, 2, placement.Mirror)
@@ -90,8 +88,8 @@ func TestNewerDiskStateIsAwaited(t *testing.T) {
 	}
 }
 
-// TestForeignCoordinatorIsRefused: a node can neither write nor cancel in the name of another
-// node's coordinator.
+// TestForeignCoordinatorIsRefused checks that a node can neither write nor cancel on behalf of another node's
+// coordinator.
 func TestForeignCoordinatorIsRefused(t *testing.T) {
 	w := newWorld(t, 1, 3, placement.Mirror)
 	w.opened()
@@ -121,8 +119,8 @@ func TestForeignCoordinatorIsRefused(t *testing.T) {
 	w.ok(x) // not cancelled
 }
 
-// TestFetchUnderAnotherVersion: a member that has not applied the version of a request may not know
-// that it was excluded meanwhile, and its data may be old.
+// TestFetchUnderAnotherVersion checks that a member refuses a fetch of a version that it has not applied. It
+// may have been excluded meanwhile, so its data may be stale.
 func TestFetchUnderAnotherVersion(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
@@ -148,7 +146,7 @@ func TestFetchUnderAnotherVersion(t *testing.T) {
 	}
 }
 
-// TestOperationsOfAnotherVersion: a list of operations from a head of another version is ignored,
+// TestOperationsOfAnotherVersion checks that a list of operations from a head of another version is ignored,
 // because they may have been lost since (`petal link force`).
 func TestOperationsOfAnotherVersion(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)

@@ -5,7 +5,7 @@ import (
 	"petal/placement"
 )
 
-// steady is a store that takes every record and finds zeros.
+// steady is a store that accepts every record and reads zeros.
 type steady struct {
 	Store
 	last *brick.Record
@@ -18,5 +18,5 @@ func (s *steady) Conflict(placement.Family, []placement.Epoch, placement.Chunk, 
 	return false
 }
 
-// durable ends the record that was taken last.
+// durable completes the last record.
 func (s *steady) durable() { r := s.last; s.last = nil; r.Done(r, nil) }

@@ -9,7 +9,7 @@ import (
 	"petal/placement"
 )
 
-// mute is a brick whose superblock can't be written while on says so.
+// mute is a brick whose superblock cannot be written while on is true.
 type mute struct {
 	Store
 	on *bool
@@ -22,9 +22,9 @@ func (m mute) UpdateSuper(f func(*brick.Super) error) error {
 	return m.Store.UpdateSuper(f)
 }
 
-// TestVersionIsRecordedBeforeServing: R14. Before a member serves a link under a version, its
-// superblock names the version and says whether the member is alone, also after a crash. A member
-// whose superblock can't be written does not serve.
+// TestVersionIsRecordedBeforeServing checks R14: before a member serves under a version, its superblock
+// durably records that version and whether the member is alone. A member whose superblock cannot be written
+// does not serve.
 func TestVersionIsRecordedBeforeServing(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()

@@ -18,35 +18,34 @@ import (
 	"petal/placement"
 )
 
-// world is a few nodes in one thread: a virtual clock, a network that encodes
-// and decodes, disks in memory, and an oracle in raft's place. All chance comes
-// from one seed.
+// world simulates a few nodes in one thread, with a virtual clock, a network that encodes and decodes
+// messages, drives in memory, and an oracle in place of raft. All randomness comes from one seed.
 type world struct {
-	t       testing.TB
-	rng     *rand.Rand
-	now     time.Duration
-	queue   events
-	seq     uint64
-	nodes   []*node // by node id - 1
-	gmap    *placement.GMap
-	index   uint64
-	release uint32
-	links   []linkView                                      // as agreed; self and brick are of no meaning
-	bricks  map[placement.LinkID][placement.MaxSlots]uint32 // on which the members lie
-	fences  map[placement.LinkID]fenced
-	disks   map[diskKey]*diskView
-	auto    bool // proposals are agreed to
-	asked   []Proposal
-	cutOf   map[[2]placement.NodeID]bool
-	drop    func(from, to placement.NodeID, m *wire.Message) bool // tests lose messages
-	sent    map[wire.Kind]int
-	opNo    uint64
-	lends   bool // memory may be left with a record that nobody decides
-	idle    bool // the current event was a disk that had nothing to do
-	lanes   map[[3]uint32]time.Duration
-	epoch   map[[2]placement.NodeID]int // of the connection of a pair
-	up      map[[2]placement.NodeID]bool
-	pools   []*slab.Pool // of all lives
+	t           testing.TB
+	rng         *rand.Rand
+	now         time.Duration
+	queue       events
+	seq         uint64
+	nodes       []*node // by node id - 1
+	gmap        *placement.GMap
+	index       uint64
+	release     uint32
+	links       []linkView                                      // the cluster state; self and brick are unused
+	bricks      map[placement.LinkID][placement.MaxSlots]uint32 // the brick of each member
+	fences      map[placement.LinkID]fenced
+	disks       map[diskKey]*diskView
+	auto        bool // proposals are accepted automatically
+	asked       []Proposal
+	partitioned map[[2]placement.NodeID]bool
+	drop        func(from, to placement.NodeID, m *wire.Message) bool // selects messages to drop
+	sent        map[wire.Kind]int
+	opNo        uint64
+	lends       bool // an undecided record may still hold memory at the end
+	idle        bool // the current event was an idle drive
+	lanes       map[[3]uint32]time.Duration
+	epoch       map[[2]placement.NodeID]int // generation of each pair's connection
+	up          map[[2]placement.NodeID]bool
+	pools       []*slab.Pool // pools of all incarnations
 }
 
 type event struct {
@@ -70,25 +69,25 @@ func (q *events) Pop() any {
 	return x
 }
 
-// node is a node of the world, perhaps down.
+// node is a simulated node, which may be down.
 type node struct {
 	w       *world
 	id      placement.NodeID
 	disk    *brick.Disk
 	brick   *brick.Brick
-	second  *drive // nil: it has one brick
+	second  *drive // nil if it has one brick
 	pool    *slab.Pool
 	cache   *cache.Cache // of a node with two bricks
 	s       *Server
-	life    uint64 // incarnation; a timer or message of an earlier life is void
+	life    uint64 // incarnation; timers and messages of earlier incarnations are ignored
 	alive   bool
 	stepper bool
-	slow    time.Duration // each disk step takes so long
+	slow    time.Duration // duration of each step of the drive
 	noLease bool
-	frozen  bool // takes no new states
-	holds   bool // what is read now is handed over by release
+	frozen  bool // applies no new cluster states
+	holds   bool // reads complete only on release
 	held    []func()
-	waits   map[placement.OpID]func(*wire.Message) // of the coordinator here
+	waits   map[placement.OpID]func(*wire.Message) // replies that this node's coordinator is waiting for
 }
 
 func (w *world) after(d time.Duration, f func()) {
@@ -96,7 +95,7 @@ func (w *world) after(d time.Duration, f func()) {
 	heap.Push(&w.queue, event{w.now + d, w.seq, f})
 }
 
-// step runs the next event; false if there is none before end.
+// step runs the next event. It returns false if there is none before end.
 func (w *world) step(end time.Duration) bool {
 	if len(w.queue) == 0 || w.queue[0].at > end {
 		w.now = max(w.now, end)
@@ -114,13 +113,13 @@ func (w *world) step(end time.Duration) bool {
 	return true
 }
 
-// run lets d pass.
+// run advances the clock by d.
 func (w *world) run(d time.Duration) {
 	for end := w.now + d; w.step(end); {
 	}
 }
 
-// until runs the world until ok, at most for d.
+// until runs the world until ok returns true, and fails the test after d.
 func (w *world) until(what string, d time.Duration, ok func() bool) {
 	w.t.Helper()
 	for end := w.now + d; !ok(); {
@@ -134,17 +133,17 @@ func (w *world) describe() string {
 	out := ""
 	for _, n := range w.nodes {
 		if !n.alive {
-			out += fmt.Sprintf("\n  server %d is down", n.id)
+			out += fmt.Sprintf("\n  node %d is down", n.id)
 			continue
 		}
 		for _, st := range n.s.Status() {
-			out += fmt.Sprintf("\n  server %d link %v: %+v", n.id, st.Link, st)
+			out += fmt.Sprintf("\n  node %d link %v: %+v", n.id, st.Link, st)
 		}
 	}
 	return out
 }
 
-// clock is a node's, of one life.
+// clock is the clock of one incarnation of a node.
 type clock struct {
 	n    *node
 	life uint64
@@ -171,7 +170,7 @@ func (c clock) AfterFunc(d time.Duration, f func()) times.Timer {
 	return t
 }
 
-// kick has the node's disk do what is waiting, a piece at a time.
+// kick schedules the pending work of the node's drive, one step at a time.
 func (n *node) kick() {
 	if !n.alive || n.stepper {
 		return
@@ -189,7 +188,7 @@ func (n *node) kick() {
 	})
 }
 
-// transport is a node's, of one life.
+// transport is the transport of one incarnation of a node.
 type transport struct {
 	n    *node
 	life uint64
@@ -204,7 +203,7 @@ func (t transport) Send(to placement.NodeID, m *wire.Message) bool {
 	m.Sent = w.now
 	frame, err := m.AppendFrame(nil)
 	if err != nil {
-		w.t.Fatalf("server %d sends %v: %v", t.n.id, m, err)
+		w.t.Fatalf("node %d sends %v: %v", t.n.id, m, err)
 	}
 	w.sent[m.Kind]++
 	if w.drop != nil && w.drop(t.n.id, to, m) {
@@ -222,7 +221,7 @@ func (t transport) Send(to placement.NodeID, m *wire.Message) bool {
 		}
 		var got wire.Message
 		if _, err := got.DecodeFrame(frame, dst.pool); err != nil {
-			w.t.Fatalf("server %d gets %v: %v", to, m, err)
+			w.t.Fatalf("node %d gets %v: %v", to, m, err)
 		}
 		got.Age = w.now - got.Sent
 		dst.receive(t.n.id, a, &got)
@@ -250,15 +249,15 @@ func pair(a, b placement.NodeID) [2]placement.NodeID {
 func (w *world) node(id placement.NodeID) *node { return w.nodes[id-1] }
 
 func (w *world) connected(a, b *node) bool {
-	return a.alive && b.alive && !w.cutOf[pair(a.id, b.id)] && w.up[pair(a.id, b.id)]
+	return a.alive && b.alive && !w.partitioned[pair(a.id, b.id)] && w.up[pair(a.id, b.id)]
 }
 
-// wires brings connections up and down as nodes and cuts have it.
+// wires brings connections up and down to match the running nodes and the partitions.
 func (w *world) wires() {
 	for _, a := range w.nodes {
 		for _, b := range w.nodes[a.id:] {
 			p := pair(a.id, b.id)
-			want := a.alive && b.alive && !w.cutOf[p]
+			want := a.alive && b.alive && !w.partitioned[p]
 			if want == w.up[p] {
 				continue
 			}
@@ -278,10 +277,10 @@ func (w *world) wires() {
 	}
 }
 
-// cut and heal part two nodes and connect them again.
-func (w *world) cut(a, b placement.NodeID) { w.cutOf[pair(a, b)] = true; w.wires() }
+// partition and heal disconnect two nodes and reconnect them.
+func (w *world) partition(a, b placement.NodeID) { w.partitioned[pair(a, b)] = true; w.wires() }
 func (w *world) heal(a, b placement.NodeID) {
-	delete(w.cutOf, pair(a, b))
+	delete(w.partitioned, pair(a, b))
 	w.wires()
 }
 
@@ -289,8 +288,8 @@ const testFamily, testEpoch = placement.Family(7), placement.Epoch(1)
 
 var diskKey1 = diskKey{testFamily, testEpoch}
 
-// oneThread leaves out a test that takes long where only races are looked for
-// (make race, -short): a world runs in one thread. make unit runs it.
+// oneThread skips a slow test under -short (make race), because a world runs in one thread and cannot race.
+// make unit runs the test.
 func oneThread(t *testing.T) {
 	t.Helper()
 	if testing.Short() {
@@ -298,8 +297,7 @@ func oneThread(t *testing.T) {
 	}
 }
 
-// newWorld returns n nodes that run, with one virtual disk spread over them by
-// a scheme, all in sync.
+// newWorld returns n running nodes with one disk of the given scheme, all in sync.
 func newWorld(t testing.TB, seed uint64, n int, scheme placement.Scheme) *world {
 	t.Helper()
 	var places []placement.Place
@@ -313,11 +311,11 @@ func newWorld(t testing.TB, seed uint64, n int, scheme placement.Scheme) *world 
 	return newWorldOf(t, seed, n, g, g.Members)
 }
 
-// newWorldOf is newWorld with a placement of its own.
+// newWorldOf is newWorld with a given placement.
 func newWorldOf(t testing.TB, seed uint64, n int, g *placement.GMap, members func(position uint32) []placement.NodeID) *world {
 	w := &world{
 		release: uint32(meta.EarlyMarks),
-		t:       t, rng: rand.New(rand.NewPCG(seed, 1)), index: 1, auto: true, cutOf: map[[2]placement.NodeID]bool{}, sent: map[wire.Kind]int{},
+		t:       t, rng: rand.New(rand.NewPCG(seed, 1)), index: 1, auto: true, partitioned: map[[2]placement.NodeID]bool{}, sent: map[wire.Kind]int{},
 		lanes: map[[3]uint32]time.Duration{}, epoch: map[[2]placement.NodeID]int{}, up: map[[2]placement.NodeID]bool{}, now: time.Hour,
 		bricks: map[placement.LinkID][placement.MaxSlots]uint32{}, fences: map[placement.LinkID]fenced{},
 	}
@@ -382,8 +380,8 @@ func (n *node) optionsOf(d *brick.Disk) brick.Options {
 	return o
 }
 
-// start starts a node's process: a new incarnation, for which the oracle bumps
-// the ver of each link where the node is in sync.
+// start starts a new incarnation of a node. The oracle raises the ver of each link in which the node is in
+// sync.
 func (n *node) start() {
 	w := n.w
 	b, rec, err := brick.Open(n.options())
@@ -408,7 +406,7 @@ func (n *node) start() {
 			l.config.Ver++
 		}
 	}
-	n.home(n.life)
+	n.destagePeriodically(n.life)
 	w.apply()
 	w.wires()
 	if n.second != nil {
@@ -426,8 +424,8 @@ func (l *linkView) on(id placement.NodeID) (on placement.Members) {
 	return on
 }
 
-// home brings home now and then what is in the journal.
-func (n *node) home(life uint64) {
+// destagePeriodically destages the journal from time to time.
+func (n *node) destagePeriodically(life uint64) {
 	n.w.after(time.Duration(100+n.w.rng.IntN(400))*time.Millisecond, func() {
 		if !n.alive || n.life != life {
 			return
@@ -439,11 +437,11 @@ func (n *node) home(life uint64) {
 				n.w.t.Fatal(err)
 			}
 		}
-		n.home(life)
+		n.destagePeriodically(life)
 	})
 }
 
-// stop ends a process; with power, the disk forgets what was not durable.
+// stop stops a node's process. If power is set, the drive also loses all data that is not durable.
 func (n *node) stop(power bool) {
 	n.alive = false
 	n.s.Close()
@@ -455,7 +453,7 @@ func (n *node) stop(power bool) {
 	n.w.wires()
 }
 
-// head is the node that orders a chunk's writes, as agreed.
+// head returns the head of a chunk's link, according to the cluster state.
 func (w *world) head(c placement.Chunk) *node {
 	l := w.link(w.gmap.LinkOf(placement.BucketOf(testFamily, c)))
 	return w.node(l.nodes[l.config.Head])
@@ -473,7 +471,7 @@ func (w *world) chunkOf(position uint32, i int) placement.Chunk {
 	}
 }
 
-// audit fails if memory is lent to nobody: all that is closed has given it back.
+// audit checks that a closed node has released all its memory.
 func (n *node) audit() {
 	if n.w.t.Failed() {
 		return
@@ -489,6 +487,6 @@ func (n *node) audit() {
 		n.cache.Clear()
 	}
 	if used := n.pool.Stats().InUse; used != 0 && !n.w.lends {
-		n.w.t.Errorf("server %d: %d bytes of memory are lent", n.id, used)
+		n.w.t.Errorf("node %d: %d bytes of memory are lent", n.id, used)
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"petal/placement"
 )
 
-// TestReadAllocatesNothing counts both sides of a read that the holder answers from its cache.
+// TestReadAllocatesNothing checks both sides of a read that the holder serves from its cache.
 func TestReadAllocatesNothing(t *testing.T) {
 	w := newWorld(t)
 	seals := w.seal(w.stripe(0, placement.Full, 10))

@@ -8,7 +8,8 @@ import (
 	"petal/placement"
 )
 
-// TestLateHolder: a chunk has two stripes, and the answers for both come when other reads are in progress.
+// TestLateHolder checks a read of a chunk with two stripes, whose replies arrive late, while other reads are
+// in progress.
 func TestLateHolder(t *testing.T) {
 	w := newWorld(t)
 	seals, others := w.seal(w.stripe(0, 0b0101, 10), w.stripe(1, 0b1010, 20)), w.seal(w.stripe(2, 0b1111, 30))
@@ -25,8 +26,8 @@ func TestLateHolder(t *testing.T) {
 	}
 }
 
-// TestShardThatDiffersFromItsSeal: the holder has wrong data with a checksum that fits them, as after a
-// rebuild in bad memory. The other shards give the block, and it is put back.
+// TestShardThatDiffersFromItsSeal checks a holder that has wrong data with a matching checksum, as after a
+// rebuild in faulty memory. The block must be reconstructed from the other shards and rewritten.
 func TestShardThatDiffersFromItsSeal(t *testing.T) {
 	w := newWorld(t)
 	seals := w.seal(w.stripe(0, placement.Full, 10))
@@ -40,8 +41,8 @@ func TestShardThatDiffersFromItsSeal(t *testing.T) {
 	}
 }
 
-// TestBrickThatHangs: callers give up and try again. What waits for the brick is bounded, and the node's
-// other bricks continue.
+// TestBrickThatHangs checks that the requests queued for a hung brick stay bounded while callers time out and
+// retry, and that the node's other bricks keep working.
 func TestBrickThatHangs(t *testing.T) {
 	w := newWorld(t)
 	h, other := w.holder(1), placement.Brick{Server: 2, Number: 1}
@@ -67,14 +68,15 @@ func TestBrickThatHangs(t *testing.T) {
 	w.seal(run...)
 }
 
-// TestMoreShardsThanAList: a brick has that many of its own place, and of two that are elsewhere.
+// TestMoreShardsThanAList checks listing and sweeping on a brick with more than ListMax shards in its own
+// place and in two places that have moved away.
 func TestMoreShardsThanAList(t *testing.T) {
 	const each = ListMax + 3
 	w := newWorld(t)
 	h, x := w.holder(1), &w.stripe(0, 1, 10).Shard[0]
 	b := w.bricks[h.Brick]
 	for place := range 3 {
-		for n := range uint32(each) { // three versions have each count, so a list ends among them
+		for n := range uint32(each) { // three versions share each count, so a list ends between them
 			key := w.Key(w.family, placement.NewSeal(uint64(1+n%3), n/3, 0b11), place)
 			b.AppendShards([]*brick.Record{{Key: key, Mask: 1, Buf: x.buf[0], Sum: x.Sum, Done: func(_ *brick.Record, err error) { w.must(err) }}})
 		}
@@ -103,8 +105,8 @@ func TestMoreShardsThanAList(t *testing.T) {
 	}
 }
 
-// FuzzReceive sends node 1 any message that wire lets through, and the next of its run, while a read waits
-// for the sender. Nothing may panic or stay in flight.
+// FuzzReceive sends node 1 any message that package wire accepts, followed by the next message of its run,
+// while a read waits for the sender. It checks that nothing panics or stays in flight.
 func FuzzReceive(f *testing.F) {
 	w := newWorld(f)
 	seals := w.seal(w.stripe(0, placement.Full, 10))
@@ -129,7 +131,7 @@ func FuzzReceive(f *testing.F) {
 		if m.Check() != nil {
 			return
 		}
-		unknown := *seals // no cache has it
+		unknown := *seals // not in any cache
 		unknown.Mask, unknown.Seal[0] = 1, placement.NewSeal(3+w.s.last, 0, 0b11)
 		w.read(&unknown)
 		m.Op = placement.OpID{Coordinator: 2, Incarnation: 1, Number: w.s.last}

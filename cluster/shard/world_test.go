@@ -21,12 +21,12 @@ import (
 	"petal/placement"
 )
 
-// world is three nodes with a parity:2+1 disk, on one goroutine. Server i+1 has place i of the link on its
-// brick 0. Messages arrive at once, and bricks work only in settle.
+// world is three nodes with a parity:2+1 disk, on one goroutine. Node i+1 has place i of the link on its
+// brick 0. Messages arrive immediately, and bricks work only in settle.
 type world struct {
 	testing.TB
 	clock
-	Link     // as node 1 has it
+	Link     // as seen by node 1
 	family   placement.Family
 	pool     *slab.Pool
 	services []*Service
@@ -34,7 +34,7 @@ type world struct {
 	hangs    *brick.Brick
 }
 
-// clock is a times.Clock whose timers all end at the next pass.
+// clock is a times.Clock whose timers all fire at the next call of pass.
 type clock struct {
 	now time.Duration
 	due []func()
@@ -130,7 +130,7 @@ func (w *world) addBrick(at placement.Brick) {
 	})
 }
 
-// settle has the bricks do all their work.
+// settle lets the bricks complete all their work.
 func (w *world) settle() {
 	for more := true; more; {
 		more = false
@@ -181,7 +181,8 @@ func (w *world) seal(stripes ...*Stripe) *placement.Seals {
 	return seals
 }
 
-// read has node 1 read the second chunk. The result gets the blocks that are right when the read ends.
+// read starts a read of the second chunk on node 1. When the read completes, the result holds the blocks that
+// were correct.
 func (w *world) read(seals *placement.Seals) *placement.Mask {
 	right := new(placement.Mask)
 	w.s.Read(w.ID, placement.Key{Family: w.family, Node: 1, Chunk: 1}, seals, func(got *Blocks, _ bool) {

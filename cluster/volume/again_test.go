@@ -10,8 +10,8 @@ import (
 	"petal/placement"
 )
 
-// R12: every attempt but the first says that there was one, however the one before
-// ended: only then does a head look whether it was carried out.
+// TestSecondAttemptSaysSoHere checks R12: every attempt after the first sets Again, however the previous one
+// ended. Only then does a head check whether the op already took effect.
 
 func TestSecondAttemptSaysSoHere(t *testing.T) {
 	for _, st := range []wire.Status{wire.NotReady, wire.NoLease, wire.Redirect, wire.Failed} {
@@ -36,7 +36,7 @@ func TestSecondAttemptSaysSoElsewhere(t *testing.T) {
 	var said []uint16
 	b.node[2] = func(m *wire.Message) *wire.Message {
 		if said = append(said, uint16(m.Code)); len(said) == 1 {
-			return nil // it was carried out, perhaps, and then the connection broke
+			return nil // the op may have been performed before the connection broke
 		}
 		return status(wire.OK)(m)
 	}

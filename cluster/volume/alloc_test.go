@@ -4,8 +4,7 @@ package volume
 
 import "testing"
 
-// The race detector makes sync.Pool forget things at random, so it can't count
-// allocations.
+// TestOpsAllocateNothing cannot run under the race detector, which makes sync.Pool drop items at random.
 func TestOpsAllocateNothing(t *testing.T) {
 	f := newFake(t)
 	v := volumeOver(newSteady(f), f.pool, 1<<30, 512, false)

@@ -18,7 +18,7 @@ import (
 	"petal/placement"
 )
 
-// handClock is a clock that goes when it is told to.
+// handClock is a clock that the test advances.
 type handClock struct {
 	now    time.Duration
 	timers []*handTimer
@@ -40,7 +40,7 @@ func (c *handClock) AfterFunc(d time.Duration, f func()) times.Timer {
 	return t
 }
 
-// step goes to the next timer, if that is not beyond limit.
+// step advances to the next timer, unless it is beyond limit.
 func (c *handClock) step(limit time.Duration) bool {
 	c.timers = slices.DeleteFunc(c.timers, func(t *handTimer) bool { return t.stopped })
 	if len(c.timers) == 0 {
@@ -56,15 +56,15 @@ func (c *handClock) step(limit time.Duration) bool {
 	return true
 }
 
-// bench is a coordinator, number 1, with a network that is a queue, a clock that
-// goes by hand, and members that answer as the test says.
+// bench is the coordinator of node 1, with a queue as its network, a manual clock, and members whose replies
+// the test controls.
 type bench struct {
 	t     *testing.T
 	clock handClock
 	c     *Coordinator
 	v     *Volume
 	local *fakeMember
-	node  map[placement.NodeID]func(m *wire.Message) *wire.Message // nil: no answer
+	node  map[placement.NodeID]func(m *wire.Message) *wire.Message // a nil result means no reply
 	down  map[placement.NodeID]bool
 	queue []func()
 	sent  []string
@@ -86,7 +86,6 @@ func newBench(t *testing.T, scheme placement.Scheme, nodes ...placement.NodeID) 
 	return b
 }
 
-// Send implements sender.
 func (b *bench) Send(to placement.NodeID, m *wire.Message) bool {
 	b.sent = append(b.sent, m.Kind.String())
 	b.ops = append(b.ops, m.Op)
@@ -118,7 +117,7 @@ func (b *bench) receive(from placement.NodeID, m *wire.Message) {
 	m.Data.Release()
 }
 
-// run lets things happen for so long.
+// run processes events for the duration d.
 func (b *bench) run(d time.Duration) {
 	end := b.clock.now + d
 	for {
@@ -143,7 +142,7 @@ func status(s wire.Status) func(*wire.Message) *wire.Message {
 	}
 }
 
-// headOf finds a chunk whose head is a server.
+// chunkAt returns the offset of a chunk with the given head.
 func (b *bench) chunkAt(head placement.NodeID) uint64 {
 	r := b.v.state.Load().routes
 	for c := placement.Chunk(0); ; c++ {
@@ -171,12 +170,13 @@ func pending[T any](b *bench, ch <-chan T) {
 	}
 }
 
-// A write goes to the head, once, and ends when that says so.
+// TestWriteAtHead checks that a write is sent to the head once, and completes with the head's reply.
 func TestWriteAtHead(t *testing.T) {
 	b := newBench(t, placement.Mirror, 1, 2, 3)
 	data := volumetest.Pattern(1, 5*512)
 	b.node[2] = func(m *wire.Message) *wire.Message {
-		if m.Kind != wire.Write || m.From != 512 || m.To != 6*512 || !m.Verify() || m.VVer != 5 || m.Ver != 1 || m.Key != (placement.Key{Family: 3, Node: 1, Chunk: m.Key.Chunk}) || m.Code != 0 {
+		if m.Kind != wire.Write || m.From != 512 || m.To != 6*512 || !m.Verify() || m.VVer != 5 || m.Ver != 1 ||
+			m.Key != (placement.Key{Family: 3, Node: 1, Chunk: m.Key.Chunk}) || m.Code != 0 {
 			t.Errorf("%v: %+v", m, m)
 		}
 		if got := slices.Concat(bytesOf(m.Data)...); !bytes.Equal(got, data) {
@@ -199,8 +199,8 @@ func bytesOf(refs cache.Refs) (out [][]byte) {
 	return out
 }
 
-// What ends for a passing reason is sent again under the same identity, and says
-// so; where it is told to go, it goes.
+// TestResendKeepsTheIdentity checks that an op that fails transiently is resent with the same ID and with
+// Again set, and that it follows redirects.
 func TestResendKeepsTheIdentity(t *testing.T) {
 	b := newBench(t, placement.Mirror, 1, 2, 3)
 	n := 0
@@ -235,13 +235,14 @@ func TestResendKeepsTheIdentity(t *testing.T) {
 	}
 }
 
-// An op that never finds anybody ends in time, and as certain as it is (R13).
+// TestCommandsAgeEndsIt checks that an op that no node accepts times out, with an error that reflects whether
+// its outcome is known (R13).
 func TestCommandsAgeEndsIt(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		server  func(*wire.Message) *wire.Message
 		down    bool
-		want    error // nil: neither that nor success
+		want    error // nil means neither ErrBusy nor success
 		success bool
 		cancels bool
 	}{
@@ -264,7 +265,7 @@ func TestCommandsAgeEndsIt(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			b := newBench(t, placement.Mirror, 2, 3, 4)
 			b.node[2], b.down[2] = c.server, c.down
-			var last time.Duration // of a message that asks for a write
+			var last time.Duration // time of the last write message
 			if c.server != nil {
 				b.node[2] = func(m *wire.Message) *wire.Message {
 					if m.Kind == wire.Write {
@@ -298,9 +299,8 @@ func TestCommandsAgeEndsIt(t *testing.T) {
 	}
 }
 
-// What waits for the blocks of another command ages meanwhile: it is not sent
-// when that has ended late, for its initiator may have gone on over another path
-// (R13).
+// TestWaitingForALockAges checks that an op keeps aging while it waits for another command's blocks. It must
+// not be sent late, because its initiator may have continued over another path (R13).
 func TestWaitingForALockAges(t *testing.T) {
 	b := newBench(t, placement.Mirror, 2, 3, 4)
 	b.node[2] = func(m *wire.Message) *wire.Message {
@@ -327,7 +327,7 @@ func TestWaitingForALockAges(t *testing.T) {
 	}
 }
 
-// A late answer of an attempt that was given up means nothing to the next one.
+// TestLateAnswers checks that a late reply to an abandoned attempt does not affect the next attempt.
 func TestLateAnswers(t *testing.T) {
 	b := newBench(t, placement.Mirror, 2, 3, 4)
 	ch := volumetest.Write(b.v, b.chunkAt(2), volumetest.Pattern(1, 4096), false)
@@ -349,8 +349,8 @@ func TestLateAnswers(t *testing.T) {
 	b.receive(2, other)
 }
 
-// The disk has changed under a command (R1): it goes on under the new state if
-// that lets it, and not at all if somebody has lost rights.
+// TestOldVVer checks a disk that changes during a command (R1). The command continues under the new state if
+// that permits it, and fails if a host's access was revoked.
 func TestOldVVer(t *testing.T) {
 	for _, c := range []struct {
 		name   string
@@ -379,7 +379,7 @@ func TestOldVVer(t *testing.T) {
 			}
 			ch := volumetest.Write(b.v, b.chunkAt(2)+1<<28, volumetest.Pattern(1, 4096), false)
 			b.run(100 * time.Millisecond)
-			pending(b, ch) // until the state comes here, too
+			pending(b, ch) // until this node applies the state too
 			change(b.v, func(d *meta.Disk) { d.VVer = vver; c.change(d) })
 			b.c.Wake()
 			b.run(100 * time.Millisecond)
@@ -390,7 +390,7 @@ func TestOldVVer(t *testing.T) {
 	}
 }
 
-// A read goes to a copy that can serve it, and believes no damaged data.
+// TestReadTriesTheOtherCopy checks that a read moves to a copy that can serve it, and rejects damaged data.
 func TestReadTriesTheOtherCopy(t *testing.T) {
 	b := newBench(t, placement.Mirror, 2, 3, 4)
 	data := volumetest.Pattern(7, 4096)
@@ -433,8 +433,8 @@ func TestReadTriesTheOtherCopy(t *testing.T) {
 	}
 }
 
-// Reads leave a copy that is far slower than its twin, and look at it again after
-// a while.
+// TestSlowCopyIsLeft checks that reads avoid a copy that is far slower than the other, and probe it again
+// later.
 func TestSlowCopyIsLeft(t *testing.T) {
 	b := newBench(t, placement.Mirror, 2, 3, 4)
 	count := map[placement.NodeID]int{}
@@ -464,15 +464,15 @@ func TestSlowCopyIsLeft(t *testing.T) {
 		t.Errorf("the slow copy got %d of 100 reads", count[2])
 	}
 	late[2], late[3] = time.Millisecond, 20*time.Millisecond
-	reads(300) // probes find it well
+	reads(300) // probes find that it has recovered
 	reads(100)
 	if count[2] < 90 {
 		t.Errorf("the copy is well again and gets %d of 100 reads", count[2])
 	}
 }
 
-// This node's own member never answers: the command ends all the same, and what
-// the member has is given back when it does.
+// TestLocalMemberHangs checks that a command times out if this node's member never answers, and that the op's
+// memory is released when the member finally does.
 func TestLocalMemberHangs(t *testing.T) {
 	b := newBench(t, placement.Mirror, 1, 2, 3)
 	var held []func()
@@ -494,14 +494,14 @@ func TestLocalMemberHangs(t *testing.T) {
 	for _, f := range held {
 		f()
 	}
-	again := volumetest.Write(b.v, b.chunkAt(1), volumetest.Pattern(2, 4096), false) // its blocks are free
+	again := volumetest.Write(b.v, b.chunkAt(1), volumetest.Pattern(2, 4096), false) // the blocks are unlocked
 	held[len(held)-1]()
 	if err := result(b, again); err != nil {
 		t.Error(err)
 	}
 }
 
-// A long Zero asks every head, and again when one has moved.
+// TestLongZeroFollowsHeads checks that a long Zero asks every head, and starts over when a head changes.
 func TestLongZeroFollowsHeads(t *testing.T) {
 	b := newBench(t, placement.Stripe, 2, 3, 4)
 	zeroed := map[placement.Chunk]int{}

@@ -15,35 +15,32 @@ import (
 	"petal/placement"
 )
 
-// fakeMember is a member of links without links and disk: a map of blocks that
-// checks what a member may rely on (one identity for each operation, checksums,
-// nothing of one coordinator that overlaps under way) and can be told when and
-// how things end.
+// fakeMember replaces the replica with a map of blocks. It checks the guarantees that a member relies on:
+// unique op IDs, correct checksums, and no overlapping ops in flight from one coordinator. The test controls
+// when and how ops complete.
 type fakeMember struct {
 	t    testing.TB
 	self placement.NodeID
 	pool *slab.Pool
 
 	mu     sync.Mutex
-	blocks map[fakeBlock][]byte // not zero
+	blocks map[fakeBlock][]byte // non-zero blocks
 	open   map[placement.OpID]*replica.Op
-	ended  map[placement.OpID]replica.Result // of those that write (R12)
+	ended  map[placement.OpID]replica.Result // results of writing ops (R12)
 	lazy   int                               // writes that a flush would make durable
 	bad    map[fakeBlock]bool
 	failed error
-	listed uint64 // chunks that Mapped has answered with
-	space  int    // blocks that may still be allocated, -1: any number
+	listed uint64 // number of chunks that Mapped has returned
+	space  int    // blocks that may still be allocated; -1 means no limit
 
-	// answer, if it is there, may give an operation another end before it takes
-	// effect.
+	// answer, if set, may override an operation's status before it takes effect.
 	answer func(op *replica.Op) wire.Status
 
-	// deliver runs the end of a write: by default from a worker, one after
-	// another, as a journal does. deliverRead runs a read: by default at once, as
-	// a cache hit is.
+	// deliver runs the completion of a write. By default a worker runs them in order, like a journal.
+	// deliverRead runs a read, by default immediately, like a cache hit.
 	deliver, deliverRead func(func())
 
-	records, reads, zeros, lookups int // records: what changed something
+	records, reads, zeros, lookups int // records counts the ops that changed data
 	prefetched                     []placement.Chunk
 }
 
@@ -104,7 +101,7 @@ func (f *fakeMember) queued(seed uint64) (run func() (ran bool)) {
 	}
 }
 
-// concurrent makes every completion run on a goroutine of its own.
+// concurrent runs every completion on a separate goroutine.
 func (f *fakeMember) concurrent() {
 	f.deliver = func(g func()) { go g() }
 	f.deliverRead = f.deliver
@@ -134,7 +131,7 @@ func (f *fakeMember) Do(op *replica.Op) {
 	f.deliver(func() { f.finish(op) })
 }
 
-// check looks at what a member must be able to rely on. The lock is held.
+// check verifies the guarantees that a member relies on. The lock is held.
 func (f *fakeMember) check(op *replica.Op) {
 	mask := spanOf(op).mask()
 	if op.ID.Number == 0 || op.ID.Incarnation == 0 || op.ID.Coordinator == 0 || op.Key.Node == 0 || op.From >= op.To || op.To > placement.ChunkSize {
@@ -161,7 +158,6 @@ func (f *fakeMember) check(op *replica.Op) {
 
 func spanOf(op *replica.Op) span { return span{op.Key.Chunk, int(op.From), int(op.To)} }
 
-// finish carries an operation out.
 func (f *fakeMember) finish(op *replica.Op) {
 	f.mu.Lock()
 	delete(f.open, op.ID)
@@ -176,7 +172,7 @@ func (f *fakeMember) finish(op *replica.Op) {
 	op.Done(op)
 }
 
-// apply changes the blocks, or says why not. The lock is held.
+// apply changes the blocks or sets an error status. The lock is held.
 func (f *fakeMember) apply(op *replica.Op) {
 	s := spanOf(op)
 	old := make([]byte, placement.ChunkSize)
@@ -297,7 +293,7 @@ func (f *fakeMember) Prefetch(k placement.Key) {
 	f.prefetched = append(f.prefetched, k.Chunk)
 }
 
-func (f *fakeMember) Mapped(_ *placement.Positions, key placement.Key, _ placement.Epoch, last placement.Chunk, most int, done func([]replica.MappedChunk, bool, wire.Status)) {
+func (f *fakeMember) Mapped(_ *placement.Positions, key placement.Key, _ placement.Epoch, last placement.Chunk, most int, done mappedFunc) {
 	fam, from := key.Family, key.Chunk
 	f.mu.Lock()
 	f.lookups++
@@ -350,12 +346,10 @@ func (f *fakeMember) fail(err error) {
 	f.failed = err
 }
 
-// The volume under test.
+// oneNode returns the routes of a single node that stores everything.
+func oneNode() *routes { return testRoutes(placement.Stripe, 1) }
 
-// oneServer are the routes of a node that keeps everything.
-func oneServer() *routes { return testRoutes(placement.Stripe, 1) }
-
-// testRoutes are the routes of a gmap over servers as they begin.
+// testRoutes returns the initial routes of a gmap over the given nodes.
 func testRoutes(scheme placement.Scheme, nodes ...placement.NodeID) *routes {
 	var places []placement.Place
 	for _, s := range nodes {
@@ -368,7 +362,7 @@ func testRoutes(scheme placement.Scheme, nodes ...placement.NodeID) *routes {
 	return routesAtFirst(g)
 }
 
-// routesAtFirst are the routes of a gmap whose links are as they begin.
+// routesAtFirst returns the initial routes of a gmap.
 func routesAtFirst(g *placement.GMap) *routes {
 	links := make([]route, g.NumLinks)
 	for p := range links {
@@ -387,17 +381,18 @@ func volumeOver(m interface {
 	Replica
 	Brick
 }, pool *slab.Pool, size uint64, blockSize int, writeBack bool) *Volume {
-	c := New(1, pool, times.Real{}, times.Default().Scale(100), nil) // on a machine that stands still no command gets too old
+	c := New(1, pool, times.Real{}, times.Default().Scale(100), nil) // commands must not time out on a stalled machine
 	c.copies.grow([]placement.NodeID{1})
 	c.SetLocal(m, m)
 	c.Start(9)
-	return newVolume(c, &meta.Disk{Size: size, BlockSize: blockSize, WriteBack: writeBack, Family: 3, Epoch: 1, FirstEpoch: 1}, oneServer())
+	return newVolume(c, &meta.Disk{Size: size, BlockSize: blockSize, WriteBack: writeBack, Family: 3, Epoch: 1, FirstEpoch: 1}, oneNode())
 }
 
-// change changes what update may change.
+// change modifies the volume's disk and applies it with update.
 func change(v *Volume, f func(d *meta.Disk)) {
 	st := v.state.Load()
-	d := &meta.Disk{Size: st.size, BlockSize: v.blockSize, ReadOnly: st.readOnly, WriteBack: st.writeBack, Family: st.family, FirstEpoch: st.epoch, VVer: st.vver, Revoked: st.revoked}
+	d := &meta.Disk{Size: st.size, BlockSize: v.blockSize, ReadOnly: st.readOnly, WriteBack: st.writeBack,
+		Family: st.family, FirstEpoch: st.epoch, VVer: st.vver, Revoked: st.revoked}
 	f(d)
 	v.update(d, st.routes)
 }

@@ -13,9 +13,8 @@ import (
 	"petal/placement"
 )
 
-// readBench is a bench whose servers answer reads with what the test says, as
-// late as it says.
-// Server 1 is the bench itself, which has the blocks in memory.
+// readBench returns a bench whose nodes answer reads with the delay and status that late returns. Node 1 is
+// the bench itself, which has the blocks in memory.
 func readBench(t *testing.T, nodes []placement.NodeID, late func(s placement.NodeID, m *wire.Message) (time.Duration, wire.Status)) *bench {
 	b := newBench(t, placement.Mirror, nodes...)
 	for _, s := range nodes {
@@ -36,7 +35,7 @@ func readBench(t *testing.T, nodes []placement.NodeID, late func(s placement.Nod
 	return b
 }
 
-// readReply answers with blocks that say where they are.
+// readReply returns a reply whose blocks identify their position.
 func readReply(pool *slab.Pool, m *wire.Message) *wire.Message {
 	r := &wire.Message{Kind: wire.Reply, Op: m.Op, From: m.From, To: m.To}
 	first, n := int(m.From/placement.BlockSize), int(m.To-m.From)/placement.BlockSize
@@ -56,8 +55,8 @@ func blocksOf(first uint64, n int) (out []byte) {
 	return out
 }
 
-// A read whose copy is late is asked for at another; the first good answer counts,
-// and nothing is left of the other.
+// TestHedge checks that a late read is also sent to another copy, that the first good reply is used, and that
+// the other op is cleaned up.
 func TestHedge(t *testing.T) {
 	const fast = time.Millisecond
 	for _, c := range []struct {
@@ -113,15 +112,14 @@ func TestHedge(t *testing.T) {
 	}
 }
 
-// When every copy is slow, hedges stay what they are: one of fifty reads, and a
-// few that were saved up.
+// TestHedgesArePaidFor checks that hedges stay within their budget when every copy is slow.
 func TestHedgesArePaidFor(t *testing.T) {
 	asked := 0
 	b := readBench(t, []placement.NodeID{2, 3, 4}, func(placement.NodeID, *wire.Message) (time.Duration, wire.Status) {
 		asked++
 		return 100 * time.Millisecond, wire.OK
 	})
-	b.c.copies.reads.Store(1 << 20) // whatever was saved up before
+	b.c.copies.reads.Store(1 << 20) // a large accumulated budget
 	rng := rand.New(rand.NewPCG(1, 1))
 	const reads = 5000
 	left := reads
@@ -133,7 +131,7 @@ func TestHedgesArePaidFor(t *testing.T) {
 			b.v.Release(loan)
 		})
 		b.run(time.Millisecond)
-		// They would take for late what the other copy takes usually.
+		// Keep the nodes' estimates from adapting to the slow reads.
 		for _, s := range *b.c.copies.nodes.Load() {
 			s.p995.Store(int64(5 * time.Millisecond))
 		}
@@ -148,7 +146,8 @@ func TestHedgesArePaidFor(t *testing.T) {
 	}
 }
 
-// Every read ends once, with the right data or none, whatever the copies do.
+// TestHedgesUnderTrouble checks that every read completes exactly once, with correct data or an error,
+// however the copies behave.
 func TestHedgesUnderTrouble(t *testing.T) {
 	seeds := uint64(10)
 	if testing.Short() {
@@ -215,8 +214,7 @@ func TestHedgesUnderTrouble(t *testing.T) {
 	}
 }
 
-// Copies that now and then answer late, no one more than the other: with hedges,
-// readers hardly notice.
+// TestHedgesCutTheTail checks that hedges reduce tail latency when all copies are occasionally late.
 func TestHedgesCutTheTail(t *testing.T) {
 	const reads, usual, late = 2000, time.Millisecond, 250 * time.Millisecond
 	tail := func(paid uint64) (p999 time.Duration, hedges, wins uint64) {
@@ -248,7 +246,7 @@ func TestHedgesCutTheTail(t *testing.T) {
 		slices.Sort(took)
 		return took[reads*999/1000], b.c.counts.hedges.Load(), b.c.counts.hedgeWins.Load()
 	}
-	without, none, _ := tail(1 << 60) // none can be paid for
+	without, none, _ := tail(1 << 60) // no budget for hedges
 	with, hedges, wins := tail(0)
 	t.Logf("p99.9 of %d reads: %v without hedges, %v with %d, of which %d won", reads, without, with, hedges, wins)
 	if without < late || with > late/4 || none != 0 || wins == 0 {

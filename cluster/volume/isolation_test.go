@@ -10,18 +10,17 @@ import (
 	"petal/placement"
 )
 
-// What only servers can do that live and are out of this node's reach does not end
-// as busy, which would have the initiator ask this node again and again: it ends
-// its session, so that another node is asked. For as long as they may have died
-// it is busy, for then no other node could do more.
+// TestCutOff checks a command that needs nodes which are up but unreachable from this node. It must close the
+// session so that the initiator switches nodes; BUSY would make the initiator retry here forever. While those
+// nodes may still turn out to be dead the result is BUSY, because no other node could do better.
 func TestCutOff(t *testing.T) {
 	const down, up = false, true
 	for _, c := range []struct {
 		name   string
 		live   []placement.NodeID
-		two    bool          // whether server 2, the head, can be reached
-		three  bool          // server 3, which has the other copy
-		since  time.Duration // began before the command did
+		two    bool          // whether node 2, the head, is reachable
+		three  bool          // the same for node 3, which has the other copy
+		since  time.Duration // how long before the command this state began
 		read   bool
 		cutOff bool
 	}{

@@ -21,8 +21,7 @@ func (b *bench) leased() {
 	b.c.Wake()
 }
 
-// lapsed checks that a command has ended without saying anything: the session
-// that asked is to be dropped.
+// lapsed checks that a command has failed with an unknown outcome, which closes its session.
 func lapsed(b *bench, what string, err error) {
 	b.t.Helper()
 	var busy interface{ Busy() bool }
@@ -31,7 +30,8 @@ func lapsed(b *bench, what string, err error) {
 	}
 }
 
-// The end of the lease ends every command at once, wherever its parts are (R5).
+// TestLapseEndsCommands checks that the end of the lease fails every command immediately, in whatever state
+// its ops are (R5).
 func TestLapseEndsCommands(t *testing.T) {
 	b := newBench(t, placement.Mirror, 1, 2, 3)
 	b.node[2] = func(*wire.Message) *wire.Message { return nil }
@@ -47,7 +47,9 @@ func TestLapseEndsCommands(t *testing.T) {
 		"over chunks of two heads":  volumetest.Write(b.v, min(away, here), volumetest.Pattern(5, 2*placement.ChunkSize), false),
 		"behind what a member does": volumetest.Write(b.v, here, volumetest.Pattern(6, 512), false),
 	}
-	reads := map[string]<-chan volumetest.ReadResult{"read here": volumetest.Read(b.v, here, 4096), "read away": volumetest.Read(b.v, away+8*placement.ChunkSize, 65536)}
+	reads := map[string]<-chan volumetest.ReadResult{
+		"read here": volumetest.Read(b.v, here, 4096), "read away": volumetest.Read(b.v, away+8*placement.ChunkSize, 65536),
+	}
 	look := make(chan error, 1)
 	b.v.ProvisionedAsync(0, 1<<30, func(_ bool, _ uint64, err error) { look <- err })
 	before := b.clock.now
@@ -65,14 +67,14 @@ func TestLapseEndsCommands(t *testing.T) {
 	lapsed(b, "what is mapped", result(b, look))
 	lapsed(b, "a new one", result(b, volumetest.Write(b.v, down, volumetest.Pattern(7, 4096), false)))
 	lapsed(b, "a new read", result(b, volumetest.Read(b.v, away, 4096)).Err)
-	b.run(6 * time.Second) // nobody answers
+	b.run(6 * time.Second) // no node answers
 	if n := b.c.outstanding.Load(); n != 0 || b.c.orphans.n.Load() != 0 {
 		t.Errorf("%d parts, %d orphans are left", n, b.c.orphans.n.Load())
 	}
 }
 
-// What was let go is cancelled; before its fate is known, nothing that comes after
-// goes to its chunk, so that it never lands on top of that (R12).
+// TestNothingOvertakesAnOrphan checks that an orphan is canceled, and that no later write goes to its chunk
+// until its outcome is known, so that it cannot overwrite one (R12).
 func TestNothingOvertakesAnOrphan(t *testing.T) {
 	for _, fate := range []wire.Status{wire.OK, wire.Canceled} {
 		b := newBench(t, placement.Mirror, 2, 3, 4)
@@ -114,8 +116,8 @@ func TestNothingOvertakesAnOrphan(t *testing.T) {
 	}
 }
 
-// An orphan that nobody ever says anything about is too old at last to take
-// effect (R13), and what waits for it goes on, or is too old itself.
+// TestOrphanAges checks that an unanswered orphan eventually becomes too old to take effect (R13). Writes
+// that waited for it then proceed, unless they have timed out too.
 func TestOrphanAges(t *testing.T) {
 	b := newBench(t, placement.Mirror, 2, 3, 4)
 	b.node[2] = func(m *wire.Message) *wire.Message { return nil }

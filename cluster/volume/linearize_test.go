@@ -7,7 +7,7 @@ import (
 	"petal/cluster/volume/volumetest"
 )
 
-// TestLinearizable: clients that race each other see one order of all commands.
+// TestLinearizable checks that concurrent clients see a single order of all commands.
 func TestLinearizable(t *testing.T) {
 	for _, writeBack := range []bool{false, true} {
 		t.Run(fmt.Sprintf("writeback=%t", writeBack), func(t *testing.T) {

@@ -11,9 +11,8 @@ import (
 	"petal/placement"
 )
 
-// TestHeadsAreAskedForAllTheyLead: what is mapped is found out by one question to the head
-// of the first chunk, and one to each server, of which each answers for all links that are
-// asked for. A server of the first release answers for one, and is asked for each.
+// TestHeadsAreAskedForAllTheyLead checks that Provisioned sends one request to the head of the first chunk,
+// and then one to each node for all its links. A node of petal 0.1 gets one request per link.
 func TestHeadsAreAskedForAllTheyLead(t *testing.T) {
 	places := []placement.Place{{Server: 2}, {Server: 3}, {Server: 4}}
 	now, err := placement.NewUniform(1, placement.Mirror, places, 128)
@@ -27,7 +26,7 @@ func TestHeadsAreAskedForAllTheyLead(t *testing.T) {
 	for _, g := range []*placement.GMap{now, then} {
 		b := newBench(t, placement.Mirror, 2, 3, 4)
 		r := routesAtFirst(g)
-		r.links[0].Head = 1 // another server leads two links then
+		r.links[0].Head = 1 // another node is then the head of two links
 		const chunks = 4096
 		b.v = newVolume(b.c, &meta.Disk{Size: chunks * placement.ChunkSize, BlockSize: 512, Family: 3, Epoch: 1, FirstEpoch: 1}, r)
 		var data [chunks]placement.Mask
@@ -35,7 +34,7 @@ func TestHeadsAreAskedForAllTheyLead(t *testing.T) {
 		for range 60 {
 			data[rng.IntN(chunks)] = placement.Span(rng.IntN(8), 8)
 		}
-		for c := range 40 { // a run of more than what is asked for first
+		for c := range 40 { // a run that is longer than the first request
 			data[300+c] = placement.Full
 		}
 		for _, s := range []placement.NodeID{2, 3, 4} {
@@ -52,7 +51,7 @@ func TestHeadsAreAskedForAllTheyLead(t *testing.T) {
 						continue
 					}
 					if r.links[p].head() != s {
-						t.Fatalf("server %d is asked about link %d", s, p)
+						t.Fatalf("node %d is asked about link %d", s, p)
 					}
 					if len(list) == 1<<m.Code {
 						reply.Flags = wire.FlagMore
@@ -80,7 +79,7 @@ func TestHeadsAreAskedForAllTheyLead(t *testing.T) {
 			})
 			b.run(time.Millisecond)
 			if end := result(b, ends); end != want {
-				t.Fatalf("from block %d on it is alike up to %d, not %d", at, want, end)
+				t.Fatalf("the run from block %d ends at %d, not %d", at, want, end)
 			}
 			if len(b.sent) > 1+3 {
 				t.Errorf("%d questions for blocks %d to %d", len(b.sent), at, want)

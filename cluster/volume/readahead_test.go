@@ -9,7 +9,7 @@ import (
 	"petal/placement"
 )
 
-// fetched collects what readahead asks for, as a set of chunks.
+// fetched counts the prefetches of each chunk.
 type fetched map[placement.Chunk]int
 
 func (f fetched) note(r *readahead, off uint64, n int, size uint64) int {
@@ -20,8 +20,8 @@ func (f fetched) note(r *readahead, off uint64, n int, size uint64) int {
 	return int(to - from)
 }
 
-// TestReadaheadSequential: from the third read on, every chunk was fetched
-// before it is read, once, and at most windowMax ahead.
+// TestReadaheadSequential checks that, from the third read on, every chunk is prefetched exactly once before
+// it is read, and at most windowMax ahead.
 func TestReadaheadSequential(t *testing.T) {
 	for _, n := range []int{512, 4096, 65536, 100 << 10 &^ 511, 1 << 20} {
 		const size = 32 << 20
@@ -79,7 +79,7 @@ func TestReadaheadLeavesRandomReadersAlone(t *testing.T) {
 	}
 }
 
-// TestReadaheadStreams: several sequential readers and a random one at once.
+// TestReadaheadStreams checks several concurrent sequential readers and a random one.
 func TestReadaheadStreams(t *testing.T) {
 	var r readahead
 	f := fetched{}
@@ -98,8 +98,7 @@ func TestReadaheadStreams(t *testing.T) {
 	}
 }
 
-// TestReadaheadOutOfOrder: a queue of reads that arrive a little shuffled is
-// still a stream.
+// TestReadaheadOutOfOrder checks that slightly reordered reads still form a stream.
 func TestReadaheadOutOfOrder(t *testing.T) {
 	var r readahead
 	f := fetched{}
@@ -136,7 +135,7 @@ func TestReadaheadAtTheEndOfEverything(t *testing.T) {
 	}
 }
 
-// TestVolumeReadsAhead: the volume passes it on.
+// TestVolumeReadsAhead checks that the volume passes prefetches to the replica.
 func TestVolumeReadsAhead(t *testing.T) {
 	f := newFake(t)
 	v := testVolume(f, 1<<20, 4096, false)

@@ -6,8 +6,8 @@ import (
 	"petal/placement"
 )
 
-// TestSole: a server has the only copy of everything if each link has one member, and all
-// have the same. Slots that a member has left do not count.
+// TestSole checks that routes.sole is set only if one node holds all members of all links. Empty slots are
+// ignored.
 func TestSole(t *testing.T) {
 	for _, c := range []struct {
 		name  string
@@ -18,7 +18,7 @@ func TestSole(t *testing.T) {
 		{"many links", [][]placement.NodeID{{1}, {1}, {1}}, 1},
 		{"after a move", [][]placement.NodeID{{1}, {0, 1}}, 1},
 		{"between two bricks", [][]placement.NodeID{{1}, {1, 1}}, 1},
-		{"on two servers", [][]placement.NodeID{{1}, {2}}, 0},
+		{"on two nodes", [][]placement.NodeID{{1}, {2}}, 0},
 		{"two copies", [][]placement.NodeID{{1, 2}, {2, 1}}, 0},
 		{"two copies on four", [][]placement.NodeID{{1, 2}, {2, 3}, {3, 4}, {4, 1}}, 0},
 	} {

@@ -8,7 +8,7 @@ import (
 	"petal/cluster/volume/volumetest"
 )
 
-// TestSlowed: a write to a disk that is slowed down is answered no sooner than that says.
+// TestSlowed checks that a write to a slowed disk is not answered before the delay.
 func TestSlowed(t *testing.T) {
 	const wait = 30 * time.Millisecond
 	v := testVolume(newFake(t), 1<<20, 512, false)

@@ -8,8 +8,8 @@ import (
 	"petal/placement"
 )
 
-// steadyMember answers at once and allocates nothing, so that what is measured
-// is the Volume: every read is of one lent block run, every write vanishes.
+// steadyMember answers immediately without allocating, so that only the Volume is measured. Reads return the
+// same buffer, and writes are discarded.
 type steadyMember struct {
 	*fakeMember
 	journal chan *replica.Op

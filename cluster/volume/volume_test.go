@@ -18,8 +18,7 @@ import (
 	"petal/placement"
 )
 
-// await lets a queued fake run until ch has a result; without run it waits for
-// the fake's worker.
+// await runs a queued fake until ch has a result. If run is nil, it waits for the fake's worker.
 func await[T any](t testing.TB, run func() bool, ch <-chan T) T {
 	t.Helper()
 	if run == nil {
@@ -33,14 +32,14 @@ func await[T any](t testing.TB, run func() bool, ch <-chan T) T {
 		}
 		if run() {
 			began = time.Now()
-		} else if runtime.Gosched(); time.Since(began) > time.Minute { // a long Zero has a goroutine of its own
+		} else if runtime.Gosched(); time.Since(began) > time.Minute { // a long Zero may continue on another goroutine
 			t.Fatal("the command never ends")
 		}
 	}
 }
 
-// TestVolumeTwin does random commands and compares with a byte slice, on both
-// block sizes, with completions inside the call and in random order.
+// TestVolumeTwin compares random commands against a byte slice, for both block sizes, with completions inside
+// the call and in random order.
 func TestVolumeTwin(t *testing.T) {
 	for _, blockSize := range []int{512, 4096} {
 		for _, writeBack := range []bool{false, true} {
@@ -125,9 +124,8 @@ func volumeTwin(t *testing.T, seed uint64, blockSize int, writeBack, queued bool
 	}
 }
 
-// TestOverlapInOrder issues overlapping commands without waiting; whatever the
-// order in which their records become durable, the result is as if each had
-// been done when it was called.
+// TestOverlapInOrder checks that overlapping concurrent commands take effect in the order of the calls, in
+// whatever order their records become durable.
 func TestOverlapInOrder(t *testing.T) {
 	for seed := range uint64(30) {
 		const size = 3 * placement.ChunkSize
@@ -206,7 +204,7 @@ func TestRangeChecks(t *testing.T) {
 	}
 }
 
-// TestEnormousDisk works at the very end of the greatest address space.
+// TestEnormousDisk checks I/O at the very end of the largest possible disk.
 func TestEnormousDisk(t *testing.T) {
 	f := newFake(t)
 	const size = math.MaxUint64 - 511 // 2^64 - 512
@@ -244,8 +242,8 @@ func TestEnormousDisk(t *testing.T) {
 	}
 }
 
-// TestSmallWriteKeepsTheRestOfItsBlock is read-modify-write, on a block with
-// data, on a hole, and with two writers of one block at the same time.
+// TestSmallWriteKeepsTheRestOfItsBlock checks read-modify-write on a block with data, on a hole, and with two
+// concurrent writers.
 func TestSmallWriteKeepsTheRestOfItsBlock(t *testing.T) {
 	f := newFake(t)
 	run := f.queued(1)
@@ -254,7 +252,7 @@ func TestSmallWriteKeepsTheRestOfItsBlock(t *testing.T) {
 	await(t, run, volumetest.Write(v, 0, twin, false))
 	a, b := volumetest.Pattern(2, 512), volumetest.Pattern(3, 4096)
 	copy(twin[1024:], a)
-	copy(twin[2048:], b) // the first block's tail and the second one's head
+	copy(twin[2048:], b) // the end of the first block and the start of the second
 	ca, cb := volumetest.Write(v, 1024, a, false), volumetest.Write(v, 2048, b, false)
 	if err := errors.Join(await(t, run, ca), await(t, run, cb)); err != nil {
 		t.Fatal(err)
@@ -286,13 +284,13 @@ func TestCompareAndWrite(t *testing.T) {
 	if f.records != appends {
 		t.Error("a miscompare wrote")
 	}
-	// Two at once with the same expectation: exactly one wins.
+	// Of two concurrent commands that compare with the same data, exactly one succeeds.
 	x, y := volumetest.CompareAndWrite(v, 512, one, volumetest.Pattern(2, 512)), volumetest.CompareAndWrite(v, 512, one, volumetest.Pattern(3, 512))
 	rx, ry := await(t, run, x), await(t, run, y)
 	if rx.Miscompare != -1 || ry.Miscompare < 0 || rx.Err != nil || ry.Err != nil {
 		t.Errorf("two at once: %+v %+v", rx, ry)
 	}
-	if f.lazy > 1 { // the first write's; compare and write is durable even with write cache
+	if f.lazy > 1 { // only the first write is lazy; compare-and-write is durable even with the write cache on
 		t.Errorf("compare and write left %d records lazy", f.lazy)
 	}
 	await(t, run, volumetest.Flush(v))
@@ -349,8 +347,7 @@ func TestWriteBack(t *testing.T) {
 	}
 }
 
-// TestLostCacheIsToldByFlush: an acknowledged write that fails later makes
-// Flush fail, and every one after it.
+// TestLostCacheIsToldByFlush checks that all flushes fail after an acknowledged write has been lost.
 func TestLostCacheIsToldByFlush(t *testing.T) {
 	f := newFake(t)
 	v := testVolume(f, 1<<20, 4096, true)
@@ -449,8 +446,8 @@ func TestErrors(t *testing.T) {
 	}
 }
 
-// TestNoSpaceInTheMiddle: the other ops of the command end, the error is
-// told once, and the blocks are free again.
+// TestNoSpaceInTheMiddle checks that a command's other ops complete, that the error is reported once, and
+// that the blocks are unlocked.
 func TestNoSpaceInTheMiddle(t *testing.T) {
 	f := newFake(t)
 	run := f.queued(4)
@@ -529,9 +526,11 @@ func TestUsage(t *testing.T) {
 	if used := v.Used(); used != 8192 {
 		t.Errorf("it uses %d bytes", used)
 	}
-	// This server has one link of four: the disk has four times as much as is here.
+	// This node has one of four links, so the estimate is four times the local usage.
 	st := *v.state.Load()
-	st.routes = routesOf(st.routes.gmap, []route{{nodes: []placement.NodeID{2, 1}}, {nodes: []placement.NodeID{2, 3}}, {nodes: []placement.NodeID{3, 2}}, {nodes: []placement.NodeID{2, 3}}})
+	st.routes = routesOf(st.routes.gmap, []route{
+		{nodes: []placement.NodeID{2, 1}}, {nodes: []placement.NodeID{2, 3}}, {nodes: []placement.NodeID{3, 2}}, {nodes: []placement.NodeID{2, 3}},
+	})
 	v.state.Store(&st)
 	if used := v.Used(); used != 4*8192 {
 		t.Errorf("with one link of four: %d", used)
@@ -539,7 +538,7 @@ func TestUsage(t *testing.T) {
 }
 
 func TestSpans(t *testing.T) {
-	for _, off := range []uint64{0, 512, 65535, 65536, 1 << 40} { // the rest of the address space, cut at the chunk
+	for _, off := range []uint64{0, 512, 65535, 65536, 1 << 40} { // the rest of the address space, truncated at the chunk boundary
 		if s := spanAt(off, max(-off, 1)); off > 0 && s.to != placement.ChunkSize || s.from >= s.to {
 			t.Errorf("span of all from %d: %+v", off, s)
 		}
@@ -547,7 +546,10 @@ func TestSpans(t *testing.T) {
 	for _, x := range []struct {
 		off, n uint64
 		chunks uint64
-	}{{0, 1, 1}, {0, 65536, 1}, {1, 65536, 2}, {65535, 2, 2}, {math.MaxUint64, 1, 1}, {0, math.MaxUint64, 1 << 48}, {65536, math.MaxUint64 - 65535, 1<<48 - 1}} {
+	}{
+		{0, 1, 1}, {0, 65536, 1}, {1, 65536, 2}, {65535, 2, 2},
+		{math.MaxUint64, 1, 1}, {0, math.MaxUint64, 1 << 48}, {65536, math.MaxUint64 - 65535, 1<<48 - 1},
+	} {
 		if got := spansOf(x.off, x.n); got != x.chunks {
 			t.Errorf("%d bytes at %d touch %d chunks, want %d", x.n, x.off, got, x.chunks)
 		}

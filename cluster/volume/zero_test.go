@@ -9,8 +9,8 @@ import (
 	"petal/placement"
 )
 
-// TestLongZeroInOrder: a Zero of many chunks waits for the write before it,
-// and the writes after it wait for the Zero, but not those beside it.
+// TestLongZeroInOrder checks that a Zero of many chunks waits for earlier writes, and that later writes wait
+// for it only if they overlap it.
 func TestLongZeroInOrder(t *testing.T) {
 	for seed := range uint64(10) {
 		f := newFake(t)
@@ -47,7 +47,7 @@ func TestLongZeroInOrder(t *testing.T) {
 	}
 }
 
-// TestZeroOfNothingWritesNothing: holes stay holes, even the partial blocks.
+// TestZeroOfNothingWritesNothing checks that holes stay holes, even for partial blocks.
 func TestZeroOfNothingWritesNothing(t *testing.T) {
 	f := newFake(t)
 	v := testVolume(f, 1<<30, 512, false)
@@ -83,7 +83,7 @@ func TestTrimBeyondEnd(t *testing.T) {
 	}
 }
 
-// TestTrimBeyondTheEndOfATinyDisk: its last chunk is its first.
+// TestTrimBeyondTheEndOfATinyDisk checks a disk with a single chunk.
 func TestTrimBeyondTheEndOfATinyDisk(t *testing.T) {
 	f := newFake(t)
 	big := testVolume(f, 1<<40, 512, false)
@@ -99,13 +99,14 @@ func TestTrimBeyondTheEndOfATinyDisk(t *testing.T) {
 	if err := <-done; err != nil || len(f.blocks) != 1 {
 		t.Errorf("%v, %d blocks are left, want 1", err, len(f.blocks))
 	}
-	if got := <-volumetest.Read(big, 0, 1024); got.Err != nil || !bytes.Equal(got.Data[:512], volumetest.Pattern(0, 512)) || !volumetest.OnlyZeros(got.Data[512:]) {
+	got := <-volumetest.Read(big, 0, 1024)
+	if got.Err != nil || !bytes.Equal(got.Data[:512], volumetest.Pattern(0, 512)) || !volumetest.OnlyZeros(got.Data[512:]) {
 		t.Errorf("the first block: %v", got.Err)
 	}
 }
 
-// TestProvisionedLooksNoFurther: how many chunks are looked up for a run depends on its
-// length, and not on how much data there is behind it.
+// TestProvisionedLooksNoFurther checks that the number of chunks examined depends on the length of the run,
+// not on the data after it.
 func TestProvisionedLooksNoFurther(t *testing.T) {
 	const chunks = 1500
 	f := newFake(t)
@@ -119,7 +120,9 @@ func TestProvisionedLooksNoFurther(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for _, c := range []struct{ off, run, looked uint64 }{{0, 4096, 16}, {4096, placement.ChunkSize - 4096, 16}, {chunks / 2 * placement.ChunkSize, 512 * placement.ChunkSize, 600}} {
+	for _, c := range []struct{ off, run, looked uint64 }{
+		{0, 4096, 16}, {4096, placement.ChunkSize - 4096, 16}, {chunks / 2 * placement.ChunkSize, 512 * placement.ChunkSize, 600},
+	} {
 		f.listed = 0
 		_, run, err := v.Provisioned(c.off, chunks*placement.ChunkSize)
 		if err != nil || run != c.run || f.listed > c.looked {
@@ -128,7 +131,7 @@ func TestProvisionedLooksNoFurther(t *testing.T) {
 	}
 }
 
-// TestProvisionedTwin compares with a slow look at every block.
+// TestProvisionedTwin compares Provisioned with a block-by-block scan.
 func TestProvisionedTwin(t *testing.T) {
 	const blocks = 20 * placement.BlocksPerChunk
 	for seed := range uint64(20) {
