@@ -174,6 +174,15 @@ func (s *Server) armWaitTimer() {
 	s.waitTimer = s.c.Clock.AfterFunc(s.maxWait()/4, s.retryWaiting)
 }
 
+// armWaitTimer calls Server.armWaitTimer once the member's mutex, which is held, has been released.
+func (l *linkMember) armWaitTimer() {
+	l.afterUnlock = append(l.afterUnlock, func() {
+		l.s.mu.Lock()
+		l.s.armWaitTimer()
+		l.s.mu.Unlock()
+	})
+}
+
 // retryWaiting retries all waiting operations, and fails those that have timed out.
 func (s *Server) retryWaiting() {
 	s.mu.Lock()
@@ -205,11 +214,7 @@ func (l *linkMember) park(t *task, retry func(*task), now time.Duration) wire.St
 	}
 	t.retry = retry
 	l.parked.push(t)
-	l.afterUnlock = append(l.afterUnlock, func() {
-		l.s.mu.Lock()
-		l.s.armWaitTimer()
-		l.s.mu.Unlock()
-	})
+	l.armWaitTimer()
 	return admitted
 }
 

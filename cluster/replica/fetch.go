@@ -64,11 +64,7 @@ func (l *linkMember) sendFetch(f *fetch) {
 		l.endFetch(f, wire.NoLease)
 		return
 	}
-	l.afterUnlock = append(l.afterUnlock, func() {
-		l.s.mu.Lock()
-		l.s.armWaitTimer()
-		l.s.mu.Unlock()
-	})
+	l.armWaitTimer()
 }
 
 // endFetch completes a request with status st. The mutex is held.
@@ -105,11 +101,7 @@ func (l *linkMember) dropFetches() { l.endFetches(func(*fetch) bool { return tru
 func (l *linkMember) expireFetches(now time.Duration) {
 	l.endFetches(func(f *fetch) bool { return f.until <= now })
 	if len(l.fetches) > 0 {
-		l.afterUnlock = append(l.afterUnlock, func() {
-			l.s.mu.Lock()
-			l.s.armWaitTimer()
-			l.s.mu.Unlock()
-		})
+		l.armWaitTimer()
 	}
 }
 

@@ -98,9 +98,7 @@ func (c *Coordinator) AbortAll() {
 			p.orphanize()
 			kept = append(kept, p)
 		default:
-			c.waiting.remove(p)
-			p.place = unlisted
-			c.outstanding.Add(-1)
+			c.unwait(p)
 			over = append(over, p)
 		}
 		p = next
@@ -157,9 +155,7 @@ func (c *Coordinator) Close() {
 	c.mu.Lock()
 	c.closed = true
 	for p := c.waiting.first; p != nil; p = c.waiting.first {
-		c.waiting.remove(p)
-		p.place = unlisted
-		c.outstanding.Add(-1)
+		c.unwait(p)
 		over = append(over, p)
 	}
 	if c.timer != nil {

@@ -45,6 +45,13 @@ func (c *Coordinator) wait(p *chunkOp) {
 	}
 }
 
+// unwait removes an op from the waiting list. mu is held, and the caller becomes the op's owner.
+func (c *Coordinator) unwait(p *chunkOp) {
+	c.waiting.remove(p)
+	p.place = unlisted
+	c.outstanding.Add(-1)
+}
+
 // expire reports whether the op has timed out, and if so fails or cancels it.
 func (c *Coordinator) expire(p *chunkOp) bool {
 	if p.began == 0 {
@@ -191,9 +198,7 @@ func (c *Coordinator) resend(which func(*chunkOp) bool) {
 	for p := c.waiting.first; p != nil; {
 		next := p.next
 		if which(p) {
-			c.waiting.remove(p)
-			p.place = unlisted
-			c.outstanding.Add(-1)
+			c.unwait(p)
 			ready.push(p)
 		} else {
 			c.arm(p.due)
