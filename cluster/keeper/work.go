@@ -90,7 +90,7 @@ const (
 
 // rest ends a step that has written some chunks, which are charged to the node's rate of copying.
 func (w *work) rest(chunks int, times time.Duration) (err error) {
-	if w.c.Replica.HostsAtWork() {
+	if w.c.Replica.HostsActive() {
 		err = w.task.Sleep(min(times*(w.task.Now()-w.began), w.c.Times.Lease))
 	}
 	for chunks > 0 && err == nil && w.current() == nil {

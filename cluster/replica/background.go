@@ -9,7 +9,7 @@ import (
 	"petal/placement"
 )
 
-// background performs an Erase, MoveSeals or Lose (see merges in docs/internals/protocol.md). The task holds
+// background performs an Erase, MoveSeals or Lose (docs/internals/protocol.md, Merging). The task holds
 // the block lock.
 func (t *task) background() {
 	op, d, r := t.op, t.d, t.rec

@@ -120,15 +120,15 @@ func (s *Server) hostActive(now time.Duration) {
 	}
 }
 
-// HostsAtWork reports whether this node has served host I/O very recently.
-func (s *Server) HostsAtWork() bool {
+// HostsActive reports whether this node has served host I/O very recently.
+func (s *Server) HostsActive() bool {
 	last := s.lastHostIO.Load()
 	return last != 0 && s.now()-time.Duration(last) < hostActiveFor
 }
 
 // copyLimit returns the number of chunks that may be copied concurrently in each direction.
 func (s *Server) copyLimit() int {
-	if s.HostsAtWork() {
+	if s.HostsActive() {
 		return copiesBusy
 	}
 	return copiesIdle

@@ -107,7 +107,7 @@ func (m *Manager) merge(t *job.Task, fold meta.Merge) error {
 	if !isDue(s, fold) {
 		return job.ErrInterrupted
 	}
-	v, err := m.c.Volumes.Fold(s, fold)
+	v, err := m.c.Volumes.Merge(s, fold)
 	if err != nil {
 		return err
 	}

@@ -7,7 +7,7 @@ import (
 	"petal/placement"
 )
 
-// The operations in this file are for merges and disk copies (docs/internals/protocol.md). Each affects all
+// The operations in this file are for merges and disk copies (docs/internals/protocol.md, Merging). Each affects all
 // blocks that the n bytes at off touch, which must lie in one chunk. The effect is durable when done receives
 // no error. All nodes must run petal 0.3 or later.
 

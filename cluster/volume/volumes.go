@@ -79,10 +79,10 @@ func (c *Coordinator) Snapshot(s *meta.State, x *meta.Snapshot) (*Volume, error)
 	return v, nil
 }
 
-// Fold returns the volume through which a merge is performed: it reads from the child epoch and writes to the
+// Merge returns the volume through which a merge is performed: it reads from the child epoch and writes to the
 // parent. It stays open while the merge is pending. s is the cluster state in which the caller found the
 // merge.
-func (c *Coordinator) Fold(s *meta.State, x meta.Merge) (*Volume, error) {
+func (c *Coordinator) Merge(s *meta.State, x meta.Merge) (*Volume, error) {
 	vs := &c.volumes
 	vs.mu.Lock()
 	defer vs.mu.Unlock()
