@@ -62,8 +62,8 @@ func snapshots(t *testing.T) {
 	check("snapshot of b", of("b", "one"), second, zeros)
 	check("disk a", a, first[:64<<10], third, zeros[:64<<10])
 
-	clone := &metapb.CreateDisk{Id: bytes.Repeat([]byte{7}, 16), Name: "clone", FromDisk: "a", FromSnapshot: "one"}
-	if _, err = n.Propose(t.Context(), meta.Command(clone)); err != nil {
+	create := &metapb.CreateDisk{Id: bytes.Repeat([]byte{7}, 16), Name: "clone", FromDisk: "a", FromSnapshot: "one"}
+	if _, err = n.Propose(t.Context(), meta.Command(create)); err != nil {
 		t.Fatal(err)
 	}
 	clone := c.volume(0, "clone")
