@@ -1,6 +1,6 @@
-// Package hosttest is a host for tests that behaves like Windows, Linux or ESXi. It sends the commands that these systems
-// send, and reacts to each answer as they do. In particular it believes what they believe: if a system takes an answer for
-// a success, so does the Host, and the test then finds wrong data.
+// Package hosttest models a Windows, Linux or ESXi host for tests. It sends the commands that these systems send, and
+// reacts to each answer as they do. In particular, if a system mistakes an answer for success, so does the Host, and the
+// test then finds wrong data.
 //
 // The profiles come from these sources. None of the systems was run to make them.
 //

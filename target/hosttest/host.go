@@ -11,7 +11,7 @@ import (
 	"petal/target/scsi"
 )
 
-// The errors of a Host wrap one of these if the target has answered, together with an *initiator.StatusError.
+// If the target answered, a Host's error wraps one of these and an *initiator.StatusError.
 var (
 	ErrIO       = errors.New("I/O error")
 	ErrNoSpace  = errors.New("no space")
@@ -19,15 +19,15 @@ var (
 	ErrUnjudged = errors.New("the test host does not know how to react")
 )
 
-// requeueLimit is how long a command is repeated without counting. Linux allows 180 s.
+// requeueLimit is how long a command is retried without using up its retry count. Linux allows 180 s.
 const requeueLimit = 3 * time.Minute
 
 // Host uses one disk as an operating system does. Offsets and lengths are bytes, in whole blocks. It is not safe for
 // concurrent use.
 type Host struct {
-	// Size is the capacity that the host has read last.
+	// Size is the capacity that the host last read.
 	Size uint64
-	// Offloaded counts the bytes that Copy and Zero have left to the target.
+	// Offloaded counts the bytes that Copy and Zero have offloaded to the target.
 	Offloaded uint64
 	// Seen counts the answers with sense data by their code.
 	Seen map[scsi.Code]int
@@ -64,7 +64,7 @@ func Open(ctx context.Context, p *Profile, s *initiator.Session) (*Host, error) 
 	return h, h.Rescan(ctx)
 }
 
-// send sends a command until the profile takes it for done or failed. The task has the last answer.
+// send sends a command until the profile considers it completed or failed. The task holds the last answer.
 func (h *Host) send(ctx context.Context, r request) (*initiator.Task, error) {
 	left, deadline, resized := h.profile.retries(r.cdb), time.Now().Add(requeueLimit), false
 	for {
@@ -107,7 +107,7 @@ func (h *Host) reactionTo(e *initiator.StatusError) reaction {
 	return h.profile.reactionTo(answer{e.Status, e.Sense.Key, e.Sense.Code})
 }
 
-// information returns the INFORMATION field of an error to which the host has a certain reaction.
+// information returns the INFORMATION field of an error, if the host's reaction to the error is want.
 func (h *Host) information(err error, want reaction) (info uint64, ok bool) {
 	e, answered := errors.AsType[*initiator.StatusError](err)
 	if !answered || h.reactionTo(e) != want {
@@ -127,19 +127,20 @@ func (h *Host) Rescan(ctx context.Context) error {
 	return nil
 }
 
-// ReadAt reads with one command. After an error, n is how many bytes the host takes for read.
+// ReadAt reads with one command. After an error, n is the number of bytes that the host considers read.
 func (h *Host) ReadAt(ctx context.Context, p []byte, off uint64) (n int, err error) {
 	t, err := h.send(ctx, request{cdb: initiator.Read16(off/h.block, uint32(uint64(len(p))/h.block)), in: len(p)})
 	return copy(p, t.In[:h.completed(t, err, off, len(p))]), err
 }
 
-// WriteAt writes with one command. After an error, n is how many bytes the host takes for written.
+// WriteAt writes with one command. After an error, n is the number of bytes that the host considers written.
 func (h *Host) WriteAt(ctx context.Context, p []byte, off uint64) (n int, err error) {
 	t, err := h.send(ctx, request{cdb: initiator.Write16(off/h.block, uint32(uint64(len(p))/h.block)), out: p})
 	return h.completed(t, err, off, len(p)), err
 }
 
-// completed returns how many of the n bytes of a read or write the host takes for done (sd_completed_bytes in Linux).
+// completed returns how many of the n bytes of a read or write the host considers done (sd_completed_bytes in
+// Linux).
 func (h *Host) completed(t *initiator.Task, err error, off uint64, n int) int {
 	if err == nil {
 		return n
@@ -157,7 +158,7 @@ func (h *Host) Flush(ctx context.Context) error {
 	return err
 }
 
-// Discard unmaps a range, in commands as long as the disk allows.
+// Discard unmaps a range, using the largest commands that the disk allows.
 func (h *Host) Discard(ctx context.Context, off, n uint64) error {
 	_, err := inSteps(n/h.block, h.unmapMax, func(at, blocks uint64) error {
 		list := initiator.UnmapList(initiator.Extent{LBA: off/h.block + at, Blocks: uint32(blocks)})

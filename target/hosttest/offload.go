@@ -8,7 +8,7 @@ import (
 	"petal/target/scsi"
 )
 
-// transferMax is the length of the reads and writes by which a host does what it could not offload.
+// transferMax is the size of the reads and writes that a host falls back to when it cannot offload.
 const transferMax = 1 << 20
 
 // Copy copies n bytes within the disk. It offloads as much as the system would, and reads and writes the rest.
@@ -30,7 +30,8 @@ func (h *Host) Zero(ctx context.Context, off, n uint64) error {
 	return h.finish(ctx, off, n, done*h.block, err, func([]byte, uint64) error { return nil })
 }
 
-// finish writes the part of n bytes at off that comes after the offloaded one. why is the error that ended the offload.
+// finish writes the part of the n bytes at off that was not offloaded. why is the error that stopped the
+// offload.
 func (h *Host) finish(ctx context.Context, off, n, offloaded uint64, why error, fill func(p []byte, at uint64) error) error {
 	h.Offloaded += offloaded
 	if why != nil && !errors.Is(why, ErrIO) {
@@ -64,7 +65,7 @@ func (h *Host) copyByXCOPY(ctx context.Context, from, to, blocks uint64) (uint64
 	})
 }
 
-// copyByToken makes and writes tokens for as long as that makes progress.
+// copyByToken creates and writes tokens for as long as that makes progress.
 func (h *Host) copyByToken(ctx context.Context, from, to, blocks uint64) (done uint64, err error) {
 	for done < blocks && h.tokenMax > 0 {
 		ranges := []scsi.BlockRange{{LBA: from + done, Blocks: uint32(min(blocks-done, h.tokenMax))}}
@@ -88,8 +89,8 @@ func (h *Host) zeroByToken(ctx context.Context, lba, blocks uint64) (uint64, err
 	return h.writeToken(ctx, scsi.Token{0xFF, 0xFF, 0x00, 0x01, 6: 0x01, 0xF8}, lba, blocks)
 }
 
-// writeToken follows ClasspWriteUsingTokenTransferPacketDone: GOOD stands for all blocks, and only after a failure
-// without a count does the host ask how many were written.
+// writeToken follows ClasspWriteUsingTokenTransferPacketDone: GOOD means that all blocks were written, and
+// the host asks for the count only after a failure that does not include one.
 func (h *Host) writeToken(ctx context.Context, token scsi.Token, lba, blocks uint64) (done uint64, err error) {
 	for done < blocks && h.tokenMax > 0 {
 		n := min(blocks-done, h.tokenMax)

@@ -7,16 +7,16 @@ import (
 	"petal/target/scsi"
 )
 
-// Profile says how an operating system uses a disk. It is never modified.
+// Profile describes how an operating system uses a disk. It is immutable.
 type Profile struct {
 	Name string
 
 	column  func(rule) reaction
-	retries func(initiator.CDB) int // how often a command is repeated after the reaction retry
-	probe   []request               // what it sends besides the commands of Host's methods; all must succeed
+	retries func(initiator.CDB) int // maximum number of retries for the reaction retry
+	probe   []request               // other commands that the system sends; all must succeed
 
-	// These return how many blocks, from the first on, the host believes to be done. It does the rest by reads and writes.
-	// copy is nil if the system does not offload.
+	// copy and zero return the number of leading blocks that the host considers done. It handles the rest
+	// with reads and writes. copy is nil if the system does not offload copies.
 	copy func(h *Host, ctx context.Context, from, to, blocks uint64) (done uint64, err error)
 	zero func(h *Host, ctx context.Context, lba, blocks uint64) (done uint64, err error)
 }

@@ -6,18 +6,18 @@ import (
 	"petal/target/scsi"
 )
 
-// reaction is what a host does after a command that has not ended with GOOD.
+// reaction is what a host does when a command completes with a status other than GOOD.
 type reaction uint8
 
 const (
-	unjudged reaction = iota // the table lacks the answer
+	unjudged reaction = iota // the table has no rule for the answer
 	fail                     // the application gets an error; an offloaded copy is done by reads and writes instead
 	retry                    // the command is repeated, as often as the profile allows
-	requeue                  // the command is repeated until its time is over
+	requeue                  // the command is repeated until it times out
 	resize                   // like retry, and the host reads the capacity again
 	noSpace                  // Windows takes the disk offline, Linux returns ENOSPC, ESXi pauses the virtual machine
-	lost                     // the disk counts as gone for good
-	counted                  // a success for as many blocks as INFORMATION says
+	lost                     // the disk is considered permanently lost
+	counted                  // success for the number of blocks in INFORMATION
 	upToLBA                  // a failure, but the blocks before the one in INFORMATION count as done if they were transferred
 )
 
@@ -28,7 +28,7 @@ type answer struct {
 	code   scsi.Code
 }
 
-// rule has the reactions of Windows, Linux and ESXi to some answers.
+// rule holds the reactions of Windows, Linux and ESXi to a set of answers.
 type rule struct {
 	status               scsi.Status // zero stands for CHECK CONDITION
 	key                  scsi.SenseKey
@@ -36,11 +36,11 @@ type rule struct {
 	windows, linux, esxi reaction
 }
 
-// rules judges every answer that petal can give. For Windows they follow ClassInterpretSenseInfo without multipath, because
+// rules covers every answer that petal can give. For Windows they follow ClassInterpretSenseInfo without multipath, because
 // DsmInterpretError only adds retries. VMware documents 05/25/00, 06/2A/06, 06/38/07, 07/27/07, 0E/1D/00, and that the host
 // copies by itself if the array refuses. The rest of ESXi's column is what SPC-4 suggests.
 var rules = []rule{
-	// Storport repeats the command. If BUSY reaches the disk driver all the same, that resets the bus.
+	// Storport repeats the command. If BUSY does reach the disk driver, the driver resets the bus.
 	{status: scsi.StatusBusy, windows: requeue, linux: requeue, esxi: requeue},
 	{status: scsi.StatusReservationConflict, windows: fail, linux: fail, esxi: retry},
 	{status: scsi.StatusTaskAborted, windows: retry, linux: retry, esxi: retry},
@@ -77,8 +77,7 @@ var rules = []rule{
 	{key: scsi.KeyMiscompare, codes: []scsi.Code{scsi.CodeMiscompare}, windows: retry, linux: fail, esxi: fail},
 }
 
-// judges reports whether the rule is about an answer.
-func (r rule) judges(a answer) bool {
+func (r rule) matches(a answer) bool {
 	if a.status != scsi.StatusCheckCondition {
 		return r.status == a.status
 	}
@@ -88,7 +87,7 @@ func (r rule) judges(a answer) bool {
 // reactionTo returns what a host of the profile does after an answer.
 func (p *Profile) reactionTo(a answer) reaction {
 	for _, r := range rules {
-		if r.judges(a) {
+		if r.matches(a) {
 			return p.column(r)
 		}
 	}

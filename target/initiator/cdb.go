@@ -91,7 +91,7 @@ func LogSense(page uint8, length uint16) CDB {
 	return c
 }
 
-// These commands move data of the medium or change it.
+// These commands read or modify the medium.
 func Read6(lba uint32, blocks uint8) CDB             { return medium6(scsi.OpRead6, lba, blocks) }
 func Write6(lba uint32, blocks uint8) CDB            { return medium6(scsi.OpWrite6, lba, blocks) }
 func Read10(lba uint32, blocks uint16) CDB           { return cdb10(scsi.OpRead10, lba, blocks) }
@@ -138,7 +138,7 @@ func WriteAtomic16(lba uint64, blocks uint16) CDB {
 	return c
 }
 
-// GetLBAStatus requests the status of the blocks from lba on.
+// GetLBAStatus requests the status of the blocks starting at lba.
 func GetLBAStatus(lba uint64, length int) CDB {
 	return service(cdb16(scsi.OpServiceActionIn16, lba, uint32(length)), 0x12)
 }

@@ -50,9 +50,8 @@ func chapResponse(algorithm int, id byte, secret string, challenge []byte) []byt
 	return h.Sum(nil)
 }
 
-// chap runs the CHAP exchange. It offers algorithms and answers the challenge. If a mutual secret
-// is set, it also challenges the target. If it returns no error, only the transition to the next
-// stage is left to do.
+// chap runs the CHAP exchange. It offers algorithms and answers the challenge. If a mutual secret is set, it
+// also challenges the target. On success the login has left the security stage.
 func (l *loginRun) chap() error {
 	o := l.options
 	offer := make([]string, len(o.CHAPAlgorithms))
@@ -91,7 +90,7 @@ func (l *loginRun) chap() error {
 	return nil
 }
 
-// ErrMutualCHAP says that the target did not prove that it knows its secret.
+// ErrMutualCHAP means that the target did not prove that it knows its secret.
 var ErrMutualCHAP = errors.New("initiator: the target's CHAP response is wrong")
 
 // parseBinary reads a binary-value (RFC 7143, section 6.1).
@@ -105,5 +104,5 @@ func parseBinary(s string) ([]byte, error) {
 	case "0b", "0B":
 		return base64.StdEncoding.DecodeString(s[2:])
 	}
-	return nil, fmt.Errorf("initiator: %.20q is no binary value", s)
+	return nil, fmt.Errorf("initiator: %.20q is not a binary value", s)
 }

@@ -21,12 +21,10 @@ type PDU struct {
 	Data []byte
 }
 
-// Fault is a way in which Send can garble a PDU. Faults can be combined. A test that needs other
-// errors (a wrong DataSN, TTT or length field) sets them in the PDU itself or sends bytes with
-// Write.
+// Fault is a way in which Send can corrupt a PDU. Faults can be combined. For other errors (a wrong DataSN,
+// TTT or length field), set them in the PDU itself or send raw bytes with Write.
 type Fault uint8
 
-// The faults.
 const (
 	BadHeaderDigest Fault = 1 << iota // one bit of the header digest is flipped
 	BadDataDigest                     // one bit of the data digest is flipped
@@ -35,9 +33,9 @@ const (
 	HalfSent                          // the second half is not sent, and the sending side is closed
 )
 
-// Conn is an iSCSI connection that sends and receives single PDUs. It checks only framing and
-// digests. It has its own code for that, because a test that used the target's framing would
-// share its mistakes. One goroutine may send while another receives.
+// Conn is an iSCSI connection that sends and receives single PDUs. It checks only framing and digests. It
+// implements both itself, because a test that used the target's framing code would share its bugs. One
+// goroutine may send while another receives.
 type Conn struct {
 	nc net.Conn
 	// HeaderDigest and DataDigest apply from the next PDU on. Login sets them.
@@ -68,7 +66,7 @@ func (c *Conn) NetConn() net.Conn { return c.nc }
 // Write sends bytes unchanged.
 func (c *Conn) Write(p []byte) (int, error) { return c.nc.Write(p) }
 
-// Send sends p and fills in its lengths, padding and digests, except for the faults.
+// Send fills in the lengths, padding and digests of p, applies the faults, and sends it.
 func (c *Conn) Send(p *PDU, faults ...Fault) error {
 	var fault Fault
 	for _, f := range faults {
@@ -112,16 +110,15 @@ func (c *Conn) Encode(p *PDU, fault Fault) []byte {
 
 var padding [3]byte
 
-// appendDigest appends the CRC32C of what in little-endian order (RFC 7143, 13.1).
-func appendDigest(to, what []byte, bad bool) []byte {
-	sum := crc32.Checksum(what, castagnoli)
+// appendDigest appends the CRC32C of data in little-endian order (RFC 7143, 13.1).
+func appendDigest(to, data []byte, bad bool) []byte {
+	sum := crc32.Checksum(data, castagnoli)
 	if bad {
 		sum ^= 1
 	}
 	return binary.LittleEndian.AppendUint32(to, sum)
 }
 
-// errDigest says that a received digest was wrong.
 var errDigest = errors.New("initiator: digest error")
 
 // Recv returns the next PDU. It returns io.EOF if the peer has closed the connection between

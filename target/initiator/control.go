@@ -8,8 +8,8 @@ import (
 	"petal/target/iscsi"
 )
 
-// Do submits t and waits for its end. It replaces t.Done. The error is that of ctx, or t's
-// Failure. After an error of ctx, t belongs to the session until it ends.
+// Do submits t and waits for it to complete. It replaces t.Done. It returns t.Failure(), or the error of ctx;
+// in that case the session still owns t until t completes.
 func (s *Session) Do(ctx context.Context, t *Task) error {
 	t.kind = kindCommand
 	if err := s.await(ctx, t); err != nil {
@@ -18,7 +18,7 @@ func (s *Session) Do(ctx context.Context, t *Task) error {
 	return t.Failure()
 }
 
-// await submits t and waits until t or ctx ends.
+// await submits t and waits until t completes or ctx is done.
 func (s *Session) await(ctx context.Context, t *Task) error {
 	done := make(chan struct{})
 	t.Done = func(*Task) { close(done) }
@@ -62,7 +62,7 @@ func nopOut(data []byte) *Task {
 	return t
 }
 
-// sendPing does the work of Ping without waiting.
+// sendPing is like Ping, but does not wait.
 func (s *Session) sendPing(data []byte, done func(*Task)) error {
 	t := nopOut(data)
 	t.kind, t.Done = kindControl, done
@@ -74,15 +74,14 @@ func (s *Session) sendPing(data []byte, done func(*Task)) error {
 	return err
 }
 
-// Manage sends a task management function for a logical unit. After ABORT TASK SET, CLEAR TASK
-// SET and the resets, the tasks that they ended are returned with ErrAborted. For ABORT TASK, use
-// Abort.
+// Manage sends a task management function for a logical unit. Tasks aborted by ABORT TASK SET, CLEAR TASK SET
+// or a reset complete with ErrAborted. For ABORT TASK, use Abort.
 func (s *Session) Manage(ctx context.Context, f iscsi.TaskFunction, lun uint64) (iscsi.TaskResponseCode, error) {
 	return s.manage(ctx, f, lun, nil)
 }
 
-// Abort sends ABORT TASK for t. If the answer is TaskFunctionComplete, t has ended. It ended with
-// ErrAborted unless its response arrived first.
+// Abort sends ABORT TASK for t. If the answer is TaskFunctionComplete, t has completed, with ErrAborted
+// unless its response arrived first.
 func (s *Session) Abort(ctx context.Context, t *Task) (iscsi.TaskResponseCode, error) {
 	return s.manage(ctx, iscsi.AbortTask, t.LUN, t)
 }
@@ -104,15 +103,15 @@ func (s *Session) manage(ctx context.Context, f iscsi.TaskFunction, lun uint64, 
 	s.mu.Unlock()
 	t.onReply = func() {
 		if t.reply.TaskResponse().Code() == iscsi.TaskFunctionComplete {
-			s.abort(func(v *Task) bool { return ends(f, lun, ref, v) && v.order <= below })
+			s.abort(func(v *Task) bool { return aborts(f, lun, ref, v) && v.order <= below })
 		}
 	}
 	err := s.exchange(ctx, t)
 	return t.reply.TaskResponse().Code(), err
 }
 
-// ends reports whether function f, sent for lun or for task ref, has ended v.
-func ends(f iscsi.TaskFunction, lun uint64, ref, v *Task) bool {
+// aborts reports whether function f, sent for lun or for task ref, aborts v.
+func aborts(f iscsi.TaskFunction, lun uint64, ref, v *Task) bool {
 	switch f {
 	case iscsi.AbortTask:
 		return v == ref
@@ -124,7 +123,7 @@ func ends(f iscsi.TaskFunction, lun uint64, ref, v *Task) bool {
 	return false
 }
 
-// abort returns the commands that the target will not answer.
+// abort completes the selected commands with ErrAborted, because the target will not answer them.
 func (s *Session) abort(which func(*Task) bool) {
 	var gone []*Task
 	s.mu.Lock()
@@ -147,7 +146,7 @@ func (s *Session) Logout(ctx context.Context) error {
 	t.control.Reset(iscsi.OpLogoutReq)
 	t.control.SetFinal(true)
 	t.control.LogoutRequest().SetReason(iscsi.LogoutSession)
-	t.onReply = s.Close // before the target hangs up, which would be a reason to connect again
+	t.onReply = s.Close // close first, or the target's disconnect would trigger a reconnection
 	err := s.exchange(ctx, t)
 	s.Close()
 	if err != nil {
@@ -217,7 +216,7 @@ func (s *Session) Text(ctx context.Context, text []byte) ([]byte, error) {
 		}
 		ttt, text = r.TTT(), nil
 	}
-	return nil, protocolErrorf("does not come to an end of its text")
+	return nil, protocolErrorf("sent a text response that does not end")
 }
 
 // Discover logs in to a portal (host:port) for discovery and returns the portals of all targets.

@@ -16,7 +16,7 @@ type Disk struct {
 	Capacity scsi.Capacity
 }
 
-// unitAttentions is how many consecutive unit attentions are retried.
+// unitAttentions is the maximum number of attempts for a command that gets unit attentions.
 const unitAttentions = 8
 
 // OpenDisk clears pending unit attentions of the URL's logical unit and reads
@@ -39,8 +39,8 @@ func OpenDisk(ctx context.Context, s *Session) (*Disk, error) {
 	return d, nil
 }
 
-// Command runs one command and returns how many bytes were received in in. The error is a
-// *StatusError if the status is not GOOD.
+// Command runs one command and returns the number of bytes received into in. The error is a *StatusError if
+// the status is not GOOD.
 func (d *Disk) Command(ctx context.Context, cdb CDB, out, in []byte) (int, error) {
 	t := &Task{}
 	for range unitAttentions {
@@ -53,10 +53,9 @@ func (d *Disk) Command(ctx context.Context, cdb CDB, out, in []byte) (int, error
 	return 0, t.Failure()
 }
 
-// blocks returns the number of blocks in n bytes.
 func (d *Disk) blocks(n int) uint32 { return uint32(n) / d.Capacity.BlockLength }
 
-// Read reads len(p) bytes, whole blocks, from lba on.
+// Read reads whole blocks into p, starting at lba.
 func (d *Disk) Read(ctx context.Context, lba uint64, p []byte) error {
 	n, err := d.Command(ctx, Read16(lba, d.blocks(len(p))), nil, p)
 	if err == nil && n != len(p) {
@@ -65,7 +64,7 @@ func (d *Disk) Read(ctx context.Context, lba uint64, p []byte) error {
 	return err
 }
 
-// Write writes p, whole blocks, from lba on.
+// Write writes the whole blocks in p, starting at lba.
 func (d *Disk) Write(ctx context.Context, lba uint64, p []byte) error {
 	_, err := d.Command(ctx, Write16(lba, d.blocks(len(p))), p, nil)
 	return err
@@ -87,8 +86,7 @@ func (d *Disk) Unmap(ctx context.Context, extents ...Extent) error {
 // cachingPage is the mode page with WCE (SBC-3, 6.4.5).
 const cachingPage = 0x08
 
-// WriteCache reports whether the unit says that it has a volatile write cache
-// (WCE of the caching mode page).
+// WriteCache reports whether the unit has a volatile write cache enabled (WCE in the caching mode page).
 func (d *Disk) WriteCache(ctx context.Context) (bool, error) {
 	page, err := d.ModePage(ctx, cachingPage)
 	if err != nil {

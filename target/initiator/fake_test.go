@@ -181,7 +181,7 @@ func TestTargetBreaksTheProtocol(t *testing.T) {
 			r := f.respond(p)
 			r.SetITT(p.ITT() + 1<<16)
 			f.send(c, r)
-		}, "which is no task"},
+		}, "which matches no task"},
 		{"DataSN wrong", false, func(f *fake, c *initiator.Conn, p *initiator.PDU) { f.send(c, f.dataIn(p, 1, 0, 512)) }, "DataSN"},
 		{"data beyond the buffer", false, func(f *fake, c *initiator.Conn, p *initiator.PDU) { f.send(c, f.dataIn(p, 0, 0, 1028)) }, "buffer of 1024"},
 		{"data with a gap", false, func(f *fake, c *initiator.Conn, p *initiator.PDU) { f.send(c, f.dataIn(p, 0, 512, 512)) }, "in force"},

@@ -18,8 +18,8 @@ import (
 // DefaultName is the initiator name of a login that specifies none.
 const DefaultName = "iqn.2026-11.petal:initiator"
 
-// Options says how to log in and how the session should behave. The zero value has the defaults
-// of open-iscsi, without CHAP and digests.
+// Options configures the login and the session. The zero value has the defaults of open-iscsi, without CHAP
+// or digests.
 type Options struct {
 	Name string     // the initiator's iSCSI name; DefaultName if empty
 	ISID iscsi.ISID // random if zero; a session with the same ISID is reinstated
@@ -34,24 +34,22 @@ type Options struct {
 	// key, so that the target uses the default of RFC 7143.
 	Keys map[string]string
 
-	// Reconnect is how long a session tries to reconnect, with the same ISID, after it has lost its
-	// connection. It then sends the commands that had not ended again, in their old order. If
-	// Reconnect is 0, a lost connection ends the session.
+	// Reconnect is how long a session tries to reconnect, with the same ISID, after losing its connection. It
+	// then resends the outstanding commands in their original order. If Reconnect is 0, a lost connection
+	// ends the session.
 	Reconnect time.Duration
-	// Portals are additional portals of the same target (host:port), as a multipath initiator knows
-	// them. They are tried, in their order, after the session has had no connection for PathDelay.
-	// They must not be tried sooner, because a command that was sent over the lost path may still
-	// take effect until then. If PathDelay is 0, it is DefaultPathDelay.
+	// Portals are additional portals of the same target (host:port), as in multipath. They are tried in order
+	// once the session has been disconnected for PathDelay. Trying them sooner is unsafe, because a command
+	// sent on the lost path may still take effect until then. PathDelay defaults to DefaultPathDelay.
 	Portals   []string
 	PathDelay time.Duration
-	// OnEvent is called after losses and reconnections, by the session's goroutine. It must not wait
-	// for tasks.
+	// OnEvent is called on the session's goroutine after each connection loss and reconnection. It must not
+	// wait for tasks.
 	OnEvent func(Event)
 	// PingEvery is how long the target may be silent before the session sends a NOP-Out. After the
 	// same time again, the connection counts as lost. 0 disables this.
 	PingEvery time.Duration
-	// AnyStatSN accepts responses whatever their StatSN is. gotgt v0.2.2 uses the same one for
-	// several responses.
+	// AnyStatSN disables the check of StatSN. gotgt v0.2.2 uses the same StatSN for several responses.
 	AnyStatSN bool
 }
 
@@ -155,7 +153,7 @@ func (c *Conn) Login(ctx context.Context, target string, options Options) (Param
 	l := &loginRun{conn: c, options: o, itt: 1}
 	l.params = Params{ISID: o.ISID, CmdSN: 1, Keys: map[string]string{}}
 	err := l.run(target)
-	// If ctx ended during the login, the connection's deadline has passed, so it can't be used.
+	// If ctx was cancelled during the login, the connection's deadline has passed and it is unusable.
 	if !stop() || err != nil {
 		return Params{}, errors.Join(err, ctx.Err())
 	}
@@ -228,7 +226,7 @@ func (l *loginRun) exchange(stage iscsi.Stage, transit bool, pairs []string) (ma
 		}
 		text = nil
 	}
-	return nil, errors.New("initiator: the target does not come to an end of the login stage")
+	return nil, errors.New("initiator: the target did not complete the login stage")
 }
 
 // round sends one login request and returns the response to it.
@@ -271,8 +269,8 @@ func (l *loginRun) round(stage, next iscsi.Stage, transit bool, text []byte) (*P
 	return in, nil
 }
 
-// gather joins the text of in with the text of the following responses while the C bit is set. in
-// becomes the last response.
+// gather joins the text of in with that of the following responses while the C bit is set. It leaves the last
+// response in *in.
 func (l *loginRun) gather(in *PDU, stage iscsi.Stage) (map[string]string, error) {
 	var whole iscsi.TextBuffer
 	for {
@@ -302,8 +300,7 @@ func (l *loginRun) gather(in *PDU, stage iscsi.Stage) (map[string]string, error)
 // take computes the negotiated values from the offers and the answers.
 func (p *Params) take(offered map[string]string) error {
 	var bad error
-	// A key that was neither offered nor answered has its default. A key that was offered must be
-	// answered. If it was not, the offer has no effect.
+	// A key without a usable answer has its default value, even if it was offered.
 	value := func(key, def string) string {
 		if v, ok := p.Keys[key]; ok && v != "NotUnderstood" && v != "Reject" && v != "Irrelevant" {
 			return v

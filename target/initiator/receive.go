@@ -13,7 +13,7 @@ import (
 	"petal/target/serial"
 )
 
-// ProtocolError says that the target violated RFC 7143. The connection is closed.
+// ProtocolError means that the target violated RFC 7143. The connection is closed.
 type ProtocolError struct{ Why string }
 
 func (e *ProtocolError) Error() string { return "initiator: the target " + e.Why }
@@ -22,8 +22,7 @@ func protocolErrorf(format string, args ...any) error {
 	return &ProtocolError{Why: fmt.Sprintf(format, args...)}
 }
 
-// DropError says that the target has requested the end of the connection with an asynchronous
-// message.
+// DropError means that the target sent an asynchronous message asking to close the connection.
 type DropError struct{ Event iscsi.AsyncEvent }
 
 func (e *DropError) Error() string { return "initiator: asynchronous message: " + e.Event.String() }
@@ -74,8 +73,8 @@ func (s *Session) serve() error {
 	}
 }
 
-// lost closes the connection and, if the session should continue, makes a new one. An error is
-// the reason why the session has ended.
+// lost closes the connection and reconnects if the options allow it. If it returns an error, the session ends
+// for that reason.
 func (s *Session) lost(why error) error {
 	s.mu.Lock()
 	s.up = false
@@ -94,25 +93,25 @@ func (s *Session) lost(why error) error {
 		return fmt.Errorf("initiator: connection lost: %w", why)
 	}
 	began := time.Now()
-	s.tell(Event{Lost: why})
+	s.notify(Event{Lost: why})
 	if err := s.reconnect(why); err != nil {
 		return err
 	}
-	s.tell(Event{After: time.Since(began)})
+	s.notify(Event{After: time.Since(began)})
 	return nil
 }
 
-func (s *Session) tell(e Event) {
+func (s *Session) notify(e Event) {
 	if s.options.OnEvent != nil {
 		s.options.OnEvent(e)
 	}
 }
 
-// retryEvery is the time between two attempts to connect again.
+// retryEvery is the interval between reconnection attempts.
 const retryEvery = 50 * time.Millisecond
 
-// paths returns the portals to try, given the time since the connection was lost. At first that
-// is only the same portal, and after the path delay also the others.
+// paths returns the portals to try, given the time since the connection was lost: only the current portal
+// until the path delay has passed, then all of them.
 func (s *Session) paths(since time.Duration) []string {
 	delay := s.options.PathDelay
 	if delay == 0 {
@@ -133,7 +132,7 @@ func (s *Session) reconnect(why error) error {
 	ticker := time.NewTicker(retryEvery)
 	defer ticker.Stop()
 	began := time.Now()
-	var refused *LoginError // this error says more than a timeout or a path that does not answer
+	var refused *LoginError // more informative than a timeout or an unreachable portal
 	for try := 0; ; try++ {
 		paths := s.paths(time.Since(began))
 		err := s.connect(ctx, paths[try%len(paths)])
@@ -169,7 +168,7 @@ func (s *Session) takeControls() []*Task {
 	return gone
 }
 
-// finish ends the session. Every task ends with the error why.
+// finish ends the session and fails every task with why.
 func (s *Session) finish(why error) {
 	s.mu.Lock()
 	s.closed = why
@@ -188,7 +187,6 @@ func (s *Session) finish(why error) {
 	}
 }
 
-// dispatch handles one PDU.
 func (s *Session) dispatch(h *iscsi.BHS) error {
 	switch h.Opcode() {
 	case iscsi.OpDataIn:
@@ -212,17 +210,17 @@ func (s *Session) dispatch(h *iscsi.BHS) error {
 	return protocolErrorf("sent a PDU with %v", h.Opcode())
 }
 
-// recordNumbers records the sequence numbers of a response. counts says that it has its own
+// recordNumbers records the sequence numbers of a response. advances is set if the response consumes a
 // StatSN. The caller holds s.mu.
-func (s *Session) recordNumbers(r iscsi.Response, counts bool) error {
-	if counts {
+func (s *Session) recordNumbers(r iscsi.Response, advances bool) error {
+	if advances {
 		if r.StatSN() != s.statSN && !s.options.AnyStatSN {
-			return protocolErrorf("sent StatSN %d in %v, expected is %d", r.StatSN(), r.Opcode(), s.statSN)
+			return protocolErrorf("sent StatSN %d in %v, expected %d", r.StatSN(), r.Opcode(), s.statSN)
 		}
 		s.statSN = r.StatSN() + 1
 	}
 	w := r.Window()
-	// RFC 7143, section 4.2.2.1: values below the present ones are outdated.
+	// RFC 7143, section 4.2.2.1: values below the current ones are stale.
 	if w.Last.After(s.window.Last) {
 		s.window.Last = w.Last
 		s.advance()
@@ -234,7 +232,7 @@ func (s *Session) recordNumbers(r iscsi.Response, counts bool) error {
 func (s *Session) find(h *iscsi.BHS) (*Task, error) {
 	t := s.task(h.ITT())
 	if t == nil {
-		return nil, protocolErrorf("sent %v for ITT %#x, which is no task", h.Opcode(), h.ITT())
+		return nil, protocolErrorf("sent %v for ITT %#x, which matches no task", h.Opcode(), h.ITT())
 	}
 	return t, nil
 }
@@ -253,7 +251,7 @@ func (s *Session) dataIn(d iscsi.DataIn) error {
 	n, at := d.DataLength(), int(d.BufferOffset())
 	switch {
 	case d.DataSN() != serial.DataSN(t.dataSN):
-		return protocolErrorf("sent DataSN %d, expected is %d", d.DataSN(), t.dataSN)
+		return protocolErrorf("sent DataSN %d, expected %d", d.DataSN(), t.dataSN)
 	case at+n > len(t.In):
 		return protocolErrorf("sent data from %d to %d for a buffer of %d bytes", at, at+n, len(t.In))
 	case at != t.InLen:
@@ -319,10 +317,10 @@ func (s *Session) r2t(r iscsi.R2T) error {
 	}
 	at, n := int(r.BufferOffset()), int(r.DesiredLength())
 	if n == 0 || n > s.params.MaxBurst || at+n > len(t.Out) {
-		return protocolErrorf("asked for %d bytes from %d on; MaxBurstLength is %d and the command's data %d", n, at, s.params.MaxBurst, len(t.Out))
+		return protocolErrorf("asked for %d bytes at offset %d; MaxBurstLength is %d and the command has %d", n, at, s.params.MaxBurst, len(t.Out))
 	}
 	if r.R2TSN() != serial.R2TSN(t.r2tSN) {
-		return protocolErrorf("sent R2TSN %d, expected is %d", r.R2TSN(), t.r2tSN)
+		return protocolErrorf("sent R2TSN %d, expected %d", r.R2TSN(), t.r2tSN)
 	}
 	t.r2tSN++
 	s.dataOut(t, r.TTT(), at, n)
@@ -354,8 +352,7 @@ func (s *Session) ping(n iscsi.NOPIn) error {
 	return nil
 }
 
-// controlResponse ends a NOP-Out, text request, task management function or logout of this
-// session.
+// controlResponse completes a NOP-Out, text request, task management function or logout.
 func (s *Session) controlResponse(h *iscsi.BHS) error {
 	data, err := s.reader.Data()
 	if err != nil {
@@ -393,10 +390,10 @@ func (s *Session) async(a iscsi.AsyncMessage) error {
 	case iscsi.AsyncLogoutRequest, iscsi.AsyncDropConnection, iscsi.AsyncDropSession:
 		return &DropError{Event: a.Event()}
 	}
-	return nil // a SCSI event: the unit attention that goes with it says the same
+	return nil // a SCSI event, which is also reported as a unit attention
 }
 
-// watch closes the connection if nothing has been received for a long time.
+// watch pings the target after one silent interval, and closes the connection after another.
 func (s *Session) watch(every time.Duration) {
 	ticker := time.NewTicker(every)
 	defer ticker.Stop()

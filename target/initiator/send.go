@@ -74,17 +74,16 @@ func (s *Session) dataOut(t *Task, ttt uint32, offset, length int) {
 	}
 }
 
-// advance sends the commands that the command window allows at this point. The caller holds s.mu.
+// advance sends the waiting commands that fit in the command window. The caller holds s.mu.
 func (s *Session) advance() {
 	for s.waiting.len() > 0 && s.room() {
 		s.encode(s.waiting.pop())
 	}
 }
 
-// resend sends all commands that have not ended on a new connection, in the order of their
-// submission. The caller holds s.mu. Before the target answered the login, it ended all tasks of
-// the session that this one replaced (RFC 7143, section 6.3.5). So the first sending of a command
-// can't take effect after the second.
+// resend sends all outstanding commands on a new connection, in submission order. The caller holds s.mu. The
+// target terminated all tasks of the replaced session before it answered the login (RFC 7143, section 6.3.5),
+// so a command's first transmission cannot take effect after its second.
 func (s *Session) resend() {
 	var tasks []*Task
 	for _, t := range s.tasks {

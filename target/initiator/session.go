@@ -21,7 +21,7 @@ import (
 type Session struct {
 	url     URL
 	options Options
-	host    string // portal of the present or last connection; only run uses it
+	host    string // portal of the current or last connection; only run uses it
 
 	mu       sync.Mutex
 	idle     sync.Cond // signals that flushing became false
@@ -32,7 +32,7 @@ type Session struct {
 	try      *iscsi.TryFlusher
 	flushing bool
 	up       bool
-	closed   error // the reason for the end of the session, nil before
+	closed   error // why the session ended; nil while it is open
 
 	tasks   []*Task // indexed by the low 16 bits of the ITT; nil entries are free
 	free    []uint16
@@ -51,10 +51,10 @@ type Session struct {
 	vector   [1][]byte     // only run uses it
 }
 
-// Dial connects to the URL's portal, or to the first of the options' portals that accepts the
-// login. It follows redirections, logs in, and starts the session's goroutine. CHAP and digests
-// of the URL override those of options. Dial sends no command. So the first command to a logical
-// unit usually ends with a unit attention.
+// Dial logs in at the URL's portal or, failing that, at the first of options.Portals that accepts the login.
+// It follows redirections and starts the session's goroutine. CHAP and digest settings in the URL override
+// those in options. Dial sends no command, so the first command to a logical unit usually returns a unit
+// attention.
 func Dial(ctx context.Context, u URL, options Options) (*Session, error) {
 	if options.ISID == (iscsi.ISID{}) {
 		options.ISID = randomISID()
@@ -144,7 +144,7 @@ func (s *Session) connect(ctx context.Context, host string) error {
 	s.host = host
 	tcp, ok := c.nc.(*net.TCPConn)
 	if !ok {
-		return fmt.Errorf("initiator: a session wants TCP, not %T", c.nc)
+		return fmt.Errorf("initiator: a session needs TCP, not %T", c.nc)
 	}
 	try, err := iscsi.NewTryFlusher(tcp)
 	if err != nil {
@@ -170,7 +170,7 @@ func newWriter(p Params) *iscsi.Writer {
 	return &iscsi.Writer{HeaderDigest: p.HeaderDigest, DataDigest: p.DataDigest}
 }
 
-// Params returns the parameters that the login of the present or last connection has negotiated.
+// Params returns the parameters negotiated for the current or last connection.
 func (s *Session) Params() Params {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -180,9 +180,8 @@ func (s *Session) Params() Params {
 // LUN returns the LUN field for the URL's logical unit.
 func (s *Session) LUN() uint64 { return WireLUN(s.url.LUN) }
 
-// Submit queues t. The next Flush sends it, or the session's goroutine when it has handled
-// everything that it has read. An error is the reason why the session has ended. In that case
-// Done is not called.
+// Submit queues t. It is sent by the next Flush, or by the session's goroutine once that has handled all
+// input. If the session has ended, Submit returns the reason and Done is not called.
 func (s *Session) Submit(t *Task) error {
 	t.kind = kindCommand
 	s.mu.Lock()
@@ -199,7 +198,7 @@ func (s *Session) enqueue(t *Task) error {
 		return net.ErrClosed // control tasks are not sent again
 	}
 	if !s.assign(t) {
-		return errors.New("initiator: 65536 tasks under way")
+		return errors.New("initiator: 65536 tasks are already in flight")
 	}
 	t.renew()
 	t.Sends = 0
@@ -215,7 +214,6 @@ func (s *Session) enqueue(t *Task) error {
 	return nil
 }
 
-// assign gives t a task tag.
 func (s *Session) assign(t *Task) bool {
 	if len(s.free) == 0 {
 		if len(s.tasks) == 1<<16 {
@@ -234,7 +232,6 @@ func (s *Session) assign(t *Task) bool {
 	return true
 }
 
-// room reports whether the command window has room for one more command.
 func (s *Session) room() bool { return !s.cmdSN.After(s.window.Last) }
 
 // task returns the task with a PDU's ITT, or nil if there is none.
@@ -268,8 +265,8 @@ func (s *Session) Flush() {
 		s.mu.Unlock()
 		done, err := try.Flush(w)
 		if err == nil && !done {
-			// The socket is full. Waiting here could keep this goroutine from reading, and so the target
-			// from sending, for ever.
+			// The socket is full. Blocking here could deadlock: this goroutine would stop reading, and the
+			// target would then stop too.
 			go s.finishFlush(conn, w)
 			return
 		}
@@ -283,7 +280,7 @@ func (s *Session) Flush() {
 	s.mu.Unlock()
 }
 
-// finishFlush sends what Flush could not send, and then continues in its place.
+// finishFlush completes a write that would have blocked Flush, and then resumes flushing.
 func (s *Session) finishFlush(conn *Conn, w *iscsi.Writer) {
 	err := w.Flush(conn.nc)
 	if err != nil {
@@ -302,8 +299,8 @@ func (s *Session) endFlush() {
 	s.idle.Broadcast()
 }
 
-// Close ends the session at once, without a logout. Tasks in progress end with ErrClosed. A
-// caller that must know when they have ended waits for Ended.
+// Close ends the session immediately, without a logout. Outstanding tasks fail with ErrClosed. Use Ended to
+// wait for them.
 func (s *Session) Close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -314,7 +311,7 @@ func (s *Session) Close() {
 	s.conn.Close()
 }
 
-// Ended returns a channel that is closed when the session and all its tasks have ended.
+// Ended returns a channel that is closed once the session has ended and all its tasks have completed.
 func (s *Session) Ended() <-chan struct{} { return s.ended }
 
 // fifo is a queue of tasks.
@@ -341,5 +338,4 @@ func (f *fifo) pop() *Task {
 	return t
 }
 
-// has reports whether t is in the queue.
 func (f *fifo) has(t *Task) bool { return slices.Contains(f.tasks[f.head:], t) }

@@ -9,9 +9,8 @@ import (
 	"petal/target/serial"
 )
 
-// Task is one SCSI command. It belongs to the caller before Submit, and again from the call of
-// Done on. In between, all fields and the memory that they refer to belong to the session. A Task
-// may be reused, and then allocates nothing.
+// Task is one SCSI command. From Submit until Done is called, the session owns all its fields and the memory
+// that they refer to. A Task may be reused, and then allocates nothing.
 type Task struct {
 	LUN       uint64 // the LUN field; see WireLUN
 	CDB       [16]byte
@@ -34,7 +33,7 @@ type Task struct {
 	Sense    []byte // in memory that belongs to the Task and is reused
 	InLen    int    // number of bytes received in In
 	Residual iscsi.Residual
-	// Sends is how often the command was sent. After reconnections it may be more than one.
+	// Sends counts the transmissions of the command. It can exceed 1 after a reconnection.
 	Sends int
 
 	internal
@@ -51,7 +50,7 @@ type internal struct {
 	control iscsi.BHS
 	reply   iscsi.BHS // the response to a control task
 	text    []byte    // its data
-	onReply func()    // called after the two are set, and before Done
+	onReply func()    // called after reply and text are set, and before Done
 }
 
 // kind distinguishes commands from the session's own requests.
@@ -62,7 +61,7 @@ const (
 	kindControl      // NOP-Out, task management, text, logout: sent as immediate requests, and never twice
 )
 
-// These are errors that a Task may end with.
+// Values of Task.Err.
 var (
 	ErrClosed  = errors.New("initiator: session closed")
 	ErrAborted = errors.New("initiator: task aborted by task management")
@@ -85,7 +84,7 @@ func (e *StatusError) Error() string {
 	return fmt.Sprintf("initiator: %v", e.Status)
 }
 
-// Failure returns nil if the task ended with GOOD, and otherwise Err or a *StatusError.
+// Failure returns nil if the task completed with GOOD, and otherwise Err or a *StatusError.
 func (t *Task) Failure() error {
 	if t.Err != nil {
 		return t.Err
@@ -98,8 +97,8 @@ func (t *Task) Failure() error {
 	return e
 }
 
-// UnitAttention reports whether the task ended with a unit attention condition. Such a command
-// was not executed and should be sent again.
+// UnitAttention reports whether the task completed with a unit attention. Such a command was not executed and
+// should be resent.
 func (t *Task) UnitAttention() bool {
 	if t.Err != nil || t.Status != scsi.StatusCheckCondition {
 		return false
@@ -116,7 +115,7 @@ func (t *Task) expected() uint32 {
 	return uint32(max(len(t.Out), len(t.In)))
 }
 
-// renew resets the task before it is sent for the first time or again.
+// renew resets the task before each transmission.
 func (t *Task) renew() {
 	t.Err, t.Response, t.Status, t.InLen = nil, 0, 0, 0
 	t.Sense, t.Residual = t.Sense[:0], iscsi.Residual{}

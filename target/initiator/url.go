@@ -24,7 +24,7 @@ type URL struct {
 	HeaderDigest, DataDigest bool   // offer CRC32C
 }
 
-// maxLUN is the greatest number in flat space addressing (SAM-5, 4.7.5.5).
+// maxLUN is the highest number in flat space addressing (SAM-5, 4.7.5.5).
 const maxLUN = 1<<14 - 1
 
 // ParseURL reads a URL.
@@ -43,7 +43,7 @@ func parseURL(s string) (URL, error) {
 		return u, errors.New("does not begin with iscsi://")
 	}
 	rest, query, _ := strings.Cut(rest, "?")
-	// url.Parse can't be used: the % between name and secret is no escape, and a secret may contain
+	// url.Parse does not work here: the % between name and secret is not an escape, and a secret may contain
 	// a slash.
 	if at := strings.LastIndexByte(rest, '@'); at >= 0 {
 		u.User, u.Secret, _ = strings.Cut(rest[:at], "%")
@@ -60,7 +60,7 @@ func parseURL(s string) (URL, error) {
 	if hasLUN && lun != "" {
 		n, err := strconv.ParseUint(lun, 10, 64)
 		if err != nil || n > maxLUN {
-			return u, fmt.Errorf("%q is no LUN from 0 to %d", lun, maxLUN)
+			return u, fmt.Errorf("%q is not a LUN from 0 to %d", lun, maxLUN)
 		}
 		u.LUN = n
 	}
@@ -78,7 +78,7 @@ func splitHost(authority string) (host, port string, err error) {
 		host, port, err = net.SplitHostPort(authority + ":3260")
 	}
 	if err == nil && (host == "" || strings.ContainsAny(host, "[]") || port == "" || strings.ContainsAny(port, "[]")) {
-		err = fmt.Errorf("%q is no host", authority)
+		err = fmt.Errorf("%q is not a valid host", authority)
 	}
 	if authority == "" {
 		err = errors.New("has no host")

@@ -6,21 +6,21 @@ import (
 	"time"
 )
 
-// Kind says what is wrong with data that was read.
+// Kind classifies wrong data.
 type Kind string
 
-// The kinds of finding. The worst is last.
+// The kinds of finding, in increasing order of severity.
 const (
-	Stale     Kind = "stale"     // older content was read once, and the right content when it was read again
-	Torn      Kind = "torn"      // only a part of an atomic write is there
-	Lost      Kind = "lost"      // an acknowledged write is gone, and older content is there
+	Stale     Kind = "stale"     // a read returned older content, but a second read was correct
+	Torn      Kind = "torn"      // only part of an atomic write is present
+	Lost      Kind = "lost"      // older content is present in place of an acknowledged write
 	Misplaced Kind = "misplaced" // a write's data is at the wrong place
-	Rotten    Kind = "rotten"    // a stamp of this run has changed bits
+	Rotten    Kind = "rotten"    // a stamp of this run is corrupt
 	Invented  Kind = "invented"  // content that was never written there
 )
 
-// Finding is one range of sectors that should hold other data. All addresses are in 512-byte
-// sectors from the beginning of the disk.
+// Finding is a range of sectors that holds wrong data. Addresses are in 512-byte sectors from the start of
+// the disk.
 type Finding struct {
 	Kind    Kind      `json:"kind"`
 	Sector  uint64    `json:"sector"`
@@ -35,7 +35,7 @@ func (f Finding) String() string {
 	return fmt.Sprintf("%s: sectors %d..%d hold %s; allowed: %s", f.Kind, f.Sector, f.Sector+uint64(f.Count)-1, f.Found, f.Allowed)
 }
 
-// maxAtomicSectors is the greatest value of region.atomic: 64 KiB.
+// maxAtomicSectors is the limit of region.atomic: 64 KiB.
 const maxAtomicSectors = 128
 
 // region is the part of the disk that a model describes.
@@ -48,8 +48,8 @@ type region struct {
 	zero        bool   // sectors that were never written read as zeros
 }
 
-// checkRead ends a read of units [first, first+count) that began at began and returned data. It
-// returns what is wrong with the data.
+// checkRead completes a read of units [first, first+count) that started at began, and returns the findings in
+// its data.
 func (m *model) checkRead(r *region, first, count int, began uint64, data []byte) []Finding {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -70,8 +70,8 @@ func (m *model) checkRead(r *region, first, count int, began uint64, data []byte
 	return findings
 }
 
-// checkUnit checks the data of one unit and appends its findings. If all sectors come from one
-// write and nothing is wrong, it returns that write.
+// checkUnit checks the data of one unit and appends its findings. If all sectors are correct and come from
+// one write, it returns that write.
 func (m *model) checkUnit(r *region, l *list, floor, sector uint64, data []byte, findings *[]Finding) (op uint64, same bool) {
 	before := len(*findings)
 	same = true
@@ -100,7 +100,7 @@ func (m *model) checkUnit(r *region, l *list, floor, sector uint64, data []byte,
 func (r *region) checkSector(l *list, floor, sector uint64, s []byte) (op uint64, bad Kind) {
 	c, op, at := readStamp(s, r.run)
 	switch {
-	case c == contentRotten:
+	case c == contentCorrupt:
 		return op, Rotten
 	case c == contentStamp && at != sector:
 		return op, Misplaced
@@ -139,7 +139,7 @@ func (r *region) checkSector(l *list, floor, sector uint64, s []byte) (op uint64
 // with sectors of several writes.
 func (m *model) report(r *region, l *list, floor, sector uint64, data []byte, bad []Kind, findings *[]Finding) {
 	f := Finding{Sector: sector, Count: len(bad), Kind: Torn, Allowed: describeVersions(l, floor), Time: time.Now()}
-	// For a sector that was never right anywhere, its own kind says more than "torn".
+	// Report a misplaced, corrupt or invented sector as such; that is more specific than "torn".
 	for k, kind := range bad {
 		if kind == Misplaced || kind == Rotten || kind == Invented {
 			f.Kind, f.Sector, f.Count = kind, sector+uint64(k), 1
@@ -169,14 +169,14 @@ func (m *model) report(r *region, l *list, floor, sector uint64, data []byte, ba
 	*findings = append(*findings, f)
 }
 
-// describe says what the sector s, read from sector, contains.
+// describe describes the content s that was read from sector.
 func describe(s []byte, run, sector uint64) string {
 	switch c, op, at := readStamp(s, run); {
 	case c == contentStamp && at == sector:
 		return fmt.Sprintf("write %d", op)
 	case c == contentStamp:
 		return fmt.Sprintf("write %d of sector %d", op, at)
-	case c == contentRotten:
+	case c == contentCorrupt:
 		return fmt.Sprintf("write %d of sector %d with changed bits", op, at)
 	case c == contentZero:
 		return "zeros"
@@ -185,7 +185,7 @@ func describe(s []byte, run, sector uint64) string {
 	}
 }
 
-// describeVersions says what a unit may contain.
+// describeVersions lists the permitted contents of a unit.
 func describeVersions(l *list, floor uint64) string {
 	var parts []string
 	for _, v := range l.versions {
@@ -195,9 +195,9 @@ func describeVersions(l *list, floor uint64) string {
 		text := fmt.Sprintf("write %d", v.op&^zeroes)
 		switch {
 		case v.op == 0:
-			text = "what was there before"
+			text = "the initial content"
 		case v.ended == inFlight:
-			text += " (not ended)"
+			text += " (in flight)"
 		case v.sure:
 			text += " (acknowledged)"
 		default:

@@ -1,6 +1,7 @@
 package load
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"slices"
@@ -15,9 +16,9 @@ type Job struct {
 	// BlockSize is the length of every read and write in bytes, a multiple of
 	// 512 and of the disk's block length, at most 16 MiB. Default 4096.
 	BlockSize int `json:"block_size"`
-	// Depth is how many commands each session keeps in flight, 1 to 1024. The default is 1.
+	// Depth is the number of commands that each session keeps in flight, 1 to 1024. The default is 1.
 	Depth int `json:"depth"`
-	// Sessions is how many sessions share the job, 1 to 1024. The default is 1.
+	// Sessions is the number of sessions that share the job, 1 to 1024. The default is 1.
 	Sessions int `json:"sessions"`
 	// ReadPercent is the percentage of commands that are reads, 0 to 100. The others are writes.
 	ReadPercent int `json:"read_percent"`
@@ -36,13 +37,13 @@ const (
 	MaxSessions  = 1024
 )
 
-// Config says what Run should do.
+// Config configures Run.
 type Config struct {
 	// URLs are the disks, one or several, in the syntax of initiator.ParseURL. All jobs run on each
 	// disk. Ratios compare the first disk with each of the others.
 	URLs []string
 	Jobs []Job
-	// Rounds is how often all jobs are repeated, 1 to 1000. The default is 1.
+	// Rounds is the number of times that all jobs run, 1 to 1000. The default is 1.
 	Rounds int
 	// Time is how long a job is measured on one disk in one round (default
 	// 10 s), and Warmup how long it runs before that, unmeasured (default 0).
@@ -50,39 +51,36 @@ type Config struct {
 	// Seed determines offsets, mix and content. The same seed sends the same commands. 0 selects a
 	// random one, which the Result contains.
 	Seed uint64
-	// Offset and Size are the region that is used, in bytes. They are multiples of the greatest
-	// block size. Size 0 means up to the end of the disk, in whole blocks.
+	// Offset and Size select the region to use, in bytes. They are multiples of the largest block size. Size
+	// 0 means up to the end of the disk, in whole blocks.
 	Offset, Size int64
-	// Fill writes the whole region once, in order, before the first job. So reads find data, and
-	// writes find allocated space. A run that continues from a VerifyState first checks the existing
-	// data.
+	// Fill writes the whole region sequentially before the first job, so that reads find data and writes find
+	// allocated space. A run that continues from a VerifyState first checks the existing data.
 	Fill bool
 	// Overwrite allows writing to disks that hold data. Without it, Run returns a HoldsDataError
 	// before it writes anything, if one of the disks has a partition table or the signature of a
 	// file system or similar. It checks the whole disk, not only the region.
 	Overwrite bool
-	// Prime reads the whole region once, in order, before the first job (and after Fill). So the
-	// caches of all servers are filled.
+	// Prime reads the whole region sequentially before the first job (and after Fill), to warm the targets'
+	// caches.
 	Prime bool
 
 	// Verify stamps every sector written, checks all data that is read, and reads the whole region
 	// at the end. It allows only one URL.
 	Verify bool
-	// VerifyState is a file. If it exists, the run continues from it: it first reads and checks the
-	// region, which must still hold what the earlier run had acknowledged. At the end the run always
-	// writes its state to the file.
+	// VerifyState names a state file. If the file exists, the run first checks that the region still holds
+	// the writes acknowledged in the earlier run, and then continues from there. At the end the run always
+	// saves its state to the file.
 	VerifyState string
 	// CheckOnly checks the region against VerifyState and runs no job.
 	CheckOnly bool
-	// ExpectZeros says that areas that were never written must read as zeros. That is true only for
-	// a new disk.
+	// ExpectZeros requires unwritten areas to read as zeros, which is true only of a new disk.
 	ExpectZeros bool
-	// AtomicBytes is the size and alignment up to which a write must be there completely or not at
-	// all, even after a crash. It is a power of two from 512 to 64 KiB. The default is the disk's
-	// physical block length, but at most 4096.
+	// AtomicBytes is the size and alignment up to which a write must be atomic, even across a crash. It is a
+	// power of two from 512 to 64 KiB. The default is the disk's physical block length, but at most 4096.
 	AtomicBytes int
-	// SyncEvery is the number of writes of a session after which a disk with a write cache gets a
-	// SYNCHRONIZE CACHE, if the run verifies. The default is 256.
+	// SyncEvery is the number of writes after which a session sends SYNCHRONIZE CACHE, when verifying a disk
+	// with a write cache. The default is 256.
 	SyncEvery int
 
 	// Options apply to every session. Run sets Reconnect and OnEvent. The sessions are spread over
@@ -94,51 +92,50 @@ type Config struct {
 	// Reconnect is how long a session tries to reconnect after it has lost its connection. If it is
 	// 0, a lost connection ends the run.
 	Reconnect time.Duration
-	// PIDs are the process ids of the servers, one for each URL, or 0 for none. Run measures their
-	// CPU time, including that of all their descendants.
+	// PIDs are the process IDs of the targets, one for each URL, or 0 for none. Run measures their CPU time,
+	// including that of all their descendants.
 	PIDs []int
-	// Progress gets one line that is overwritten several times a second during the run. It may be
-	// nil.
+	// Progress, if set, receives a status line that is overwritten several times a second.
 	Progress io.Writer
 }
 
-// ConfigError says that a Config is invalid.
+// ConfigError means that a Config is invalid.
 type ConfigError struct{ error }
 
 func (e ConfigError) Unwrap() error { return e.error }
 
-func impossible(format string, args ...any) error {
+func configErrorf(format string, args ...any) error {
 	return ConfigError{fmt.Errorf("load: "+format, args...)}
 }
 
 // withDefaults sets the defaults and checks the other values.
 func (c Config) withDefaults() (Config, error) {
 	if len(c.URLs) == 0 {
-		return c, impossible("no URL given")
+		return c, configErrorf("no URL given")
 	}
 	if (c.Verify || c.CheckOnly) && len(c.URLs) != 1 {
-		return c, impossible("verifying wants one URL, not %d: each disk has a state of its own", len(c.URLs))
+		return c, configErrorf("verifying needs one URL, not %d, because each disk has a separate state", len(c.URLs))
 	}
 	if c.CheckOnly && c.VerifyState == "" {
-		return c, impossible("a check wants the state file of the run that it is to check")
+		return c, configErrorf("a check needs the state file of the earlier run")
 	}
 	if c.VerifyState != "" {
 		c.Verify = true
 	}
-	c.Rounds = or(c.Rounds, 1)
-	c.Time = or(c.Time, 10*time.Second)
-	c.SyncEvery = or(c.SyncEvery, 256)
+	c.Rounds = cmp.Or(c.Rounds, 1)
+	c.Time = cmp.Or(c.Time, 10*time.Second)
+	c.SyncEvery = cmp.Or(c.SyncEvery, 256)
 	if c.Rounds < 0 || c.Rounds > 1000 || c.Time < 0 || c.Warmup < 0 || c.Offset < 0 || c.Size < 0 || c.SyncEvery < 0 {
-		return c, impossible("rounds, times, offset and size must not be negative, and rounds at most 1000")
+		return c, configErrorf("rounds, times, offset and size must not be negative, and rounds at most 1000")
 	}
 	if len(c.PIDs) > len(c.URLs) {
-		return c, impossible("%d process ids for %d URLs", len(c.PIDs), len(c.URLs))
+		return c, configErrorf("%d process ids for %d URLs", len(c.PIDs), len(c.URLs))
 	}
 	if a := c.AtomicBytes; a != 0 && (a < SectorBytes || a > maxAtomicSectors*SectorBytes || a&(a-1) != 0) {
-		return c, impossible("%d is no power of two from %d to %d", a, SectorBytes, maxAtomicSectors*SectorBytes)
+		return c, configErrorf("%d is not a power of two from %d to %d", a, SectorBytes, maxAtomicSectors*SectorBytes)
 	}
 	if len(c.Portals) > len(c.URLs) {
-		return c, impossible("portals for %d URLs of %d", len(c.Portals), len(c.URLs))
+		return c, configErrorf("portals are given for %d URLs, but there are only %d", len(c.Portals), len(c.URLs))
 	}
 	jobs := make([]Job, len(c.Jobs))
 	for i, j := range c.Jobs {
@@ -150,7 +147,7 @@ func (c Config) withDefaults() (Config, error) {
 	if c.Jobs = jobs; c.CheckOnly {
 		c.Jobs = nil
 	} else if len(jobs) == 0 {
-		return c, impossible("no job given")
+		return c, configErrorf("no job given")
 	}
 	return c, nil
 }
@@ -160,32 +157,23 @@ func (c *Config) writes() bool {
 	return !c.CheckOnly && (c.Fill || slices.ContainsFunc(c.Jobs, func(j Job) bool { return j.ReadPercent < 100 }))
 }
 
-// or returns v, or instead if v is zero.
-func or[T comparable](v, instead T) T {
-	var zero T
-	if v == zero {
-		return instead
-	}
-	return v
-}
-
 func (j Job) withDefaults() (Job, error) {
-	j.BlockSize, j.Depth, j.Sessions = or(j.BlockSize, 4096), or(j.Depth, 1), or(j.Sessions, 1)
-	j.Name = or(j.Name, j.Describe())
+	j.BlockSize, j.Depth, j.Sessions = cmp.Or(j.BlockSize, 4096), cmp.Or(j.Depth, 1), cmp.Or(j.Sessions, 1)
+	j.Name = cmp.Or(j.Name, j.Describe())
 	switch {
 	case j.BlockSize < 0 || j.BlockSize%SectorBytes != 0 || j.BlockSize > MaxBlockSize:
-		return j, impossible("job %s: block size %d is no multiple of %d up to %d", j.Name, j.BlockSize, SectorBytes, MaxBlockSize)
+		return j, configErrorf("job %s: block size %d is not a multiple of %d up to %d", j.Name, j.BlockSize, SectorBytes, MaxBlockSize)
 	case j.Depth < 0 || j.Depth > MaxDepth:
-		return j, impossible("job %s: depth %d is not from 1 to %d", j.Name, j.Depth, MaxDepth)
+		return j, configErrorf("job %s: depth %d is not between 1 and %d", j.Name, j.Depth, MaxDepth)
 	case j.Sessions < 0 || j.Sessions > MaxSessions:
-		return j, impossible("job %s: %d sessions are not from 1 to %d", j.Name, j.Sessions, MaxSessions)
+		return j, configErrorf("job %s: the number of sessions, %d, is not between 1 and %d", j.Name, j.Sessions, MaxSessions)
 	case j.ReadPercent < 0 || j.ReadPercent > 100 || j.UnmapPercent < 0 || j.UnmapPercent > 100:
-		return j, impossible("job %s: percentages are from 0 to 100", j.Name)
+		return j, configErrorf("job %s: percentages must be between 0 and 100", j.Name)
 	}
 	return j, nil
 }
 
-// Describe returns a name that says what a job does, such as "4k random read, depth 32".
+// Describe returns a descriptive name for the job, such as "4k random read, depth 32".
 func (j Job) Describe() string {
 	size := fmt.Sprint(j.BlockSize)
 	switch {

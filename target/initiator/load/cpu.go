@@ -25,7 +25,7 @@ func processTime(pid int) (time.Duration, error) {
 	for _, path := range entries {
 		data, err := os.ReadFile(path)
 		if err != nil {
-			continue // it has ended meanwhile
+			continue // the process has exited
 		}
 		id, _ := strconv.Atoi(filepath.Base(filepath.Dir(path)))
 		parent, n, err := parseStat(data)
@@ -54,12 +54,12 @@ func parseStat(data []byte) (parent int, ticks uint64, err error) {
 	// Field 2, the command name, may contain any character, including brackets and spaces.
 	end := bytes.LastIndexByte(data, ')')
 	if end < 0 {
-		return 0, 0, fmt.Errorf("load: %q is no stat line", data)
+		return 0, 0, fmt.Errorf("load: %q is not a stat line", data)
 	}
 	fields := bytes.Fields(data[end+1:])
 	const first = 3 // the number of fields[0]
 	if len(fields) <= 17-first {
-		return 0, 0, fmt.Errorf("load: %q is no stat line", data)
+		return 0, 0, fmt.Errorf("load: %q is not a stat line", data)
 	}
 	parent, err = strconv.Atoi(string(fields[4-first]))
 	if err != nil {

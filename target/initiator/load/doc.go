@@ -1,19 +1,18 @@
-// Package load drives SCSI disks over iSCSI: it measures them, and it checks that they keep what
-// they acknowledged. `petal bench` uses it. It works with any iSCSI target, not only petal. It is
-// not a conformance suite.
+// Package load generates I/O on SCSI disks over iSCSI, to measure their performance and to verify that they
+// keep acknowledged writes. `petal bench` uses it. It works with any iSCSI target. It is not a conformance
+// suite.
 //
-// To measure, it runs jobs (block size, depth, mix, pattern) one after the other. With several
-// URLs it runs every job on each disk in turn, for several rounds in one process. So other
-// activity of the machine affects all disks alike. The result is the median of the rounds'
-// ratios.
+// To measure, it runs jobs (block size, depth, mix, pattern) in sequence. With several URLs it runs every job
+// on each disk in turn, for several rounds in one process, so that other activity on the machine affects all
+// disks equally. The result is the median of the rounds' ratios.
 //
-// To verify, it puts a stamp into each 512 bytes that it writes. The stamp says which write they
-// belong to and where they should be. The model knows, for every part of the disk, which writes a
-// read may return. It checks every read, and finally a read of the whole region:
+// To verify, it stamps every 512-byte sector that it writes with the write's number and the sector's address.
+// A model tracks, for every part of the disk, which writes a read may return. Every read is checked against
+// the model, and the run ends with a read of the whole region:
 //
-//	         w7 ends        w8 begins    connection lost, made again    w8 ends
+//	         w7 ends        w8 begins    connection lost and restored    w8 ends
 //	----------|----------------|------------------x------------------------|-----
-//	may be w6 or w7 | w7       | w7 or w8 (sent again: same content)       | w8
+//	may be w6 or w7 | w7       | w7 or w8 (resent with the same content)   | w8
 //
 // The stamp of a sector (512 bytes, big-endian):
 //

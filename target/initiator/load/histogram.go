@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// subBits sets the resolution of a Histogram: 2^subBits buckets per octave. So the error is at
-// most 1/2^subBits (3 %) of a value.
+// subBits sets the resolution of a Histogram to 2^subBits buckets per octave, which bounds the relative error
+// at 1/2^subBits (3 %).
 const subBits = 5
 
 // Histogram counts durations, from 1 ns to the longest that time.Duration holds, in buckets of
@@ -46,7 +46,7 @@ func (h *Histogram) Add(d time.Duration) {
 	h.max = max(h.max, d)
 }
 
-// Merge adds everything that o has counted.
+// Merge adds the counts of o.
 func (h *Histogram) Merge(o *Histogram) {
 	for i, n := range o.counts {
 		h.counts[i] += n
@@ -70,8 +70,8 @@ func (h *Histogram) Mean() time.Duration {
 	return h.sum / time.Duration(h.count)
 }
 
-// Quantile returns the duration that a share q (0 to 1) of all durations did not exceed. The
-// result is at most 3 % too long and never above Max. It is 0 if there are no durations.
+// Quantile returns the q-quantile (0 to 1) of the durations. The result is at most 3 % too high and never
+// above Max. It is 0 if there are no durations.
 func (h *Histogram) Quantile(q float64) time.Duration {
 	if h.count == 0 {
 		return 0

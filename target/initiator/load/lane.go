@@ -12,7 +12,6 @@ import (
 	"petal/target/scsi"
 )
 
-// operation is what a slot does.
 type operation uint8
 
 const (
@@ -50,8 +49,8 @@ func (p *phase) fail(err error) {
 	})
 }
 
-// lane is one session and the slots that it keeps busy. Everything except start runs in the
-// session's goroutine. The lock is needed because of start.
+// lane is one session and the slots that it keeps busy. Only start runs outside the session's goroutine, and
+// it is the reason for the lock.
 type lane struct {
 	subject *subject
 	session *initiator.Session
@@ -70,7 +69,7 @@ type lane struct {
 	errors     atomic.Uint64
 }
 
-// slot is one place of the queue depth.
+// slot carries one command at a time. A lane has as many slots as its queue depth.
 type slot struct {
 	lane   *lane
 	task   initiator.Task
@@ -83,7 +82,7 @@ type slot struct {
 	began  time.Time
 	serial uint64
 
-	// These are for verifying.
+	// Used when verifying.
 	number   uint64    // of the write
 	moment   uint64    // when the read or sync began
 	suspects []Finding // findings of a read that is being repeated
@@ -108,7 +107,7 @@ func (l *lane) start(p *phase, index, of, depth, blockSize int) error {
 	return nil
 }
 
-// next sends the slot's next operation, or ends the slot.
+// next sends the slot's next operation, or retires the slot.
 func (l *lane) next(sl *slot) {
 	if l.phase.stop.Load() || !l.plan(sl) {
 		l.phase.active.Done()
@@ -175,7 +174,7 @@ func (s *subject) prepare(sl *slot) {
 	}
 }
 
-// abandon ends a slot's operation that never completed.
+// abandon records that a slot's operation will never complete.
 func (s *subject) abandon(sl *slot) {
 	if s.verifier != nil {
 		s.verifier.end(sl, false)
@@ -218,7 +217,7 @@ func (sl *slot) done(t *initiator.Task) {
 		l.count(sl, took)
 	}
 	if v := l.subject.verifier; v != nil && v.end(sl, err == nil) {
-		l.submit(sl) // read the same again
+		l.submit(sl) // repeat the read
 		return
 	}
 	l.next(sl)

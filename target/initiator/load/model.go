@@ -12,20 +12,20 @@ const inFlight = math.MaxUint64
 // zeroes marks the number of a write whose content is zeros (UNMAP).
 const zeroes = 1 << 63
 
-// version is one content that a unit may have: the data of write op.
+// version is one possible content of a unit: the data of write op.
 //
-// If sure is set, the write took effect at some moment between began and ended. If not, because
-// it failed or its session ended, it took effect in that time or never.
+// If sure is set, the write took effect at some moment between began and ended. Otherwise the write failed or
+// its session ended, and it took effect either in that interval or never.
 type version struct {
 	op           uint64 // 0 means the content before any write of this run
 	began, ended uint64 // on the model's clock; ended may be inFlight
 	sure         bool   // acknowledged
 }
 
-// unit is one aligned part of the disk, the smallest that any write writes.
+// unit is an aligned part of the disk, the size of the smallest write.
 //
-// Invariant: if versions is 0, op is the unit's only possible content, and no operation on it is
-// in progress. Otherwise model.lists[versions] has the possible contents, and op is unused.
+// Invariant: if versions is 0, op is the unit's only possible content, and no operation on the unit is in
+// flight. Otherwise model.lists[versions] holds the possible contents, and op is unused.
 type unit struct {
 	op       uint64
 	versions uint32
@@ -41,15 +41,14 @@ type list struct {
 // acknowledged after synced.
 type crash struct{ at, synced uint64 }
 
-// model knows, for each unit of the region under test, every content that a read may return. It
-// allows any number of overlapping reads and writes: it treats each unit as a register whose
-// operations take effect one after the other, each between its begin and its end. It is safe for
+// model tracks, for each unit of the region under test, every content that a read may return. It allows any
+// number of overlapping reads and writes, by treating each unit as a linearizable register. It is safe for
 // concurrent use.
 type model struct {
 	volatile bool // the disk has a write-back cache, so only a sync makes data durable
 
 	mu      sync.Mutex
-	clock   uint64 // counts begins and ends; 0 is before everything
+	clock   uint64 // logical time, advanced when an operation starts or completes; 0 precedes everything
 	lastOp  uint64
 	units   []unit
 	lists   []list // lists[0] is not used
@@ -62,7 +61,6 @@ func newModel(units int, volatile bool) *model {
 	return &model{volatile: volatile, units: make([]unit, units), lists: make([]list, 1)}
 }
 
-// tick returns the next moment.
 func (m *model) tick() uint64 {
 	m.clock++
 	return m.clock
@@ -86,8 +84,8 @@ func (m *model) list(i int) *list {
 	return &m.lists[u.versions]
 }
 
-// beginWrite records the begin of a write to units [first, first+count) and returns its number.
-// zero says that it writes zeros.
+// beginWrite records the start of a write to units [first, first+count) and returns its number. zero is set
+// if it writes zeros.
 func (m *model) beginWrite(first, count int, zero bool) uint64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -105,8 +103,8 @@ func (m *model) beginWrite(first, count int, zero bool) uint64 {
 	return op
 }
 
-// endWrite records that write op has ended. sure says that it ended with status GOOD. If not, it
-// may have taken effect or not, but can't take effect later.
+// endWrite records that write op has completed. sure is set if its status was GOOD. Otherwise the write may
+// or may not have taken effect, but cannot take effect later.
 func (m *model) endWrite(first, count int, op uint64, sure bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -123,7 +121,7 @@ func (m *model) endWrite(first, count int, op uint64, sure bool) {
 	}
 }
 
-// beginRead records the begin of a read of units [first, first+count) and returns its time.
+// beginRead records the start of a read of units [first, first+count) and returns its time.
 func (m *model) beginRead(first, count int) uint64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -133,7 +131,7 @@ func (m *model) beginRead(first, count int) uint64 {
 	return m.tick()
 }
 
-// dropRead ends a read that returned nothing.
+// dropRead records that a read failed.
 func (m *model) dropRead(first, count int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -143,7 +141,7 @@ func (m *model) dropRead(first, count int) {
 	}
 }
 
-// endSync records that a SYNCHRONIZE CACHE that began at began has succeeded.
+// endSync records the success of a SYNCHRONIZE CACHE that started at began.
 func (m *model) endSync(began uint64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -193,8 +191,8 @@ func (m *model) durable(v version) bool {
 	return m.certain(v) && (!m.volatile || v.ended < m.synced)
 }
 
-// floor returns the time before which a version must not have ended to be still possible. That is
-// the latest begin of a write that ok accepts.
+// floor returns the latest start time of a write that ok accepts. Versions that ended before that time have
+// been overwritten.
 func (l *list) floor(ok func(version) bool) uint64 {
 	var floor uint64
 	for _, v := range l.versions {
@@ -205,16 +203,14 @@ func (l *list) floor(ok func(version) bool) uint64 {
 	return floor
 }
 
-// permitted returns the earliest end that a version may have to be visible to a read that began
-// at began. Versions that ended earlier were overwritten by a write that had also ended when the
-// read began.
+// permitted returns the earliest end time of a version that a read starting at began may see. Versions that
+// ended earlier were overwritten by a write that completed before the read started.
 func (m *model) permitted(l *list, began uint64) uint64 {
 	return l.floor(func(w version) bool { return w.ended < began && m.certain(w) })
 }
 
-// observed records that a read that began at began found only content op in unit i. When that
-// write is durable, every write that ended before the read came before op, and its content can't
-// return.
+// observed records that a read starting at began found only content op in unit i. If that write is durable,
+// every other write that completed before the read preceded it, and cannot reappear.
 func (m *model) observed(i int, op, began uint64) {
 	l := m.list(i)
 	k := slices.IndexFunc(l.versions, func(v version) bool { return v.op == op })
@@ -224,8 +220,8 @@ func (m *model) observed(i int, op, began uint64) {
 	l.versions = slices.DeleteFunc(l.versions, func(v version) bool { return v.op != op && v.ended < began })
 }
 
-// prune removes the versions of unit i that can't be read any more, and the list if only one
-// version remains. Reads in progress may still need the others.
+// prune removes the versions of unit i that can no longer be read, and drops the list if only one remains. It
+// does nothing while operations are in flight, because reads may still need the versions.
 func (m *model) prune(i int) {
 	u := &m.units[i]
 	if u.versions == 0 {

@@ -32,7 +32,7 @@ func (p *mixed) next(l *lane, sl *slot) bool {
 	return true
 }
 
-// pass goes through the region once.
+// pass is a plan that covers the region once.
 type pass struct {
 	op       operation
 	size     uint64 // of the region, bytes
@@ -49,7 +49,7 @@ func (p *pass) next(_ *lane, sl *slot) bool {
 	return true
 }
 
-// once does one operation on the whole disk.
+// once is a plan with a single operation on the whole disk.
 type once struct {
 	op   operation
 	done atomic.Bool

@@ -40,7 +40,7 @@ type Stall struct {
 	LBA          uint64    `json:"lba"`
 }
 
-// IOError is a command that did not end with GOOD.
+// IOError is a command that did not complete with GOOD.
 type IOError struct {
 	Time    time.Time `json:"time"`
 	Command string    `json:"command"`
@@ -93,7 +93,7 @@ type Measure struct {
 	read, write Histogram
 }
 
-// Verified says what the verifier did and found.
+// Verified reports the verifier's work and findings.
 type Verified struct {
 	Region        string       `json:"region"`
 	SectorsJudged uint64       `json:"sectors_judged"`

@@ -1,6 +1,7 @@
 package load
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,10 +14,9 @@ import (
 // progressEvery is how often the progress line is updated.
 const progressEvery = 250 * time.Millisecond
 
-// Run carries out the load that c describes. It returns an error if it could not do so: because
-// of a wrong Config, a failed login, or a session that ended. I/O errors and findings of the
-// verifier are in the Result. After an error, the Result is valid for the part that was done.
-// When ctx ends, Run waits for the commands in progress.
+// Run generates the load that c describes. It returns an error if the Config is invalid, a login fails or a
+// session ends; the Result then covers the part that was done. I/O errors and the verifier's findings are
+// reported in the Result. When ctx is done, Run waits for the commands in flight.
 func Run(ctx context.Context, c Config) (Result, error) {
 	c, err := c.withDefaults()
 	if err != nil {
@@ -97,8 +97,8 @@ func (r *runner) rounds(ctx context.Context) error {
 		for i, job := range r.config.Jobs {
 			row := make([]Measure, len(r.subjects))
 			for k := range r.subjects {
-				// The disks take turns at being first. So the effects that one leaves behind (dirty pages, a
-				// warm disk) hit all of them.
+				// Rotate which disk goes first, so that the after-effects of a job (dirty pages, a warm
+				// drive) affect all disks equally.
 				k = (k + round) % len(r.subjects)
 				m, err := r.job(ctx, r.subjects[k], job, round)
 				if err != nil {
@@ -169,7 +169,7 @@ func (r *runner) job(ctx context.Context, s *subject, job Job, round int) (Measu
 	return m, nil
 }
 
-// wait lets a phase run for the time d, or until the phase or ctx ends.
+// wait lets a phase run for d, or until the phase fails or ctx is done.
 func (r *runner) wait(ctx context.Context, ph *phase, s *subject, d time.Duration, label string) {
 	if d == 0 {
 		return
@@ -201,14 +201,12 @@ func (r *runner) wait(ctx context.Context, ph *phase, s *subject, d time.Duratio
 	}
 }
 
-// show updates the progress line.
 func (r *runner) show(format string, args ...any) {
 	if r.config.Progress != nil {
 		fmt.Fprintf(r.config.Progress, "\r"+format+"\x1b[K", args...)
 	}
 }
 
-// clear removes the progress line.
 func (r *runner) clear() {
 	if r.config.Progress != nil {
 		io.WriteString(r.config.Progress, "\r\x1b[K")
@@ -233,7 +231,7 @@ func (r *runner) verified(ctx context.Context) (err error) {
 		}
 	}()
 	if resumed {
-		if err := r.sweep(ctx, s, opRead, "reading what an earlier run left"); err != nil {
+		if err := r.sweep(ctx, s, opRead, "checking the earlier run's data"); err != nil {
 			return err
 		}
 	}
@@ -275,7 +273,7 @@ func (r *runner) prepare(s *subject) (resumed bool, err error) {
 		unit = gcd(unit, j.BlockSize)
 	}
 	unit = max(unit, int(s.blockLength))
-	atomic := min(or(r.config.AtomicBytes, min(s.physical, 4096)), unit)
+	atomic := min(cmp.Or(r.config.AtomicBytes, min(s.physical, 4096)), unit)
 	v.region = region{
 		disk: s.identity, run: rand.Uint64(), first: s.first / SectorBytes, zero: r.config.ExpectZeros,
 		unitSectors: unit / SectorBytes, atomic: atomic / SectorBytes,
@@ -290,16 +288,16 @@ func (r *runner) fits(s *subject, v *verifier) error {
 	unit := v.region.unitSectors * SectorBytes
 	first, size := v.region.first*SectorBytes, uint64(len(v.model.units)*unit)
 	if v.region.disk != s.identity && v.region.disk != [16]byte{} {
-		return impossible("%s is of another disk than %s; each disk has a state file of its own", r.config.VerifyState, s.url)
+		return configErrorf("%s belongs to another disk, not %s; each disk needs a separate state file", r.config.VerifyState, s.url)
 	}
 	v.region.disk = s.identity
 	given := r.config.Size != 0 || r.config.Offset != 0
 	if given && (first != s.first || size != s.size) || first+size > s.info.Bytes {
-		return impossible("%s is of %d bytes at %d; give the same region, or another file", r.config.VerifyState, size, first)
+		return configErrorf("%s covers %d bytes at %d; specify the same region, or another file", r.config.VerifyState, size, first)
 	}
 	for _, j := range r.config.Jobs {
 		if j.BlockSize%unit != 0 || size%uint64(j.BlockSize) != 0 {
-			return impossible("%s was written in units of %d bytes; block size %d does not fit", r.config.VerifyState, unit, j.BlockSize)
+			return configErrorf("%s was written in units of %d bytes; block size %d does not fit", r.config.VerifyState, unit, j.BlockSize)
 		}
 	}
 	s.first, s.size = first, size

@@ -8,8 +8,8 @@ import (
 	"petal/target/initiator"
 )
 
-// HoldsDataError says that a disk that the run would write to holds data that somebody may need.
-// Nothing was written to any disk.
+// HoldsDataError means that a disk that the run would write to appears to hold data. Nothing was written to
+// any disk.
 type HoldsDataError struct {
 	URL  string // of the disk, without secrets
 	What string // for example "an XFS file system"
@@ -19,11 +19,11 @@ func (e HoldsDataError) Error() string {
 	return fmt.Sprintf("%s holds %s, which this run would overwrite", e.URL, e.What)
 }
 
-// signature is a mark that a program leaves at a fixed place on a disk that it uses.
+// signature is a magic string at a fixed offset that shows what a disk is used for.
 type signature struct {
 	what string
-	// at is the offset of the mark in bytes. If it is negative, it counts from the end of the disk,
-	// rounded down to a multiple of align (0 means 1).
+	// at is the offset of the magic in bytes. If it is negative, it counts from the end of the disk, rounded
+	// down to a multiple of align (0 means 1).
 	at, align int64
 	magic     string
 }
@@ -34,8 +34,8 @@ const (
 	tailBytes = 1 << 20
 )
 
-// signatures are in the order in which they are searched. Those that stand for the whole disk
-// come before those that may be a remnant at its end.
+// signatures are listed in search order. Those that describe the whole disk come before those that may be
+// leftovers at its end.
 var signatures = []signature{
 	{"a GPT partition table", 512, 0, "EFI PART"},
 	{"a GPT partition table", 4096, 0, "EFI PART"},
@@ -103,7 +103,7 @@ type ends struct {
 	head, tail []byte
 }
 
-// at returns n bytes from offset on, or nil if the disk, or the part that was read, ends before.
+// at returns the n bytes at offset, or nil if they lie outside the parts that were read.
 func (e *ends) at(offset, n int64) []byte {
 	from, part := offset, e.head
 	if offset+n > int64(len(e.head)) {
@@ -115,7 +115,7 @@ func (e *ends) at(offset, n int64) []byte {
 	return part[from : from+n]
 }
 
-// holds says what is on the disk, or returns "" if it finds no signature.
+// holds describes the disk's contents, or returns "" if it finds no signature.
 func (e *ends) holds() string {
 	for _, s := range signatures {
 		at := s.at

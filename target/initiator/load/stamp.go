@@ -6,8 +6,7 @@ import (
 	"hash/crc32"
 )
 
-// SectorBytes is the length of the data that has one stamp and is checked as one, whatever the
-// logical block length of the disk is.
+// SectorBytes is the unit of stamping and checking, regardless of the disk's logical block length.
 const SectorBytes = 512
 
 // The offsets of the stamp's fields. The package comment describes them.
@@ -39,8 +38,8 @@ func putStamp(s []byte, run, op, sector uint64) {
 	binary.BigEndian.PutUint64(s[stampRun:], run)
 	binary.BigEndian.PutUint64(s[stampOp:], op)
 	binary.BigEndian.PutUint64(s[stampSector:], sector)
-	// The filler is a multiplied Weyl sequence. It is cheap, and no two sectors are alike, so
-	// neither compression nor deduplication can make a target look faster than it is.
+	// The filler is a multiplied Weyl sequence. It is cheap and differs in every sector, so neither
+	// compression nor deduplication can make a target look faster than it is.
 	x := run ^ op*0x9E3779B97F4A7C15 ^ sector*0xD1B54A32D192ED03
 	for i := stampFiller; i+8 <= stampCRC; i += 8 {
 		x += 0x9E3779B97F4A7C15
@@ -58,11 +57,11 @@ const (
 	contentStamp   content = iota // a valid stamp of this run
 	contentZero                   // all zeros
 	contentForeign                // no stamp, or one of another run
-	contentRotten                 // the beginning of a stamp of this run, but the CRC is wrong
+	contentCorrupt                // starts like a stamp of this run, but the CRC is wrong
 )
 
-// readStamp classifies the sector s. It sets op and sector for contentStamp, and for
-// contentRotten as far as they are plausible.
+// readStamp classifies the sector s. op and sector are valid for contentStamp, and may be damaged for
+// contentCorrupt.
 func readStamp(s []byte, run uint64) (c content, op, sector uint64) {
 	if !bytes.Equal(s[:len(stampMagic)], stampMagic[:]) {
 		if bytes.Equal(s, zeroSector[:]) {
@@ -77,7 +76,7 @@ func readStamp(s []byte, run uint64) (c content, op, sector uint64) {
 	case binary.BigEndian.Uint64(s[stampRun:]) != run:
 		return contentForeign, op, sector
 	case !whole:
-		return contentRotten, op, sector
+		return contentCorrupt, op, sector
 	}
 	return contentStamp, op, sector
 }

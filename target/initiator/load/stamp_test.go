@@ -38,7 +38,7 @@ func TestStampNoticesEveryBit(t *testing.T) {
 	putStamp(s, 7, 1000, 64)
 	for bit := range SectorBytes * 8 {
 		s[bit/8] ^= 1 << (bit % 8)
-		if c, _, _ := readStamp(s, 7); c != contentRotten && c != contentForeign {
+		if c, _, _ := readStamp(s, 7); c != contentCorrupt && c != contentForeign {
 			t.Fatalf("bit %d flipped: content %d", bit, c)
 		}
 		s[bit/8] ^= 1 << (bit % 8)

@@ -39,7 +39,7 @@ const several = ^uint64(0)
 
 var errState = errors.New("not a verify state, or damaged")
 
-// saveState writes m and r to path. The file is replaced as a whole or not at all.
+// saveState atomically writes m and r to path.
 func saveState(path string, r *region, m *model) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -93,8 +93,8 @@ func replaceFile(path string, data []byte) error {
 	return os.Rename(f.Name(), path)
 }
 
-// loadState reads a state file. Every write in it has ended. Those of units with several possible
-// contents are not sure.
+// loadState reads a state file. All writes in it have completed. In units with several possible contents,
+// none of the versions is marked sure.
 func loadState(path string) (*region, *model, error) {
 	data, err := os.ReadFile(path)
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 	"petal/target/scsi"
 )
 
-var errShortRead = errors.New("load: READ ended with GOOD and too little data")
+var errShortRead = errors.New("load: READ returned GOOD but too little data")
 
 // subject is one disk under load.
 type subject struct {
@@ -92,22 +92,21 @@ func identify(ctx context.Context, d *initiator.Disk, product []byte) (id [16]by
 	return [16]byte(sum[:16]), err
 }
 
-// maxVerified is the size of the greatest region that is verified if no size is given.
+// maxVerified limits the region that is verified if no size is given.
 const maxVerified = 16 << 30
 
-// chooseRegion determines the region.
 func (s *subject) chooseRegion() error {
 	c := s.config
 	align := uint64(s.blockLength)
 	for _, j := range c.Jobs {
 		if uint64(j.BlockSize)%s.blockLength != 0 {
-			return impossible("job %s: block size %d is no multiple of the %d of %s", j.Name, j.BlockSize, s.blockLength, s.url)
+			return configErrorf("job %s: block size %d is not a multiple of %d, the block length of %s", j.Name, j.BlockSize, s.blockLength, s.url)
 		}
 		align = max(align, uint64(j.BlockSize))
 	}
 	s.first, s.size = uint64(c.Offset), uint64(c.Size)
 	if s.first%s.blockLength != 0 || s.first >= s.info.Bytes {
-		return impossible("offset %d is no block of %s, which has %d bytes", s.first, s.url, s.info.Bytes)
+		return configErrorf("offset %d is not the start of a block of %s, which has %d bytes", s.first, s.url, s.info.Bytes)
 	}
 	if s.size == 0 {
 		s.size = s.info.Bytes - s.first
@@ -117,7 +116,8 @@ func (s *subject) chooseRegion() error {
 		s.size -= s.size % align
 	}
 	if s.size < align || s.size%align != 0 || s.size > s.info.Bytes-s.first {
-		return impossible("region of %d bytes at %d does not fit %s, which has %d bytes, or is no multiple of %d", s.size, s.first, s.url, s.info.Bytes, align)
+		return configErrorf("region of %d bytes at %d does not fit %s, which has %d bytes, or is not a multiple of %d",
+			s.size, s.first, s.url, s.info.Bytes, align)
 	}
 	return nil
 }
@@ -131,7 +131,7 @@ func (s *subject) grow(ctx context.Context, n int) error {
 		o := s.config.Options
 		o.Reconnect, o.OnEvent = s.config.Reconnect, s.onEvent
 		u := s.url
-		u.Host, o.Portals = turned(append([]string{u.Host}, s.portals...), len(s.lanes))
+		u.Host, o.Portals = rotatePortals(append([]string{u.Host}, s.portals...), len(s.lanes))
 		session, err := initiator.Dial(ctx, u, o)
 		if err != nil {
 			return fmt.Errorf("%s: %w", s.url, err)
@@ -142,9 +142,9 @@ func (s *subject) grow(ctx context.Context, n int) error {
 	return nil
 }
 
-// turned returns the order in which session n tries the portals. The sessions begin with
+// rotatePortals returns the order in which session n tries the portals, so that the sessions start on
 // different ones.
-func turned(all []string, n int) (first string, others []string) {
+func rotatePortals(all []string, n int) (first string, others []string) {
 	n %= len(all)
 	return all[n], append(slices.Clone(all[n+1:]), all[:n]...)
 }
@@ -170,7 +170,6 @@ func (s *subject) verify(v *verifier) {
 	s.verifier = v
 }
 
-// fail records an error.
 func (s *subject) fail(sl *slot, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -208,12 +207,12 @@ func (s *subject) begin(ctx context.Context, p plan, sessions, depth, blockSize 
 	return ph, nil
 }
 
-// cancelGrace is how long commands may take to end after ctx has ended.
+// cancelGrace is how long commands may take to complete once ctx is done.
 const cancelGrace = 5 * time.Second
 
-// drain waits until all operations of a phase have ended. It ends the remaining ones by closing
-// their sessions: after limit, or soon after ctx ends. In the latter case it closes sessions that
-// wait for a connection at once.
+// drain waits until all operations of a phase have completed. After limit, or cancelGrace after ctx is done,
+// it closes the sessions to fail the remaining operations. There is no grace period if a session is
+// disconnected.
 func (s *subject) drain(ctx context.Context, ph *phase, limit time.Duration) error {
 	done := make(chan struct{})
 	go func() {
@@ -235,7 +234,7 @@ func (s *subject) drain(ctx context.Context, ph *phase, limit time.Duration) err
 			}
 			timer.Reset(limit)
 		case <-timer.C:
-			ph.fail(fmt.Errorf("load: %s: commands did not end within %v", s.url, limit))
+			ph.fail(fmt.Errorf("load: %s: commands did not complete within %v", s.url, limit))
 			s.close()
 			<-done
 			return ph.failure
@@ -246,7 +245,7 @@ func (s *subject) drain(ctx context.Context, ph *phase, limit time.Duration) err
 // logoutLimit is how long a target may take to answer a logout.
 const logoutLimit = time.Second
 
-// close ends all sessions and waits for their end. It logs out where the target answers.
+// close logs out of all sessions, closes those that get no answer, and waits for them to end.
 func (s *subject) close() {
 	ctx, cancel := context.WithTimeout(context.Background(), logoutLimit)
 	defer cancel()
@@ -258,7 +257,7 @@ func (s *subject) close() {
 	}
 }
 
-// sweep runs an operation over the whole region and waits for its end.
+// sweep runs an operation over the whole region and waits for it to finish.
 func (s *subject) sweep(ctx context.Context, op operation, show func(done string)) error {
 	const depth, step = 8, 256 << 10
 	p := &pass{op: op, size: s.size, step: step}
@@ -269,8 +268,7 @@ func (s *subject) sweep(ctx context.Context, op operation, show func(done string
 	ticker := time.NewTicker(progressEvery)
 	defer ticker.Stop()
 	done := make(chan error, 1)
-	// The disk determines how long a pass takes. The pass ends with the region, with ctx, or with
-	// the session.
+	// A pass takes as long as the disk needs. It stops early only if ctx is done or the session ends.
 	go func() { done <- s.drain(ctx, ph, 24*time.Hour) }()
 	for {
 		select {
@@ -297,7 +295,7 @@ func (s *subject) sync(ctx context.Context) error {
 	return s.drain(ctx, ph, drainTime+s.config.Reconnect)
 }
 
-// report completes and returns the Result's part about the disk.
+// report returns the disk's entry in the Result.
 func (s *subject) report() Disk {
 	s.mu.Lock()
 	defer s.mu.Unlock()

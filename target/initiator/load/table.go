@@ -7,7 +7,7 @@ import (
 	"text/tabwriter"
 )
 
-// maxErrorLines limits the errors of a disk that WriteTable prints. A Result has more.
+// maxErrorLines limits the errors that WriteTable prints for each disk.
 const maxErrorLines = 10
 
 // WriteTable writes a Result as text: disks, jobs, errors, findings.

@@ -26,7 +26,7 @@ func (v *verifier) units(sl *slot) (first, count int) {
 	return int(sl.offset / uint64(bytes)), sl.length / bytes
 }
 
-// begin records the begin of the slot's operation and stamps the data that it writes.
+// begin records the start of the slot's operation and stamps the data that it writes.
 func (v *verifier) begin(sl *slot) {
 	first, count := v.units(sl)
 	switch sl.op {
@@ -44,9 +44,9 @@ func (v *verifier) begin(sl *slot) {
 	}
 }
 
-// end records the end of the slot's operation. It returns true if the slot must read the same
-// units again because an acknowledged write seems to be missing. Only the second read
-// distinguishes a stale read from a lost write.
+// end records the completion of the slot's operation. It returns true if the slot must repeat a read because
+// an acknowledged write seems to be missing. Only a second read can distinguish a stale read from a lost
+// write.
 func (v *verifier) end(sl *slot, good bool) (again bool) {
 	first, count := v.units(sl)
 	switch {
