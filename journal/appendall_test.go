@@ -16,7 +16,7 @@ type tally struct {
 	err  error // the last one
 }
 
-// records makes one of so many blocks each; their heads are numbers from n on.
+// records creates one record for each block count. Their heads are consecutive numbers starting at n.
 func (o *tally) records(n uint64, blocks ...int) (rs []*Record) {
 	for i, k := range blocks {
 		r := &Record{Head: fmt.Appendf(nil, "%d", n+uint64(i)), Done: func(_ *Record, err error) {
@@ -36,11 +36,11 @@ func (o *tally) records(n uint64, blocks ...int) (rs []*Record) {
 	return rs
 }
 
-// together makes a journal on a disk of memory with the groups
+// together creates a journal on an in-memory drive with the groups
 //
 //	[1 | 2 3 4 | 5] [6 (only with a second group)]
 //
-// where 2, 3 and 4 are one, and returns the file and the first block of the first.
+// where 2, 3 and 4 are atomic, and returns the file and the position of the first group.
 func together(t *testing.T, second bool) (o Options, file string, at Position) {
 	m := vfs.NewMemory(16 << 20)
 	o = small(m)
@@ -84,7 +84,7 @@ func TestAppendAllTorn(t *testing.T) {
 		if got := heads(t, j); len(got) != int(want) {
 			t.Errorf("block %d torn: %q", i, got)
 		}
-		// What was cut stays cut, and its numbers are free again.
+		// Discarded records stay discarded, and their LSNs are reused.
 		var out tally
 		for _, r := range out.records(100, 1, 1) {
 			j.Append(r)
@@ -100,8 +100,7 @@ func TestAppendAllTorn(t *testing.T) {
 	}
 }
 
-// TestAppendAllRotten: if a block rots after it was durable, only the record that it belongs to is
-// lost.
+// TestAppendAllRotten checks that corruption of a durable block loses only the record that contains it.
 func TestAppendAllRotten(t *testing.T) {
 	for i, want := range []LSN{1, 2, 2, 4, 4, 4, 5} {
 		o, file, at := together(t, true)
@@ -116,7 +115,7 @@ func TestAppendAllRotten(t *testing.T) {
 	}
 }
 
-// TestTrimInsideAChain: if a part of an AppendAll was trimmed, the rest was durable, too.
+// TestTrimInsideAChain checks that if part of an AppendAll was trimmed, the rest counts as durable.
 func TestTrimInsideAChain(t *testing.T) {
 	m := vfs.NewMemory(16 << 20)
 	o := small(m)
@@ -155,7 +154,7 @@ func tear(t *testing.T, o Options, file string, block uint32) {
 	}
 }
 
-// TestAppendAllInOneGroup: the records of one AppendAll are always in one group, wherever they are
+// TestAppendAllInOneGroup checks that the records of one AppendAll are always in one group, wherever they are
 // in the queue and however little space the segment has left.
 func TestAppendAllInOneGroup(t *testing.T) {
 	for before := range 40 {
@@ -224,8 +223,8 @@ func TestAppendAllRefusesTooMuch(t *testing.T) {
 	}
 }
 
-// TestAppendAllLazyAndClosed: if one record is not lazy, the others are written with it. A closed
-// journal calls Done of each.
+// TestAppendAllLazyAndClosed checks that one non-lazy record causes the others to be written with it, and
+// that a closed journal calls Done for each record.
 func TestAppendAllLazyAndClosed(t *testing.T) {
 	o := small(osFS(t))
 	o.Create, o.LazyInterval = true, 1<<40

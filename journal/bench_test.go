@@ -93,7 +93,7 @@ func BenchmarkOpen(b *testing.B) {
 	}
 }
 
-// TestAppendDoesNotAllocate: in the steady state Append allocates nothing, whatever a record
+// TestAppendDoesNotAllocate checks that Append allocates nothing in the steady state, whatever a record
 // contains.
 func TestAppendDoesNotAllocate(t *testing.T) {
 	j := created(t, osFS(t), func(o *Options) { o.Manual, o.Segment, o.Capacity = true, 4<<20, 16<<20 })
@@ -113,8 +113,7 @@ func TestAppendDoesNotAllocate(t *testing.T) {
 		j.Commit()
 	}
 	group()
-	// As many as one segment takes: what the runtime allocates for itself meanwhile is
-	// less than one in each.
+	// Run as many as fit in one segment, so that the runtime's own allocations average less than one per run.
 	if n := testing.AllocsPerRun(30, group); n != 0 {
 		t.Errorf("a group of %d records allocates %v times", len(recs), n)
 	}

@@ -9,21 +9,21 @@ import (
 	"petal/journal/vfs"
 )
 
-// life runs a Manual journal on a crashing disk and remembers what was promised.
-// Test record n has LSN n in the life that wrote it; a record that was cut and
-// whose LSN is used again gets another content, so that a dead one shows.
+// life runs a Manual journal from one crash to the next, and tracks its durability promises. Test record n
+// has LSN n in the life that wrote it. A reused LSN gets different content, so that a discarded record is
+// detected if it reappears.
 type life struct {
 	t       *testing.T
 	opts    Options
 	j       *Journal
 	rng     *rand.Rand
 	content map[LSN]uint64 // what is expected at an LSN
-	chains  map[LSN]LSN    // first to last of records that are one
+	chains  map[LSN]LSN    // first to last LSN of each AppendAll
 	serial  uint64         // of contents
 	acked   LSN
 	issued  LSN
 	trimmed LSN // below it
-	settled LSN // that was in effect when the last group was written
+	settled LSN // the trim when the last group was written
 }
 
 func newLife(t *testing.T, m *vfs.Memory, seed uint64) *life {
@@ -49,7 +49,7 @@ func (l *life) step() {
 		if l.acked > 0 {
 			below := 1 + LSN(l.rng.Uint64N(uint64(l.acked)+1))
 			if l.rng.IntN(2) == 0 {
-				below = l.acked + 1 // let segments go round
+				below = l.acked + 1 // let segments be recycled
 			}
 			l.j.Trim(below)
 			l.trimmed = max(l.trimmed, below)
@@ -59,13 +59,13 @@ func (l *life) step() {
 
 func (l *life) append() {
 	r := l.record()
-	// Known before Append returns, because a crash may look at it.
+	// Set before Append returns, because the crash hook may read it.
 	l.issued = l.j.Next()
 	l.content[l.issued] = l.serial
 	l.j.Append(r)
 }
 
-// appendAll appends some records that are one.
+// appendAll appends some records atomically.
 func (l *life) appendAll() {
 	var rs []*Record
 	first := l.j.Next()
@@ -95,7 +95,7 @@ func (l *life) record() *Record {
 	return r
 }
 
-// promise is what holds at the moment of a crash.
+// promise is what the journal has guaranteed at the moment of a crash.
 type promise struct {
 	acked, issued, trimmed, settled LSN
 
@@ -107,7 +107,7 @@ func (l *life) promise() promise {
 	return promise{l.acked, l.issued, l.trimmed, l.settled, maps.Clone(l.content), maps.Clone(l.chains)}
 }
 
-// verify opens the journal on a disk after a crash and holds it to the promise.
+// verify opens the journal after a crash and checks it against the promise.
 func verify(o Options, p promise) (*Journal, *Recovery, error) {
 	o.Create = false
 	j, rec, err := Open(o)
@@ -142,10 +142,9 @@ func verify(o Options, p promise) (*Journal, *Recovery, error) {
 	return j, rec, err
 }
 
-// TestCrashAtEveryCall crashes at every device call. From each state that the disk can then be in,
-// recovery returns at least what was acknowledged and at most what was issued, in order and
-// complete, and of each AppendAll all records or none. Each run has several restarts, which
-// continue with what the last crash has left.
+// TestCrashAtEveryCall crashes at every device call. It checks that from each possible drive state, recovery
+// returns at least the acknowledged records and at most the issued ones, intact and in order, and all or none
+// of each AppendAll. Each run restarts several times, continuing from the last crash.
 func TestCrashAtEveryCall(t *testing.T) {
 	runs, lives := uint64(12), 4
 	if testing.Short() {
@@ -192,7 +191,7 @@ func TestCrashAtEveryCall(t *testing.T) {
 	}
 }
 
-// next goes on with the next life on another disk.
+// next starts the next life on another drive.
 func (l *life) next(m *vfs.Memory, p promise) {
 	l.opts.FS = m
 	_, rec, err := verify(l.opts, p) // its opening stays; the next life opens once more
@@ -206,9 +205,9 @@ func (l *life) next(m *vfs.Memory, p promise) {
 	l.acked, l.issued, l.trimmed, l.settled = rec.Last, rec.Last, rec.First, rec.First
 }
 
-// TestOpenSyncsWhatItReads: what a dead process has written may still be in the caches of the
-// system and the disk. The next process reads it there, and what it reports must survive a loss of
-// power. So Open makes it durable first.
+// TestOpenSyncsWhatItReads checks that Open makes data durable before reading it. A dead process's writes may
+// still be in the page cache or the drive's cache, and the records that the next process reports must survive
+// a power failure.
 func TestOpenSyncsWhatItReads(t *testing.T) {
 	for seed := range uint64(40) {
 		m := vfs.NewMemory(16 << 20)

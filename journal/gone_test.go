@@ -8,8 +8,8 @@ import (
 	"petal/journal/vfs"
 )
 
-// TestSegmentGone: the file of any segment is deleted or emptied. Open names the segment. It does
-// not report it again when the loss was accepted and the owner has trimmed.
+// TestSegmentGone checks that Open names a segment whose file was deleted or emptied, and stops reporting it
+// once the loss has been accepted and the owner has trimmed.
 func TestSegmentGone(t *testing.T) {
 	for _, c := range []struct{ filled, gone int }{{0, 0}, {0, 1}, {1, 1}, {2, 2}, {2, 1}, {3, 3}} {
 		for _, deleted := range []bool{true, false} {

@@ -23,7 +23,7 @@ func osFS(t testing.TB) vfs.FS {
 	return f
 }
 
-// small are options of a journal whose segments fill up soon.
+// small returns options for a journal whose segments fill up quickly.
 func small(f vfs.FS) Options {
 	return Options{FS: f, Dir: "journal", UUID: testUUID, Segment: segmentMin, Capacity: 16 * segmentMin}
 }

@@ -13,7 +13,7 @@ import (
 	"petal/journal/vfs"
 )
 
-// outcomes collects what Done says.
+// outcomes collects the results passed to Done.
 type outcomes struct {
 	mu   sync.Mutex
 	errs map[LSN]error
@@ -100,8 +100,8 @@ func TestOpenRefusesAnotherJournal(t *testing.T) {
 	}
 }
 
-// TestManyWriters: many writers append while segments are recycled. Each record becomes durable, in
-// order.
+// TestManyWriters checks that every record becomes durable, in order, while many writers append and segments
+// are recycled.
 func TestManyWriters(t *testing.T) {
 	j := created(t, vfs.NewMemory(16<<20))
 	const writers, each = 16, 50
@@ -140,8 +140,8 @@ func TestManyWriters(t *testing.T) {
 	}
 }
 
-// TestLazy: lazy records wait for the interval, for another record, for Flush, or until there are
-// too many of them, and no longer.
+// TestLazy checks that lazy records wait only until the interval expires, another record arrives, Flush is
+// called, or too many accumulate.
 func TestLazy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		j := created(t, vfs.NewMemory(64<<20), func(o *Options) { o.Segment, o.Capacity = 4<<20, 16<<20 })
@@ -192,8 +192,8 @@ func TestLazy(t *testing.T) {
 	})
 }
 
-// TestFullJournalWaits: when the journal is full, records wait, the owner is told, and writing goes
-// on after Trim.
+// TestFullJournalWaits checks that records wait when the journal is full, that the owner is notified, and
+// that writing continues after Trim.
 func TestFullJournalWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var pressed atomic.Int64
@@ -263,8 +263,8 @@ func TestCloseOfAFullJournal(t *testing.T) {
 	})
 }
 
-// TestFailedWriteIsForGood: after a failed write no record is ever reported as durable.
-func TestFailedWriteIsForGood(t *testing.T) {
+// TestFailedWriteIsPermanent checks that no record is reported as durable after a failed write.
+func TestFailedWriteIsPermanent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := vfs.NewFault(vfs.NewMemory(16<<20), nil, 1)
 		j := created(t, f)
@@ -302,8 +302,8 @@ func TestFailedWriteIsForGood(t *testing.T) {
 	})
 }
 
-// TestFailEndsWhatWaits: Fail ends the records that wait for a segment.
-func TestFailEndsWhatWaits(t *testing.T) {
+// TestFailCompletesWaitingRecords checks that Fail fails the records that are waiting for a segment.
+func TestFailCompletesWaitingRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		j := created(t, vfs.NewMemory(64<<20), func(o *Options) { o.Capacity = 4 * o.Segment })
 		var out outcomes
@@ -323,8 +323,8 @@ func TestFailEndsWhatWaits(t *testing.T) {
 	})
 }
 
-// TestCreateTakesItsSpace: a new journal has all the space that it needs to recycle its segments,
-// or is not created.
+// TestCreateTakesItsSpace checks that a journal is created only if there is enough space to recycle its
+// segments.
 func TestCreateTakesItsSpace(t *testing.T) {
 	opts := small(vfs.NewMemory(2*segmentMin + 4096))
 	opts.Create = true
@@ -336,8 +336,7 @@ func TestCreateTakesItsSpace(t *testing.T) {
 	}
 }
 
-// TestNoSpaceForSegments: a lack of space for another segment is no failure. The journal keeps its
-// size and recycles the segments that it has.
+// TestNoSpaceForSegments checks that a journal that cannot grow keeps working by recycling its segments.
 func TestNoSpaceForSegments(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := vfs.NewMemory(3*segmentMin + 4096)
@@ -362,7 +361,7 @@ func TestNoSpaceForSegments(t *testing.T) {
 	})
 }
 
-// TestAppendFromDone: Done may call Append, even with the same record.
+// TestAppendFromDone checks that Done may call Append, even with the same record.
 func TestAppendFromDone(t *testing.T) {
 	j := created(t, vfs.NewMemory(16<<20))
 	end := make(chan struct{})

@@ -12,9 +12,8 @@ import (
 	"petal/journal/vfs"
 )
 
-// sample makes a journal of a few groups in one segment, with heads and data of
-// several sizes, and returns its disk and the groups. With closed, the last group
-// has one after it that vouches for it.
+// sample creates a journal with a few groups in one segment, with heads and data of several sizes, and
+// returns its drive and the groups. If closed is set, an empty group proves that the last one was durable.
 func sample(t *testing.T, closed bool) (*vfs.Memory, Options, []group) {
 	t.Helper()
 	m := vfs.NewMemory(16 << 20)
@@ -51,7 +50,7 @@ func sample(t *testing.T, closed bool) (*vfs.Memory, Options, []group) {
 	return m, o, k.groups
 }
 
-// harm says what damage to a block of the sample must lead to.
+// harm returns the expected effect of damage to a block of the sample.
 func harm(groups []group, views map[LSN]record.View, block uint32) (lost Range) {
 	for _, g := range groups {
 		switch {
@@ -72,7 +71,7 @@ func harm(groups []group, views map[LSN]record.View, block uint32) (lost Range) 
 	return Range{}
 }
 
-// views parses the groups again, to know whose each block is.
+// views parses the groups again, to find which record owns each block.
 func views(t *testing.T, m *vfs.Memory, groups []group) map[LSN]record.View {
 	v := map[LSN]record.View{}
 	f, err := m.Open("journal/"+segmentName(groups[0].seg.slot), 0)
@@ -91,9 +90,9 @@ func views(t *testing.T, m *vfs.Memory, groups []group) map[LSN]record.View {
 	return v
 }
 
-// TestFlipEachByte flips a bit of each byte of a journal. A record is lost only if the byte belongs
-// to it or to the header of its group. It is rotten if something later proves that it was durable;
-// otherwise it is cut, with all records after it.
+// TestFlipEachByte flips a bit in each byte of a journal. It checks that a record is lost only if the byte
+// belongs to it or to its group's header. The record is reported as corrupt if later data proves that it was
+// durable; otherwise it is discarded with all later records.
 func TestFlipEachByte(t *testing.T) {
 	for _, closed := range []bool{true, false} {
 		t.Run(fmt.Sprintf("closed=%v", closed), func(t *testing.T) { flipEachByte(t, closed) })
@@ -132,7 +131,7 @@ func flipEachByte(t *testing.T, closed bool) {
 	}
 }
 
-// nextByte visits each byte of headers, and some of what is only summed up.
+// nextByte visits every header byte, and a sample of the bytes that are only checksummed.
 func nextByte(off int64) int64 {
 	if off%BlockSize < 112 {
 		return off + 1
@@ -140,8 +139,8 @@ func nextByte(off int64) int64 {
 	return min(off+397, (off/BlockSize+1)*BlockSize)
 }
 
-// replaySound checks that everything replayed that is not marked is as written,
-// and that nothing is missing but what is said to be.
+// replaySound checks that every replayed record not marked Rotten is intact, and that only the reported
+// records are missing.
 func replaySound(t *testing.T, j *Journal, rec *Recovery, what string) {
 	t.Helper()
 	seen := map[LSN]bool{}
@@ -172,8 +171,8 @@ func replaySound(t *testing.T, j *Journal, rec *Recovery, what string) {
 	}
 }
 
-// TestTruncateEverywhere truncates the file at each sector. Open reports that, or has every record,
-// or knows which records are rotten. When the loss was accepted, Open does not report it again.
+// TestTruncateEverywhere truncates the file at each sector. It checks that Open reports the truncation,
+// recovers every record, or identifies the lost ones, and that an accepted loss is not reported again.
 func TestTruncateEverywhere(t *testing.T) {
 	m, o, groups := sample(t, true)
 	whose := views(t, m, groups)
@@ -208,7 +207,7 @@ func TestTruncateEverywhere(t *testing.T) {
 		if rec.Last+1 < first {
 			t.Fatalf("size %d: last %d, but %d is whole", size, rec.Last, first-1)
 		}
-		// Where it goes on, it works.
+		// If the journal opens, it must accept new records.
 		r := fill(new(Record), uint64(rec.Last)+1)
 		r.Done = func(_ *Record, err error) {
 			if err != nil {
@@ -320,15 +319,15 @@ func TestTornOrRotten(t *testing.T) {
 	}
 }
 
-// TestCutRecordsStayDiscarded: an intact group beyond a cut stays discarded after every later
-// start, even if nothing is written, and whether or not its LSNs are used again.
+// TestCutRecordsStayDiscarded checks that an intact group after a torn one stays discarded at every later
+// start, even if nothing is written, and whether or not its LSNs are reused.
 func TestCutRecordsStayDiscarded(t *testing.T) {
 	for appends := range 12 {
-		grouped := appends >= 6 // LSNs grow faster than blocks, and meet the dead ones
+		grouped := appends >= 6 // LSNs grow faster than blocks, and reach those of the discarded records
 		m, o, f := forged(t)
 		f.group(1, 2, 0, false)
 		f.group(3, 2, 2, true)  // torn
-		f.group(5, 1, 2, false) // issued with it, and whole
+		f.group(5, 1, 2, false) // issued together with the torn group, and intact
 		f.group(6, 1, 2, false)
 		f.group(7, 1, 2, false)
 		want := []string{"1 of opening 1", "2 of opening 1"}
@@ -357,7 +356,7 @@ func TestCutRecordsStayDiscarded(t *testing.T) {
 	}
 }
 
-// TestCutInsideAGroup: if recovery keeps a part of a group, later starts keep the same part.
+// TestCutInsideAGroup checks that if recovery keeps part of a group, later starts keep the same part.
 func TestCutInsideAGroup(t *testing.T) {
 	m, o, groups := sample(t, false)
 	g := groups[2] // pretend it was the last: destroy the one after it
@@ -389,7 +388,7 @@ func TestCutInsideAGroup(t *testing.T) {
 		if life == 0 {
 			continue
 		}
-		// The LSN that was torn is used again, and is sound now.
+		// The torn record's LSN is reused for an intact record.
 		last++
 		r := fill(new(Record), uint64(last))
 		r.Done = func(*Record, error) {}
@@ -410,7 +409,7 @@ func TestUnreadableEndIsNotCut(t *testing.T) {
 		open  bool
 		lost  []Range
 	}{
-		{0, false, nil}, // the header tells the generation
+		{0, false, nil}, // the header holds the generation
 		{groups[1].block, true, []Range{{groups[1].first, groups[1].end - 1}}},
 		{last.block, false, nil},
 		{last.block + last.header, false, nil},
@@ -449,8 +448,8 @@ func TestNewerVersionIsNotCorruption(t *testing.T) {
 	}
 }
 
-// round makes a journal whose segments have all been used several times, closes
-// it, and returns its disk.
+// round creates and closes a journal whose segments have all been recycled several times, and returns its
+// drive.
 func round(t *testing.T) (*vfs.Memory, Options, *Recovery) {
 	t.Helper()
 	m := vfs.NewMemory(16 << 20)
@@ -480,8 +479,8 @@ func round(t *testing.T) (*vfs.Memory, Options, *Recovery) {
 	return m, o, rec
 }
 
-// TestRecycledSegmentsHoldNothing: recovery does not see what an earlier use of a segment has left
-// in it. If the segment headers are lost, it finds the newest use.
+// TestRecycledSegmentsHoldNothing checks that recovery ignores data from a segment's earlier uses, and finds
+// the newest use even if the segment headers are lost.
 func TestRecycledSegmentsHoldNothing(t *testing.T) {
 	for _, headers := range []bool{true, false} {
 		m, o, want := round(t)
@@ -512,7 +511,7 @@ func TestRecycledSegmentsHoldNothing(t *testing.T) {
 	}
 }
 
-// TestMisdirectedGroup: recovery ignores a group that was written to the wrong place.
+// TestMisdirectedGroup checks that recovery ignores a group that was written to the wrong place.
 func TestMisdirectedGroup(t *testing.T) {
 	_, o, f := forged(t)
 	f.group(1, 2, 0, false)
@@ -533,9 +532,9 @@ func (m misdirected) WriteAt(p []byte, off int64) (int, error) {
 	return m.File.WriteAt(p, off+BlockSize)
 }
 
-// TestBaseProvesDurable: the base of a later opening proves that all records below it were durable, even
-// if only the header of a segment without groups has it. The log then goes on in a new segment, and
-// not over what has rotted.
+// TestBaseProvesDurable checks that the base of a later opening proves all lower records durable, even if it
+// appears only in the header of an empty segment. The log then continues in a new segment and does not
+// overwrite the corrupt records.
 func TestBaseProvesDurable(t *testing.T) {
 	header := func(generation, opening, base uint64) *record.Segment {
 		return &record.Segment{Generation: generation, Opening: opening, Base: base, Trim: 1}

@@ -8,8 +8,8 @@ import (
 	"petal/journal/vfs"
 )
 
-// TestTruncatedFileWithLargeGroup: every file of the journal was truncated inside a group, which is
-// larger than any of the files is now. Recovery must report that and not panic.
+// TestTruncatedFileWithLargeGroup checks that recovery reports the damage and does not panic when every file
+// is truncated to less than the size of a group in it.
 func TestTruncatedFileWithLargeGroup(t *testing.T) {
 	m := vfs.NewMemory(64 << 20)
 	o := Options{FS: m, Dir: "journal", UUID: testUUID, Segment: 4 << 20, Capacity: 16 << 20, Manual: true, Create: true}

@@ -10,7 +10,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// servers returns n servers, numbered from 1. Server i+1 stands in sites[i % len(sites)].
+// nodes returns n nodes, numbered from 1. Node i+1 is in sites[i % len(sites)].
 func nodes(n int, sites ...string) []Place {
 	places := make([]Place, n)
 	for i := range places {
@@ -118,8 +118,7 @@ func drawGMap(t *rapid.T) *GMap {
 	return g
 }
 
-// TestLoadIsEven checks that no server has more than one bucket more than another, or more than
-// one link where links are uniform.
+// TestLoadIsEven checks that the nodes' loads differ by at most one bucket, or by one link in a uniform gmap.
 func TestLoadIsEven(t *testing.T) {
 	for n := 1; n <= MaxRing; n++ {
 		g, err := New(1, Stripe, nodes(n))
@@ -150,8 +149,8 @@ func TestLoadIsEven(t *testing.T) {
 	}
 }
 
-// TestUniformLinks checks that each megabyte of a disk lies on one link, and that the links take
-// turns.
+// TestUniformLinks checks that each megabyte of a disk maps to one link, and that the links are used in
+// rotation.
 func TestUniformLinks(t *testing.T) {
 	for _, links := range []int{128, 256} {
 		g, err := NewUniform(7, Mirror, nodes(5), links)
@@ -188,7 +187,7 @@ func TestRestore(t *testing.T) {
 	})
 }
 
-func TestWhatNoGMapIs(t *testing.T) {
+func TestInvalidGMaps(t *testing.T) {
 	table := make([]uint16, Buckets)
 	beyond := slices.Clone(table)
 	beyond[Buckets-1] = 2
@@ -199,7 +198,8 @@ func TestWhatNoGMapIs(t *testing.T) {
 		want error
 		text string
 	}{
-		{"mirror on one", func() (*GMap, error) { return New(1, Mirror, nodes(1)) }, ErrTooFewServers, "mirror keeps 2 copies, each on a different node; nodes with drives: 1"},
+		{"mirror on one", func() (*GMap, error) { return New(1, Mirror, nodes(1)) }, ErrTooFewServers,
+			"mirror keeps 2 copies, each on a different node; nodes with drives: 1"},
 		{"mirror3 on two", func() (*GMap, error) { return New(1, Mirror3, nodes(2)) }, ErrTooFewServers, "mirror3 keeps 3"},
 		{"stripe on none", func() (*GMap, error) { return New(1, Stripe, nil) }, ErrTooFewServers, "stripe"},
 		{"a large ring", func() (*GMap, error) { return New(1, Stripe, nodes(MaxRing+1)) }, ErrTooManyServers, "at most 64"},

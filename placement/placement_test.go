@@ -29,8 +29,8 @@ func TestSpan(t *testing.T) {
 	}
 }
 
-// TestBucketOf checks that buckets are the ones on existing disks: the low bits of 514e28b7,
-// 30f4c306 and 81f16f39, which MurmurHash3's finalizer makes of the families.
+// TestBucketOf checks that buckets match those on existing drives: the low bits of 514e28b7, 30f4c306 and
+// 81f16f39, which are MurmurHash3's finalizer applied to the families.
 func TestBucketOf(t *testing.T) {
 	for _, c := range []struct {
 		family Family
@@ -46,8 +46,8 @@ func TestBucketOf(t *testing.T) {
 	}
 }
 
-// TestBucketsAreAStride: 4096 chunks in a row lie in 4096 different buckets,
-// and the first chunks of small disks are spread over all of them.
+// TestBucketsAreAStride checks that 4096 consecutive chunks fall in 4096 different buckets, and that the
+// first chunks of small disks are spread over all buckets.
 func TestBucketsAreAStride(t *testing.T) {
 	var seen [Buckets]int
 	for c := range Chunk(Buckets) {

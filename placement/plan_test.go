@@ -9,7 +9,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// equalRooms returns the rooms of n servers with one brick each.
+// equalRooms returns the rooms of n nodes with one brick each.
 func equalRooms(n int) (rooms []Room) {
 	for i := range n {
 		rooms = append(rooms, Room{Brick: Brick{Server: NodeID(i + 1)}, Weight: 1 << 40})
@@ -70,14 +70,14 @@ func spreadOf(links []Holding) (copies, heads map[Brick]int) {
 	return copies, heads
 }
 
-// TestServersComeAndGo checks that a plan makes only the copies that evenness needs.
-func TestServersComeAndGo(t *testing.T) {
+// TestNodesComeAndGo checks that a plan makes only the copies that evenness needs.
+func TestNodesComeAndGo(t *testing.T) {
 	for _, scheme := range []Scheme{Stripe, Mirror, Mirror3} {
 		links, before := newLinks(t, 1, scheme, 3, 128), 3
 		total := 128 * scheme.Copies()
 		for _, n := range []int{3, 4, 5, 4, 3} {
 			then, copies, heads := carryOut(links, Plan(equalRooms(n), links))
-			// The share that a new server gets, or that a lost one had.
+			// The share that a new node gets, or that a lost node had.
 			if most := (total + max(n, before) - 1) / max(n, before); n == before && copies+heads > 0 || copies > most {
 				t.Errorf("%v, %d -> %d servers: %d copies of %d are made, %d heads changed", scheme, before, n, copies, total, heads)
 			}
@@ -115,9 +115,9 @@ func TestSmallDifferencesStay(t *testing.T) {
 	}
 }
 
-// TestNewServerSharesWithAll checks that a new server shares links first with its neighbours on
-// the ring, and evenly with all others. So they share the work when it is lost.
-func TestNewServerSharesWithAll(t *testing.T) {
+// TestNewNodeSharesWithAll checks that a new node shares links first with its neighbours on the ring, and
+// evenly with all other nodes, so that they share the work if it is lost.
+func TestNewNodeSharesWithAll(t *testing.T) {
 	links := newLinks(t, 1, Mirror, 6, 256)
 	then, _, _ := carryOut(links, Plan(equalRooms(7), links))
 	with := make([]int, 7)
@@ -150,7 +150,8 @@ func drawWorld(t *rapid.T) (w world) {
 			brick := Brick{NodeID(s + 1), uint32(b)}
 			bricks = append(bricks, brick)
 			if rapid.IntRange(0, 5).Draw(t, "gone") > 0 {
-				w.rooms = append(w.rooms, Room{brick, site, rapid.SampledFrom([]uint64{0, 1, 1, 1, 2, 5}).Draw(t, "weight"), rapid.IntRange(0, 7).Draw(t, "full") == 7})
+				w.rooms = append(w.rooms, Room{brick, site, rapid.SampledFrom([]uint64{0, 1, 1, 1, 2, 5}).Draw(t, "weight"),
+					rapid.IntRange(0, 7).Draw(t, "full") == 7})
 			}
 		}
 	}
@@ -316,7 +317,7 @@ func (p *planner) search(bounds bounds) (least cost, ok bool) {
 	return least, ok
 }
 
-// subsets calls f for all ways to choose n rooms on different servers.
+// subsets calls f for every way to choose n rooms on different nodes.
 func (p *planner) subsets(n int, chosen []int32, from int, f func([]int32)) {
 	if n == 0 {
 		f(chosen)
@@ -329,8 +330,8 @@ func (p *planner) subsets(n int, chosen []int32, from int, f func([]int32)) {
 	}
 }
 
-// TestSharesFollowWeights checks that each server gets the share of its weight, but never two
-// copies of one link.
+// TestSharesFollowWeights checks that each node gets a share proportional to its weight, but never two copies
+// of one link.
 func TestSharesFollowWeights(t *testing.T) {
 	for _, c := range []struct {
 		copies  int
@@ -371,9 +372,9 @@ func TestSharesFollowWeights(t *testing.T) {
 	}
 }
 
-// TestPlanIsKept checks that a new plan asks for no more copies than the first one has left,
-// whatever part of the first was carried out and in which order, and that planning comes to an
-// end. Only if a room is full do the others' shares grow by what leaves it.
+// TestPlanIsKept checks that a new plan asks for no more copies than remain from the first, whichever of its
+// steps were carried out, and that planning terminates. The exception is a full room: the copies that leave
+// it increase the other rooms' shares.
 func TestPlanIsKept(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := drawWorld(t)
@@ -430,8 +431,7 @@ func (w *world) steps(plan [][]Brick) (steps []func() int) {
 	return steps
 }
 
-// BenchmarkPlan plans for clusters that get one more server. The time grows roughly in proportion
-// to the number of links.
+// BenchmarkPlan plans for clusters that gain a node. The time is roughly proportional to the number of links.
 func BenchmarkPlan(b *testing.B) {
 	for _, n := range []int{25, 50, 100, 200} {
 		var links []Holding

@@ -63,9 +63,9 @@ func moveShards(links []Sharding, plan [][]Brick) (moved int) {
 	return moved
 }
 
-// TestShardsFollowServers checks that only the shares of servers that come or go move, and that
-// each server has its share of all places, and about its share of those that are read.
-func TestShardsFollowServers(t *testing.T) {
+// TestShardsFollowNodes checks that only the shares of added or removed nodes move, and that each node has
+// its share of all places and roughly its share of the data places.
+func TestShardsFollowNodes(t *testing.T) {
 	for _, scheme := range Schemes()[3:] {
 		before := scheme.Width()
 		links, total := newShardings(scheme, before, 128), 128*before
@@ -108,7 +108,8 @@ func TestShardsSurviveASite(t *testing.T) {
 	}
 }
 
-// TestLostPlaceComesFirst has one server left for a drained place and a lost one.
+// TestLostPlaceComesFirst checks that a lost place has priority over a drained one when only one node is
+// available.
 func TestLostPlaceComesFirst(t *testing.T) {
 	link := Sharding{Data: 2, Places: []ShardHolder{{At: Brick{8, 0}}, {At: Brick{1, 0}}, {At: Brick{9, 0}, Lost: true}}}
 	if got := PlanShards(equalRooms(2), []Sharding{link}, false)[0]; !slices.Equal(got, []Brick{{8, 0}, {1, 0}, {2, 0}}) {
@@ -116,8 +117,9 @@ func TestLostPlaceComesFirst(t *testing.T) {
 	}
 }
 
-// TestShardPlanIsKept takes the steps of plans in any order. No plan has a server twice in a link or
-// in another place than its own, no move is begun in vain, and all end where there is room.
+// TestShardPlanIsKept carries out the steps of plans in random order. It checks that no plan uses a node
+// twice in a link or changes a node's place, that no move is wasted, and that all shards end up where there
+// is space.
 func TestShardPlanIsKept(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		scheme := rapid.SampledFrom(Schemes()[3:7]).Draw(t, "scheme")
@@ -161,7 +163,7 @@ func TestShardPlanIsKept(t *testing.T) {
 	})
 }
 
-// BenchmarkPlanShards plans the widest scheme for clusters that get one more server.
+// BenchmarkPlanShards plans the widest scheme for clusters that gain a node.
 func BenchmarkPlanShards(b *testing.B) {
 	for _, n := range []int{10, 50, 200} {
 		links := newShardings(Parity(8, 2), n, 256)

@@ -28,7 +28,7 @@ func equalNeighbours(sites []string) (n int) {
 }
 
 // TestSitesAlternate checks that two copies are never in one site if no site has more than half
-// of the servers.
+// of the nodes.
 func TestSitesAlternate(t *testing.T) {
 	for a := range 9 {
 		for b := range 9 {
@@ -67,7 +67,7 @@ func at(i, a, b int) int {
 	return 2
 }
 
-// TestRingIsBest compares the ring with all possible rings, for a few servers.
+// TestRingIsBest compares the ring with all possible rings, for a few nodes.
 func TestRingIsBest(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		scheme := rapid.SampledFrom([]Scheme{Mirror, Mirror3}).Draw(t, "scheme")
@@ -100,8 +100,8 @@ func permute(s []string, from int, f func()) {
 	}
 }
 
-// TestThreeSitesHoldThreeCopies checks that with equally many servers in each of three sites, the
-// loss of a site takes only one copy of each bucket.
+// TestThreeSitesHoldThreeCopies checks that with three sites of equal size, losing a site loses only one copy
+// of each bucket.
 func TestThreeSitesHoldThreeCopies(t *testing.T) {
 	for n := 3; n <= 24; n += 3 {
 		places := nodes(n, "x", "y", "z")

@@ -6,12 +6,12 @@ import (
 	"time"
 )
 
-// TestAgeIsNeverTooLow: two clocks that go apart as fast as allowed, messages and
-// pings that take any time; and in quiet times the estimate is close.
+// TestAgeIsNeverTooLow checks that the age is an upper bound with maximum clock drift and arbitrary delays,
+// and that it is close when delays are small.
 func TestAgeIsNeverTooLow(t *testing.T) {
 	for seed := range uint64(200) {
 		rnd := rand.New(rand.NewPCG(seed, 1))
-		// The peer's clock runs by rate against ours and shows off at our 0.
+		// The peer's clock runs at rate times ours, and reads off at our time 0.
 		rate := 1 + (rnd.Float64()-0.5)*2*0.0199
 		off := time.Duration(rnd.Int64N(int64(100 * time.Hour)))
 		theirs := func(ours time.Duration) time.Duration {
@@ -43,13 +43,13 @@ func TestAgeIsNeverTooLow(t *testing.T) {
 	}
 }
 
-// TestAgeOfAQueue: when every message is late, each is known to be late, for as
-// long as it lasts. (The smallest delay seen would forget.)
+// TestAgeOfAQueue checks that messages are recognized as late for as long as all of them are delayed. An
+// estimate based on the smallest observed delay would fail this.
 func TestAgeOfAQueue(t *testing.T) {
 	var o offsets
 	now := time.Duration(0)
 	o.sample(now, now, now+time.Millisecond)
-	for range 1000 { // 250 s in which everything takes 3 s from there to here
+	for range 1000 { // 250 s during which every message from the peer takes 3 s
 		now += 250 * time.Millisecond
 		o.sample(now, now, now+3*time.Second)
 		if got := o.age(now, now+3*time.Second); got < 3*time.Second || got > 3100*time.Millisecond {

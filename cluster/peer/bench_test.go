@@ -43,9 +43,8 @@ func cpu() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// BenchmarkWrite is a Write and its Reply between two servers in this process,
-// over loopback: cpu-ns/op is the processor time of both ends together, kernel
-// included, with the checksum verified.
+// BenchmarkWrite measures a Write and its Reply between two nodes in this process, over loopback. cpu-ns/op
+// is the processor time of both ends, including the kernel and checksum verification.
 func BenchmarkWrite(b *testing.B) {
 	for _, plain := range []bool{true, false} {
 		for _, size := range []int{4 << 10, 64 << 10} {

@@ -32,7 +32,8 @@ func TestGreeting(t *testing.T) {
 	for name, change := range map[string]func(g *greeting){
 		"from nobody": func(g *greeting) { g.From = 0 }, "to nobody": func(g *greeting) { g.To = 0 },
 		"class": func(g *greeting) { g.Class = wire.Classes }, "versions": func(g *greeting) { g.Least = 3 },
-		"control characters": func(g *greeting) { g.Release = "\x1b[2J" }, "not UTF-8": func(g *greeting) { g.Release = "\xff" }, "address": func(g *greeting) { g.Addr = "\n" },
+		"control characters": func(g *greeting) { g.Release = "\x1b[2J" }, "not UTF-8": func(g *greeting) { g.Release = "\xff" },
+		"address": func(g *greeting) { g.Addr = "\n" },
 	} {
 		g := someGreeting()
 		change(&g)
@@ -59,8 +60,8 @@ func TestGreeting(t *testing.T) {
 	}
 }
 
-// FuzzHello: whatever comes instead of a Hello, at most so many bytes of it are
-// read, and what is taken is what append makes.
+// FuzzHello checks that only a bounded amount of any input is read, and that an accepted greeting is exactly
+// what append produces.
 func FuzzHello(f *testing.F) {
 	g := someGreeting()
 	hello, _ := (&wire.Message{Kind: wire.Hello, Body: g.append(nil)}).AppendFrame(nil)

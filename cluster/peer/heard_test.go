@@ -7,8 +7,8 @@ import (
 	"petal/placement"
 )
 
-// TestHeard: an idle peer is heard at every moment. One behind a cut is missed within 1.2 s,
-// whenever between two pings the cut comes, and one whose connections close is missed at once.
+// TestHeard checks that an idle peer is always heard, that a partitioned peer is missed within 1.2 s whenever
+// the partition starts, and that a peer whose connections close is missed immediately.
 func TestHeard(t *testing.T) {
 	bubbleOfTwo(t, true, func(_ *fleet, n *pipes, start func(placement.NodeID, uint64) (*Peers, *recorder)) {
 		one, r1 := start(1, 10)

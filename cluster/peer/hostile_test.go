@@ -20,7 +20,7 @@ import (
 // sent before.
 func hungUp(t *testing.T, c net.Conn) (sent []byte) {
 	t.Helper()
-	c.SetReadDeadline(time.Now().Add(patience))
+	c.SetReadDeadline(time.Now().Add(timeout))
 	sent, err := io.ReadAll(io.LimitReader(c, 1<<20))
 	if e, ok := err.(net.Error); ok && e.Timeout() {
 		t.Error("still connected")
@@ -37,7 +37,7 @@ func dialRaw(t *testing.T, p *Peers) net.Conn {
 	return c
 }
 
-// stillWell fails unless the two servers still talk, by the connections they had.
+// stillWell checks that the two nodes still communicate over their original connections.
 func stillWell(t *testing.T, one *Peers, r1, r2 *recorder) {
 	t.Helper()
 	if !one.Send(2, &wire.Message{Kind: wire.Cancel}) {
@@ -51,8 +51,8 @@ func stillWell(t *testing.T, one *Peers, r1, r2 *recorder) {
 	}
 }
 
-// TestStrangersGetNothing: whatever comes from one who has no certificate, he is
-// cut off, learns nothing but TLS's alert, and disturbs nobody.
+// TestStrangersGetNothing checks that a client without a certificate is disconnected, receives nothing but a
+// TLS alert, and does not disturb other connections.
 func TestStrangersGetNothing(t *testing.T) {
 	f := newFleet(t, false)
 	one, _, r1, r2 := f.pair()
@@ -65,7 +65,7 @@ func TestStrangersGetNothing(t *testing.T) {
 		garbage[i] = byte(rnd.Uint32())
 	}
 	garbage[0] = 0x80
-	record := func(length int, b ...byte) []byte { // of TLS, that says it is longer than it is
+	record := func(length int, b ...byte) []byte { // a TLS record that overstates its length
 		return append([]byte{tlsRecord, 3, 1, byte(length >> 8), byte(length)}, b...)
 	}
 	for name, b := range map[string][]byte{
@@ -86,11 +86,11 @@ func TestStrangersGetNothing(t *testing.T) {
 	stillWell(t, one, r1, r2)
 }
 
-// impostor dials server 1 with what it takes for a certificate, and says g.
+// impostor dials node 1 with the given TLS configuration and sends g.
 func impostor(t *testing.T, one *Peers, config *tls.Config, g greeting) (greeting, error) {
 	t.Helper()
 	raw := dialRaw(t, one)
-	raw.SetDeadline(time.Now().Add(patience))
+	raw.SetDeadline(time.Now().Add(timeout))
 	c := tls.Client(raw, config)
 	if err := c.Handshake(); err != nil {
 		return greeting{}, err
@@ -102,8 +102,8 @@ func impostor(t *testing.T, one *Peers, config *tls.Config, g greeting) (greetin
 	return readHandshake(c, &m, wire.Welcome)
 }
 
-// TestImpostors: a certificate that is not this cluster's gets no answer at all;
-// one that is gets a reason, and no more than it certifies.
+// TestImpostors checks that a certificate from outside the cluster gets no answer, and that a valid
+// certificate used for another identity gets a refusal with a reason.
 func TestImpostors(t *testing.T) {
 	f := newFleet(t, false)
 	one, _, r1, r2 := f.pair()
@@ -127,7 +127,8 @@ func TestImpostors(t *testing.T) {
 	}
 	same := func(*greeting) {}
 	for name, config := range map[string]*tls.Config{
-		"other authority": issue(other, 2, 0), "certificate is over": issue(f.authority, 2, 2*365*24*time.Hour), "no certificate": {InsecureSkipVerify: true, NextProtos: []string{protocolPeer}},
+		"other authority": issue(other, 2, 0), "certificate is over": issue(f.authority, 2, 2*365*24*time.Hour),
+		"no certificate": {InsecureSkipVerify: true, NextProtos: []string{protocolPeer}},
 	} {
 		if g, err := impostor(t, one, config, hello(same)); err == nil {
 			t.Errorf("%s: answered %+v", name, g)
@@ -158,8 +159,7 @@ func TestImpostors(t *testing.T) {
 	stillWell(t, one, r1, r2)
 }
 
-// TestStrangersMaySayLittle: only so many bytes are read of one who has not shown
-// who it is, whatever they are.
+// TestStrangersMaySayLittle checks the limit on bytes read from an unauthenticated client.
 func TestStrangersMaySayLittle(t *testing.T) {
 	a, b := net.Pipe()
 	defer a.Close()
@@ -181,9 +181,8 @@ func TestStrangersMaySayLittle(t *testing.T) {
 	}
 }
 
-// TestManyStrangers: so many connections that say nothing as one address may
-// have, and more: those are closed at once, and the others when their time is
-// over; who comes from elsewhere is let in meanwhile.
+// TestManyStrangers checks that idle connections beyond the per-address limit are closed immediately and the
+// others at the timeout, while other addresses can still connect.
 func TestManyStrangers(t *testing.T) {
 	f := newFleet(t, false)
 	one := f.start(f.options(1, 10, newRecorder(t)))
@@ -217,8 +216,7 @@ func TestManyStrangers(t *testing.T) {
 	}
 }
 
-// traitor is a connection of a real member that says what it likes, once all its
-// classes are up.
+// traitor connects all classes as a real member, so that the test can send arbitrary bytes.
 func traitor(t *testing.T, f *fleet, one *Peers, number uint64) map[wire.Class]net.Conn {
 	id, err := f.authority.Issue(pki.Name{Cluster: clusterID, Node: 2}, time.Now())
 	if err != nil {
@@ -244,8 +242,8 @@ func traitor(t *testing.T, f *fleet, one *Peers, number uint64) map[wire.Class]n
 	return conns
 }
 
-// TestTraitor: a member that sends what no member sends is cut off, and costs
-// nobody memory or more than its own connections.
+// TestTraitor checks that a member that violates the protocol is disconnected, without leaking memory or
+// affecting other connections.
 func TestTraitor(t *testing.T) {
 	f := newFleet(t, false)
 	r := newRecorder(t)
@@ -301,7 +299,7 @@ func TestTraitor(t *testing.T) {
 	}
 }
 
-// TestTraitorBeyondCredit: what is sent beyond the window ends the connection.
+// TestTraitorBeyondCredit checks that sending beyond the window closes the connection.
 func TestTraitorBeyondCredit(t *testing.T) {
 	f := newFleet(t, false)
 	r := newRecorder(t)

@@ -10,7 +10,7 @@ import (
 	"petal/placement"
 )
 
-// telling is options with which a server says who was refused.
+// telling returns options with which a node reports refused connections.
 func (f *fleet) telling(id placement.NodeID, incarnation uint64, h Handler, refused chan<- string) Options {
 	opt := f.options(id, incarnation, h)
 	opt.Advertise = opt.Listeners[0].Addr().String()
@@ -32,7 +32,7 @@ func heard(t testing.TB, refused <-chan string, words ...string) {
 				t.Errorf("told %q, which does not say %q", text, w)
 			}
 		}
-	case <-time.After(patience):
+	case <-time.After(timeout):
 		t.Fatalf("nothing was told with %q", words)
 	}
 }
@@ -40,9 +40,8 @@ func heard(t testing.TB, refused <-chan string, words ...string) {
 // nowhere is an address in a bubble at which nobody listens.
 const nowhere = "10.0.0.99:1"
 
-// TestNobodyDials: the server with the lowest number dials nobody, and is told all
-// the same that it has been taken out of the cluster, or that it is not the process
-// that runs as this server now.
+// TestNobodyDials checks that the node with the lowest ID, which dials nobody, still learns that it was
+// removed or that a newer process has replaced it.
 func TestNobodyDials(t *testing.T) {
 	both(t, func(t *testing.T, plain bool) { bubble(t, plain, nobodyDials) })
 }
@@ -60,7 +59,7 @@ func nobodyDials(f *fleet) {
 	if one.Status()[1].DeniesMembership {
 		t.Error("one that is not there has said something")
 	}
-	// A later process of the same server has been here.
+	// A newer process of the same node has connected.
 	two.SetPeers([]Peer{{Node: 1, Addrs: []string{nowhere}}})
 	data := (*two.table.Load())[1].bundle[bundleData]
 	data.mu.Lock()
@@ -70,8 +69,8 @@ func nobodyDials(f *fleet) {
 	heard(t, refused, "runs as node 1 at 10.0.0.1", "stop one of the two")
 }
 
-// TestTwinOfTheLowest: a second process of a server that dials nobody, begun while
-// the first one is connected, is told so, and disturbs it as little as a stranger.
+// TestTwinOfTheLowest checks that a duplicate process of the node with the lowest ID is refused with that
+// reason, and does not disturb the connected process.
 func TestTwinOfTheLowest(t *testing.T) { bubble(t, false, twinOfTheLowest) }
 
 func twinOfTheLowest(f *fleet) {
@@ -83,7 +82,7 @@ func twinOfTheLowest(f *fleet) {
 	two.SetPeers(f.members)
 	r1.want("up")
 	r2.want("up")
-	for range 3 { // as if they had waited in the socket of a server that stood still
+	for range 3 { // as if they had been queued in the socket of a stalled node
 		(*one.table.Load())[2].bundle[bundleRaft].inquire(two.Addrs()[0].String())
 	}
 	if synctest.Wait(); len(refused) > 0 {
@@ -100,8 +99,7 @@ func twinOfTheLowest(f *fleet) {
 	}
 }
 
-// TestMoved: a server that has another address than the others know dials those
-// that should dial it, and so tells them.
+// TestMoved checks that a node whose address has changed announces it to the nodes that should dial it.
 func TestMoved(t *testing.T) {
 	both(t, func(t *testing.T, plain bool) { bubble(t, plain, moved) })
 }
@@ -119,8 +117,8 @@ func moved(f *fleet) {
 	r2.want("up")
 }
 
-// TestGone: one with a higher number that was taken out is told so, also by those
-// who have been started since; one that is merely unknown may talk raft.
+// TestGone checks that a removed node with a higher ID learns of its removal, even from nodes that have
+// restarted since, and that a node that is merely unknown may use raft.
 func TestGone(t *testing.T) { bubble(t, false, gone) }
 
 func gone(f *fleet) {

@@ -37,10 +37,11 @@ func (g *gate) Join(_ context.Context, secret [16]byte, request *JoinRequest) (*
 	if err != nil {
 		return nil, err
 	}
-	return &JoinAnswer{Node: 5, Cert: cert, Authority: g.authority.CertPEM(), SealKey: []byte("seal"), Members: []Peer{{Node: 1, Addrs: []string{"a:1"}, Name: "n1"}}, Extra: []byte("x")}, nil
+	return &JoinAnswer{Node: 5, Cert: cert, Authority: g.authority.CertPEM(), SealKey: []byte("seal"),
+		Members: []Peer{{Node: 1, Addrs: []string{"a:1"}, Name: "n1"}}, Extra: []byte("x")}, nil
 }
 
-// gated starts server 1 with a gate, and returns a token that it knows.
+// gated starts node 1 with a gate, and returns a valid token.
 func gated(f *fleet) (*gate, Token) {
 	g := &gate{secret: NewSecret(), authority: f.authority}
 	opt := f.options(1, 10, newRecorder(f.t))
@@ -58,11 +59,12 @@ func someRequest(t *testing.T) (pki.Key, *JoinRequest) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return key, &JoinRequest{CSR: csr, Name: "n5", Site: "s", Kind: "data", Addrs: []string{"b:2"}, Portals: []string{"c:3"}, Release: "1.0", Extra: bytes.Repeat([]byte("y"), 6<<10)}
+	return key, &JoinRequest{CSR: csr, Name: "n5", Site: "s", Kind: "data", Addrs: []string{"b:2"}, Portals: []string{"c:3"},
+		Release: "1.0", Extra: bytes.Repeat([]byte("y"), 6<<10)}
 }
 
-// TestJoin: a newcomer with a token gets a certificate, and with it talks to
-// those he joined. So it goes in a cluster that does without encryption, too.
+// TestJoin checks that a new node with a token gets a certificate and can connect to the members with it,
+// also in a cluster without encryption.
 func TestJoin(t *testing.T) {
 	both(t, func(t *testing.T, plain bool) {
 		f := newFleet(t, plain)
@@ -75,7 +77,8 @@ func TestJoin(t *testing.T) {
 		if !reflect.DeepEqual(g.request, request) {
 			t.Errorf("asked %+v", g.request)
 		}
-		if answer.Node != 5 || string(answer.SealKey) != "seal" || string(answer.Extra) != "x" || len(answer.Members) != 1 || answer.Members[0].Addrs[0] != "a:1" {
+		if answer.Node != 5 || string(answer.SealKey) != "seal" || string(answer.Extra) != "x" || len(answer.Members) != 1 ||
+			answer.Members[0].Addrs[0] != "a:1" {
 			t.Errorf("answer %+v", answer)
 		}
 		id, err := pki.NewIdentity(key, answer.Cert, answer.Authority)
@@ -90,7 +93,7 @@ func TestJoin(t *testing.T) {
 	})
 }
 
-// TestJoinErrors reach the newcomer as what they are, each told apart.
+// TestJoinErrors checks that the new node can distinguish each error.
 func TestJoinErrors(t *testing.T) {
 	f := newFleet(t, false)
 	g, token := gated(f)
@@ -150,7 +153,7 @@ func TestJoinErrors(t *testing.T) {
 	}
 }
 
-// TestJoinTriesEachAddress, and says of each what was wrong.
+// TestJoinTriesEachAddress checks that Join tries each address and reports the error from each.
 func TestJoinTriesEachAddress(t *testing.T) {
 	f := newFleet(t, false)
 	_, token := gated(f)
@@ -174,7 +177,7 @@ func TestJoinTriesEachAddress(t *testing.T) {
 	}
 }
 
-// TestJoinEndsWithItsContext also when nobody answers.
+// TestJoinEndsWithItsContext checks that cancelling Join works even if nobody answers.
 func TestJoinEndsWithItsContext(t *testing.T) {
 	f := newFleet(t, false)
 	_, token := gated(f)
@@ -187,7 +190,7 @@ func TestJoinEndsWithItsContext(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	go func() {
 		if c, err := l.Accept(); err == nil {
-			c.Read(make([]byte, 1)) // it has begun
+			c.Read(make([]byte, 1)) // the handshake has started
 			cancel()
 		}
 	}()
@@ -197,7 +200,7 @@ func TestJoinEndsWithItsContext(t *testing.T) {
 	}
 }
 
-// TestJoinGarbage: what a stranger may send on the join protocol.
+// TestJoinGarbage checks the handling of malformed join requests.
 func TestJoinGarbage(t *testing.T) {
 	f := newFleet(t, false)
 	g, token := gated(f)

@@ -7,8 +7,8 @@ import (
 	"petal/cluster/wire"
 )
 
-// TestKeysWearOut: connections that have carried as much as a key may encrypt are
-// replaced, and what is sent goes on; without TLS there are no keys.
+// TestKeysWearOut checks that TLS connections are replaced when they reach the key's data limit and that
+// traffic continues. Plain connections are not replaced.
 func TestKeysWearOut(t *testing.T) {
 	const limit = 1 << 20
 	both(t, func(t *testing.T, plain bool) {
@@ -16,7 +16,7 @@ func TestKeysWearOut(t *testing.T) {
 		r1, r2 := newRecorder(t), newRecorder(t)
 		a, b := f.options(1, 10, r1), f.options(2, 20, r2)
 		a.keyBytes, b.keyBytes = limit, limit
-		a.Times.Renewal, b.Times.Renewal = 10*time.Millisecond, 10*time.Millisecond // looked at so often
+		a.Times.Renewal, b.Times.Renewal = 10*time.Millisecond, 10*time.Millisecond // the interval at which the limit is checked
 		one, two := f.start(a), f.start(b)
 		one.SetPeers(f.members)
 		two.SetPeers(f.members)

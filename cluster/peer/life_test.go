@@ -8,8 +8,8 @@ import (
 	"petal/placement"
 )
 
-// TestAgeOfAMessage: R13. A message that the network has held back says so, to
-// the handler; one that it has not is young.
+// TestAgeOfAMessage checks that the handler sees a high Age for a message that the network delayed, and a low
+// one otherwise (R13).
 func TestAgeOfAMessage(t *testing.T) {
 	bubbleOfTwo(t, false, func(_ *fleet, n *pipes, start func(placement.NodeID, uint64) (*Peers, *recorder)) {
 		one, r1 := start(1, 10)
@@ -31,8 +31,7 @@ func TestAgeOfAMessage(t *testing.T) {
 	})
 }
 
-// TestOneLifeAnswersAll: R1. The connections of a session are to one process: not
-// the first to one, and the next to the one that has followed it.
+// TestOneLifeAnswersAll checks that all connections of a session go to the same incarnation of the peer (R1).
 func TestOneLifeAnswersAll(t *testing.T) {
 	b := newBundle(&peer{}, bundleData)
 	b.state, b.session = forming, session{number: 5}
@@ -50,7 +49,7 @@ func TestOneLifeAnswersAll(t *testing.T) {
 			t.Errorf("session %d answered by incarnation %d: %v", c.number, c.incarnation, err)
 		}
 	}
-	b.session = session{number: 6} // the next session: the peer may live on, but not again
+	b.session = session{number: 6} // the next session accepts the same incarnation, but not an older one
 	if b.setIncarnation(6, 9) == nil || b.setIncarnation(6, 11) != nil {
 		t.Error("an earlier life counts, or a later one does not")
 	}

@@ -10,11 +10,11 @@ import (
 	"petal/placement"
 )
 
-// TestMain: whatever a test did, no goroutine is left when all is closed.
+// TestMain checks that no test leaks a goroutine.
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// TestMesh: four servers, each connected with each; when one goes, the others
-// hear of it, and only of it.
+// TestMesh checks that four nodes connect to each other, and that when one stops, the others get Down for
+// that node only.
 func TestMesh(t *testing.T) {
 	f := newFleet(t, false)
 	const n = 4
@@ -40,7 +40,7 @@ func TestMesh(t *testing.T) {
 	peers[1].Close()
 	for i, r := range told {
 		if i == 1 {
-			for range n - 1 { // it hears that all are gone
+			for range n - 1 { // it gets Down for all the others
 				r.want("down")
 			}
 		} else if e := r.want("down"); e.from != 2 {
@@ -60,8 +60,7 @@ func TestMesh(t *testing.T) {
 	}
 }
 
-// TestSecondAddress: a server that is not at its first address is found at
-// another.
+// TestSecondAddress checks that a node that is unreachable at its first address is found at another.
 func TestSecondAddress(t *testing.T) {
 	f := newFleet(t, false)
 	r := newRecorder(t)
@@ -77,8 +76,8 @@ func TestSecondAddress(t *testing.T) {
 	r.want("up")
 }
 
-// TestPlainAndNot: a server that insists on encryption does not talk to one that
-// does without; one that does without talks to both.
+// TestPlainAndNot checks that a node that requires encryption refuses a plain peer, while a plain node
+// accepts both kinds.
 func TestPlainAndNot(t *testing.T) {
 	for _, plain := range []bool{false, true} {
 		f := newFleet(t, false)
@@ -100,8 +99,7 @@ func TestPlainAndNot(t *testing.T) {
 	}
 }
 
-// TestOptionsAreChecked: encryption is left out by saying so, not by leaving out
-// the certificate.
+// TestOptionsAreChecked checks that omitting the certificate does not disable encryption; only Plain does.
 func TestOptionsAreChecked(t *testing.T) {
 	f := newFleet(t, false)
 	for name, change := range map[string]func(o *Options){

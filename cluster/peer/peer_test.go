@@ -17,7 +17,7 @@ import (
 
 var clusterID = [16]byte{1, 2, 3}
 
-// event is what a handler was told.
+// event is one call to a handler.
 type event struct {
 	what        string // "up", "down", or the name of a message's kind
 	from        placement.NodeID
@@ -27,7 +27,7 @@ type event struct {
 	age         time.Duration
 }
 
-// recorder is a handler that keeps what it is told.
+// recorder is a handler that records its calls.
 type recorder struct {
 	t      testing.TB
 	mu     sync.Mutex
@@ -48,14 +48,14 @@ func (r *recorder) add(e event) {
 	}
 }
 
-// more is how many events nobody has wanted.
+// more returns the number of events not yet consumed by want.
 func (r *recorder) more() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return len(r.events)
 }
 
-// handle has f called for each message from now on.
+// handle sets f to be called for each later message.
 func (r *recorder) handle(f func(from placement.NodeID, m *wire.Message)) {
 	r.mu.Lock()
 	r.on = f
@@ -82,13 +82,13 @@ func (r *recorder) Up(peer placement.NodeID, incarnation uint64) {
 
 func (r *recorder) Down(peer placement.NodeID) { r.add(event{what: "down", from: peer}) }
 
-// patience is for what has to come about on real sockets.
-const patience = 2 * time.Minute
+// timeout limits waits on real sockets.
+const timeout = 2 * time.Minute
 
 // want waits for the next event that is of kind what, and returns it.
 func (r *recorder) want(what string) event {
 	r.t.Helper()
-	deadline := time.After(patience)
+	deadline := time.After(timeout)
 	for {
 		r.mu.Lock()
 		for i, e := range r.events {
@@ -107,7 +107,7 @@ func (r *recorder) want(what string) event {
 	}
 }
 
-// fleet is some servers in one process.
+// fleet is a set of nodes in one process.
 type fleet struct {
 	t         testing.TB
 	authority *pki.Authority
@@ -132,21 +132,20 @@ func newFleet(t testing.TB, plain bool) *fleet {
 	return &fleet{t: t, authority: a, plain: plain, pool: pool}
 }
 
-// patient are intervals for real time: nobody counts as silent because the machine
-// stands still.
-func patient() times.Times {
+// slowTimes returns intervals long enough that a stalled machine does not make a peer count as silent.
+func slowTimes() times.Times {
 	t := times.Default()
 	t.Lease = 30 * time.Second
 	return t
 }
 
-// options are those of server id, which listens on a free port, or at its pipe.
+// options returns the options of node id, which listens on a free port or on its pipe.
 func (f *fleet) options(id placement.NodeID, incarnation uint64, h Handler) Options {
 	identity, err := f.authority.Issue(pki.Name{Cluster: clusterID, Node: id}, time.Now())
 	if err != nil {
 		f.t.Fatal(err)
 	}
-	opt := Options{Cluster: clusterID, Self: id, Incarnation: incarnation, TLS: identity, Plain: f.plain, Pool: f.pool, Handler: h, Times: patient()}
+	opt := Options{Cluster: clusterID, Self: id, Incarnation: incarnation, TLS: identity, Plain: f.plain, Pool: f.pool, Handler: h, Times: slowTimes()}
 	if f.pipes != nil {
 		own := pipeOf(id)
 		opt.Listeners, opt.Dial = []net.Listener{f.pipes.listen(own)}, f.pipes.dialFrom(own)
@@ -171,7 +170,7 @@ func (f *fleet) start(opt Options) *Peers {
 	return p
 }
 
-// pair starts servers 1 and 2 and waits until both are up.
+// pair starts nodes 1 and 2 and waits until both are up.
 func (f *fleet) pair() (one, two *Peers, r1, r2 *recorder) {
 	r1, r2 = newRecorder(f.t), newRecorder(f.t)
 	one, two = f.start(f.options(1, 10, r1)), f.start(f.options(2, 20, r2))
@@ -198,7 +197,8 @@ func (f *fleet) writeOf(op uint64, b byte, n int) *wire.Message {
 	for i := range buf.Bytes() {
 		buf.Bytes()[i] = b + byte(i>>8)
 	}
-	m := &wire.Message{Kind: wire.Write, Op: placement.OpID{Number: op}, Key: placement.Key{Family: 1, Node: 1}, To: uint32(n), Data: cache.Refs{{Buf: buf, Len: n}}}
+	m := &wire.Message{Kind: wire.Write, Op: placement.OpID{Number: op}, Key: placement.Key{Family: 1, Node: 1}, To: uint32(n),
+		Data: cache.Refs{{Buf: buf, Len: n}}}
 	m.SetSums()
 	return m
 }
@@ -224,7 +224,7 @@ func TestMessagesArrive(t *testing.T) {
 			if e.from != 1 || e.incarnation != 10 || e.op != uint64(i) || !bytes.Equal(e.data, data) {
 				t.Fatalf("got %v from %d, %d bytes", e.op, e.from, len(e.data))
 			}
-			if took := time.Since(began); e.age > took { // at most what the first ping took too old
+			if took := time.Since(began); e.age > took { // the age may be too high by at most the first ping's round trip
 				t.Errorf("age %v after %v", e.age, took)
 			}
 		}
@@ -241,12 +241,12 @@ func TestMessagesArrive(t *testing.T) {
 	})
 }
 
-// eventually waits for what has no event of its own.
+// eventually polls for a condition that has no event.
 func eventually(t testing.TB, f func() bool) {
 	t.Helper()
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
-	deadline := time.After(patience)
+	deadline := time.After(timeout)
 	for !f() {
 		select {
 		case <-tick.C:

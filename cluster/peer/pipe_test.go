@@ -22,12 +22,12 @@ func (bubbleClock) AfterFunc(d time.Duration, f func()) times.Timer {
 	return time.AfterFunc(max(d, 1), f) // see cluster's virtualClock
 }
 
-// pipes is a network of net.Pipes, in which time is virtual. While it is cut,
-// nothing passes and nobody hears of it.
+// pipes is a network of net.Pipes in virtual time. During a partition it passes nothing and reports no
+// errors.
 type pipes struct {
 	mu      sync.Mutex
 	servers map[string]*pipeListener
-	cut     chan struct{} // closed when whole again; nil: whole
+	cut     chan struct{} // closed when the partition heals; nil if there is none
 	dials   int
 }
 
@@ -43,7 +43,7 @@ func (n *pipes) setCut(on bool) {
 	}
 }
 
-// wait returns when the network is whole, or done is closed.
+// wait returns when there is no partition, or done is closed.
 func (n *pipes) wait(done <-chan struct{}) error {
 	n.mu.Lock()
 	cut := n.cut
@@ -70,7 +70,7 @@ func (n *pipes) listen(name string) net.Listener {
 	return l
 }
 
-// dialFrom returns what dials from an address.
+// dialFrom returns a dial function with the given source address.
 func (n *pipes) dialFrom(own string) func(context.Context, string) (net.Conn, error) {
 	return func(ctx context.Context, name string) (net.Conn, error) { return n.dial(ctx, own, name) }
 }
@@ -144,8 +144,8 @@ func (c *pipeConn) Close() error {
 	return c.Conn.Close()
 }
 
-// bubble runs a test with servers on a network of pipes, in virtual time: what is
-// measured is exact, and no machine is too slow. The test has to leave all closed.
+// bubble runs a test with nodes on a network of pipes, in virtual time, so that measurements are exact on any
+// machine. The test must close everything that it opens.
 func bubble(t *testing.T, plain bool, test func(f *fleet)) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t, plain)
@@ -154,7 +154,7 @@ func bubble(t *testing.T, plain bool, test func(f *fleet)) {
 	})
 }
 
-// bubbleOfTwo is a bubble for servers 1 and 2, which know each other.
+// bubbleOfTwo is a bubble for nodes 1 and 2, which know each other.
 func bubbleOfTwo(t *testing.T, plain bool, test func(f *fleet, n *pipes, start func(id placement.NodeID, incarnation uint64) (*Peers, *recorder))) {
 	bubble(t, plain, func(f *fleet) {
 		test(f, f.pipes, func(id placement.NodeID, incarnation uint64) (*Peers, *recorder) {
@@ -166,19 +166,18 @@ func bubbleOfTwo(t *testing.T, plain bool, test func(f *fleet, n *pipes, start f
 	})
 }
 
-// pipeOf is where a server of a bubble listens.
+// pipeOf returns the address of a node in a bubble.
 func pipeOf(id placement.NodeID) string { return fmt.Sprintf("10.0.0.%d:1", id) }
 
-// pass lets virtual time go by.
+// pass advances virtual time.
 func pass(d time.Duration) {
 	if d > 0 {
 		<-time.After(d)
 	}
 }
 
-// TestSilentPeerIsDown: a network that swallows everything closes nothing. Both
-// sides find out when a lease's time is over, to two looks, and connect again
-// afterwards.
+// TestSilentPeerIsDown checks that both sides detect a silent partition within a lease period plus two
+// checks, and reconnect after it heals.
 func TestSilentPeerIsDown(t *testing.T) {
 	both(t, func(t *testing.T, plain bool) {
 		bubbleOfTwo(t, plain, func(f *fleet, n *pipes, start func(placement.NodeID, uint64) (*Peers, *recorder)) {
@@ -186,7 +185,7 @@ func TestSilentPeerIsDown(t *testing.T) {
 			_, r2 := start(2, 20)
 			r1.want("up")
 			r2.want("up")
-			pass(time.Minute) // nothing to say for a minute: still there
+			pass(time.Minute) // an idle connection stays up
 			if r1.more()+r2.more() > 0 {
 				t.Fatalf("%v %v", r1.events, r2.events)
 			}
@@ -210,8 +209,8 @@ func TestSilentPeerIsDown(t *testing.T) {
 	})
 }
 
-// TestBusyHandlerIsNotSilence: who has a message for long hears nothing
-// meanwhile, which is not the peer's fault.
+// TestBusyHandlerIsNotSilence checks that a peer does not count as silent while the local handler blocks
+// reading.
 func TestBusyHandlerIsNotSilence(t *testing.T) {
 	bubbleOfTwo(t, true, func(f *fleet, n *pipes, start func(placement.NodeID, uint64) (*Peers, *recorder)) {
 		_, r1 := start(1, 10)
@@ -228,7 +227,7 @@ func TestBusyHandlerIsNotSilence(t *testing.T) {
 	})
 }
 
-// TestBackoff: a peer that is away is not dialled all the time.
+// TestBackoff checks that dialling an unreachable peer backs off.
 func TestBackoff(t *testing.T) {
 	bubbleOfTwo(t, true, func(f *fleet, n *pipes, start func(placement.NodeID, uint64) (*Peers, *recorder)) {
 		start(2, 20)
@@ -241,8 +240,8 @@ func TestBackoff(t *testing.T) {
 	})
 }
 
-// TestStartIsNotWaitedFor: when a server gets its incarnation the data classes
-// are connected at once, whichever side dials, however long it took.
+// TestStartIsNotWaitedFor checks that the data classes connect as soon as a node gets its incarnation,
+// whichever side dials and however long the wait was.
 func TestStartIsNotWaitedFor(t *testing.T) {
 	for _, late := range []placement.NodeID{1, 2} {
 		bubbleOfTwo(t, false, func(f *fleet, n *pipes, start func(placement.NodeID, uint64) (*Peers, *recorder)) {
@@ -265,8 +264,7 @@ func TestStartIsNotWaitedFor(t *testing.T) {
 	}
 }
 
-// TestBackInTouch: when a server that was away is back, data are connected as
-// soon as raft is.
+// TestBackInTouch checks that when a node returns, the data classes connect as soon as raft does.
 func TestBackInTouch(t *testing.T) {
 	bubbleOfTwo(t, false, func(f *fleet, n *pipes, start func(placement.NodeID, uint64) (*Peers, *recorder)) {
 		one, _ := start(1, 10)
@@ -285,8 +283,8 @@ func TestBackInTouch(t *testing.T) {
 	})
 }
 
-// TestStranger: who connects and says nothing, or little by little, is cut off
-// when a handshake's time is over.
+// TestStranger checks that a client that sends nothing, or sends slowly, is disconnected at the handshake
+// timeout.
 func TestStranger(t *testing.T) {
 	for _, every := range []time.Duration{0, 100 * time.Millisecond} {
 		bubbleOfTwo(t, false, func(f *fleet, n *pipes, start func(placement.NodeID, uint64) (*Peers, *recorder)) {

@@ -10,8 +10,7 @@ import (
 
 func small(n uint64) *wire.Message { return &wire.Message{Kind: wire.Ack, Index: n} }
 
-// TestQueueKeepsCredit: not a byte more is taken than the receiver allowed, and
-// what is said about the connection waits for no credit.
+// TestQueueKeepsCredit checks that the writer never exceeds its credit, and that control messages need none.
 func TestQueueKeepsCredit(t *testing.T) {
 	size := int64(len(small(0).Append(nil)))
 	q := newQueue(3*size + 1)
@@ -46,7 +45,7 @@ func TestQueueKeepsCredit(t *testing.T) {
 	}
 }
 
-// TestQueueIsBounded in messages and in bytes, and gives all memory back.
+// TestQueueIsBounded checks the limits on messages and bytes, and that all memory is released.
 func TestQueueIsBounded(t *testing.T) {
 	q := newQueue(1 << 40)
 	n := 0
@@ -85,8 +84,7 @@ func TestQueueIsBounded(t *testing.T) {
 	}
 }
 
-// TestQueueWakesItsWriter whatever comes: a message, credit, something to say,
-// the end.
+// TestQueueWakesItsWriter checks that a message, credit, a control message and close each wake the writer.
 func TestQueueWakesItsWriter(t *testing.T) {
 	size := int64(len(small(0).Append(nil)))
 	q := newQueue(0)

@@ -26,8 +26,8 @@ func kill(t testing.TB, p *Peers, to placement.NodeID, class wire.Class) {
 	eventually(t, func() bool { return connOf(p, to, class) != c })
 }
 
-// TestLossOfAnyDataConnection takes all data classes down, on both sides, and
-// they come back; raft stays.
+// TestLossOfAnyDataConnection checks that losing one data connection takes all data classes down on both
+// sides, that they reconnect, and that raft stays up.
 func TestLossOfAnyDataConnection(t *testing.T) {
 	both(t, func(t *testing.T, plain bool) {
 		one, two, r1, r2 := newFleet(t, plain).pair()
@@ -51,7 +51,7 @@ func TestLossOfAnyDataConnection(t *testing.T) {
 	})
 }
 
-// TestLossOfRaft leaves the data alone.
+// TestLossOfRaft checks that losing the raft connection does not affect the data classes.
 func TestLossOfRaft(t *testing.T) {
 	one, two, r1, r2 := newFleet(t, false).pair()
 	data := connOf(one, 2, wire.ClassRequest)
@@ -66,13 +66,12 @@ func TestLossOfRaft(t *testing.T) {
 	}
 }
 
-// ledger checks what arrives: in each session and class the numbers follow each
-// other without a gap, and never go back.
+// ledger checks that message numbers are consecutive within each session and class, and never decrease.
 type ledger struct {
 	t      testing.TB
 	mu     sync.Mutex
 	up     bool
-	next   [wire.Classes]uint64 // 0: whatever comes
+	next   [wire.Classes]uint64 // 0: accept any number
 	last   [wire.Classes]uint64
 	count  int
 	downs  int
@@ -121,9 +120,8 @@ func (l *ledger) Receive(_ placement.NodeID, _ uint64, m *wire.Message) {
 	l.count++
 }
 
-// TestNothingIsLostSilently: two servers send to each other in all data classes
-// while connections are cut. Each message that Send took arrives, in order and
-// once, unless Down came.
+// TestNothingIsLostSilently breaks connections while two nodes exchange messages in all data classes. It
+// checks that each accepted message arrives once and in order, unless Down was called.
 func TestNothingIsLostSilently(t *testing.T) {
 	both(t, func(t *testing.T, plain bool) {
 		f := newFleet(t, plain)
@@ -200,8 +198,8 @@ func depth(c *conn) int {
 	return messages
 }
 
-// TestNewIncarnationWaits: nothing of a server's new life is handled, and it is
-// not even called up, before all that its old life sent has been handled (R13).
+// TestNewIncarnationWaits checks that a node's new incarnation is neither reported up nor has its messages
+// handled until all messages of the old one have been handled (R13).
 func TestNewIncarnationWaits(t *testing.T) {
 	f := newFleet(t, false)
 	one, two, r1, _ := f.pair()
@@ -245,8 +243,7 @@ func TestNewIncarnationWaits(t *testing.T) {
 	}
 }
 
-// TestOldIncarnationIsRefused: a server process that is still running after its
-// successor has been here.
+// TestOldIncarnationIsRefused checks that a process is refused once its successor has connected.
 func TestOldIncarnationIsRefused(t *testing.T) {
 	f := newFleet(t, false)
 	one, two, r1, _ := f.pair()
@@ -263,8 +260,8 @@ func TestOldIncarnationIsRefused(t *testing.T) {
 	}
 }
 
-// TestRaftComesBeforeTheIncarnation: which is what a server gets its incarnation
-// by.
+// TestRaftComesBeforeTheIncarnation checks that raft connects without an incarnation, because a node obtains
+// its incarnation through raft.
 func TestRaftComesBeforeTheIncarnation(t *testing.T) {
 	f := newFleet(t, false)
 	r1, r2 := newRecorder(t), newRecorder(t)
@@ -288,9 +285,9 @@ func TestRaftComesBeforeTheIncarnation(t *testing.T) {
 	r2.want("up")
 }
 
-// TestWhoIsNoPeer: a server that is dropped is cut off and stays out; one with a
-// certificate that nobody here has heard of may talk raft, and no more.
-func TestWhoIsNoPeer(t *testing.T) {
+// TestRemovedAndUnknownNodes checks that a removed node is disconnected and stays refused, and that an unknown node with
+// a valid certificate may use only raft.
+func TestRemovedAndUnknownNodes(t *testing.T) {
 	f := newFleet(t, false)
 	one, two, r1, r2 := f.pair()
 	three := f.start(f.options(3, 30, newRecorder(t)))
@@ -305,7 +302,7 @@ func TestWhoIsNoPeer(t *testing.T) {
 	}
 	one.SetPeers([]Peer{f.members[2]}) // without 2
 	if one.Send(2, &wire.Message{Kind: wire.Cancel}) {
-		t.Error("sent to who is no peer")
+		t.Error("sent to a node that is not a peer")
 	}
 	if e := r1.want("down"); e.from != 2 {
 		t.Errorf("%+v", e)
@@ -327,8 +324,8 @@ func TestWhoIsNoPeer(t *testing.T) {
 	}
 }
 
-// TestDroppedWithinAMessage: the list of members may change by a message of the
-// very server that it drops, and back; Up comes after Down all the same.
+// TestDroppedWithinAMessage checks that Up follows Down even if a node is removed and added again while one
+// of its own messages is being handled.
 func TestDroppedWithinAMessage(t *testing.T) {
 	f := newFleet(t, false)
 	one, two, r1, _ := f.pair()
@@ -353,8 +350,8 @@ func TestDroppedWithinAMessage(t *testing.T) {
 	}
 }
 
-// TestRoomHoldsTheSenderBack: what the handler keeps counts against the window,
-// and the sender waits for it to come back.
+// TestRoomHoldsTheSenderBack checks that messages kept by the handler count against the window, and that the
+// sender waits until they are returned.
 func TestRoomHoldsTheSenderBack(t *testing.T) {
 	f := newFleet(t, true)
 	one, _, _, r2 := f.pair()
@@ -377,7 +374,7 @@ func TestRoomHoldsTheSenderBack(t *testing.T) {
 	m.Data.Release()
 	for got := 0; got < n; {
 		c := connOf(one, 2, wire.ClassBackground)
-		eventually(t, func() bool { // until the credit is used up, or all is there
+		eventually(t, func() bool { // until the credit is used up or everything has arrived
 			c.queue.mu.Lock()
 			defer c.queue.mu.Unlock()
 			return c.queue.waiting && (c.queue.allowed-c.queue.taken < 66<<10 || c.queue.messages == 0)
@@ -397,8 +394,7 @@ func TestRoomHoldsTheSenderBack(t *testing.T) {
 	}
 }
 
-// TestRoomComesBackByItself: many windows pass through a handler that keeps
-// nothing.
+// TestRoomComesBackByItself checks that many windows of data pass through a handler that keeps nothing.
 func TestRoomComesBackByItself(t *testing.T) {
 	f := newFleet(t, true)
 	one, _, _, r2 := f.pair()
@@ -415,7 +411,8 @@ func TestRoomComesBackByItself(t *testing.T) {
 	}
 }
 
-// TestCreditNeverGoesBack, though two who return room may overtake each other.
+// TestCreditNeverGoesBack checks that credit never decreases, even if calls of ReturnRoom finish out of
+// order.
 func TestCreditNeverGoesBack(t *testing.T) {
 	one, _, _, _ := newFleet(t, true).pair()
 	w := writer{c: connOf(one, 2, wire.ClassRequest)}
@@ -435,7 +432,8 @@ func TestCreditNeverGoesBack(t *testing.T) {
 	}
 }
 
-// TestOverfullQueueCutsThePeer: what can't be queued is not dropped in silence.
+// TestOverfullQueueCutsThePeer checks that a full queue disconnects the peer instead of dropping messages
+// silently.
 func TestOverfullQueueCutsThePeer(t *testing.T) {
 	f := newFleet(t, true)
 	one, _, r1, r2 := f.pair()
@@ -454,7 +452,7 @@ func TestOverfullQueueCutsThePeer(t *testing.T) {
 	r1.want("up")
 }
 
-// TestSendRefuses what can't be sent, and to whom.
+// TestSendRefuses checks that Send refuses invalid messages and destinations.
 func TestSendRefuses(t *testing.T) {
 	one, _, _, _ := newFleet(t, true).pair()
 	for name, c := range map[string]struct {
@@ -475,7 +473,7 @@ func TestSendRefuses(t *testing.T) {
 	}
 }
 
-// TestSendAllocatesNothing on the hot path.
+// TestSendAllocatesNothing checks that the hot path does not allocate.
 func TestSendAllocatesNothing(t *testing.T) {
 	f := newFleet(t, true)
 	one, _, _, _ := f.pair()

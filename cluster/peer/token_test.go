@@ -35,8 +35,8 @@ func TestToken(t *testing.T) {
 	}
 }
 
-// TestMistypedToken: any one wrong, lacking or exchanged character is noticed,
-// and is not taken for a newer token.
+// TestMistypedToken checks that any one wrong, missing or transposed character is detected, and is not
+// mistaken for a newer version.
 func TestMistypedToken(t *testing.T) {
 	text := someToken().String()
 	mistyped := func(s string) {
@@ -63,7 +63,7 @@ func TestMistypedToken(t *testing.T) {
 	mistyped(strings.Repeat(text, 100))
 }
 
-// sealed is the text of bytes that the checksum is right of.
+// sealed returns the token text for b, with a correct checksum.
 func sealed(b []byte) string { return tokenPrefix + base64.RawURLEncoding.EncodeToString(appendSum(b)) }
 
 func TestTokenOfOtherVersions(t *testing.T) {
@@ -89,7 +89,8 @@ func set(b []byte, at int, x byte) []byte {
 	return b
 }
 
-// TestTokenLeavesOutWhatDoesNotFit, instead of making one that nobody can read.
+// TestTokenLeavesOutWhatDoesNotFit checks that String omits addresses that do not fit, so that the token
+// stays parsable.
 func TestTokenLeavesOutWhatDoesNotFit(t *testing.T) {
 	x := someToken()
 	x.Addrs = []string{"", strings.Repeat("a", 256), "1", "2", "3", "4", "5", "6", "7", strings.Repeat("b", 255), "9"}

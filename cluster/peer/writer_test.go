@@ -8,7 +8,7 @@ import (
 	"petal/cluster/slab"
 )
 
-// calls notes what is written to it, call by call.
+// calls records each write separately.
 type calls struct {
 	net.Conn
 	data  []byte
@@ -20,8 +20,8 @@ func (c *calls) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// TestRecordsLeaveTogether: with TLS heads go to the socket with their data, in order, and no call
-// takes much more than gatherMax.
+// TestRecordsLeaveTogether checks that with TLS, headers and data reach the socket together and in order, and
+// that no write is much larger than gatherMax.
 func TestRecordsLeaveTogether(t *testing.T) {
 	f := &fleet{pool: slab.New(16 << 20)}
 	for _, tc := range []struct {

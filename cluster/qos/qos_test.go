@@ -11,7 +11,7 @@ import (
 	"petal/cluster/times"
 )
 
-// clock is that of the bubble in which it is made.
+// clock is the virtual clock of the current synctest bubble.
 type clock struct{ began time.Time }
 
 func newClock() clock { return clock{time.Now().Add(-time.Hour)} }
@@ -20,7 +20,7 @@ func (c clock) Now() time.Duration { return time.Since(c.began) }
 
 func (clock) AfterFunc(d time.Duration, f func()) times.Timer { return time.AfterFunc(max(d, 1), f) }
 
-// pacers returns those of one disk at some nodes. The first one keeps the budget, a millisecond away.
+// pacers returns one disk's pacers on several nodes. The first keeps the budget, with a latency of 1 ms.
 func pacers(nodes int, l Limits) (all []*Pacer) {
 	c := newClock()
 	for range nodes {
@@ -33,14 +33,14 @@ func pacers(nodes int, l Limits) (all []*Pacer) {
 	return all
 }
 
-// host keeps so many commands in flight.
+// host keeps a fixed number of commands in flight.
 type host struct {
 	p            *Pacer
 	depth, bytes int
 	ended        atomic.Int64
 }
 
-// run has hosts work for a time, on a disk that does each command by a call.
+// run runs the hosts for d, calling disk for each command.
 func run(d time.Duration, disk func(), hosts ...*host) {
 	var all sync.WaitGroup
 	end := time.Now().Add(d)
@@ -65,7 +65,7 @@ func run(d time.Duration, disk func(), hosts ...*host) {
 	all.Wait()
 }
 
-// pass lets virtual time pass.
+// pass advances virtual time.
 func pass(d time.Duration) { <-time.After(d) }
 
 func quick() { pass(100 * time.Microsecond) }
@@ -77,11 +77,11 @@ func about(t *testing.T, what string, got int64, want float64) {
 	}
 }
 
-// TestOneBudget: hosts at any number of nodes get what the lower limit allows, in equal parts.
+// TestOneBudget checks that hosts on any number of nodes share the lower limit equally.
 func TestOneBudget(t *testing.T) {
 	for _, c := range []struct {
 		nodes, bytes int
-		want         float64 // a second
+		want         float64 // per second
 	}{{1, 4096, 1000}, {4, 4096, 1000}, {1, 1 << 20, 100}, {3, 1 << 20, 100}} {
 		synctest.Test(t, func(t *testing.T) {
 			var hosts []*host
@@ -96,7 +96,7 @@ func TestOneBudget(t *testing.T) {
 	}
 }
 
-// TestBurst: what was saved up is there once for all nodes, and no more is saved than the burst says.
+// TestBurst checks that the saved budget is shared by all nodes and does not exceed the burst.
 func TestBurst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := pacers(2, Limits{IOPS: 200, Burst: 20 * time.Second})
@@ -112,7 +112,8 @@ func TestBurst(t *testing.T) {
 	})
 }
 
-// TestNoAnswerWaitsInVain: none waits longer than HoldMax, after its abort, or after its limit has gone.
+// TestNoAnswerWaitsInVain checks that no answer is held longer than HoldMax, after an abort, or after the
+// limit is removed.
 func TestNoAnswerWaitsInVain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := pacers(1, Limits{Bandwidth: 1 << 20})[0]
@@ -149,12 +150,12 @@ func TestNoAnswerWaitsInVain(t *testing.T) {
 	})
 }
 
-// TestShares: a disk whose hosts send very much does not crowd another one out, and loses nothing that the
-// other one leaves.
+// TestShares checks that a heavily loaded disk does not starve another disk, but can use all the capacity
+// that the other leaves.
 func TestShares(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node, queue := NewNode(newClock()), make(chan struct{}, 4)
-		disk := func() { // 4,000 a second, in the order of their coming
+		disk := func() { // 4,000 per second, in arrival order
 			queue <- struct{}{}
 			pass(time.Millisecond)
 			<-queue
@@ -175,7 +176,8 @@ func TestShares(t *testing.T) {
 	})
 }
 
-// TestLargeCommandsFillANode: a few large commands leave their disk no room beside another one.
+// TestLargeCommandsFillANode checks that a few large commands use up a disk's share when another disk is
+// busy.
 func TestLargeCommandsFillANode(t *testing.T) {
 	node := NewNode(newClock())
 	large, other := node.NewPacer(nil), node.NewPacer(nil)

@@ -25,16 +25,16 @@ func TestRealNeverGoesBack(t *testing.T) {
 	wg.Wait()
 }
 
-// TestRealIsBootTime: it lies between two readings of CLOCK_BOOTTIME, and does
-// so again after the clocks have parted, as they do when the machine sleeps.
+// TestRealIsBootTime checks that Now lies between two readings of CLOCK_BOOTTIME, also after the clocks have
+// diverged as they do during a suspension.
 func TestRealIsBootTime(t *testing.T) {
-	early := time.Minute // whatever this process stood still for when it read the clocks first
+	early := time.Minute // allows for a stall during the process's first clock reading
 	check := func(when string) {
 		t.Helper()
 		before := bootTime()
 		now := Real{}.Now()
 		after := bootTime()
-		early += after - before // what it stood still for just now may count as suspension
+		early += after - before // a stall just now may count as suspension
 		if now < before-leapMax || now > after+early+leapMax {
 			t.Errorf("%s: %v is not between %v and %v, or %v early", when, now, before, after, early)
 		}

@@ -12,9 +12,8 @@ import (
 	"petal/placement"
 )
 
-// filled returns a message of kind k in which every field that the kind carries
-// is different from zero, and no other: the one list of all messages, from which
-// round trip, truncation, garbage and the fuzz seeds come.
+// filled returns a message of kind k in which exactly the fields of that kind are non-zero. The round trip,
+// truncation and garbage tests and the fuzz seeds all use it.
 func filled(k Kind, pool *slab.Pool) *Message {
 	r := &kinds[k]
 	m := &Message{
@@ -70,8 +69,8 @@ func filled(k Kind, pool *slab.Pool) *Message {
 	return m
 }
 
-// allMessages returns a filled message of each kind, and those that have seals: one for each block, which
-// takes the most room.
+// allMessages returns a filled message of each kind, plus variants with a different seal for each block,
+// which is the largest encoding.
 func allMessages(pool *slab.Pool) (all []*Message) {
 	for _, k := range allKinds() {
 		all = append(all, filled(k, pool))
@@ -92,7 +91,7 @@ func sealsOf(m placement.Mask) *placement.Seals {
 	return s
 }
 
-// dataOf returns n bytes in up to three buffers, cut where no piece is.
+// dataOf returns n bytes in up to three buffers whose boundaries fall inside pieces.
 func dataOf(pool *slab.Pool, n int) (d cache.Refs) {
 	for at := 0; at < n; {
 		size := min(n-at, []int{700, placement.BlockSize + 100, slab.Large}[len(d)])
@@ -125,7 +124,7 @@ func newPool(t testing.TB) *slab.Pool {
 	return p
 }
 
-// join returns a message's data in one piece, and releases them.
+// join returns a message's data in one slice, and releases its buffers.
 func join(m *Message) []byte {
 	var b []byte
 	for i := range m.Data {
@@ -168,8 +167,7 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// TestEveryTruncatedPrefix: the beginning of a message is short, and nothing
-// else; no memory is taken for it.
+// TestEveryTruncatedPrefix checks that every prefix of a message yields ErrShort and allocates no buffer.
 func TestEveryTruncatedPrefix(t *testing.T) {
 	pool := newPool(t)
 	for _, m := range allMessages(pool) {
@@ -178,7 +176,7 @@ func TestEveryTruncatedPrefix(t *testing.T) {
 		join(m)
 		for n := range len(frame) {
 			if n > 2*HeaderSize+MaxDetail && n < len(frame)-2 {
-				continue // inside the payload, where all are alike
+				continue // all positions inside the payload behave the same
 			}
 			var got Message
 			if _, err := got.DecodeFrame(frame[:n], pool); err != ErrShort || len(got.Data) > 0 {
@@ -188,8 +186,8 @@ func TestEveryTruncatedPrefix(t *testing.T) {
 	}
 }
 
-// TestEveryFlippedBit: damage to header, detail or body is found, by Decode;
-// damage to data is found by Verify.
+// TestEveryFlippedBit checks that Decode detects damage to the header, detail or body, and that Verify
+// detects damage to the data.
 func TestEveryFlippedBit(t *testing.T) {
 	pool := newPool(t)
 	for _, m := range allMessages(pool) {
@@ -223,8 +221,8 @@ func reseal(frame []byte) {
 	}
 }
 
-// TestGarbageWithGoodChecksum: who knows the checksum can still send nothing that
-// has other lengths than its fields say, or fields beyond their limits.
+// TestGarbageWithGoodChecksum checks that a correct checksum does not let inconsistent lengths or
+// out-of-range fields through.
 func TestGarbageWithGoodChecksum(t *testing.T) {
 	pool := newPool(t)
 	rnd := rand.New(rand.NewPCG(1, 2))
@@ -250,7 +248,7 @@ func TestGarbageWithGoodChecksum(t *testing.T) {
 	}
 }
 
-// plausible fails unless m is what a handler may rely on.
+// plausible checks the properties of m that a handler may rely on.
 func plausible(t testing.TB, m *Message) {
 	t.Helper()
 	n := 0

@@ -10,7 +10,7 @@ import (
 	"petal/placement"
 )
 
-// TestHeaderByteForByte holds the format to the package's drawing.
+// TestHeaderByteForByte checks the header against the layout in the package comment.
 func TestHeaderByteForByte(t *testing.T) {
 	m := Message{
 		Kind: Replicate, Flags: FlagZero, Status: OK, Excluded: 2, Code: 1,
@@ -33,8 +33,7 @@ func TestHeaderByteForByte(t *testing.T) {
 	}
 }
 
-// TestTable: every kind has a name of its own and a detail that fits; what it is
-// for has a class.
+// TestTable checks that every kind has a unique name, a detail that fits, and a class.
 func TestTable(t *testing.T) {
 	names := map[string]Kind{}
 	for _, k := range allKinds() {
@@ -79,7 +78,7 @@ func TestStatusNames(t *testing.T) {
 	}
 }
 
-// TestNewerAndCorruptDiffer: a version is believed only if the checksum is right.
+// TestNewerAndCorruptDiffer checks that the version field is trusted only if the checksum is correct.
 func TestNewerAndCorruptDiffer(t *testing.T) {
 	pool := newPool(t)
 	frame, _ := filled(Ping, pool).AppendFrame(nil)
@@ -99,8 +98,7 @@ func TestNewerAndCorruptDiffer(t *testing.T) {
 	}
 }
 
-// TestLengthsBeforeMemory: lengths beyond the maximum are refused by the first 64
-// bytes alone.
+// TestLengthsBeforeMemory checks that excessive lengths are rejected from the 64-byte header alone.
 func TestLengthsBeforeMemory(t *testing.T) {
 	pool := newPool(t)
 	frame, _ := filled(Raft, pool).AppendFrame(nil)
@@ -123,7 +121,7 @@ func TestLengthsBeforeMemory(t *testing.T) {
 	}
 }
 
-// TestDetailIsExact: bytes that no field accounts for are refused.
+// TestDetailIsExact checks that extra bytes in the detail are rejected.
 func TestDetailIsExact(t *testing.T) {
 	pool := newPool(t)
 	for _, k := range []Kind{Ping, Ack, Raft, Replicate} {
@@ -144,7 +142,7 @@ func TestDetailIsExact(t *testing.T) {
 	}
 }
 
-// TestCheckRefuses what a receiver would refuse, or could not tell.
+// TestCheckRefuses checks that Check rejects messages that a receiver would reject or misread.
 func TestCheckRefuses(t *testing.T) {
 	pool := newPool(t)
 	for _, c := range []struct {
@@ -225,7 +223,7 @@ func TestPieces(t *testing.T) {
 	}
 }
 
-// TestVerify finds one wrong byte in any piece, wherever buffers are cut.
+// TestVerify checks that one wrong byte is detected in any piece, wherever the buffer boundaries are.
 func TestVerify(t *testing.T) {
 	pool := newPool(t)
 	for _, k := range []Kind{Write, CompareAndWrite, Reply, Replicate, Fetched, Put, Got} {
@@ -286,7 +284,7 @@ func TestLists(t *testing.T) {
 	if err := ParseMarks(b, func(m Mark) bool { i++; return m == marks[i-1] }); err != nil || i != 2 {
 		t.Errorf("%d elements right, %v", i, err)
 	}
-	for _, at := range []int{0, 4, 16} { // family, node or mask zero
+	for _, at := range []int{0, 4, 16} { // family, epoch or mask zero
 		c := append([]byte(nil), b[:MarkSize]...)
 		clear(c[at:min(at+4, MarkSize)])
 		if err := ParseMarks(c, func(Mark) bool { t.Error("called"); return true }); !errors.Is(err, ErrCorrupt) {
@@ -316,7 +314,7 @@ func FuzzLists(f *testing.F) {
 	})
 }
 
-// room records what it got back.
+// room counts the bytes returned to it.
 type room int
 
 func (r *room) ReturnRoom(n int) { *r += room(n) }
@@ -336,7 +334,7 @@ func TestRoomGoesBackOnce(t *testing.T) {
 	Room{}.Return()
 }
 
-// TestNoAllocations on the kinds that each block and each command needs.
+// TestNoAllocations checks that the kinds on the I/O path do not allocate.
 func TestNoAllocations(t *testing.T) {
 	pool := newPool(t)
 	for _, k := range []Kind{Write, Read, Reply, Replicate, Ack, Ping, Call, Got} {

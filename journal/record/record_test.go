@@ -28,7 +28,7 @@ var items = []item{
 func build(items []item) ([]byte, Group) {
 	g := Group{UUID: testUUID, Generation: 3, Block: 17, First: 100, Durable: 99, Opening: 2, Base: 50, Trim: 60}
 	var b Builder
-	memory := bytes.Repeat([]byte{0xff}, 2<<20) // what is left over must not show
+	memory := bytes.Repeat([]byte{0xff}, 2<<20) // old buffer contents must not leak into the group
 	b.Reset(memory)
 	for _, i := range items {
 		b.Add(i.head, i.crc, i.flags)
@@ -74,7 +74,7 @@ func TestGroupRoundTrip(t *testing.T) {
 	}
 }
 
-// TestGroupBytes: the format is frozen. Version 1 has written these bytes.
+// TestGroupBytes checks that the encoding still matches version 1 of the format.
 func TestGroupBytes(t *testing.T) {
 	b, _ := build([]item{{[]byte("head"), []uint32{0x01020304}, WithNext}, {[]byte("next"), nil, 0}})
 	want := "706574616c677270" + "0100" + "0000" + "%08x" +
@@ -83,7 +83,7 @@ func TestGroupBytes(t *testing.T) {
 		"6400000000000000" + "6300000000000000" + "0200000000000000" + "3200000000000000" + "3c00000000000000" +
 		"04000000" + "0100" + "0100" + "04030201" + "68656164" +
 		"04000000" + "0000" + "0000" + "6e657874" + "00000000"
-	crc := binary.BigEndian.Uint32(b[12:]) // its bytes, as they lie
+	crc := binary.BigEndian.Uint32(b[12:]) // its bytes in stored order
 	if got := fmt.Sprintf("%x", b[:128]); got != fmt.Sprintf(want, crc) {
 		t.Errorf("\n%s, want\n%s", got, fmt.Sprintf(want, crc))
 	}
@@ -108,7 +108,7 @@ func TestSegmentRoundTrip(t *testing.T) {
 	}
 }
 
-// TestErrors: each defect of a header has an error of its own.
+// TestErrors checks that each defect of a header has a distinct error.
 func TestErrors(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(b []byte)
@@ -138,7 +138,7 @@ func TestErrors(t *testing.T) {
 	}
 }
 
-// TestSealedLies: headers with false fields and a right checksum must not mislead the parser.
+// TestSealedLies checks that the parser rejects headers with inconsistent fields and a correct checksum.
 func TestSealedLies(t *testing.T) {
 	put32 := func(off int, v uint32) func([]byte) {
 		return func(b []byte) { binary.LittleEndian.PutUint32(b[off:], v) }
@@ -207,7 +207,7 @@ func TestBuilderKeepsLimits(t *testing.T) {
 	}
 }
 
-// TestUnknownFlag: a record with an unknown flag must be refused, because the flag may change its
+// TestUnknownFlag checks that a record with an unknown flag is refused, because the flag may change its
 // meaning.
 func TestUnknownFlag(t *testing.T) {
 	for _, i := range []int{0, 1} {
@@ -223,8 +223,8 @@ func TestUnknownFlag(t *testing.T) {
 	}
 }
 
-// FuzzParse: no bytes make the parser panic, or return more than there is. What it accepts can be
-// built again and is accepted again.
+// FuzzParse checks that no input makes the parser panic or read beyond it, and that an accepted group can be
+// rebuilt and parsed again.
 func FuzzParse(f *testing.F) {
 	for n := range items {
 		b, _ := build(items[:n+1])

@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// manyRequests makes n requests of one to three parts each that do not overlap,
-// in random order, and what the file is to hold after them.
+// manyRequests returns n non-overlapping requests of one to three parts each, in random order, and the
+// expected file contents.
 func manyRequests(f File, n int) (rs []Request, want []byte) {
 	rng := rand.New(rand.NewPCG(1, uint64(n)))
 	for range n {
@@ -50,7 +50,7 @@ func create(t *testing.T, o FS, name string, how Mode) File {
 	return f
 }
 
-// withoutAIO runs f as if the kernel gave no context.
+// withoutAIO runs f as if the kernel had no AIO.
 func withoutAIO(f func()) {
 	contexts.Lock()
 	first, none := contexts.first, contexts.none
@@ -62,7 +62,7 @@ func withoutAIO(f func()) {
 	contexts.Unlock()
 }
 
-// TestMany: with each method, every part is written to its place, and read from there.
+// TestMany checks that each method writes and reads every part at the right offset.
 func TestMany(t *testing.T) {
 	memory := create(t, NewMemory(64<<20), "f", Direct)
 	buffered := create(t, newOS(t, NewBuffered), "f", Direct)
@@ -114,8 +114,8 @@ func TestMany(t *testing.T) {
 	}
 }
 
-// TestWriteManyErrors: the error names the failed request, wherever it is among the others, and no
-// request is under way any more.
+// TestWriteManyErrors checks that the error names the failed request, wherever it is in the list, and that no
+// request remains in flight.
 func TestWriteManyErrors(t *testing.T) {
 	o := newOS(t, NewOS)
 	strict := strict(t, o.root)
@@ -126,7 +126,7 @@ func TestWriteManyErrors(t *testing.T) {
 			closed := create(t, o, "closed", Direct)
 			defer o.Remove("closed")
 			unix.Close(closed.(*osFile).fd)
-			closed.(*osFile).fd = 1 << 20 // nobody else's
+			closed.(*osFile).fd = 1 << 20 // a descriptor that is not in use
 			rs, _ := manyRequests(f, 3*manyDepth)
 			rs[at].File = closed
 			var path *fs.PathError
@@ -153,8 +153,8 @@ func TestWriteManyErrors(t *testing.T) {
 	}
 }
 
-// TestSyncMany: with each method, requests without parts make durable what was written, and the
-// error says which file could not be synced.
+// TestSyncMany checks that with each method, requests without parts make earlier writes durable, and that the
+// error names the file that could not be synced.
 func TestSyncMany(t *testing.T) {
 	m := NewMemory(1 << 20)
 	files := []Request{{File: create(t, m, "a", 0)}, {File: create(t, m, "b", 0)}}
@@ -187,7 +187,7 @@ func TestSyncMany(t *testing.T) {
 				t.Error(err)
 			}
 			unix.Close(rs[1].File.(*osFile).fd)
-			rs[1].File.(*osFile).fd = 1 << 20 // nobody else's
+			rs[1].File.(*osFile).fd = 1 << 20 // a descriptor that is not in use
 			if err := WriteMany(rs); !errors.Is(err, unix.EBADF) {
 				t.Errorf("one is closed: %v", err)
 			}
@@ -200,7 +200,7 @@ func TestSyncMany(t *testing.T) {
 	}
 }
 
-// TestWriteManyParts: a request may have more parts than one system call takes.
+// TestWriteManyParts checks that a request may have more parts than one system call accepts.
 func TestWriteManyParts(t *testing.T) {
 	f := create(t, newOS(t, NewOS), "f", Direct)
 	block := AlignedBuffer(BlockSize)
@@ -221,9 +221,8 @@ func TestWriteManyParts(t *testing.T) {
 	}
 }
 
-// TestWriteManyAllocates: WriteMany allocates nothing once there is a context whose slots have all
-// had requests with as many parts. The order in which the disk completes requests decides which
-// slot gets which.
+// TestWriteManyAllocates checks that WriteMany allocates nothing once every slot of a context has held a
+// request with as many parts. The drive's completion order decides which slot gets which request.
 func TestWriteManyAllocates(t *testing.T) {
 	a := takeContext()
 	if a == nil {
@@ -238,8 +237,7 @@ func TestWriteManyAllocates(t *testing.T) {
 		r.Vec = [][]byte{AlignedBuffer(BlockSize), AlignedBuffer(BlockSize), AlignedBuffer(BlockSize)}
 		r.Off = int64(i) * 3 * BlockSize
 	}
-	// So many runs that what the runtime itself allocates meanwhile, a garbage
-	// collection's workers for example, is less than one in each.
+	// Use enough runs that the runtime's own allocations, such as GC workers, average less than one per run.
 	if n := testing.AllocsPerRun(50, func() {
 		if err := WriteMany(rs); err != nil {
 			t.Fatal(err)

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// readAll returns the content of a file after a crash, or nil without one.
+// readAll returns the contents of a file after a crash, or nil if it does not exist.
 func readAll(t *testing.T, m *Memory, name string) []byte {
 	t.Helper()
 	f, err := m.Open(name, 0)
@@ -50,9 +50,9 @@ func TestCrashKeepsWhatWasSynced(t *testing.T) {
 	}
 }
 
-// TestCrashTearsWhatWasNot: over many seeds, an unsynced overwrite is lost, complete, or torn at
-// sectors, and never anything else.
-func TestCrashTearsWhatWasNot(t *testing.T) {
+// TestCrashTearsUnsyncedWrites checks, over many seeds, that an unsynced overwrite is always lost, complete, or
+// torn at sector boundaries.
+func TestCrashTearsUnsyncedWrites(t *testing.T) {
 	m := NewMemory(1 << 20)
 	f, err := m.Create("f", 0)
 	check(t, err)
@@ -95,7 +95,7 @@ func TestCrashTearsWhatWasNot(t *testing.T) {
 	}
 }
 
-// TestCrashNeverGoesBehindDurable: an older write that is still pending never undoes a durable one.
+// TestCrashNeverGoesBehindDurable checks that an older pending write never undoes a durable one.
 func TestCrashNeverGoesBehindDurable(t *testing.T) {
 	m := NewMemory(1 << 20)
 	f, err := m.Create("f", 0)
@@ -114,8 +114,8 @@ func TestCrashNeverGoesBehindDurable(t *testing.T) {
 	}
 }
 
-// TestCrashDuringDSync: a crash during a write with DSync may lose it, and a crash after it may
-// not.
+// TestCrashDuringDSync checks that a crash may lose a DSync write while it is in progress, but not
+// afterwards.
 func TestCrashDuringDSync(t *testing.T) {
 	m := NewMemory(1 << 20)
 	f, err := m.Create("f", DSync)
@@ -201,8 +201,8 @@ func TestStop(t *testing.T) {
 	wantErr(t, err, gone)
 }
 
-// TestPunchStaysBeforeDurableWrite: a hole that was punched before a durable write never removes
-// that write, whatever the crash keeps, because the file system logs both in order.
+// TestPunchStaysBeforeDurableWrite checks that a hole punched before a durable write never erases that write
+// in a crash, because the file system logs both in order.
 func TestPunchStaysBeforeDurableWrite(t *testing.T) {
 	for seed := range uint64(20) {
 		m := NewMemory(1 << 20)

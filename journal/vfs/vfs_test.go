@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// systems are all file systems that must behave alike.
+// systems returns the file systems that must behave identically.
 func systems(t *testing.T) map[string]FS {
 	t.Helper()
 	direct, err := NewOS(t.TempDir())
@@ -224,8 +224,7 @@ func TestLockRefusesTheSecond(t *testing.T) {
 	})
 }
 
-// strict reports whether the kernel itself refuses what is not aligned in files of
-// a directory that bypass the page cache. On tmpfs there is nothing to refuse it.
+// strict reports whether the kernel rejects unaligned direct I/O in a directory. tmpfs does not.
 func strict(t *testing.T, dir string) bool {
 	t.Helper()
 	fd, err := unix.Open(filepath.Join(dir, "strict"), unix.O_RDWR|unix.O_CREAT|unix.O_DIRECT|unix.O_CLOEXEC, 0o600)
@@ -268,8 +267,8 @@ func TestDirectIsStrict(t *testing.T) {
 	}
 }
 
-// TestOSFlags: a file of the OS has the flags that it was opened with, and no O_DIRECT where that
-// is not supported.
+// TestOSFlags checks that a file has the flags that it was opened with, except for O_DIRECT where that is
+// unsupported.
 func TestOSFlags(t *testing.T) {
 	for _, open := range []func(string) (*OS, error){NewOS, NewBuffered} {
 		sys, err := open(t.TempDir())

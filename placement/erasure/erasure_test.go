@@ -49,7 +49,8 @@ func TestAnyMAreRebuilt(t *testing.T) {
 	}
 }
 
-// TestMatrixIsFrozen: parity on disks was made with these coefficients, whatever a later library prefers.
+// TestMatrixIsFrozen checks the coefficients with which existing parity was computed, in case a later library
+// version changes its default.
 func TestMatrixIsFrozen(t *testing.T) {
 	for k, want := range map[int][]string{2: {"0302", "0203"}, 4: {"1b1c1214", "1c1b1412"}, 8: {"1a84ba33e710c627", "841a33ba10e727c6"}} {
 		for m := 1; m <= 2; m++ {
@@ -66,8 +67,8 @@ func TestMatrixIsFrozen(t *testing.T) {
 	}
 }
 
-// BenchmarkStripe codes a stripe of 4+2 block by block, as petal does, beside reedsolomon on whole shards.
-// The bytes are those of the data.
+// BenchmarkStripe compares encoding a 4+2 stripe block by block, as petal does, with reedsolomon on whole
+// shards. Throughput counts data bytes only.
 func BenchmarkStripe(b *testing.B) {
 	whole, code := stripe(b, 4, 2, placement.ChunkSize)
 	run := func(name string, f func() error) {

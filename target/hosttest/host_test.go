@@ -105,7 +105,7 @@ func (r *rig) holds(off uint64, want []byte) {
 	}
 }
 
-// TestLimits: the target runs out of time in the middle of a copy, and of zeroing.
+// TestLimits checks the hosts' reactions when the target runs out of time during a copy or while zeroing.
 func TestLimits(t *testing.T) {
 	eachHost(t, func(r *rig) {
 		data := random(12 * mib)
@@ -145,7 +145,8 @@ func TestFullDisk(t *testing.T) {
 	})
 }
 
-// TestManyChangesAtOnce: no command fails although five unit attentions are pending, and the host gets them all.
+// TestManyChangesAtOnce checks that with five unit attentions pending, no command fails and the host receives
+// all five.
 func TestManyChangesAtOnce(t *testing.T) {
 	eachHost(t, func(r *rig) {
 		r.disk.SetSize(2 * diskSize)
@@ -177,7 +178,7 @@ type badBlock uint64
 func (badBlock) Error() string               { return "bad block" }
 func (b badBlock) BadRange() (off, n uint64) { return uint64(b), 512 }
 
-// TestBadBlock: a write that changes only a part of a lost block of 4 KiB fails as a whole, like a read of it.
+// TestBadBlock checks that a write to part of a lost 4 KiB block fails entirely, like a read of it.
 func TestBadBlock(t *testing.T) {
 	eachHost(t, func(r *rig) {
 		r.disk.SetFail(func(op string, _ uint64, _ int) error {
@@ -196,7 +197,7 @@ func TestBadBlock(t *testing.T) {
 	})
 }
 
-// TestSlabs: a slab that has data is never taken for an empty one, wherever in it the data is.
+// TestSlabs checks that a slab with data is never reported as empty, wherever in it the data is.
 func TestSlabs(t *testing.T) {
 	eachHost(t, func(r *rig) {
 		const slab = 64 << 10
@@ -210,7 +211,8 @@ func TestSlabs(t *testing.T) {
 	})
 }
 
-// TestConnectionEndsDuringACopy: the host repeats the command in a session that knows nothing of the copy.
+// TestConnectionEndsDuringACopy checks that the host can repeat the command in a new session that has no
+// record of the copy.
 func TestConnectionEndsDuringACopy(t *testing.T) {
 	eachHost(t, func(r *rig) {
 		data := random(4 * mib)
@@ -242,7 +244,8 @@ func TestReadOnlyAndDeletedDisk(t *testing.T) {
 	})
 }
 
-// TestWindowsSetsTheCachePage: the disk driver sends back the caching page with a block descriptor that has no capacity.
+// TestWindowsSetsTheCachePage checks that the target accepts the caching page with a zero-capacity block
+// descriptor, as the Windows disk driver sends it.
 func TestWindowsSetsTheCachePage(t *testing.T) {
 	eachHost(t, func(r *rig) {
 		sensed, err := r.send(r.t.Context(), modeSense(0x08, 0))

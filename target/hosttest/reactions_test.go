@@ -28,8 +28,9 @@ func source(t *testing.T, patterns ...string) (text string) {
 	return text
 }
 
-// TestEveryAnswerIsJudged reads the target's source for the statuses, sense keys and codes that it uses. Before petal gives
-// a new answer, somebody has to look up what hosts make of it. Where the source pairs a key with a code, so must a rule.
+// TestEveryAnswerIsJudged checks that a rule covers every status, sense key and code in the target's source,
+// so that nobody adds an answer without looking up how hosts react to it. Where the source pairs a key with a
+// code, a rule must too.
 func TestEveryAnswerIsJudged(t *testing.T) {
 	formats, values := source(t, "../scsi/*.go"), map[string]uint64{}
 	definition := regexp.MustCompile(`(\w+) +(?:Code|SenseKey|Status) += (0x\w+)`)

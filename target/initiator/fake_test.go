@@ -248,7 +248,8 @@ func TestDropMessageEndsTheConnection(t *testing.T) {
 	}
 }
 
-// TestNoReconnectAfterLogout: a session that logged in again would be one that the target loses at once.
+// TestNoReconnectAfterLogout checks that a session does not log in again after a logout, which the target
+// would see as a session that is immediately lost.
 func TestNoReconnectAfterLogout(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -276,7 +277,7 @@ func TestNoReconnectAfterLogout(t *testing.T) {
 	}
 }
 
-// A login response cut in the middle of a key by the C bit.
+// TestLoginResponseInTwoParts checks a login response that the C bit splits in the middle of a key.
 func TestLoginResponseInTwoParts(t *testing.T) {
 	f := &fake{t: t, split: true, keys: []string{"MaxBurstLength=8192", "MaxRecvDataSegmentLength=1024"}}
 	l, err := net.Listen("tcp", "127.0.0.1:0")

@@ -54,14 +54,14 @@ func urlOf(portal string) initiator.URL {
 	return initiator.URL{Host: portal, Target: testTarget}
 }
 
-// patience is how long a test waits for an event that must happen. It only detects hangs, so it
-// does not depend on the speed of the machine.
-const patience = 2 * time.Minute
+// timeout is how long a test waits for an event that must happen. It only detects hangs, so it does not
+// depend on the speed of the machine.
+const timeout = 2 * time.Minute
 
-// within returns a context that ends after patience.
+// within returns a context that is cancelled after timeout.
 func within(t testing.TB) context.Context {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	t.Cleanup(cancel)
 	return ctx
 }

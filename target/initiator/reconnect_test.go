@@ -19,7 +19,7 @@ import (
 type holdingDisk struct {
 	*lun.MemoryDisk
 	hold chan struct{} // writes wait for its close
-	seen chan struct{} // told of each write
+	seen chan struct{} // signalled for each write
 
 	mu    sync.Mutex
 	order []uint64 // offsets of the writes, as they came
@@ -49,14 +49,14 @@ func (d *holdingDisk) Write(loan any, fua bool, done func(error)) {
 	}()
 }
 
-// TestReconnectSendsAgain checks a server that goes away and comes back at the same address.
-// Commands that had not ended are sent again, in their old order, and succeed.
+// TestReconnectSendsAgain restarts a target at the same address. It checks that outstanding commands are
+// resent in their original order, and succeed.
 func TestReconnectSendsAgain(t *testing.T) {
 	disk := &holdingDisk{MemoryDisk: lun.NewMemoryDisk(1<<20, 512), hold: make(chan struct{}), seen: make(chan struct{}, 100)}
 	first, portal := serve(t, disk, nil)
 	var lost, again atomic.Int32
 	restored := make(chan struct{})
-	s, _ := dial(t, portal, initiator.Options{Reconnect: patience, OnEvent: func(e initiator.Event) {
+	s, _ := dial(t, portal, initiator.Options{Reconnect: timeout, OnEvent: func(e initiator.Event) {
 		if e.Lost != nil {
 			lost.Add(1)
 		} else if again.Add(1) == 1 {
@@ -100,7 +100,7 @@ func TestReconnectSendsAgain(t *testing.T) {
 		t.Errorf("sent again were the writes at %v, want %v", again, sent)
 	}
 	if lost.Load() != 1 || again.Load() != 1 {
-		t.Errorf("told of %d losses and %d reconnections", lost.Load(), again.Load())
+		t.Errorf("reported %d losses and %d reconnections", lost.Load(), again.Load())
 	}
 }
 
@@ -110,7 +110,7 @@ func restart(t *testing.T, addr string, disk lun.Disk) *target.Server {
 	s := target.New(target.Config{})
 	t.Cleanup(s.Close)
 	export(t, s, disk, nil)
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(timeout)
 	for {
 		_, err := s.Listen(target.Portal{Listen: addr, TPGT: 1})
 		if err == nil {
@@ -175,9 +175,9 @@ func TestSilentTargetIsLost(t *testing.T) {
 	}
 }
 
-// TestReconnectTellsOfARefusal checks that an initiator that is not allowed any more gets the
+// TestReconnectReportsRefusal checks that an initiator that is not allowed any more gets the
 // refusal as its error, not a timeout.
-func TestReconnectTellsOfARefusal(t *testing.T) {
+func TestReconnectReportsRefusal(t *testing.T) {
 	silent, err := net.Listen("tcp", testHost+":0") // the kernel accepts, nobody answers
 	if err != nil {
 		t.Fatal(err)

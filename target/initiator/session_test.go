@@ -32,9 +32,11 @@ func TestReadBackUnderEveryNegotiation(t *testing.T) {
 		"solicited only":            {Keys: map[string]string{"InitialR2T": "Yes", "ImmediateData": "No"}},
 		"immediate and solicited":   {Keys: map[string]string{"InitialR2T": "Yes"}},
 		"unsolicited, no immediate": {Keys: map[string]string{"ImmediateData": "No"}},
-		"small bursts":              {DataDigest: true, Keys: map[string]string{"FirstBurstLength": "1024", "MaxBurstLength": "4096", "MaxRecvDataSegmentLength": "512"}},
-		"several R2Ts":              {Keys: map[string]string{"MaxOutstandingR2T": "4", "MaxBurstLength": "8192", "InitialR2T": "Yes", "ImmediateData": "No"}},
-		"keys of RFC 7143":          {Keys: map[string]string{"FirstBurstLength": "", "MaxBurstLength": "", "MaxRecvDataSegmentLength": "", "InitialR2T": "", "ImmediateData": ""}},
+		"small bursts": {DataDigest: true, Keys: map[string]string{"FirstBurstLength": "1024", "MaxBurstLength": "4096",
+			"MaxRecvDataSegmentLength": "512"}},
+		"several R2Ts": {Keys: map[string]string{"MaxOutstandingR2T": "4", "MaxBurstLength": "8192", "InitialR2T": "Yes", "ImmediateData": "No"}},
+		"keys of RFC 7143": {Keys: map[string]string{"FirstBurstLength": "", "MaxBurstLength": "", "MaxRecvDataSegmentLength": "",
+			"InitialR2T": "", "ImmediateData": ""}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, d := dial(t, portal, o)

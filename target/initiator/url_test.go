@@ -30,9 +30,9 @@ func TestParseURLRefuses(t *testing.T) {
 		"":                                       "iscsi://",
 		"http://host/iqn.x/0":                    "iscsi://",
 		"iscsi:///iqn.x/0":                       "no host",
-		"iscsi://host/iqn.x/-1":                  "no LUN",
-		"iscsi://host/iqn.x/16384":               "no LUN",
-		"iscsi://host/iqn.x/0/1":                 "no LUN",
+		"iscsi://host/iqn.x/-1":                  "not a LUN",
+		"iscsi://host/iqn.x/16384":               "not a LUN",
+		"iscsi://host/iqn.x/0/1":                 "not a LUN",
 		"iscsi://host/iqn.x/0?colour=blue":       "colour",
 		"iscsi://host/iqn.x/0?header_digest=md5": "header_digest",
 	} {

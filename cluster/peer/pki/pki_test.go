@@ -127,18 +127,20 @@ func identityOf(ca, leaf *x509.Certificate, key *ecdsa.PrivateKey) *Identity {
 // forged returns what a careless authority would sign.
 func forged(t *testing.T, a *Authority, name Name) *Identity {
 	key, _ := NewKey()
-	leaf, err := sign(&x509.Certificate{URIs: []*url.URL{name.url()}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour)}, a.Cert, &key.key.PublicKey, a.key)
+	leaf, err := sign(&x509.Certificate{URIs: []*url.URL{name.url()}, NotBefore: time.Now().Add(-time.Hour),
+		NotAfter: time.Now().Add(time.Hour)}, a.Cert, &key.key.PublicKey, a.key)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return identityOf(a.Cert, leaf, key.key)
 }
 
-// signedBy returns a certificate that a server has signed with its own key.
+// signedBy returns a certificate that a node has signed with its own key.
 func signedBy(t *testing.T, id *Identity, node placement.NodeID) *Identity {
 	key, _ := NewKey()
 	c := id.current.Load()
-	leaf, err := sign(&x509.Certificate{URIs: []*url.URL{Name{cluster, node}.url()}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour)},
+	leaf, err := sign(&x509.Certificate{URIs: []*url.URL{Name{cluster, node}.url()}, NotBefore: time.Now().Add(-time.Hour),
+		NotAfter: time.Now().Add(time.Hour)},
 		c.Leaf, &key.key.PublicKey, c.PrivateKey.(*ecdsa.PrivateKey))
 	if err != nil {
 		t.Fatal(err)
@@ -150,7 +152,7 @@ func signedBy(t *testing.T, id *Identity, node placement.NodeID) *Identity {
 	return forged
 }
 
-// TestJoinConfig checks that a new server trusts the fingerprint and nothing else.
+// TestJoinConfig checks that a new node trusts only the fingerprint.
 func TestJoinConfig(t *testing.T) {
 	a, other := authority(t, cluster), authority(t, cluster)
 	one := issue(t, a, 1, time.Now())
@@ -166,7 +168,7 @@ func TestJoinConfig(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	// The peer shows the authority's certificate, which is public, behind its own.
+	// The peer presents the authority's public certificate after its own.
 	liar := forged(t, other, Name{cluster, 1})
 	chain := *liar.current.Load()
 	chain.Certificate = [][]byte{chain.Certificate[0], a.Cert.Raw}
@@ -304,9 +306,8 @@ func TestReissue(t *testing.T) {
 	}
 }
 
-// TestReplacedAuthority checks that known servers can still connect after the authority was
-// replaced, whether or not each of them has learnt of it. Any other certificate of the old
-// authority is refused.
+// TestReplacedAuthority checks that known nodes can still connect after the authority was replaced, whether
+// or not they know of the replacement. Any other certificate from the old authority is refused.
 func TestReplacedAuthority(t *testing.T) {
 	old, now := authority(t, cluster), time.Now()
 	next, err := old.Successor()
@@ -381,7 +382,8 @@ func TestAuthorityIsKept(t *testing.T) {
 	if err != nil || b.Cluster() != cluster || Fingerprint(b.Cert) != Fingerprint(a.Cert) {
 		t.Fatal(err)
 	}
-	if c, s := handshake(issue(t, b, 1, time.Now()).ClientConfig(protocol, Name{cluster, 2}), issue(t, a, 2, time.Now()).ServerConfig(protocol, open)); c != nil || s != nil {
+	if c, s := handshake(issue(t, b, 1, time.Now()).ClientConfig(protocol, Name{cluster, 2}),
+		issue(t, a, 2, time.Now()).ServerConfig(protocol, open)); c != nil || s != nil {
 		t.Errorf("%v; %v", c, s)
 	}
 	other, _ := authority(t, cluster).KeyPEM()
@@ -429,9 +431,8 @@ func TestNames(t *testing.T) {
 	}
 }
 
-// TestWrongClock checks that a certificate issued while the calendar was years off, either way,
-// is renewed as soon as the calendar is right. The authority of a cluster that was created then
-// is still trusted.
+// TestWrongClock checks that a certificate issued while the clock was years ahead or behind is renewed as
+// soon as the clock is corrected, and that an authority created then is still trusted.
 func TestWrongClock(t *testing.T) {
 	now := time.Now()
 	a := authority(t, cluster)

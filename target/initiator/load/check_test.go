@@ -61,9 +61,12 @@ func TestJudge(t *testing.T) {
 		"never written, zeros wanted":    {func(*model) {}, stamped(0), zeroRegion, "", ""},
 		"never written, not zeros":       {func(*model) {}, filled(0xee), zeroRegion, Invented, "foreign data ee"},
 		"never written, anything":        {func(*model) {}, filled(0xee), sampleRegion, "", ""},
-		"unmapped":                       {func(m *model) { write(m, true); m.endWrite(0, 1, m.beginWrite(0, 1, true), true) }, stamped(0), sampleRegion, "", ""},
-		"unmapped, still there":          {func(m *model) { write(m, true); m.endWrite(0, 1, m.beginWrite(0, 1, true), true) }, stamped(1), sampleRegion, Lost, "write 1"},
-		"unmapped, half":                 {func(m *model) { write(m, true); m.endWrite(0, 1, m.beginWrite(0, 1, true), false) }, stamped(1, 0), sampleRegion, Torn, "zeros"},
+		"unmapped": {func(m *model) { write(m, true); m.endWrite(0, 1, m.beginWrite(0, 1, true), true) }, stamped(0),
+			sampleRegion, "", ""},
+		"unmapped, still there": {func(m *model) { write(m, true); m.endWrite(0, 1, m.beginWrite(0, 1, true), true) }, stamped(1),
+			sampleRegion, Lost, "write 1"},
+		"unmapped, half": {func(m *model) { write(m, true); m.endWrite(0, 1, m.beginWrite(0, 1, true), false) },
+			stamped(1, 0), sampleRegion, Torn, "zeros"},
 	} {
 		m := newModel(1, false)
 		c.do(m)

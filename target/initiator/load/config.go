@@ -166,7 +166,7 @@ func (j Job) withDefaults() (Job, error) {
 	case j.Depth < 0 || j.Depth > MaxDepth:
 		return j, configErrorf("job %s: depth %d is not between 1 and %d", j.Name, j.Depth, MaxDepth)
 	case j.Sessions < 0 || j.Sessions > MaxSessions:
-		return j, configErrorf("job %s: the number of sessions, %d, is not between 1 and %d", j.Name, j.Sessions, MaxSessions)
+		return j, configErrorf("job %s: cannot use %d sessions; the range is 1 to %d", j.Name, j.Sessions, MaxSessions)
 	case j.ReadPercent < 0 || j.ReadPercent > 100 || j.UnmapPercent < 0 || j.UnmapPercent > 100:
 		return j, configErrorf("job %s: percentages must be between 0 and 100", j.Name)
 	}

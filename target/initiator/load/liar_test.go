@@ -31,7 +31,7 @@ type liar struct {
 type lie struct {
 	off  uint64
 	data []byte
-	drop bool // a write: say that it was done
+	drop bool // for a write: acknowledge it without performing it
 }
 
 // written counts the writes so far.
@@ -109,8 +109,8 @@ const testTarget = "iqn.2026-11.petal:test"
 // belong to another process after it was closed.
 var testHost = fmt.Sprintf("127.%d.%d.%d", 128|os.Getpid()>>16&127, os.Getpid()>>8&255, os.Getpid()&255)
 
-// patience is how long a test waits for an event that must happen.
-const patience = 2 * time.Minute
+// timeout is how long a test waits for an event that must happen.
+const timeout = 2 * time.Minute
 
 // serve serves disk and returns its URL.
 func serve(t *testing.T, disk lun.Disk) (*target.Server, string) {

@@ -91,7 +91,7 @@ func TestProcessTimeCountsDescendants(t *testing.T) {
 	}
 	defer killGroup(t, cmd)
 	out.Read(make([]byte, 1))
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(timeout)
 	for {
 		used, err := processTime(cmd.Process.Pid)
 		if err != nil {

@@ -73,7 +73,7 @@ func comeBack(t *testing.T, addr string, disk lun.Disk) {
 	if err := s.SetTarget(testTarget, target.Target{Device: d}); err != nil {
 		t.Error(err)
 	}
-	for deadline := time.Now().Add(patience); ; {
+	for deadline := time.Now().Add(timeout); ; {
 		if _, err = s.Listen(target.Portal{Listen: addr, TPGT: 1}); err == nil {
 			return
 		}
@@ -87,7 +87,7 @@ func comeBack(t *testing.T, addr string, disk lun.Disk) {
 func TestRunSurvivesARestart(t *testing.T) {
 	disk := &liar{MemoryDisk: lun.NewMemoryDisk(regionBytes, 512)}
 	c := verifying(crashing(t, disk, 300, nil))
-	c.Reconnect = patience
+	c.Reconnect = timeout
 	c.ExpectZeros = false // a second run does not know what the first one has written
 	r := runUntil(t, c, func(r Result) bool { return !r.OK() || r.Disks[0].Reconnects > 0 })
 	if !r.OK() {
@@ -127,7 +127,7 @@ func TestLossInACrash(t *testing.T) {
 				}
 			})
 			c := verifying(url)
-			c.Time, c.Reconnect, c.SyncEvery = 200*time.Millisecond, patience, 1<<30
+			c.Time, c.Reconnect, c.SyncEvery = 200*time.Millisecond, timeout, 1<<30
 			c.Fill = true
 			c.Jobs[0].ReadPercent = 80 // blocks that stay unwritten until they are read
 			r := runUntil(t, c, func(Result) bool {
@@ -159,8 +159,8 @@ func putBack(t *testing.T, disk *lun.MemoryDisk, off uint64, data []byte) {
 	})
 }
 
-// TestStateAfterTargetIsGone checks a target that goes away for good. The saved state says what
-// is uncertain, and a later check of the same disk agrees with it.
+// TestStateAfterTargetIsGone checks that when a target disappears permanently, the saved state records the
+// uncertain writes, and a later check of the same disk agrees with it.
 func TestStateAfterTargetIsGone(t *testing.T) {
 	disk := &liar{MemoryDisk: lun.NewMemoryDisk(regionBytes, 512)}
 	s, url := serve(t, disk)
@@ -269,7 +269,7 @@ func TestConfigIsChecked(t *testing.T) {
 		"power of two":        func(c *Config) { c.AtomicBytes = 1000 },
 		"process ids":         func(c *Config) { c.PIDs = []int{1, 2} },
 		"does not fit":        func(c *Config) { c.Size = regionBytes + 4096 },
-		"is no block":         func(c *Config) { c.Offset = 100 },
+		"is not the start of a block":         func(c *Config) { c.Offset = 100 },
 		"must not be negativ": func(c *Config) { c.Rounds = -1 },
 		"no such file":        func(c *Config) { c.CheckOnly, c.VerifyState = true, filepath.Join(t.TempDir(), "x") },
 		"iscsi://":            func(c *Config) { c.URLs = []string{"http://x"} },
@@ -325,7 +325,7 @@ func TestCancelWhileReconnecting(t *testing.T) {
 		return len(line), nil
 	})
 	_, err := Run(ctx, Config{URLs: []string{url}, Jobs: []Job{{Depth: 8}}, Time: time.Hour, Reconnect: time.Hour, VerifyState: state, Progress: progress})
-	if err == nil || time.Since(canceled) > patience {
+	if err == nil || time.Since(canceled) > timeout {
 		t.Errorf("%v, %v after it was told", err, time.Since(canceled))
 	}
 	if _, _, err := loadState(state); err != nil {
@@ -340,11 +340,11 @@ func TestPortals(t *testing.T) {
 	first, url := serve(t, disk)
 	second, other := serve(t, disk)
 	const delay = 300 * time.Millisecond
-	c := Config{URLs: []string{url}, Jobs: []Job{{Sessions: 2, Depth: 4}}, Time: 2 * progressEvery, Verify: true, Reconnect: patience}
+	c := Config{URLs: []string{url}, Jobs: []Job{{Sessions: 2, Depth: 4}}, Time: 2 * progressEvery, Verify: true, Reconnect: timeout}
 	c.Options.Portals, c.Options.PathDelay = []string{strings.Split(other, "/")[2]}, delay
 	var lost sync.Once
 	c.Progress = writerFunc(func(line []byte) (int, error) {
-		if bytes.Contains(line, []byte("IOPS")) { // both are at work, and go on behind this
+		if bytes.Contains(line, []byte("IOPS")) { // both sessions are running, and continue after this point
 			lost.Do(func() {
 				if a, b := len(first.Sessions()), len(second.Sessions()); a != 1 || b != 1 {
 					t.Errorf("%d sessions at one portal, %d at the other", a, b)

@@ -70,7 +70,7 @@ func TestDataIsNotOverwritten(t *testing.T) {
 	if _, err := Run(context.Background(), again); err != nil || disk.written() == 0 {
 		t.Errorf("with Overwrite: %d writes, %v", disk.written(), err)
 	}
-	again.Overwrite = false // what a run leaves behind is nobody's data
+	again.Overwrite = false // data left by a run is not protected
 	if _, err := Run(context.Background(), again); err != nil {
 		t.Errorf("after an earlier run: %v", err)
 	}
@@ -153,9 +153,9 @@ func TestRandomContentIsNoSignature(t *testing.T) {
 	}
 }
 
-// TestFillGoesOnFromAState checks that a run that continues from a state fills the region too, if
+// TestFillContinuesFromAState checks that a run that continues from a state fills the region too, if
 // Fill is set.
-func TestFillGoesOnFromAState(t *testing.T) {
+func TestFillContinuesFromAState(t *testing.T) {
 	disk := &liar{MemoryDisk: lun.NewMemoryDisk(regionBytes, 512)}
 	_, url := serve(t, disk)
 	c := verifying(url)

@@ -25,7 +25,7 @@ func TestStamp(t *testing.T) {
 		}
 	}
 	if bytes.Equal(data[:SectorBytes], data[SectorBytes:2*SectorBytes]) {
-		t.Error("two sectors are alike")
+		t.Error("two sectors are equal")
 	}
 	if c, _, _ := readStamp(make([]byte, SectorBytes), 7); c != contentZero {
 		t.Errorf("zeros are %d", c)
