@@ -9,23 +9,24 @@ import (
 	"petal/cluster/phrase"
 )
 
-// actions are the forms, by the last part of their paths.
+// actions maps the last element of a form's path to the form.
 var actions = map[string]action{
 	"create": createDisk, "resize": onDisk(resizeDisk), "delete": onDisk(deleteDisk), "map": onDisk(mapDisk), "unmap": onDisk(unmapDisk),
 	"snapshot": onDisk(makeSnapshot), "clone": onSnapshot(cloneSnapshot), "roll-back": onSnapshot(rollBack), "delete-snapshot": onSnapshot(deleteSnapshot),
 	"drain": onNode(drainNode), "drain-brick": onNode(drainBrick), "maintenance": onNode(maintainNode),
 }
 
-// The fields that several forms have.
+// Fields shared by several forms.
 var (
 	nameField  = field{Name: "name", Label: "Name", Required: true}
-	hostsField = field{Name: "hosts", Label: "Hosts that may use it", Help: "Initiator names or groups, with spaces between them. Empty: every host that reaches the nodes."}
+	hostsField = field{Name: "hosts", Label: "Hosts that may use it",
+		Help: "Initiator names or groups, separated by spaces. If empty, every host that can reach the nodes has access."}
 	forceField = field{Name: "force", Label: "Even if hosts use it", Check: true}
 )
 
 func diskLink(name string) string { return link("disk", "name", name) }
 
-// onDisk makes the action for a form about the disk that the address names.
+// onDisk returns the action for a form about the disk named in the URL.
 func onDisk(of func(*view, api.Disk) form) action {
 	return func(v *view) (form, error) {
 		d, err := v.disk(v.param("disk"))
@@ -48,7 +49,8 @@ func onSnapshot(of func(api.Snapshot) form) action {
 	}
 }
 
-// onNode makes the action for a form that turns something on, or with off in the address off.
+// onNode returns the action for a form that turns a node setting on, or off if the URL has the parameter
+// "off".
 func onNode(of func(v *view, n api.Node, on bool) form) action {
 	return func(v *view) (form, error) {
 		n, err := v.node(v.param("node"))
@@ -64,9 +66,10 @@ func createDisk(v *view) (form, error) {
 		schemes = append(schemes, c.Scheme)
 	}
 	return form{title: "Create a disk", role: api.Operator, Button: "Create", Back: link("disks"),
-		About: []string{"The disk gets a target of its own. It takes only the space that hosts write."},
+		About: []string{"The disk gets its own target. It uses space only for the data that hosts write."},
 		Fields: []field{nameField, {Name: "size", Label: "Size", Help: "Such as 100 GiB or 2 TB.", Required: true},
-			{Name: "scheme", Label: "Scheme", Options: schemes, Help: "stripe has one copy, mirror two and mirror3 three. The default is mirror from two nodes on."},
+			{Name: "scheme", Label: "Scheme", Options: schemes,
+				Help: "stripe keeps one copy, mirror two and mirror3 three. With two or more nodes the default is mirror."},
 			{Name: "block", Label: "Block size", Options: []string{"512", "4096"}}, hostsField},
 		do: func(ctx context.Context, c *api.Client, in entries) (_, _ string, err error) {
 			d := api.NewDisk{Name: in.text("name"), Scheme: in.text("scheme"), BlockSize: 512, Initiators: in.words("hosts")}
@@ -82,7 +85,7 @@ func createDisk(v *view) (form, error) {
 
 func resizeDisk(_ *view, d api.Disk) form {
 	return form{title: "Resize " + d.Name, Button: "Resize",
-		About: []string{fmt.Sprintf("The disk has %s now. Hosts are told of the new size; the file system on it is grown on the host.", size(d.Size))},
+		About: []string{fmt.Sprintf("The current size is %s. Hosts are notified of the new size; you must grow the file system on the host.", size(d.Size))},
 		Fields: []field{{Name: "size", Label: "New size", Help: "Such as 200 GiB.", Required: true},
 			{Name: "confirm", Label: "Only to make it smaller, type " + d.Name, Help: "All data beyond the new size is lost."}, forceField},
 		do: func(ctx context.Context, c *api.Client, in entries) (string, string, error) {
@@ -91,8 +94,9 @@ func resizeDisk(_ *view, d api.Disk) form {
 			switch {
 			case err != nil:
 			case bytes < d.Size && !shrink:
-				err = &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("%s is less than the %s that %s has, and the data beyond it would be lost.", size(bytes), size(d.Size), d.Name),
-					Advice: "Type the disk's name if this is what you want."}
+				err = &api.Error{Kind: api.Invalid,
+					Message: fmt.Sprintf("%s is less than the %s that %s has, and the data beyond it would be lost.", size(bytes), size(d.Size), d.Name),
+					Advice:  "Type the disk's name if this is what you want."}
 			default:
 				_, err = c.ChangeDisk(ctx, d.Name, api.DiskChange{Size: &bytes, Shrink: shrink, Force: shrink && in.ticked("force")})
 			}
@@ -102,9 +106,10 @@ func resizeDisk(_ *view, d api.Disk) form {
 
 func deleteDisk(_ *view, d api.Disk) form {
 	f := form{title: "Delete " + d.Name, Button: "Delete the disk", Confirm: d.Name, Fields: []field{forceField},
-		About: []string{fmt.Sprintf("All data of this disk of %s is deleted on all nodes. This can't be undone.", size(d.Size))},
+		About: []string{fmt.Sprintf("This deletes the disk (%s) and all its data from every node. This can't be undone.", size(d.Size))},
 		do: func(ctx context.Context, c *api.Client, in entries) (string, string, error) {
-			return "Disk " + d.Name + " was deleted.", link("disks"), c.DeleteDisk(ctx, d.Name, api.DeleteDisk{Force: in.ticked("force"), Snapshots: in.ticked("snapshots")})
+			err := c.DeleteDisk(ctx, d.Name, api.DeleteDisk{Force: in.ticked("force"), Snapshots: in.ticked("snapshots")})
+			return "Disk " + d.Name + " was deleted.", link("disks"), err
 		}}
 	if d.Snapshots > 0 {
 		f.Fields = append(f.Fields, field{Name: "snapshots", Label: "With its " + phrase.Count(d.Snapshots, "snapshot"), Check: true, Required: true})
@@ -113,10 +118,12 @@ func deleteDisk(_ *view, d api.Disk) form {
 }
 
 func mapDisk(_ *view, d api.Disk) form {
-	return form{title: "Map " + d.Name, Button: "Map", About: []string{"Hosts that log in to the target find the disk there as a LUN."},
-		Fields: []field{{Name: "target", Label: "Target", Help: "Such as iqn.2026-11.petal:web.", Required: true}, {Name: "new", Label: "Create this target", Check: true},
-			{Name: "lun", Label: "LUN", Help: "0 to 255. Empty: the lowest that is free."},
-			{Name: "hosts", Label: "Hosts that see it", Help: "Initiator names or groups, with spaces between them. Empty: all that may log in to the target."}},
+	return form{title: "Map " + d.Name, Button: "Map", About: []string{"Hosts that log in to the target will see the disk as a LUN."},
+		Fields: []field{{Name: "target", Label: "Target", Help: "Such as iqn.2026-11.petal:web.", Required: true},
+			{Name: "new", Label: "Create this target", Check: true},
+			{Name: "lun", Label: "LUN", Help: "0 to 255. If empty, the lowest free number is used."},
+			{Name: "hosts", Label: "Hosts that see it",
+				Help: "Initiator names or groups, separated by spaces. If empty, every host that may log in to the target sees it."}},
 		do: func(ctx context.Context, c *api.Client, in entries) (_, _ string, err error) {
 			target := in.text("target")
 			var lun *uint16
@@ -148,10 +155,10 @@ func parseLUN(text string) (*uint16, error) {
 func unmapDisk(v *view, d api.Disk) form {
 	target, lun := v.param("target"), v.param("lun")
 	return form{title: "Unmap " + d.Name, Button: "Unmap", Confirm: d.Name, Fields: []field{forceField},
-		About: []string{fmt.Sprintf("Hosts lose LUN %s of %s, and what they have not written yet. The disk keeps its data.", lun, target)},
+		About: []string{fmt.Sprintf("Hosts lose access to LUN %s of %s, and any data that they have not flushed to it. The disk keeps its data.", lun, target)},
 		do: func(ctx context.Context, c *api.Client, in entries) (string, string, error) {
 			x, ok := find(d.Exports, func(x api.Export) bool { return x.Target == target && fmt.Sprint(x.LUN) == lun })
-			if !ok { // the name that was typed must be that of the disk which goes
+			if !ok { // the confirmed name must belong to the disk that is being unmapped
 				return "", "", &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("%s is not LUN %s of %s any more.", d.Name, lun, target)}
 			}
 			return fmt.Sprintf("Disk %s is unmapped from %s.", d.Name, target), diskLink(d.Name), c.UnmapLUN(ctx, x.Target, x.LUN, in.ticked("force"))
@@ -160,9 +167,9 @@ func unmapDisk(v *view, d api.Disk) form {
 
 func makeSnapshot(_ *view, d api.Disk) form {
 	return form{title: "Snapshot of " + d.Name, Button: "Take the snapshot",
-		About: []string{"It holds the disk as a power cut would leave it, and takes space only when the disk is written afterwards."},
-		Fields: []field{{Name: "name", Label: "Name", Help: "Empty: the time in UTC."},
-			{Name: "with", Label: "Further disks", Help: "Names with spaces between them. All get a snapshot of the same moment."}},
+		About: []string{"A snapshot captures the disk as a power failure would leave it. It uses space only when the disk is written later."},
+		Fields: []field{{Name: "name", Label: "Name", Help: "If empty, the current time in UTC is used."},
+			{Name: "with", Label: "Further disks", Help: "Names, separated by spaces. All snapshots are taken at the same instant."}},
 		do: func(ctx context.Context, c *api.Client, in entries) (string, string, error) {
 			made, err := c.CreateSnapshots(ctx, api.NewSnapshots{Disks: appendNew([]string{d.Name}, in.words("with")...), Name: in.text("name")})
 			var names []string
@@ -175,9 +182,9 @@ func makeSnapshot(_ *view, d api.Disk) form {
 
 func cloneSnapshot(s api.Snapshot) form {
 	hosts := hostsField
-	hosts.Help = "Initiator names or groups, with spaces between them. Empty: the access rules of " + s.Disk + " apply, including CHAP."
+	hosts.Help = "Initiator names or groups, separated by spaces. If empty, the access rules of " + s.Disk + " apply, including CHAP."
 	return form{title: "Clone " + s.String(), Button: "Clone", Fields: []field{nameField, hosts, {Name: "open", Label: "Open to every host", Check: true}},
-		About: []string{"The clone is a new disk with a target of its own. It shares the snapshot's data until it is written."},
+		About: []string{"The clone is a new disk with its own target. It shares the snapshot's data until it is written."},
 		do: func(ctx context.Context, c *api.Client, in entries) (string, string, error) {
 			d, err := c.CreateDisk(ctx, api.NewDisk{Name: in.text("name"), From: s.String(), Initiators: in.words("hosts"), Open: in.ticked("open")})
 			return fmt.Sprintf("Disk %s is a clone of %s.", d.Name, s), diskLink(d.Name), err
@@ -186,8 +193,10 @@ func cloneSnapshot(s api.Snapshot) form {
 
 func rollBack(s api.Snapshot) form {
 	return form{title: "Roll back to " + s.String(), Button: "Roll back", Confirm: s.Disk,
-		About:  []string{fmt.Sprintf("%s becomes as it was at %s, with a size of %s. What was written since its latest snapshot is lost, unless you keep it.", s.Disk, when(s.Created), size(s.Size))},
-		Fields: []field{{Name: "keep", Label: "Keep the present contents as the snapshot", Help: "A name. Empty: they are lost."}, forceField},
+		About: []string{fmt.Sprintf("%s returns to its contents at %s, with a size of %s. "+
+			"Data written since its latest snapshot is lost, unless you keep it.", s.Disk, when(s.Created), size(s.Size))},
+		Fields: []field{{Name: "keep", Label: "Keep the present contents as the snapshot",
+			Help: "A snapshot name. If empty, the present contents are lost."}, forceField},
 		do: func(ctx context.Context, c *api.Client, in entries) (string, string, error) {
 			_, err := c.RollBack(ctx, s.Disk, api.Rollback{Snapshot: s.Name, KeepAs: in.text("keep"), Force: in.ticked("force")})
 			return fmt.Sprintf("Disk %s was rolled back to %s.", s.Disk, s.Name), diskLink(s.Disk), err
@@ -196,18 +205,20 @@ func rollBack(s api.Snapshot) form {
 
 func deleteSnapshot(s api.Snapshot) form {
 	return form{title: "Delete " + s.String(), Button: "Delete the snapshot", Confirm: s.String(),
-		About: []string{fmt.Sprintf("There will be no way back to %s as it was at %s. The disk and all clones keep their data.", s.Disk, when(s.Created))},
+		About: []string{fmt.Sprintf("You will not be able to return %s to its contents at %s. The disk and all clones keep their data.",
+			s.Disk, when(s.Created))},
 		do: func(ctx context.Context, c *api.Client, _ entries) (string, string, error) {
 			return "Snapshot " + s.String() + " was deleted.", diskLink(s.Disk), c.DeleteSnapshot(ctx, s.Disk, s.Name)
 		}}
 }
 
-// drainForm is the form that begins or ends the drain of a node or of one of its bricks.
+// drainForm returns the form that starts or stops draining a node or one of its bricks.
 func drainForm(what string, n api.Node, on bool, drain func(context.Context, *api.Client) error) form {
-	f := form{title: "Drain " + what, role: api.Admin, Button: "Drain", About: []string{"Its data moves elsewhere while hosts go on, and it gets no new data. No disk has fewer copies meanwhile."}}
+	f := form{title: "Drain " + what, role: api.Admin, Button: "Drain",
+		About: []string{"Its data moves elsewhere, and it gets no new data. Hosts keep working, and every disk keeps all its copies."}}
 	done := "The drain of " + what + " has begun."
 	if !on {
-		f.title, f.Button, f.About = "End the drain of "+what, "End the drain", []string{"It keeps what it still has, and may get data again."}
+		f.title, f.Button, f.About = "End the drain of "+what, "End the drain", []string{"It keeps its remaining data, and may get new data again."}
 		done = "The drain of " + what + " has ended."
 	}
 	f.do = func(ctx context.Context, c *api.Client, _ entries) (string, string, error) {
@@ -233,15 +244,17 @@ func drainBrick(v *view, n api.Node, on bool) form {
 
 func maintainNode(v *view, n api.Node, on bool) form {
 	f := form{title: "Maintenance of " + n.Name, role: api.Operator, Button: "Begin the maintenance",
-		About: []string{"The node will be off for a while and come back with its data, so its copies are not made anew elsewhere. This does not stop it."}}
+		About: []string{"Use maintenance when the node will be off for a while and return with its data. " +
+			"Its copies are then not rebuilt on other nodes. This does not stop the node."}}
 	switch fate := fateOf(n, read(v, &v.d.lists.disks), nil); {
 	case fate.Majority:
-		f.About = append(f.About, "As things are now, the other nodes have no majority without it, and nothing is served while it is off.")
+		f.About = append(f.About, "The other nodes currently have no majority without it, so no disks would be served while it is off.")
 	case fate.Lost.Count+fate.Stops.Count > 0:
-		f.About = append(f.About, fmt.Sprintf("As things are now, %s would not be served while it is off.", phrase.Count(fate.Lost.Count+fate.Stops.Count, "disk")))
+		disks := phrase.Count(fate.Lost.Count+fate.Stops.Count, "disk")
+		f.About = append(f.About, fmt.Sprintf("Currently, %s would not be served while it is off.", disks))
 	}
 	if !on {
-		f.Button, f.About = "End the maintenance", []string{"If the node is down for long from now on, other nodes get its copies."}
+		f.Button, f.About = "End the maintenance", []string{"If the node then stays down for long, its copies are rebuilt on other nodes."}
 	}
 	f.do = func(ctx context.Context, c *api.Client, _ entries) (string, string, error) {
 		m, err := c.MaintainNode(ctx, n.Name, on)
@@ -252,7 +265,7 @@ func maintainNode(v *view, n api.Node, on bool) form {
 		case on && len(m.Stops) > 0:
 			done = fmt.Sprintf("%s is in maintenance. While it is off, these disks are not served: %s.", n.Name, phrase.Some(m.Stops))
 		case on:
-			done = n.Name + " is in maintenance. All disks go on without it."
+			done = n.Name + " is in maintenance. All disks stay available without it."
 		}
 		return done, link("node", "name", n.Name), err
 	}

@@ -37,7 +37,7 @@ func toneOf(state string) tone {
 type nodeState struct {
 	Word string
 	Tone tone
-	Away bool // it serves nothing
+	Away bool // the node serves no disks
 }
 
 func stateOf(n api.Node) nodeState {
@@ -102,7 +102,6 @@ func alarmOf(st api.Status) alarm {
 	return a
 }
 
-// say adds a sentence to the headline.
 func (a *alarm) say(t tone, sentence string) {
 	a.Headline = strings.TrimSpace(a.Headline + " " + sentence)
 	if a.Tone != bad {

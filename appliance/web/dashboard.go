@@ -15,8 +15,8 @@ import (
 	"petal/appliance/api"
 )
 
-// Source is the part of a node that pages read, for every role alike. Its methods are those of
-// api.Service. Callers do not change what they return.
+// Source is the subset of api.Service that pages read. All roles see the same data. Callers must not modify
+// the results.
 type Source interface {
 	api.ActivityService
 	api.JobService
@@ -33,21 +33,21 @@ type Source interface {
 	Events(ctx context.Context, after uint64) ([]api.Event, error)
 }
 
-// Config is what a dashboard is made of.
+// Config holds the dependencies of a dashboard.
 type Config struct {
 	Source Source
-	// API is the node's server.RemoteHandler. It gets all changes, and all requests that are not for
-	// the dashboard.
+	// API is the node's server.RemoteHandler. It receives all changes, and all requests outside the
+	// dashboard's paths.
 	API http.Handler
-	// Admit is server.Authenticator.Admit. It is asked for each request, so that a token that is
-	// removed ends its logins.
+	// Admit is server.Authenticator.Admit. It is called for each request, so that removing a token ends its
+	// logins.
 	Admit func(r *http.Request, token string) (api.Caller, error)
-	// Current is server.Authenticator.Current, and may be nil too. While it returns an error, pages
-	// show only that error and the node's status.
+	// Current is server.Authenticator.Current, or nil. While it returns an error, pages show only that error
+	// and the node's status.
 	Current func(context.Context) error
 	Log     *slog.Logger
-	// Audit gets logins, logouts and the forms that are refused before they reach the API. If it is
-	// nil, Log does.
+	// Audit records logins, logouts, and forms that are rejected before they reach the API. If it is nil, Log
+	// is used.
 	Audit *slog.Logger
 }
 
@@ -55,26 +55,27 @@ type dashboard struct {
 	Config
 	logins  logins
 	lists   *lists
-	streams chan struct{} // one element for each that is open
+	streams chan struct{} // one element for each open stream
 }
 
-// root begins the paths of the dashboard.
+// root is the prefix of the dashboard's paths.
 const root = "/ui/"
 
-// policy lets a page load from its own node only, and run no script or style that is in its text.
-const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+// policy lets a page load resources only from its own node, and forbids inline scripts and styles.
+const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
+	"form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 
-// The limits of what a browser sends and gets back, in bytes. docs/api.md states them.
+// Size limits for requests and responses, in bytes. docs/api.md lists them.
 const (
 	maxForm    = 64 << 10
 	maxAddress = 4096    // the path and the query
-	maxNext    = 1024    // the address to which a login leads
-	maxEcho    = 8 << 10 // a field that comes back in a refused form
-	maxMessage = 2048    // the message of a refusal
+	maxNext    = 1024    // the URL to return to after a login
+	maxEcho    = 8 << 10 // a field that is echoed in a rejected form
+	maxMessage = 2048    // an error message
 )
 
-// New returns the handler of a node's port for administration: the dashboard, and behind it the
-// API. It does no work while nobody looks.
+// New returns the handler for a node's administration port, which serves the dashboard and the API. It does
+// no work while no page is open.
 func New(c Config) http.Handler {
 	c.Audit = cmp.Or(c.Audit, c.Log)
 	d := &dashboard{Config: c, lists: newLists(c.Source), streams: make(chan struct{}, maxStreams)}
@@ -129,11 +130,11 @@ func (d *dashboard) routes() http.Handler {
 //go:embed templates static/*.* static/lib/*.js static/lib/*.css
 var files embed.FS
 
-// staticVersion is in the addresses of static files, so that browsers may keep them for good.
+// staticVersion is part of the URLs of static files, so that browsers can cache them indefinitely.
 var staticVersion = sync.OnceValue(func() string {
 	sum := sha256.New()
 	fs.WalkDir(files, "static", func(path string, _ fs.DirEntry, _ error) error {
-		text, _ := files.ReadFile(path) // nothing of a directory
+		text, _ := files.ReadFile(path) // empty for a directory
 		sum.Write(text)
 		return nil
 	})

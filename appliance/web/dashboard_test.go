@@ -20,9 +20,9 @@ import (
 	"petal/appliance/api/server"
 )
 
-// cluster is a node's service with fixed lists. It notes the changes that reach it.
+// cluster is a fake node with fixed lists. It records the changes that it receives.
 type cluster struct {
-	api.Service // nil: what no page uses
+	api.Service // nil; supplies the methods that no page calls
 	Lists       struct {
 		Status       api.Status
 		Nodes        []api.Node
@@ -114,7 +114,7 @@ func (c *cluster) UnmapLUN(_ ctx, target string, lun uint16, force bool) error {
 	return c.note("unmap", target, lun, force)
 }
 
-// site is a dashboard in front of the real API, and a browser of it.
+// site is a dashboard in front of the real API, with a simulated browser.
 type site struct {
 	*cluster
 	t       *testing.T
@@ -122,7 +122,7 @@ type site struct {
 	cookie  string
 }
 
-// newSite returns one with a node n1, a disk data and its snapshot old. Nobody is logged in.
+// newSite returns a site with node n1, disk data and its snapshot old. No user is logged in.
 func newSite(t *testing.T) *site {
 	c := &cluster{callers: map[[32]byte]api.Caller{}}
 	c.Lists.Status = api.Status{Node: "n1", Cluster: api.Cluster{Quorum: true}}
@@ -137,7 +137,9 @@ func newSite(t *testing.T) *site {
 		}
 		return api.Caller{}, &api.Error{Kind: api.Unauthorized, Message: "unknown token"}
 	}}
-	return &site{cluster: c, t: t, handler: New(Config{Source: c, API: server.RemoteHandler(c, "test", http.NotFoundHandler(), gate), Admit: gate.Admit, Log: slog.New(slog.DiscardHandler)})}
+	handler := New(Config{Source: c, API: server.RemoteHandler(c, "test", http.NotFoundHandler(), gate),
+		Admit: gate.Admit, Log: slog.New(slog.DiscardHandler)})
+	return &site{cluster: c, t: t, handler: handler}
 }
 
 func (s *site) token(role api.Role) string {
@@ -170,7 +172,7 @@ func (s *site) send(method, target string, form url.Values, headers ...string) *
 
 func (s *site) get(target string) *httptest.ResponseRecorder { return s.send("GET", target, nil) }
 
-// expect checks an answer's status, and that its text or the address to which it leads has a text.
+// expect checks the status of a response, and that its body or redirect target contains text.
 func (s *site) expect(w *httptest.ResponseRecorder, status int, text string) {
 	s.t.Helper()
 	if got := cmp.Or(w.Header().Get("Location"), w.Body.String()); w.Code != status || !strings.Contains(got, text) {
@@ -179,7 +181,7 @@ func (s *site) expect(w *httptest.ResponseRecorder, status int, text string) {
 	}
 }
 
-// TestAPIStaysAsItIs: programs get from the port what they got without a dashboard.
+// TestAPIStaysAsItIs checks that the dashboard does not change what API clients get from the port.
 func TestAPIStaysAsItIs(t *testing.T) {
 	s := newSite(t).as(api.Admin)
 	s.expect(s.get("/"), 401, `"kind":"unauthorized"`)
@@ -191,7 +193,8 @@ func TestAPIStaysAsItIs(t *testing.T) {
 func TestPolicy(t *testing.T) {
 	s := newSite(t).as(api.Viewer)
 	for _, target := range []string{"/ui/", "/ui/login", "/ui/nothing", "/ui/disks.csv", "/ui/static/petal.js"} {
-		if h := s.get(target).Header(); !strings.HasPrefix(h.Get("Content-Security-Policy"), "default-src 'none'") || h.Get("X-Content-Type-Options") != "nosniff" {
+		h := s.get(target).Header()
+		if !strings.HasPrefix(h.Get("Content-Security-Policy"), "default-src 'none'") || h.Get("X-Content-Type-Options") != "nosniff" {
 			t.Errorf("%s: %v", target, h)
 		}
 	}
@@ -200,7 +203,7 @@ func TestPolicy(t *testing.T) {
 	}
 }
 
-// TestLibrariesAreAsPublished: nobody has edited the files of others.
+// TestLibrariesAreAsPublished checks that the third-party files are unmodified.
 func TestLibrariesAreAsPublished(t *testing.T) {
 	sums, err := os.ReadFile("static/lib/SHA256SUMS")
 	entries, _ := files.ReadDir("static/lib")

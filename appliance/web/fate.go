@@ -7,29 +7,29 @@ import (
 	"petal/appliance/api"
 )
 
-// fate says what the death of one node would do.
+// fate describes what would happen if one node failed.
 type fate struct {
-	Majority bool // the others would have none, and serve nothing
+	Majority bool // the other nodes would have no majority
 	Lost     diskGroup
 	Stops    diskGroup
 	Runs     diskGroup
-	Unserved diskGroup // already
-	// Earlier is the disks that would lose snapshots which they have from another scheme.
+	Unserved diskGroup // already unavailable
+	// Earlier holds the disks that would lose snapshots from before a change of scheme.
 	Earlier diskGroup
-	// Unsure says that data is not served already. Its risks are not told, though the node may
-	// have the last copy of it.
+	// Unsure means that some data is already unavailable. No risks are reported for such data, although the
+	// node may have its last copy.
 	Unsure bool
-	// Hosts that are logged in at the node: those that have a target at no other one, and the rest.
+	// Hosts with sessions on the node. CutOff would lose their last path to some target; Rerouted would not.
 	CutOff, Rerouted []string
 }
 
-// diskGroup is disks that fare alike. It names the first few.
+// diskGroup counts disks with the same outcome, and names the first few.
 type diskGroup struct {
 	Count int
 	First []diskShare
 }
 
-// diskShare is a disk, and how much of it is concerned, in percent; 0 if that is not to be shown.
+// diskShare is a disk and the percentage of it that is affected, or 0 to show no percentage.
 type diskShare struct {
 	Name    string
 	Percent int
@@ -45,7 +45,7 @@ func (g *diskGroup) add(name string, percent int) {
 	}
 }
 
-// riskOf returns what the death of a node would do to a disk, if anything.
+// riskOf returns the effect of a node's failure on a disk, if it has any.
 func riskOf(h api.Health, node string) (api.Risk, bool) {
 	return find(h.Risks, func(r api.Risk) bool { return r.Node == node })
 }
@@ -60,7 +60,7 @@ func fateOf(n api.Node, disks []api.Disk, sessions []api.NodeSession) fate {
 		}
 		risk, atRisk := riskOf(d.Health, n.Name)
 		if risk.Majority {
-			risk.Percent = 0 // all of it stops, which is not the share that is lost
+			risk.Percent = 0 // the whole disk stops, so the percentage would misstate the loss
 		}
 		switch {
 		case risk.Lost:
@@ -77,7 +77,7 @@ func fateOf(n api.Node, disks []api.Disk, sessions []api.NodeSession) fate {
 	return f
 }
 
-// hostsAt returns the hosts of a node that would lose a target with it, and those that would not.
+// hostsAt divides the hosts with sessions on a node by whether they would lose access to a target without it.
 func hostsAt(node string, sessions []api.NodeSession) (cutOff, rerouted []string) {
 	type path struct{ host, target string }
 	elsewhere := map[path]bool{}

@@ -12,26 +12,26 @@ import (
 	"petal/appliance/config"
 )
 
-// action is a form that changes something. Its address says what it is about, and is the same for
-// showing and for sending it. It returns the form as it is for the cluster's present state.
+// action builds a form that changes something, for the cluster's current state. The URL names the object, and
+// is the same for showing and submitting the form.
 type action func(v *view) (form, error)
 
-// form is a page that asks before something is done.
+// form is a page that collects input and confirmation for a change.
 type form struct {
 	title  string
-	role   api.Role // for the page only: the API decides
+	role   api.Role // used only for display; the API enforces roles
 	About  []string // what will happen
 	Fields []field
-	// Confirm, unless empty, is the name that has to be typed, because something is destroyed.
+	// Confirm, if not empty, is the name that the user must type to confirm a destructive change.
 	Confirm string
 	Button  string
-	Back    string // the page from which it was reached
+	Back    string // the page that Cancel returns to
 	Refusal *api.Error
-	// do asks the API. It returns what was done, and the page that shows it.
+	// do calls the API. It returns a message about the result, and the page to show next.
 	do func(ctx context.Context, c *api.Client, in entries) (done, next string, err error)
 }
 
-// field is a line of text, or with Options a choice, or with Check a box to tick.
+// field is a text input, a selection (with Options) or a checkbox (with Check).
 type field struct {
 	Name, Label, Help string
 	Value             string
@@ -39,10 +39,10 @@ type field struct {
 	Check, Required   bool
 }
 
-// inPageWords turns advice about the flags of commands into advice about fields.
+// inPageWords rewrites advice about command-line flags to refer to form fields.
 var inPageWords = strings.NewReplacer("use --force", `tick "`+forceField.Label+`"`, "leave --lun out", "leave the LUN empty")
 
-// outcome is what the page after a form says of it.
+// outcome is the result of a form, which the next page shows.
 type outcome struct {
 	Done     string
 	Warnings []string
@@ -54,7 +54,7 @@ func (a action) form(v *view) (form, error) {
 	f, err := a(v)
 	if err == nil && !v.who.Role.May(f.role) {
 		err = &api.Error{Kind: api.Forbidden, Message: fmt.Sprintf("This is for the role %s, and %s has the role %s.", f.role, v.who.Name, v.who.Role),
-			Advice: "`petal access create NAME --role " + string(f.role) + "` makes a token that may."}
+			Advice: "`petal access create NAME --role " + string(f.role) + "` creates a token with that role."}
 	}
 	return f, err
 }
@@ -67,11 +67,11 @@ func (v *view) showForm(f form, err error) {
 	case f.Refusal != nil:
 		p.status = f.Refusal.GetStatus()
 	}
-	p.still = true
+	p.static = true
 	v.show(p)
 }
 
-// submit does what a form asks for. If that is refused, the form comes back with what was typed.
+// submit carries out a form. If the change is rejected, it shows the form again with the user's input.
 func (a action) submit(v *view) {
 	f, err := a.form(v)
 	if err == nil && v.r.ParseForm() != nil {
@@ -82,16 +82,16 @@ func (a action) submit(v *view) {
 		v.showForm(f, err)
 		return
 	}
-	in, said, next := entries(v.r.PostForm), &outcome{}, ""
-	reached := false // the API has got a change, and has its own record of it
+	in, result, next := entries(v.r.PostForm), &outcome{}, ""
+	reached := false // the API has received a change, and audits it itself
 	if err = in.confirm(f.Confirm); err == nil {
 		audited := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			reached = reached || r.Method != http.MethodGet
 			v.d.API.ServeHTTP(w, r)
 		})
 		c := api.NewHandlerClient(audited, v.login.token, v.r.RemoteAddr)
-		c.OnWarning = func(text string) { said.Warnings = append(said.Warnings, text) }
-		said.Done, next, err = f.do(v.r.Context(), c, in)
+		c.OnWarning = func(text string) { result.Warnings = append(result.Warnings, text) }
+		result.Done, next, err = f.do(v.r.Context(), c, in)
 		v.d.lists.changed()
 	}
 	if err != nil {
@@ -106,11 +106,11 @@ func (a action) submit(v *view) {
 		v.showForm(f, nil)
 		return
 	}
-	v.d.logins.swapOutcome(v.login, said)
+	v.d.logins.swapOutcome(v.login, result)
 	http.Redirect(v.w, v.r, next, http.StatusSeeOther)
 }
 
-// entries are what was typed into a form.
+// entries are the submitted values of a form.
 type entries url.Values
 
 func (e entries) text(name string) string { return strings.TrimSpace(url.Values(e).Get(name)) }
@@ -121,11 +121,12 @@ func (e entries) words(name string) []string { return config.Words(e.text(name))
 
 // size returns a size in bytes, rounded up to whole blocks.
 func (e entries) size(name string, block int) (uint64, error) {
-	bytes, err := config.ParseSize(strings.ReplaceAll(e.text(name), "\u00a0", " ")) // as copied from a page
+	bytes, err := config.ParseSize(strings.ReplaceAll(e.text(name), "\u00a0", " ")) // sizes copied from a page have a non-breaking space
 	if err != nil {
 		return 0, &api.Error{Kind: api.Invalid, Message: "Size: " + err.Error(), Advice: "Write a size such as 100 GiB or 1.5 TB."}
 	}
-	if strings.Trim(e.text(name), "0123456789.") == "" { // nobody means bytes here, and a disk that shrinks to so few has lost all
+	// a bare number is surely a mistake, and shrinking a disk to that many bytes would destroy it
+	if strings.Trim(e.text(name), "0123456789.") == "" {
 		return 0, &api.Error{Kind: api.Invalid, Message: "Size: " + e.text(name) + " has no unit.", Advice: "Write a size such as 100 GiB or 1.5 TB."}
 	}
 	if b := uint64(block); bytes%b != 0 && bytes < math.MaxUint64-b {
@@ -134,10 +135,11 @@ func (e entries) size(name string, block int) (uint64, error) {
 	return bytes, nil
 }
 
-// confirm refuses unless that name, if there is one, was typed.
+// confirm returns an error unless name is empty or the user typed it.
 func (e entries) confirm(name string) error {
 	if name == "" || e.text("confirm") == name {
 		return nil
 	}
-	return &api.Error{Kind: api.Invalid, Message: "Nothing was changed: the name that was typed is not " + name + ".", Advice: "Type it exactly, if this is what you want."}
+	return &api.Error{Kind: api.Invalid, Message: "Nothing was changed: the name that was typed is not " + name + ".",
+		Advice: "To continue, type the name exactly."}
 }

@@ -17,8 +17,8 @@ func (s *site) changed(want ...string) {
 	s.changes = nil
 }
 
-// TestWhatDestroysNeedsItsName: without the name, by a viewer, from another site or by a mere link
-// nothing happens.
+// TestWhatDestroysNeedsItsName checks that a destructive form does nothing without the typed name, for a
+// viewer, from another site, or through a plain link.
 func TestWhatDestroysNeedsItsName(t *testing.T) {
 	s := newSite(t)
 	for _, c := range []struct{ form, name, want string }{
@@ -65,6 +65,6 @@ func TestFormsTakeWhatPeopleType(t *testing.T) {
 	s.changed("create web 1500000256 [iqn.a iqn.b group]")
 	s.expect(s.get("/ui/disks"), 200, "Disk web was created")
 	if strings.Contains(s.get("/ui/disks").Body.String(), "was created") {
-		t.Error("that is said twice")
+		t.Error("the message is shown twice")
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"petal/cluster/phrase"
 )
 
-// functions are those of the templates. None returns template.HTML or its like, so that everything
-// is escaped.
+// functions are available to templates. None returns template.HTML or a similar type, so all output is
+// escaped.
 var functions = template.FuncMap{
 	"size": size, "rate": byteRate, "iops": iops, "latency": latency, "count": phrase.Count[int], "number": phrase.Number[int], "span": span,
 	"when": when, "link": link, "static": static, "spans": spans, "percent": percent, "state": stateOf, "tone": toneOf,
@@ -27,7 +27,7 @@ func byteRate(bytes float64) string { return size(uint64(max(bytes, 0))) + "/s" 
 
 func iops(n float64) string { return phrase.Number(int(n + 0.5)) }
 
-// latency writes seconds; 0 says that there was no command.
+// latency formats a time in seconds; 0 means that there were no commands.
 func latency(seconds float64) string {
 	switch {
 	case seconds == 0:
@@ -40,7 +40,7 @@ func latency(seconds float64) string {
 	return fmt.Sprintf("%.1f\u00a0s", seconds)
 }
 
-// span writes seconds in the greatest unit of which there are two.
+// span formats a time in seconds, in the largest unit that fits at least twice.
 func span(seconds float64) string {
 	for _, u := range []struct {
 		name    string
@@ -53,7 +53,7 @@ func span(seconds float64) string {
 	return phrase.Count(int(max(seconds, 0)+0.5), "second")
 }
 
-// when writes a time in the node's zone, as the messages of the cluster do.
+// when formats a time in the node's time zone, as the cluster's messages do.
 func when(t time.Time) string { return t.Local().Format(time.DateTime) }
 
 func percent(part, whole uint64) int {
@@ -63,8 +63,8 @@ func percent(part, whole uint64) int {
 	return int(min(100, float64(part)/float64(whole)*100+0.5))
 }
 
-// link returns the address of a page, with pairs of keys and values. Names go into the query,
-// where no character has a meaning. Empty values are left out.
+// link returns the URL of a page, with a query made of key-value pairs. Names go in the query, where any
+// character is safe. Empty values are omitted.
 func link(path string, pairs ...any) string {
 	query := url.Values{}
 	for i := 0; i+1 < len(pairs); i += 2 {
@@ -77,7 +77,7 @@ func link(path string, pairs ...any) string {
 
 func static(name string) string { return link("static/"+name, "v", staticVersion()) }
 
-// textSpan is a part of a message; Code is what stood between backquotes.
+// textSpan is a part of a message. Code is set for text between backquotes.
 type textSpan struct {
 	Text string
 	Code bool

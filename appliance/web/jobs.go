@@ -8,12 +8,12 @@ import (
 	"petal/cluster/phrase"
 )
 
-// job is work that the cluster does in the background.
+// job is background work in progress, as the pages show it.
 type job struct {
 	Title, Detail string
-	Link          string // of the page that says more
-	Percent       int    // unknownShare if it has none
-	Trouble       string // why it does not go on
+	Link          string // URL of the page with details
+	Percent       int    // unknownShare if the progress is unknown
+	Trouble       string // why the work is stalled
 }
 
 const unknownShare = -1
@@ -32,7 +32,7 @@ func (v *view) jobs() (out []job) {
 		if m.Bytes > 0 {
 			detail += ", about " + size(m.Bytes)
 		}
-		out = append(out, job{Title: moveTitle(m), Detail: detail + " to go", Link: link("node", "name", m.To), Percent: unknownShare})
+		out = append(out, job{Title: moveTitle(m), Detail: detail + " left", Link: link("node", "name", m.To), Percent: unknownShare})
 	}
 	for _, d := range read(v, &l.disks) {
 		if d.Copy != nil {
@@ -41,7 +41,8 @@ func (v *view) jobs() (out []job) {
 	}
 	for _, r := range read(v, &l.replications) {
 		if r.Sending != "" || r.Error != "" {
-			out = append(out, job{Title: "Replication of " + phrase.Some(r.Disks), Detail: strings.TrimSpace(r.Sending + " to " + phrase.Some(r.To)), Percent: unknownShare, Trouble: r.Error})
+			out = append(out, job{Title: "Replication of " + phrase.Some(r.Disks), Detail: strings.TrimSpace(r.Sending + " to " + phrase.Some(r.To)),
+				Percent: unknownShare, Trouble: r.Error})
 		}
 	}
 	if s := read(v, &l.status).Scrub; s != nil && s.Due > 0 {
@@ -51,16 +52,16 @@ func (v *view) jobs() (out []job) {
 }
 
 func copyingJob(c api.Copying) job {
-	j := job{Title: c.Node + " copies what it lacks", Link: link("node", "name", c.Node), Percent: percent(c.Copied, c.Copied+c.Left),
+	j := job{Title: c.Node + " is copying missing data", Link: link("node", "name", c.Node), Percent: percent(c.Copied, c.Copied+c.Left),
 		Detail: fmt.Sprintf("%s left at %s", size(c.Left), byteRate(c.Rate))}
 	if c.Seconds > 0 {
 		j.Detail += ", about " + span(c.Seconds)
 	}
 	switch {
 	case c.Full:
-		j.Trouble = "its brick is full: make room there"
+		j.Trouble = "its brick is full: free some space on it"
 	case c.Unrecoverable > 0:
-		j.Trouble = "no node has " + size(c.Unrecoverable) + " of that any more"
+		j.Trouble = size(c.Unrecoverable) + " of this data exists on no node"
 	}
 	return j
 }
@@ -97,15 +98,17 @@ func moveTitle(m api.Move) string {
 
 func diskCopyJob(d api.Disk) job {
 	c := d.Copy
-	j := job{Title: fmt.Sprintf("Copy of %s to %s", c.Of, d.Name), Link: link("disk", "name", d.Name), Percent: c.Percent, Detail: fmt.Sprintf("pass %d", c.Pass), Trouble: c.Waits}
+	j := job{Title: fmt.Sprintf("Copy of %s to %s", c.Of, d.Name), Link: link("disk", "name", d.Name), Percent: c.Percent,
+		Detail: fmt.Sprintf("pass %d", c.Pass), Trouble: c.Waits}
 	if c.Replaces {
-		j.Title, j.Link = fmt.Sprintf("%s gets data of its own, as %s", c.Of, d.Scheme), link("disk", "name", c.Of)
+		j.Title, j.Link = fmt.Sprintf("Copy of %s to the scheme %s", c.Of, d.Scheme), link("disk", "name", c.Of)
 	}
 	return j
 }
 
 func scrubJob(s api.Scrub) job {
-	j := job{Title: "Scrub", Percent: percent(uint64(max(s.Links-s.Due, 0)), uint64(s.Links)), Detail: fmt.Sprintf("%d of %s are due", s.Due, phrase.Count(s.Links, "link"))}
+	j := job{Title: "Scrub", Percent: percent(uint64(max(s.Links-s.Due, 0)), uint64(s.Links)),
+		Detail: fmt.Sprintf("%d of %s are due", s.Due, phrase.Count(s.Links, "link"))}
 	if s.Paused > 0 {
 		j.Detail += fmt.Sprintf("; %d wait for %s UTC", s.Paused, s.Between)
 	}

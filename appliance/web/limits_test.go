@@ -15,7 +15,7 @@ import (
 	"petal/appliance/api/server"
 )
 
-// auditedSite is a site whose audit is kept, and whose node can lose its quorum.
+// auditedSite is a site that records its audit log, and whose node can lose its quorum.
 type auditedSite struct {
 	*site
 	log   strings.Builder
@@ -46,7 +46,8 @@ func TestDashboardIsAudited(t *testing.T) {
 	s := newAuditedSite(t)
 	want := func(text string) {
 		t.Helper()
-		if got := s.log.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, text) || !strings.Contains(got, `who="token x"`) || !strings.Contains(got, "from=192.0.2.1:1234") {
+		if got := s.log.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, text) ||
+			!strings.Contains(got, `who="token x"`) || !strings.Contains(got, "from=192.0.2.1:1234") {
 			t.Errorf("want one line with %s, got\n%s", text, got)
 		}
 		s.log.Reset()
@@ -76,8 +77,8 @@ func TestOnlyStatusWithoutQuorum(t *testing.T) {
 	s.expect(s.get("/ui/disks"), 200, "data")
 }
 
-// FuzzForms fills the address and all fields of each form with one repeated text. The answer, the
-// audit and the memory stay small.
+// FuzzForms fills the URL and all fields of each form with a repeated text, and checks that the response, the
+// audit log and the memory use stay small.
 func FuzzForms(f *testing.F) {
 	targets := []string{"login?next=", "disk?name=", "disks?q=", "nothing/"}
 	for name := range actions {

@@ -10,27 +10,27 @@ import (
 	"petal/appliance/api"
 )
 
-// lists has what pages read. All browsers share it, so that ten of them cost the cluster no more
-// than one.
+// lists caches the data that pages read. All browsers share it, so ten of them put no more load on the
+// cluster than one.
 type lists struct {
-	status       kept[api.Status]
-	nodes        kept[[]api.Node]
-	links        kept[[]api.Link]
-	events       kept[[]api.Event]
-	disks        kept[[]api.Disk]
-	snapshots    kept[[]api.Snapshot] // newest first
-	sessions     kept[[]api.NodeSession]
-	replications kept[[]api.Replication]
-	jobs         kept[api.Jobs]
-	moves        kept[api.Moves]
-	space        kept[api.Space]
-	activity     kept[api.Activity]
+	status       cached[api.Status]
+	nodes        cached[[]api.Node]
+	links        cached[[]api.Link]
+	events       cached[[]api.Event]
+	disks        cached[[]api.Disk]
+	snapshots    cached[[]api.Snapshot] // newest first
+	sessions     cached[[]api.NodeSession]
+	replications cached[[]api.Replication]
+	jobs         cached[api.Jobs]
+	moves        cached[api.Moves]
+	space        cached[api.Space]
+	activity     cached[api.Activity]
 	history      history
-	addresses    sync.Map // of the nodes' dashboards by their names; they are needed when these do not answer
+	addresses    sync.Map // dashboard addresses by node name, kept for when those nodes do not answer
 }
 
-// For how long lists are taken as they are: those that tell of failures, those that change each
-// second, and those that are long.
+// How long a cached list counts as fresh: lists that show failures, lists that change every second, and long
+// lists.
 const (
 	freshHealth = 100 * time.Millisecond
 	freshLoad   = 900 * time.Millisecond
@@ -72,30 +72,30 @@ func newLists(s Source) *lists {
 	return l
 }
 
-// changed makes the next page show what a form has changed.
+// changed invalidates the cache, so that the next page shows the effect of a form.
 func (l *lists) changed() {
 	for _, k := range []interface{ forget() }{&l.status, &l.nodes, &l.links, &l.events, &l.disks, &l.snapshots, &l.moves, &l.space} {
 		k.forget()
 	}
 }
 
-// A page that has an older list waits only for a moment for the new one, because some lists ask
-// all nodes, and are slow just when a node has failed. An old list is kept for a short time only,
-// and a new one may take a limited time.
+// Some lists query all nodes, and are slow exactly when a node has failed. A page that has an older list
+// therefore waits only briefly (moment) for the new one. keptAtMost limits the age of a list, and fetchLimit
+// the time to fetch it.
 const (
 	moment     = 100 * time.Millisecond
 	keptAtMost = 10 * time.Second
 	fetchLimit = 10 * time.Second
 )
 
-// kept is one list. It is fetched when somebody wants it, and by one goroutine at a time.
-type kept[T any] struct {
+// cached is one cached list. It is fetched on demand, by one goroutine at a time.
+type cached[T any] struct {
 	fetch func(context.Context) (T, error)
 	fresh time.Duration
 
 	mu   sync.Mutex
-	last *answer[T] // nil if there is none
-	next *answer[T] // being fetched; nil if none is
+	last *answer[T] // the latest result, or nil
+	next *answer[T] // the fetch in progress, or nil
 }
 
 type answer[T any] struct {
@@ -105,12 +105,13 @@ type answer[T any] struct {
 	err   error
 }
 
-func (k *kept[T]) from(fetch func(context.Context) (T, error), fresh time.Duration) {
+func (k *cached[T]) from(fetch func(context.Context) (T, error), fresh time.Duration) {
 	k.fetch, k.fresh = fetch, fresh
 }
 
-// renew returns the last answer, if any, and the one that is on its way if that is not fresh.
-func (k *kept[T]) renew() (last, next *answer[T]) {
+// renew returns the latest result, if any. If that is not fresh, it also returns a fetch in progress,
+// starting one if necessary.
+func (k *cached[T]) renew() (last, next *answer[T]) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.last != nil && time.Since(k.last.asked) < k.fresh {
@@ -123,13 +124,13 @@ func (k *kept[T]) renew() (last, next *answer[T]) {
 	return k.last, k.next
 }
 
-func (k *kept[T]) fill(a *answer[T]) {
+func (k *cached[T]) fill(a *answer[T]) {
 	ctx, cancel := context.WithTimeout(context.Background(), fetchLimit)
 	defer cancel()
 	func() {
-		defer func() { // as net/http does for the API: a page must not end the node
+		defer func() { // as in net/http, a panic in a page must not crash the node
 			if p := recover(); p != nil {
-				a.err = fmt.Errorf("a list could not be made: %v", p)
+				a.err = fmt.Errorf("cannot load a list: %v", p)
 			}
 		}()
 		a.value, a.err = k.fetch(ctx)
@@ -137,7 +138,7 @@ func (k *kept[T]) fill(a *answer[T]) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	close(a.done)
-	if k.next != a { // it was asked for before a change
+	if k.next != a { // the fetch started before a change
 		return
 	}
 	k.last, k.next = a, nil
@@ -145,7 +146,7 @@ func (k *kept[T]) fill(a *answer[T]) {
 }
 
 // expire drops the last answer if it is too old to be shown.
-func (k *kept[T]) expire() {
+func (k *cached[T]) expire() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.last != nil && time.Since(k.last.asked) >= keptAtMost {
@@ -153,14 +154,14 @@ func (k *kept[T]) expire() {
 	}
 }
 
-func (k *kept[T]) forget() {
+func (k *cached[T]) forget() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.last, k.next = nil, nil
 }
 
 // get returns the list, which the caller must not change.
-func (k *kept[T]) get(ctx context.Context) (value T, err error) {
+func (k *cached[T]) get(ctx context.Context) (value T, err error) {
 	last, next := k.renew()
 	if last != nil {
 		return soonest(last, next)
@@ -174,7 +175,7 @@ func (k *kept[T]) get(ctx context.Context) (value T, err error) {
 }
 
 // peek is like get, but returns the zero value instead of waiting for more than a moment.
-func (k *kept[T]) peek() (T, error) {
+func (k *cached[T]) peek() (T, error) {
 	last, next := k.renew()
 	if last == nil {
 		last = &answer[T]{}
@@ -182,7 +183,7 @@ func (k *kept[T]) peek() (T, error) {
 	return soonest(last, next)
 }
 
-// soonest returns next if that is there a moment after it was asked for, and otherwise last.
+// soonest returns next if it completes within moment of its start, and otherwise last.
 func soonest[T any](last, next *answer[T]) (T, error) {
 	if next != nil {
 		select {

@@ -17,9 +17,9 @@ import (
 	"petal/appliance/api"
 )
 
-// The limits of logins: after how long without a request one ends, how many a token may have at
-// a node before the one ends that was used least recently, and how many requests one may send at
-// once and per second.
+// Limits on logins. A login expires after loginIdle without a request. If a token has more than loginsOfToken
+// logins on a node, the least recently used one ends. Each login has a burst limit and a rate limit for
+// requests.
 const (
 	loginIdle       = 12 * time.Hour
 	loginsOfToken   = 32
@@ -27,27 +27,27 @@ const (
 	requestsASecond = 20
 )
 
-// cookieName has the prefix with which browsers keep a cookie to this host and to TLS.
+// cookieName has the prefix that makes browsers restrict the cookie to this host and to TLS.
 const cookieName = "__Host-petal"
 
-// login is a browser that has shown a token. The browser keeps only a random name for it, which is
-// of no use at the API or at another node.
+// login is a browser session that has presented a token. The browser stores only a random key, which is
+// useless for the API and on other nodes.
 type login struct {
 	token    string
 	requests *rate.Limiter
 
 	// logins.mu guards these.
-	used time.Time
-	said *outcome // of the last form, until a page has shown it
+	used   time.Time
+	result *outcome // result of the last form, until a page has shown it
 }
 
-// logins are those of this node, in memory. The zero value has none.
+// logins holds this node's logins in memory. The zero value is empty.
 type logins struct {
 	mu  sync.Mutex
 	all map[string]*login // by the cookie's value
 }
 
-// add returns the cookie's value for a new login.
+// add creates a login and returns the value of its cookie.
 func (l *logins) add(token string) string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -91,12 +91,12 @@ func (l *logins) remove(r *http.Request) {
 	delete(l.all, cookieOf(r))
 }
 
-// swapOutcome leaves an outcome, or nil, for the next page of a login, and returns the one before.
-func (l *logins) swapOutcome(x *login, said *outcome) *outcome {
+// swapOutcome stores an outcome, or nil, for the login's next page, and returns the previous one.
+func (l *logins) swapOutcome(x *login, result *outcome) *outcome {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	said, x.said = x.said, said
-	return said
+	result, x.result = x.result, result
+	return result
 }
 
 func cookieOf(r *http.Request) string {
@@ -112,8 +112,8 @@ func setCookie(w http.ResponseWriter, value string, maxAge int) {
 
 var errLoggedOut = errors.New("not logged in")
 
-// identify returns who has sent a request. The error is errLoggedOut, or says why the sender has
-// to wait.
+// identify returns the login and the caller of a request. The error is errLoggedOut, or the reason why the
+// caller must wait.
 func (d *dashboard) identify(r *http.Request) (*login, api.Caller, error) {
 	x := d.logins.of(r)
 	if x == nil {
@@ -127,7 +127,7 @@ func (d *dashboard) identify(r *http.Request) (*login, api.Caller, error) {
 	return x, who, err
 }
 
-// loggedIn calls f for requests of a login, and sends others to the page for logging in.
+// loggedIn calls f for logged-in requests, and redirects others to the login page.
 func (d *dashboard) loggedIn(f func(*view)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		x, who, err := d.identify(r)
@@ -146,8 +146,8 @@ func (d *dashboard) loggedIn(f func(*view)) http.Handler {
 	})
 }
 
-// ifCurrent calls f, unless the node can't know whether the token was removed. Then the page says
-// so, under the node's status.
+// ifCurrent calls f, unless the node cannot verify that the token is still valid. In that case it shows the
+// error below the node's status.
 func (v *view) ifCurrent(f func(*view)) {
 	if v.d.Current != nil {
 		if err := v.d.Current(v.r.Context()); err != nil {
@@ -159,7 +159,7 @@ func (v *view) ifCurrent(f func(*view)) {
 	f(v)
 }
 
-// auditRefusal records a form that was sent, and refused before it reached the API.
+// auditRefusal records a submitted form that was rejected before it reached the API.
 func (v *view) auditRefusal(err error) {
 	if v.r.Method == http.MethodPost {
 		request := slog.Group("request", "query", api.Excerpt(v.r.URL.RawQuery, maxNext))
@@ -173,7 +173,6 @@ func tooMany(w http.ResponseWriter, why string) {
 	http.Error(w, why+"; wait a moment", http.StatusTooManyRequests)
 }
 
-// loginForm is the data of the page for logging in.
 type loginForm struct {
 	Next    string
 	Refusal *api.Error
@@ -183,10 +182,10 @@ func (d *dashboard) showLogin(w http.ResponseWriter, r *http.Request) {
 	d.render(w, http.StatusOK, "login", "bare", frame{page: page{Title: "Log in", Data: loginForm{Next: nextOf(r.FormValue("next"))}}})
 }
 
-// ownPage matches the addresses to which a login may lead.
+// ownPage matches the URLs that a login may redirect to.
 var ownPage = regexp.MustCompile(`^` + root + `[a-z/-]*(\.csv)?(\?[!-~]*)?$`)
 
-// nextOf replaces an address that is too long to be carried through the login.
+// nextOf returns next, or root if next is too long to carry through the login.
 func nextOf(next string) string {
 	if len(next) > maxNext {
 		return root
@@ -223,7 +222,7 @@ func (d *dashboard) logOut(w http.ResponseWriter, r *http.Request) {
 	http.Redirect(w, r, root+"login", http.StatusSeeOther)
 }
 
-// asError returns an error as a page may show it. The result is a copy.
+// asError returns a copy of err with its texts shortened for display.
 func asError(err error) *api.Error {
 	e, ok := errors.AsType[*api.Error](err)
 	if !ok {

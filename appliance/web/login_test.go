@@ -28,10 +28,12 @@ func TestLogin(t *testing.T) {
 	s := newSite(t)
 	token := s.token(api.Viewer)
 	s.expect(s.send("POST", "/ui/login", url.Values{"token": {token[:40]}}), 403, "not a complete access token")
-	for next, want := range map[string]string{"/ui/disk?name=a": "/ui/disk?name=a", "//example.org/ui/": "/ui/", `/ui/../\example.org`: "/ui/", "https://example.org": "/ui/"} {
+	for next, want := range map[string]string{"/ui/disk?name=a": "/ui/disk?name=a", "//example.org/ui/": "/ui/",
+		`/ui/../\example.org`: "/ui/", "https://example.org": "/ui/"} {
 		w := s.send("POST", "/ui/login", url.Values{"token": {token}, "next": {next}})
 		c := w.Result().Cookies()[0]
-		if got := w.Header().Get("Location"); got != want || !c.Secure || !c.HttpOnly || c.SameSite != http.SameSiteLaxMode || strings.Contains(token, c.Value) {
+		if got := w.Header().Get("Location"); got != want || !c.Secure || !c.HttpOnly ||
+			c.SameSite != http.SameSiteLaxMode || strings.Contains(token, c.Value) {
 			t.Errorf("%s leads to %s, with %v", next, got, c)
 		}
 	}
@@ -40,7 +42,8 @@ func TestLogin(t *testing.T) {
 func FuzzNextStaysHere(f *testing.F) {
 	f.Add("/ui/disk?name=//x")
 	f.Fuzz(func(t *testing.T, next string) {
-		if before, _, _ := strings.Cut(next, "?"); ownPage.MatchString(next) && (!strings.HasPrefix(path.Clean(before)+"/", root) || strings.ContainsAny(next, "\r\n")) {
+		before, _, _ := strings.Cut(next, "?")
+		if ownPage.MatchString(next) && (!strings.HasPrefix(path.Clean(before)+"/", root) || strings.ContainsAny(next, "\r\n")) {
 			t.Errorf("%q is accepted", next)
 		}
 	})

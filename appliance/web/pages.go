@@ -10,7 +10,7 @@ import (
 	"petal/cluster/phrase"
 )
 
-// fewRows is the length of the lists that a page has beside its main matter.
+// fewRows is the length of the secondary lists on a page.
 const fewRows = 8
 
 // picture returns the ring of the whole cluster.
@@ -27,7 +27,7 @@ func overviewPage(v *view) page {
 		Healthy     int
 		Sessions    int
 		Used, Total uint64
-		Full        *brickRow // the first to be
+		Full        *brickRow // the brick that will fill up first
 		Activity    api.Activity
 		Disks       []api.NamedLoad
 		Jobs        []job
@@ -54,7 +54,7 @@ func overviewPage(v *view) page {
 	return page{Title: "Overview", template: "overview", Section: "Overview", Data: data}
 }
 
-// nodeRow is a node with its load and space, and what its death would do.
+// nodeRow is a node with its load, its space and the effects of its failure.
 type nodeRow struct {
 	api.Node
 	Activity    api.NodeActivity
@@ -115,10 +115,10 @@ func byName(loads []api.NamedLoad) map[string]api.Load {
 	return out
 }
 
-// disk returns a disk as it is now, which the list of all may not.
+// disk returns the current state of a disk, bypassing the cached list.
 func (v *view) disk(name string) (api.Disk, error) { return v.d.Source.Disk(v.r.Context(), name) }
 
-// holding is the links of a disk that lie alike.
+// holding is a group of a disk's links with the same placement and state.
 type holding struct {
 	api.Link // the first of them
 	Percent  int
@@ -133,7 +133,8 @@ func holdings(links []api.Link) (out []holding) {
 	for _, l := range links {
 		all += l.Percent
 		i := slices.IndexFunc(out, func(h holding) bool {
-			return h.State == l.State && sameSet(h.Nodes, l.Nodes) && sameSet(h.InSync, l.InSync) && sameSet(h.Filling, l.Filling) && slices.Equal(h.Shards, l.Shards)
+			return h.State == l.State && sameSet(h.Nodes, l.Nodes) && sameSet(h.InSync, l.InSync) &&
+				sameSet(h.Filling, l.Filling) && slices.Equal(h.Shards, l.Shards)
 		})
 		if i < 0 {
 			i, out = len(out), append(out, holding{Link: l})
@@ -146,7 +147,7 @@ func holdings(links []api.Link) (out []holding) {
 	return out
 }
 
-// Lacks says what is wrong with a node's copy, if anything.
+// Lacks returns what is wrong with a node's copy, or "".
 func (h holding) Lacks(node string) string {
 	switch {
 	case !slices.Contains(h.InSync, node):
@@ -164,7 +165,7 @@ func diskPage(v *view) page {
 	}
 	of := subject{"disk", d.Name}
 	links := slices.DeleteFunc(slices.Clone(read(v, &v.d.lists.links)), func(l api.Link) bool { return !slices.Contains(l.Disks, d.Name) })
-	p := picture{nodes: read(v, &v.d.lists.nodes), links: links, activity: v.activity(), picked: of} // moves are not told by disk
+	p := picture{nodes: read(v, &v.d.lists.nodes), links: links, activity: v.activity(), picked: of} // moves are not reported per disk
 	sessions := slices.DeleteFunc(slices.Clone(read(v, &v.d.lists.sessions)), func(s api.NodeSession) bool {
 		return !slices.ContainsFunc(d.Exports, func(x api.Export) bool { return x.Target == s.Target })
 	})
@@ -180,7 +181,7 @@ func diskPage(v *view) page {
 	return page{Title: "Disk " + d.Name, template: "disk", Section: "Disks", Of: of, Data: data}
 }
 
-// mapping is where hosts find a disk, and which of them do.
+// mapping is an export of a disk, and the hosts that may use it.
 type mapping struct {
 	api.Export
 	Who string
@@ -258,7 +259,7 @@ func brickRows(nodes []api.Node, a api.Activity) (out []brickRow) {
 	for _, n := range nodes {
 		for _, b := range n.Bricks {
 			space, _ := find(activityOf(a, n.Name).Bricks, func(s api.BrickSpace) bool { return s.Number == b.Number })
-			if n.Draining || b.Draining { // however it has grown, it gets no more
+			if n.Draining || b.Draining { // a draining brick gets no new data, whatever its past growth
 				space.FullAt = nil
 			}
 			out = append(out, brickRow{b, n.Name, space, percent(usedOf([]api.BrickSpace{space}))})
@@ -267,7 +268,7 @@ func brickRows(nodes []api.Node, a api.Activity) (out []brickRow) {
 	return out
 }
 
-// Outlook says when the brick will be full.
+// Outlook describes when the brick will be full.
 func (b brickRow) Outlook() string {
 	switch s := b.Space; {
 	case s.Total == 0:
@@ -280,7 +281,7 @@ func (b brickRow) Outlook() string {
 	return "in about " + span(time.Until(*b.Space.FullAt).Seconds())
 }
 
-// Trend says how the brick has grown.
+// Trend describes the brick's growth.
 func (b brickRow) Trend() string {
 	if b.Space.Watched == 0 {
 		return "–"

@@ -52,20 +52,22 @@ func allPages(name string) []string {
 	return append(out, root)
 }
 
-// TestNamesStayText: every text of the cluster, and every one in an address, is hostile.
+// TestNamesStayText checks that hostile text from the cluster or the URL is always escaped.
 func TestNamesStayText(t *testing.T) {
 	s := newSite(t).as(api.Admin)
 	fill(reflect.ValueOf(&s.Lists).Elem())
 	for _, target := range append(allPages(hostile), link("login", "next", hostile)) {
 		w := s.get(target)
 		_, body, _ := strings.Cut(w.Body.String(), "<body>")
-		if w.Code != 200 || strings.Contains(body, "<script") || strings.Contains(body, `1"'`) || strings.Contains(body, "ZgotmplZ") || !strings.Contains(html.UnescapeString(body), "<script>alert(1)") {
+		if w.Code != 200 || strings.Contains(body, "<script") || strings.Contains(body, `1"'`) || strings.Contains(body, "ZgotmplZ") ||
+			!strings.Contains(html.UnescapeString(body), "<script>alert(1)") {
 			t.Errorf("%s: %d\n%s", target, w.Code, w.Body)
 		}
 	}
 	for _, name := range []string{"disks", "snapshots", "sessions", "events"} {
 		rows, err := csv.NewReader(s.get(link(name + ".csv")).Body).ReadAll()
-		if want := "'=1+1\"'`><script>alert(1)</script>;'@SUM(1)`,\n'-x"; err != nil || len(rows) != 2 || !strings.HasPrefix(rows[1][0], want) || !strings.HasPrefix(rows[1][1], "'=") {
+		if want := "'=1+1\"'`><script>alert(1)</script>;'@SUM(1)`,\n'-x"; err != nil || len(rows) != 2 ||
+			!strings.HasPrefix(rows[1][0], want) || !strings.HasPrefix(rows[1][1], "'=") {
 			t.Errorf("%s: %q, %v", name, rows, err)
 		}
 	}
@@ -83,7 +85,7 @@ func FuzzCellsStayText(f *testing.F) {
 	})
 }
 
-// TestEmptyCluster: a node that knows nothing yet has all its pages.
+// TestEmptyCluster checks that a node without any cluster state can render all pages.
 func TestEmptyCluster(t *testing.T) {
 	s := newSite(t).as(api.Admin)
 	reflect.ValueOf(&s.Lists).Elem().SetZero()
@@ -109,7 +111,8 @@ func TestLongLists(t *testing.T) {
 	}
 }
 
-// TestListThatFails: a page says so, and does not take the lack of disks for safety.
+// TestListThatFails checks that a page reports a list that fails to load, and does not conclude that no disks
+// are at risk.
 func TestListThatFails(t *testing.T) {
 	s := newSite(t).as(api.Viewer)
 	s.broken = errors.New("out of order")
@@ -126,10 +129,13 @@ func TestFate(t *testing.T) {
 		return api.NodeSession{Node: node, Session: api.Session{Initiator: host, Target: target}}
 	}
 	got := fateOf(api.Node{Name: "a"}, []api.Disk{
-		disk("mirror", "healthy"), disk("elsewhere", "degraded", api.Risk{Node: "b", Percent: 50, Lost: true}), disk("stripe", "healthy", api.Risk{Node: "a", Percent: 33, Lost: true}),
+		disk("mirror", "healthy"), disk("elsewhere", "degraded", api.Risk{Node: "b", Percent: 50, Lost: true}),
+		disk("stripe", "healthy", api.Risk{Node: "a", Percent: 33, Lost: true}),
 		disk("behind", "degraded", api.Risk{Node: "a", Percent: 20}), disk("broken", "unavailable"),
-	}, []api.NodeSession{at("a", "both", "t"), at("b", "both", "t"), at("a", "half", "t"), at("a", "half", "u"), at("b", "half", "u"), at("b", "far", "t"), at("a", "looks", "")})
-	want := fate{Lost: diskGroup{1, []diskShare{{"stripe", 33}}}, Stops: diskGroup{1, []diskShare{{"behind", 20}}}, Runs: diskGroup{2, []diskShare{{"mirror", 0}, {"elsewhere", 0}}},
+	}, []api.NodeSession{at("a", "both", "t"), at("b", "both", "t"), at("a", "half", "t"), at("a", "half", "u"),
+		at("b", "half", "u"), at("b", "far", "t"), at("a", "looks", "")})
+	want := fate{Lost: diskGroup{1, []diskShare{{"stripe", 33}}}, Stops: diskGroup{1, []diskShare{{"behind", 20}}},
+		Runs:   diskGroup{2, []diskShare{{"mirror", 0}, {"elsewhere", 0}}},
 		Unsure: true, Unserved: diskGroup{1, []diskShare{{"broken", 30}}}, CutOff: []string{"half"}, Rerouted: []string{"both"}}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got  %+v\nwant %+v", got, want)
@@ -161,7 +167,7 @@ func TestAlarm(t *testing.T) {
 	}
 }
 
-// TestRingOfAnySize: nodes do not touch, and all is drawn with numbers.
+// TestRingOfAnySize checks that nodes never overlap and that all coordinates are finite.
 func TestRingOfAnySize(t *testing.T) {
 	for n := 1; n <= 64; n++ {
 		p := picture{}
@@ -185,7 +191,7 @@ func TestRingOfAnySize(t *testing.T) {
 	}
 }
 
-// TestNoFalseComfort: a page says that all is safe or quiet only if it knows so.
+// TestNoFalseComfort checks that a page reports safety or idleness only when it has the data to show it.
 func TestNoFalseComfort(t *testing.T) {
 	for _, c := range []struct {
 		page, comfort string

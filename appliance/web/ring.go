@@ -11,9 +11,9 @@ import (
 	"petal/cluster/phrase"
 )
 
-// ring is the drawing of a cluster, in the units of an SVG whose origin is its centre. Each node
-// is a circle whose rim is its bricks, filled as far as they are. A line joins nodes that hold
-// links together, and an arrow those between which data moves.
+// ring is the drawing of a cluster, in SVG units with the origin at the centre. Each node is a circle whose
+// rim shows its bricks and how full they are. Lines join nodes that share links, and arrows show data that is
+// moving.
 type ring struct {
 	Box    string // the SVG's viewBox
 	Nodes  []ringNode
@@ -23,7 +23,7 @@ type ring struct {
 
 type ringNode struct {
 	Name, Label string // the label is short
-	Says        string // for those who do not see it
+	Tooltip     string // tooltip and text for screen readers
 	Inside      string
 	State       nodeState
 	At          xy
@@ -38,15 +38,15 @@ type ringNode struct {
 type ringBrick struct {
 	Track, Used string // paths
 	Tone        tone
-	Says        string
+	Tooltip     string
 }
 
 type ringLine struct {
-	Path  string
-	Width float64
-	Tone  tone
-	Dim   bool
-	Says  string
+	Path    string
+	Width   float64
+	Tone    tone
+	Dim     bool
+	Tooltip string
 }
 
 // Rim is the width of the node's bricks.
@@ -63,7 +63,7 @@ func round(x float64) float64 { return math.Round(x*10) / 10 }
 
 func (p xy) String() string { return fmt.Sprintf("%.1f %.1f", p.X, p.Y) }
 
-// toward returns the point that is so far from p on the way to q.
+// toward returns the point at distance far from p in the direction of q.
 func (p xy) toward(q xy, far float64) xy {
 	f := far / math.Hypot(q.X-p.X, q.Y-p.Y)
 	return xy{p.X + (q.X-p.X)*f, p.Y + (q.Y-p.Y)*f}
@@ -72,12 +72,12 @@ func (p xy) toward(q xy, far float64) xy {
 const (
 	ringRadius = 128
 	nodeRadius = 36
-	// roomyNodes is up to how many nodes have labels that lie flat, and a word inside.
+	// roomyNodes is the most nodes that are drawn with horizontal labels and text inside the circle.
 	roomyNodes = 8
 	labelRunes = 14
 )
 
-// picture is what a ring shows. With picked.Kind "disk", links are only those of that disk.
+// picture is the input for a ring. If picked.Kind is "disk", links holds only that disk's links.
 type picture struct {
 	nodes    []api.Node
 	links    []api.Link
@@ -121,7 +121,8 @@ func holders(l api.Link) []string {
 	return out
 }
 
-// sharesOf says for the links of one disk of how many percent of it each node holds something.
+// sharesOf returns, for each node, the percentage of a disk for which the node holds a copy or shards. links
+// are the links of that disk.
 func sharesOf(links []api.Link) map[string]int {
 	shares, all := map[string]int{}, 0
 	for _, l := range links {
@@ -139,9 +140,10 @@ func sharesOf(links []api.Link) map[string]int {
 func (p picture) drawNode(n api.Node, i, share int) ringNode {
 	many := float64(len(p.nodes))
 	turns, state := float64(i)/many, stateOf(n)
-	out := ringNode{Name: n.Name, Label: n.Name, State: state, At: polar(ringRadius, turns), Radius: round(min(nodeRadius, 2.4*ringRadius/many)), Anchor: "middle",
-		Says: n.Name + ": " + state.Word, Picked: p.picked == subject{"node", n.Name}}
-	if runes := []rune(n.Name); len(runes) > labelRunes { // names of machines tend to differ at their ends
+	out := ringNode{Name: n.Name, Label: n.Name, State: state, At: polar(ringRadius, turns),
+		Radius: round(min(nodeRadius, 2.4*ringRadius/many)), Anchor: "middle",
+		Tooltip: n.Name + ": " + state.Word, Picked: p.picked == subject{"node", n.Name}}
+	if runes := []rune(n.Name); len(runes) > labelRunes { // machine names tend to differ at the end
 		out.Label = string(runes[:labelRunes/2-1]) + "…" + string(runes[len(runes)-labelRunes/2:])
 	}
 	switch {
@@ -161,21 +163,21 @@ func (p picture) drawNode(n api.Node, i, share int) ringNode {
 	return out
 }
 
-// fill shows in a node its share of the disk that is picked, or else how full its bricks are.
+// fill draws a node's share of the selected disk or, if no disk is selected, how full its bricks are.
 func (p picture) fill(out *ringNode, n api.Node, share int) {
 	spaces := activityOf(p.activity, n.Name).Bricks
 	used, total := usedOf(spaces)
 	switch {
 	case p.picked.Kind == "disk":
-		out.Dim, out.Says = share == 0, fmt.Sprintf("%s, has %d %% of the disk", out.Says, share)
+		out.Dim, out.Tooltip = share == 0, fmt.Sprintf("%s, has %d %% of the disk", out.Tooltip, share)
 		track, filled := rimPart(out.Radius, 0, 1, float64(share)/100)
-		out.Inside, out.Bricks = fmt.Sprintf("%d %%", share), []ringBrick{{Track: track, Used: filled, Tone: neutral, Says: out.Says}}
+		out.Inside, out.Bricks = fmt.Sprintf("%d %%", share), []ringBrick{{Track: track, Used: filled, Tone: neutral, Tooltip: out.Tooltip}}
 		return
 	case n.Kind == "witness":
 		out.Inside = n.Kind
 	case total > 0:
 		out.Inside = fmt.Sprintf("%d %%", percent(used, total))
-		out.Says += ", " + out.Inside + " full"
+		out.Tooltip += ", " + out.Inside + " full"
 	}
 	for j, b := range n.Bricks {
 		space, _ := find(spaces, func(s api.BrickSpace) bool { return s.Number == b.Number })
@@ -197,7 +199,7 @@ func (n *ringNode) place(turns float64, crowded bool) {
 	}
 }
 
-// usedOf adds up bricks. Used is what is not available, which is more than their data.
+// usedOf sums the space of bricks. used is all space that is not available, which is more than the data.
 func usedOf(bricks []api.BrickSpace) (used, total uint64) {
 	for _, b := range bricks {
 		used, total = used+b.Total-min(b.Available, b.Total), total+b.Total
@@ -205,8 +207,8 @@ func usedOf(bricks []api.BrickSpace) (used, total uint64) {
 	return used, total
 }
 
-// rimPart returns the paths of part i of so many of a node's rim, and of its beginning that is
-// filled, which is from 0 to 1 of it.
+// rimPart divides a node's rim into "of" segments. It returns the paths of segment i and of its filled part;
+// filled is from 0 to 1.
 func rimPart(radius float64, i, of int, filled float64) (track, used string) {
 	radius *= 0.84
 	gap := min(0.03, 0.25/float64(of))
@@ -221,12 +223,12 @@ func rimPart(radius float64, i, of int, filled float64) (track, used string) {
 	return arc(length), arc(length * filled)
 }
 
-// drawBrick draws brick i of so many.
+// drawBrick draws a brick as segment i of a node's rim.
 func drawBrick(b api.NodeBrick, space api.BrickSpace, radius float64, i, of int) ringBrick {
-	out := ringBrick{Tone: neutral, Says: fmt.Sprintf("brick %d %s: %s", b.Number, b.Path, b.State)}
+	out := ringBrick{Tone: neutral, Tooltip: fmt.Sprintf("brick %d %s: %s", b.Number, b.Path, b.State)}
 	out.Track, out.Used = rimPart(radius, i, of, float64(percent(usedOf([]api.BrickSpace{space})))/100)
 	if space.Total > 0 {
-		out.Says += fmt.Sprintf(", %s of %s free", size(space.Available), size(space.Total))
+		out.Tooltip += fmt.Sprintf(", %s of %s free", size(space.Available), size(space.Total))
 	}
 	switch {
 	case b.State == "failed":
@@ -237,7 +239,7 @@ func drawBrick(b api.NodeBrick, space api.BrickSpace, radius float64, i, of int)
 	return out
 }
 
-// drawLinks draws one line for each two nodes that follow each other in some links.
+// drawLinks draws one line for each pair of nodes that are adjacent in some link.
 func (p picture) drawLinks(nodes []ringNode) (out []ringLine) {
 	type shared struct {
 		links int
@@ -265,13 +267,14 @@ func (p picture) drawLinks(nodes []ringNode) (out []ringLine) {
 			s.tone = warning
 		}
 		out = append(out, ringLine{Path: curve(a, b, 0.62, 0), Width: round(1 + float64(s.links)/float64(most)*min(4, a.Radius/8)), Tone: s.tone,
-			Dim: p.picked.Kind == "node" && !a.Picked && !b.Picked, Says: fmt.Sprintf("%s and %s hold %s together", a.Name, b.Name, phrase.Count(s.links, "link"))})
+			Dim:     p.picked.Kind == "node" && !a.Picked && !b.Picked,
+			Tooltip: fmt.Sprintf("%s and %s share %s", a.Name, b.Name, phrase.Count(s.links, "link"))})
 	}
 	return out
 }
 
-// curve leads from the edge of one node to that of another. The less bulge is, the more it bends
-// to the ring's centre; aside moves its middle to the right of its way.
+// curve returns a path from the edge of one node to the edge of another. A smaller bulge bends it more toward
+// the ring's centre; aside shifts its middle to the right.
 func curve(a, b ringNode, bulge, aside float64) string {
 	dx, dy := b.At.X-a.At.X, b.At.Y-a.At.Y
 	far := math.Hypot(dx, dy)
@@ -279,10 +282,10 @@ func curve(a, b ringNode, bulge, aside float64) string {
 	return fmt.Sprintf("M%v Q%v %v", a.At.toward(via, a.Radius+2), via, b.At.toward(via, b.Radius+3))
 }
 
-// drawMove draws an arrow. That of a copy which is missing comes from the centre.
+// drawMove draws an arrow. The arrow for a missing copy starts at the centre.
 func drawMove(nodes []ringNode, from, to int, m api.Move) ringLine {
 	if from < 0 {
-		return ringLine{Path: fmt.Sprintf("M0 0 L%v", nodes[to].At.toward(xy{0, 0.1}, nodes[to].Radius+3)), Says: moveTitle(m)}
+		return ringLine{Path: fmt.Sprintf("M0 0 L%v", nodes[to].At.toward(xy{0, 0.1}, nodes[to].Radius+3)), Tooltip: moveTitle(m)}
 	}
-	return ringLine{Path: curve(nodes[from], nodes[to], 0.2, 24), Says: moveTitle(m)}
+	return ringLine{Path: curve(nodes[from], nodes[to], 0.2, 24), Tooltip: moveTitle(m)}
 }

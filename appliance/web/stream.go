@@ -12,9 +12,9 @@ import (
 	"petal/appliance/api"
 )
 
-// A stream looks for news and sends a sign of life several times a second, so that a page can tell
-// within two seconds of a node that has failed, and of its own. There are fewer streams than the
-// port has connections, so that they can't keep programs out.
+// A stream polls for changes and sends a heartbeat several times a second, so that a page shows the failure
+// of any node, including the one that serves it, within two seconds. maxStreams is below the port's
+// connection limit, so that streams cannot lock out API clients.
 const (
 	beat       = 200 * time.Millisecond
 	writeLimit = 10 * time.Second
@@ -23,7 +23,7 @@ const (
 	historyLength = 2 * time.Minute
 )
 
-// history has the load of the last minutes, as far as somebody has looked.
+// history holds recent load samples. Samples are taken only while a page is open.
 type history struct {
 	mu      sync.Mutex
 	samples []api.Activity // oldest first
@@ -40,8 +40,8 @@ func (h *history) add(a api.Activity) {
 	})
 }
 
-// after returns the samples that came after the one of that time, or all if there is no such one.
-// So a clock that is set back does not stop the charts.
+// after returns the samples that follow the sample with time t, or all samples if there is none. It matches t
+// exactly, so that setting the clock back does not stop the charts.
 func (h *history) after(t time.Time) []api.Activity {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -52,7 +52,7 @@ func (h *history) after(t time.Time) []api.Activity {
 	return slices.Clone(h.samples[known:])
 }
 
-// subject is whose load is shown: a disk, a host or a node, or with an empty Kind the cluster.
+// subject is the object whose load is shown: a disk, a host, a node, or the cluster if Kind is empty.
 type subject struct{ Kind, Name string }
 
 func (s subject) loadIn(a api.Activity) api.Load {
@@ -92,10 +92,10 @@ type point struct {
 
 // stream sends server-sent events to a page:
 //
-//	tick  the page is to be fetched again; the data are the new points of its charts
-//	beat  the node is there
+//	tick  fetch the page again; the data holds the new points for its charts
+//	beat  the node is alive
 //	out   the login has ended
-//	wait  the node has too many streams, or wrong tokens from this address; the browser tries again
+//	wait  too many streams, or too many wrong tokens from this address; the browser retries
 func (d *dashboard) stream(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "text/event-stream")
 	send := func(event, data string) bool {

@@ -23,7 +23,8 @@ func (l listener) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// listen opens a stream. Its result lets some time pass, and returns what has come since the last call.
+// listen opens a stream. The returned function advances time and returns the events received since the last
+// call.
 func (s *site) listen(target string) func(time.Duration) string {
 	l := listener{httptest.NewRecorder(), make(chan string, 1000)}
 	go s.handler.ServeHTTP(l, s.request("GET", target, nil))
@@ -36,7 +37,8 @@ func (s *site) listen(target string) func(time.Duration) string {
 	}
 }
 
-// TestDeathIsToldAtOnce, although the lists that ask the dead node hang.
+// TestDeathIsToldAtOnce checks that a node failure is shown immediately, even while the lists that query that
+// node hang.
 func TestDeathIsToldAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSite(t).as(api.Viewer)
@@ -66,7 +68,8 @@ func TestDeathIsToldAtOnce(t *testing.T) {
 	})
 }
 
-// TestChartsGetEachPointOnce: and a page that is opened later gets the earlier ones.
+// TestChartsGetEachPointOnce checks that no point is sent twice, and that a page opened later gets the
+// earlier points.
 func TestChartsGetEachPointOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSite(t).as(api.Viewer)
@@ -98,11 +101,12 @@ func TestStreamsAreLimited(t *testing.T) {
 	})
 }
 
-// TestKept: many readers cost one fetch, none gets a list from before a change, and nothing stays.
-func TestKept(t *testing.T) {
+// TestCached checks that many readers share one fetch, that no reader gets a list from before a change, and
+// that lists expire.
+func TestCached(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var fetches atomic.Int32
-		k := &kept[int32]{}
+		k := &cached[int32]{}
 		k.from(func(context.Context) (int32, error) {
 			n := fetches.Add(1)
 			<-time.After(time.Second)
@@ -129,7 +133,7 @@ func TestKept(t *testing.T) {
 }
 
 func TestPanicIsAnError(t *testing.T) {
-	k := &kept[int]{fetch: func(context.Context) (int, error) { panic("mistake") }}
+	k := &cached[int]{fetch: func(context.Context) (int, error) { panic("mistake") }}
 	if _, err := k.get(t.Context()); err == nil || !strings.Contains(err.Error(), "mistake") {
 		t.Error(err)
 	}

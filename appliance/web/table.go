@@ -13,13 +13,13 @@ import (
 	"petal/appliance/api"
 )
 
-// table is a list that can be searched, is shown a part at a time, and can be saved as CSV.
+// table is a list that supports search, paging and CSV export.
 type table[T any] struct {
 	name    string
 	columns []string
 	rows    func(*view) []T
-	cells   func(T) []string // for CSV; a search looks into the first few
-	text    int              // how many those are
+	cells   func(T) []string // the CSV columns of a row
+	text    int              // number of leading columns that a search covers
 }
 
 // rowsOnPage keeps pages quick, however long a list is.
@@ -30,14 +30,14 @@ type listing[T any] struct {
 	Name           string
 	Rows           []T
 	Query          string
-	Disk           string // to which the list is narrowed, if any
-	First, Last    int    // the numbers of its rows among those found, from 1
+	Disk           string // the disk that the list is filtered by, if any
+	First, Last    int    // row numbers among the matches, from 1
 	Found          int
 	Previous, Next string // addresses; empty if there is no such page
 	CSV            string
 }
 
-// found returns the rows that have all words of the search, in any case.
+// found returns the rows that contain all search words, ignoring case.
 func (t table[T]) found(v *view) []T {
 	const mostWords = 8
 	words := strings.Fields(strings.ToLower(v.param("q")))
@@ -61,7 +61,8 @@ func (t table[T]) list(v *view) listing[T] {
 	pages := max(1, (len(rows)+rowsOnPage-1)/rowsOnPage)
 	page, _ := strconv.Atoi(v.param("page"))
 	page = min(max(page, 1), pages)
-	l := listing[T]{Name: t.name, Query: v.param("q"), Disk: v.param("disk"), Found: len(rows), First: (page-1)*rowsOnPage + 1, Last: min(page*rowsOnPage, len(rows))}
+	l := listing[T]{Name: t.name, Query: v.param("q"), Disk: v.param("disk"), Found: len(rows),
+		First: (page-1)*rowsOnPage + 1, Last: min(page*rowsOnPage, len(rows))}
 	l.Rows, l.CSV = rows[l.First-1:l.Last], link(t.name+".csv", "q", l.Query, "disk", l.Disk)
 	to := func(page int) string {
 		return link(strings.TrimPrefix(v.r.URL.Path, root), "q", l.Query, "disk", l.Disk, "page", page)
@@ -78,8 +79,8 @@ func (t table[T]) list(v *view) listing[T] {
 // serveCSV answers with all rows that the search finds, or with an error if the list can't be read.
 func (t table[T]) serveCSV(v *view) {
 	rows := t.found(v)
-	if len(v.unread) > 0 {
-		http.Error(v.w, strings.Join(v.unread, "\n"), http.StatusServiceUnavailable)
+	if len(v.loadErrors) > 0 {
+		http.Error(v.w, strings.Join(v.loadErrors, "\n"), http.StatusServiceUnavailable)
 		return
 	}
 	v.w.Header().Set("Content-Type", "text/csv; charset=utf-8")
@@ -96,8 +97,8 @@ func (t table[T]) serveCSV(v *view) {
 	out.Flush()
 }
 
-// asText keeps spreadsheets from taking a cell for a formula, by an apostrophe before it. Some of
-// them split lines at semicolons and tabs, so what follows these counts as a cell, too.
+// asText inserts an apostrophe where a spreadsheet would otherwise see a formula. Some spreadsheets split
+// lines at semicolons and tabs, so the text after those is treated as a cell too.
 func asText(cell string) string {
 	var out strings.Builder
 	begins := true
@@ -162,7 +163,7 @@ var eventTable = table[api.Event]{
 	},
 }
 
-// snapshots returns those of a disk, or of all if it is empty, newest first.
+// snapshots returns the snapshots of a disk, or of all disks if disk is empty, newest first.
 func (v *view) snapshots(disk string) []api.Snapshot {
 	if disk == "" {
 		return read(v, &v.d.lists.snapshots)

@@ -15,40 +15,40 @@ import (
 	"petal/cluster/phrase"
 )
 
-// view is one request of a login.
+// view is one request from a logged-in browser.
 type view struct {
-	d      *dashboard
-	w      http.ResponseWriter
-	r      *http.Request
-	login  *login
-	who    api.Caller
-	unread []string // why lists are missing from the page
+	d          *dashboard
+	w          http.ResponseWriter
+	r          *http.Request
+	login      *login
+	who        api.Caller
+	loadErrors []string // errors of lists that could not be loaded
 }
 
-// read returns a list, or nothing and a note on the page: the rest is still worth showing.
-func read[T any](v *view, k *kept[T]) T {
+// read returns a cached list. On an error it records a note for the page, because the rest is still worth
+// showing.
+func read[T any](v *view, k *cached[T]) T {
 	value, err := k.get(v.r.Context())
 	v.note(err)
 	return value
 }
 
 func (v *view) note(err error) {
-	if err != nil && !slices.Contains(v.unread, err.Error()) {
-		v.unread = append(v.unread, err.Error())
+	if err != nil && !slices.Contains(v.loadErrors, err.Error()) {
+		v.loadErrors = append(v.loadErrors, err.Error())
 	}
 }
 
-// activity returns the present load. The first page may come before it.
+// activity returns the current load. The first page may be rendered before any is available.
 func (v *view) activity() api.Activity {
 	a, err := v.d.lists.activity.peek()
 	v.note(err)
 	return a
 }
 
-// param returns a value of the address.
 func (v *view) param(key string) string { return v.r.URL.Query().Get(key) }
 
-// page is what differs from one page to the next.
+// page holds the data that is specific to one page.
 type page struct {
 	Title    string
 	template string
@@ -56,26 +56,26 @@ type page struct {
 	Section  string // of the navigation
 	Of       subject
 	Data     any
-	still    bool // it does not follow the cluster
+	static   bool // the page is not refreshed
 }
 
-// frame is what templates get.
+// frame is the data passed to templates.
 type frame struct {
 	page
-	Who      string
-	role     api.Role
-	Status   api.Status
-	Alarm    alarm
-	Others   []api.NodeActivity // the other nodes that have a dashboard
-	Unread   []string
-	Untold   string // the nodes that may be up, and have not told of their hosts
-	Said     *outcome
-	Refresh  string // the address of the page without what its filter adds; empty if it is still
-	Sections []string
-	Now      time.Time
+	Who        string
+	role       api.Role
+	Status     api.Status
+	Alarm      alarm
+	Others     []api.NodeActivity // the other nodes that have a dashboard
+	LoadErrors []string
+	Unreported string // nodes that may be up but have not reported their activity
+	Outcome    *outcome
+	Refresh    string // URL of the page without the search text; empty if it is not refreshed
+	Sections   []string
+	Now        time.Time
 }
 
-// May reports whether the login's role includes that one.
+// May reports whether the login has the rights of role.
 func (f frame) May(role api.Role) bool { return f.role.May(role) }
 
 // With returns the frame with other data, for templates that need both.
@@ -86,20 +86,20 @@ func (f frame) With(data any) frame {
 
 var sections = []string{"Overview", "Disks", "Snapshots", "Nodes", "Hosts", "Space", "Jobs", "Events"}
 
-// isRefresh reports whether htmx asks for a page that is shown already.
+// isRefresh reports whether htmx is refreshing a page that is already displayed.
 func isRefresh(r *http.Request) bool { return r.Header.Get("HX-Request") != "" }
 
 func (d *dashboard) page(fill func(*view) page) http.Handler {
 	return d.loggedIn(func(v *view) { v.show(fill(v)) })
 }
 
-// show answers with a page, in the frame that all have.
+// show renders a page inside the common frame.
 func (v *view) show(p page) {
 	f := frame{page: p, Who: strings.TrimPrefix(v.who.Name, "token ") + ", " + string(v.who.Role), role: v.who.Role, Sections: sections, Now: time.Now()}
 	f.Status = read(v, &v.d.lists.status)
 	nodes, activity := read(v, &v.d.lists.nodes), v.activity()
 	f.Alarm = alarmOf(f.Status)
-	f.Untold = phrase.Some(slices.DeleteFunc(slices.Clone(activity.Silent), func(name string) bool {
+	f.Unreported = phrase.Some(slices.DeleteFunc(slices.Clone(activity.Silent), func(name string) bool {
 		n, _ := find(nodes, named(name))
 		return stateOf(n).Away && f.Status.Cluster.Quorum
 	}))
@@ -108,7 +108,7 @@ func (v *view) show(p page) {
 			f.Others = append(f.Others, api.NodeActivity{Name: n.Name, Listen: address.(string)})
 		}
 	}
-	if f.Unread = v.unread; !p.still {
+	if f.LoadErrors = v.loadErrors; !p.static {
 		query := v.r.URL.Query()
 		delete(query, "q")
 		f.Refresh = (&url.URL{Path: v.r.URL.Path, RawQuery: query.Encode()}).String()
@@ -117,12 +117,12 @@ func (v *view) show(p page) {
 		v.d.render(v.w, http.StatusOK, p.template, "live", f)
 		return
 	}
-	f.Said = v.d.logins.swapOutcome(v.login, nil)
+	f.Outcome = v.d.logins.swapOutcome(v.login, nil)
 	v.d.render(v.w, max(p.status, http.StatusOK), p.template, "layout", f)
 }
 
-// templates has a set for each file of templates/pages, with all that they share. They are parsed
-// when the first page is asked for, since most runs of the program show none.
+// templates returns a template set for each file in templates/pages, including the shared templates. They are
+// parsed on first use, because most runs of the program show no page.
 var templates = sync.OnceValue(func() map[string]*template.Template {
 	shared := template.Must(template.New("").Funcs(functions).ParseFS(files, "templates/*.html"))
 	pages, _ := files.ReadDir("templates/pages")
@@ -133,12 +133,12 @@ var templates = sync.OnceValue(func() map[string]*template.Template {
 	return sets
 })
 
-// render answers with the template called part of a set: with all of it, or with an error.
+// render executes the named template of a set. It sends either the complete output or an error.
 func (d *dashboard) render(w http.ResponseWriter, status int, set, part string, f frame) {
 	var text bytes.Buffer
 	if err := templates()[set].ExecuteTemplate(&text, part, f); err != nil {
-		d.Log.Error("a page of the dashboard could not be made", "page", set, "err", err)
-		http.Error(w, "this page could not be made; the node's log says why", http.StatusInternalServerError)
+		d.Log.Error("cannot render a dashboard page", "page", set, "err", err)
+		http.Error(w, "cannot render this page; see the node's log", http.StatusInternalServerError)
 		return
 	}
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
@@ -158,6 +158,6 @@ func notFound(what, name string) error {
 
 func missingPage(v *view) page {
 	p := refused("Not found", &api.Error{Kind: api.NotFound, Message: "There is no page " + v.r.URL.Path + "."})
-	p.still = true
+	p.static = true
 	return p
 }

@@ -1,5 +1,5 @@
-// Keeps a page up to date: listens to the node's stream, draws the charts, and says when the node
-// is gone. stream.go describes the events.
+// Keeps a page up to date: listens to the node's stream, draws the charts, and shows a warning when
+// the node stops responding. stream.go describes the events.
 "use strict";
 
 const live = document.getElementById("live");
@@ -7,7 +7,7 @@ const span = 120; // seconds that the charts show
 const silenceLimit = 1500; // milliseconds without an event, after which the node counts as gone
 let points = [];
 
-// What people have typed or opened, and the charts, outlast a new version of the page.
+// Preserve typed text, opened sections and the charts when the page is refreshed.
 Object.assign(Idiomorph.defaults.callbacks, {
   beforeNodeMorphed: (old) => !old.hasAttribute?.("data-keep"),
   beforeAttributeUpdated: (name) => name !== "open",
@@ -18,14 +18,14 @@ Object.assign(Idiomorph.defaults.callbacks, {
 const colour = (name) => () => getComputedStyle(document.body).getPropertyValue(name);
 const short = (n) => String(Number(n.toPrecision(3)));
 
-// scaled writes n in the greatest of the units, each of which is step times the one before.
+// scaled formats n in the largest unit that fits. Each unit is step times the previous one.
 function scaled(n, step, units) {
   let i = 0;
   for (; n >= step && i < units.length - 1; i++) n /= step;
   return n === 0 ? "0" : short(n) + units[i];
 }
 
-// Each line is a flow, its key, and its dashes. Axes end no lower than least.
+// Each line is [flow, key, dash pattern]. The y axis extends at least to "least".
 const kinds = {
   iops: { lines: [["read", "iops"], ["write", "iops"]], least: 10, write: (n) => scaled(n, 1000, ["", "k", "M"]) },
   bytes: {
@@ -65,7 +65,7 @@ matchMedia("(prefers-color-scheme: dark)").addEventListener("change", draw);
 function addPoints(more) {
   for (const p of more) {
     points = points.filter((old) => old.time > p.time - span && old.time < p.time);
-    if (points.length && p.time - points.at(-1).time > 5) points.push({ time: p.time - 1, gap: true }); // nobody looked
+    if (points.length && p.time - points.at(-1).time > 5) points.push({ time: p.time - 1, gap: true }); // no samples were taken
     points.push(p);
   }
   draw();
@@ -88,7 +88,7 @@ function connectLater(why) {
   retry = setTimeout(connect, 2000);
 }
 
-// alive notes a sign of life. A connection that stays silent for long is made anew.
+// alive records an event from the node. If the connection then stays silent, watch reopens it.
 function alive() {
   mark("lost", false);
   watch(silenceLimit);
@@ -102,7 +102,7 @@ function watch(limit) {
   }, limit);
 }
 
-// connect opens the stream, unless nobody looks: browsers have only six connections to a node.
+// connect opens the stream, unless the page is hidden or paused: browsers allow only six connections per host.
 function connect() {
   disconnect();
   if (document.hidden || document.body.classList.contains("paused")) return;
@@ -119,7 +119,7 @@ function connect() {
   watch(2 * silenceLimit);
 }
 
-// A page that can't be fetched again must not pass for the present.
+// Mark the page as stale if it cannot be refreshed.
 for (const failure of ["htmx:responseError", "htmx:sendError", "htmx:timeout"]) addEventListener(failure, () => mark("stale", true));
 addEventListener("htmx:afterSwap", () => mark("stale", false));
 
