@@ -7,7 +7,7 @@ import (
 	"petal/appliance/api"
 )
 
-// silentAt returns the nodes that count as up and are silent, as a node sees them.
+// silentAt returns the nodes that a node considers up but not responding.
 func (d *demo) silentAt(node int) (names []string) {
 	d.t.Helper()
 	nodes, err := d.clientOf(node).Nodes(d.t.Context())
@@ -22,8 +22,8 @@ func (d *demo) silentAt(node int) (names []string) {
 	return names
 }
 
-// TestActivity: a node without hosts tells of the load and the sessions of the others, and of a
-// node's death before the cluster has agreed on it.
+// TestActivity checks that a node without hosts reports the load and sessions of the other nodes, and reports
+// a node's failure before the cluster has declared it down.
 func TestActivity(t *testing.T) {
 	const host = "iqn.2026-11.test:watched"
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--set", patient, "--unsupervised")
@@ -54,5 +54,5 @@ func TestActivity(t *testing.T) {
 		a, _ = d.client().Activity(t.Context())
 		return len(a.Nodes) == 2 && slices.Equal(a.Silent, []string{"n3"})
 	})
-	d.play("kill", 1, 2) // stopped in order, they would wait for each other
+	d.play("kill", 1, 2) // in a clean shutdown they would wait for each other
 }

@@ -17,8 +17,8 @@ import (
 	"petal/appliance/api"
 )
 
-// TestAccess: who may log in, by name and by CHAP, one-way and mutual; with
-// digests. What is changed counts at once.
+// TestAccess checks access lists, one-way and mutual CHAP, and digests, and that changes take effect
+// immediately.
 func TestAccess(t *testing.T) {
 	n := startNode(t, "")
 	n.createDisk(t, "data", 64<<20)
@@ -68,11 +68,10 @@ func TestAccess(t *testing.T) {
 	}
 }
 
-// TestMetrics: what Prometheus finds, on the socket and, if asked for, over TCP;
-// over TCP nothing else.
+// TestMetrics checks the metrics on the socket and over TCP, and that the TCP port serves nothing else.
 func TestMetrics(t *testing.T) {
 	address := "127.0.0.1:" + strconv.Itoa(freePort(t))
-	n := startNode(t, "metrics = \""+address+"\"") // goes on in [admin], the last table
+	n := startNode(t, "metrics = \""+address+"\"") // appended to [admin], the last table
 	n.createDisk(t, "data", 64<<20)
 	must(t, runLimit, binary, "bench", n.url("data"), "--time", "300ms", "--read", "50", "--quiet")
 	for _, get := range []struct {
@@ -136,7 +135,7 @@ func fetch(t *testing.T, c *http.Client, url string) string {
 	return string(text)
 }
 
-// TestResize: an initiator that is logged in sees the new size.
+// TestResize checks that a logged-in initiator sees the new size.
 func TestResize(t *testing.T) {
 	need(t, "iscsi-readcapacity16", "libiscsi-bin")
 	n := startNode(t, "")
@@ -150,10 +149,9 @@ func TestResize(t *testing.T) {
 	}
 }
 
-// TestBrickFails: the disk under the brick refuses writes (strace makes the
-// system calls fail). The brick is failed at once and status says so; no write
-// is acknowledged; the node goes on answering, and stops in order. With the disk
-// back everything that was acknowledged is there.
+// TestBrickFails makes the writes to a brick's drive fail, using strace. The brick must fail immediately and
+// appear in the status, no write may be acknowledged, and the node must keep answering and stop cleanly. Once
+// the drive works again, all acknowledged data must be intact.
 func TestBrickFails(t *testing.T) {
 	need(t, "strace", "strace")
 	dir, state := t.TempDir(), filepath.Join(t.TempDir(), "state")
@@ -164,7 +162,7 @@ func TestBrickFails(t *testing.T) {
 	args := []string{"-f", "-qq", "-o", "/dev/null", "-p", strconv.Itoa(d.pid()),
 		"-e", "trace=pwrite64,pwritev,pwritev2,fdatasync", "-e", "inject=pwrite64,pwritev,pwritev2,fdatasync:error=EIO"}
 	journal, _ := filepath.Glob(filepath.Join(dir, "n1", "brick", "journal", "*.seg"))
-	for _, file := range journal { // the brick's: without its part of the agreed state a node serves nothing
+	for _, file := range journal { // only the brick's journal: a node that cannot write the cluster state serves nothing
 		args = append(args, "-P", file)
 	}
 	tracer := exec.Command("strace", args...)

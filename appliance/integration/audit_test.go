@@ -24,9 +24,9 @@ func (w *pausedWriter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// TestTokenFromUseToRemoval follows a token through a cluster that logs errors only: its requests
-// are in the audit and in the events, its removal at one node ends its download from another, and
-// a node that has restarted without a quorum accepts tokens only for its status.
+// TestTokenFromUseToRemoval follows a token through a cluster that logs only errors. Its requests must appear
+// in the audit log and the events. Removing it on one node must end its download from another. A node that
+// restarts without a quorum must accept tokens only for its status.
 func TestTokenFromUseToRemoval(t *testing.T) {
 	d, ctx := startDemo(t, t.TempDir(), "--nodes", "3", "--set", `log.level="error"`), t.Context()
 	clientFor := func(name string) *api.Client {
@@ -58,14 +58,16 @@ func TestTokenFromUseToRemoval(t *testing.T) {
 	}
 
 	events := d.well("events")
-	for _, want := range []string{`created disk small .* \(by token ci from 127\.[\d.]+\)`, `mapped disk small as LUN .* \(by token ci from`, `created snapshot s of .* \(by token ci from`,
+	for _, want := range []string{`created disk small .* \(by token ci from 127\.[\d.]+\)`,
+		`mapped disk small as LUN .* \(by token ci from`, `created snapshot s of .* \(by token ci from`,
 		fmt.Sprintf(`removed access token ci \(by uid %d on n1\)`, os.Getuid())} {
 		if !regexp.MustCompile(want).MatchString(events) {
 			t.Errorf("no event matches %s:\n%s", want, events)
 		}
 	}
 	const download = `who="token ci" what="send contents" request.name=data .*request.snapshot=s outcome=`
-	for _, want := range []string{download + `started from=127\.`, download + `done from=127\.[\d.:]+ bytes=33\d{6}`, download + `"the cluster does not know this token`,
+	for _, want := range []string{download + `started from=127\.`, download + `done from=127\.[\d.:]+ bytes=33\d{6}`,
+		download + `"the cluster does not know this token`,
 		`was refused.* from=127\.[\d.]+ why="GET /v1/disks: `} {
 		eventually(t, runLimit, "the log of n2 matches "+want, func() bool { return regexp.MustCompile(want).MatchString(d.logOf(2)) })
 	}

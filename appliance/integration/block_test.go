@@ -10,14 +10,13 @@ import (
 	"petal/target/scsi"
 )
 
-// disk is the demo's disk as an initiator has it through a node, which logs in again
-// when it has lost its connection.
+// disk opens the demo's disk through a node, with an initiator that reconnects after losing its connection.
 func (d *demo) disk(node int) *initiator.Disk {
 	d.t.Helper()
 	return d.diskNamed(node, "demo")
 }
 
-// diskNamed is disk for another one of its disks.
+// diskNamed is like disk, for a named disk of the demo.
 func (d *demo) diskNamed(node int, name string) *initiator.Disk {
 	d.t.Helper()
 	return openDisk(d.t, d.portal(node), "iqn.2026-11.petal:"+name)
@@ -41,7 +40,7 @@ func openDisk(t *testing.T, portal, target string) *initiator.Disk {
 	return disk
 }
 
-// patiently has a command done again for as long as it runs out of time, as hosts do.
+// patiently retries a command for as long as it times out, as hosts do.
 func patiently(t *testing.T, command func() error) {
 	t.Helper()
 	var err error
@@ -55,15 +54,15 @@ func patiently(t *testing.T, command func() error) {
 	}
 }
 
-// blockOf is 4 KiB with a text in it.
+// blockOf returns a 4 KiB block that contains text.
 func blockOf(text string) []byte { return append([]byte(text), make([]byte, 4096-len(text))...) }
 
-// stride is 1 MiB in sectors: who goes by it comes to another link each time, and to the
-// next pair of neighbours.
+// stride is 1 MiB in sectors. Each step of this size reaches another link, on the next pair of neighbouring
+// nodes.
 const stride = 2048
 
-// read counts the texts at the beginnings of the first 16 MiB, a quarter of which lies on
-// each pair of neighbours of four, read through a node.
+// read counts the texts at the start of each of the first 16 MiB, read through a node. With four nodes, each
+// pair of neighbours holds a quarter of them.
 func (d *demo) read(node int) map[string]int {
 	d.t.Helper()
 	disk, texts, block := d.disk(node), map[string]int{}, make([]byte, 4096)

@@ -13,7 +13,7 @@ import (
 	"petal/appliance/api"
 )
 
-// disked is a node with so many disks, all with a small journal.
+// disked returns a node with the given number of bricks, each with a small journal.
 func disked(t *testing.T, name string, disks int) *node {
 	t.Helper()
 	text := "[cluster]\nlisten = \"127.0.0.1:" + strconv.Itoa(freePort(t)) + "\"\n"
@@ -27,7 +27,7 @@ func disked(t *testing.T, name string, disks int) *node {
 	return n
 }
 
-// brick is one of a node's disks as all nodes know it; without a path if there is none.
+// brick returns a node's brick as the cluster knows it. Its path is empty if it does not exist.
 func (n *node) brick(t *testing.T, node string, number uint32) (found api.NodeBrick) {
 	t.Helper()
 	nodes, err := n.client().Nodes(context.Background())
@@ -44,8 +44,7 @@ func (n *node) brick(t *testing.T, node string, number uint32) (found api.NodeBr
 	return found
 }
 
-// breaks has all writes to a brick's journal fail from now on, as those to a disk that was
-// pulled.
+// breaks makes all further writes to a brick's journal fail, as if its drive had been pulled.
 func (n *node) breaks(t *testing.T, path string) {
 	t.Helper()
 	pid := n.status(t).PID
@@ -71,9 +70,9 @@ func (n *node) breaks(t *testing.T, path string) {
 	})
 }
 
-// TestDisksComeAndGo: under a verified load one node of two gets one more disk, another disk
-// is drained and removed, and one is pulled. Data moves to the new one, away from the second,
-// and what the third had is made anew, at once since somebody says that it is lost. Hosts see no error, and nothing is lost.
+// TestDisksComeAndGo adds one drive to a node, drains and removes a second, and pulls a third, under verified
+// load. Data must move to the new drive and off the drained one. The pulled drive's data must be rebuilt as
+// soon as it is declared lost. Hosts must see no error and lose no data.
 func TestDisksComeAndGo(t *testing.T) {
 	need(t, "strace", "strace")
 	a, b := disked(t, "n1", 3), disked(t, "n2", 2)
@@ -128,7 +127,7 @@ func TestDisksComeAndGo(t *testing.T) {
 	l.flows()
 	r := l.finish()
 	t.Logf("longest stall %v, %d sectors judged", stall(r), r.Verified.SectorsJudged)
-	b.stop() // each starts with what its file names by now
+	b.stop() // each node restarts with the bricks that its file lists now
 	b.start(t)
 	eventually(t, healLimit, "it has the new disk and the first", func() bool {
 		st := b.status(t)
@@ -136,9 +135,8 @@ func TestDisksComeAndGo(t *testing.T) {
 	})
 }
 
-// TestRemovedBrickIsStillConfigured: a disk was removed from another machine, and petal.toml
-// still names it. From the next start it is one more, which can be removed as any other, and
-// added again.
+// TestRemovedBrickIsStillConfigured removes a brick remotely, so that petal.toml still lists it. At the next
+// start it must come back as a new brick, which can be removed and added like any other.
 func TestRemovedBrickIsStillConfigured(t *testing.T) {
 	n := disked(t, "n1", 2)
 	must(t, runLimit, binary, "cluster", "init", "--config", n.file())

@@ -12,20 +12,20 @@ import (
 	"testing"
 )
 
-// browser is a Chromium without a window, driven through chromedriver by the WebDriver protocol.
+// browser is a headless Chromium, driven through chromedriver with the WebDriver protocol.
 type browser struct {
 	t       *testing.T
-	session string // the URL of its commands
-	origin  string // the only one that it may ask
+	session string // URL of the WebDriver session
+	origin  string // the only origin that pages may contact
 	driver  int    // the process group of chromedriver and all of Chromium
 }
 
 type object = map[string]any
 
-// watched has the console and all requests noted, which takes memory.
+// watched logs the console and all requests, which costs memory.
 var watched = object{"browser": "WARNING", "performance": "ALL"}
 
-// startBrowser starts one for the dashboard at an address. logs says what it notes.
+// startBrowser starts a browser for the dashboard at an address. logs selects what it records.
 func startBrowser(t *testing.T, address string, logs object) *browser {
 	t.Helper()
 	need(t, "chromedriver", "chromium-driver")
@@ -38,14 +38,16 @@ func startBrowser(t *testing.T, address string, logs object) *browser {
 	t.Cleanup(func() { syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL); cmd.Wait() })
 	b := &browser{t: t, session: fmt.Sprintf("http://127.0.0.1:%d", port), origin: "https://" + address, driver: cmd.Process.Pid}
 	eventually(t, runLimit, "chromedriver answers", func() bool { return b.try("GET", "/status", nil, nil) == nil })
-	args := []string{"--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-sync",
+	args := []string{"--headless", "--disable-gpu", "--disable-quic", "--no-first-run",
+		"--disable-background-networking", "--disable-component-update", "--disable-sync",
 		"--disable-dev-shm-usage", "--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.*", "--user-data-dir=" + profile,
-		"--explicitly-allowed-ports=" + address[strings.LastIndex(address, ":")+1:]} // it refuses some of those that tests choose
+		"--explicitly-allowed-ports=" + address[strings.LastIndex(address, ":")+1:]} // Chromium blocks some of the ports that tests choose
 	if os.Geteuid() == 0 {
 		args = append(args, "--no-sandbox") // it does not start as root otherwise
 	}
 	var made struct{ SessionID string }
-	b.call("POST", "/session", object{"capabilities": object{"alwaysMatch": object{"acceptInsecureCerts": true, "timeouts": object{"script": runLimit.Milliseconds()},
+	b.call("POST", "/session", object{"capabilities": object{"alwaysMatch": object{"acceptInsecureCerts": true,
+		"timeouts":           object{"script": runLimit.Milliseconds()},
 		"goog:chromeOptions": object{"args": args}, "goog:loggingPrefs": logs}}}, &made)
 	b.session += "/session/" + made.SessionID
 	t.Cleanup(func() { b.try("DELETE", "", nil, nil) })
@@ -87,7 +89,7 @@ func (b *browser) devTools(name string, params object, answer any) {
 	b.call("POST", "/goog/cdp/execute", object{"cmd": name, "params": params}, answer)
 }
 
-// look sets the width of the window, and the system's colours: "light" or "dark".
+// look sets the window width and the colour scheme, "light" or "dark".
 func (b *browser) look(width int, colours string) {
 	b.t.Helper()
 	b.devTools("Emulation.setDeviceMetricsOverride", object{"width": width, "height": 850, "deviceScaleFactor": 1, "mobile": false}, nil)
@@ -105,7 +107,7 @@ func (b *browser) eval(script string, answer any, args ...any) {
 	b.call("POST", "/execute/sync", object{"script": script, "args": append([]any{}, args...)}, answer)
 }
 
-// until waits for an expression to be true, on whatever page is shown by then.
+// until waits for an expression to be true on the current page, across page loads.
 func (b *browser) until(expression string, args ...any) {
 	b.t.Helper()
 	done := false
@@ -115,15 +117,17 @@ func (b *browser) until(expression string, args ...any) {
 		}
 	}()
 	eventually(b.t, healLimit, fmt.Sprint(expression, args), func() bool {
-		b.try("POST", "/execute/sync", object{"script": "return document.readyState == 'complete' && Boolean(" + expression + ")", "args": append([]any{}, args...)}, &done)
+		b.try("POST", "/execute/sync", object{"script": "return document.readyState == 'complete' && Boolean(" + expression + ")",
+			"args": append([]any{}, args...)}, &done)
 		return done
 	})
 }
 
-// says waits until a text can be seen in the element that a selector finds.
+// says waits until text is visible in the element that matches selector.
 func (b *browser) says(selector, text string) {
 	b.t.Helper()
-	b.until("((e) => e?.checkVisibility() && e.innerText.replaceAll('\\u00a0', ' ').includes(arguments[1]))(document.querySelector(arguments[0]))", selector, text)
+	b.until("((e) => e?.checkVisibility() && e.innerText.replaceAll('\\u00a0', ' ').includes(arguments[1]))(document.querySelector(arguments[0]))",
+		selector, text)
 }
 
 // The keys of WebDriver that have no character.
@@ -142,11 +146,11 @@ func (b *browser) press(keys string) {
 	b.call("POST", "/actions", object{"actions": []object{{"type": "key", "id": "keyboard", "actions": strokes}}}, nil)
 }
 
-// tabTo presses Tab until the focus is on what a screen reader would call by that name.
+// tabTo presses Tab until the focus is on the element with the given accessible name.
 func (b *browser) tabTo(name string) {
 	b.t.Helper()
 	for range 10 {
-		var presses int // probably
+		var presses int // an estimate
 		b.eval(`const all = [...document.querySelectorAll("a, button, input, select, summary")].filter((e) => e.checkVisibility());
 			const to = all.findIndex((e) => (e.ariaLabel ?? (e.labels?.[0] ?? e).textContent.trim()) == arguments[0]);
 			return to < 0 ? -1 : (to - all.indexOf(document.activeElement) + all.length) % all.length`, &presses, name)
@@ -167,7 +171,7 @@ func (b *browser) choose(name string) {
 	b.until("!window.old")
 }
 
-// fill types into the field with a label, in place of what it has.
+// fill replaces the contents of the field with the given label.
 func (b *browser) fill(label, text string) {
 	b.t.Helper()
 	b.tabTo(label)
@@ -175,14 +179,13 @@ func (b *browser) fill(label, text string) {
 	b.press(text)
 }
 
-// complaints returns what the console has got since the last call, and the requests that went to
-// another host.
+// complaints returns the console messages since the last call, and any requests to other hosts.
 func (b *browser) complaints() (out []string) {
 	b.t.Helper()
 	var console, network []struct{ Message string }
 	b.call("POST", "/se/log", object{"type": "browser"}, &console)
 	for _, line := range console {
-		if !strings.HasPrefix(line.Message, "chrome:") { // its own first page
+		if !strings.HasPrefix(line.Message, "chrome:") { // Chromium's start page
 			out = append(out, line.Message)
 		}
 	}

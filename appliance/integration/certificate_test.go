@@ -15,8 +15,8 @@ import (
 	"petal/appliance/api"
 )
 
-// TestOwnCertificate: who verifies as a browser does gets the operator's certificate, petal's
-// clients still get the cluster's, and a file that is of no use stops nothing.
+// TestOwnCertificate checks that browsers get the administrator's certificate, that petal's clients still get
+// the cluster's, and that an unusable certificate file does not stop the node.
 func TestOwnCertificate(t *testing.T) {
 	n, ctx := startNode(t, ""), context.Background()
 	address, file := fmt.Sprintf("127.0.0.1:%d", freePort(t)), filepath.Join(n.dir, "dashboard.pem")
@@ -28,7 +28,8 @@ func TestOwnCertificate(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	whole := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: lender.Certificate().Raw})) + string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}))
+	whole := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE",
+		Bytes: lender.Certificate().Raw})) + string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}))
 	n.edit(t, "", fmt.Sprintf("listen = %q\ncertificate = %q\n", address, file))
 	for i, text := range []string{"\ufeff" + strings.ReplaceAll(whole, "\n", "\r\n"), whole[:len(whole)/2]} {
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {

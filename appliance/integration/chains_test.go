@@ -12,21 +12,21 @@ import (
 	"petal/target/initiator"
 )
 
-// A chain writes 1, 2, 3 and so on, each number when the one before is acknowledged. It goes round
-// chainPlaces chunks, from disk to disk and from link to link.
+// A chain writes 1, 2, 3 and so on, each number after the previous one is acknowledged. It cycles through
+// chainPlaces chunks, alternating between disks and links.
 const (
 	chains      = 8
 	chainPlaces = 16
 )
 
-// chainPlace says where a chain writes a number: to which of two disks, and at which sector.
+// chainPlace returns the disk (of two) and the sector at which a chain writes a number.
 func chainPlace(chain int, n uint64) (disk int, lba uint64) {
 	return int(n % 2), n%chainPlaces*3/2*stride + uint64(chain)*128
 }
 
-// TestChains: while chains are written through all of four nodes, snapshots are made and nodes are
-// killed, the leader first. Each snapshot has of each chain a beginning without a gap, with all that
-// was acknowledged before it and nothing that was sent after it.
+// TestChains takes snapshots and kills nodes, the leader first, while chains are written through all four
+// nodes. Each snapshot must hold a gapless prefix of each chain, with every write acknowledged before the
+// snapshot and none sent after it.
 func TestChains(t *testing.T) {
 	kills := 2
 	if os.Getenv("PETAL_SOAK") != "" {
@@ -82,7 +82,7 @@ func TestChains(t *testing.T) {
 	}
 }
 
-// writeChains writes chains on two disks until stop. acknowledged says how far they are.
+// writeChains writes chains on two disks until stop is called. acknowledged reports their progress.
 func (d *demo) writeChains(names []string) (acknowledged func() [chains]uint64, stop func()) {
 	var at [chains]atomic.Uint64
 	var stopped atomic.Bool

@@ -24,12 +24,12 @@ import (
 	"petal/target/scsi"
 )
 
-// The cluster's promises, on four real processes with a verified load through
-// the portals of two of them. What they allow a host to notice:
+// These tests check the cluster's guarantees on four real processes, with a verified load through two of
+// them. The constants are the longest stalls that a host may see.
 const (
-	killStall     = 3 * time.Second        // a node is killed, as if its machine had died
-	leaderStall   = 4 * time.Second        // and it was the one that led
-	superviseTook = 500 * time.Millisecond // a supervisor has seen it die
+	killStall     = 3 * time.Second        // a node's machine fails
+	leaderStall   = 4 * time.Second        // the leader's machine fails
+	superviseTook = 500 * time.Millisecond // a supervisor reports the failure
 )
 
 // healLimit is how long four nodes on two cores may take to be healthy again.
@@ -60,7 +60,6 @@ func (d *demo) urlAt(node int) string {
 	return "iscsi://" + d.portal(node) + "/iqn.2026-11.petal:demo/0"
 }
 
-// health is the disk's health as a node sees it.
 func (d *demo) health(node int) api.Health {
 	d.t.Helper()
 	disk, err := d.clientOf(node).Disk(context.Background(), "demo")
@@ -80,7 +79,7 @@ func (d *demo) awaitHealthyAt(node int) {
 	d.awaitHealth(node, "healthy again", func(h api.Health) bool { return h.State == "healthy" })
 }
 
-// awaitHealth waits for what a node has to say of the disk in the end.
+// awaitHealth waits until a node reports the expected health for the disk.
 func (d *demo) awaitHealth(node int, what string, ok func(api.Health) bool) {
 	d.t.Helper()
 	var last api.Health
@@ -94,7 +93,7 @@ func (d *demo) awaitHealth(node int, what string, ok func(api.Health) bool) {
 	}
 }
 
-// background is a verified load that runs while things happen.
+// background is a verified load that runs during a test.
 type background struct {
 	t        *testing.T
 	cmd      *exec.Cmd
@@ -110,14 +109,14 @@ func (d *demo) loadOn(a, b int, args ...string) *background {
 	return startLoad(d.t, d.urlAt(a), append([]string{"--portals", d.portal(b), "--sessions", "2", "--size", "64MiB"}, args...)...)
 }
 
-// startLoad starts petal bench --verify and waits until commands end.
+// startLoad starts petal bench --verify and waits until commands complete.
 func startLoad(t *testing.T, url string, args ...string) *background {
 	t.Helper()
 	awaitLogin(t, url)
 	return loadAtOnce(t, url, args...)
 }
 
-// loadAtOnce is startLoad for targets that let only some initiators in.
+// loadAtOnce is like startLoad, for targets with an access list.
 func loadAtOnce(t *testing.T, url string, args ...string) *background {
 	t.Helper()
 	all := append([]string{"bench", url, "--depth", "4", "--read", "50", "--time", "10m", "--progress", "--json", "--verify", "--reconnect", "60s"}, args...)
@@ -133,19 +132,19 @@ func loadAtOnce(t *testing.T, url string, args ...string) *background {
 	return l
 }
 
-// await waits for n renewals of the progress line, four a second.
+// await waits for n updates of the progress line, which come four times a second.
 func (l *background) await(n int) {
 	l.t.Helper()
 	l.progress.await(l.t, n, l.ended)
 }
 
-// flows waits until commands end again.
+// flows waits until commands complete again.
 func (l *background) flows() {
 	l.t.Helper()
 	l.progress.flows(l.t, l.ended)
 }
 
-// finish ends the load in order and returns what it found.
+// finish stops the load cleanly and returns its results.
 func (l *background) finish() load.Result {
 	l.t.Helper()
 	l.cmd.Process.Signal(syscall.SIGTERM)
@@ -168,7 +167,7 @@ func stall(r load.Result) time.Duration {
 	return time.Duration(r.Disks[0].LongestStall * float64(time.Millisecond))
 }
 
-// leader is the number of the node that leads.
+// leader returns the leader's node number.
 func (d *demo) leader() (leader int) {
 	d.t.Helper()
 	eventually(d.t, healLimit, "a node leads", func() bool {
@@ -182,7 +181,7 @@ func (d *demo) leader() (leader int) {
 	return leader
 }
 
-// others are n nodes of four that are none of those named.
+// others returns n of the four nodes, excluding the given ones.
 func others(n int, not ...int) (out []int) {
 	for i := 1; i <= 4 && len(out) < n; i++ {
 		if !slices.Contains(not, i) {
@@ -192,9 +191,9 @@ func others(n int, not ...int) (out []int) {
 	return out
 }
 
-// TestNodeDeath: a node dies under load as if its machine had; the hosts of the
-// others see a pause and nothing else. It comes back, copies what it missed, and
-// nothing that was acknowledged is lost. Once it is the leader that dies.
+// TestNodeDeath kills a node under load, once the leader, as if its machine had failed. Hosts on other nodes
+// may see only a pause. After a restart the node must copy what it missed, and no acknowledged write may be
+// lost.
 func TestNodeDeath(t *testing.T) {
 	d := startCluster(t, t.TempDir(), "--size", "256MiB", "--unsupervised")
 	for _, c := range []struct {
@@ -210,7 +209,7 @@ func TestNodeDeath(t *testing.T) {
 		l := d.loadOn(seen[0], seen[1])
 		d.play("kill", dead)
 		d.awaitHealth(seen[0], c.name+" is missed", func(h api.Health) bool { return h.State == "degraded" && h.Served == 100 })
-		d.awaitServed(seen[0], 64) // while it is dead, and nobody waits for it any more
+		d.awaitServed(seen[0], 64) // the node is dead and the cluster has stopped waiting for it
 		l.flows()
 		l.await(8)
 		d.play("start", dead)
@@ -225,9 +224,9 @@ func TestNodeDeath(t *testing.T) {
 	d.wantWhole(1)
 }
 
-// TestSupervisedDeath: with a supervisor that sees the process end nobody waits
-// for a lease; neither when it is one that was started again. Leases are so long here
-// that who waits for one is told from who was held up by the machine.
+// TestSupervisedDeath checks that the cluster does not wait for a lease to expire when a supervisor reports
+// that a process has exited, even for a restarted process. Leases are long here, so that waiting for one can
+// be distinguished from a slow machine.
 func TestSupervisedDeath(t *testing.T) {
 	const lease, limit = 8 * time.Second, 6 * time.Second
 	d := startCluster(t, t.TempDir(), "--size", "256MiB", "--scale", fmt.Sprint(lease.Seconds()/2))
@@ -251,9 +250,9 @@ func TestSupervisedDeath(t *testing.T) {
 	}
 }
 
-// TestPausedNode: a node is stopped for three leases and goes on. Its own hosts
-// find another path, the others a pause; whoever reads from it afterwards reads
-// what is true (the load judges all reads, on both sides).
+// TestPausedNode suspends a node for three lease periods. Its hosts must find another path, other hosts may
+// see a pause, and reads from the node afterwards must return current data. The load verifies reads on both
+// sides.
 func TestPausedNode(t *testing.T) {
 	d := startCluster(t, t.TempDir(), "--size", "256MiB", "--unsupervised")
 	l := d.loadOn(1, 2) // a reader on each side
@@ -268,8 +267,8 @@ func TestPausedNode(t *testing.T) {
 	d.wantWhole(2)
 }
 
-// TestCutNode: a node is cut off from the others and not from its hosts: it
-// drops them, they go on elsewhere.
+// TestCutNode partitions a node from the other nodes but not from its hosts. It must drop their sessions, so
+// that they continue on other nodes.
 func TestCutNode(t *testing.T) {
 	d := startCluster(t, t.TempDir(), "--size", "256MiB")
 	l := d.loadOn(1, 3)
@@ -290,7 +289,7 @@ func TestCutNode(t *testing.T) {
 	d.wantWhole(3)
 }
 
-// TestPowerLoss: all nodes are killed at once, under load, again and again.
+// TestPowerLoss repeatedly kills all nodes at the same time, under load.
 func TestPowerLoss(t *testing.T) {
 	d := startCluster(t, t.TempDir(), "--size", "256MiB")
 	state := filepath.Join(t.TempDir(), "state")
@@ -310,17 +309,16 @@ func TestPowerLoss(t *testing.T) {
 	}
 }
 
-// TestNeighboursDown: with two nodes that are next to each other in the ring a
-// quarter of the data is gone, and said so; the rest is served. They come back
-// and all is there.
+// TestNeighboursDown stops two nodes that are adjacent in the ring. A quarter of the data must be reported as
+// unavailable, and the rest served. All data must be back when they return.
 func TestNeighboursDown(t *testing.T) {
 	d := startCluster(t, t.TempDir(), "--size", "256MiB", "--unsupervised")
 	state := filepath.Join(t.TempDir(), "state")
 	if o := d.petal("bench", d.url, "--new", "--state", state, "--time", "2s", "--quiet", "--size", "64MiB"); o.status != 0 {
 		t.Fatalf("status %d\n%s", o.status, o.stderr)
 	}
-	// Of four nodes three vote; with the fourth and one of its neighbours dead
-	// there is a majority.
+	// Three of the four nodes vote, so a majority remains if the non-voter and one of its neighbours are
+	// down.
 	learner, _ := d.votes()
 	first := int(learner[1] - '0')
 	second := others(1, 1, first, (first+1)%4+1)[0] // the one opposite is no neighbour
@@ -339,13 +337,13 @@ func TestNeighboursDown(t *testing.T) {
 	}
 }
 
-// awaitServed waits until a node gives the beginnings of so many of the first 64 MiB.
+// awaitServed waits until served returns the expected count.
 func (d *demo) awaitServed(node, want int) {
 	d.t.Helper()
 	eventually(d.t, healLimit, fmt.Sprintf("n%d serves %d MiB of 64", node, want), func() bool { return d.served(node) == want })
 }
 
-// served is of how many of the first 64 MiB a node gives the beginning.
+// served counts how many of the first 64 MiB have a readable first block through a node.
 func (d *demo) served(node int) int {
 	d.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
@@ -380,12 +378,12 @@ func (d *demo) wantWhole(node int) {
 	}
 }
 
-// TestPaths: discovery through any node names all of them, every node gives the
-// same pages but for the ports, libiscsi's multipath tests pass over two, and who is
-// logged in at one hears of a reset through another.
+// TestPaths checks that discovery through any node lists all nodes, that all nodes return the same pages
+// except for ports, that libiscsi's multipath tests pass over two nodes, and that a reset through one node is
+// reported to sessions on another.
 func TestPaths(t *testing.T) {
 	need(t, "iscsi-test-cu", "libiscsi-bin")
-	d := startCluster(t, t.TempDir(), "--size", "256MiB", "--scale", "3") // libiscsi would not survive a lapse
+	d := startCluster(t, t.TempDir(), "--size", "256MiB", "--scale", "3") // libiscsi would not survive an expired lease
 	for node := 1; node <= 4; node++ {
 		out := must(t, runLimit, "iscsi-ls", "iscsi://"+d.portal(node))
 		for other := 1; other <= 4; other++ {
@@ -427,8 +425,8 @@ func TestPaths(t *testing.T) {
 	})
 }
 
-// reserveOverTwo: RESERVE holds at all nodes from its answer on, and there is one
-// set of mode pages. a and b are one disk through two nodes.
+// reserveOverTwo checks that RESERVE is in effect on all nodes once it returns, and that the nodes share one
+// set of mode pages. a and b are the same disk through two nodes.
 func reserveOverTwo(t *testing.T, a, b *initiator.Disk) {
 	t.Helper()
 	ctx, block := context.Background(), make([]byte, 4096)
@@ -472,8 +470,8 @@ func reserveOverTwo(t *testing.T, a, b *initiator.Disk) {
 	good("MODE SELECT", err)
 }
 
-// TestMembership: tokens that are wrong or used up, a node that is removed, and
-// what a node says that has lost the others.
+// TestMembership checks wrong and used join tokens, the removal of a node, and the messages of a node that
+// has lost contact with the others.
 func TestMembership(t *testing.T) {
 	d := startCluster(t, t.TempDir(), "--size", "256MiB")
 	ctx := context.Background()
@@ -497,7 +495,7 @@ func TestMembership(t *testing.T) {
 	if o := d.petal("node", "remove", "n9"); o.status != 5 {
 		t.Errorf("removing what is not there: status %d\n%s", o.status, o.stderr)
 	}
-	// Without the others there is no quorum: said within 2 s, and nothing is done.
+	// Without the other nodes, the missing quorum must be reported within 2 s, and nothing may change.
 	d.play("kill", 2, 3, 4)
 	eventually(t, healLimit, "the node misses the others", func() bool { return !d.status().Cluster.Quorum })
 	began := time.Now()

@@ -31,7 +31,7 @@ func TestConformance(t *testing.T) {
 // TestConformanceOfFour runs it against two nodes of four, on mirrored disks.
 func TestConformanceOfFour(t *testing.T) {
 	need(t, "iscsi-test-cu", "libiscsi-bin")
-	d := startCluster(t, t.TempDir(), "--size", "64MiB", "--scale", "3") // libiscsi would not survive a lapse
+	d := startCluster(t, t.TempDir(), "--size", "64MiB", "--scale", "3") // libiscsi would not survive an expired lease
 	conformance(t, &node{dir: filepath.Join(d.dir, "n2"), portals: [2]string{d.portal(2), d.portal(3)}})
 }
 
@@ -96,8 +96,8 @@ func (n *node) conform(t *testing.T, disk, name, want string) {
 	args := []string{"--dataloss", "--allow-sanitize", "--normal", "--test=ALL." + pattern, "iscsi://" + n.portals[0] + path}
 	switch {
 	case name == "MultipathIO.Reset":
-		// It wants the other path to know of the reset at once. Another node does a
-		// little later: see TestPaths.
+		// The test expects the other path to see the reset immediately, but another node sees it slightly
+		// later: see TestPaths.
 		args = append(args, args[len(args)-1])
 	case strings.HasPrefix(name, "MultipathIO."):
 		args = append(args, "iscsi://"+n.portals[1]+path)

@@ -53,7 +53,7 @@ func startCSI(t *testing.T) csiHost {
 
 var csiSummary = regexp.MustCompile(`(?m)^(--- |SUCCESS!).*`)
 
-// passes runs tests in the guest. Afterwards nothing of their volumes may be left, there or in the cluster.
+// passes runs tests in the guest, and checks that they leave nothing behind there or in the cluster.
 func (h csiHost) passes(t *testing.T, tests, args string) {
 	t.Helper()
 	status, out, err := h.do(fmt.Sprintf("/run/csi/csi.test -test.v -ginkgo.no-color -test.run '^TestGuest(%s)$' %s", tests, args), csiLimit)
@@ -78,8 +78,8 @@ func (h csiHost) passes(t *testing.T, tests, args string) {
 	}
 }
 
-// TestCSI: the driver for Kubernetes passes csi-sanity on a real kernel, keeps data, and goes on
-// without the node that it talks to.
+// TestCSI checks that the Kubernetes driver passes csi-sanity on a real kernel, preserves data, and survives
+// the failure of the node that it uses.
 func TestCSI(t *testing.T) {
 	h := startCSI(t)
 	h.passes(t, "Sanity", "-repeats 1")
@@ -93,7 +93,7 @@ func TestCSI(t *testing.T) {
 	h.passes(t, "Cycles", "-cycles 2 -paths 2")
 }
 
-// TestCSISoak: csi-sanity with file systems and with raw volumes, and the slower tests of the guest.
+// TestCSISoak runs csi-sanity with file systems and raw volumes, and the slower guest tests.
 func TestCSISoak(t *testing.T) {
 	if os.Getenv("PETAL_SOAK") == "" {
 		t.Skip("SKIPPED: takes minutes; PETAL_SOAK=1 runs it")
@@ -107,8 +107,8 @@ func TestCSISoak(t *testing.T) {
 	h.passes(t, "Outage", "-full-outage -test.skip /xfs")
 }
 
-// TestCSISoakCycles: 200 volumes are made, attached, written, snapshotted, restored, cloned and deleted,
-// ten at a time.
+// TestCSISoakCycles creates, attaches, writes, snapshots, restores, clones and deletes 200 volumes, ten at a
+// time.
 func TestCSISoakCycles(t *testing.T) {
 	if os.Getenv("PETAL_SOAK") == "" {
 		t.Skip("SKIPPED: takes most of an hour; PETAL_SOAK=1 runs it")

@@ -10,14 +10,14 @@ import (
 	"testing"
 )
 
-// TestFlippedBit: one bit rots in the brick's data. The block that it hits reads
-// with MEDIUM ERROR, its neighbours read as before, and nobody ever gets wrong
-// data. `petal brick check` and a scrub tell it by disk and LBA.
+// TestFlippedBit flips one bit in a brick's data. The affected block must fail with MEDIUM ERROR, its
+// neighbours must stay readable, and no read may return wrong data. `petal brick check` and a scrub must
+// report the disk and LBA.
 func TestFlippedBit(t *testing.T) {
 	need(t, "qemu-io", "qemu-utils")
 	dir := t.TempDir()
 	d := startDemo(t, dir, "--size", "64MiB")
-	// A block of 4 KiB that no other looks like, between its neighbours.
+	// Write a unique 4 KiB block between two others.
 	must(t, runLimit, "qemu-io", "-f", "raw", "-t", "none", "-c", "write -P 0x11 1M 64k", "-c", "write -P 0xa7 1060864 4k", "-c", "flush", d.url)
 	d.stop()
 	flipped := flipBit(t, filepath.Join(dir, "n1", "brick"), bytes.Repeat([]byte{0xa7}, 4096))
@@ -43,7 +43,7 @@ func TestFlippedBit(t *testing.T) {
 	}
 	d.wantMetrics(`petal_scrub_damage_bytes{kind="lost"} 4096$`, `petal_scrub_damage_bytes{kind="mended"} 0$`,
 		`petal_scrub_links{state="due"} 0$`, `petal_upkeep_bytes_total{what="scrubbed"} [1-9]`)
-	// Written anew it is well again.
+	// Overwriting the block repairs it.
 	must(t, runLimit, "qemu-io", "-f", "raw", "-t", "none", "-c", "write -P 0x5b 1060864 4k", "-c", "read -P 0x5b 1060864 4k", d.url)
 	d.well("scrub", "now", "--wait")
 	d.wantMetrics(`petal_scrub_damage_bytes{kind="lost"} 0$`)

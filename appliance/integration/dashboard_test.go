@@ -44,11 +44,11 @@ func (b *browser) hasNoComplaints(where string) {
 	}
 }
 
-// hostile is a name that would run, end an attribute or be computed if it were not text.
+// hostile is a name that would run as a script, end an attribute or act as a formula if it were not escaped.
 const hostile = `=1+1"'><script>hit=1</script><img/src=x>`
 
-// audit checks the page that is shown: axe finds nothing, it fits the window, nothing that users
-// typed has become markup, and the browser has no complaint.
+// audit checks the current page: axe finds no violation, the page fits the window, no user input has become
+// markup, and the browser reports no errors.
 func (b *browser) audit(axe, name string) {
 	b.t.Helper()
 	b.until("[...document.querySelectorAll('[data-plot]')].every((e) => e.firstChild.firstChild.clientWidth == e.clientWidth)")
@@ -66,7 +66,7 @@ func (b *browser) audit(axe, name string) {
 	b.hasNoComplaints(name)
 }
 
-// furnish gives a demo something of everything that pages show, and returns the name of a host.
+// furnish creates one of each object that pages show, and returns the name of a host.
 func (d *demo) furnish() string {
 	t, ctx, c := d.t, context.Background(), d.clientOf(1)
 	_, err := c.CreateDisk(ctx, api.NewDisk{Name: "scratch", Size: 1 << 30, Scheme: "stripe"})
@@ -99,7 +99,8 @@ func TestDashboardPages(t *testing.T) {
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "256MiB", "--scale", "5")
 	host := d.furnish()
 	limit := uint64(100)
-	if _, err := d.clientOf(1).ChangeDisk(context.Background(), "demo", api.DiskChange{Limits: &api.LimitsChange{IOPS: &limit}}); err != nil { // leaves the processors to the browser
+	// leaves CPU time for the browser
+	if _, err := d.clientOf(1).ChangeDisk(context.Background(), "demo", api.DiskChange{Limits: &api.LimitsChange{IOPS: &limit}}); err != nil {
 		t.Fatal(err)
 	}
 	d.loadOn(1, 2)
@@ -114,7 +115,8 @@ func TestDashboardPages(t *testing.T) {
 		looks = append(looks, look{1280, "dark"}, look{390, "light"})
 	}
 	for _, p := range []struct{ path, says string }{
-		{"", "3 of 3 up"}, {"disks", "trial"}, {"disk?name=demo", "It goes on, whichever"}, {"snapshots", "scratch@monday"}, {"nodes", "1 disk would lose data"},
+		{"", "3 of 3 up"}, {"disks", "trial"}, {"disk?name=demo", "stays available, whichever"},
+		{"snapshots", "scratch@monday"}, {"nodes", "1 disk would lose data"},
 		{"node?name=n2", "Still served: 2 disks"}, {"hosts", hostile}, {"host?name=" + url.QueryEscape(host), "iqn.2026-11.petal:demo"}, {"space", "mirror3"},
 		{"jobs", "Scrub"}, {"events", "scratch"}, {"do/create", "Scheme"}, {"do/delete?disk=demo", "To confirm"}, {"login", "Access token"},
 	} {
@@ -135,8 +137,8 @@ func TestDashboardPages(t *testing.T) {
 	}
 }
 
-// TestDashboardForms takes a disk through its life with the keyboard alone, and asks the API
-// whether that was so.
+// TestDashboardForms takes a disk through its life cycle using only the keyboard, and verifies the results
+// through the API.
 func TestDashboardForms(t *testing.T) {
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--scale", "5")
 	b, ctx, c := d.browse(watched), context.Background(), d.clientOf(2)
@@ -155,7 +157,8 @@ func TestDashboardForms(t *testing.T) {
 	send("Resize", "Resize", "has 2 GiB now", "New size", "2g")
 	send("Snapshot", "Take the snapshot", "Taken: web@before", "Name", "before")
 	send("Map", "Map", "is mapped to", "Target", "iqn.2026-11.petal:demo", "LUN", "7")
-	if disk, err := c.Disk(ctx, "web"); err != nil || disk.Size != 2<<30 || disk.Snapshots != 1 || !slices.Contains(disk.Exports, api.Export{Target: "iqn.2026-11.petal:demo", LUN: 7}) {
+	if disk, err := c.Disk(ctx, "web"); err != nil || disk.Size != 2<<30 || disk.Snapshots != 1 ||
+		!slices.Contains(disk.Exports, api.Export{Target: "iqn.2026-11.petal:demo", LUN: 7}) {
 		t.Fatalf("%+v, %v", disk, err)
 	}
 	send("Clone web@before", "Clone", "Disk web2 is a clone of web@before", "Name", "web2")
@@ -170,7 +173,7 @@ func TestDashboardForms(t *testing.T) {
 		t.Fatalf("%+v, %v", disks, err)
 	}
 
-	// A search goes on while the page is renewed, and keeps its text and the focus.
+	// The search field keeps its text and the focus while the page is refreshed.
 	b.fill("Search the disks", "we")
 	b.says("#pager", "1 to 1 of 1")
 	if _, err := c.CreateDisk(ctx, api.NewDisk{Name: "west", Size: 1 << 20}); err != nil {
@@ -205,8 +208,8 @@ func TestDashboardForms(t *testing.T) {
 	}
 }
 
-// TestDashboardTellsOfDeath: a page that is open says that a node has died or hangs, and what to
-// do, also if that is its own node. How soon is judged only with PETAL_SOAK, on a quiet machine.
+// TestDashboardTellsOfDeath checks that an open page reports a dead or hung node and what to do, even if that
+// node serves the page. The delay is checked only with PETAL_SOAK, on an idle machine.
 func TestDashboardTellsOfDeath(t *testing.T) {
 	scale, soak := "2", os.Getenv("PETAL_SOAK") != ""
 	if soak {
@@ -218,7 +221,8 @@ func TestDashboardTellsOfDeath(t *testing.T) {
 		what, undo  string
 		node        int
 		where, says string
-	}{{"kill", "start", 3, "#alarm", "network of n3"}, {"pause", "resume", 2, "#alarm", "network of n2"}, {"pause", "resume", 1, "#lost", "n1, which serves this page"}, {"kill", "", 1, "#lost", "n1, which serves this page"}} {
+	}{{"kill", "start", 3, "#alarm", "network of n3"}, {"pause", "resume", 2, "#alarm", "network of n2"},
+		{"pause", "resume", 1, "#lost", "n1, which serves this page"}, {"kill", "", 1, "#lost", "n1, which serves this page"}} {
 		if !soak && c.what == "pause" {
 			continue
 		}

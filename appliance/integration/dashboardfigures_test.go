@@ -15,7 +15,7 @@ import (
 	"petal/appliance/api"
 )
 
-// browserMemory is what a page takes after its garbage is collected.
+// browserMemory is the memory use of a page after garbage collection.
 type browserMemory struct {
 	heap, elements, listeners int // bytes of JavaScript's heap; nodes of the DOM
 	renderers                 int // anonymous bytes of the processes that show pages
@@ -43,9 +43,9 @@ func (b *browser) memory() (m browserMemory) {
 	return m
 }
 
-// TestDashboardFiguresOfMemory leaves the overview open for PETAL_SOAK, under load and with new events
-// all the time, and compares the last quarter with the second. It takes the least of each, since a
-// renewal that is under way holds memory and listeners, and a leak raises the least, too.
+// TestDashboardFiguresOfMemory keeps the overview open for PETAL_SOAK, under load and with constant new
+// events, and compares the last quarter with the second. It compares minimums, because a refresh in progress
+// holds extra memory and listeners, while a leak raises the minimum too.
 func TestDashboardFiguresOfMemory(t *testing.T) {
 	length, err := time.ParseDuration(os.Getenv("PETAL_SOAK"))
 	if err != nil || length < 10*time.Minute {
@@ -94,13 +94,14 @@ func TestDashboardFiguresOfMemory(t *testing.T) {
 	}
 }
 
-// wantQuickPages logs for each page how long the browser takes in the median until it is loaded
-// whole. Before each page a change has made the node forget the lists that it keeps.
+// wantQuickPages logs the median load time of each page. A change before each load empties the node's cached
+// lists.
 func (d *demo) wantQuickPages(t *testing.T) {
 	sub := &demo{t: t, dir: d.dir, port: d.port}
 	d.client().RemoveAccess(t.Context(), "tester") // of an earlier run, if the cluster was kept
 	b := sub.browse(object{})
-	for _, path := range []string{"", "disks", "disks?q=vm-09", "disk?name=vm-0500", "snapshots", "snapshots?q=daily-7&page=9", "nodes", "node?name=n2", "hosts", "space", "jobs", "events"} {
+	for _, path := range []string{"", "disks", "disks?q=vm-09", "disk?name=vm-0500", "snapshots", "snapshots?q=daily-7&page=9",
+		"nodes", "node?name=n2", "hosts", "space", "jobs", "events"} {
 		var loaded, answered []float64
 		for range 5 {
 			b.open("/ui/do/maintenance?node=n1&off=1")

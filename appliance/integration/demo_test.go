@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// TestDemoExec: the environment of CMD, its status, and that nothing is left.
+// TestDemoExec checks the environment and exit status of CMD, and that nothing is left behind.
 func TestDemoExec(t *testing.T) {
 	dir, port := t.TempDir(), freePort(t)
 	script := `echo "url $PETAL_URL"; echo "portals $PETAL_PORTALS"; echo "dir $PETAL_DIR"; echo "admin $PETAL_ADMIN"
@@ -29,7 +29,8 @@ func TestDemoExec(t *testing.T) {
 	}
 	url := fmt.Sprintf("iscsi://127.0.0.1:%d/iqn.2026-11.petal:demo/0", port)
 	kept := filepath.Join(dir, "kept")
-	for key, want := range map[string]string{"ready": url, "url": url, "portals": fmt.Sprintf("127.0.0.1:%d", port), "dir": kept, "admin": filepath.Join(kept, "n1", "admin.sock")} {
+	for key, want := range map[string]string{"ready": url, "url": url, "portals": fmt.Sprintf("127.0.0.1:%d", port),
+		"dir": kept, "admin": filepath.Join(kept, "n1", "admin.sock")} {
 		if said[key] != want {
 			t.Errorf("%s is %q, want %q", key, said[key], want)
 		}
@@ -49,7 +50,7 @@ func runIn(t *testing.T, dir, name string, args ...string) outcome {
 	return run(t, runLimit, "/bin/sh", append([]string{"-c", `cd "$1"; shift; exec "$@"`, "sh", dir, name}, args...)...)
 }
 
-// TestDemoStatus: CMD killed by a signal counts as 128 + signal, as in a shell.
+// TestDemoStatus checks that the exit status is 128 + signal if a signal kills CMD, as in a shell.
 func TestDemoStatus(t *testing.T) {
 	for script, want := range map[string]int{"true": 0, "exit 3": 3, "kill -TERM $$": 128 + 15} {
 		o := run(t, runLimit, binary, "demo", "--nodes", "1", "--port", strconv.Itoa(freePort(t)), "--exec", script)
@@ -59,7 +60,7 @@ func TestDemoStatus(t *testing.T) {
 	}
 }
 
-// TestDemoTemporary: without --dir nothing stays.
+// TestDemoTemporary checks that a demo without --dir leaves no files.
 func TestDemoTemporary(t *testing.T) {
 	o := run(t, runLimit, binary, "demo", "--nodes", "1", "--port", strconv.Itoa(freePort(t)), "--exec", "echo dir $PETAL_DIR; test -d $PETAL_DIR/n1")
 	_, rest, _ := strings.Cut(o.stdout, "dir ")
@@ -72,8 +73,7 @@ func TestDemoTemporary(t *testing.T) {
 	}
 }
 
-// TestDemoKeeps: a kept directory starts again with its data, and says so when
-// another size is asked for.
+// TestDemoKeeps checks that a demo restarts with the data in its directory, and reports a conflicting size.
 func TestDemoKeeps(t *testing.T) {
 	dir, state := t.TempDir(), filepath.Join(t.TempDir(), "state")
 	d := startDemo(t, dir, "--size", "256MiB")
@@ -93,9 +93,8 @@ func TestDemoKeeps(t *testing.T) {
 	}
 }
 
-// TestDemoRefuses: a port in use, a directory in use.
-// TestDemoSettled: when it is ready, each node knows that the others are up. An initiator
-// that logs in before gets a unit attention for it, in answer to whatever it asks next.
+// TestDemoSettled checks that each node knows that the others are up when the demo is ready. An
+// initiator that logged in earlier would get a unit attention on its next command.
 func TestDemoSettled(t *testing.T) {
 	dir, port := filepath.Join(t.TempDir(), "kept"), strconv.Itoa(freePort(t))
 	script := `for i in 1 2 3; do ` + binary + ` --admin $PETAL_DIR/n$i/admin.sock status --json | grep -q '"up": 3' && echo settled; done`
@@ -107,6 +106,7 @@ func TestDemoSettled(t *testing.T) {
 	}
 }
 
+// TestDemoRefuses checks that the demo refuses a port or a directory that is in use.
 func TestDemoRefuses(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -116,7 +116,8 @@ func TestDemoRefuses(t *testing.T) {
 	dir := t.TempDir()
 	port := strconv.Itoa(l.Addr().(*net.TCPAddr).Port)
 	o := run(t, runLimit, binary, "demo", "--nodes", "1", "--dir", dir, "--port", port, "--exec", "true")
-	if o.status == 0 || !strings.Contains(o.stderr, "cannot listen on 127.0.0.1:"+port+": address already in use") || !strings.Contains(o.stderr, "hint: another process listens there") {
+	if o.status == 0 || !strings.Contains(o.stderr, "cannot listen on 127.0.0.1:"+port+": address already in use") ||
+		!strings.Contains(o.stderr, "hint: another process listens there") {
 		t.Errorf("port in use: status %d\n%s", o.status, o.stderr)
 	}
 	if _, err := os.Stat(filepath.Join(dir, "n1", "brick")); !os.IsNotExist(err) {
@@ -127,10 +128,11 @@ func TestDemoRefuses(t *testing.T) {
 	if o.status == 0 || !strings.Contains(o.stderr, "another petal demo uses it") {
 		t.Errorf("directory in use: status %d\n%s", o.status, o.stderr)
 	}
-	d.status() // the first one is well
+	d.status() // the first demo is unaffected
 }
 
-// TestDemoStops: SIGTERM ends nodes and demo; a killed demo takes its nodes along.
+// TestDemoStops checks that SIGTERM stops the demo and its nodes, and that the nodes exit if the demo is
+// killed.
 func TestDemoStops(t *testing.T) {
 	d := startDemo(t, t.TempDir())
 	pid := d.pid()
@@ -144,8 +146,8 @@ func TestDemoStops(t *testing.T) {
 	eventually(t, stopLimit, "the node ends after its demo was killed", func() bool { return !running(pid) })
 }
 
-// TestDemoSuccessor: CMD may kill a node and start it again with DIR/nI/petal.toml;
-// the end of the demo ends that one too.
+// TestDemoSuccessor checks that CMD may kill a node and restart it with DIR/nI/petal.toml, and that the demo
+// stops the new process too.
 func TestDemoSuccessor(t *testing.T) {
 	dir := t.TempDir()
 	script := `kill -9 $(cat $PETAL_DIR/n1/pid) && while kill -0 $(cat $PETAL_DIR/n1/pid) 2>/dev/null; do sleep 0.05; done
@@ -162,8 +164,8 @@ func TestDemoSuccessor(t *testing.T) {
 	}
 }
 
-// TestDemoPlain: --plain does without TLS, says so wherever somebody looks, and
-// a directory made so starts with TLS again without it.
+// TestDemoPlain checks that --plain disables TLS and is reported wherever status is shown, and that the
+// directory uses TLS again when started without the flag.
 func TestDemoPlain(t *testing.T) {
 	dir := t.TempDir()
 	d := startCluster(t, dir, "--plain", "--size", "64MiB")
@@ -193,8 +195,8 @@ func TestDemoPlain(t *testing.T) {
 	}
 }
 
-// hangsUp reports whether a node hangs up, within limit, when somebody begins to
-// talk to it without TLS. With TLS it does at the first byte, else it waits for more.
+// hangsUp reports whether a node closes a connection without TLS within limit. A node that uses TLS does so
+// at the first byte; otherwise it waits for more.
 func (d *demo) hangsUp(node int, limit time.Duration) bool {
 	d.t.Helper()
 	c, err := net.Dial("tcp", fmt.Sprintf("127.0.1.%d:%d", node, d.port))

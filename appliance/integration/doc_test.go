@@ -1,11 +1,8 @@
-// Package integration drives bin/petal as real processes, with real initiators
-// (a Linux kernel, libiscsi's tools, QEMU, petal bench): the demo's contract, power
-// loss by kill -9, damage, stopping. It reaches into nothing of petal's but the
-// command line, the admin socket and files; it is not the place for what a unit test
-// can show. As root it runs in a network namespace of its own.
+// Package integration tests bin/petal as real processes with real initiators: a Linux kernel, libiscsi's
+// tools, QEMU and petal bench. It uses only the command line, the admin socket and files, and is meant for
+// behaviour that a unit test cannot show. As root it runs in its own network namespace.
 //
-// A test that lacks a program says which Debian package has it;
-// packaging/deps.sh installs them all.
+// A test that lacks a program names the Debian package that has it; packaging/deps.sh installs them all.
 package integration
 
 import (
@@ -47,8 +44,7 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// withBinary runs f with the binary that PETAL_BIN names, or one built for the
-// occasion.
+// withBinary runs f with the binary that PETAL_BIN names, or with a freshly built one.
 func withBinary(f func() int) (int, error) {
 	if binary = os.Getenv("PETAL_BIN"); binary != "" {
 		return f(), nil
@@ -67,7 +63,7 @@ func withBinary(f func() int) (int, error) {
 	return f(), nil
 }
 
-// need skips the test, loudly, if a program is missing.
+// need skips the test, with a visible message, if a program is missing.
 func need(t *testing.T, program, debianPackage string) {
 	t.Helper()
 	if _, err := exec.LookPath(program); err != nil {
@@ -75,16 +71,15 @@ func need(t *testing.T, program, debianPackage string) {
 	}
 }
 
-// Limits. runLimit, for one program's run, keeps a test from hanging. A promise
-// that petal makes in seconds is tested with slack: on a machine with neighbours a
-// process, or the disk, may stand still for seconds. How exactly a promise is kept is
-// for make soak to say, which has the machine for itself.
+// Time limits. runLimit bounds one run of a program, so that a test cannot hang. Timing guarantees are tested
+// with slack, because on a shared machine a process or the drive may stall for seconds. make soak, which
+// needs an idle machine, checks them exactly.
 const (
 	runLimit = 3 * time.Minute
 	slack    = 10 * time.Second
 )
 
-// within is a promise as it is tested.
+// within returns the time limit that tests apply to a guarantee.
 func within(promise time.Duration) time.Duration {
 	if os.Getenv("PETAL_SOAK") != "" {
 		return promise
@@ -92,9 +87,8 @@ func within(promise time.Duration) time.Duration {
 	return promise + slack
 }
 
-// freePort returns a port that nobody listens on, at any address that a node may
-// have. It lies below those that the kernel gives to outgoing connections: such a
-// one could hold it when the node wants it, at its start or after it was down.
+// freePort returns a port that is free on every address that a node may use. It is below the kernel's
+// ephemeral range, so that an outgoing connection cannot take it while the node is down.
 func freePort(t *testing.T) int {
 	t.Helper()
 	for range 1000 {
@@ -122,7 +116,7 @@ func portFree(port int) bool {
 	return true
 }
 
-// command is exec.Command whose whole life is bounded by the test's.
+// command is like exec.Command, but the process cannot outlive the test.
 func command(t *testing.T, name string, args ...string) *exec.Cmd {
 	t.Helper()
 	cmd := exec.Command(name, args...)
@@ -130,7 +124,7 @@ func command(t *testing.T, name string, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// outcome is how a program ended.
+// outcome is the result of a program.
 type outcome struct {
 	stdout, stderr string
 	status         int
@@ -165,8 +159,8 @@ func must(t *testing.T, limit time.Duration, name string, args ...string) string
 	return o.stdout
 }
 
-// patient is a setting for tests that are not about leases: a node that stands
-// still for less than 10 s keeps its own, and with it its sessions.
+// patient is a setting for tests that are not about leases. A node that stalls for less than 10 s keeps its
+// lease and its sessions.
 const patient = "time.scale=5"
 
 // demo is a running `petal demo` without --exec.
@@ -188,7 +182,7 @@ func startDemo(t *testing.T, dir string, args ...string) *demo {
 	return startDemoOf(t, binary, dir, args...)
 }
 
-// startDemoOf is startDemo for another binary than the one that is tested.
+// startDemoOf is like startDemo, with a different binary.
 func startDemoOf(t *testing.T, program, dir string, args ...string) *demo {
 	t.Helper()
 	if !slices.Contains(args, "--nodes") {
@@ -247,7 +241,7 @@ func (d *demo) stop() {
 		case <-d.ended:
 		case <-time.After(stopLimit):
 			d.t.Errorf("the demo did not stop within %v", stopLimit)
-			syscall.Kill(d.pid(), syscall.SIGQUIT) // every goroutine says where it is
+			syscall.Kill(d.pid(), syscall.SIGQUIT) // dumps all goroutine stacks
 			<-d.ended
 		}
 		if d.t.Failed() {
@@ -258,7 +252,7 @@ func (d *demo) stop() {
 	})
 }
 
-// ends shortens a text to its ends.
+// ends shortens a text to its beginning and its end.
 func ends(s string) string {
 	const most = 6000
 	if len(s) <= most {
@@ -311,7 +305,7 @@ func (d *demo) status() api.Status {
 	return st
 }
 
-// petal runs a command of the binary against the demo; of bench the URL comes first.
+// petal runs a petal command against the demo. For bench it inserts the URL as the first argument.
 func (d *demo) petal(args ...string) outcome {
 	d.t.Helper()
 	switch args[0] {
@@ -324,7 +318,7 @@ func (d *demo) petal(args ...string) outcome {
 	return run(d.t, runLimit, binary, args...)
 }
 
-// well is petal for commands that have to succeed. It returns what they print.
+// well is like petal, for commands that must succeed. It returns their output.
 func (d *demo) well(args ...string) string {
 	d.t.Helper()
 	o := d.petal(args...)
@@ -334,9 +328,9 @@ func (d *demo) well(args ...string) string {
 	return o.stdout
 }
 
-// awaitLogin waits until a portal lets initiators in. A node closes its portal for a
-// moment when it has stood still for longer than its lease, and hears of a new target
-// a little after the node that made it; petal bench does not try a first login again.
+// awaitLogin waits until a portal accepts logins, because petal bench does not retry its first login. A node
+// closes its portal briefly after stalling for longer than its lease, and learns of a new target slightly
+// later than the node that created it.
 func awaitLogin(t *testing.T, url string) {
 	t.Helper()
 	at, err := initiator.ParseURL(url)

@@ -19,22 +19,22 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// guest is a host of its own with a real Linux kernel: User-mode Linux, a process
-// that boots in seconds, with Debian's open-iscsi, multipath-tools and sg3-utils. A
-// shell on its console takes commands; it keeps variables, functions and what runs
-// behind. The nodes' portals at 127.0.0.0/8 are the same addresses in there.
+// guest is a separate host with a real Linux kernel: User-mode Linux, which boots in seconds, with Debian's
+// open-iscsi, multipath-tools and sg3-utils. A shell on its console runs commands, and keeps variables,
+// functions and background jobs between them. The guest reaches the nodes' portals at their usual addresses
+// in 127.0.0.0/8.
 type guest struct {
 	shell
 	cmd     *exec.Cmd
 	address net.IP // at which other guests reach it
 }
 
-// shell is one that takes commands as long as the test lasts.
+// shell is a shell that accepts commands for the duration of a test.
 type shell struct {
-	name   string // of the host; a guest's is that of its initiator
+	name   string // the host's name; for a guest, also its initiator's
 	input  io.Writer
 	output *bufio.Reader
-	from   *os.File // of which output reads
+	from   *os.File // the source of output
 }
 
 // These limits keep a test from hanging; a quiet machine needs seconds.
@@ -44,15 +44,16 @@ const (
 	awaitLimit = 3 * time.Minute // for an await in it
 )
 
-// gaveUp begins the line with which an await gives up. It fails the test, whatever the script does next.
+// gaveUp starts the line that await prints on a timeout. That line fails the test, whatever the script does
+// next.
 const gaveUp = "await gave up: "
 
-// ownNetwork is set in a process that has a network namespace for itself.
+// ownNetwork is set in a process that has its own network namespace.
 const ownNetwork = "PETAL_TEST_NETWORK"
 
-// moveToOwnNetwork starts the process again in a network namespace with nothing but a
-// loopback: its ports and the guests' addresses meet nobody's, and all of it is gone
-// with the last process. Without the right to do so it returns.
+// moveToOwnNetwork re-executes the process in a new network namespace with only a loopback interface. Its
+// ports and the guests' addresses then conflict with nothing, and disappear with the last process. It returns
+// if it lacks the permission.
 func moveToOwnNetwork() error {
 	if os.Getenv(ownNetwork) != "" || os.Geteuid() != 0 {
 		return nil
@@ -68,8 +69,7 @@ func moveToOwnNetwork() error {
 	return syscall.Exec("/proc/self/exe", os.Args, append(os.Environ(), ownNetwork+"=1"))
 }
 
-// linkUp gives an interface an address with a prefix of 24 bits, if there is one, and
-// sets it up.
+// linkUp brings an interface up, with a /24 address if one is given.
 func linkUp(name string, address net.IP) error {
 	socket, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -126,8 +126,8 @@ func makeTap(name string, address net.IP) error {
 	return errors.Join(os.WriteFile(conf+"/route_localnet", []byte("1"), 0), os.WriteFile(conf+"/forwarding", []byte("1"), 0))
 }
 
-// needGuests skips the test, loudly, where no guest can run, and returns the
-// directory of their root file system.
+// needGuests returns the directory of the guests' root file system, or skips the test with a visible message
+// if guests cannot run.
 func needGuests(t *testing.T) string {
 	t.Helper()
 	switch _, err := os.Stat("/dev/net/tun"); {
@@ -145,8 +145,8 @@ func needGuests(t *testing.T) string {
 	return strings.TrimSpace(o.stdout)
 }
 
-// guestSetup makes a host of a kernel that has just started. Its root file system is
-// read-only and shared by all guests.
+// guestSetup is the script that sets up a newly booted guest. The root file system is read-only and shared by
+// all guests.
 const guestSetup = `
 export PATH=/usr/sbin:/usr/bin HOME=/root LC_ALL=C
 mount -t proc proc /proc; mount -t sysfs sys /sys; mkdir -p /dev/shm /dev/pts
@@ -211,7 +211,7 @@ func startGuest(t *testing.T, root string, number int) *guest {
 	return g
 }
 
-// boot starts a kernel with these arguments, and waits for the shell that they lead to.
+// boot starts a kernel with the given arguments, and waits for its shell.
 func (g *guest) boot(t *testing.T, root string, log io.Writer, args ...string) {
 	t.Helper()
 	dir := t.TempDir()
@@ -240,12 +240,12 @@ func (g *guest) boot(t *testing.T, root string, log io.Writer, args ...string) {
 // guestsPinned begins at random, so that the guests of several tests spread over the processors.
 var guestsPinned = rand.IntN(1024)
 
-// hasten keeps a guest and the processes that it starts on one processor, and prefers them there.
-// Its kernel and its programs take turns at each system call and page fault. Waking another processor
-// for that takes most of their time, and on a busy machine each turn waits behind the nodes' threads.
+// hasten pins a guest and its child processes to one CPU and raises their priority. The guest's kernel and
+// programs alternate at every system call and page fault. Waking another CPU for each switch would dominate
+// their run time, and on a busy machine each switch would queue behind the nodes' threads.
 func hasten(pid int) error {
 	if err := unix.Setpriority(unix.PRIO_PGRP, pid, -15); err != nil {
-		return err // one processor without preference is worse than all
+		return err // pinning without priority is worse than no pinning
 	}
 	var allowed, one unix.CPUSet
 	if err := unix.SchedGetaffinity(0, &allowed); err != nil {
@@ -270,7 +270,7 @@ func (g *guest) started(t *testing.T) {
 	}
 }
 
-// startMultipath starts multipathd with the settings that petal comes with.
+// startMultipath starts multipathd with the settings that petal ships.
 func (g *guest) startMultipath(t *testing.T) {
 	t.Helper()
 	conf, err := os.ReadFile("../../packaging/multipath/petal.conf")
@@ -281,15 +281,15 @@ func (g *guest) startMultipath(t *testing.T) {
 	g.must(t, "modprobe -a dm-multipath dm-service-time && multipathd")
 }
 
-// kill is a power cut.
+// kill simulates a power failure.
 func (g *guest) kill() {
-	if g.cmd.ProcessState == nil { // after the first time, its id may be another's
+	if g.cmd.ProcessState == nil { // once the process has been reaped, its ID may be reused
 		syscall.Kill(-g.cmd.Process.Pid, syscall.SIGKILL)
 		g.cmd.Wait()
 	}
 }
 
-// memoryDir is where a guest's memory is: a file that is mapped.
+// memoryDir returns the directory for the mapped file that backs a guest's memory.
 func memoryDir(other string) string {
 	var fs unix.Statfs_t
 	if err := unix.Statfs("/dev/shm", &fs); err == nil && fs.Bavail*uint64(fs.Bsize) > 1<<30 {
@@ -347,7 +347,8 @@ func (s *shell) must(t *testing.T, script string) string {
 	return output
 }
 
-// fail ends a test for a script. The first line says the most, since summaries show only that.
+// fail fails the test because of a script. The first line has the key information, because summaries show
+// only that line.
 func (s *shell) fail(t *testing.T, why, script, output string) {
 	t.Helper()
 	words := strings.Join(strings.Fields(output), " ")

@@ -20,12 +20,12 @@ const sharedTarget = "iqn.2026-11.petal:demo"
 
 func hostName(host string) string { return "iqn.2026-11.host:" + host }
 
-// TestHostsOfATarget: libiscsi and QEMU find at every node what accounts, masks, subnets and portal
-// sets give them, and a right that is taken away at one node is gone for sessions at another.
+// TestHostsOfATarget checks with libiscsi and QEMU that accounts, masks, subnets and portal sets apply on
+// every node, and that access revoked on one node is revoked for sessions on another.
 func TestHostsOfATarget(t *testing.T) {
 	need(t, "iscsi-ls", "libiscsi-bin")
 	need(t, "qemu-img", "qemu-utils")
-	d := startCluster(t, t.TempDir(), "--size", "16MiB", "--scale", "3") // libiscsi would not survive a lapse
+	d := startCluster(t, t.TempDir(), "--size", "16MiB", "--scale", "3") // libiscsi would not survive an expired lease
 	d.well("disk", "create", "logs", "--size", "8MiB", "--no-export")
 	d.well("target", "group", "add", "web", hostName("a"), hostName("b"))
 	d.well("target", "group", "add", "db", hostName("b"), hostName("c"))
@@ -62,12 +62,14 @@ func (d *demo) inquire(node int, target, host, user string, lun int) outcome {
 
 func (d *demo) qemuInfo(node int, host, user string, lun int) outcome {
 	return run(d.t, runLimit, "qemu-img", "info", "--object", "secret,id=s,data=secret-of-the-"+user, "--image-opts",
-		fmt.Sprintf("driver=iscsi,transport=tcp,portal=%s,target=%s,lun=%d,initiator-name=%s,user=%s,password-secret=s", d.portal(node), sharedTarget, lun, hostName(host), user))
+		fmt.Sprintf("driver=iscsi,transport=tcp,portal=%s,target=%s,lun=%d,initiator-name=%s,user=%s,password-secret=s",
+			d.portal(node), sharedTarget, lun, hostName(host), user))
 }
 
 func (d *demo) wantAccountsAndMasks() {
 	t := d.t
-	for _, c := range []struct{ host, user, luns string }{{"a", "web", "Lun:0"}, {"b", "web", "Lun:0 Lun:1"}, {"b", "db", "Lun:0 Lun:1"}, {"c", "carol", "Lun:1"}} {
+	for _, c := range []struct{ host, user, luns string }{{"a", "web", "Lun:0"}, {"b", "web", "Lun:0 Lun:1"},
+		{"b", "db", "Lun:0 Lun:1"}, {"c", "carol", "Lun:1"}} {
 		out := must(t, runLimit, "iscsi-ls", "-s", "-i", hostName(c.host), d.withCHAP(2, c.user))
 		if got := regexp.MustCompile(`Lun:\d+`).FindAllString(out, -1); strings.Join(slices.Compact(slices.Sorted(slices.Values(got))), " ") != c.luns {
 			t.Errorf("%s as %s should see %s:\n%s", c.host, c.user, c.luns, out)
@@ -99,7 +101,7 @@ func (d *demo) logIn(node int, host, user string) *initiator.Session {
 	return s
 }
 
-// senseAt returns what TEST UNIT READY gets.
+// senseAt returns the result of TEST UNIT READY.
 func senseAt(s *initiator.Session, lun uint16) (scsi.Code, error) {
 	probe := initiator.Task{LUN: scsi.EncodeLUN(lun), CDB: initiator.TestUnitReady()}
 	err := s.Do(context.Background(), &probe)
@@ -147,7 +149,8 @@ func (d *demo) wantPortalSet() {
 	}
 }
 
-// TestTargetLosesItsPortals: a target whose portal group is gone stays closed, and the status says so.
+// TestTargetLosesItsPortals checks that a target whose portal group has been removed stays closed, and that
+// the status reports it.
 func TestTargetLosesItsPortals(t *testing.T) {
 	need(t, "iscsi-inq", "libiscsi-bin")
 	n, ctx := startNode(t, ""), context.Background()

@@ -38,8 +38,9 @@ func importRandom(t *testing.T, n *node, disk string) []byte {
 	return data
 }
 
-// TestResumeVerifies: a stream is cut short, and the next one for the same disk has other data and other holes. The disk
-// has only the second contents, whether or not both claim the same identity, and no part is left.
+// TestResumeVerifies interrupts a stream, and then sends one with different data and holes for the same disk.
+// The disk must hold only the second contents, whether or not both streams have the same ID, and no partial
+// disk may remain.
 func TestResumeVerifies(t *testing.T) {
 	const size = 44 << 20
 	made := func(h stream.Header, changed bool) []byte {
@@ -86,7 +87,7 @@ func TestResumeVerifies(t *testing.T) {
 	}
 }
 
-// TestImportLosesItsName: an import fails if another disk gets its name while the data is arriving.
+// TestImportLosesItsName checks that an import fails if another disk takes its name while data is arriving.
 func TestImportLosesItsName(t *testing.T) {
 	n, ctx := startNode(t, ""), context.Background()
 	r, w := io.Pipe()
@@ -111,8 +112,8 @@ func TestImportLosesItsName(t *testing.T) {
 	}
 }
 
-// stallingSocket passes connections on to a node. The first answer that grows beyond 2 MiB stops there, and stalled is
-// closed. That answer continues when resume is called.
+// stallingSocket forwards connections to a node. The first response that exceeds 2 MiB stalls there, and
+// stalled is closed. The response continues when resume is called.
 func stallingSocket(t *testing.T, n *node) (path string, stalled <-chan struct{}, resume func()) {
 	path = filepath.Join(t.TempDir(), "s")
 	l, err := net.Listen("unix", path)
@@ -143,7 +144,7 @@ func stallingSocket(t *testing.T, n *node) (path string, stalled <-chan struct{}
 	return path, reached, resume
 }
 
-// TestExportEnds: however an export or a send ends in the middle, there is no file and no temporary snapshot.
+// TestExportEnds checks that an interrupted export or send leaves no file and no temporary snapshot.
 func TestExportEnds(t *testing.T) {
 	n := startNode(t, "")
 	data := importRandom(t, n, "data")
@@ -206,8 +207,8 @@ func TestExportEnds(t *testing.T) {
 	}
 }
 
-// TestImageOnDevice: a device with 4096-byte blocks takes an export, and gives an import its block size. One that is too
-// small is not touched.
+// TestImageOnDevice exports to a device with 4096-byte blocks, and checks that an import inherits that block
+// size. A device that is too small must stay untouched.
 func TestImageOnDevice(t *testing.T) {
 	need(t, "losetup", "mount")
 	if f, err := os.OpenFile("/dev/loop-control", os.O_RDWR, 0); err != nil {
@@ -246,8 +247,8 @@ func TestImageOnDevice(t *testing.T) {
 	}
 }
 
-// TestStreamsWhileNodesFail: with one node dead, a copy has the moment of its command. Without a majority, the commands
-// that read a disk's contents exit with 7.
+// TestStreamsWhileNodesFail checks that, with one node down, a copy holds the data as of its command. Without
+// a majority, commands that read a disk's contents must exit with status 7.
 func TestStreamsWhileNodesFail(t *testing.T) {
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "16MiB")
 	path := filepath.Join(t.TempDir(), "image")

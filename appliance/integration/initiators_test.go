@@ -40,7 +40,7 @@ func TestQEMU(t *testing.T) {
 	must(t, runLimit, "qemu-io", "-f", "raw", "-c", "read -P 0 16M 8M", d.url)
 
 	seconds := 2
-	if long := os.Getenv("PETAL_QEMU_BENCH"); long != "" { // issue 2 wants 60 s once, by hand
+	if long := os.Getenv("PETAL_QEMU_BENCH"); long != "" { // for a longer manual run, such as 60 s
 		fmt.Sscan(long, &seconds)
 	}
 	begin, rounds := time.Now(), 0
@@ -93,12 +93,13 @@ func makeImage(t *testing.T, path string, size int64) {
 	}
 }
 
-// TestLibiscsiTools: discovery, sizes and identity as libiscsi's tools see them.
+// TestLibiscsiTools checks discovery, sizes and identity with libiscsi's tools.
 func TestLibiscsiTools(t *testing.T) {
 	need(t, "iscsi-ls", "libiscsi-bin")
 	d := startDemo(t, t.TempDir(), "--size", "64MiB")
 	out := must(t, runLimit, "iscsi-ls", "-s", fmt.Sprintf("iscsi://127.0.0.1:%d", d.port))
-	for _, want := range []string{"iqn.2026-11.petal:demo", fmt.Sprintf("127.0.0.1:%d,1", d.port), "Lun:0", "Size:63M"} { // it takes the last LBA for the size
+	// the tool reports the last LBA as the size
+	for _, want := range []string{"iqn.2026-11.petal:demo", fmt.Sprintf("127.0.0.1:%d,1", d.port), "Lun:0", "Size:63M"} {
 		if !strings.Contains(out, want) {
 			t.Errorf("iscsi-ls -s does not say %q:\n%s", want, out)
 		}

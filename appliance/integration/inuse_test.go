@@ -6,12 +6,11 @@ import (
 	"time"
 )
 
-// TestInUseElsewhere: whichever node is asked, nothing is taken away from an
-// initiator that is logged in at another one; nor while a node that may have
-// sessions can't say so. One that is dead has none.
+// TestInUseElsewhere checks that no node removes something that an initiator on another node is using, or
+// while a node that may have sessions does not answer. A node that is down has no sessions.
 func TestInUseElsewhere(t *testing.T) {
 	const target = "iqn.2026-11.petal:demo"
-	d := startCluster(t, t.TempDir(), "--size", "64MiB", "--scale", "2") // the session must not end by a lapse
+	d := startCluster(t, t.TempDir(), "--size", "64MiB", "--scale", "2") // an expired lease must not end the session
 	eventually(t, healLimit, "n2 serves the target", func() bool { return d.at(2, "target", "show", target).status == 0 })
 	disk := d.disk(2)
 	for _, node := range []int{1, 2, 3} {
@@ -24,13 +23,14 @@ func TestInUseElsewhere(t *testing.T) {
 	}
 	paused := others(1, d.leader(), 1, 2)[0]
 	began := time.Now()
-	d.play("pause", paused) // alive for the others until its lease ends, and says nothing
+	d.play("pause", paused) // considered up until its lease expires, but does not answer
 	o := d.at(1, "target", "create", "iqn.2026-11.petal:other")
 	if o.status != 0 {
 		t.Fatalf("status %d\n%s", o.status, o.stderr)
 	}
 	if o := d.at(1, "target", "delete", "iqn.2026-11.petal:other"); o.status != 0 || time.Since(began) < 2*time.Second {
-		t.Errorf("%v after n%d has stopped, which is not taken for dead before its lease of 4 s ends: status %d\n%s", time.Since(began), paused, o.status, o.stderr)
+		t.Errorf("%v after n%d has stopped, which is not taken for dead before its lease of 4 s ends: status %d\n%s",
+			time.Since(began), paused, o.status, o.stderr)
 	}
 	d.play("resume", paused)
 	if err := disk.Session.Logout(context.Background()); err != nil {

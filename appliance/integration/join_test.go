@@ -14,9 +14,9 @@ import (
 	"petal/appliance/api"
 )
 
-// TestJoinAfterStart: a node that was only started joins as a new one does, for the user
-// whose directory it is; one with a disk is refused, and keeps it. What its file calls
-// it later is what the cluster calls it, if nobody else is called so.
+// TestJoinAfterStart checks that an empty node that has been started before can join like a new one, with
+// files owned by the directory's owner. A node with a disk is refused and keeps the disk. A name set later in
+// petal.toml renames the node, unless it is taken.
 func TestJoinAfterStart(t *testing.T) {
 	ctx := context.Background()
 	first, second := startNode(t, ""), startNode(t, "")
@@ -93,7 +93,7 @@ func TestJoinAfterStart(t *testing.T) {
 	})
 }
 
-// wantOwner wants all that a node has to be of one user.
+// wantOwner checks that one user owns all files of a node.
 func (n *node) wantOwner(t *testing.T, uid int) {
 	t.Helper()
 	filepath.WalkDir(n.dir, func(path string, _ fs.DirEntry, err error) error {
@@ -104,14 +104,14 @@ func (n *node) wantOwner(t *testing.T, uid int) {
 	})
 }
 
-// give makes a user the owner of all that a node has.
+// give makes a user the owner of all files of a node.
 func (n *node) give(t *testing.T, uid int) {
 	t.Helper()
 	if err := filepath.WalkDir(n.dir, func(path string, _ fs.DirEntry, err error) error { return os.Lchown(path, uid, uid) }); err != nil {
 		t.Fatal(err)
 	}
 	for dir := filepath.Dir(n.dir); dir != os.TempDir() && dir != "/"; dir = filepath.Dir(dir) {
-		if err := os.Chmod(dir, 0o755); err != nil { // so that it gets there
+		if err := os.Chmod(dir, 0o755); err != nil { // so that the user can reach the files
 			t.Fatal(err)
 		}
 	}

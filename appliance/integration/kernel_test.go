@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// TestKernel: a real Linux kernel with open-iscsi as the host of one node.
+// TestKernel uses a real Linux kernel with open-iscsi as the host of one node.
 func TestKernel(t *testing.T) {
 	root := needGuests(t)
 	d := startDemo(t, t.TempDir(), "--size", "512MiB")
@@ -94,7 +94,7 @@ func kernelDigests(t *testing.T, d *demo, g *guest) {
 	}
 }
 
-// kernelRequests: the kernel sends a large request as it is, in one command.
+// kernelRequests checks that the kernel sends a large request as a single command.
 func kernelRequests(t *testing.T, d *demo, g *guest) {
 	out := g.must(t, "login demo "+d.portal(1)+` && disk=/sys/block/$(basename $(readlink /dev/demo)) && grep . $disk/queue/*_kb $disk/queue/*_size &&
 		read -r _ _ _ _ before _ <$disk/stat &&
@@ -105,8 +105,7 @@ func kernelRequests(t *testing.T, d *demo, g *guest) {
 	}
 }
 
-// kernelFiles: a file system holds its files over a remount, and gives back the space
-// of those deleted.
+// kernelFiles checks that files survive a remount, and that the space of deleted files is freed.
 func kernelFiles(t *testing.T, d *demo, g *guest, mkfs string) {
 	used := func() uint64 {
 		t.Helper()
@@ -123,7 +122,7 @@ func kernelFiles(t *testing.T, d *demo, g *guest, mkfs string) {
 	eventually(t, healLimit, "the space of what was deleted and trimmed is free", func() bool { return used() < 32<<20 })
 }
 
-// kernelResize: a disk grows under a mounted file system.
+// kernelResize grows a disk under a mounted file system.
 func kernelResize(t *testing.T, d *demo, g *guest) {
 	disk := func(args ...string) {
 		t.Helper()
@@ -139,10 +138,10 @@ func kernelResize(t *testing.T, d *demo, g *guest) {
 		"resize2fs /dev/growing && head -c 96M /dev/zero >/run/fs/zeroes && sync /run/fs/zeroes && [ $(cat /run/fs/file) = here ]")
 }
 
-// TestKernelCluster: two hosts with real kernels at several nodes.
+// TestKernelCluster connects two hosts with real kernels to several nodes.
 func TestKernelCluster(t *testing.T) {
 	root := needGuests(t)
-	d := startCluster(t, t.TempDir(), "--size", "256MiB", "--scale", "3") // a lapse would end reservations, and bring unit attentions
+	d := startCluster(t, t.TempDir(), "--size", "256MiB", "--scale", "3") // an expired lease would end reservations and cause unit attentions
 	d.awaitHealthy()
 	a, b := startGuest(t, root, 1), startGuest(t, root, 2)
 	t.Run("reservations", func(t *testing.T) { kernelReservations(t, d, a, b) })
@@ -152,7 +151,7 @@ func TestKernelCluster(t *testing.T) {
 	t.Run("manual", func(t *testing.T) { kernelManual(t, d, a) })
 }
 
-// kernelManual does what docs/hosts.md says, at a host where multipathd runs already.
+// kernelManual follows docs/hosts.md on a host where multipathd is already running.
 func kernelManual(t *testing.T, d *demo, g *guest) {
 	need(t, "qemu-img", "qemu-utils")
 	r := newReaderAt(t, d)
@@ -162,9 +161,9 @@ func kernelManual(t *testing.T, d *demo, g *guest) {
 	r.read("hosts.md")
 }
 
-// kernelSnapshots: file systems on two disks are written to while both are cut at one moment. At
-// another host both are whole after their logs are replayed, and of a chain of writes that goes to
-// and fro between them neither lacks one that the other has a later one of.
+// kernelSnapshots snapshots two disks atomically while their file systems are being written. On another host,
+// both file systems must be consistent after log replay, and a chain of writes that alternates between them
+// must have no gap.
 func kernelSnapshots(t *testing.T, d *demo, a, b *guest) {
 	petal := func(args ...string) {
 		t.Helper()
@@ -193,7 +192,8 @@ func kernelSnapshots(t *testing.T, d *demo, a, b *guest) {
 	for _, name := range []string{"ext", "xfs"} {
 		petal("snapshot", "clone", name+"@s", name+"-s")
 	}
-	out := b.must(t, "iscsiadm -m discovery -t sendtargets -p "+d.portal(2)+" && login ext-s "+d.portal(2)+" && login xfs-s "+d.portal(4)+" && mkdir -p /run/fs && "+
+	out := b.must(t, "iscsiadm -m discovery -t sendtargets -p "+d.portal(2)+" && login ext-s "+
+		d.portal(2)+" && login xfs-s "+d.portal(4)+" && mkdir -p /run/fs && "+
 		"mount /dev/ext-s /run/fs && e=$(cat /run/fs/last) && umount /run/fs && e2fsck -fn /dev/ext-s && "+
 		"mount /dev/xfs-s /run/fs && x=$(cat /run/fs/last) && umount /run/fs && xfs_repair -n /dev/xfs-s && logout && echo chain $e $x")
 	var e, x int
@@ -207,7 +207,7 @@ func kernelSnapshots(t *testing.T, d *demo, a, b *guest) {
 	}
 }
 
-// kernelReservations: what a host reserves through one node holds at the others.
+// kernelReservations checks that a reservation made through one node applies on the others.
 func kernelReservations(t *testing.T, d *demo, a, b *guest) {
 	a.must(t, "iscsiadm -m discovery -t sendtargets -p "+d.portal(1)+" && login demo "+d.portal(1))
 	b.must(t, "iscsiadm -m discovery -t sendtargets -p "+d.portal(2)+" && login demo "+d.portal(2))
@@ -229,8 +229,8 @@ func kernelReservations(t *testing.T, d *demo, a, b *guest) {
 	}
 }
 
-// kernelMultipath: a node is killed while a host writes over paths to all nodes; the host
-// sees no error and reads what it wrote.
+// kernelMultipath kills a node while a host writes over paths to all nodes. The host must see no error and
+// read back what it wrote.
 func kernelMultipath(t *testing.T, d *demo, g *guest) {
 	g.startMultipath(t)
 	t.Cleanup(func() {

@@ -13,11 +13,11 @@ import (
 	"petal/target/initiator"
 )
 
-// TestKnownEverywhere: hosts that log in at other nodes right after a command has
-// made a disk, let them in, or given them a CHAP user are not refused: initiators
-// take that for final. Whoever is refused is told of in the events.
+// TestKnownEverywhere checks that a host can log in on any node immediately after a command has created a
+// disk, granted access or set a CHAP user. Initiators treat a refusal as final. Refused logins must appear in
+// the events.
 func TestKnownEverywhere(t *testing.T) {
-	d := startCluster(t, t.TempDir(), "--size", "64MiB", "--scale", "3") // a node refuses logins during a lapse
+	d := startCluster(t, t.TempDir(), "--size", "64MiB", "--scale", "3") // a node refuses logins while its lease is expired
 	ctx, node := context.Background(), d.clientOf(1)
 	const rounds = 20
 	logins, refused := map[string]int{}, map[string]int{}
@@ -64,7 +64,8 @@ func TestKnownEverywhere(t *testing.T) {
 	}
 	t.Logf("refused %v of %v", refused, logins)
 	for _, target := range []string{"iqn.2026-11.petal:dO", "iqn.2026-11.petal:d0"} {
-		if _, err := initiator.Dial(ctx, initiator.URL{Host: d.portal(2), Target: target}, initiator.Options{Name: "iqn.2026-11.com.example:stranger"}); err == nil {
+		if _, err := initiator.Dial(ctx, initiator.URL{Host: d.portal(2), Target: target},
+			initiator.Options{Name: "iqn.2026-11.com.example:stranger"}); err == nil {
 			t.Errorf("a stranger is let in to %s", target)
 		}
 	}

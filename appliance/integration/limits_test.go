@@ -20,8 +20,8 @@ func (d *demo) iops(url string, args ...string) float64 {
 	return r.Jobs[0].Disks[0].IOPS
 }
 
-// TestLimits: a host with paths to three nodes gets one limit. That it gets no less is for a machine with
-// nothing else to do.
+// TestLimits checks that one limit covers a host's paths to three nodes. That the host reaches the limit can
+// be checked only on an idle machine.
 func TestLimits(t *testing.T) {
 	d := startCluster(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--scale", "3")
 	for _, c := range []struct {
@@ -38,7 +38,7 @@ func TestLimits(t *testing.T) {
 	d.wantMetrics(`petal_disk_limit{disk="demo",kind="iops"} 1000`, `petal_disk_held_seconds_total{disk="demo"} `)
 }
 
-// TestShareFigures logs what a disk gets beside one whose hosts send all that they can.
+// TestShareFigures logs the performance of a disk next to a disk under maximum load.
 func TestShareFigures(t *testing.T) {
 	if os.Getenv("PETAL_SOAK") == "" {
 		t.Skip("it measures: make soak")

@@ -9,9 +9,8 @@ import (
 	"testing"
 )
 
-// TestLossIsTold: the brick with the only copy of a disk is lost, and an empty one takes its
-// place. Hosts read zeros then, and the node says so, also after a restart, until somebody
-// clears that.
+// TestLossIsTold replaces the brick that has the only copy of a disk with an empty one. Hosts then read
+// zeros, and the node must report the loss, even after a restart, until an administrator clears it.
 func TestLossIsTold(t *testing.T) {
 	n := startNode(t, "")
 	n.createDisk(t, "data", 1<<20)

@@ -13,9 +13,8 @@ import (
 	"testing"
 )
 
-// TestManual does what docs/administration.md tells its readers to type, on three machines
-// that have directories, an address and a name of their own. TestKernelCluster does so with
-// docs/hosts.md.
+// TestManual runs the commands in docs/administration.md on three machines, each with its own directories,
+// address and name. TestKernelCluster does the same for docs/hosts.md.
 func TestManual(t *testing.T) {
 	if os.Getenv(ownNetwork) == "" {
 		t.Skip("SKIPPED: machines of their own need root, and CAP_SYS_ADMIN")
@@ -36,8 +35,8 @@ func TestManual(t *testing.T) {
 	r.read("administration.md")
 }
 
-// machineSetup makes a shell with a mount namespace root of a machine where petal is
-// installed. It stands in for systemd, and for a second disk.
+// machineSetup makes a shell in a mount namespace act as root on a machine where petal is installed. It
+// provides stand-ins for systemd and for a second drive.
 const machineSetup = `
 mkdir bin lib run && cp -a /etc etc && mkdir -p etc/petal && mount --bind etc /etc && mount --bind lib /var/lib &&
 mount --bind run /run && echo "$name" >/proc/sys/kernel/hostname &&
@@ -65,8 +64,7 @@ mkfs.xfs() { [ "${!#}" = /dev/sdb ]; }
 mount() { grep -q "^/dev/sdb $1 xfs" /etc/fstab && command mount -t tmpfs -o size=1G none "$1"; }
 `
 
-// startShell starts a shell of this machine in a directory of its own. What it starts
-// ends with the test.
+// startShell starts a local shell in a new directory. Its processes end with the test.
 func startShell(t *testing.T, name, program string, args ...string) *shell {
 	t.Helper()
 	cmd := exec.Command(program, args...)
@@ -93,13 +91,12 @@ func startShell(t *testing.T, name, program string, args ...string) *shell {
 	return &shell{name: name, input: input, output: bufio.NewReader(output), from: output.(*os.File)}
 }
 
-// reader types what a page has in blocks marked as sh, in their order, where the comments
-// there say.
+// reader runs the sh blocks of a manual page in order, on the machines that their comments name.
 type reader struct {
 	t     *testing.T
 	at    map[string]*shell
-	words map[string]string // that a reader replaces, such as TOKEN
-	typed strings.Builder   // with what came of it
+	words map[string]string // placeholders that a reader replaces, such as TOKEN
+	typed strings.Builder   // transcript of commands and output
 }
 
 func newReader(t *testing.T) *reader {
@@ -112,7 +109,7 @@ func newReader(t *testing.T) *reader {
 	return r
 }
 
-// newReaderAt is a reader for whom petal-1 is the first node of a demo, and whose hosts are guests.
+// newReaderAt returns a reader whose petal-1 is the first node of a demo, and whose hosts are guests.
 func newReaderAt(t *testing.T, d *demo) *reader {
 	t.Helper()
 	r := newReader(t)
@@ -127,10 +124,10 @@ func newReaderAt(t *testing.T, d *demo) *reader {
 
 var (
 	shellBlock = regexp.MustCompile("(?ms)^```sh\n(.*?)^```$")
-	// place begins the lines for a machine: "# on petal-2, likewise on petal-3", or for
-	// two that get the same: "# on host1 and host2".
+	// place matches the comment that selects the machines for the following lines: "# on petal-2, likewise on
+	// petal-3", or "# on host1 and host2".
 	place = regexp.MustCompile(`(?m)^# on (petal-\d|the host|host\d(?: and host\d)?)(?:, likewise on (petal-\d))?$\n`)
-	// learned are words that a reader replaces by what an earlier command has printed.
+	// learned lists the placeholders that are replaced with the output of an earlier command.
 	learned = map[string]*regexp.Regexp{
 		"TOKEN":  regexp.MustCompile(`(?m)^ *(petal-[\w-]{40,})$`),
 		"SECRET": regexp.MustCompile(`(?m)^([A-Za-z0-9+/]{12})$`),
@@ -183,8 +180,8 @@ func (r *reader) follow(text string) int {
 	return len(blocks)
 }
 
-// do types lines. Each has to succeed, but for a status, which fails if it has something
-// to tell.
+// do runs lines. Each must succeed, except for status commands, which fail when they have a problem to
+// report.
 func (r *reader) do(name, lines string) {
 	r.t.Helper()
 	for word, is := range r.words {

@@ -22,8 +22,8 @@ import (
 	"petal/target/initiator"
 )
 
-// inParallel calls f for 0 to n-1, eight at a time, and returns how much processor time the nodes
-// have spent for each call. Unlike the time that has passed, that says little of what else runs.
+// inParallel calls f for 0 to n-1, eight at a time, and returns the nodes' CPU time per call. Unlike elapsed
+// time, CPU time depends little on other load.
 func (d *demo) inParallel(n int, f func(i int) error) time.Duration {
 	d.t.Helper()
 	var next atomic.Int64
@@ -44,7 +44,7 @@ func (d *demo) inParallel(n int, f func(i int) error) time.Duration {
 	return (d.processorTime() - before) / time.Duration(n)
 }
 
-// processorTime is what all nodes have used so far.
+// processorTime returns the CPU time that all nodes have used so far.
 func (d *demo) processorTime() (sum time.Duration) {
 	for node := 1; d.logOf(node) != ""; node++ {
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", d.pidOf(node)))
@@ -61,8 +61,8 @@ func (d *demo) processorTime() (sum time.Duration) {
 
 func manyName(i int) string { return fmt.Sprintf("vm-%04d", i) }
 
-// fillCluster makes disks, each with a target and with so many snapshots, two at least. disks is a
-// multiple of 50. The test fails if the last ones cost twice as much as the first.
+// fillCluster creates disks, each with a target and the given number of snapshots (at least two). disks must
+// be a multiple of 50. The test fails if the last disks cost twice as much as the first.
 func (d *demo) fillCluster(disks, snapshots int) {
 	d.t.Helper()
 	const group = 50
@@ -99,8 +99,8 @@ func (d *demo) fillCluster(disks, snapshots int) {
 	compare("snapshots", first, last)
 }
 
-// useDisks logs a host in to each disk of fillCluster, at the three nodes in turn, and has it read.
-// The sessions last as long as the test, or their node.
+// useDisks logs in to each disk of fillCluster, on the three nodes in turn, and reads from it. The sessions
+// last until the test ends or their node stops.
 func (d *demo) useDisks(disks int) {
 	d.t.Helper()
 	ctx := d.t.Context()
@@ -122,11 +122,11 @@ func (d *demo) useDisks(disks int) {
 	})
 }
 
-// TestManyDisks: with 1,000 disks in use and 10,000 snapshots on three nodes every list comes
-// within 200 ms, idle nodes are idle, and a node is back soon after a restart. With PETAL_MANY=DIR the
-// cluster is kept there, for the next run and for `petal demo --dir DIR`.
+// TestManyDisks runs three nodes with 1,000 disks in use and 10,000 snapshots. Every list must take under 200
+// ms, idle nodes must use little CPU, and a node must restart quickly. With PETAL_MANY=DIR the cluster is
+// kept in DIR, for the next run and for `petal demo --dir DIR`.
 //
-// For some minutes: make soak.
+// It takes several minutes and runs only in make soak.
 func TestManyDisks(t *testing.T) {
 	if os.Getenv("PETAL_SOAK") == "" {
 		t.Skip("takes minutes: make soak")
@@ -147,13 +147,14 @@ func TestManyDisks(t *testing.T) {
 		"/v1/sessions", "/v1/cluster/sessions", "/v1/space", "/v1/moves", "/v1/activity", "/metrics"} {
 		d.wantQuick("GET "+path, func() int { return d.fetch(path) })
 	}
-	for _, args := range [][]string{{"status"}, {"cluster", "status"}, {"disk", "list"}, {"snapshot", "list"}, {"snapshot", "list", "--json"}, {"target", "list"},
+	for _, args := range [][]string{{"status"}, {"cluster", "status"}, {"disk", "list"},
+		{"snapshot", "list"}, {"snapshot", "list", "--json"}, {"target", "list"},
 		{"node", "list"}, {"link", "list"}, {"events"}, {"session", "list", "--all"}, {"top"}} {
 		d.wantQuick("petal "+strings.Join(args, " "), func() int { return len(d.well(args...)) })
 	}
 	t.Run("dashboard", d.wantQuickPages)
 
-	const idle = 10 * time.Second // the time that is measured, not one that is waited for
+	const idle = 10 * time.Second // the measurement period
 	before := d.processorTime()
 	time.Sleep(idle)
 	share := float64(d.processorTime()-before) / float64(idle) / 3
@@ -170,7 +171,7 @@ func TestManyDisks(t *testing.T) {
 	}
 }
 
-// wantQuick logs how long f takes in the median. f returns the bytes that it has got.
+// wantQuick logs the median time of f, which returns the number of bytes that it received.
 func (d *demo) wantQuick(what string, f func() int) {
 	d.t.Helper()
 	var times []time.Duration

@@ -113,8 +113,9 @@ var (
 	whileFull       = modelCondition{"the bricks are full", fillCompletely, discardFiller}
 )
 
-// A phase begins its conditions one after the other, with random steps after each, and ends them in reverse order. A phase
-// that begins calmly has copies and merges under way when its next condition begins.
+// A phase starts its conditions one after the other, with random steps after each, and ends them in reverse
+// order. A phase that starts without a fault has copies and merges in progress when its next condition
+// starts.
 var (
 	modelPhases = [][]modelCondition{
 		{whileCalm, afterPowerCut, whileDead},
@@ -156,13 +157,13 @@ type modelRun struct {
 	names      int            // given so far
 	performed  map[string]int // by the name of the operation
 	excess     int            // disks and snapshots that the present operation may make beyond the limits
-	referenced bool           // a copy is known to have gone by map
+	referenced bool           // a copy is known to have been made by map
 	began      time.Time
 	log        strings.Builder
 }
 
 // TestModel runs one fixed seed. With PETAL_SOAK=1h it runs fresh seeds for that long, with more phases and steps. With
-// -seed it runs that seed only, and prints each step at once.
+// -seed it runs that seed only, and prints each step immediately.
 func TestModel(t *testing.T) {
 	need(t, "qemu-img", "qemu-utils")
 	long, seed := os.Getenv("PETAL_SOAK"), *soakSeed
@@ -306,8 +307,8 @@ func (m *modelRun) must(err error) {
 	}
 }
 
-// await waits until a function has no complaint, and ends the run with its last one otherwise. It asks less and less often,
-// because the questions take processor time from the nodes.
+// await waits until a function returns no error, and otherwise fails the run with the last error. It backs
+// off, because polling takes CPU time from the nodes.
 func (m *modelRun) await(what string, complaint func() error) {
 	m.t.Helper()
 	deadline := time.Now().Add(runLimit)

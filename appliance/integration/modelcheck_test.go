@@ -171,7 +171,7 @@ func (m *modelRun) scrub() (lost uint64) {
 	return found.Lost
 }
 
-// awaitUsed waits until the bricks of each cluster hold at most so many bytes together, and until no disk without parity
+// awaitUsed waits until the bricks of each cluster hold at most the given number of bytes in total, and until no disk without parity
 // uses more than its last block. The figures of disks with parity lag too long to wait for them.
 func (m *modelRun) awaitUsed(most uint64) {
 	m.logf("wait until the bricks hold at most %d bytes", most)

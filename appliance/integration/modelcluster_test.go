@@ -53,7 +53,7 @@ func (m *modelRun) startSites() {
 	m.awaitHealthy()
 }
 
-// addNode starts the first node of a cluster, or has another one join.
+// addNode starts the first node of a cluster, or joins another one.
 func (m *modelRun) addNode(site *modelSite) {
 	t := m.t
 	n := &modelNode{node: &node{dir: t.TempDir(), log: &syncBuffer{}}, name: m.newName(site.name)}
@@ -83,7 +83,7 @@ func (m *modelRun) keepLog(n *modelNode) {
 	}
 }
 
-// killAll ends the run's nodes at once, which is quicker than to stop them one by one.
+// killAll kills all nodes of the run, which is faster than stopping them one by one.
 func (m *modelRun) killAll() {
 	for _, site := range m.sites() {
 		for _, n := range site.nodes {
@@ -104,18 +104,20 @@ func (m *modelRun) pickNode(site *modelSite) *modelNode {
 	return live[m.rng.IntN(len(live))]
 }
 
-// observer returns a client for questions that are no steps. It draws no random number, so it may be called while polling.
+// observer returns a client for queries that are not steps. It draws no random number, so it may be called
+// while polling.
 func (m *modelRun) observer(site *modelSite) *api.Client { return m.live(site)[0].client() }
 
-// sync waits until every node that runs knows what the cluster has agreed on.
+// sync waits until every running node has the current cluster state.
 func (m *modelRun) sync(site *modelSite) {
 	for _, n := range m.live(site) {
 		m.await(n.name+" catches up", func() error { return n.client().Sync(m.t.Context()) })
 	}
 }
 
-// try gives a command to a random node, and returns its output or its refusal. Like an administrator, it repeats a command
-// that the node cannot perform at the moment. repeated says so, since the earlier attempt may have taken effect all the same.
+// try sends a command to a random node, and returns its output or its error. Like an administrator, it
+// retries a command that the node cannot perform at the moment. repeated reports a retry, because the earlier
+// attempt may have taken effect anyway.
 func (m *modelRun) try(site *modelSite, args ...string) (stdout string, refusal *api.Error, repeated bool) {
 	m.t.Helper()
 	n := m.pickNode(site)

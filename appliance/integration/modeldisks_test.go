@@ -51,7 +51,7 @@ func (m *modelRun) deleteSources(d *shadowDisk) {
 	}
 }
 
-// deleteIfThere deletes a snapshot that may also go by itself.
+// deleteIfThere deletes a snapshot that petal may already have deleted.
 func (m *modelRun) deleteIfThere(site *modelSite, x api.Snapshot) error {
 	err := m.observer(site).DeleteSnapshot(m.t.Context(), x.Disk, x.Name)
 	if e, ok := errors.AsType[*api.Error](err); ok && e.Kind == api.NotFound {
@@ -161,7 +161,7 @@ func opCopy(m *modelRun) bool {
 	return from != nil
 }
 
-// opCopyNoWait writes to the source at once. That write must not be in the copy.
+// opCopyNoWait writes to the source immediately. That write must not be in the copy.
 func opCopyNoWait(m *modelRun) bool {
 	from, to := m.copyDisk("--no-wait")
 	if from == nil {
@@ -182,7 +182,8 @@ func opGiveUpCopy(m *modelRun) bool {
 	return from != nil
 }
 
-// renew has a disk go on with a copy of its data. Until that is surely done, the disk counts as a stripe if either is one.
+// renew makes a disk switch to a copy of its data. Until that is known to be complete, the disk is treated as
+// a stripe if either scheme is one.
 func (m *modelRun) renew(d *shadowDisk, scheme string, args ...string) bool {
 	if !m.afford(d.site, 3*len(d.data)) {
 		return false
@@ -269,7 +270,7 @@ func (m *modelRun) adoptSnapshot(d *shadowDisk, wanted func(api.Snapshot) bool) 
 	})
 }
 
-// opSchedule waits for the snapshot that a new schedule makes at once. The next one would be due on a later day.
+// opSchedule waits for the snapshot that a new schedule takes immediately. The next one would be due on a later day.
 func opSchedule(m *modelRun) bool {
 	d := m.pickDisk(anyDisk)
 	if d == nil || !m.roomForSnapshot() {
@@ -368,7 +369,8 @@ func opRollbackKeeping(m *modelRun) bool {
 	return true
 }
 
-// opRefuseRollbackInUse accepts the rollback only if the host's session was interrupted, as it is when a node stands still.
+// opRefuseRollbackInUse accepts the rollback only if the host's session was interrupted, which happens when a
+// node stalls.
 func opRefuseRollbackInUse(m *modelRun) bool {
 	x := m.pickSnapshot((*shadowSnapshot).mayGoBack)
 	if x == nil {

@@ -29,7 +29,8 @@ type modelFaults struct {
 	filler *modelFiller
 }
 
-// afford reports whether an operation may take so many bytes on each brick of a cluster, and counts them.
+// afford reports whether an operation may use the given number of bytes on each brick of a cluster, and
+// deducts them.
 func (m *modelRun) afford(site *modelSite, bytes int) bool {
 	if site != m.home {
 		return true
@@ -287,8 +288,8 @@ func (m *modelRun) fullest() (percent uint64) {
 	return percent
 }
 
-// fillNearly fills the bricks beyond the first warning, which leaves about 30 MiB. It then deletes a snapshot on which one
-// builds that holds more than that. Merging these must not take the space that is left for hosts.
+// fillNearly fills the bricks beyond the first warning, which leaves about 30 MiB. It then deletes a snapshot
+// whose successor holds more than that. The merge must not use the space that is left for hosts.
 func fillNearly(m *modelRun) {
 	m.awaitJobs()
 	d := &shadowDisk{site: m.home, name: m.newName("filler"), block: modelBlock, sessions: map[*node]*initiator.Disk{}}

@@ -165,7 +165,7 @@ func (m *modelRun) change(d *shadowDisk, offset int, data []byte, command func(c
 	}
 }
 
-// mayWrite reports whether a host may try to write so many bytes now.
+// mayWrite reports whether a host may currently try to write the given number of bytes.
 func (m *modelRun) mayWrite(d *shadowDisk, length int) bool {
 	return m.full || m.afford(d.site, length+2*modelChunk)
 }
@@ -346,8 +346,9 @@ func opCopyByToken(m *modelRun) bool {
 	return c != nil
 }
 
-// opCopyByMap makes a copy that may go by map. Whether it does depends on timing, so the first one of a run is repeated until
-// it has. That one stays within a disk, because two disks of one scheme need not be placed alike.
+// opCopyByMap makes a copy that may be done by map. That depends on timing, so the first copy of a run is
+// repeated until it is. The first copy stays within one disk, because two disks with the same scheme may be
+// placed differently.
 func opCopyByMap(m *modelRun) bool {
 	if !m.referenced && m.disturbed() {
 		return false

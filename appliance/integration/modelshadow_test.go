@@ -30,8 +30,9 @@ type shadow struct {
 	lost []int // offsets of the blocks of which no good copy is left
 
 	scheme string
-	// generation changes when a disk goes on with a copy of its data. Rollbacks and differences stay within one generation.
-	// It is 0 for a snapshot that was made during such a change, since it may belong to either.
+	// generation changes when a disk switches to a copy of its data. Rollbacks and differences stay within
+	// one generation. It is 0 for a snapshot that was taken during such a switch, because the snapshot may
+	// belong to either.
 	generation int
 	parent     *shadowSnapshot // the latest snapshot from which these contents were made; it may be deleted
 }
@@ -69,10 +70,10 @@ type shadowDisk struct {
 	byMap    bool // it is set to copy by map
 	lent     bool // it may have snapshots that copies by map refer to
 
-	// Copies in the background count as running until awaitJobs, whenever they really end.
+	// Background copies are treated as running until awaitJobs, whenever they really end.
 	filling bool   // it is the destination of one
 	copied  bool   // it is the source of one
-	becomes string // the scheme of the copy with which it will go on
+	becomes string // the scheme of the copy that it will switch to
 
 	pair *shadowPair
 }
@@ -218,7 +219,7 @@ func (m *modelRun) between(least, most, unit int) int {
 	return least + m.rng.IntN((most-least)/unit+1)*unit
 }
 
-// pickRange returns a range of at most so many bytes. It is aligned to logical blocks, to 4 KiB or to chunks, because petal
+// pickRange returns a range of limited length. It is aligned to logical blocks, to 4 KiB or to chunks, because petal
 // handles each of these differently. Lost blocks can only be overwritten as a whole.
 func (m *modelRun) pickRange(d *shadowDisk, most int) (offset, length int) {
 	unit := []int{d.block, modelBlock, modelChunk}[m.rng.IntN(3)]

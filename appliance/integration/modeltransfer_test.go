@@ -250,7 +250,7 @@ func opTakeOver(m *modelRun) bool {
 	return p != nil
 }
 
-// reverse has the former source of a pair become the replica of the disk that was taken over.
+// reverse makes the former source of a pair the replica of the disk that was taken over.
 func (m *modelRun) reverse(p *shadowPair) {
 	d := p.source
 	m.logOut(d)
@@ -261,7 +261,7 @@ func (m *modelRun) reverse(p *shadowPair) {
 	m.setReplication(p)
 }
 
-// opFailBack goes the way back that the manual describes, until the first cluster replicates to the second again.
+// opFailBack follows the manual's failback procedure, until the first cluster replicates to the second again.
 func opFailBack(m *modelRun) bool {
 	p := m.pickPair(func(p *shadowPair) bool { return p.takenOver })
 	if p == nil || m.disturbed() {

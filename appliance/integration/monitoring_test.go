@@ -67,7 +67,7 @@ func bundleOf(t *testing.T, args ...string) map[string]string {
 	}
 }
 
-// plantSecrets gives a node every kind of secret, by the commands that people use, and uses them.
+// plantSecrets gives a node every kind of secret through the normal commands, and uses each one.
 func plantSecrets(t *testing.T, n *node) (secrets []string) {
 	file := func(secret string) string {
 		path := filepath.Join(t.TempDir(), "secret")
@@ -79,7 +79,8 @@ func plantSecrets(t *testing.T, n *node) (secrets []string) {
 	}
 	const target = "iqn.2026-11.petal:data"
 	n.createDisk(t, "data", 1<<20)
-	n.ask(t, "target", "chap", target, "--user", "u", "--secret-file", file("secret-of-the-host"), "--mutual-user", "m", "--mutual-secret-file", file("secret-of-the-target"))
+	n.ask(t, "target", "chap", target, "--user", "u", "--secret-file", file("secret-of-the-host"),
+		"--mutual-user", "m", "--mutual-secret-file", file("secret-of-the-target"))
 	n.ask(t, "target", "chap", target, "--for", "iqn.2026-11.host:a", "--user", "a", "--secret-file", file("secret-of-one-host"))
 	n.ask(t, "target", "chap", "--discovery", "--user", "d", "--secret-file", file("secret-of-discovery"))
 	if s, err := initiator.Dial(t.Context(), initiator.URL{Host: n.portals[0], Target: target}, initiator.Options{User: "u", Secret: secrets[0]}); err == nil {
@@ -103,14 +104,15 @@ func plantSecrets(t *testing.T, n *node) (secrets []string) {
 		t.Fatal(err)
 	}
 	token := file(n.ask(t, "access", "create", "me", "--role", "viewer"))
-	if files := bundleOf(t, "--node", here, "--token-file", token); !strings.Contains(files["state/disks.json"], "data") || !strings.Contains(files["missing.txt"], "node/log.txt: show diagnostics: this needs the role admin") {
+	if files := bundleOf(t, "--node", here, "--token-file", token); !strings.Contains(files["state/disks.json"], "data") ||
+		!strings.Contains(files["missing.txt"], "node/log.txt: show diagnostics: this needs the role admin") {
 		t.Errorf("a viewer's bundle lacks: %s", files["missing.txt"])
 	}
 	return append(secrets, hookSecret)
 }
 
-// TestDebugBundle searches the bundles of a node that runs, is down, and has a mistake in its file,
-// for all its secrets.
+// TestDebugBundle checks that no secret appears in the bundle of a node that is running, is down, or has an
+// invalid configuration.
 func TestDebugBundle(t *testing.T) {
 	n := &node{dir: t.TempDir(), log: &syncBuffer{}}
 	n.writeConfig(t, fmt.Sprintf("[cluster]\nlisten = \"127.0.0.1:%d\"", freePort(t)))
@@ -126,7 +128,8 @@ func TestDebugBundle(t *testing.T) {
 		}
 		for name, text := range files {
 			for _, s := range secrets {
-				for _, form := range []string{s[max(0, len(s)-40):], base16.EncodeToString([]byte(s)), base64.RawStdEncoding.EncodeToString([]byte(s[:len(s)/3*3]))} {
+				for _, form := range []string{s[max(0, len(s)-40):], base16.EncodeToString([]byte(s)),
+					base64.RawStdEncoding.EncodeToString([]byte(s[:len(s)/3*3]))} {
 					if strings.Contains(text, form) {
 						t.Errorf("%s has the secret %s", name, s)
 					}
@@ -135,18 +138,23 @@ func TestDebugBundle(t *testing.T) {
 		}
 	}
 	tried := run(t, runLimit, binary, "notify", "test", "--admin", n.socket())
-	search(map[string]string{"test": fmt.Sprint(tried.stdout, tried.stderr, "status ", tried.status), "check": must(t, runLimit, binary, "config", "check", n.file(), "--json"), "log": n.log.String()},
+	search(map[string]string{"test": fmt.Sprint(tried.stdout, tried.stderr, "status ", tried.status),
+		"check": must(t, runLimit, binary, "config", "check", n.file(), "--json"), "log": n.log.String()},
 		map[string]string{"test": "connection refused\nstatus 1", "check": `"webhook": "(secret)"`, "log": "notify.webhook"})
-	search(bundleOf(t, "--config", n.file(), "--cpu", "1s"), map[string]string{"state/status.json": "cluster_id", "state/targets.json": "mutual_user", "state/replications.json": "data",
-		"state/access.json": "viewer", "state/events.json": "disk.created", "metrics.txt": "petal_quorum 1", "node/config.json": "mail_user", "node/log.txt": "set chap", "node/build.txt": "raft",
-		"profiles/goroutines.txt": "(*Exporter).Follow", "profiles/heap.pprof": "inuse_space", "profiles/cpu.pprof": "nanoseconds", "machine/versions.txt": "Linux", "machine/config.json": "mail_user"})
+	search(bundleOf(t, "--config", n.file(), "--cpu", "1s"), map[string]string{"state/status.json": "cluster_id",
+		"state/targets.json": "mutual_user", "state/replications.json": "data",
+		"state/access.json": "viewer", "state/events.json": "disk.created", "metrics.txt": "petal_quorum 1",
+		"node/config.json": "mail_user", "node/log.txt": "set chap", "node/build.txt": "raft",
+		"profiles/goroutines.txt": "(*Exporter).Follow", "profiles/heap.pprof": "inuse_space", "profiles/cpu.pprof": "nanoseconds",
+		"machine/versions.txt": "Linux", "machine/config.json": "mail_user"})
 
 	n.kill()
 	log := filepath.Join(t.TempDir(), "log")
 	if err := os.WriteFile(log, []byte(n.log.String()+"a script has run with "+secrets[4]), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	search(bundleOf(t, "--config", n.file(), "--log", log), map[string]string{"machine/log.txt": "a script has run with (secret)", "machine/config.json": "mail_user", "missing.txt": "state/: "})
+	search(bundleOf(t, "--config", n.file(), "--log", log), map[string]string{"machine/log.txt": "a script has run with (secret)",
+		"machine/config.json": "mail_user", "missing.txt": "state/: "})
 	n.edit(t, "[notify]\n", "[notify]\ngather = 'password-of-the-mail'\n")
 	search(bundleOf(t, "--config", n.file(), "--admin", n.socket()), map[string]string{"missing.txt": "has a mistake in line"})
 }
@@ -169,8 +177,8 @@ func (n *node) follow(t *testing.T, args ...string) (stdout, stderr *syncBuffer)
 	return stdout, stderr
 }
 
-// TestOddNamesStayText puts markup, quotes, line ends and formulas wherever a node takes them, and
-// finds them unchanged in the metrics, in the events, also across a restart, and at the webhook.
+// TestOddNamesStayText puts markup, quotes, newlines and formulas wherever a node accepts them. They must
+// appear unchanged in the metrics, at the webhook, and in the events, even after a restart.
 func TestOddNamesStayText(t *testing.T) {
 	const odd = `<script>"'\n}=1+1</script>`
 	const host, oddDir = "iqn.2026-11.host:" + odd, "<b>\"\\\n=1+1\x1b[2J"
@@ -237,8 +245,8 @@ func wantEachEventOnce(t *testing.T, objects, text string) {
 	}
 }
 
-// wantLabels parses metrics as Prometheus does. It checks that the page of the manual has each with
-// its type, and that some labels have these values.
+// wantLabels parses metrics as Prometheus does. It checks that the manual lists each metric with its type,
+// and that some labels have the given values.
 func wantLabels(t *testing.T, metrics string, values ...string) {
 	t.Helper()
 	parser := expfmt.NewTextParser(model.LegacyValidation)

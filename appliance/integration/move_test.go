@@ -11,14 +11,13 @@ import (
 	"petal/appliance/api"
 )
 
-// goneLimit is longer than a node may be down until its data is made anew elsewhere.
+// goneLimit is longer than a node may be down before its data is rebuilt elsewhere.
 const goneLimit = 5*time.Minute + healLimit
 
-// TestNodesComeAndGo: under a verified load a node joins, and another one is drained; one
-// more is killed while data moves, and comes back. The newcomer gets data, the other one
-// holds nothing then, and leaves. Hosts see no error, and the disk has all its copies in the
-// end. With PETAL_SOAK one more joins, too, and one dies for good: nobody says a word, and
-// what it had is made anew.
+// TestNodesComeAndGo joins one node and drains another under verified load, and kills and restarts a third
+// while data moves. The new node must get data, and the drained one must become empty and leave. Hosts must
+// see no error, and the disk must end with all its copies. With PETAL_SOAK another node joins and one fails
+// permanently; its data must be rebuilt without any command.
 func TestNodesComeAndGo(t *testing.T) {
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "256MiB", "--unsupervised")
 	l := d.loadOn(1, 2)
@@ -68,7 +67,7 @@ func TestNodesComeAndGo(t *testing.T) {
 	d.wantWhole(2)
 }
 
-// node is what node 1 says of a node; without a number if it is no member.
+// node returns node 1's view of a node. The result has no number if the node is not a member.
 func (d *demo) node(id uint32) (found api.Node) {
 	d.t.Helper()
 	for _, n := range d.nodes(1) {
@@ -84,7 +83,7 @@ func (d *demo) await(id uint32, what string, ok func(api.Node) bool) {
 	eventually(d.t, healLimit, fmt.Sprintf("n%d %s", id, what), func() bool { return ok(d.node(id)) })
 }
 
-// join has one more node join, with the next free number.
+// join adds a node with the next free number.
 func (d *demo) join(id uint32) *node {
 	t := d.t
 	t.Helper()

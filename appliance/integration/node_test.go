@@ -47,7 +47,7 @@ func (n *node) url(disk string) string {
 	return "iscsi://" + n.portals[0] + "/iqn.2026-11.petal:" + disk + "/0"
 }
 
-// stopLimit is beyond all limits that a node gives itself.
+// stopLimit is longer than all of a node's own shutdown timeouts.
 const stopLimit = 90 * time.Second
 
 // startNode starts a node and waits until it serves. brick is the text of its
@@ -62,7 +62,7 @@ func startNode(t *testing.T, brick string) *node {
 
 func (n *node) file() string { return filepath.Join(n.dir, "petal.toml") }
 
-// start starts a node that has its configuration and does not run.
+// start starts a configured node that is not running.
 func (n *node) start(t *testing.T) {
 	t.Helper()
 	cmd := command(t, binary, "serve", "--config", n.file())
@@ -81,7 +81,7 @@ func (n *node) start(t *testing.T) {
 		select {
 		case <-ended:
 		case <-time.After(stopLimit):
-			cmd.Process.Signal(syscall.SIGQUIT) // every goroutine says where it is
+			cmd.Process.Signal(syscall.SIGQUIT) // dumps all goroutine stacks
 			<-ended
 			t.Errorf("the node did not stop within %v", stopLimit)
 		}
@@ -98,7 +98,7 @@ func (n *node) start(t *testing.T) {
 	})
 }
 
-// writeConfig writes the node's petal.toml. Like a demo of one node it is patient.
+// writeConfig writes the node's petal.toml, with long leases like a single-node demo.
 func (n *node) writeConfig(t *testing.T, brick string) {
 	t.Helper()
 	for i := range n.portals {
@@ -137,7 +137,7 @@ func (n *node) status(t *testing.T) api.Status {
 	return st
 }
 
-// createDisk makes a disk and waits until both portals, which may be two nodes', have it.
+// createDisk creates a disk and waits until both portals, which may be on different nodes, serve it.
 func (n *node) createDisk(t *testing.T, name string, size uint64) {
 	t.Helper()
 	if _, err := n.client().CreateDisk(context.Background(), api.NewDisk{Name: name, Size: size}); err != nil {

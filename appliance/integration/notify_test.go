@@ -58,7 +58,7 @@ func (h *hook) await(t *testing.T, words string) (count int) {
 	return count
 }
 
-// TestNotifications kills the leader while the receiver is away, then takes the quorum.
+// TestNotifications kills the leader while the webhook receiver is down, and then removes the quorum.
 func TestNotifications(t *testing.T) {
 	h := startHook(t)
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "16MiB", "--set", fmt.Sprintf("notify.webhook=%q", h.url), "--set", `notify.gather="100ms"`)
@@ -79,13 +79,14 @@ func TestNotifications(t *testing.T) {
 
 	d.play("kill", rest[1])
 	h.await(t, fmt.Sprintf("ATTENTION: node n%d has lost the quorum", rest[0]))
-	if files := bundleOf(t, "--admin", fmt.Sprintf("%s/n%d/admin.sock", d.dir, rest[0]), "--cpu", "0"); files["missing.txt"] != "" || !strings.Contains(files["state/status.json"], "no quorum") {
+	if files := bundleOf(t, "--admin", fmt.Sprintf("%s/n%d/admin.sock", d.dir, rest[0]), "--cpu", "0"); files["missing.txt"] != "" ||
+		!strings.Contains(files["state/status.json"], "no quorum") {
 		t.Errorf("the bundle of a node without quorum lacks: %s", files["missing.txt"])
 	}
 	d.play("start", leader)
 	h.await(t, fmt.Sprintf("resolved: node n%d has the quorum again", rest[0]))
 	h.await(t, fmt.Sprintf("resolved: node n%d answers again", leader))
-	// On a busy machine a sender may be missed, and then a duplicate is right.
+	// On a busy machine the sending node may seem to be down, and a duplicate is then correct.
 	if n := h.await(t, down); n != 1 && os.Getenv("PETAL_SOAK") != "" {
 		t.Errorf("it was told %d times", n)
 	}

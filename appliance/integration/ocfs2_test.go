@@ -8,9 +8,9 @@ import (
 	"testing"
 )
 
-// ocfs2Load has a host make numbered files in a directory that all hosts share, so that its locks
-// and blocks go from host to host. A file's contents follow from its name. All hosts append to one
-// log, under a lock because OCFS2 does not make appends of several hosts atomic.
+// ocfs2Load makes a host create numbered files in a directory that all hosts share, so that the directory's
+// locks and blocks move between hosts. A file's contents are derived from its name. All hosts append to one
+// log, under a lock because OCFS2 does not make appends from several hosts atomic.
 const ocfs2Load = `
 contents() { printf -v text "$1,%.0s" {1..1000}; }
 work() {
@@ -39,8 +39,8 @@ has() {
 { work 2>errors || mv errors failed; } >/dev/null &
 `
 
-// TestSharedFiles: three hosts work in one OCFS2. The third is added, a snapshot is taken, and a host
-// and a node die, all while the others go on.
+// TestSharedFiles runs three hosts on one OCFS2 file system. The third host is added, a snapshot is taken,
+// and a host and a node fail, all while the others keep working.
 func TestSharedFiles(t *testing.T) {
 	s := startSharing(t, "OCFS2")
 	s.next("Make the file system")
@@ -92,7 +92,7 @@ func TestSharedFiles(t *testing.T) {
 	s.wantClean(s.host2, s.disk)
 }
 
-// synced waits until each host has made more files, and returns how many it has on the disk for sure.
+// synced waits until each host has created more files, and returns how many of them are durable.
 func synced(t *testing.T, hosts []*guest) (files []int) {
 	t.Helper()
 	for _, g := range hosts {
@@ -105,7 +105,7 @@ func synced(t *testing.T, hosts []*guest) (files []int) {
 	return files
 }
 
-// hasFiles sees that a host finds the files of host1, host2 and so on in a file system that it has mounted.
+// hasFiles checks that a host finds the files of host1, host2 and so on in a mounted file system.
 func hasFiles(t *testing.T, g *guest, mounted string, files []int) {
 	t.Helper()
 	for i, n := range files {
@@ -113,7 +113,7 @@ func hasFiles(t *testing.T, g *guest, mounted string, files []int) {
 	}
 }
 
-// wantJournals sees that the disk names these hosts, by OCFS2's numbers, as the owners of journals.
+// wantJournals checks that the disk lists the given hosts, by OCFS2 node number, as journal owners.
 func (s *sharing) wantJournals(hosts ...int) {
 	s.t.Helper()
 	want := "Slot# Node#"
@@ -123,7 +123,7 @@ func (s *sharing) wantJournals(hosts ...int) {
 	s.host1.must(s.t, fmt.Sprintf(`await eval '[ "$(echo $(debugfs.ocfs2 -R slotmap %s))" = "%s" ]'`, s.disk, want))
 }
 
-// wantClean has all of a file system checked, and nothing mended.
+// wantClean runs a full file system check, which must find nothing to repair.
 func (s *sharing) wantClean(g *guest, device string) {
 	s.t.Helper()
 	// Each finding is a question that begins with its name in brackets.

@@ -19,9 +19,9 @@ import (
 	"petal/target/scsi"
 )
 
-// TestOffload: hosts have the nodes of a cluster copy between disks, each of which has a target of its own.
+// TestOffload checks offloaded copies between disks that have separate targets.
 func TestOffload(t *testing.T) {
-	d := startCluster(t, t.TempDir(), "--size", "64MiB", "--scale", "3") // libiscsi would not survive a lapse
+	d := startCluster(t, t.TempDir(), "--size", "64MiB", "--scale", "3") // libiscsi would not survive an expired lease
 	d.well("disk", "create", "copy", "--size", "64MiB")
 	d.awaitHealthy()
 	t.Run("qemu-img", func(t *testing.T) { offloadQEMU(t, d) })
@@ -106,8 +106,7 @@ func wantCode(t *testing.T, what string, err error, code scsi.Code) {
 	}
 }
 
-// offloadAcrossNodes makes a token at one node, uses it at a second, and changes its data through a
-// third.
+// offloadAcrossNodes creates a token on one node, uses it on a second, and changes its data through a third.
 func offloadAcrossNodes(t *testing.T, d *demo) {
 	const lba = 7
 	from, to, data := offloader{d.disk(2), t}, offloader{d.diskNamed(3, "copy"), t}, make([]byte, 1<<20)
@@ -139,8 +138,8 @@ func offloadAcrossNodes(t *testing.T, d *demo) {
 	holds()
 }
 
-// offloadByMap has QEMU copy to another disk, and a token copy inside that, without moving data. Then the
-// first disk is deleted as the refusal says.
+// offloadByMap makes QEMU copy to another disk, and makes a token copy within that disk, without moving data.
+// It then deletes the first disk by following the hint in the refusal.
 func offloadByMap(t *testing.T, d *demo) {
 	need(t, "qemu-img", "qemu-utils")
 	image := filepath.Join(t.TempDir(), "image")
@@ -158,7 +157,7 @@ func offloadByMap(t *testing.T, d *demo) {
 		awaitLogin(t, urlOf(1, disk))
 	}
 	must(t, runLimit, "qemu-img", "convert", "-n", "-f", "raw", "-O", "raw", image, urlOf(1, "template"))
-	source := d.awaitReferenced("template", 8<<20, func() { // on a busy machine a part may have gone by data
+	source := d.awaitReferenced("template", 8<<20, func() { // on a busy machine a part may have been copied as data
 		must(t, runLimit, "qemu-img", "convert", "-C", "-n", "-f", "raw", "-O", "raw", urlOf(1, "template"), urlOf(1, "machine"))
 	})
 	there := offloader{d.diskNamed(2, "machine"), t}
@@ -181,7 +180,8 @@ func offloadByMap(t *testing.T, d *demo) {
 	holds()
 }
 
-// awaitReferenced copies again until so many bytes refer to one snapshot of a disk, and returns that.
+// awaitReferenced repeats a copy until the given number of bytes refer to one snapshot of a disk, and returns
+// that snapshot.
 func (d *demo) awaitReferenced(disk string, bytes uint64, again func()) (snapshot string) {
 	d.t.Helper()
 	eventually(d.t, healLimit, "copies refer to "+disk, func() bool {
@@ -245,8 +245,8 @@ func offloadKernel(t *testing.T, d *demo) {
 	g.must(t, "logout")
 }
 
-// offloadCHAP: a session to a target without CHAP has not shown the secret of another target, even
-// if a host of that name and address is logged in there.
+// offloadCHAP checks that a session to a target without CHAP gains no access to a target with CHAP, even if a
+// host with the same name and address is logged in there.
 func offloadCHAP(t *testing.T, d *demo) {
 	login := func(disk, secret string) offloader {
 		target, o := "iqn.2026-11.petal:"+disk, initiator.Options{Reconnect: healLimit}
@@ -279,8 +279,8 @@ func offloadCHAP(t *testing.T, d *demo) {
 
 var offloadMiB = flag.Int("offload-mib", 1024, "how much TestOffloadFigures copies, a multiple of 64; the nodes need four times that")
 
-// TestOffloadFigures logs how long a copy inside a mirrored disk takes in each way, when all of the
-// source holds data and when none does. It judges only that the copies are right.
+// TestOffloadFigures logs how long each method takes to copy within a mirrored disk, with a full and with an
+// empty source. It checks only that the copies are correct.
 func TestOffloadFigures(t *testing.T) {
 	if os.Getenv("PETAL_SOAK") == "" {
 		t.Skip("it measures for minutes: make soak")
@@ -302,8 +302,8 @@ type gaugedCopy struct {
 	half uint64 // blocks
 }
 
-// each calls do for every step of blocks of the first half, from several workers, and again as long
-// as it fails for lack of time. Each worker has a number, and a buffer of 1 MiB.
+// each calls do for every step of blocks in the first half, from several workers, and retries on timeouts.
+// Each worker has a number and a 1 MiB buffer.
 func (c gaugedCopy) each(step uint64, workers uint32, do func(worker uint32, lba uint64, buffer []byte) error) {
 	var next atomic.Uint64
 	var all sync.WaitGroup
@@ -325,7 +325,7 @@ func (c gaugedCopy) each(step uint64, workers uint32, do func(worker uint32, lba
 	all.Wait()
 }
 
-// way is a way to copy, in steps of so many blocks.
+// way is a copy method and its step size in blocks.
 type way struct {
 	name    string
 	step    uint64
@@ -384,11 +384,12 @@ func (c gaugedCopy) measure(source string, host time.Duration, w way) time.Durat
 		return err
 	})
 	c.t.Logf("%d MiB of %s %s: %v, %.0f MiB/s, %.1f times the speed through the host; reading both halves: %v", c.half>>11, source, w.name,
-		took.Round(time.Millisecond), float64(c.half>>11)/took.Seconds(), cmp.Or(host, took).Seconds()/took.Seconds(), (time.Since(start) - took).Round(time.Millisecond))
+		took.Round(time.Millisecond), float64(c.half>>11)/took.Seconds(), cmp.Or(host, took).Seconds()/took.Seconds(),
+		(time.Since(start) - took).Round(time.Millisecond))
 	return took
 }
 
-// byODX copies blocks as Windows does: it goes on from where a short command has ended.
+// byODX copies blocks as Windows does: it continues from where a short command ended.
 func (c gaugedCopy) byODX(id uint32, lba, end uint64) error {
 	for lba < end {
 		info, err := c.populate(id, scsi.BlockRange{LBA: lba, Blocks: uint32(end - lba)})

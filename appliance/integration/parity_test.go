@@ -10,9 +10,9 @@ import (
 	"petal/appliance/api"
 )
 
-// TestParity: six nodes seal a filled disk of 4+2 and seal it again, under a verified load. Two are killed,
-// two new ones get what they had, and then two more are killed: from there on most stripes can be read only
-// by shards that were rebuilt. With PETAL_SOAK nobody says that the first two are gone for good.
+// TestParity seals a full 4+2 disk on six nodes twice, under verified load. Two nodes are killed and replaced
+// by new ones, and then two more are killed, so that most stripes can be read only from rebuilt shards. With
+// PETAL_SOAK the first two are not declared lost by a command.
 func TestParity(t *testing.T) {
 	d := startDemo(t, t.TempDir(), "--nodes", "6", "--size", "128MiB", "--scheme", "parity:4+2", "--unsupervised", "--set", `cache.size="64MiB"`)
 	run := func(args ...string) string {
@@ -60,7 +60,7 @@ func TestParity(t *testing.T) {
 	t.Logf("longest stall %v, %d sectors judged", stall(r), r.Verified.SectorsJudged)
 }
 
-// awaitVoters waits until so many nodes that are up vote.
+// awaitVoters waits until the given number of voters are up.
 func (d *demo) awaitVoters(want int) {
 	d.t.Helper()
 	eventually(d.t, healLimit, fmt.Sprintf("%d nodes vote", want), func() bool {

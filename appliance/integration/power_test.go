@@ -18,9 +18,9 @@ import (
 // recoveryLimit is how long a node may take to serve again after it was killed.
 const recoveryLimit = 3 * time.Second
 
-// TestKillUnderLoad kills the node with SIGKILL under verified load, again and
-// again: whatever was acknowledged is there afterwards, nothing torn, nothing
-// made up, and the node is back in time. PETAL_SOAK=1h goes on for longer.
+// TestKillUnderLoad repeatedly kills the node with SIGKILL under verified load. Every acknowledged write must
+// survive, no block may be torn or spurious, and the node must restart in time. PETAL_SOAK=1h runs it for
+// longer.
 func TestKillUnderLoad(t *testing.T) {
 	dir, state := t.TempDir(), filepath.Join(t.TempDir(), "state")
 	rounds, until := 4, time.Time{}
@@ -51,7 +51,7 @@ func TestKillUnderLoad(t *testing.T) {
 	t.Logf("slowest recovery %v", slowest)
 }
 
-// check judges the whole disk against the state file.
+// check verifies the whole disk against the state file.
 func (d *demo) check(state string) load.Result {
 	d.t.Helper()
 	o := d.petal("bench", d.url, "--state", state, "--check", "--quiet", "--json")
@@ -69,21 +69,22 @@ func (d *demo) loadUntilKilled(state string, round int) {
 	if round%2 == 1 {
 		block = "64KiB" // the path of full chunks
 	}
-	args := []string{"--state", state, "--time", "30s", "--block", block, "--read", "30", "--unmap", "5", "--depth", "16", "--sessions", "2", "--reconnect", "0s", "--json"}
+	args := []string{"--state", state, "--time", "30s", "--block", block, "--read", "30", "--unmap", "5",
+		"--depth", "16", "--sessions", "2", "--reconnect", "0s", "--json"}
 	if round == 0 {
 		args = append(args, "--new")
 	}
 	stdout, ended := d.startLoad(2+round%3, args...)
 	d.kill()
-	<-ended // its status says that the connection was lost; the findings are what counts
+	<-ended // the exit status only reports the lost connection; the findings matter
 	var r load.Result
 	if stdout.Len() > 0 && json.Unmarshal(stdout.Bytes(), &r) == nil && r.Verified != nil && len(r.Verified.Findings) > 0 {
 		d.t.Fatalf("before the crash: %+v", r.Verified.Findings)
 	}
 }
 
-// progressWriter tells of each piece written to it. (It must not embed the
-// buffer: io.Copy would find its ReadFrom and never call Write.)
+// progressWriter signals each write. It must not embed the buffer, because io.Copy would then use ReadFrom
+// and never call Write.
 type progressWriter struct {
 	text  bytes.Buffer
 	wrote chan string
@@ -113,7 +114,7 @@ func (p *progressWriter) next(t *testing.T, ended <-chan struct{}) string {
 	return ""
 }
 
-// await waits for n renewals of the progress line, four a second.
+// await waits for n updates of the progress line, which come four times a second.
 func (p *progressWriter) await(t *testing.T, n int, ended <-chan struct{}) {
 	t.Helper()
 	for range n {
@@ -121,8 +122,7 @@ func (p *progressWriter) await(t *testing.T, n int, ended <-chan struct{}) {
 	}
 }
 
-// flows waits until the progress line tells of commands that have ended since the
-// one before.
+// flows waits until the progress line shows newly completed commands.
 func (p *progressWriter) flows(t *testing.T, ended <-chan struct{}) {
 	t.Helper()
 	select {
@@ -163,22 +163,23 @@ func (d *demo) startBench(args ...string) (stdout *bytes.Buffer, progress *progr
 	return stdout, progress, done
 }
 
-// TestDrain: SIGTERM under load ends every command with an answer; the next
-// start has every write, without a recovery worth the name.
+// TestDrain checks that every command gets a response after SIGTERM under load, and that the next start has
+// every write and needs almost no recovery.
 func TestDrain(t *testing.T) {
 	dir, state := t.TempDir(), filepath.Join(t.TempDir(), "state")
 	d := startDemo(t, dir, "--size", "256MiB")
 	_, ended := d.startLoad(3, "--state", state, "--new", "--time", "30s", "--read", "30", "--depth", "32", "--reconnect", "0s")
 	d.stop()
 	<-ended
-	if log := d.log(); !strings.Contains(log, "msg=stopped") || strings.Contains(log, "not all commands completed in time") || strings.Contains(log, "level=ERROR") {
+	if log := d.log(); !strings.Contains(log, "msg=stopped") || strings.Contains(log, "not all commands completed in time") ||
+		strings.Contains(log, "level=ERROR") {
 		t.Errorf("not stopped in order:\n%s", log)
 	}
 	d = startDemo(t, dir)
 	d.check(state)
 }
 
-// TestSecondServe: one process a directory, whatever socket and port it uses.
+// TestSecondServe checks that only one process can use a directory, whatever its socket and port.
 func TestSecondServe(t *testing.T) {
 	d := startDemo(t, t.TempDir())
 	other := filepath.Join(t.TempDir(), "petal.toml")
@@ -191,7 +192,7 @@ func TestSecondServe(t *testing.T) {
 	if o.status == 0 || !strings.Contains(o.stderr, "hint: ") || !strings.Contains(o.stderr, filepath.Join(d.dir, "n1")) {
 		t.Errorf("second serve: status %d\n%s", o.status, o.stderr)
 	}
-	// A brick of a running node, offered to a node of its own.
+	// Offer the brick of a running node to a different node.
 	text = strings.Replace(text, fmt.Sprintf("dir = %q", filepath.Join(d.dir, "n1")), fmt.Sprintf("dir = %q", t.TempDir()), 1)
 	if err := os.WriteFile(other, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
@@ -205,7 +206,7 @@ func TestSecondServe(t *testing.T) {
 	}
 }
 
-// TestSecondSignal: the first SIGTERM drains, the second one kills.
+// TestSecondSignal checks that the first SIGTERM drains the node and the second kills it.
 func TestSecondSignal(t *testing.T) {
 	dir, state := t.TempDir(), filepath.Join(t.TempDir(), "state")
 	d := startDemo(t, dir, "--size", "256MiB")

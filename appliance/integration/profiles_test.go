@@ -15,7 +15,7 @@ import (
 	"petal/target/scsi"
 )
 
-// profiledHost is a test host with a disk of its own. The first half of the disk has data, which it copies to the second.
+// profiledHost is a test host with its own disk. The first half of the disk has data, which it copies to the second.
 type profiledHost struct {
 	*hosttest.Host
 	t    *testing.T
@@ -43,7 +43,7 @@ func (d *demo) profiledHosts(half uint64) (hosts []profiledHost) {
 	return hosts
 }
 
-// together runs a step at all hosts at the same time.
+// together runs a step on all hosts concurrently.
 func together(t *testing.T, what string, hosts []profiledHost, step func(profiledHost) error) {
 	t.Helper()
 	began, errs := time.Now(), make([]error, len(hosts))
@@ -74,10 +74,10 @@ func (h profiledHost) copyWith(before, after func()) error {
 	return err
 }
 
-// TestHostProfiles runs hosts that behave like Windows, Linux and ESXi through a bandwidth limit, a paused node, the
-// death of the node that they use, a resize and full bricks. The tests of package hosttest do the like in memory.
+// TestHostProfiles runs hosts that behave like Windows, Linux and ESXi through a bandwidth limit, a paused
+// node, the failure of their node, a resize and full bricks. Package hosttest has similar tests in memory.
 //
-// For a minute: make soak.
+// It takes a minute and runs only in make soak.
 func TestHostProfiles(t *testing.T) {
 	if os.Getenv("PETAL_SOAK") == "" {
 		t.Skip("takes a minute: make soak")
@@ -130,8 +130,8 @@ func TestHostProfiles(t *testing.T) {
 	}
 }
 
-// TestTokenWriteUnderALimit: a WRITE USING TOKEN that a limit holds back for longer than a copy may take says how many
-// blocks it has written. Windows would take GOOD to mean all of them.
+// TestTokenWriteUnderALimit checks that a WRITE USING TOKEN that a limit delays beyond the copy timeout
+// reports how many blocks it wrote. Windows would assume that GOOD means all of them.
 func TestTokenWriteUnderALimit(t *testing.T) {
 	const size, blocks = 32 << 20, 32 << 20 / 512
 	d := startDemo(t, t.TempDir(), "--nodes", "1", "--size", "64MiB")

@@ -15,7 +15,7 @@ import (
 
 const monitoringDir = "../../packaging/monitoring/"
 
-// needPrometheus skips the test, loudly, without Prometheus, and returns the directory of its programs.
+// needPrometheus returns the directory of the Prometheus programs, or skips the test with a visible message.
 func needPrometheus(t *testing.T) string {
 	t.Helper()
 	o := run(t, runLimit, "../../packaging/prometheus.sh")
@@ -45,7 +45,7 @@ func panelQueries(t *testing.T) (queries []string) {
 	return queries
 }
 
-// TestAlertRules runs promtool's tests of the rules, and has it parse the dashboard's queries.
+// TestAlertRules runs promtool's tests of the rules, and makes promtool parse the dashboard's queries.
 func TestAlertRules(t *testing.T) {
 	promtool, rules := filepath.Join(needPrometheus(t), "promtool"), "groups:\n- name: panels\n  rules:\n"
 	must(t, runLimit, promtool, "test", "rules", monitoringDir+"alerts_test.yml")
@@ -59,10 +59,10 @@ func TestAlertRules(t *testing.T) {
 	must(t, runLimit, promtool, "check", "rules", file)
 }
 
-// prometheus is the address of one that runs.
+// prometheus is the address of a running Prometheus.
 type prometheus string
 
-// startPrometheus has the nodes of a demo serve their metrics, and scrapes them every second.
+// startPrometheus enables metrics on the nodes of a demo, and scrapes them every second.
 func startPrometheus(t *testing.T, programs string, d *demo, nodes int) prometheus {
 	var targets []string
 	for i := 1; i <= nodes; i++ {
@@ -76,8 +76,9 @@ func startPrometheus(t *testing.T, programs string, d *demo, nodes int) promethe
 	dir, at := t.TempDir(), fmt.Sprintf("127.0.0.1:%d", freePort(t))
 	rules, err := filepath.Abs(monitoringDir + "alerts.yml")
 	if err == nil {
-		err = os.WriteFile(dir+"/p.yml", fmt.Appendf(nil, "global: {scrape_interval: 1s, evaluation_interval: 1s}\nrule_files: [%q]\nscrape_configs: [{job_name: petal, static_configs: [{targets: ['%s']}]}]\n",
-			rules, strings.Join(targets, "', '")), 0o600)
+		err = os.WriteFile(dir+"/p.yml",
+			fmt.Appendf(nil, "global: {scrape_interval: 1s, evaluation_interval: 1s}\nrule_files: [%q]\nscrape_configs: [{job_name: petal, static_configs: [{targets: ['%s']}]}]\n",
+				rules, strings.Join(targets, "', '")), 0o600)
 	}
 	cmd := command(t, filepath.Join(programs, "prometheus"), "--config.file="+dir+"/p.yml", "--storage.tsdb.path="+dir+"/data", "--web.listen-address="+at)
 	if err == nil {
@@ -109,8 +110,8 @@ func (p prometheus) query(query string) (series []string) {
 	return series
 }
 
-// TestPrometheus has a real one scrape three nodes. Every panel has something to show, and a dead
-// node and a lost quorum are one alert each.
+// TestPrometheus scrapes three nodes with a real Prometheus. Every panel must have data, and a dead node and
+// a lost quorum must raise one alert each.
 func TestPrometheus(t *testing.T) {
 	if os.Getenv("PETAL_SOAK") == "" {
 		t.Skip("takes three minutes: make soak")
@@ -122,7 +123,8 @@ func TestPrometheus(t *testing.T) {
 	other := startNode(t, "")
 	there, token := fmt.Sprintf("127.0.0.1:%d", freePort(t)), filepath.Join(t.TempDir(), "token")
 	other.edit(t, "", fmt.Sprintf("listen = %q\n", there))
-	if err := os.WriteFile(token, []byte(other.ask(t, "access", "create", "r", "--role", "operator")), 0o600); err != nil || other.client().Reload(t.Context()) != nil {
+	if err := os.WriteFile(token, []byte(other.ask(t, "access", "create", "r", "--role", "operator")), 0o600); err != nil ||
+		other.client().Reload(t.Context()) != nil {
 		t.Fatal("the other cluster is not ready: ", err)
 	}
 	d.well("replicate", "set", "demo", "--to", there, "--to-token-file", token)

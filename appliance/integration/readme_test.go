@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// TestReadme does what README.md tells somebody to type who has three fresh machines, and says
-// how long it takes until a host has a mirrored disk mounted. Then a node dies. The machines
-// are copies of the system that it runs on: `make trial` makes one, with the package PETAL_DEB.
+// TestReadme runs the commands in README.md on three fresh machines, and logs how long it takes until a host
+// has mounted a mirrored disk. It then kills a node. The machines are copies of the system that the test runs
+// on, which `make trial` creates with the package PETAL_DEB.
 func TestReadme(t *testing.T) {
 	deb := os.Getenv("PETAL_DEB")
 	if deb == "" {
@@ -37,12 +37,12 @@ func TestReadme(t *testing.T) {
 	t.Logf("a mirrored disk is mounted %.0f s after the first installation began", time.Since(start).Seconds())
 
 	host.must(t, "cd /run/mnt && head -c 64M /dev/urandom >file && sha256sum file >/tmp/sum && sync")
-	fmt.Fprintln(r.at["petal-1"].input, "exit") // with its first process a machine loses all
+	fmt.Fprintln(r.at["petal-1"].input, "exit") // ending the first process ends all others on the machine
 	host.must(t, "echo 3 >/proc/sys/vm/drop_caches; sha256sum -c /tmp/sum && cp file more && sync && cd / && umount /run/mnt")
 }
 
-// freshSystem becomes a shell in a copy of this system, which has a network interface at the
-// bridge and no disks but a directory.
+// freshSystem starts a shell in a copy of this system, with a network interface on the bridge and a directory
+// in place of drives.
 const freshSystem = `
 echo "$0" >/proc/sys/kernel/hostname
 exec 9</proc/self/ns/net
@@ -64,8 +64,8 @@ mount --bind log root/root/log
 cp "$1" root/root
 exec chroot root env -i --chdir=/root HOME=/root PATH=/usr/sbin:/usr/bin:/sbin:/bin bash`
 
-// freshPerson answers what petal setup asks with the token and Enter, and starts the node as
-// that says where there is no systemd.
+// freshPerson answers the questions of petal setup with the token and Enter, and starts the node as setup
+// advises for machines without systemd.
 const freshPerson = `
 petal() {
 	[ "$1" = setup ] || { command petal "$@"; return; }
@@ -78,7 +78,8 @@ petal() {
 	command petal setup --yes
 }`
 
-// freshHost has Debian's packages already, and nobody who waits for a moment before typing on.
+// freshHost sets up a host on which Debian's packages are already installed, and adds the short waits that a
+// person would make between commands.
 const freshHost = `
 apt() { modprobe -a dm-multipath dm-service-time && multipathd; }
 scp() { cp /run/multipath.conf "$2"; }

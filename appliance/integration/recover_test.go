@@ -15,22 +15,24 @@ import (
 // recover runs petal cluster recover on a node of the demo that is not running.
 func (d *demo) recover(node int, args ...string) outcome {
 	d.t.Helper()
-	return run(d.t, runLimit, binary, append([]string{"cluster", "recover", "--config", filepath.Join(d.dir, fmt.Sprintf("n%d", node), "petal.toml")}, args...)...)
+	return run(d.t, runLimit, binary,
+		append([]string{"cluster", "recover", "--config", filepath.Join(d.dir, fmt.Sprintf("n%d", node), "petal.toml")}, args...)...)
 }
 
-// neverServes starts a node that was given up: it refuses, saying why, and opens no
-// portal on the way.
+// neverServes checks that a node that was declared lost refuses to start, explains why, and never opens a
+// portal.
 func (d *demo) neverServes(node int) {
 	d.t.Helper()
 	o := run(d.t, runLimit, binary, "serve", "--config", filepath.Join(d.dir, fmt.Sprintf("n%d", node), "petal.toml"))
-	if o.status == 0 || !strings.Contains(o.stderr, "no longer a member of the cluster") || !strings.Contains(o.stderr, "hint: let it join again") || strings.Contains(o.stderr, "the portals are open") {
+	if o.status == 0 || !strings.Contains(o.stderr, "no longer a member of the cluster") || !strings.Contains(o.stderr, "hint: let it join again") ||
+		strings.Contains(o.stderr, "the portals are open") {
 		d.t.Errorf("a node that was given up: status %d\n%s", o.status, o.stderr)
 	}
 }
 
-// TestRecoverSurvivor: of two nodes the one that votes is lost for good, under load. The
-// other one goes on from its copy, with every acknowledged write; and the first one, back
-// after all, serves nobody, also when nobody is there to tell it.
+// TestRecoverSurvivor permanently loses the voter of two nodes, under load. The other node must recover from
+// its copy with every acknowledged write. If the lost node returns, it must not serve hosts, even when no
+// other node is running to reject it.
 func TestRecoverSurvivor(t *testing.T) {
 	state := filepath.Join(t.TempDir(), "state")
 	d := startDemo(t, t.TempDir(), "--nodes", "2", "--size", "64MiB", "--unsupervised")
@@ -52,7 +54,8 @@ func TestRecoverSurvivor(t *testing.T) {
 	}
 	o := d.recover(2, "--accept-loss", "--json")
 	var p offline.RecoverPlan
-	if err := json.Unmarshal([]byte(o.stdout), &p); err != nil || o.status != 0 || !p.Done || len(p.Lost) != 1 || p.Disks[0].Left != "whole" || p.Leased == nil {
+	if err := json.Unmarshal([]byte(o.stdout), &p); err != nil || o.status != 0 || !p.Done ||
+		len(p.Lost) != 1 || p.Disks[0].Left != "whole" || p.Leased == nil {
 		t.Fatalf("status %d, %v\n%s%s", o.status, err, o.stdout, o.stderr)
 	}
 	d.play("start", 2)
@@ -68,9 +71,9 @@ func TestRecoverSurvivor(t *testing.T) {
 	}
 }
 
-// TestRecoverOfSeveral: of four nodes two that vote are lost for good. One of the others
-// goes on, the last one follows it with its data, and what is left of the disk is served:
-// all but the link that only the lost had. They refuse to be given up while they answer.
+// TestRecoverOfSeveral permanently loses two voters of four nodes. One survivor recovers the cluster and the
+// other follows with its data. The disk must be served except for the link that only the lost nodes had.
+// Recovery must be refused while those nodes still answer.
 func TestRecoverOfSeveral(t *testing.T) {
 	d := startCluster(t, t.TempDir(), "--size", "64MiB", "--unsupervised")
 	d.awaitHealthy()
@@ -112,9 +115,8 @@ func TestRecoverOfSeveral(t *testing.T) {
 	}
 }
 
-// TestRestoredNode: a node's directory is put back from a backup, once with the brick
-// that it has, once with one of the same age. It gets from the others what it lacks, and
-// nothing is lost.
+// TestRestoredNode restores a node's directory from a backup, once with its current brick and once with a
+// brick of the same age. The node must get the missing data from the others, and nothing may be lost.
 func TestRestoredNode(t *testing.T) {
 	dir, state := t.TempDir(), filepath.Join(t.TempDir(), "state")
 	d := startCluster(t, dir, "--size", "64MiB", "--unsupervised")

@@ -13,7 +13,7 @@ import (
 	"petal/target/initiator"
 )
 
-// nodeOf returns the node, of those named, at which an initiator is logged in; 0 if at none.
+// nodeOf returns which of the given nodes an initiator is logged in to, or 0.
 func (d *demo) nodeOf(name string, nodes ...int) int {
 	for _, node := range nodes {
 		sessions, _ := d.clientOf(node).Sessions(context.Background())
@@ -36,8 +36,8 @@ func (d *demo) awaitAt(name string, nodes ...int) (node int) {
 	return node
 }
 
-// onePathLoad writes and verifies /dev/demo until /tmp/enough is there. more N waits for N further
-// rounds, and fails if the load has.
+// onePathLoad writes and verifies /dev/demo until /tmp/enough exists. "more N" waits for N further rounds,
+// and fails if the load has failed.
 const onePathLoad = `
 	load() {
 		local n
@@ -58,11 +58,11 @@ const onePathLoad = `
 	{ load || touch /tmp/failed; } >/tmp/load 2>&1 &
 	more 2`
 
-// TestKernelOnePath: a Linux host with one path and a persistent reservation writes and verifies
-// while its node stops, stays away for longer than the host would wait, and returns, and while the
-// node that has taken it stops in turn.
+// TestKernelOnePath runs a verified load on a Linux host with one path and a persistent reservation. Its node
+// stops, stays down for longer than the host's timeout, and returns; then the node that took over the host
+// stops too.
 //
-// For half a minute: make soak.
+// It takes half a minute and runs only in make soak.
 func TestKernelOnePath(t *testing.T) {
 	if os.Getenv("PETAL_SOAK") == "" {
 		t.Skip("takes half a minute: make soak")
@@ -78,7 +78,8 @@ func TestKernelOnePath(t *testing.T) {
 
 	stopped(d, 2)
 	taker := d.awaitAt(g.name, 1, 3)
-	g.must(t, fmt.Sprintf("until=$((SECONDS + %d + 2)); await eval '[ $SECONDS -gt $until ]'; more 2 && sg_vpd -p di /dev/demo | cmp - /tmp/identity", patience))
+	g.must(t, fmt.Sprintf("until=$((SECONDS + %d + 2)); await eval '[ $SECONDS -gt $until ]'; more 2 && sg_vpd -p di /dev/demo | cmp - /tmp/identity",
+		patience))
 	if out := g.must(t, "sg_rtpg --decode /dev/demo"); strings.Count(out, "(active/optimized)") != 3 {
 		t.Errorf("the host's path is in a group that it must not use:\n%s", out)
 	}
@@ -90,8 +91,8 @@ func TestKernelOnePath(t *testing.T) {
 	g.must(t, "more 2 && touch /tmp/enough && wait $! && sg_persist --out --release --param-rk=abc1 --prout-type=3 /dev/demo")
 }
 
-// TestOnePath: a verified load with one path follows maintenance, the end of the node that has
-// taken it, and a stop. With PETAL_SOAK that node is killed, after which the host has to wait.
+// TestOnePath checks that a verified load with one path is redirected on maintenance, when the node that took
+// it over ends, and on a stop. With PETAL_SOAK that node is killed, and the host has to wait.
 func TestOnePath(t *testing.T) {
 	need(t, "iscsi-inq", "libiscsi-bin")
 	d := startCluster(t, t.TempDir(), "--size", "64MiB", "--scale", "2")
@@ -126,9 +127,10 @@ func TestOnePath(t *testing.T) {
 	l.finish()
 }
 
-// TestOnePathToASlowNode: a host with one path is at another node before its own one rests.
+// TestOnePathToASlowNode checks that a host with one path is redirected to another node before its slow node
+// is taken out of service.
 //
-// For a minute: make soak.
+// It takes a minute and runs only in make soak.
 func TestOnePathToASlowNode(t *testing.T) {
 	if os.Getenv("PETAL_SOAK") == "" {
 		t.Skip("takes a minute: make soak")
@@ -183,7 +185,7 @@ func (p path) groups() (states string, transition byte) {
 	return states, data[5]
 }
 
-// reloadWith adds keys to a table of a node's configuration, and has the node read that again.
+// reloadWith adds keys to a table of a node's configuration, and reloads it.
 func (d *demo) reloadWith(node int, table, keys string) {
 	d.t.Helper()
 	file := filepath.Join(d.dir, fmt.Sprintf("n%d", node), "petal.toml")
@@ -197,7 +199,7 @@ func (d *demo) reloadWith(node int, table, keys string) {
 	syscall.Kill(d.pidOf(node), syscall.SIGHUP)
 }
 
-// TestSites: hosts prefer the nodes of their site, and find the same through every path.
+// TestSites checks that hosts prefer the nodes of their site, and get the same states through every path.
 func TestSites(t *testing.T) {
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--set", patient)
 	d.awaitHealthy()
@@ -216,7 +218,8 @@ func TestSites(t *testing.T) {
 		t.Errorf("with times five times as long, a transition takes %d s", transition)
 	}
 
-	for node, keys := range map[int]string{1: `site = "east"`, 2: "site = \"east\"\nhosts = [\"iqn.2026-11.test:EAST-*\"]", 3: "site = \"west\"\nhosts = [\"iqn.2026-11.test:west\"]"} {
+	for node, keys := range map[int]string{1: `site = "east"`, 2: "site = \"east\"\nhosts = [\"iqn.2026-11.test:EAST-*\"]",
+		3: "site = \"west\"\nhosts = [\"iqn.2026-11.test:west\"]"} {
 		d.reloadWith(node, "[cluster]", keys)
 	}
 	want("east-1", "001")
@@ -234,8 +237,9 @@ func TestSites(t *testing.T) {
 	want("east-1", "130")
 }
 
-// TestQEMUCannotReachTheOtherNodes: QEMU's initiator takes a new ISID at each login. If it does not get to the node
-// to which maintenance sends it, its own node must recognise it all the same, and serve it.
+// TestQEMUCannotReachTheOtherNodes covers QEMU's initiator, which uses a new ISID for each login. If it
+// cannot reach the node that maintenance redirects it to, its original node must still recognize and serve
+// it.
 func TestQEMUCannotReachTheOtherNodes(t *testing.T) {
 	need(t, "qemu-io", "qemu-utils")
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "16MiB", "--scale", "2")

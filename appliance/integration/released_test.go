@@ -17,10 +17,9 @@ import (
 	"petal/target/initiator"
 )
 
-// TestReleased: what released versions wrote opens whole. testdata/released/make.sh
-// made the directories: nodes that were stopped, and some that were killed, after
-// many kinds of commands. All that the release said of them, in JSON that scripts
-// rely on, is said today, and the disks hold the same bytes. So do snapshots of them.
+// TestReleased checks that data written by released versions opens intact. testdata/released/make.sh created
+// the directories by running many kinds of commands and then stopping or killing the nodes. The JSON output
+// that those versions gave must be unchanged, and the disks and their snapshots must hold the same bytes.
 func TestReleased(t *testing.T) {
 	archives, err := filepath.Glob("testdata/released/*.tar.gz")
 	if err != nil || len(archives) == 0 {
@@ -57,7 +56,7 @@ func (d *demo) cloneSnapshots(file string) {
 	}
 }
 
-// overwriteAndRollBack makes snapshots of disks, writes over their beginnings, and takes them back.
+// overwriteAndRollBack snapshots disks, overwrites their beginnings, and rolls them back.
 func (d *demo) overwriteAndRollBack(names ...string) {
 	d.t.Helper()
 	d.well("snapshot", "create", strings.Join(names, ","), "--name", "old")
@@ -74,14 +73,14 @@ func (d *demo) overwriteAndRollBack(names ...string) {
 	}
 }
 
-// volatile are fields that tell of the moment, and not of what was set up.
+// volatile lists the fields that describe momentary state rather than configuration.
 var volatile = []string{
 	"used", "own", "shared", "parity", "snapshots_left", "urls", "health", "sessions", // of disks and snapshots
 	"state", "vote", "leader", "incarnation", "release", "portals", "addresses", "path", "total", // of nodes and bricks
 	"in_sync", "head", "version", "percent", // of links
 }
 
-// compareSaid asks again what the release was asked.
+// compareSaid repeats the queries that were recorded with the released version, and compares the output.
 func (d *demo) compareSaid(file string) {
 	d.t.Helper()
 	text, err := os.ReadFile(file)
@@ -105,7 +104,7 @@ func (d *demo) compareSaid(file string) {
 	}
 }
 
-// changes compares values of JSON. Fields may be new; none may be gone or another.
+// changes compares JSON values. New fields are allowed; removed and changed ones are not.
 func changes(where string, then, now any) (out []string) {
 	switch then := then.(type) {
 	case map[string]any:
@@ -176,7 +175,7 @@ func (d *demo) open(url string, options initiator.Options) *initiator.Disk {
 	return disk
 }
 
-// compareAccess: who was let in is, and nobody else.
+// compareAccess checks that exactly the same initiators can log in as before.
 func (d *demo) compareAccess() {
 	d.t.Helper()
 	base := "iscsi://" + d.portal(1) + "/iqn.2026-11.petal:"

@@ -12,8 +12,8 @@ import (
 	"petal/target/initiator"
 )
 
-// TestReload: after SIGHUP a node is as its file says, without a pause for who is
-// logged in through a portal that stays. A broken file changes nothing.
+// TestReload checks that SIGHUP applies the configuration without pausing sessions on unchanged portals, and
+// that an invalid file changes nothing.
 func TestReload(t *testing.T) {
 	n := startNode(t, "")
 	n.createDisk(t, "data", 64<<20)

@@ -12,8 +12,8 @@ import (
 	"petal/appliance/api"
 )
 
-// TestRemote: who has a token does over the network what its role allows, until it is
-// removed; the door opens and moves while the node runs, and the log says who did what.
+// TestRemote checks that a token allows what its role permits until it is removed, that admin.listen can be
+// set and changed while the node runs, and that the log records who did what.
 func TestRemote(t *testing.T) {
 	n := startNode(t, "")
 	ctx, address := context.Background(), fmt.Sprintf("127.0.0.1:%d", freePort(t))
@@ -29,7 +29,7 @@ func TestRemote(t *testing.T) {
 	if err := os.WriteFile(file, []byte(token), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	reload("", "listen = \""+address+"\"\n") // goes on in [admin], the last table
+	reload("", "listen = \""+address+"\"\n") // appended to [admin], the last table
 	must(t, runLimit, binary, "disk", "create", "data", "--size", "64M", "--node", address, "--token-file", file)
 
 	c, err := api.NewRemoteClient(address, token)
@@ -59,7 +59,8 @@ func TestRemote(t *testing.T) {
 	_, err = c.Disks(ctx)
 	refused(err, api.Unauthorized)
 	n.stop()
-	for _, want := range []string{`who="token ci" what="create disk"`, `who="token ci" what="remove node"`, fmt.Sprintf(`who="uid %d" what="remove access token"`, os.Getuid()), "a request over the network was refused"} {
+	for _, want := range []string{`who="token ci" what="create disk"`, `who="token ci" what="remove node"`,
+		fmt.Sprintf(`who="uid %d" what="remove access token"`, os.Getuid()), "a request over the network was refused"} {
 		if !strings.Contains(n.log.String(), want) {
 			t.Errorf("the log does not say %s", want)
 		}

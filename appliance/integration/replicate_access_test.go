@@ -21,7 +21,7 @@ type site struct {
 
 func startSite(t *testing.T) site {
 	s := site{node: startNode(t, ""), t: t, address: fmt.Sprintf("127.0.0.1:%d", freePort(t)), token: filepath.Join(t.TempDir(), "token")}
-	s.edit(t, "", "listen = \""+s.address+"\"\n") // goes on in [admin], the last table
+	s.edit(t, "", "listen = \""+s.address+"\"\n") // appended to [admin], the last table
 	if err := s.client().Reload(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -79,7 +79,8 @@ func (s site) hides(disk string) {
 
 const siteSecret = "0123456789abcdef"
 
-// TestReplicaAccess: access rules follow a disk through takeover, yield and return, and no replica is open by default.
+// TestReplicaAccess checks that access rules follow a disk through takeover, yield and failback, and that no
+// replica is open by default.
 func TestReplicaAccess(t *testing.T) {
 	first, second := startSite(t), startSite(t)
 	first.do("target group add hosts iqn.2026-11.host:a iqn.2026-11.host:b")
@@ -114,7 +115,8 @@ func TestReplicaAccess(t *testing.T) {
 	first.admits("data", "a+b+")
 }
 
-// TestReplicateReusedName: replication goes on when a snapshot's name is used again, and the replica keeps both snapshots.
+// TestReplicateReusedName checks that replication continues when a snapshot's name is reused, and that the
+// replica keeps both snapshots.
 func TestReplicateReusedName(t *testing.T) {
 	first, second := startSite(t), startSite(t)
 	first.do("disk create data --size 1MiB")

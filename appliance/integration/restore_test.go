@@ -11,9 +11,9 @@ import (
 	"petal/target/initiator"
 )
 
-// TestLoneNodeRecovers: a node that is alone gets its state back from an old backup, and then loses
-// it together with its key. No write is lost, a new clone shows no other clone's data, and a target
-// with CHAP lets nobody in until it has a secret again.
+// TestLoneNodeRecovers restores the state of a single node from an old backup, and then deletes the state and
+// the key. No write may be lost, a new clone must not show another clone's data, and a target with CHAP must
+// admit no host until it has a secret again.
 func TestLoneNodeRecovers(t *testing.T) {
 	const prefix = "iqn.2026-11.petal:"
 	n, ctx := startNode(t, ""), context.Background()
@@ -96,8 +96,9 @@ func TestLoneNodeRecovers(t *testing.T) {
 	}
 }
 
-// TestRecoverNamesAbsentBrick: a node that is alone has lost its state, and its second brick is not mounted.
-// The command does not call the disk whole and asks for the brick. With the brick, the disk is whole.
+// TestRecoverNamesAbsentBrick recovers a single node that has lost its state while its second brick is not
+// mounted. The command must ask for the brick instead of reporting the disk as complete. With the brick, the
+// disk must be complete.
 func TestRecoverNamesAbsentBrick(t *testing.T) {
 	n, second := startNode(t, ""), filepath.Join(t.TempDir(), "second")
 	n.ask(t, "brick", "add", second, "--force", "--journal", "256MiB")

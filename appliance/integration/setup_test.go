@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// freshMachine makes a shell with a mount namespace root of a machine without systemd, where
-// petal has just been installed.
+// freshMachine makes a shell in a mount namespace act as root on a machine without systemd, where petal has
+// just been installed.
 const freshMachine = `set -e
 mkdir etc lib && cp -a /etc/. etc && mount --bind etc /etc && mount --bind lib /var/lib
 mount -t tmpfs tmpfs /run && mount -t tmpfs tmpfs /usr/local/bin && cp "$PETAL" /usr/local/bin/petal
@@ -22,7 +22,8 @@ serve() { # starts the node as setup says
 }
 `
 
-// TestSetup: two fresh machines are a cluster after one command each, and what that says.
+// TestSetup checks that two fresh machines form a cluster with one command each, plus the steps that it
+// prints.
 func TestSetup(t *testing.T) {
 	if os.Getenv(ownNetwork) == "" {
 		t.Skip("SKIPPED: machines of their own need root, and CAP_SYS_ADMIN")

@@ -15,7 +15,7 @@ type sharing struct {
 	root         string
 	host1, host2 *guest
 	disk         string   // the device of the shared disk
-	sections     []string // of the chapter that are still to come, each from its heading on
+	sections     []string // the remaining sections of the chapter, each with its heading
 }
 
 // sharingSetup stands in for systemd, and for what the packages do when they are installed.
@@ -97,8 +97,8 @@ func (s *sharing) awaitPaths(n int, hosts ...*guest) {
 	}
 }
 
-// TestSharedFencing: a host that writes through all nodes is preempted by another. From the answer
-// on the disk does not change, and the host stays shut out when nodes restart.
+// TestSharedFencing preempts a host that writes through all nodes. The disk must not change once the command
+// has returned, and the host must stay fenced when nodes restart.
 func TestSharedFencing(t *testing.T) {
 	s := startSharing(t, "Fencing")
 	const each = "for path in /dev/disk/by-path/*petal:shared-lun-0; do "
@@ -139,15 +139,15 @@ func TestSharedFencing(t *testing.T) {
 	s.host1.must(t, write)
 }
 
-// TestSharedLocks: a lease of sanlock and a logical volume have one owner at a time, also while a
-// node dies, and a dead host's volume goes to the other.
+// TestSharedLocks checks that a sanlock lease and a logical volume have one owner at a time, even while a
+// node fails, and that a dead host's volume passes to the other host.
 func TestSharedLocks(t *testing.T) {
 	s := startSharing(t, "sanlock and lvmlockd")
 	s.next("Start sanlock")
 	s.next("Run a program on one host at a time")
 	leased := "sanlock client command -r jobs:nightly:" + s.disk + ":1048576 -c "
 	const free = `await eval '! sanlock client status | grep -q "^r "'`
-	refused := sgStep{s.host2, leased + "/bin/touch ran; ! test -e ran", 0, "acquire done -243"} // the lease has an owner that lives
+	refused := sgStep{s.host2, leased + "/bin/touch ran; ! test -e ran", 0, "acquire done -243"} // the lease's owner is alive
 	s.host2.must(t, free)
 	s.host1.must(t, "mkfifo hold; "+leased+`/bin/bash -c 'touch held; read <hold' >/dev/null & await test -e held`)
 	sgSteps(t, []sgStep{refused})

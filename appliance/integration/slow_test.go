@@ -17,9 +17,8 @@ import (
 	"petal/target/initiator/load"
 )
 
-// slowDown makes each write to the journal of a node's brick take longer by some
-// time, as a tired disk does: strace holds up the system calls. What it returns
-// makes the disk well again.
+// slowDown uses strace to delay each write to the journal of a node's brick, like a failing drive. The
+// returned function removes the delay.
 func (d *demo) slowDown(node int, by time.Duration) (well func()) {
 	d.t.Helper()
 	need(d.t, "strace", "strace")
@@ -44,18 +43,17 @@ func (d *demo) slowDown(node int, by time.Duration) (well func()) {
 	return well
 }
 
-// TestSlowDisk: the disk of one of four nodes becomes so slow that every mirrored
-// write with a copy there takes seconds. The node rests: the others go on
-// without it, as fast as before, and it does not come back before its disk is well.
-// Then it copies what it missed, and all is there.
+// TestSlowDisk slows the drive of one of four nodes so that each mirrored write to it takes seconds. The node
+// must rest: the others continue without it at full speed, and it does not return before its drive has
+// recovered. It must then copy what it missed, with no data lost.
 //
-// For a minute: make soak.
+// It takes a minute and runs only in make soak.
 func TestSlowDisk(t *testing.T) {
 	if os.Getenv("PETAL_SOAK") == "" {
 		t.Skip("takes a minute: make soak")
 	}
-	// A new leader lets nobody rest for twice [time] replace; a rest is half of it,
-	// and a lease's end comes off that.
+	// A new leader lets no node rest for twice [time] replace. A rest lasts half of that time, minus the end
+	// of a lease.
 	d := startCluster(t, t.TempDir(), "--size", "64MiB", "--set", `time.replace="12s"`)
 	const delay = 1300 * time.Millisecond // a write then waits for up to two of them, which is more than [time] complain
 	slow := others(1, d.leader())[0]
@@ -68,15 +66,15 @@ func TestSlowDisk(t *testing.T) {
 	if st, err := d.clientOf(slow).Status(context.Background()); err != nil || st.Cluster.Lease || st.State != "suspended" {
 		t.Errorf("the node that rests: %v, %+v", err, st)
 	}
-	if h := d.health(seen[0]); h.State != "degraded" || h.Served != 100 || !slices.ContainsFunc(h.Why, func(why string) bool { return strings.Contains(why, name) }) {
+	if h := d.health(seen[0]); h.State != "degraded" || h.Served != 100 ||
+		!slices.ContainsFunc(h.Why, func(why string) bool { return strings.Contains(why, name) }) {
 		t.Errorf("while it rests: %+v", h)
 	}
 	if r := l.finish(); stall(r) > leaderStall {
 		t.Errorf("longest stall %v, want %v at most", stall(r), leaderStall)
 	}
 	d.fastWithout(seen[0], delay, "500ms")
-	// Its rest is over before its disk is well: then it may serve hosts, and takes part
-	// in no link.
+	// The rest ends before the drive recovers. The node may then serve hosts, but takes part in no link.
 	eventually(t, healLimit, "the rest is over", func() bool {
 		st, err := d.clientOf(slow).Status(context.Background())
 		return err == nil && st.Cluster.Lease
@@ -88,7 +86,7 @@ func TestSlowDisk(t *testing.T) {
 	d.wantWhole(slow)
 }
 
-// fastWithout writes for a while, and finds no write as slow as with the slow disk.
+// fastWithout writes for a while, and checks that no write is as slow as with the slow drive.
 func (d *demo) fastWithout(node int, delay time.Duration, length string) {
 	d.t.Helper()
 	o := d.petal("bench", d.urlAt(node), "--verify", "--time", length, "--read", "0", "--size", "4MiB", "--quiet", "--json")

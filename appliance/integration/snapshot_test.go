@@ -9,9 +9,9 @@ import (
 	"testing"
 )
 
-// TestSnapshots: one writer counts on two disks, through two nodes, and writes a number to
-// the second disk only when the first one has it. Every snapshot of both shows that order.
-// Clones, rollbacks and deleted snapshots are right after a restart of all nodes, too.
+// TestSnapshots writes a counter to two disks through two nodes, always to the first disk before the second.
+// Every snapshot of both disks must show that order. Clones, rollbacks and snapshot deletions must survive a
+// restart of all nodes.
 func TestSnapshots(t *testing.T) {
 	dir := t.TempDir()
 	d := startDemo(t, dir, "--nodes", "3")
@@ -21,7 +21,7 @@ func TestSnapshots(t *testing.T) {
 			t.Fatalf("petal %v: status %d\n%s", args, o.status, o.stderr)
 		}
 	}
-	// number reads what a disk counts to, through a node.
+	// number reads a disk's counter through a node.
 	number := func(node int, disk string) int {
 		t.Helper()
 		opened, block := d.diskNamed(node, disk), make([]byte, 4096)
@@ -51,7 +51,7 @@ func TestSnapshots(t *testing.T) {
 		}
 	}()
 	const cuts = 4
-	var least [cuts]int // what was acknowledged before each
+	var least [cuts]int // the last value acknowledged before each snapshot
 	for i := range cuts {
 		before := written.Load()
 		eventually(t, healLimit, "the writer goes on", func() bool { return written.Load() >= before+5 })

@@ -15,8 +15,8 @@ import (
 	"petal/target/initiator"
 )
 
-// TestSnapshotFigures logs what docs/performance.md says of snapshots. It judges none of it. Its
-// sleeps are the times over which it measures.
+// TestSnapshotFigures logs the snapshot figures for docs/performance.md, without checking them. Its sleeps
+// are measurement periods.
 func TestSnapshotFigures(t *testing.T) {
 	if os.Getenv("PETAL_SOAK") == "" {
 		t.Skip("it measures for minutes: make soak")
@@ -35,7 +35,7 @@ func startGauged(t *testing.T, args ...string) gauged {
 	return gauged{startCluster(t, t.TempDir(), args...)}
 }
 
-// timed returns how long something takes that has to succeed.
+// timed returns the duration of an operation that must succeed.
 func (g gauged) timed(do func() (any, error)) time.Duration {
 	g.t.Helper()
 	start := time.Now()
@@ -75,7 +75,8 @@ func (g gauged) scatter(disk *initiator.Disk, chunks []int, block, depth int) {
 	all.Wait()
 }
 
-// deviceBytes returns what all nodes have read from the device and written to it, once that stands still.
+// deviceBytes returns the bytes that all nodes have read from and written to the device, once the counts have
+// settled.
 func (g gauged) deviceBytes() (sum int) {
 	for last := -1 << 20; sum-last > 64<<10; {
 		time.Sleep(8 * time.Second)
@@ -101,8 +102,8 @@ func spread(times []time.Duration) string {
 	return fmt.Sprintf("median %v, nine of ten %v, most %v", at(50), at(90), at(100))
 }
 
-// measurePause has 32 writers at four nodes, and finds the longest write that each snapshot meets,
-// beside the longest in as long a time without one.
+// measurePause runs 32 writers on four nodes, and compares the slowest write during each snapshot with the
+// slowest in an equal period without one.
 func measurePause(g gauged, disks int) {
 	type span struct{ from, to time.Time }
 	size, names := 256<<20/disks, []string{}

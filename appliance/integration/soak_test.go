@@ -16,17 +16,16 @@ import (
 	"time"
 )
 
-// A mishap is what can happen to a node under load: a node is killed, the portals
-// of two others have the load.
+// A mishap is a fault that is applied to one node while the load runs through two others.
 type mishap struct {
 	name   string
-	leads  bool          // it is the node that leads the cluster
-	kills  bool          // it counts for -kills
-	limit  time.Duration // of any command's time
-	lasts  [2]int        // progress lines until it is over, from and to
+	leads  bool          // it hits the leader
+	kills  bool          // it counts toward -kills
+	limit  time.Duration // latency limit for any command
+	lasts  [2]int        // minimum and maximum duration, in progress lines
 	begin  func(d *demo, node int)
 	end    func(d *demo, node int)
-	weight int // of a draw
+	weight int // weight in the random choice
 }
 
 var mishaps = []mishap{
@@ -34,7 +33,8 @@ var mishaps = []mishap{
 	{"leader's machine death", true, true, leaderStall, [2]int{16, 22}, killed, started, 3},
 	{"process crash", false, true, superviseTook, [2]int{4, 10}, crashed, started, 3},
 	{"leader's process crash", true, true, superviseTook, [2]int{8, 14}, crashed, started, 2},
-	{"all machines at once", false, true, noLimit, [2]int{0, 0}, func(d *demo, _ int) { d.play("kill", 1, 2, 3, 4) }, func(d *demo, _ int) { d.play("start", 1, 2, 3, 4) }, 1},
+	{"all machines at once", false, true, noLimit, [2]int{0, 0}, func(d *demo, _ int) { d.play("kill", 1, 2, 3, 4) },
+		func(d *demo, _ int) { d.play("start", 1, 2, 3, 4) }, 1},
 	{"clean stop", false, false, superviseTook, [2]int{4, 10}, stopped, started, 2},
 	{"leader's clean stop", true, false, superviseTook, [2]int{4, 10}, stopped, started, 1},
 	{"pause of 10 s", false, false, killStall, [2]int{40, 40}, paused, resumed, 1},
@@ -43,7 +43,7 @@ var mishaps = []mishap{
 	{"leader's cut", true, false, leaderStall, [2]int{16, 24}, cut, healed, 1},
 }
 
-const noLimit = time.Hour // nobody is there to serve
+const noLimit = time.Hour // for faults that leave no node running
 
 func killed(d *demo, node int)  { d.play("kill", node) }
 func started(d *demo, node int) { d.play("start", node) }
@@ -52,8 +52,8 @@ func resumed(d *demo, node int) { d.play("resume", node) }
 func cut(d *demo, node int)     { d.play("cut", node) }
 func healed(d *demo, node int)  { d.play("heal", node) }
 
-// crashed ends a process on a machine that lives: its supervisor, which is this
-// test, sees it and tells the others.
+// crashed kills a process on a machine that stays up. The test acts as its supervisor and notifies the other
+// nodes.
 func crashed(d *demo, node int) {
 	d.t.Helper()
 	st, err := d.clientOf(node).Status(context.Background())
@@ -70,7 +70,7 @@ func crashed(d *demo, node int) {
 	all.Wait()
 }
 
-// stopped ends a node in order.
+// stopped stops a node cleanly.
 func stopped(d *demo, node int) {
 	d.t.Helper()
 	pid := d.pidOf(node)
@@ -86,11 +86,10 @@ var (
 	soakOnly  = flag.String("only", "", "TestKills with PETAL_SOAK: only mishaps with it in their names")
 )
 
-// TestKills lets nodes suffer at random, under verified load that goes through two
-// others: three times, or with PETAL_SOAK=1h for so long and at least -kills
-// times. No command may fail or last longer than the mishap allows, beyond what the
-// machine's own disk takes for a write meanwhile, and in the end the disk has
-// everything that was acknowledged in all the time.
+// TestKills applies random faults to nodes under a verified load through two other nodes: three faults, or
+// with PETAL_SOAK=1h for that long and at least -kills times. No command may fail, or exceed the fault's
+// limit by more than the machine's own write latency at the time. At the end the disk must hold every
+// acknowledged write.
 func TestKills(t *testing.T) {
 	d := startCluster(t, t.TempDir(), "--size", "256MiB", "--unsupervised")
 	seed, long := *soakSeed, os.Getenv("PETAL_SOAK")
@@ -122,7 +121,7 @@ func TestKills(t *testing.T) {
 	}
 }
 
-// drawOf draws mishaps of some kind, by weight.
+// drawOf picks random mishaps of some kind, by weight.
 func drawOf(rng *rand.Rand, wanted func(mishap) bool) func() mishap {
 	var pot []mishap
 	for _, m := range mishaps {
@@ -141,11 +140,11 @@ type soak struct {
 	rng    *rand.Rand
 	state  string // file of what was acknowledged
 	stalls map[string][]time.Duration
-	lost   bool // data, or an I/O error
+	lost   bool // data was lost, or an I/O error occurred
 	probe  *probe
 }
 
-// suffer lets one mishap happen.
+// suffer applies one mishap.
 func (s *soak) suffer(i int, m mishap) {
 	d, t := s.d, s.d.t
 	t.Helper()
@@ -182,7 +181,7 @@ func (s *soak) suffer(i int, m mishap) {
 	d.awaitHealthyAt(seen[0])
 }
 
-// explain tells what the cluster says of the time since then.
+// explain logs what the cluster reports about the period since the given time.
 func (s *soak) explain(node int, since time.Time) {
 	events, err := s.d.clientOf(node).Events(context.Background(), 0)
 	if err != nil {
@@ -203,18 +202,19 @@ func (s *soak) explain(node int, since time.Time) {
 	}
 }
 
-// report sums the stalls up.
+// report summarizes the stalls.
 func (s *soak) report() {
 	for _, m := range mishaps {
 		if list := s.stalls[m.name]; len(list) > 0 {
 			slices.Sort(list)
-			s.d.t.Logf("%-22s %3d times: longest stall: median %v, most %v", m.name, len(list), list[len(list)/2].Round(time.Millisecond), list[len(list)-1].Round(time.Millisecond))
+			s.d.t.Logf("%-22s %3d times: longest stall: median %v, most %v", m.name, len(list),
+				list[len(list)/2].Round(time.Millisecond), list[len(list)-1].Round(time.Millisecond))
 		}
 	}
 }
 
-// A probe writes to the machine's disk what a node does, one block every 20 ms
-// durably: when that takes long, so does everything.
+// A probe writes one durable block to the machine's drive every 20 ms, as a node does. When the probe is
+// slow, everything is.
 type probe struct{ longest atomic.Int64 }
 
 func startProbe(t *testing.T) *probe {
@@ -245,8 +245,8 @@ func startProbe(t *testing.T) *probe {
 	return p
 }
 
-// pressure is the share of the last 10 s in which something waited for a processor:
-// on a busy machine stalls say little.
+// pressure returns the share of the last 10 s in which some process waited for a CPU. Stalls on a busy
+// machine mean little.
 func pressure() string {
 	text, err := os.ReadFile("/proc/pressure/cpu")
 	_, rest, ok := strings.Cut(string(text), "avg10=")

@@ -14,8 +14,8 @@ import (
 	"petal/target/scsi"
 )
 
-// TestFull: a brick without space refuses writes to new places, with the sense
-// that initiators understand, and does everything else; deleting helps.
+// TestFull checks that a full brick rejects writes that need new space, with sense data that initiators
+// understand, serves all other commands, and recovers when data is deleted.
 func TestFull(t *testing.T) {
 	dir := t.TempDir()
 	n := startNode(t, fmt.Sprintf("[[brick]]\npath = %q\njournal = \"256MiB\"\ncapacity = \"600MiB\"", filepath.Join(dir, "brick")))
@@ -41,7 +41,7 @@ func TestFull(t *testing.T) {
 	}
 }
 
-// hearsOfThreshold waits until a new session is told that the pool is nearly full.
+// hearsOfThreshold waits until a new session is notified that the pool is nearly full.
 func hearsOfThreshold(t *testing.T, at initiator.URL) {
 	t.Helper()
 	ctx := context.Background()
@@ -58,7 +58,7 @@ func hearsOfThreshold(t *testing.T, at initiator.URL) {
 	})
 }
 
-// tmpfs mounts a small file system in memory, or skips, loudly.
+// tmpfs mounts a small file system in memory, or skips the test with a visible message.
 func tmpfs(t *testing.T, size string) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -69,7 +69,7 @@ func tmpfs(t *testing.T, size string) string {
 	return dir
 }
 
-// TestNoSpaceAtStart: too little room for the journal is said at the start.
+// TestNoSpaceAtStart checks that a lack of space for the journal is reported at startup.
 func TestNoSpaceAtStart(t *testing.T) {
 	small := tmpfs(t, "16m")
 	n := &node{dir: t.TempDir()}
@@ -83,8 +83,8 @@ func TestNoSpaceAtStart(t *testing.T) {
 	}
 }
 
-// TestFileSystemFull: the file system fills up under the brick, by somebody
-// else's doing. Writes that need space fail with the right sense, others go on.
+// TestFileSystemFull fills the brick's file system with other files. Writes that need space must fail with
+// the right sense data, and other writes must succeed.
 func TestFileSystemFull(t *testing.T) {
 	fs := tmpfs(t, "768m")
 	n := startNode(t, fmt.Sprintf("[[brick]]\npath = %q\njournal = \"256MiB\"", filepath.Join(fs, "brick")))

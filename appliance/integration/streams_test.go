@@ -14,10 +14,9 @@ import (
 	"petal/appliance/stream"
 )
 
-// TestStreamCutShort: a node is killed while it receives a snapshot. There is no disk then, and the
-// next receive goes on where that was, and has all data, also if who sends it leaves out what has
-// come. The snapshot comes out as it went in, and a
-// flipped bit in it is refused.
+// TestStreamCutShort kills a node while it receives a snapshot. No disk may exist afterwards. The next
+// receive must resume and produce all data, even if the sender omits what has already arrived. The snapshot
+// must be sent back unchanged, and a stream with a flipped bit must be rejected.
 func TestStreamCutShort(t *testing.T) {
 	const size, hole = 160 << 20, 40 << 20
 	random := make([]byte, 1<<20)
@@ -69,7 +68,7 @@ func TestStreamCutShort(t *testing.T) {
 	if !regexp.MustCompile(`resuming a stream.* offset=[1-9]`).MatchString(n.log.String()) {
 		t.Error("it began anew")
 	}
-	// It yields, and is sent the same again: as a replica it goes back to that.
+	// The disk yields and receives the same snapshot again. As a replica, it rolls back to that snapshot.
 	yielded, err := n.client().Yield(ctx, api.Yield{Disks: []string{"near"}})
 	if err != nil || !yielded.Disks[0].Replica {
 		t.Fatal(yielded, err)
@@ -92,12 +91,13 @@ func TestStreamCutShort(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	if err := n.client().Send(ctx, "near", api.Contents{Snapshot: "monday"}, onWrite(remove)); err == nil || !strings.Contains(err.Error(), "near@monday was deleted while it was being sent") {
+	if err := n.client().Send(ctx, "near", api.Contents{Snapshot: "monday"}, onWrite(remove)); err == nil ||
+		!strings.Contains(err.Error(), "near@monday was deleted while it was being sent") {
 		t.Errorf("a snapshot that is deleted while it is sent: %v", err)
 	}
 }
 
-// onWrite calls itself for each part of what is written.
+// onWrite is a writer that calls the function on each write.
 type onWrite func()
 
 func (f onWrite) Write(b []byte) (int, error) {
@@ -105,7 +105,7 @@ func (f onWrite) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// killer kills a node when so much has been read.
+// killer kills a node after a given number of bytes have been read.
 type killer struct {
 	r    io.Reader
 	left int
@@ -122,7 +122,7 @@ func (k *killer) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// contentsOf is a disk as a stream has it.
+// contentsOf returns the disk contents that a stream holds.
 func contentsOf(t *testing.T, b []byte) []byte {
 	t.Helper()
 	s, err := stream.NewReader(bytes.NewReader(b))

@@ -7,9 +7,8 @@ import (
 	"testing"
 )
 
-// TestSystemd runs the service as a machine does: installed by the package into a Debian that
-// systemd has started, with a kernel and disks of its own. PETAL_MACHINE is the image of its
-// root file system: `make trial` makes one.
+// TestSystemd installs the package on a Debian booted by systemd, with its own kernel and drives, and runs
+// the service. PETAL_MACHINE is the image of the root file system, which `make trial` creates.
 func TestSystemd(t *testing.T) {
 	image := os.Getenv("PETAL_MACHINE")
 	if image == "" {
@@ -138,7 +137,7 @@ grep msg=stopped before
 fails grep 'Failed unmounting' before`)
 }
 
-// step runs a script of which every command has to succeed, but for those that have to fail.
+// step runs a script in which every command must succeed, except those that are expected to fail.
 func (g *guest) step(t *testing.T, name, script string) {
 	t.Helper()
 	t.Log(name)

@@ -8,10 +8,9 @@ import (
 
 // thinTools are shell functions for a guest that has the disk as /dev/n1 and /dev/n3, through two nodes.
 //
-// The pool has about 40 MiB, so writes under way make its figures waver by several percent, and its
-// three bricks do not fill up at the same moment. Therefore the host writes each place only once,
-// goes by the figures and not by a count, and does not expect a certain write to be the first that
-// is refused.
+// The pool has about 40 MiB, so writes in flight make its figures vary by several percent, and its three
+// bricks do not fill up at the same moment. The host therefore writes each block only once, relies on the
+// reported figures instead of counting, and does not expect a particular write to be the first to fail.
 const thinTools = `
 tur() { sg_raw $1 0 0 0 0 0 0; }
 calm() { await tur /dev/n1; await tur /dev/n3; }
@@ -45,7 +44,8 @@ func TestKernelThin(t *testing.T) {
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "1GiB", "--scale", "3", "--set", `brick.journal="256MiB"`, "--set", `brick.capacity="352MiB"`)
 	d.awaitHealthy()
 	g := startGuest(t, root, 1)
-	g.must(t, "iscsiadm -m discovery -t sendtargets -p "+d.portal(1)+" && login demo "+d.portal(1)+" && mv /dev/demo /dev/n1 && login demo "+d.portal(3)+" && mv /dev/demo /dev/n3")
+	g.must(t, "iscsiadm -m discovery -t sendtargets -p "+d.portal(1)+" && login demo "+d.portal(1)+
+		" && mv /dev/demo /dev/n1 && login demo "+d.portal(3)+" && mv /dev/demo /dev/n3")
 	g.must(t, thinTools+"udevadm settle; udevadm control --exit; calm")                                     // its probes would take unit attentions away
 	const used = `await eval 'both | grep "Used LBA mapping threshold resource count: %d$"' && cat /tmp/n3` // another LOG SENSE could meet a unit attention
 	sgSteps(t, []sgStep{
@@ -61,7 +61,7 @@ func TestKernelThin(t *testing.T) {
 		eventually(t, healLimit, "each node logs the warning", func() bool { return strings.Contains(d.logOf(node), "a brick fills up") })
 	}
 	sgSteps(t, []sgStep{
-		{g, "tur /dev/n3", 0, ""}, // it is told once
+		{g, "tur /dev/n3", 0, ""}, // the condition is reported only once
 		{g, "await below 1 && told /dev/n3", 0, "Info fld=0x28"},
 	})
 	eventually(t, healLimit, "cluster status warns", func() bool {

@@ -54,8 +54,8 @@ func restrictFamilies(t *testing.T, families []uint32) {
 	}
 }
 
-// TestUnitAddresses runs a node with a portal at all addresses under the unit's restriction of sockets. The cluster
-// has to learn the machine's addresses. Under a unit that forbids listing them, the status has to say so.
+// TestUnitAddresses runs a node with a wildcard portal under the systemd unit's socket restrictions. The
+// cluster must learn the machine's addresses. If the unit forbids listing them, the status must report that.
 func TestUnitAddresses(t *testing.T) {
 	if os.Getenv(ownNetwork) == "" {
 		t.Skip("SKIPPED: a portal at all addresses needs a network namespace (root, and CAP_SYS_ADMIN)")

@@ -156,18 +156,19 @@ func (d *demo) halfUpgradedSnapshots(upgraded, older int) {
 	}
 }
 
-// refusesRelease3 checks that commands which need release 3 at all nodes say so.
+// refusesRelease3 checks that commands that need petal 0.2 on all nodes report that.
 func (d *demo) refusesRelease3(upgraded, older int) {
 	d.t.Helper()
 	second := filepath.Join(d.dir, "second")
-	for _, line := range []string{"node drain n1", "node maintenance n1 on", "cluster rebalance off", "brick drain n1 0", "brick remove n1 0", "brick add " + second} {
+	for _, line := range []string{"node drain n1", "node maintenance n1 on", "cluster rebalance off",
+		"brick drain n1 0", "brick remove n1 0", "brick add " + second} {
 		d.refuses(upgraded, 5, []string{"upgrade"}, strings.Fields(line)...)
 		d.refuses(older, 1, []string{"this node runs an older version"}, strings.Fields(line)...)
 	}
 }
 
-// reserveFrom has a host reserve a disk through one node: another one's writes are refused
-// at the other node.
+// reserveFrom reserves a disk through one node, and checks that another host's writes are refused on the
+// other node.
 func reserveFrom(t *testing.T, holder, other *initiator.Disk) {
 	t.Helper()
 	ctx, block := context.Background(), make([]byte, 4096)
@@ -191,7 +192,7 @@ func reserveFrom(t *testing.T, holder, other *initiator.Disk) {
 	patiently(t, func() error { return other.Write(ctx, 0, block) })
 }
 
-// want is at for commands that have to succeed, and say something.
+// want is like at, for commands that must succeed and print a given text.
 func (d *demo) want(node int, said string, args ...string) {
 	d.t.Helper()
 	if o := d.at(node, args...); o.status != 0 || !strings.Contains(o.stdout, said) {
@@ -199,7 +200,8 @@ func (d *demo) want(node int, said string, args ...string) {
 	}
 }
 
-// TestDowngrade checks that earlier releases refuse what this one has written, and do it no harm.
+// TestDowngrade checks that earlier versions refuse the data that this one has written, and leave it
+// unharmed.
 func TestDowngrade(t *testing.T) {
 	earlier := []string{releasedBinary(t, release2), releasedBinary(t, release3)}
 	dir, ctx, data := t.TempDir(), context.Background(), bytes.Repeat([]byte("petal..."), 512)
@@ -211,7 +213,7 @@ func TestDowngrade(t *testing.T) {
 	d.stop()
 	file := filepath.Join(dir, "n1", "petal.toml")
 	conf, err := os.ReadFile(file)
-	if err == nil { // release 2 would refuse admin.listen before it looks at the state
+	if err == nil { // petal 0.1 would reject admin.listen before it looks at the state
 		err = os.WriteFile(file, regexp.MustCompile(`(?m)^listen = "127\.0\.2\..*\n`).ReplaceAll(conf, nil), 0o600)
 	}
 	if err != nil {

@@ -11,9 +11,8 @@ import (
 	"petal/appliance/api"
 )
 
-// TestWitness makes a cluster of two by hand, as an operator does. Without a
-// third vote status says what that means; with a witness one of the two dies under
-// load and the other goes on.
+// TestWitness builds a two-node cluster by hand, as an administrator does. Without a third vote, the status
+// must explain the risk. With a witness, one node fails under load and the other must continue.
 func TestWitness(t *testing.T) {
 	dir, port := t.TempDir(), freePort(t)
 	flags := func(i int, name string) []string {
