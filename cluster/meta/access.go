@@ -9,34 +9,31 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// Access is a token with which people administer the cluster over the network. The
-// secret itself is not kept, so that reading the state does not reveal it. The API, not
-// the state, decides what a role may do.
+// Access is a token for administering the cluster over the network. Only the hash of its secret is stored, so
+// reading the state does not reveal the secret. The API decides what each role may do.
 type Access struct {
 	Name      string
 	Role      string
 	Hash      [32]byte // SHA-256 of the secret
-	Authority [32]byte // SHA-256 of the certificate that the token's holder believes
+	Authority [32]byte // SHA-256 of the CA certificate that the token's holder trusts
 	Created   time.Time
-	Expires   time.Time // zero: never
+	Expires   time.Time // zero if the token never expires
 }
 
-// Expired reports whether it counts no more.
 func (a Access) Expired(now time.Time) bool { return !a.Expires.IsZero() && !now.Before(a.Expires) }
 
 const (
-	// MaxAccess is how many tokens there may be.
 	MaxAccess = 256
 	maxRole   = 32
 )
 
 var accessName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._@-]{0,62}$`)
 
-// Access returns the tokens by name, the expired ones too.
+// Access returns all tokens, including expired ones, sorted by name.
 func (s *State) Access() []Access { return s.access.values() }
 
-// AccessBy returns the token whose secret has that hash. How long it takes tells nothing
-// of the hashes that there are.
+// AccessBy returns the token whose secret has that hash. Its running time reveals nothing about the stored
+// hashes.
 func (s *State) AccessBy(hash [32]byte) (found Access, ok bool) {
 	for _, a := range s.access.all() {
 		if subtle.ConstantTimeCompare(a.Hash[:], hash[:]) == 1 {
@@ -48,7 +45,7 @@ func (s *State) AccessBy(hash [32]byte) (found Access, ok bool) {
 
 func accessThing(name string) string { return fmt.Sprintf("access token %q", name) }
 
-// createAccess takes the place of one of that name that has expired.
+// createAccess adds a token. It replaces an expired token of the same name.
 func (n *State) createAccess(c *metapb.Access) error {
 	a, err := accessOf(c)
 	if err != nil {
@@ -59,15 +56,16 @@ func (n *State) createAccess(c *metapb.Access) error {
 	_, known := n.AccessBy(a.Hash)
 	switch {
 	case !accessName.MatchString(a.Name):
-		return refuse(ErrInvalid, accessThing(a.Name), "not a name for it", "use 1 to 63 letters, digits, '-', '_', '.' and '@', beginning with a letter or digit")
+		return refuse(ErrInvalid, accessThing(a.Name), "not a token name",
+			"use 1 to 63 letters, digits, '-', '_', '.' and '@', beginning with a letter or digit")
 	case a.Role == "" || len(a.Role) > maxRole:
 		return refuse(ErrInvalid, accessThing(a.Name), fmt.Sprintf("role %q", a.Role), "")
 	case a.Expired(a.Created):
-		return refuse(ErrInvalid, accessThing(a.Name), "it would have expired already", "give it a longer life")
+		return refuse(ErrInvalid, accessThing(a.Name), "it would have expired already", "choose a longer lifetime")
 	case had && !old.Expired(a.Created) || known:
-		return refuse(ErrExists, accessThing(a.Name), "", "choose another name, or remove that one: `petal access remove`")
+		return refuse(ErrExists, accessThing(a.Name), "", "choose another name, or remove the existing token: `petal access remove`")
 	case !had && n.access.len() >= MaxAccess:
-		return refuse(ErrInUse, "access tokens", fmt.Sprintf("there are %d", n.access.len()), "remove some: `petal access list`")
+		return refuse(ErrInUse, "access tokens", fmt.Sprintf("the limit of %d is reached", n.access.len()), "remove some: `petal access list`")
 	}
 	n.access.set(a.Name, a)
 	n.event("access.created", AboutName("token", a.Name), "created access token %s with the role %s", a.Name, a.Role)

@@ -254,7 +254,7 @@ func TestReleases(t *testing.T) {
 	times.GetJoin().TimesPermille = 2000
 	s = clusterOf(t, 2)
 	s.times = 1000
-	refused(t, s, times, ErrInvalid, "it runs with 2 times the default times", "the cluster with 1 times", "scale = 1", "and stay")
+	refused(t, s, times, ErrInvalid, "its time scale is 2", "that of the cluster is 1", "scale = 1", "is fixed")
 }
 
 func leave(name string) *metapb.Command {
@@ -263,9 +263,9 @@ func leave(name string) *metapb.Command {
 
 func TestLeave(t *testing.T) {
 	s := clusterOf(t, 1)
-	refused(t, s, leave("n1"), ErrInUse, "last one", "disks would be lost")
+	refused(t, s, leave("n1"), ErrInUse, "last node", "disks would be lost")
 	s = clusterOf(t, 3)
-	refused(t, s, leave("n1"), ErrInUse, "only voter", "agreed on")
+	refused(t, s, leave("n1"), ErrInUse, "only voter", "cluster state would be lost")
 	s = s.with(t, diskOf("a", 1, "mirror"))
 	s = s.with(t, diskOf("b", 2, "mirror3")) // of which n3 is to hold no last copy
 	refused(t, s, leave("n3"), ErrInUse, "copies of disks a, b")
@@ -437,7 +437,7 @@ func TestTwoMachinesOfOneName(t *testing.T) {
 	}
 	s = s.with(t, ask("10.0.0.2:1"))
 	id := s.NodeByName("x").ID
-	refused(t, s, ask("10.0.0.3:1"), ErrExists, "10.0.0.2:1", "a name of its own")
+	refused(t, s, ask("10.0.0.3:1"), ErrExists, "10.0.0.2:1", "a unique name")
 	if again := s.with(t, ask("10.0.0.2:1")); len(again.Nodes()) != len(s.Nodes()) || again.NodeByName("x").ID != id {
 		t.Error("asking again made another server")
 	}
@@ -449,7 +449,7 @@ func TestForceLink(t *testing.T) {
 	force := func(accept bool, over ...uint32) *metapb.Command {
 		return &metapb.Command{UnixMs: 99, Kind: &metapb.Command_ForceLink{ForceLink: &metapb.ForceLink{Gmap: 1, Position: 0, Member: 1, AcceptLoss: accept, Over: over, Who: "root"}}}
 	}
-	refused(t, s, force(true), ErrInvalid, "it is whole", "nothing needs to be forced")
+	refused(t, s, force(true), ErrInvalid, "all its copies are complete", "nothing needs to be forced")
 	s = s.with(t, reconfigure(s, l, 1, 0)) // member 0 alone
 	owner := uint32(s.LinkNodes(l)[0])
 	refused(t, s, force(true), ErrInUse, "may be alive")
@@ -590,7 +590,7 @@ func TestResizeFromAnotherSize(t *testing.T) {
 		return Command(&metapb.UpdateDisk{Name: "a", Size: &to, AllowShrink: true, IfSize: &from})
 	}
 	s = s.with(t, size(was/2, was))
-	refused(t, s, size(was*2, was), ErrStale, "look at it again")
+	refused(t, s, size(was*2, was), ErrStale, "check its size")
 	if got := s.with(t, size(was, was/2)).Disk("a").Size; got != was {
 		t.Errorf("%d bytes, want %d", got, was)
 	}

@@ -18,9 +18,9 @@ func TestBrickIsDrainedAndRemoved(t *testing.T) {
 	}
 	s := bricked(t)
 	refused(t, s, remove(1), ErrInUse, "96 links of disks mirror, stripe")
-	refused(t, s, remove(0), ErrInvalid, "the first one")
+	refused(t, s, remove(0), ErrInvalid, "the first brick")
 	refused(t, s, drain("n1", 7, false), ErrNotFound, "brick 7")
-	refused(t, s, drain("n2", 0, false), ErrInvalid, "the only one")
+	refused(t, s, drain("n2", 0, false), ErrInvalid, "only brick")
 	s = s.with(t, drain("n1", 0, false)).with(t, drain("n1", 1, false))
 	again, err := decode(s.encode())
 	if err != nil || !again.Node(1).Brick(0).Draining || !again.Node(1).Brick(1).Draining {

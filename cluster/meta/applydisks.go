@@ -45,7 +45,8 @@ func (n *State) createDisk(c *metapb.CreateDisk) error {
 	if err != nil {
 		return err
 	}
-	d.ID, d.Name, d.WriteBack, d.ReadOnly, d.VVer, d.Created, d.Replica = id, c.Name, c.WriteBack, c.ReadOnly && !c.Copy, 1, time.Unix(c.CreatedUnix, 0).UTC(), c.Replica
+	d.ID, d.Name, d.VVer, d.Created = id, c.Name, 1, time.Unix(c.CreatedUnix, 0).UTC()
+	d.WriteBack, d.ReadOnly, d.Replica = c.WriteBack, c.ReadOnly && !c.Copy, c.Replica
 	n.disks.set(id, d)
 	n.diskNames.set(c.Name, id)
 	if d.Copy != nil {
@@ -64,9 +65,9 @@ func (n *State) createDisk(c *metapb.CreateDisk) error {
 		Make: !c.TargetExists, Acl: c.Acl, Mask: c.Mask, Guard: c.Guard})
 }
 
-// blankDisk makes a disk in a family of its own.
+// blankDisk creates an empty disk in a new family.
 func (n *State) blankDisk(size uint64, blockSize int, scheme string, links uint32) (*Disk, error) {
-	if !n.Supports(DataMoves) { // it would make of it what this does
+	if !n.Supports(DataMoves) { // an older node ignores links, and all nodes must reach the same state
 		links = 0
 	}
 	g, err := n.placementFor(scheme, int(links))
@@ -75,7 +76,7 @@ func (n *State) blankDisk(size uint64, blockSize int, scheme string, links uint3
 	}
 	fam := &Family{ID: n.newFamily(g), GMap: g.ID, NextEpoch: 2, Epochs: []Epoch{{ID: 1}}}
 	if fam.ID > placement.MaxFamily {
-		return nil, refuse(ErrInUse, "cluster", "it has made as many disks as it can number", "make a clone of a snapshot, which needs no new number")
+		return nil, refuse(ErrInUse, "cluster", "it has run out of disk numbers", "clone a snapshot instead; a clone needs no new number")
 	}
 	n.setFamily(fam)
 	return &Disk{Size: size, BlockSize: blockSize, Family: fam.ID, Epoch: 1, FirstEpoch: 1}, nil
@@ -90,7 +91,8 @@ func (n *State) updateDisk(c *metapb.UpdateDisk) error {
 		return RefuseReplica(d)
 	}
 	if c.IfSize != nil && *c.IfSize != d.Size {
-		return refuse(ErrStale, diskThing(c.Name), fmt.Sprintf("somebody has changed its size from %s to %s", exactSize(*c.IfSize), exactSize(d.Size)), "look at it again: `petal disk list`")
+		why := fmt.Sprintf("another request has changed its size from %s to %s", exactSize(*c.IfSize), exactSize(d.Size))
+		return refuse(ErrStale, diskThing(c.Name), why, "check its size with `petal disk list`")
 	}
 	if err := n.renameDisk(d, c.Rename); err != nil {
 		return err
@@ -106,7 +108,7 @@ func (n *State) updateDisk(c *metapb.UpdateDisk) error {
 		}
 		if *c.Size < d.Size && !c.AllowShrink {
 			return refuse(ErrInvalid, diskThing(c.Name), fmt.Sprintf("%s is less than its present size, %s", exactSize(*c.Size), exactSize(d.Size)),
-				fmt.Sprintf("to add so much, write +%s; shrinking throws data away: say so with --shrink", exactSize(*c.Size)))
+				fmt.Sprintf("to grow the disk by that amount, write +%s; shrinking discards data and requires --shrink", exactSize(*c.Size)))
 		}
 		if err := n.resizeReplacement(d, *c.Size); err != nil {
 			return err
@@ -147,8 +149,8 @@ func (n *State) updateDisk(c *metapb.UpdateDisk) error {
 	return nil
 }
 
-// renameDisk gives a copy of a disk another name, unless that is empty. All else that leads
-// to a disk does so by its ID.
+// renameDisk renames d, which the caller has cloned, unless name is empty. The rest of the state refers to
+// disks by ID.
 func (n *State) renameDisk(d *Disk, name string) error {
 	if name == "" || name == d.Name {
 		return nil
@@ -166,7 +168,7 @@ func (n *State) renameDisk(d *Disk, name string) error {
 	return nil
 }
 
-// NoDisk says that there is no disk of that name.
+// NoDisk returns the error for a disk name that does not exist.
 func NoDisk(name string) error {
 	return refuse(ErrNotFound, diskThing(name), "", "see `petal disk list`")
 }
@@ -185,7 +187,7 @@ func (s *State) diskWithID(b []byte) (*Disk, error) {
 	return d, err
 }
 
-// diskForChange returns a copy of the named disk.
+// diskForChange returns a modifiable copy of the named disk.
 func (n *State) diskForChange(name string) (*Disk, error) {
 	old := n.Disk(name)
 	if old == nil {

@@ -15,7 +15,7 @@ func linkID(gmap, position uint32) placement.LinkID {
 	return placement.LinkID{GMap: gmap, Position: position}
 }
 
-// linkForChange returns a copy of a link.
+// linkForChange returns a modifiable copy of a link.
 func (n *State) linkForChange(gmap, position uint32) (*Link, error) {
 	l := n.LinkInfo(linkID(gmap, position))
 	if l.Ver == 0 {
@@ -24,7 +24,7 @@ func (n *State) linkForChange(gmap, position uint32) (*Link, error) {
 	return &l, nil
 }
 
-// linkAt is linkForChange if the link still has that version.
+// linkAt is like linkForChange, but fails with ErrStale unless the link still has version ver.
 func (n *State) linkAt(gmap, position uint32, ver uint64) (*Link, error) {
 	l, err := n.linkForChange(gmap, position)
 	if err == nil && l.Ver != ver {
@@ -33,8 +33,8 @@ func (n *State) linkAt(gmap, position uint32, ver uint64) (*Link, error) {
 	return l, err
 }
 
-// newVersion gives a link a new version, under which no member serves until R10 has
-// run. Fences and confirmations of the old version are void.
+// newVersion increments the version of a link. No member serves the new version until R10 has run. Fences and
+// confirmations of the old version are canceled.
 func (n *State) newVersion(l *Link) {
 	l.Ver++
 	l.Fenced, l.Confirmed, l.Leaving = 0, 0, 0
@@ -45,8 +45,7 @@ func (n *State) newVersion(l *Link) {
 	n.links.set(l.ID, l)
 }
 
-// updateDegraded sets since when a link has had fewer complete copies than its scheme
-// wants.
+// updateDegraded records when a link began to have fewer complete copies than its scheme requires.
 func (n *State) updateDegraded(l *Link) {
 	switch {
 	case l.copies(l.whole()) >= n.copies(l.ID):
@@ -56,8 +55,8 @@ func (n *State) updateDegraded(l *Link) {
 	}
 }
 
-// headOf chooses the head: the present one if it is in sync, else the first on the ring
-// that misses nothing, else the first.
+// headOf chooses the head: the current head if it is in sync, else the first complete member, else the first
+// in sync.
 func (l *Link) headOf() placement.Member {
 	switch whole := l.InSync &^ l.Filling; {
 	case l.InSync.Has(l.Head):
@@ -68,8 +67,8 @@ func (l *Link) headOf() placement.Member {
 	return l.InSync.First()
 }
 
-// reconfigure takes members out of links and moves heads. The controller proposes it
-// and ensures R6. A link that has changed meanwhile is left alone.
+// reconfigure excludes members from links and changes heads. The controller proposes it and ensures R6. A
+// link whose version has changed since the proposal is skipped.
 func (n *State) reconfigure(c *metapb.Reconfigure) error {
 	out := map[placement.NodeID]int{}
 	changed, heads, spread, emptied := 0, 0, false, placement.Members(0)
@@ -87,10 +86,10 @@ func (n *State) reconfigure(c *metapb.Reconfigure) error {
 			return refuse(ErrInvalid, linkThing(l.ID), fmt.Sprintf("from members %#x to %#x with head %d", uint8(l.InSync), ch.InSync, ch.Head), "")
 		}
 		if next&^l.Coming == 0 && l.InSync&^l.Coming != 0 {
-			return refuse(ErrInvalid, linkThing(l.ID), "who is left has never had everything", "")
+			return refuse(ErrInvalid, linkThing(l.ID), "no remaining member has ever had a complete copy", "")
 		}
 		leaving := l.Leaving &^ next
-		leaving &^= n.needed(l, leaving, next&^l.Filling) // somebody has died meanwhile: what it has may be needed
+		leaving &^= n.needed(l, leaving, next&^l.Filling) // another member has failed, so this copy may be needed
 		for m, id := range l.Members() {
 			if (l.InSync &^ next &^ leaving).Has(m) {
 				out[id]++
@@ -127,13 +126,13 @@ func (n *State) reconfigure(c *metapb.Reconfigure) error {
 	if heads > 0 {
 		n.event("link.heads-moved", About{}, rebalanced)
 	}
-	if spread { // a few at a time, as they get complete
+	if spread { // heads move in many small steps, as members become complete
 		n.eventOnce("link.rebalanced", About{}, rebalanced)
 	}
 	return nil
 }
 
-// recordDown stores which servers went down and which came up.
+// recordDown stores which nodes went down and which came up.
 func (n *State) recordDown(down, up []uint32) {
 	for _, id := range down {
 		if node, err := n.nodeForChange(id); err == nil && node.Down.IsZero() {
@@ -151,7 +150,7 @@ func (n *State) recordDown(down, up []uint32) {
 	}
 }
 
-// memberAt returns a link of that version and checks the member's number.
+// memberAt is like linkAt, and also validates the number of a member.
 func (n *State) memberAt(gmap, position uint32, ver uint64, member uint32) (*Link, placement.Member, error) {
 	l, err := n.linkAt(gmap, position, ver)
 	if err != nil {
@@ -163,9 +162,8 @@ func (n *State) memberAt(gmap, position uint32, ver uint64, member uint32) (*Lin
 	return l, placement.Member(member), nil
 }
 
-// fence is the first of two steps that exclude a member which still has a lease: the
-// member is told to stop. If the fence is lifted, all members go on under a new
-// version.
+// fence orders a member that still has a lease to stop serving, which is the first of the two steps that
+// exclude it. If the fence is lifted, all members continue under a new version.
 func (n *State) fence(c *metapb.Fence) error {
 	l, m, err := n.memberAt(c.Gmap, c.Position, c.Ver, c.Member)
 	if err != nil {
@@ -192,7 +190,7 @@ func (n *State) fence(c *metapb.Fence) error {
 	return nil
 }
 
-// fenceMore fences members of further links, and returns of how many.
+// fenceMore fences members of further links, and returns how many it has fenced.
 func (n *State) fenceMore(more []*metapb.Fence) (fenced int) {
 	for _, c := range more {
 		l, m, err := n.memberAt(c.Gmap, c.Position, c.Ver, c.Member)
@@ -211,17 +209,17 @@ func (n *State) fenceConfirm(c *metapb.FenceConfirm) error {
 		return err
 	}
 	if !l.Fenced.Has(m) {
-		return refuse(ErrStale, linkThing(l.ID), "nobody asked", "")
+		return refuse(ErrStale, linkThing(l.ID), "the member is not fenced", "")
 	}
 	l.Confirmed = l.Confirmed.With(m)
 	n.links.set(l.ID, l)
 	return nil
 }
 
-// rejoined ends the first part of R9: the member gets every write, and knows which
-// blocks it misses. For a member that is in sync already it means that the member has
-// come to miss blocks while the link was opening (R10, R11). The member serves when
-// that is agreed on.
+// rejoined completes the first part of R9: the member receives every write and knows which blocks it lacks.
+//
+// For a member that is already in sync, the command means that it found missing blocks while the link was
+// opening (R10, R11). That member serves only after the command has been applied.
 func (n *State) rejoined(c *metapb.Rejoined) error {
 	l, m, err := n.memberAt(c.Gmap, c.Position, c.Ver, c.Member)
 	if err != nil {
@@ -232,7 +230,7 @@ func (n *State) rejoined(c *metapb.Rejoined) error {
 		if !l.Filling.Has(m) {
 			l.Filling = l.Filling.With(m)
 			if n.needed(l, l.Leaving, l.whole()&^l.Leaving) != 0 {
-				n.newVersion(l) // the leaving member stays: the command that excludes it may be under way
+				n.newVersion(l) // keep the leaving member; a command to exclude it may be in flight
 			}
 			n.updateDegraded(l)
 			n.links.set(l.ID, l)
@@ -241,18 +239,18 @@ func (n *State) rejoined(c *metapb.Rejoined) error {
 		return nil
 	}
 	returning := !l.Coming.Has(m)
-	if l.Blank.Has(m) && n.Supports(DataMoves) { // a newcomer is one already
+	if l.Blank.Has(m) && n.Supports(DataMoves) { // a newly added member is already Coming
 		l.Coming = l.Coming.With(m)
 	}
 	l.InSync, l.Filling = l.InSync.With(m), l.Filling.With(m)
 	n.newVersion(l)
-	if returning || !n.gmaps[c.Gmap].Uniform { // newcomers have been told of
+	if returning || !n.gmaps[c.Gmap].Uniform { // addMember has already logged an event for a new member
 		n.linkEvent(l, who, "link.catching-up", "node %s is copying the writes that it missed")
 	}
 	return nil
 }
 
-// filled is the end of R9: the member misses nothing.
+// filled completes R9: the member has all blocks.
 func (n *State) filled(c *metapb.Filled) error {
 	l, err := n.linkForChange(c.Gmap, c.Position)
 	if err != nil {
@@ -261,7 +259,7 @@ func (n *State) filled(c *metapb.Filled) error {
 	if !l.Has(c.Member) || !l.Filling.Has(placement.Member(c.Member)) {
 		return refuse(ErrStale, linkThing(l.ID), fmt.Sprintf("member %d was not filling", c.Member), "")
 	}
-	if c.Ver != l.Ver && (c.Ver != 0 || l.Coming != 0) { // it may have come to miss something since
+	if c.Ver != l.Ver && (c.Ver != 0 || l.Coming != 0) { // it may have missed blocks since then
 		return refuse(ErrStale, linkThing(l.ID), fmt.Sprintf("version %d has followed version %d", l.Ver, c.Ver), "")
 	}
 	who := l.Nodes[c.Member]
@@ -278,9 +276,9 @@ func (n *State) filled(c *metapb.Filled) error {
 	return nil
 }
 
-// hasAll reports whether a server misses nothing of any link.
+// hasAll reports whether a node is a complete member of all its links.
 func (n *State) hasAll(node placement.NodeID) bool {
-	for _, l := range n.links.all() { // the others are as they began, with everything
+	for _, l := range n.links.all() { // links that are not in the table are unchanged, and so complete
 		for m, id := range l.Members() {
 			if id == node && !l.whole().Has(m) {
 				return false
@@ -290,10 +288,10 @@ func (n *State) hasAll(node placement.NodeID) bool {
 	return true
 }
 
-// forceLink gives a link to a copy that lacks acknowledged writes, because the members
-// that have them are gone. All other members are Blank from then on: a member that was
-// out of sync may have newer data than this one, and no marks exist for it. If the copy
-// lacks nothing, what is given up are shards that the link waits for.
+// forceLink makes a link continue with a copy that lacks acknowledged writes, because the members that have
+// them are gone. All other members become Blank: one that was out of sync may have newer data than the chosen
+// copy, and no marks record the difference. If the chosen copy is complete, the command instead gives up the
+// shards that the link waits for.
 func (n *State) forceLink(c *metapb.ForceLink) error {
 	l, err := n.linkForChange(c.Gmap, c.Position)
 	if err != nil {
@@ -311,12 +309,12 @@ func (n *State) forceLink(c *metapb.ForceLink) error {
 		return err
 	}
 	if !c.AcceptLoss {
-		return refuse(ErrInvalid, linkThing(l.ID), lost+" would be lost", "bring that node back; if it is gone for ever, accept the loss with --accept-loss")
+		return refuse(ErrInvalid, linkThing(l.ID), lost+" would be lost", adviceAcceptLoss)
 	}
 	l.force(m)
 	n.newVersion(l)
 	n.recordLoss(l.ID)
-	if n.gmaps[c.Gmap].Uniform { // many are, for the same reason
+	if n.gmaps[c.Gmap].Uniform { // many links are forced for the same reason
 		n.eventOnce("loss.forced", AboutNode(l.Nodes[m]), "data was forced to the copy on node %s by %q: %s are lost", n.NameOf(l.Nodes[m]), who, lost)
 	} else {
 		n.event("loss.forced-link", AboutNode(l.Nodes[m]), "%s was forced to the copy on node %s by %q: %s are lost",
@@ -325,22 +323,22 @@ func (n *State) forceLink(c *metapb.ForceLink) error {
 	return nil
 }
 
-// force makes a member's copy the only valid one: the data of all other members is
-// worth nothing.
+const adviceAcceptLoss = "bring that node back; if it is permanently lost, accept the loss with --accept-loss"
+
+// force makes a member's copy the only valid one, and invalidates all others.
 func (l *Link) force(m placement.Member) {
 	l.Blank = l.Slots.Without(m)
 	l.InSync, l.Head, l.Coming = placement.Members(0).With(m), m, l.Coming.Without(m)
 }
 
-// maxWho bounds what an event says of who did it, in bytes.
+// maxWho limits the user name in an event, in bytes.
 const maxWho = 100
 
-// checkForce returns what would be lost if member m's copy became the only valid one. It
-// refuses if the same data can still be had without that. The servers in expired surely
-// hold no lease.
+// checkForce describes what would be lost if the copy of member m became the only valid one. It refuses if
+// that data may still be available. The nodes in expired are known to hold no lease.
 func (n *State) checkForce(l *Link, m placement.Member, expired []uint32) (lost string, err error) {
 	name := n.NameOf(l.Nodes[m])
-	alone := l.Filling.Has(m) && (l.InSync == placement.Members(0).With(m) || l.Coming.Has(m)) // and the one it copied from is gone
+	alone := l.Filling.Has(m) && (l.InSync == placement.Members(0).With(m) || l.Coming.Has(m)) // and its source is gone
 	var has []string
 	for i, id := range l.Members() {
 		if i == m || !alone && !l.InSync.Has(i) {
@@ -350,11 +348,13 @@ func (n *State) checkForce(l *Link, m placement.Member, expired []uint32) (lost 
 		switch {
 		case slices.Contains(expired, uint32(id)):
 		case l.InSync.Has(m) && l.Degraded.IsZero():
-			return "", refuse(ErrInvalid, linkThing(l.ID), "it is whole", "nothing needs to be forced")
+			return "", refuse(ErrInvalid, linkThing(l.ID), "all its copies are complete", "nothing needs to be forced")
 		case alone:
-			return "", refuse(ErrInUse, linkThing(l.ID), fmt.Sprintf("node %s may be alive, and have what node %s misses", n.NameOf(id), name), "wait until the copy is complete, or the cluster takes that node for dead")
+			return "", refuse(ErrInUse, linkThing(l.ID), fmt.Sprintf("node %s may be alive and have data that node %s lacks", n.NameOf(id), name),
+				"wait until the copy is complete, or until the cluster reports that node as down")
 		default:
-			return "", refuse(ErrInUse, linkThing(l.ID), fmt.Sprintf("node %s has all its data and may be alive", n.NameOf(id)), "stop it, or wait until the cluster takes it for dead")
+			return "", refuse(ErrInUse, linkThing(l.ID), fmt.Sprintf("node %s has all its data and may be alive", n.NameOf(id)),
+				"stop that node, or wait until the cluster reports it as down")
 		}
 	}
 	since, who := l.Degraded.Format("2006-01-02 15:04:05 MST"), strings.Join(has, ", ")
@@ -362,9 +362,10 @@ func (n *State) checkForce(l *Link, m placement.Member, expired []uint32) (lost 
 	case alone:
 		return fmt.Sprintf("the blocks that it has not copied since %s, which only %s had,", since, who), nil
 	case l.InSync.Has(m):
-		return "", refuse(ErrInvalid, linkThing(l.ID), fmt.Sprintf("node %s is in sync", name), "nothing needs to be forced: start it, and the link opens")
+		return "", refuse(ErrInvalid, linkThing(l.ID), fmt.Sprintf("node %s is in sync", name), "nothing needs to be forced; start that node")
 	case l.Blank.Has(m):
-		return "", refuse(ErrInvalid, linkThing(l.ID), fmt.Sprintf("the copy of node %s is void: its brick was replaced or set back to an older state, or another copy was forced", name),
+		return "", refuse(ErrInvalid, linkThing(l.ID),
+			fmt.Sprintf("the copy on node %s is invalid: its brick was replaced or set back to an older state, or another copy was forced", name),
 			"force another node's copy if `petal link list` shows one; if not, this data is lost: restore the disks from a backup into new ones")
 	}
 	return fmt.Sprintf("writes acknowledged since %s that only %s had", since, who), nil

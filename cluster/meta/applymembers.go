@@ -8,26 +8,25 @@ import (
 	"petal/placement"
 )
 
-// Data moves by members that come and go: one is added to a link with nothing, gets
-// everything as one that rejoins (R9), and then another one may go.
+// Data moves by changing the members of a link. A new member starts empty and copies all data like a member
+// that rejoins (R9). Only then may another member leave.
 //
 //	a b .   AddMember c        c is blank and out of sync
-//	a b c   Rejoined, Filled   as many copies as before, all the time, and then one more
-//	a b c   DropMember a       a is fenced: with a lease it would serve old blocks
-//	. b c   Reconfigure        a has stopped, or its lease is over
+//	a b c   Rejoined, Filled   c becomes complete; the number of copies never falls
+//	a b c   DropMember a       a is fenced, because with a lease it would serve stale blocks
+//	. b c   Reconfigure        a has stopped, or its lease has expired
 //
-// Each step has its version: what was said under another one counts for nothing, and
-// whatever was known of a slot's last member with it.
+// Each change of members increments the link's version. That invalidates all messages of older versions, and
+// with them everything that was known about the previous member of a slot.
 //
-// A link moves from one brick of a server to another in the same way: the server has two
-// slots meanwhile. They count as one copy wherever it matters how many may be lost.
+// A link moves between two bricks of one node in the same way. The node then has two slots, which count as
+// one copy wherever redundancy matters.
 
-// copies is how many members of a link its scheme wants to have everything.
+// copies returns the number of complete copies that the scheme of a link requires.
 func (n *State) copies(l placement.LinkID) int { return n.gmaps[l.GMap].Copies }
 
-// needed returns those of some members that must stay although these others have
-// everything, because the others are on fewer servers than the scheme wants. A member
-// whose own server has another complete copy is not needed.
+// needed returns the members of some that must stay because the complete members in others are on fewer nodes
+// than the scheme requires. A member is not needed if its own node has another complete copy.
 func (n *State) needed(l *Link, some, others placement.Members) (needed placement.Members) {
 	if l.copies(others) >= n.copies(l.ID) {
 		return 0
@@ -40,8 +39,8 @@ func (n *State) needed(l *Link, some, others placement.Members) (needed placemen
 	return needed
 }
 
-// addMember gives a server the first empty slot of a link. There is one more than
-// copies, so one comes at a time.
+// addMember gives a node the first empty slot of a link. A link has one slot more than copies, so members are
+// added one at a time.
 func (n *State) addMember(c *metapb.AddMember) error {
 	l, err := n.linkAt(c.Gmap, c.Position, c.Ver)
 	if err != nil {
@@ -55,17 +54,17 @@ func (n *State) addMember(c *metapb.AddMember) error {
 	_, had := n.MemberOn(l.ID, placement.Brick{Server: node.ID, Number: c.GetBrick()})
 	switch {
 	case on != 0 && (c.Brick == nil || had || on.Len() > 1):
-		return refuse(ErrExists, linkThing(l.ID), fmt.Sprintf("node %s is a member of it", name), "")
+		return refuse(ErrExists, linkThing(l.ID), fmt.Sprintf("node %s is already a member of it", name), "")
 	case c.Brick != nil && !node.has(*c.Brick):
 		return refuse(ErrNotFound, fmt.Sprintf("brick %d of node %s", *c.Brick, name), "", "")
 	case c.Brick != nil && node.unsuitability(node.Brick(*c.Brick)) > 1:
 		return refuse(ErrInvalid, linkThing(l.ID), fmt.Sprintf("brick %d of node %s has failed, or is not open", *c.Brick, name), "")
 	case !node.takes():
-		return refuse(ErrInvalid, linkThing(l.ID), fmt.Sprintf("node %s takes no data: it is a witness, or on its way out", name), "")
+		return refuse(ErrInvalid, linkThing(l.ID), fmt.Sprintf("node %s accepts no data: it is a witness, or is being drained or removed", name), "")
 	case l.Slots.Len() > n.copies(l.ID):
-		return refuse(ErrInUse, linkThing(l.ID), "a member is coming already, or one is still to go", "")
+		return refuse(ErrInUse, linkThing(l.ID), "another member is still being added or removed", "")
 	case l.whole() == 0:
-		return refuse(ErrInvalid, linkThing(l.ID), "nobody has all of it that could be copied", "")
+		return refuse(ErrInvalid, linkThing(l.ID), "no member has a complete copy to copy from", "")
 	}
 	l.Nodes = append(slices.Clone(l.Nodes), 0)
 	at := slices.Index(l.Nodes, 0)
@@ -86,8 +85,8 @@ func (n *State) addMember(c *metapb.AddMember) error {
 	return nil
 }
 
-// dropMember takes a member out of a link that does not need it. A member in sync may
-// go only if enough others have everything.
+// dropMember removes a member that the link does not need. A member in sync may leave only if enough others
+// are complete.
 func (n *State) dropMember(c *metapb.DropMember) error {
 	l, err := n.linkAt(c.Gmap, c.Position, c.Ver)
 	if err != nil {
@@ -101,13 +100,13 @@ func (n *State) dropMember(c *metapb.DropMember) error {
 	rest := (l.whole() &^ l.Fenced).Without(m)
 	switch {
 	case !member && c.Brick != nil:
-		return refuse(ErrNotFound, linkThing(l.ID), fmt.Sprintf("it does not lie on brick %d of node %s", *c.Brick, n.NameOf(id)), "")
+		return refuse(ErrNotFound, linkThing(l.ID), fmt.Sprintf("it has no copy on brick %d of node %s", *c.Brick, n.NameOf(id)), "")
 	case !member:
-		return refuse(ErrNotFound, linkThing(l.ID), fmt.Sprintf("node %s is no member of it", n.NameOf(id)), "")
+		return refuse(ErrNotFound, linkThing(l.ID), fmt.Sprintf("node %s is not a member of it", n.NameOf(id)), "")
 	case c.Brick == nil && l.On(id).Len() > 1:
-		return refuse(ErrInvalid, linkThing(l.ID), fmt.Sprintf("it lies on two bricks of node %s, and none is named", n.NameOf(id)), "")
+		return refuse(ErrInvalid, linkThing(l.ID), fmt.Sprintf("it is on two bricks of node %s, and the command names neither", n.NameOf(id)), "")
 	case rest == 0, n.needed(l, l.InSync&placement.Members(0).With(m), rest) != 0:
-		return refuse(ErrInUse, linkThing(l.ID), fmt.Sprintf("it needs the copy of node %s: %d others have everything", n.NameOf(id), l.copies(rest)), "")
+		return refuse(ErrInUse, linkThing(l.ID), fmt.Sprintf("it needs the copy of node %s: %d others are complete", n.NameOf(id), l.copies(rest)), "")
 	case l.InSync.Has(m):
 		l.Fenced, l.Leaving = l.Fenced.With(m), l.Leaving.With(m)
 		n.links.set(l.ID, l)
@@ -119,8 +118,7 @@ func (n *State) dropMember(c *metapb.DropMember) error {
 	return nil
 }
 
-// vacate empties the slots of members that are out of sync. The caller gives the link a
-// new version afterwards.
+// vacate empties the slots of members that are out of sync. The caller must then give the link a new version.
 func (n *State) vacate(l *Link, out placement.Members) {
 	if out == 0 {
 		return
@@ -142,28 +140,28 @@ func (n *State) vacate(l *Link, out placement.Members) {
 	}
 }
 
-// reportIfEmpty writes an event if what a server has just given up was its last data.
+// reportIfEmpty logs an event if a node has just given up its last data.
 func (n *State) reportIfEmpty(id placement.NodeID) {
 	if len(n.PartsOf(id)) == 0 {
 		n.event("member.empty", AboutNode(id), "node %s holds no data any more", n.NameOf(id))
 	}
 }
 
-// trim removes empty slots at the end, so that equal members are stored alike.
+// trim removes trailing empty slots, so that equal member lists have equal encodings.
 func (l *Link) trim() {
 	for len(l.Nodes) > 0 && l.Nodes[len(l.Nodes)-1] == 0 {
 		l.Nodes = l.Nodes[:len(l.Nodes)-1]
 	}
 }
 
-// drain has a server's data move to the others, or ends that.
+// drain starts or stops moving all data off a node.
 func (n *State) drain(c *metapb.Drain) error {
 	node, err := n.namedNodeForChange(c.Name)
 	switch {
 	case err != nil:
 		return err
 	case node.Kind == Witness:
-		return refuse(ErrInvalid, namedNodeThing(c.Name), "it is a witness and holds no data", "remove it without more ado: `petal node remove`")
+		return refuse(ErrInvalid, namedNodeThing(c.Name), "it is a witness and holds no data", "remove it directly: `petal node remove`")
 	case node.Draining != c.Off:
 		return nil
 	}
@@ -177,8 +175,7 @@ func (n *State) drain(c *metapb.Drain) error {
 	return nil
 }
 
-// rebalance says whether data moves so that all servers have their share, or has it do so
-// once.
+// rebalance turns automatic rebalancing on or off, or starts or completes a requested run.
 func (n *State) rebalance(c *metapb.Rebalance) error {
 	switch was := n.rebalancing; {
 	case c.Now:

@@ -50,7 +50,7 @@ func TestMove(t *testing.T) {
 	}
 	next(added(s, 3))
 	is("server 3 comes", []placement.NodeID{1, 2, 3}, 0b011, 0b100, 0)
-	refused(t, s, added(s, 4), ErrInUse, "a member is coming already")
+	refused(t, s, added(s, 4), ErrInUse, "still being added")
 	refused(t, s, dropped(s, 1), ErrInUse, "needs the copy of node n1")
 	next(rejoined(moving, ver, 2))
 	is("it gets what is written", []placement.NodeID{1, 2, 3}, 0b111, 0, 0)
@@ -83,7 +83,7 @@ func TestDeathDuringAMove(t *testing.T) {
 	s := movingCluster(t)
 	s = s.with(t, added(s, 3))
 	s = s.with(t, rejoined(moving, s.Link(moving).Ver, 2))
-	refused(t, s, reconfigure(s, moving, 0b100, 2), ErrInvalid, "never had everything")
+	refused(t, s, reconfigure(s, moving, 0b100, 2), ErrInvalid, "has ever had a complete copy")
 	change := func(s *State, live, over ids) string {
 		t.Helper()
 		ch := situationOf(t, s, live, over).exclude(moving)
@@ -162,8 +162,8 @@ func TestLastWholeCopy(t *testing.T) {
 	s = s.with(t, reconfigure(s, moving, 0b01, 0))
 	s = s.with(t, rejoined(moving, s.Link(moving).Ver, 1))
 	s = s.with(t, reconfigure(s, moving, 0b10, 1)) // the one that has all is merely down
-	refused(t, s, dropped(s, 1), ErrInUse, "0 others have everything")
-	refused(t, s, added(s, 3), ErrInvalid, "nobody has all of it")
+	refused(t, s, dropped(s, 1), ErrInUse, "0 others are complete")
+	refused(t, s, added(s, 3), ErrInvalid, "no member has a complete copy")
 }
 
 // TestNewcomerGoesFirst: two members that both miss blocks do not reach each other, and one
@@ -190,7 +190,7 @@ func TestReplacedBrickIsNoSurvivor(t *testing.T) {
 	s = s.with(t, reconfigure(s, moving, 0b01, 0))
 	s = s.with(t, Command(&metapb.ForceLink{Gmap: 1, Member: 1, AcceptLoss: true, Over: []uint32{1}}))
 	s = s.with(t, rejoined(moving, s.Link(moving).Ver, 0))
-	refused(t, s, reconfigure(s, moving, 0b01, 0), ErrInvalid, "never had everything")
+	refused(t, s, reconfigure(s, moving, 0b01, 0), ErrInvalid, "has ever had a complete copy")
 }
 
 // TestForcedNewcomer: when all who had everything are gone for good, a copy that was still
@@ -201,9 +201,9 @@ func TestForcedNewcomer(t *testing.T) {
 	force := func(over ...uint32) *metapb.Command {
 		return Command(&metapb.ForceLink{Gmap: 1, Member: 2, AcceptLoss: true, Over: over})
 	}
-	refused(t, s, force(1, 2), ErrInvalid, "the copy of node n3 is void")
+	refused(t, s, force(1, 2), ErrInvalid, "the copy on node n3 is invalid: its brick")
 	s = s.with(t, rejoined(moving, s.Link(moving).Ver, 2))
-	refused(t, s, force(1), ErrInvalid, "it is whole")
+	refused(t, s, force(1), ErrInvalid, "all its copies are complete")
 	s = s.with(t, force(1, 2))
 	if l := s.LinkInfo(moving); l.InSync != 0b100 || l.Blank != 0b011 || l.Coming != 0 {
 		t.Errorf("%+v", l)
@@ -222,7 +222,7 @@ func TestWhoTakesData(t *testing.T) {
 	}
 	refused(t, s, drain("n9", false), ErrNotFound)
 	drained := s.with(t, drain("n3", false))
-	refused(t, drained, added(s, 3), ErrInvalid, "n3 takes no data")
+	refused(t, drained, added(s, 3), ErrInvalid, "n3 accepts no data")
 	if again := drained.with(t, drain("n3", false)); len(again.events) != len(drained.events) {
 		t.Error("it is drained twice")
 	}
@@ -233,7 +233,7 @@ func TestWhoTakesData(t *testing.T) {
 	refused(t, atRelease(drained, 3), startOf(4, 2), ErrInvalid, "uses features of petal 0.2") // it would have new disks lie on n3
 	witness := join("w", nil)
 	witness.GetJoin().Kind = metapb.NodeKind_WITNESS
-	refused(t, s.with(t, witness), added(s, 5), ErrInvalid, "w takes no data")
+	refused(t, s.with(t, witness), added(s, 5), ErrInvalid, "w accepts no data")
 	refused(t, s.with(t, witness), drain("w", false), ErrInvalid, "holds no data")
 	refused(t, s, added(s, 9), ErrNotFound)
 	refused(t, s, added(s, 2), ErrExists)

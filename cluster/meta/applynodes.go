@@ -14,7 +14,7 @@ import (
 
 func nodeThing(id placement.NodeID) string { return fmt.Sprintf("node %d", id) }
 
-// NameOf names a server for people: by its number if it has no name or is no member.
+// NameOf returns the name of a node for messages, or "node N" if no name is known.
 func (n *State) NameOf(id placement.NodeID) string {
 	if v := n.nodes[id]; v != nil && v.Name != "" {
 		return v.Name
@@ -25,7 +25,7 @@ func (n *State) NameOf(id placement.NodeID) string {
 	return nodeThing(id)
 }
 
-// unixMs is the time of a stamp, the zero Time for 0.
+// unixMs converts Unix milliseconds to a time, and 0 to the zero Time.
 func unixMs(ms int64) time.Time {
 	if ms == 0 {
 		return time.Time{}
@@ -55,7 +55,7 @@ func (n *State) init(c *metapb.Init) error {
 		return refuse(ErrInvalid, fmt.Sprintf("cluster name %q", c.Name), "", "use at most 63 characters")
 	}
 	n.clusterID, n.name, n.times = id, c.Name, c.TimesPermille
-	n.nextFamily, n.nextNode, n.nextGMap = 2, 2, 1 // family 1 stays free for the cluster's own use
+	n.nextFamily, n.nextNode, n.nextGMap = 2, 2, 1 // family 1 is reserved for the cluster's own use
 	n.nodes[1] = &Node{ID: 1, Name: c.NodeName, Site: c.Site, Kind: kindOf(c.Kind), Addresses: slices.Clone(c.Addresses),
 		Portals: slices.Clone(c.Portals), Release: max(c.Release, 1), Joined: unixMs(n.now)}
 	n.event("member.founded", AboutNode(1), "created the cluster on node %s", c.NodeName)
@@ -69,8 +69,7 @@ func kindOf(k metapb.NodeKind) NodeKind {
 	return Data
 }
 
-// join admits a server that showed a token, or one that an administrator
-// admits. A newcomer that never got the answer may ask again.
+// join admits a node that has presented a token or that an administrator admits.
 func (n *State) join(c *metapb.Join) error {
 	if c.Name == "" {
 		return refuse(ErrInvalid, "node name", "it is empty", "give the node a name of 1 to 63 characters")
@@ -85,16 +84,16 @@ func (n *State) join(c *metapb.Join) error {
 	old := n.NodeByName(c.Name)
 	if old != nil && (old.Incarnation > 0 || old.Leaving) {
 		return refuse(ErrExists, thing, fmt.Sprintf("it is node %d of this cluster", old.ID),
-			"give the newcomer another name, or remove the old one first: `petal node remove`")
+			"give the new node another name, or remove the old one first: `petal node remove`")
 	}
-	// Only a server that never got the answer may ask again. Addresses are unique: two
-	// machines of one name, as cloned ones have, must not become one server.
+	// A node that never received the answer may repeat its request. It is recognized by its addresses, so
+	// that two machines with the same name, such as cloned ones, do not become one node.
 	if old != nil && !slices.Equal(old.Addresses, c.Addresses) {
-		return refuse(ErrExists, thing, fmt.Sprintf("one of that name has joined from %s and was not started yet", strings.Join(old.Addresses, ", ")),
-			"give each node a name of its own; if that one will never come, remove it: `petal node remove`")
+		return refuse(ErrExists, thing, fmt.Sprintf("a node of that name has joined from %s and was not started yet", strings.Join(old.Addresses, ", ")),
+			"give each node a unique name; if the other node will never start, remove it: `petal node remove`")
 	}
 	if n.nextNode > maxNodes {
-		return refuse(ErrInUse, thing, fmt.Sprintf("the cluster has had %d nodes", maxNodes), "begin another cluster: numbers of nodes are not used again")
+		return refuse(ErrInUse, thing, fmt.Sprintf("the cluster has had %d nodes", maxNodes), "create another cluster; node numbers are never reused")
 	}
 	if err := n.checkAddressesFree(old, c.Addresses); err != nil {
 		return err
@@ -119,8 +118,7 @@ func (n *State) join(c *metapb.Join) error {
 	return nil
 }
 
-// checkAddressesFree refuses addresses that another member has: messages for one
-// would reach the other.
+// checkAddressesFree refuses the addresses of another member, because messages would reach the wrong node.
 func (n *State) checkAddressesFree(self *Node, addrs []string) error {
 	for _, v := range n.Nodes() {
 		if self != nil && v.ID == self.ID {
@@ -128,24 +126,24 @@ func (n *State) checkAddressesFree(self *Node, addrs []string) error {
 		}
 		for _, a := range addrs {
 			if slices.Contains(v.Addresses, a) {
-				return refuse(ErrInUse, "address "+a, "node "+v.Name+" has it", "give each node an address of its own (listen, advertise)")
+				return refuse(ErrInUse, "address "+a, "node "+v.Name+" has it", "give each node a unique address (listen, advertise)")
 			}
 		}
 	}
 	return nil
 }
 
-// useToken takes one use of the newcomer's token. One who asks again may show
-// the token that it has used.
+// useToken consumes one use of the join token. A node that repeats its request may present the token that it
+// has used.
 func (n *State) useToken(c *metapb.Join, again bool) error {
 	if len(c.TokenHash) == 0 {
-		return nil // the administrator's word
+		return nil // admitted by an administrator
 	}
-	const advice = "make a new one on a member: `petal cluster token`"
+	const advice = "create a new token on a member: `petal cluster token`"
 	t, ok := n.tokens[string(c.TokenHash)]
 	switch {
 	case !ok:
-		return refuse(ErrNotFound, "join token", "this cluster has not given it out, or has dropped it", advice)
+		return refuse(ErrNotFound, "join token", "this cluster did not issue it, or has deleted it", advice)
 	case again && slices.Contains(strings.Split(t.UsedBy, ","), c.Name):
 		return nil
 	case n.now >= t.Expires.UnixMilli():
@@ -162,8 +160,8 @@ func (n *State) useToken(c *metapb.Join, again bool) error {
 	return nil
 }
 
-// checkCompatible refuses a server that is two releases away from another one, or
-// runs by other times: leases are only safe if all agree on how long they last.
+// checkCompatible refuses a node that is two or more releases away from a member, or that has different
+// timing settings. Leases are safe only if all nodes agree on their duration.
 func (n *State) checkCompatible(thing string, self placement.NodeID, release, times uint32) error {
 	for _, v := range n.Nodes() {
 		if v.ID == self || v.Leaving {
@@ -179,17 +177,18 @@ func (n *State) checkCompatible(thing string, self placement.NodeID, release, ti
 		return refuse(ErrInvalid, thing, fmt.Sprintf("it runs petal %s, but the cluster uses features of petal 0.2", Version(release)), "upgrade it")
 	}
 	if agreed := n.Release(); NoDowngrade.In(agreed) && release < agreed {
-		return refuse(ErrInvalid, thing, fmt.Sprintf("it runs petal %s, but all nodes of the cluster run petal %s", Version(release), Version(agreed)), "upgrade it")
+		why := fmt.Sprintf("it runs petal %s, but all nodes of the cluster run petal %s", Version(release), Version(agreed))
+		return refuse(ErrInvalid, thing, why, "upgrade it")
 	}
 	if times != 0 && n.times != 0 && times != n.times {
 		scale := func(permille uint32) string { return strconv.FormatFloat(float64(permille)/1000, 'f', -1, 64) }
-		return refuse(ErrInvalid, thing, fmt.Sprintf("it runs with %s times the default times, the cluster with %s times", scale(times), scale(n.times)),
-			fmt.Sprintf("set [time] as on the other nodes (scale = %s): the cluster's times were chosen at the first start of its first node, and stay", scale(n.times)))
+		return refuse(ErrInvalid, thing, fmt.Sprintf("its time scale is %s, but that of the cluster is %s", scale(times), scale(n.times)),
+			fmt.Sprintf("set [time] as on the other nodes (scale = %s): the scale is fixed when the cluster is created", scale(n.times)))
 	}
 	return nil
 }
 
-// leave begins to take a server out. It is gone once raft has let go of it.
+// leave begins the removal of a node. The node is deleted from the state once it has left the raft group.
 func (n *State) leave(c *metapb.Leave) error {
 	node, err := n.namedNodeForChange(c.Name)
 	if err != nil || node.Leaving {
@@ -201,12 +200,12 @@ func (n *State) leave(c *metapb.Leave) error {
 	node.Leaving = true
 	n.nodes[node.ID] = node
 	n.event("member.leaving", AboutNode(node.ID), "node %s is being removed", node.Name)
-	n.vacatePlaces(node.ID) // they are of deleted disks
+	n.vacatePlaces(node.ID) // only deleted disks can still have places on it
 	n.dropRemovedNodes()
 	return nil
 }
 
-// checkRemovable refuses to remove a server if something would be lost with it.
+// checkRemovable refuses to remove a node if data or the cluster state would be lost with it.
 func (n *State) checkRemovable(v *Node, thing string) error {
 	staying := 0
 	for _, o := range n.nodes {
@@ -217,9 +216,10 @@ func (n *State) checkRemovable(v *Node, thing string) error {
 	voters := slices.DeleteFunc(slices.Clone(n.conf.Voters), func(id placement.NodeID) bool { return id == v.ID })
 	switch {
 	case staying == 0:
-		return refuse(ErrInUse, thing, "it is the last one: the cluster and all its disks would be lost", "stop it instead")
+		return refuse(ErrInUse, thing, "it is the last node: the cluster and all its disks would be lost", "stop it instead")
 	case n.conf.Voter(v.ID) && len(voters) == 0:
-		return refuse(ErrInUse, thing, "it is the only voter: all that the cluster has agreed on would be lost", "wait until another node has become a voter (`petal cluster status`), or add one")
+		return refuse(ErrInUse, thing, "it is the only voter: the cluster state would be lost",
+			"wait until another node has become a voter (`petal cluster status`), or add one")
 	}
 	disks := n.disksOn(n.PartsOf(v.ID))
 	if len(disks) == 0 {
@@ -233,8 +233,8 @@ func (n *State) checkRemovable(v *Node, thing string) error {
 	advice := fmt.Sprintf("`petal node drain %s --wait` moves its data to the others; then remove it", v.Name)
 	if len(last) > 0 && !v.Down.IsZero() {
 		advice = "the node is down, so its data cannot be moved: start it, with a backup of its directory if that is lost, and then drain it; " +
-			"if it is gone for good, run the `petal link force` that `petal cluster status` shows for disks with an older copy, " +
-			"delete the disks that have no other copy (`petal disk delete`), and remove the node then"
+			"if it is permanently lost, run the `petal link force` that `petal cluster status` shows for disks with an older copy, " +
+			"delete the disks that have no other copy (`petal disk delete`), and then remove the node"
 	}
 	if len(last) > 0 {
 		why = fmt.Sprintf("it has the last copy of %d of its %d links: data of %s would be lost", len(last), len(n.LinksOf(v.ID)), n.disksText(last))
@@ -242,7 +242,7 @@ func (n *State) checkRemovable(v *Node, thing string) error {
 	return refuse(ErrInUse, thing, why, advice)
 }
 
-// onlyOn are the links of which only this server has everything.
+// onlyOn returns the links in which no other node is in sync.
 func (n *State) onlyOn(id placement.NodeID) (links []placement.LinkID) {
 	for _, l := range n.LinksOf(id) {
 		if info := n.LinkInfo(l); info.InSync&^info.On(id) == 0 {
@@ -252,9 +252,8 @@ func (n *State) onlyOn(id placement.NodeID) (links []placement.LinkID) {
 	return links
 }
 
-// DisksOnlyOn names the disks of which a part is on no other server, or on none that
-// has all of it: what is lost with the bricks of this one. It is "no disk" if there
-// are none.
+// DisksOnlyOn names, for a message, the disks that would lose data if the bricks of a node were lost. It
+// returns "no disk" if there are none.
 func (n *State) DisksOnlyOn(id placement.NodeID) string {
 	sealed := slices.DeleteFunc(n.PlacesOf(id), func(l placement.LinkID) bool {
 		return n.spareOf(l, func(b placement.Brick) bool { return b.Server != id }) >= 0
@@ -262,7 +261,7 @@ func (n *State) DisksOnlyOn(id placement.NodeID) string {
 	return n.disksText(unionOf(n.onlyOn(id), sealed))
 }
 
-// DisksOn names the disks that have a part on a server.
+// DisksOn names, for a message, the disks that have data on a node.
 func (n *State) DisksOn(id placement.NodeID) string { return n.disksText(n.PartsOf(id)) }
 
 func (n *State) disksText(links []placement.LinkID) string {
@@ -272,8 +271,8 @@ func (n *State) disksText(links []placement.LinkID) string {
 	return "no disk"
 }
 
-// disksOn names the disks that have a part on one of the links. That may be a snapshot from
-// before the disk got another scheme.
+// disksOn returns the names of the disks that have data in one of the links. That includes snapshots from
+// before a change of scheme.
 func (n *State) disksOn(links []placement.LinkID) (names []string) {
 	gmaps := map[uint32]bool{}
 	for _, l := range links {
@@ -288,7 +287,7 @@ func (n *State) disksOn(links []placement.LinkID) (names []string) {
 	return names
 }
 
-// someOf lists names, not too many.
+// someOf lists up to eight names. Stored events contain its output, so it does not follow package phrase.
 func someOf(names []string) string {
 	const most = 8
 	if len(names) > most {
@@ -297,14 +296,14 @@ func someOf(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-// dropRemovedNodes drops leaving servers that raft has let go of.
+// dropRemovedNodes deletes the leaving nodes that have left the raft group.
 func (n *State) dropRemovedNodes() {
 	for _, v := range n.Nodes() {
 		if v.Leaving && !n.conf.Has(v.ID) {
 			delete(n.nodes, v.ID)
 			delete(n.sessions, v.ID)
 			n.event(NodeRemoved, AboutNode(v.ID), "node %s is no longer a member", v.Name)
-			n.dropAllFreed() // it may have been the last one to wait for
+			n.dropAllFreed() // reclaiming may have been waiting for this node alone
 		}
 	}
 }
@@ -343,7 +342,7 @@ func (n *State) updateNode(c *metapb.UpdateNode) error {
 	return nil
 }
 
-// renameNode gives a server another name, unless that is empty.
+// renameNode does nothing if name is empty.
 func (n *State) renameNode(node *Node, name string) error {
 	if name == "" || name == node.Name {
 		return nil
@@ -352,14 +351,14 @@ func (n *State) renameNode(node *Node, name string) error {
 		return err
 	}
 	if other := n.NodeByName(name); other != nil {
-		return refuse(ErrExists, namedNodeThing(name), fmt.Sprintf("it is node %d of this cluster", other.ID), "give each node a name of its own")
+		return refuse(ErrExists, namedNodeThing(name), fmt.Sprintf("it is node %d of this cluster", other.ID), "give each node a unique name")
 	}
 	n.event("member.renamed", AboutNode(node.ID), "renamed node %s to %s", n.NameOf(node.ID), name)
 	node.Name = name
 	return nil
 }
 
-// namedNodeForChange returns a copy of the node that a command names.
+// namedNodeForChange returns a modifiable copy of the named node.
 func (n *State) namedNodeForChange(name string) (*Node, error) {
 	if old := n.NodeByName(name); old != nil {
 		return new(*old), nil
@@ -367,11 +366,11 @@ func (n *State) namedNodeForChange(name string) (*Node, error) {
 	return nil, refuse(ErrNotFound, namedNodeThing(name), "", "see `petal node list`")
 }
 
-// nodeForChange returns a copy of a server.
+// nodeForChange returns a modifiable copy of a node.
 func (n *State) nodeForChange(id uint32) (*Node, error) {
 	old := n.nodes[placement.NodeID(id)]
 	if old == nil {
-		return nil, refuse(ErrNotFound, nodeThing(placement.NodeID(id)), "it is no member of the cluster", "see `petal node list`")
+		return nil, refuse(ErrNotFound, nodeThing(placement.NodeID(id)), "it is not a member of the cluster", "see `petal node list`")
 	}
 	return new(*old), nil
 }
@@ -386,11 +385,11 @@ func (n *State) createToken(c *metapb.CreateToken) error {
 	case len(c.Hash) != 32:
 		return refuse(ErrInvalid, "join token", fmt.Sprintf("hash of %d bytes", len(c.Hash)), "")
 	case c.ExpiresMs <= n.now:
-		return refuse(ErrInvalid, "join token", "it would have expired already", "give it a longer life")
+		return refuse(ErrInvalid, "join token", "it would have expired already", "choose a longer lifetime")
 	case c.Uses == 0 || c.Uses > maxTokenUses:
 		return refuse(ErrInvalid, "join token", fmt.Sprintf("for %d uses", c.Uses), fmt.Sprintf("from 1 to %d", maxTokenUses))
 	case len(n.tokens) >= maxTokens:
-		return refuse(ErrInUse, "join tokens", fmt.Sprintf("there are %d", len(n.tokens)), "drop one, or wait until one expires")
+		return refuse(ErrInUse, "join tokens", fmt.Sprintf("the limit of %d is reached", len(n.tokens)), "wait until one expires")
 	}
 	if _, had := n.tokens[string(c.Hash)]; had {
 		return refuse(ErrExists, "join token", "", "")
@@ -409,14 +408,14 @@ func (n *State) deleteToken(c *metapb.DeleteToken) error {
 	return nil
 }
 
-// setCA keeps the cluster's authority. Another one follows it only when every server
-// gets in by its own key.
+// setCA stores the cluster's certificate authority. It can be replaced only when the public keys of all nodes
+// are known.
 func (n *State) setCA(c *metapb.SetCA) error {
 	switch {
 	case len(c.Replaces) > 0:
 		return n.replaceCA(c)
 	case len(n.caCert) > 0 && !bytes.Equal(n.caCert, c.Certificate):
-		return refuse(ErrExists, "certificate authority", "the cluster has one", "")
+		return refuse(ErrExists, "certificate authority", "the cluster already has one", "")
 	case len(c.Certificate) == 0 || len(c.Certificate) > maxCertificate || len(c.EncryptedKey) > maxCertificate:
 		return refuse(ErrInvalid, "certificate authority", fmt.Sprintf("certificate of %d bytes, key of %d", len(c.Certificate), len(c.EncryptedKey)), "")
 	}

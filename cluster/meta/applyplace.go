@@ -10,8 +10,8 @@ import (
 	"petal/placement"
 )
 
-// NewLinks is the number of links that a new disk asks for: many, of which each can move
-// by itself. Releases before 3 know only one for each server.
+// NewLinks returns the number of links to request for a new disk. Many links let data move in small parts. In
+// a cluster with petal 0.1 it returns 0, which means one link for each node.
 func (s *State) NewLinks() uint32 {
 	if !s.Supports(DataMoves) {
 		return 0
@@ -19,11 +19,11 @@ func (s *State) NewLinks() uint32 {
 	return uint32(placement.LinksFor(len(s.DataNodes())))
 }
 
-// placementFor returns the placement that a new disk gets: over all servers
-// that hold data now. The newest one that fits is used again, so that links stay
-// few. Without a scheme a disk is mirrored if there is more than one server, whether
-// or not they are up: that a disk has but one copy for ever, because somebody was
-// down when it was made, has to be said.
+// placementFor returns the placement for a new disk, which spans all nodes that accept data. It reuses the
+// newest placement that fits, to keep the number of links low.
+//
+// The default scheme is mirror if the cluster has more than one data node, whether or not they are up. A disk
+// must not silently get a single copy because a node was down when the disk was created.
 func (n *State) placementFor(scheme string, links int) (*placement.GMap, error) {
 	nodes := n.homes(n.now)
 	if scheme == "" {
@@ -33,7 +33,7 @@ func (n *State) placementFor(scheme string, links int) (*placement.GMap, error) 
 	if err != nil {
 		return nil, refuse(ErrInvalid, fmt.Sprintf("scheme %q", scheme), "", "use stripe, mirror or mirror3, or parity:K+M with K 2, 4 or 8 and M 1 or 2")
 	}
-	if kind.Seals() && len(nodes) < kind.Width() { // though a placement of it may be there
+	if kind.Seals() && len(nodes) < kind.Width() { // even if a placement with that scheme exists
 		return nil, n.tooFewNodes(kind, nodes)
 	}
 	for _, g := range slices.Backward(n.GMaps()) {
@@ -68,8 +68,8 @@ func (n *State) placementFor(scheme string, links int) (*placement.GMap, error) 
 	return g, nil
 }
 
-// fits reports whether a new disk that is to lie on these servers can have a placement.
-// One with enough links may also lie on fewer of them: it moves to the others.
+// fits reports whether a new disk on these nodes can use the placement g. A uniform placement with enough
+// links also fits if it covers only some of the nodes, because rebalancing spreads it to the others.
 func (n *State) fits(g *placement.GMap, nodes []*Node, links int) bool {
 	holders := n.Holders(g.ID)
 	for _, id := range holders {
@@ -80,18 +80,17 @@ func (n *State) fits(g *placement.GMap, nodes []*Node, links int) bool {
 	return g.Uniform == (links > 0) && g.NumLinks >= links && n.onAllBricks(g.ID, nodes) && (len(holders) == len(nodes) || g.Uniform && !n.noRebalance)
 }
 
-// maxLinks bounds the links of all placements: a brick may come to hold a copy of each, and
-// its superblock has room for so many. From enoughLinks on there are new ones only where none
-// of a scheme can be used.
+// maxLinks limits the links of all placements together: a brick may hold a copy of every link, and its
+// superblock has room for that many. Beyond enoughLinks, a placement is created only if no existing one of
+// the scheme is usable.
 const (
 	maxLinks    = 2048
 	enoughLinks = maxLinks - 3*placement.MaxLinks
 )
 
-// existingPlacement returns the placement that a new disk gets although it does not
-// fit, because there are enough links: the newest one whose data is complete on servers
-// that are up. Otherwise each time that a server is off while disks are made there
-// would be one more placement. It returns nil if there is to be a new one.
+// existingPlacement chooses a placement that does not fit when the cluster already has enoughLinks: the
+// newest one whose data is complete on nodes that are up. Otherwise, every outage during which disks are
+// created would add a placement. It returns nil if a new placement should be created.
 func (n *State) existingPlacement(kind placement.Scheme, links int) (*placement.GMap, error) {
 	all := links
 	for _, g := range n.gmaps {
@@ -110,19 +109,20 @@ func (n *State) existingPlacement(kind placement.Scheme, links int) (*placement.
 		}
 	}
 	if all > maxLinks && !slices.ContainsFunc(n.GMaps(), func(g *placement.GMap) bool { return g.Scheme == kind }) {
-		return nil, refuse(ErrInUse, "scheme "+kind.String(), fmt.Sprintf("the cluster's disks have %d links, and there is no room for those of one more scheme", all-links),
+		return nil, refuse(ErrInUse, "scheme "+kind.String(),
+			fmt.Sprintf("the cluster's disks have %d links, and there is no room for another scheme", all-links),
 			"choose a scheme that other disks have (`petal disk list`)")
 	}
 	if all > maxLinks {
-		return nil, refuse(ErrInUse, "scheme "+kind.String(), fmt.Sprintf("the cluster's disks have %d links, and nodes that are down have the only copies of some", all-links),
-			"start these nodes, then make the disk")
+		return nil, refuse(ErrInUse, "scheme "+kind.String(),
+			fmt.Sprintf("the cluster's disks have %d links, and nodes that are down have the only copies of some", all-links),
+			"start these nodes, then create the disk")
 	}
 	return nil, nil
 }
 
-// newFamily returns the next number of a family. In a uniform placement it is one whose
-// first chunk begins a run of chunks with the same link, so that aligned commands have
-// one head.
+// newFamily allocates a family number. In a uniform placement it skips numbers until the family's first chunk
+// starts a run of chunks in one link, so that an aligned command goes to a single head.
 func (n *State) newFamily(g *placement.GMap) placement.Family {
 	for g.Uniform && g.NumLinks > 1 {
 		first := placement.BucketOf(n.nextFamily, 0)
@@ -135,7 +135,7 @@ func (n *State) newFamily(g *placement.GMap) placement.Family {
 	return n.nextFamily - 1
 }
 
-// tooFewNodes refuses a scheme that has more copies or shards than there are servers for them.
+// tooFewNodes returns the error for a scheme that has more copies or shards than there are nodes.
 func (n *State) tooFewNodes(kind placement.Scheme, present []*Node) error {
 	why := fmt.Sprintf("it needs %d nodes that hold data, there are %d", kind.Width(), len(present))
 	fewer := "choose fewer copies: --scheme stripe (one)"
@@ -143,7 +143,7 @@ func (n *State) tooFewNodes(kind placement.Scheme, present []*Node) error {
 		fewer += " or mirror (two)"
 	}
 	if kind.Seals() && len(present) >= placement.Parity(2, 1).Width() {
-		fewer = "take the parity that these nodes allow: --scheme parity"
+		fewer = "let petal choose a parity scheme that fits: --scheme parity"
 	} else if kind.Seals() && len(present) >= 2 {
 		fewer = "choose --scheme mirror"
 	}
@@ -156,25 +156,23 @@ func (n *State) tooFewNodes(kind placement.Scheme, present []*Node) error {
 	if len(gone) == 0 {
 		return refuse(ErrInvalid, "scheme "+kind.String(), why, "let more nodes join, or "+fewer)
 	}
-	return refuse(ErrInvalid, "scheme "+kind.String(), why+" beside those that have long been down ("+someOf(gone)+")",
+	return refuse(ErrInvalid, "scheme "+kind.String(), why+", not counting those that have been down for long ("+someOf(gone)+")",
 		"start "+someOf(gone)+" or let others join; or "+fewer)
 }
 
-// goneAfter is how long a server has to be down, with the default times, until data
-// lies elsewhere: as long as it keeps its vote.
+// goneAfter is how long a node must be down before its data is rebuilt elsewhere, at the default time scale.
+// A node keeps its vote for the same time.
 const goneAfter = 5 * time.Minute
 
-// goneAfter is the constant, by the cluster's own times.
 func (n *State) goneAfter() time.Duration { return n.scaled(goneAfter) }
 
-// scaled is an interval by the cluster's own times.
+// scaled applies the cluster's time scale to an interval.
 func (n *State) scaled(d time.Duration) time.Duration {
 	return d * time.Duration(cmp.Or(n.times, 1000)) / 1000
 }
 
-// downForLong reports whether a server has been down for so long that its data should lie
-// elsewhere. From release 4 on, a time that is as far in the future counts too: it comes from
-// a clock that was wrong.
+// downForLong reports whether a node has been down for at least goneAfter. With ClockChecks, a time equally
+// far in the future also qualifies, because it comes from a wrong clock.
 func (n *State) downForLong(v *Node, now int64) bool {
 	if v.Down.UnixMilli() > now && n.Supports(ClockChecks) {
 		return n.failedForLong(v.Down, now)
@@ -182,13 +180,13 @@ func (n *State) downForLong(v *Node, now int64) bool {
 	return !v.Down.IsZero() && now-v.Down.UnixMilli() >= n.goneAfter().Milliseconds()
 }
 
-// homes returns the servers that data is to lie on: new disks are made there, and the
-// data of the others moves there.
+// homes returns the nodes that should hold data. New disks are placed on them, and data moves to them from
+// other nodes.
 func (n *State) homes(now int64) []*Node {
 	return slices.DeleteFunc(n.DataNodes(), func(v *Node) bool { return v.Draining || n.downForLong(v, now) })
 }
 
-// dropGMap forgets a placement that no family has any more, and its links.
+// dropGMap deletes a placement and its links, unless a family still uses it.
 func (n *State) dropGMap(id uint32) {
 	for _, f := range n.families.all() {
 		if f.GMap == id {

@@ -115,7 +115,7 @@ func TestDefaultScheme(t *testing.T) {
 		t.Errorf("on two servers: %v; one is down for a moment: %v", a, b)
 	}
 	late := down.UnixMs + goneAfter.Milliseconds()
-	refused(t, s, of("c", 3, "", late), ErrInvalid, "scheme mirror", "it needs 2 nodes that hold data, there are 1 beside those that have long been down (n2)", "start n2", "--scheme stripe")
+	refused(t, s, of("c", 3, "", late), ErrInvalid, "scheme mirror", "it needs 2 nodes that hold data, there are 1, not counting those that have been down for long (n2)", "start n2", "--scheme stripe")
 	if s = s.with(t, of("c", 3, "stripe", late)); scheme(s, "c") != placement.Stripe {
 		t.Errorf("asked for: %v", scheme(s, "c"))
 	}

@@ -9,13 +9,13 @@ import (
 	"petal/placement"
 )
 
-// Shards never change, so a place moves in two steps and nobody has to be fenced:
+// Shards are immutable, so a place moves in two steps and needs no fence:
 //
-//	At a, To b   MoveShards      by the controller; the head copies or rebuilds the shards
-//	At b         ShardsChecked   by the head, when b has all; a deletes its shards
+//	At a, To b   MoveShards      from the controller; the head copies or rebuilds the shards
+//	At b         ShardsChecked   from the head, when b is complete; a deletes its shards
 
-// placeShards gives the links of a new placement with parity their first places. They follow
-// from the ring and not from the planner, whose results may differ between releases.
+// placeShards assigns the initial places of a new parity placement. It derives them from the ring, because
+// the planner's results may differ between releases.
 func (n *State) placeShards(g *placement.GMap) {
 	if !g.Scheme.Seals() {
 		return
@@ -30,7 +30,7 @@ func (n *State) placeShards(g *placement.GMap) {
 	}
 }
 
-// shardsAt returns the places of a link if they still have that version.
+// shardsAt returns the places of a link, or ErrStale unless they still have version ver.
 func (n *State) shardsAt(id placement.LinkID, ver uint64) (*Shards, error) {
 	switch x := n.shards.get(id); {
 	case x == nil:
@@ -42,7 +42,7 @@ func (n *State) shardsAt(id placement.LinkID, ver uint64) (*Shards, error) {
 	}
 }
 
-// moveShards begins and cancels moves of a link's places.
+// moveShards starts and cancels moves of a link's places.
 func (n *State) moveShards(c *metapb.MoveShards) error {
 	id := linkID(c.Gmap, c.Position)
 	old, err := n.shardsAt(id, c.Ver)
@@ -61,7 +61,7 @@ func (n *State) moveShards(c *metapb.MoveShards) error {
 		}
 		node := n.nodes[to.Server]
 		if node == nil || !node.takes() || !node.has(to.Number) || node.unsuitability(node.Brick(to.Number)) > 1 {
-			return refuse(ErrInvalid, linkThing(id), fmt.Sprintf("brick %d of node %s takes no data", to.Number, n.NameOf(to.Server)), "")
+			return refuse(ErrInvalid, linkThing(id), fmt.Sprintf("brick %d of node %s accepts no data", to.Number, n.NameOf(to.Server)), "")
 		}
 		getting = append(getting, node)
 	}
@@ -75,8 +75,8 @@ func (n *State) moveShards(c *metapb.MoveShards) error {
 	return nil
 }
 
-// shardsChecked records what a head has found at the places of its link. The version stays,
-// since the head has nothing to check again. A move that was reported before is left alone.
+// shardsChecked records the result of a head's check of its places. The version does not change, because the
+// head need not check again. A move that was already reported is ignored.
 func (n *State) shardsChecked(c *metapb.ShardsChecked) error {
 	l, err := n.linkAt(c.Gmap, c.Position, c.LinkVer)
 	if err != nil {
@@ -87,7 +87,8 @@ func (n *State) shardsChecked(c *metapb.ShardsChecked) error {
 		return err
 	}
 	if (c.Lacks|c.Whole|c.Moved)>>len(old.Places) != 0 || c.Lacks&c.Whole != 0 {
-		return refuse(ErrInvalid, linkThing(l.ID), fmt.Sprintf("of its %d places, %#x lack shards, %#x are whole and %#x have moved", len(old.Places), c.Lacks, c.Whole, c.Moved), "")
+		why := fmt.Sprintf("of its %d places, %#x lack shards, %#x are complete and %#x have moved", len(old.Places), c.Lacks, c.Whole, c.Moved)
+		return refuse(ErrInvalid, linkThing(l.ID), why, "")
 	}
 	places := slices.Clone(old.Places)
 	for i, p := range places {
@@ -113,15 +114,15 @@ func (n *State) shardsChecked(c *metapb.ShardsChecked) error {
 	return nil
 }
 
-// recheckShards has the heads of some links check their places again.
+// recheckShards makes the heads of the links check their places again.
 func (n *State) recheckShards(links []placement.LinkID) {
 	for _, id := range links {
 		n.shards.set(id, &Shards{Ver: n.shards.get(id).Ver + 1, Places: n.shards.get(id).Places})
 	}
 }
 
-// blankShards records that a brick which was replaced or set back lacks shards. If too few
-// other places are whole to rebuild them, the operator has to accept the loss.
+// blankShards records that a brick lacks shards because it was replaced or set back. If too few other places
+// are complete to rebuild them, the administrator must accept the loss.
 func (n *State) blankShards(b placement.Brick, acceptLoss bool) error {
 	var lost []placement.LinkID
 	for _, id := range n.PlacesOn(b.Server, b.Number) {
@@ -136,15 +137,17 @@ func (n *State) blankShards(b placement.Brick, acceptLoss bool) error {
 		}
 	}
 	if len(lost) > 0 && !acceptLoss {
-		return refuse(ErrOld, "the bricks of node "+n.NameOf(b.Server), fmt.Sprintf("they are not the same bricks or older than before, and too few other nodes have all their shards of links %s: sealed data of %s would be lost", someOf(mapAll(lost, placement.LinkID.String)), n.disksText(lost)),
-			"put back the right disks, or accept the loss: `petal serve --accept-loss`")
+		return refuse(ErrOld, "the bricks of node "+n.NameOf(b.Server),
+			fmt.Sprintf("they were replaced or set back, and the other nodes have too few shards: erasure-coded data of %s would be lost (links %s)",
+				n.disksText(lost), someOf(mapAll(lost, placement.LinkID.String))),
+			"put back the original drives, or accept the loss: `petal serve --accept-loss`")
 	}
 	n.loseSealed(lost)
 	return nil
 }
 
-// vacatePlaces takes a server that is removed out of all places. It returns the links that are
-// left with too few whole ones.
+// vacatePlaces takes a removed node out of all places. It returns the links that have too few complete places
+// left.
 func (n *State) vacatePlaces(node placement.NodeID) (lost []placement.LinkID) {
 	for _, id := range n.PlacesOf(node) {
 		x := n.shards.get(id).next()
@@ -162,8 +165,8 @@ func (n *State) vacatePlaces(node placement.NodeID) (lost []placement.LinkID) {
 	return lost
 }
 
-// awaitedPlaces returns the places of a link that are being rebuilt on another brick while their own is
-// away. If one block can't be computed, they wait for their brick, however long that takes.
+// awaitedPlaces returns the places of a link that are being rebuilt on a new brick while their old brick is
+// unavailable. If even one block cannot be reconstructed, such a place waits indefinitely for the old brick.
 func (n *State) awaitedPlaces(id placement.LinkID) (places placement.ShardSet) {
 	x := n.shards.get(id)
 	if x == nil || !n.rebuildable(id, func(placement.NodeID) bool { return true }) {
@@ -177,7 +180,8 @@ func (n *State) awaitedPlaces(id placement.LinkID) (places placement.ShardSet) {
 	return places
 }
 
-// forceShards gives up the bricks of the awaited places. The head then finds what is lost, if anything.
+// forceShards gives up the old bricks of the awaited places. The head then determines whether any data is
+// lost.
 func (n *State) forceShards(id placement.LinkID, acceptLoss bool, who string) error {
 	x := n.shards.get(id).next()
 	var names []string
@@ -187,14 +191,14 @@ func (n *State) forceShards(id placement.LinkID, acceptLoss bool, who string) er
 	}
 	lost := "sealed blocks that can't be computed without node " + strings.Join(names, " and ")
 	if !acceptLoss {
-		return refuse(ErrInvalid, linkThing(id), lost+" would be lost", "bring that node back; if it is gone for ever, accept the loss with --accept-loss")
+		return refuse(ErrInvalid, linkThing(id), lost+" would be lost", adviceAcceptLoss)
 	}
 	n.shards.set(id, x)
 	n.eventOnce("loss.forced-shard", About{}, "missing shards were given up by %q: %s are lost", who, lost)
 	return nil
 }
 
-// loseSealed records that links have given up more places than their parity makes up for.
+// loseSealed records data loss in links that have lost more places than they have parity shards.
 func (n *State) loseSealed(links []placement.LinkID) {
 	if len(links) > 0 {
 		n.recordLoss(links...)
@@ -202,7 +206,7 @@ func (n *State) loseSealed(links []placement.LinkID) {
 	}
 }
 
-// freeze asks the heads of a family's links to seal all that it has now.
+// freeze asks the heads of a family's links to seal all data that the family holds at present.
 func (n *State) freeze(c *metapb.Freeze) error {
 	old, thing := n.families.get(placement.Family(c.Family)), fmt.Sprintf("family %d", c.Family)
 	switch {

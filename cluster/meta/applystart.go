@@ -10,9 +10,9 @@ import (
 	"petal/placement"
 )
 
-// start gives a server process its incarnation and its links new versions: a
-// restart loses what was not durable, so R10 comes before any service. What the
-// bricks know of the past is compared with the state (R14).
+// start gives a node's new process its incarnation, and gives the node's links new versions. A restart loses
+// whatever was not durable, so R10 must run before the links serve again. The history on the bricks is
+// checked against the state (R14).
 func (n *State) start(c *metapb.Start) error {
 	node, err := n.nodeForChange(c.Node)
 	if err != nil {
@@ -64,17 +64,17 @@ func (n *State) start(c *metapb.Start) error {
 	return nil
 }
 
-// brickHistory says how the past that a brick remembers compares with the state (R14).
+// brickHistory is the result of comparing the history that a brick has recorded with the state (R14).
 type brickHistory uint8
 
 const (
 	asKnown brickHistory = iota
-	setBack              // the same brick, and it has forgotten
-	empty                // another one, or one that never served: nothing of what was there
+	setBack              // the same brick, restored to an older state
+	empty                // a different brick, or one that never served; it has none of the data
 )
 
-// compareHistory compares what bricks remember of the past with the state (R14). Bricks that
-// remember less were set back or replaced, and their data is worth nothing.
+// compareHistory compares the history that the bricks have recorded with the state (R14). Bricks with a
+// shorter history were set back or replaced, so their data is invalid.
 func (n *State) compareHistory(node *Node, c *metapb.Start, bricks []ID) (past brickHistory, err error) {
 	if err := n.checkNotOlderThanBrick(node, c.Witnessed, c.Links); err != nil {
 		return 0, err
@@ -90,34 +90,35 @@ func (n *State) compareHistory(node *Node, c *metapb.Start, bricks []ID) (past b
 	return asKnown, nil
 }
 
-// checkNotOlderThanBrick refuses a brick that knows more than the state (R14): a state that is older
-// was restored from a backup, and the server must not start.
+// checkNotOlderThanBrick refuses a start if the brick has a longer history than the state (R14), which means
+// that the state was restored from a backup.
 func (n *State) checkNotOlderThanBrick(node *Node, witnessed uint64, links []*metapb.SeenLink) error {
 	thing := fmt.Sprintf("the cluster state that node %s starts with", n.NameOf(node.ID))
 	if witnessed > node.Incarnation {
-		return refuse(ErrOld, thing, fmt.Sprintf("it records %d starts of the node, the bricks record %d: the state is older than the data", node.Incarnation, witnessed), adviceOlder)
+		why := fmt.Sprintf("it records %d starts of the node, the bricks record %d", node.Incarnation, witnessed)
+		return refuse(ErrOld, thing, why+": the state is older than the data", adviceOlder)
 	}
 	for _, seen := range links {
 		l := n.LinkInfo(linkID(seen.Gmap, seen.Position))
 		if l.Ver != 0 && seen.Ver > l.Ver {
-			return refuse(ErrOld, thing, fmt.Sprintf("it has %s at version %d, the bricks have seen version %d: the state is older than the data", linkThing(l.ID), l.Ver, seen.Ver), adviceOlder)
+			why := fmt.Sprintf("it has %s at version %d, the bricks have seen version %d", linkThing(l.ID), l.Ver, seen.Ver)
+			return refuse(ErrOld, thing, why+": the state is older than the data", adviceOlder)
 		}
 	}
 	return nil
 }
 
-// blankBrick marks as void what lies on one brick of a server, because the brick is not what
-// it was. The member leaves every link of which another member has everything. If no
-// other has, the acknowledged writes that only this brick held are lost, and the
-// operator has to accept that. Even then an empty brick does not win over another
-// server's copy, however old that copy is.
+// blankBrick invalidates the data on a brick that was replaced or set back. The brick is excluded from every
+// link that has another complete member. In any other link, acknowledged writes are lost, and the
+// administrator must accept that. Even then, an empty brick never takes precedence over another node's copy,
+// however old that copy is.
 func (n *State) blankBrick(node *Node, brick uint32, past brickHistory, acceptLoss bool) error {
 	var only []placement.LinkID
-	old, others := 0, map[placement.NodeID][]placement.LinkID{} // links of which others have something
+	old, others := 0, map[placement.NodeID][]placement.LinkID{} // links of which other nodes have an older copy
 	for _, id := range n.LinksOn(node.ID, brick) {
 		m, _ := n.MemberOn(id, placement.Brick{Server: node.ID, Number: brick})
 		l, self := n.LinkInfo(id), placement.Members(0).With(m)
-		was, twin := l.InSync, l.On(node.ID)&^self&^l.Blank // on another of its bricks, from where the link moves or to where
+		was, twin := l.InSync, l.On(node.ID)&^self&^l.Blank // twin is the node's other brick in a move between bricks
 		if last := was&^l.Filling&^self == 0 && !l.Blank.Has(m); last {
 			only = append(only, id)
 			if have := l.Slots &^ self &^ twin &^ l.Blank; past == empty && was == self && have != 0 {
@@ -128,17 +129,17 @@ func (n *State) blankBrick(node *Node, brick uint32, past brickHistory, acceptLo
 		}
 		switch {
 		case was == self && past == empty && twin != 0:
-			l.force(twin.First()) // the loss was accepted, and this is what is left
+			l.force(twin.First()) // the loss was accepted, and this is the remaining copy
 			n.links.set(id, &l)
 		case was == self:
-			// What the others have is older, and of another history: none of it counts.
+			// The other copies are older and belong to a different history, so they are invalid.
 			l.Blank = l.Slots.Without(m)
 			n.links.set(id, &l) // reopenLinks gives it its new version
 		case was.Has(m):
 			l.Blank = l.Blank.With(m)
 			l.InSync = was.Without(m)
 			if l.InSync&^l.Coming == 0 {
-				l.Coming = 0 // the loss was accepted: nobody has had more
+				l.Coming = 0 // the loss was accepted, and no member has more data
 			}
 			l.Head = l.headOf()
 			n.newVersion(&l)
@@ -152,25 +153,30 @@ func (n *State) blankBrick(node *Node, brick uint32, past brickHistory, acceptLo
 	case old > 0:
 		var take []string
 		for _, who := range slices.Sorted(maps.Keys(others)) {
-			take = append(take, fmt.Sprintf("`petal link force %s --node %s --accept-loss`", strings.Join(mapAll(others[who], placement.LinkID.String), " "), n.NameOf(who)))
+			links := strings.Join(mapAll(others[who], placement.LinkID.String), " ")
+			take = append(take, fmt.Sprintf("`petal link force %s --node %s --accept-loss`", links, n.NameOf(who)))
 		}
-		return refuse(ErrOld, thing, fmt.Sprintf("they are empty, and other nodes still have copies of %d links that lack only the last writes, or the blocks that they had not copied yet: starting with empty bricks would throw these away", old),
-			"take those copies first, on a node that runs, then start this one: "+strings.Join(take, ", "))
+		return refuse(ErrOld, thing, fmt.Sprintf("they are empty, and other nodes still have older or incomplete copies of %d links: "+
+			"starting with empty bricks would discard those copies", old),
+			"run this on a node that is up to keep those copies, then start this node: "+strings.Join(take, ", "))
 	case len(only) > 0 && !acceptLoss:
-		return refuse(ErrOld, thing, fmt.Sprintf("they are not the same bricks or older than before, and no other node has all of links %s: acknowledged writes to %s would be lost", someOf(mapAll(only, placement.LinkID.String)), n.disksText(only)),
-			"put back the right disks, or accept the loss: `petal serve --accept-loss`, or `petal link force` on another copy (`petal link list`)")
+		return refuse(ErrOld, thing,
+			fmt.Sprintf("they were replaced or set back, and no other node has a complete copy: acknowledged writes to %s would be lost (links %s)",
+				n.disksText(only), someOf(mapAll(only, placement.LinkID.String))),
+			"put back the original drives, or accept the loss: `petal serve --accept-loss`, or `petal link force` on another copy (`petal link list`)")
 	case len(only) > 0:
 		n.recordLoss(only...)
 		n.event("loss.bricks", AboutNode(node.ID), "writes to %s are lost: their only current copy was on a brick of node %s that was replaced or set back; "+
 			"the loss was accepted, and older copies on other nodes are discarded too", n.disksText(only), n.NameOf(node.ID))
 	}
-	n.event("link.discarded", AboutNode(node.ID), "a brick of node %s was replaced or set back: its data will be copied again from other nodes", n.NameOf(node.ID))
+	n.event("link.discarded", AboutNode(node.ID),
+		"a brick of node %s was replaced or set back: its data will be copied again from other nodes", n.NameOf(node.ID))
 	return n.blankShards(placement.Brick{Server: node.ID, Number: brick}, acceptLoss)
 }
 
-// reopenLinks gives links of a server new versions: those in which it is in
-// sync, or all. A process that begins needs all: a Rejoined that was proposed in
-// its former life must not let it in when it has lost what that counted on.
+// reopenLinks gives new versions to the links in which a node is in sync, or to all the links. A starting
+// process needs all: a Rejoined that its predecessor proposed must not take effect, because the restart may
+// have lost data that the proposal relied on.
 func (n *State) reopenLinks(id placement.NodeID, links []placement.LinkID, all bool) {
 	for _, l := range links {
 		if info := n.LinkInfo(l); all || info.InSync&info.On(id) != 0 {
@@ -179,8 +185,8 @@ func (n *State) reopenLinks(id placement.NodeID, links []placement.LinkID, all b
 	}
 }
 
-// confirm records that the bricks have stored an incarnation: from now on, bricks that
-// do not remember it were set back (R14).
+// confirm records that the bricks have stored an incarnation. A brick that later lacks it must have been set
+// back (R14).
 func (n *State) confirm(c *metapb.Confirm) error {
 	node, err := n.processForChange(c.Node, c.Incarnation)
 	if err != nil {
@@ -194,8 +200,8 @@ func (n *State) confirm(c *metapb.Confirm) error {
 	return nil
 }
 
-// brickFailed records that a process has stopped serving its brick, so that all members
-// know the state of the disks. The controller takes care of its links.
+// brickFailed records that a node has stopped serving a brick, so that all nodes can report it. The
+// controller reconfigures the brick's links.
 func (n *State) brickFailed(c *metapb.BrickFailed) error {
 	node, err := n.processForChange(c.Node, c.Incarnation)
 	if err != nil {
@@ -219,8 +225,8 @@ func (n *State) brickFailed(c *metapb.BrickFailed) error {
 	return nil
 }
 
-// brickSpace records how large and how full a server's brick is, so that operators see
-// it before writes fail, and the planner can give it its share of the data.
+// brickSpace records the capacity and usage of a brick, so that administrators are warned before writes fail
+// and the planner can give the brick its share of the data.
 func (n *State) brickSpace(c *metapb.BrickSpace) error {
 	node, err := n.processForChange(c.Node, c.Incarnation)
 	if err != nil {
@@ -230,7 +236,7 @@ func (n *State) brickSpace(c *metapb.BrickSpace) error {
 		return refuse(ErrInvalid, nodeThing(node.ID), fmt.Sprintf("the path of its brick has %d bytes", len(c.Path)), "")
 	}
 	if c.FullPercent > 100 {
-		return refuse(ErrInvalid, nodeThing(node.ID), fmt.Sprintf("its brick is beyond %d %%", c.FullPercent), "")
+		return refuse(ErrInvalid, nodeThing(node.ID), fmt.Sprintf("its brick is more than %d%% full", c.FullPercent), "")
 	}
 	full, capacity, which := &node.Full, &node.Capacity, "the brick"
 	if c.Brick != 0 {
@@ -258,7 +264,7 @@ func (n *State) brickSpace(c *metapb.BrickSpace) error {
 	return nil
 }
 
-// processForChange returns a copy of a server if that process is its latest.
+// processForChange is like nodeForChange, but fails with ErrStale unless incarnation is the node's latest.
 func (n *State) processForChange(server uint32, incarnation uint64) (*Node, error) {
 	node, err := n.nodeForChange(server)
 	if err == nil && node.Incarnation != incarnation {
@@ -267,8 +273,7 @@ func (n *State) processForChange(server uint32, incarnation uint64) (*Node, erro
 	return node, err
 }
 
-// reopen gives the links of a server new versions after its lease lapsed, which counts
-// as a restart (R5).
+// reopen gives a node's links new versions after its lease has expired, which is treated as a restart (R5).
 func (n *State) reopen(c *metapb.Reopen) error {
 	node, err := n.processForChange(c.Node, c.Incarnation)
 	if err != nil {
@@ -282,16 +287,15 @@ func (n *State) reopen(c *metapb.Reopen) error {
 	return nil
 }
 
-// reopenLink gives one link a new version because a member can't go on under the
-// present one. R10 then decides the open records, whether the member is in sync or
-// about to be.
+// reopenLink gives one link a new version because a member cannot continue under the current one. R10 then
+// resolves the open records, whether the member is in sync or about to be.
 func (n *State) reopenLink(node placement.NodeID, c *metapb.Reopen) error {
 	l, err := n.linkAt(c.Gmap, c.Position, c.Ver)
 	if err != nil {
 		return err
 	}
 	if _, member := n.MemberOf(l.ID, node); !member {
-		return refuse(ErrInvalid, linkThing(l.ID), fmt.Sprintf("node %s is no member of it", n.NameOf(node)), "")
+		return refuse(ErrInvalid, linkThing(l.ID), fmt.Sprintf("node %s is not a member of it", n.NameOf(node)), "")
 	}
 	n.newVersion(l)
 	return nil

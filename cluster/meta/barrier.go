@@ -8,8 +8,8 @@ import (
 	"petal/placement"
 )
 
-// revoke makes ops in flight of a disk look again, and those that lost a right
-// fail to be resent.
+// revoke makes the disk's operations in flight check their access again. Those that have lost it fail and are
+// not resent.
 func (n *State) revoke(d *Disk) {
 	nd := *d
 	nd.VVer++
@@ -30,20 +30,20 @@ func (n *State) bumpVVer(c *metapb.BumpVVer) error {
 	return nil
 }
 
-// Answer is a member's word that it has applied a vver, and that all ops which
-// it admitted under an older one are committed; under the link's version Ver.
+// Answer is a member's confirmation, under link version Ver, that it has applied a vver and that all
+// operations which it admitted under an older vver are committed.
 type Answer struct {
 	Link   placement.LinkID
 	Ver    uint64
 	Member placement.Member
 }
 
-// Outstanding returns the links of a disk for which a barrier is not complete
-// with these answers: for each link each member in sync has to have answered
-// under the present version (docs/internals/protocol.md, Barriers). What is left is for answers that are
-// still to come, for the exclusion of a member without lease (M13), or, where
-// nobody of a link has a lease, for CompleteBarrier (M17). s must be at least
-// as new as the state that brought the vver.
+// Outstanding returns the links of a disk for which these answers do not complete a barrier. A link is
+// complete when every member in sync has answered under the current version (docs/internals/protocol.md,
+// Barriers).
+//
+// An outstanding link needs further answers, the exclusion of a member without a lease (M13) or, if no member
+// has a lease, CompleteBarrier (M17). s must be at least as new as the state that introduced the vver.
 func (s *State) Outstanding(disk ID, answers []Answer) []placement.LinkID {
 	var out []placement.LinkID
 	d := s.disks.get(disk)
@@ -69,12 +69,11 @@ func answered(id placement.LinkID, ver uint64, answers []Answer) placement.Membe
 	return have
 }
 
-// completeBarrier ends a barrier. A link none of whose members has a lease gets
-// a new version: nothing of the old one is accepted later, and R10 precedes
-// any service (M17). Any other link needs the answers of all in sync: an
-// unleased one must be excluded first, since a record that is durable only
-// there would be committed by a later union (M13). The leader gives no lease to
-// those in c.Over until this is decided.
+// completeBarrier completes a barrier. A link in which no member has a lease gets a new version, so nothing
+// of the old version is accepted later and R10 runs before it serves again (M17). Any other link needs
+// answers from all members in sync. A member without a lease must be excluded first, because a later union
+// would commit a record that is durable only there (M13). The leader grants no lease to the nodes in c.Over
+// until this command is decided.
 func (n *State) completeBarrier(c *metapb.CompleteBarrier) error {
 	d, err := n.diskWithID(c.Disk)
 	if err != nil {
@@ -93,7 +92,8 @@ func (n *State) completeBarrier(c *metapb.CompleteBarrier) error {
 		l := n.LinkInfo(open)
 		for m, node := range l.Members() {
 			if l.InSync.Has(m) && !slices.Contains(c.Over, uint32(node)) {
-				return refuse(ErrNotYet, "barrier of "+diskThing(d.Name), fmt.Sprintf("%s: not all members in sync have answered under version %d, and node %s may hold a lease", linkThing(open), l.Ver, n.NameOf(node)), "")
+				return refuse(ErrNotYet, "barrier of "+diskThing(d.Name), fmt.Sprintf(
+					"%s: not all members in sync have answered under version %d, and node %s may hold a lease", linkThing(open), l.Ver, n.NameOf(node)), "")
 			}
 		}
 		n.newVersion(&l)

@@ -15,7 +15,7 @@ import (
 //	the whole state   release u32, then a Snapshot message
 //	changes           release u32, then a Record message with consecutive entries of the log
 //
-// The release is little-endian, and is the lowest that may read the part. Secrets are sealed in
+// The release is little-endian, and is the lowest that may read the part. Secrets are encrypted in
 // both kinds, as they are everywhere in the state, and the key is in neither.
 
 // EncodeCopy returns the whole state for a brick's copy.
@@ -24,7 +24,8 @@ func (s *State) EncodeCopy() ([]byte, error) {
 	return append(binary.LittleEndian.AppendUint32(nil, s.Release()), msg...), err
 }
 
-// EncodeChanges returns consecutive entries of the log, which end with s, for a brick's copy; nil if that fails.
+// EncodeChanges encodes consecutive log entries, the last of which produced s, for a brick's copy. It returns
+// nil on failure.
 func (s *State) EncodeChanges(entries []*metapb.LogEntry) []byte {
 	data, err := proto.MarshalOptions{}.MarshalAppend(binary.LittleEndian.AppendUint32(nil, s.Release()), &metapb.Record{Entries: entries})
 	if err != nil {
@@ -72,8 +73,8 @@ func messageOfPart(part []byte) ([]byte, error) {
 	return part[4:], nil
 }
 
-// OlderThanBricks returns the error, of kind ErrOld, with which a server refuses to start because its
-// state is older than its bricks. evidence says how that is known.
+// OlderThanBricks returns the ErrOld with which a node refuses to start because its state is older than its
+// bricks. evidence describes how that was detected.
 func OlderThanBricks(evidence string) error {
 	return refuse(ErrOld, "the cluster state in this node's directory", "it is older than the data on the bricks: "+evidence, adviceOlder)
 }
@@ -81,15 +82,15 @@ func OlderThanBricks(evidence string) error {
 const adviceOlder = "put back the newer state if you have it; otherwise run `petal cluster recover` on this node while it is stopped, " +
 	"which takes the state from the bricks; if other nodes still serve the disks, remove this node and let it join again instead"
 
-// CheckNotOlder returns an error of kind ErrOld unless s can be a successor of copied, the state that
-// a brick holds. The index alone does not show that: restored servers go on electing leaders, and
-// their log grows. So everything that determines where data lies is compared, too.
+// CheckNotOlder returns an error of kind ErrOld unless s can be a successor of copied, the state that a brick
+// holds. Comparing indexes is not enough, because restored nodes keep electing leaders and so extend their
+// log. Everything that determines the location of data is therefore compared too.
 func (s *State) CheckNotOlder(copied *State) error {
 	for i, r := range s.recovered {
 		switch {
 		case copied.index <= r.Index || copied.index >= r.Index+leapIndex:
 		case i < len(s.recovered)-1:
-			return nil // a later recovery has given up what only the brick knows
+			return nil // a later recovery has discarded the entries that only the brick has
 		default:
 			return conflictError(r, copied)
 		}

@@ -11,28 +11,25 @@ import (
 	"petal/placement"
 )
 
-// Brick is one of a server's disks, with a journal and a map of its own.
+// Brick is petal's directory on one drive of a node. Each brick has its own journal and map.
 type Brick struct {
-	Number    uint32 // among the server's, never given twice while it has links; 0: the first
+	Number    uint32 // unique within the node, and not reused while it has links; the first brick is 0
 	ID        ID
-	Path      string    // of its directory; empty: the server has not said (the first)
-	Confirmed uint64    // the latest incarnation of the server that it bears witness of (R14)
-	Failed    time.Time // since when the server's process has served nothing of it, since it has failed; zero: it has not
-	Full      int       // the threshold that it is beyond, in percent; 0: none
-	Capacity  uint64    // in bytes, as of when it was told last; 0: not known
-	Draining  bool      // its data moves to others, and it gets none
+	Path      string    // its directory; empty if the node has not reported the path of its first brick
+	Confirmed uint64    // latest incarnation of the node that the brick has stored (R14)
+	Failed    time.Time // when the current process stopped serving it; zero if it has not failed
+	Full      int       // highest usage threshold that it exceeds, in percent; 0 if none
+	Capacity  uint64    // in bytes, as last reported; 0 if unknown
+	Draining  bool      // its data is moving to other bricks, and it receives none
 }
 
-// maxBricks bounds how many a server has, maxPath how long the path of one is, in bytes:
-// Linux has none that is longer.
 const (
-	maxBricks = 64
-	maxPath   = 4096
-	// maxBrickNumber is the highest number of one: the cache has 16 bits for it.
-	maxBrickNumber = 1<<16 - 1
+	maxBricks      = 64        // per node
+	maxPath        = 4096      // bytes; the limit of Linux
+	maxBrickNumber = 1<<16 - 1 // the cache has 16 bits for it
 )
 
-// AllBricks returns a server's bricks by number, none of a witness.
+// AllBricks returns a node's bricks, sorted by number. A witness has none.
 func (v *Node) AllBricks() []Brick {
 	if v.Kind == Witness {
 		return nil
@@ -61,13 +58,11 @@ func (v *Node) Brick(number uint32) Brick {
 	return Brick{}
 }
 
-// has reports whether the server has a brick of that number.
 func (v *Node) has(brick uint32) bool {
 	return slices.ContainsFunc(v.AllBricks(), func(b Brick) bool { return b.Number == brick })
 }
 
-// Fullest returns the highest threshold that one of the server's bricks is beyond, in
-// percent; 0: none is.
+// Fullest returns the highest Brick.Full among the node's bricks.
 func (v *Node) Fullest() (percent int) {
 	for _, b := range v.AllBricks() {
 		percent = max(percent, b.Full)
@@ -75,14 +70,13 @@ func (v *Node) Fullest() (percent int) {
 	return percent
 }
 
-// Absent reports whether the server's latest process has not opened a brick (yet): it
-// serves nothing of it. The first it has always opened.
+// Absent reports whether the node's latest process has not opened a brick, and so does not serve it. The
+// first brick is never absent.
 func (v *Node) Absent(brick uint32) bool {
 	return brick != 0 && v.Brick(brick).Confirmed != v.Incarnation
 }
 
-// further returns one of a server's further bricks, to be changed. The server is a copy
-// that the caller may change.
+// further returns a modifiable brick other than the first. v must be a modifiable copy.
 func (v *Node) further(number uint32) (*Brick, error) {
 	at := slices.IndexFunc(v.Further, func(b Brick) bool { return b.Number == number })
 	if at < 0 {
@@ -92,7 +86,7 @@ func (v *Node) further(number uint32) (*Brick, error) {
 	return &v.Further[at], nil
 }
 
-// LinksOn returns the links that lie on one of a server's bricks, by gmap and position.
+// LinksOn returns the links that have a member on a brick, sorted by gmap and position.
 func (s *State) LinksOn(id placement.NodeID, brick uint32) []placement.LinkID {
 	return slices.DeleteFunc(s.LinksOf(id), func(l placement.LinkID) bool {
 		_, on := s.MemberOn(l, placement.Brick{Server: id, Number: brick})
@@ -100,34 +94,32 @@ func (s *State) LinksOn(id placement.NodeID, brick uint32) []placement.LinkID {
 	})
 }
 
-// BrickOf returns the number of the brick on which a server has a link: that of its MemberOf.
+// BrickOf returns the number of the brick that holds the member which MemberOf returns.
 func (s *State) BrickOf(l placement.LinkID, id placement.NodeID) uint32 {
 	m, _ := s.MemberOf(l, id)
 	return s.LinkInfo(l).Bricks[m]
 }
 
-// hasInitialMembers reports whether a link's members are those that the ring says, on their first
-// bricks.
+// hasInitialMembers reports whether a link has the members that the ring assigns, all on their first bricks.
 func (s *State) hasInitialMembers(l *Link) bool {
 	return l.Bricks == [placement.MaxSlots]uint32{} && slices.Equal(l.Nodes, s.initialMembers(l.ID))
 }
 
-// onFailedBrick reports whether a member's brick has failed for so long that its data should lie
-// elsewhere, while the server has others.
+// onFailedBrick reports whether a member's brick failed so long ago that its data should be rebuilt
+// elsewhere. That applies only to nodes with several bricks.
 func (n *State) onFailedBrick(l *Link, m placement.Member, now int64) bool {
 	node := n.nodes[l.Nodes[m]]
 	return node != nil && len(node.Further) > 0 && n.failedForLong(node.Brick(l.Bricks[m]).Failed, now)
 }
 
-// failedForLong reports whether something failed so long ago that the cluster should
-// not wait for it any longer. A time as far ahead comes from a wrong calendar, and counts too.
+// failedForLong reports whether a failure is so old that the cluster should stop waiting. A time equally far
+// in the future also qualifies, because it comes from a wrong clock.
 func (n *State) failedForLong(failed time.Time, now int64) bool {
 	return !failed.IsZero() && time.UnixMilli(now).Sub(failed).Abs() >= n.goneAfter()
 }
 
-// openBrick prepares a further brick of a server process, of which nothing is served until
-// it is confirmed. One that is new gets a number, or that of the one which was at its path
-// and is lost.
+// openBrick registers a further brick of a node's process. The brick is not served until it is confirmed. A
+// new brick gets a new number, or the number of a lost brick that had the same path.
 func (n *State) openBrick(c *metapb.OpenBrick) error {
 	node, err := n.processForChange(c.Node, c.Incarnation)
 	if err != nil {
@@ -147,7 +139,7 @@ func (n *State) openBrick(c *metapb.OpenBrick) error {
 	case len(c.Path) > maxPath:
 		return refuse(ErrInvalid, "brick", fmt.Sprintf("its path has %d bytes", len(c.Path)), "")
 	case slices.Contains(node.Bricks, id):
-		return refuse(ErrInUse, thing, "it is the node's first brick", "give each brick a directory of its own")
+		return refuse(ErrInUse, thing, "it is the node's first brick", "give each brick a separate directory")
 	}
 	node.Further = slices.Clone(node.Further)
 	at := slices.IndexFunc(node.Further, func(b Brick) bool { return b.ID == id })
@@ -173,8 +165,7 @@ func (n *State) openBrick(c *metapb.OpenBrick) error {
 	return nil
 }
 
-// numberBrick finds the place among a server's bricks for a brick that is not known
-// yet.
+// numberBrick assigns a number to an unknown brick, and returns its index in node.Further.
 func (n *State) numberBrick(node *Node, c *metapb.OpenBrick, thing string) (at int, past brickHistory, err error) {
 	last := node.Numbered
 	for i, b := range node.Further {
@@ -188,23 +179,24 @@ func (n *State) numberBrick(node *Node, c *metapb.OpenBrick, thing string) (at i
 			return i, asKnown, nil
 		case !c.AcceptLoss:
 			return 0, 0, refuse(ErrNotFound, thing, "the node has kept data there before, on another brick",
-				"mount the disk that holds it, or correct the path in the configuration; if it is lost for good, `petal serve --accept-loss-of "+c.Path+"` begins with an empty one")
+				"mount the drive that holds the data, or correct the path in the configuration; if the drive is permanently lost, "+
+					"`petal serve --accept-loss-of "+c.Path+"` starts with an empty brick")
 		}
 		return i, empty, nil
 	}
 	if last >= maxBrickNumber {
-		return 0, 0, refuse(ErrInvalid, thing, fmt.Sprintf("the node has had %d bricks", last), "start a second node for more disks")
+		return 0, 0, refuse(ErrInvalid, thing, fmt.Sprintf("the node has had %d bricks", last), "start a second node for more drives")
 	}
 	if len(node.Further) >= maxBricks {
-		return 0, 0, refuse(ErrInvalid, thing, fmt.Sprintf("the node has %d more", len(node.Further)), "start a second node for more disks")
+		return 0, 0, refuse(ErrInvalid, thing, fmt.Sprintf("the node already has %d other bricks", len(node.Further)+1), "start a second node for more drives")
 	}
 	node.Further = append(node.Further, Brick{Number: last + 1})
 	n.event("brick.added", AboutNode(node.ID), "added brick %s to node %s", c.Path, n.NameOf(node.ID))
 	return len(node.Further) - 1, asKnown, nil
 }
 
-// confirmBrick has a server serve a further brick. Its links get new versions, since until
-// now they might go on without it.
+// confirmBrick lets a node serve a further brick. The brick's links get new versions, because until this
+// moment the controller was free to exclude the brick from them.
 func (n *State) confirmBrick(node *Node, number uint32) error {
 	b, err := node.further(number)
 	if err != nil {
@@ -217,9 +209,8 @@ func (n *State) confirmBrick(node *Node, number uint32) error {
 	return nil
 }
 
-// brickForNextLink returns the number of the server's brick on which one more link of a
-// placement should lie: the one with the fewest links for its size. held counts the
-// links of each brick.
+// brickForNextLink chooses the node's brick for one more link of a placement: the one with the fewest links
+// for its size. held counts the links of each brick, and is updated.
 func (v *Node) brickForNextLink(held map[placement.Brick]int) uint32 {
 	if len(v.Further) == 0 {
 		return 0
@@ -244,15 +235,15 @@ func (v *Node) brickForNextLink(held map[placement.Brick]int) uint32 {
 	return best.Number
 }
 
-// similarCapacity reports whether capacities differ by less than a quarter, or one is
-// not known: then they count as equal. Of bricks that share a file system, each counts
-// what is free there as its own.
+// similarCapacity reports whether two capacities should be treated as equal, because they differ by less than
+// a quarter or one is unknown. Bricks that share a file system each count its free space as their own, so
+// capacities are inexact.
 func similarCapacity(least, most uint64) bool { return least == 0 || most-most/4 <= least }
 
-// Takes reports whether new data may come to one of the server's bricks.
+// Takes reports whether a brick of the node accepts new data.
 func (v *Node) Takes(b *Brick) bool { return v.takes() && v.unsuitability(*b) == 0 }
 
-// unsuitability says how badly a brick is suited for new data; 0 is best.
+// unsuitability rates a brick as a destination for new data; 0 is best.
 func (v *Node) unsuitability(b Brick) int {
 	switch {
 	case !b.Failed.IsZero() || v.Absent(b.Number) || b.Draining:
@@ -275,12 +266,12 @@ func (n *State) linksPerBrick(gmap uint32) map[placement.Brick]int {
 	return out
 }
 
-// hasFurther reports whether any server has more than one brick.
+// hasFurther reports whether any node has more than one brick.
 func (s *State) hasFurther() bool {
 	return slices.ContainsFunc(s.Nodes(), func(v *Node) bool { return len(v.Further) > 0 })
 }
 
-// assignLinksToBricks spreads the links of a new placement over the bricks of its servers.
+// assignLinksToBricks spreads the links of a new placement over the bricks of its nodes.
 func (n *State) assignLinksToBricks(gmap uint32) {
 	if !n.hasFurther() {
 		return
@@ -297,7 +288,7 @@ func (n *State) assignLinksToBricks(gmap uint32) {
 	}
 }
 
-// onAllBricks reports whether a placement uses each brick of these servers that takes data.
+// onAllBricks reports whether a placement uses every brick of these nodes that accepts data.
 func (n *State) onAllBricks(gmap uint32, nodes []*Node) bool {
 	if !n.hasFurther() {
 		return true
@@ -314,29 +305,31 @@ func (n *State) onAllBricks(gmap uint32, nodes []*Node) bool {
 }
 
 func (b Brick) encode() *metapb.Brick {
-	return &metapb.Brick{Number: b.Number, Id: b.ID[:], Path: b.Path, Confirmed: b.Confirmed, FailedMs: toMs(b.Failed), FullPercent: uint32(b.Full), Bytes: b.Capacity, Draining: b.Draining}
+	return &metapb.Brick{Number: b.Number, Id: b.ID[:], Path: b.Path, Confirmed: b.Confirmed, FailedMs: toMs(b.Failed),
+		FullPercent: uint32(b.Full), Bytes: b.Capacity, Draining: b.Draining}
 }
 
 func brickOf(p *metapb.Brick) (Brick, error) {
 	id, err := idOf(p.Id, "brick id")
-	return Brick{Number: p.Number, ID: id, Path: p.Path, Confirmed: p.Confirmed, Failed: unixMs(p.FailedMs), Full: int(p.FullPercent), Capacity: p.Bytes, Draining: p.Draining}, err
+	return Brick{Number: p.Number, ID: id, Path: p.Path, Confirmed: p.Confirmed, Failed: unixMs(p.FailedMs),
+		Full: int(p.FullPercent), Capacity: p.Bytes, Draining: p.Draining}, err
 }
 
-// absent reports whether a member serves nothing of a link, because its server's present
-// process has not opened the brick on which it lies.
+// absent reports whether a member's node is live but has not opened the member's brick.
 func (v *Situation) absent(l *Link, m placement.Member) bool {
 	node := v.State.nodes[l.Nodes[m]]
 	return node != nil && v.Live(node.ID) && node.Absent(l.Bricks[m])
 }
 
-// drainBrick has a brick's data move to others, or ends that.
+// drainBrick starts or stops moving all data off a brick.
 func (n *State) drainBrick(c *metapb.DrainBrick) error {
 	node, b, err := n.brickForChange(c.Node, c.Brick)
 	if err != nil || b.Draining != c.Off {
 		return err
 	}
 	if len(node.Further) == 0 && !c.Off {
-		return refuse(ErrInvalid, brickThing(node, &b), "it is the only one of the node", fmt.Sprintf("`petal node drain %s` moves all data of a node", node.Name))
+		return refuse(ErrInvalid, brickThing(node, &b), "it is the node's only brick",
+			fmt.Sprintf("`petal node drain %s` moves all data of a node", node.Name))
 	}
 	if c.Brick == 0 {
 		node.FirstDraining = !c.Off
@@ -356,18 +349,19 @@ func (n *State) drainBrick(c *metapb.DrainBrick) error {
 	return nil
 }
 
-// removeBrick takes a further brick out of a server. Nothing may lie on it.
+// removeBrick removes a further brick, which must hold no data.
 func (n *State) removeBrick(c *metapb.RemoveBrick) error {
 	node, b, err := n.brickForChange(c.Node, c.Brick)
 	if err != nil {
 		return err
 	}
 	if c.Brick == 0 {
-		return refuse(ErrInvalid, brickThing(node, &b), "it is the first one, with which the node starts", "drain it, stop the node, mount an empty disk in its place, and start with `petal serve --accept-loss-of "+b.Path+"`")
+		return refuse(ErrInvalid, brickThing(node, &b), "it is the first brick, which the node needs to start",
+			"drain it, stop the node, mount an empty drive in its place, and start with `petal serve --accept-loss-of "+b.Path+"`")
 	}
 	if links := n.PartsOn(node.ID, c.Brick); len(links) > 0 {
 		return refuse(ErrInUse, brickThing(node, &b), fmt.Sprintf("it holds %d links of %s", len(links), n.disksText(links)),
-			fmt.Sprintf("`petal brick drain %s %d --wait` moves them to others; then remove it", node.Name, c.Brick))
+			fmt.Sprintf("`petal brick drain %s %d --wait` moves the data to other bricks; then remove it", node.Name, c.Brick))
 	}
 	kept := slices.DeleteFunc(slices.Clone(node.Further), func(o Brick) bool { return o.Number == c.Brick })
 	node.Further, node.Numbered = kept, max(node.Numbered, c.Brick)
@@ -376,7 +370,7 @@ func (n *State) removeBrick(c *metapb.RemoveBrick) error {
 	return nil
 }
 
-// brickForChange returns a copy of a server, and of one of its bricks.
+// brickForChange returns modifiable copies of a node and one of its bricks.
 func (n *State) brickForChange(name string, number uint32) (*Node, Brick, error) {
 	node, err := n.namedNodeForChange(name)
 	if err != nil {
@@ -388,7 +382,6 @@ func (n *State) brickForChange(name string, number uint32) (*Node, Brick, error)
 	return node, node.Brick(number), nil
 }
 
-// brickThing names a brick for people.
 func brickThing(node *Node, b *Brick) string {
 	if b.Path == "" {
 		return fmt.Sprintf("brick %d of node %s", b.Number, node.Name)

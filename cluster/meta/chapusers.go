@@ -15,8 +15,8 @@ type CHAPUser struct {
 	CHAP
 }
 
-// MaxUsers is how many such accounts a target may have. The command that renames the target holds
-// each secret twice, and must fit a log segment.
+// MaxUsers limits the CHAPUser accounts of a target. The command that renames a target contains each secret
+// twice, and must fit in a log segment.
 const MaxUsers = 256
 
 func (n *State) setCHAPUser(c *metapb.SetChapUser) error {
@@ -43,7 +43,8 @@ func (n *State) setCHAPUser(c *metapb.SetChapUser) error {
 	case !there:
 		return refuse(ErrNotFound, thing, "", fmt.Sprintf("`petal target chap %s` shows the accounts", t.Name))
 	case len(t.Users) == 0 && !t.CHAP.Enabled():
-		return refuse(ErrInUse, thing, "it is the last one, and without it initiators would log in without authentication", fmt.Sprintf("`petal target chap %s --clear` does that", t.Name))
+		return refuse(ErrInUse, thing, "it is the last account, and without it initiators would log in without authentication",
+			fmt.Sprintf("to allow that, run `petal target chap %s --clear`", t.Name))
 	default:
 		n.event("target.chap", AboutName("target", t.Name), "removed the CHAP account for %s at %s", u.Who, t.Name)
 	}
@@ -51,7 +52,7 @@ func (n *State) setCHAPUser(c *metapb.SetChapUser) error {
 	return nil
 }
 
-// checkUser says whether a target can get one more account.
+// checkUser checks that the account u can be added to a target.
 func (n *State) checkUser(t *Target, u CHAPUser) error {
 	if len(t.Users) >= MaxUsers {
 		return refuse(ErrInUse, targetThing(t.Name), fmt.Sprintf("it has %d CHAP accounts", MaxUsers), "give a group one account, or use another target")
@@ -62,10 +63,10 @@ func (n *State) checkUser(t *Target, u CHAPUser) error {
 	return checkCHAP(u.CHAP)
 }
 
-// Secret is a sealed secret of a CHAP account.
+// Secret is an encrypted secret of a CHAP account.
 type Secret struct {
-	Who       string // whose account it is; empty: the target's own
-	Mutual    bool   // it is the one by which the target authenticates itself
+	Who       string // owner of the account; empty for the target's shared account
+	Mutual    bool   // the secret with which the target authenticates itself
 	Encrypted []byte
 }
 
@@ -82,8 +83,8 @@ func (t *Target) Secrets() (out []Secret) {
 	return out
 }
 
-// reencrypted returns a copy of the target in which the secrets are replaced that the list has, and
-// how many these are. One that has been changed since the list was made stays.
+// reencrypted returns a copy of the target with the listed secrets replaced, and the number of replacements.
+// A secret that has changed since the list was made is kept.
 func (t *Target) reencrypted(list []*metapb.Reencrypted) (next *Target, replaced int) {
 	replace := func(c *CHAP) {
 		for _, secret := range []*[]byte{&c.Secret, &c.MutualSecret} {
@@ -118,7 +119,7 @@ func (n *State) reencrypt(c *metapb.Reencrypt) error {
 	return nil
 }
 
-// reencryptToken replaces the token of a replication, unless it has been set again.
+// reencryptToken replaces the token of a replication, unless it has changed in the meantime.
 func (n *State) reencryptToken(r *metapb.Reencrypted) {
 	for _, x := range n.Replications() {
 		if bytes.Equal(x.Token, r.Was) && len(r.Now) > 0 {
@@ -153,7 +154,7 @@ func (n *State) setCHAP(c *metapb.SetChap) error {
 	return nil
 }
 
-// chapText says for the event log what a change of CHAP means.
+// chapText returns the event text for a change of a CHAP account.
 func chapText(where string, c CHAP) string {
 	if !c.Enabled() {
 		return "turned CHAP off for " + where

@@ -6,12 +6,12 @@ import (
 	"errors"
 )
 
-// Cipher keeps secrets at rest: AES-256-GCM under the cluster's key, a random
-// nonce in front. The owner's name is authenticated with it, so that a sealed
-// secret can't be moved to another account.
+// Cipher encrypts stored secrets with AES-256-GCM under the cluster's key, and prepends a random nonce. It
+// authenticates the owner's name with the secret, so that an encrypted secret cannot be moved to another
+// account.
 type Cipher struct{ aead cipher.AEAD }
 
-// NewCipher makes a Sealer from a 32-byte key.
+// NewCipher returns a Cipher for the cluster's key.
 func NewCipher(key [32]byte) (*Cipher, error) {
 	block, err := aes.NewCipher(key[:])
 	if err != nil {
@@ -21,15 +21,14 @@ func NewCipher(key [32]byte) (*Cipher, error) {
 	return &Cipher{aead}, err
 }
 
-// Encrypt encrypts secret for owner.
 func (s *Cipher) Encrypt(owner string, secret []byte) []byte {
 	return s.aead.Seal(nil, nil, secret, []byte(owner))
 }
 
-// ErrDecrypt says that a sealed secret can't be opened with this key.
+// ErrDecrypt means that a secret was encrypted with another key or for another owner, or is damaged.
 var ErrDecrypt = errors.New("a stored secret cannot be decrypted with this node's key")
 
-// Decrypt decrypts what Seal made for the same owner.
+// Decrypt reverses Encrypt for the same owner.
 func (s *Cipher) Decrypt(owner string, sealed []byte) ([]byte, error) {
 	out, err := s.aead.Open(nil, nil, sealed, []byte(owner))
 	if err != nil {

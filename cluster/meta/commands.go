@@ -127,8 +127,8 @@ func row[M proto.Message](release uint32, apply func(*State, M) error) commandRo
 	return commandRow{msg.ProtoReflect().Descriptor(), release, func(n *State, msg proto.Message) error { return apply(n, msg.(M)) }}
 }
 
-// batched applies a command for one link, and those for further links that it carries. The batch is refused only
-// if all of them are.
+// batched wraps the apply function of a command that carries further commands for other links. The batch is
+// refused only if all of its commands are.
 func batched[M interface{ GetMore() []M }](apply func(*State, M) error) func(*State, M) error {
 	return func(n *State, first M) error {
 		err := apply(n, first)

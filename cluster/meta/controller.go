@@ -41,9 +41,9 @@ type Situation struct {
 	Held         func(placement.NodeID) uint64        // bytes of data on the node
 	StableSince  func(placement.LinkID) time.Duration // when the link got its current version
 
-	wants func() []want // where the links should be
+	wants func() []want // the planned location of each link
 	// settled reports that the leader has run for as long as a node must be down before its copies are recreated.
-	// If all nodes were off for a night, the last one to return is therefore not taken for gone.
+	// So if all nodes were off for a night, the last one to return is not treated as lost.
 	settled bool
 }
 
@@ -71,8 +71,8 @@ func (v *Situation) next() *metapb.Command {
 	return v.move()
 }
 
-// reconfigure excludes members that the link must not wait for any longer, and records
-// which servers went down or came up.
+// reconfigure excludes the members that their links must not wait for, and records which nodes went down or
+// came up.
 func (v *Situation) reconfigure() *metapb.Reconfigure {
 	r := &metapb.Reconfigure{}
 	for _, id := range v.State.Links() {
@@ -124,24 +124,25 @@ func (v *Situation) exclude(id placement.LinkID) *metapb.LinkChange {
 		}
 	}
 	if back := v.State.needed(&l, l.Leaving&reserve, alive&^l.Filling); back != 0 {
-		alive, stopped, reserve = alive|back, stopped&^back, reserve&^back // it is needed after all, and serves again under a new version
+		alive, stopped, reserve = alive|back, stopped&^back, reserve&^back // needed after all; it serves under the new version
 		if gone|stopped == 0 {
-			return &metapb.LinkChange{Gmap: id.GMap, Position: id.Position, Ver: l.Ver, InSync: uint32(l.InSync), Head: uint32(l.headOf()), Reason: "who was to leave is needed"}
+			return &metapb.LinkChange{Gmap: id.GMap, Position: id.Position, Ver: l.Ver, InSync: uint32(l.InSync), Head: uint32(l.headOf()),
+				Reason: "who was to leave is needed"}
 		}
 	}
 	switch {
 	case gone == 0 && stopped == reserve && alive != 0 && alive&^l.Filling == 0 && reserve&^l.Filling != 0:
-		// What the one misses that was to stay, it may only get from the one that was
-		// to go: nobody goes, and the next fence is the other's.
+		// The remaining member lacks blocks that only the fenced member may have. Exclude neither; the next
+		// fence will choose the incomplete member.
 		return &metapb.LinkChange{Gmap: id.GMap, Position: id.Position, Ver: l.Ver, InSync: uint32(l.InSync), Head: uint32((reserve &^ l.Filling).First()),
 			Reason: "who was to go on has come to miss blocks"}
-	case alive&^l.Coming == 0: // one that was to go is all that is left: it has everything
+	case alive&^l.Coming == 0: // the fenced member has the only complete copy
 		alive, stopped = alive|reserve, stopped&^reserve
 	}
 	if stopped != 0 {
 		gone, reason = gone|stopped, why
 	}
-	if gone == 0 || alive&^l.Coming == 0 { // a member that never had everything does not go on alone
+	if gone == 0 || alive&^l.Coming == 0 { // a link must not continue with only members that were never complete
 		return nil
 	}
 	stay := l.InSync &^ gone
@@ -155,14 +156,15 @@ func (v *Situation) exclude(id placement.LinkID) *metapb.LinkChange {
 	return &metapb.LinkChange{Gmap: id.GMap, Position: id.Position, Ver: l.Ver, InSync: uint32(stay), Head: uint32(head), Reason: reason}
 }
 
-// failed reports whether a member has said that its own disk has failed: it has stopped
-// serving the link under that version (R6).
+// failed reports whether a member has reported the failure of its own drive, and so has stopped serving that
+// version of the link (R6).
 func (v *Situation) failed(id placement.LinkID, ver uint64, m placement.Member) bool {
 	return slices.ContainsFunc(v.Complaints, func(c Complaint) bool { return c.Link == id && c.Ver == ver && c.From == m && c.About == m })
 }
 
-// fence begins the exclusion of a member that can't be replicated to though both are
-// alive (docs/internals/protocol.md, Exclusion). What its server is to leave for the same reason goes with it.
+// fence starts the exclusion of a live member to which a live head cannot replicate
+// (docs/internals/protocol.md, Exclusion). The command includes all links that the node must leave for the
+// same reason.
 func (v *Situation) fence() *metapb.Fence {
 	var f *metapb.Fence
 	var first victim
@@ -173,7 +175,7 @@ func (v *Situation) fence() *metapb.Fence {
 		}
 		who, member := v.victim(&l, c)
 		if l.InSync&^l.Coming.With(member) == 0 {
-			continue // no member could go on without it
+			continue // no other member could continue alone
 		}
 		one := &metapb.Fence{Gmap: c.Link.GMap, Position: c.Link.Position, Ver: c.Ver, Member: uint32(member)}
 		switch {
@@ -193,13 +195,13 @@ func (v *Situation) fence() *metapb.Fence {
 	return f
 }
 
-// victim is the server that leaves a link, and the one that stays.
+// victim names the node that leaves a link and the node that stays.
 type victim struct{ node, other placement.NodeID }
 
-// victim chooses between two members that can't reach each other: the one that misses
-// blocks goes, which the other alone may have, and sooner one that has never had
-// everything; else the one that has more complaints from others, else the one that does
-// not lead.
+// victim chooses which of two members that cannot reach each other is excluded. It prefers a member that was
+// never complete, then one that lacks blocks, because the other member may have their only copy. Between
+// equals it chooses the one with more complaints from other nodes, and otherwise the one that is not the
+// head.
 func (v *Situation) victim(l *Link, c Complaint) (victim, placement.Member) {
 	from, about := l.lacks(c.From), l.lacks(c.About)
 	if from > about || from == about && v.blamed(c.By, c.On) > v.blamed(c.On, c.By) {
@@ -219,8 +221,8 @@ func (v *Situation) blamed(id, but placement.NodeID) int {
 	return len(out)
 }
 
-// heads gives links the head that the plan wants, so that all servers lead their share,
-// once that member is in sync, misses nothing, and the link has been quiet.
+// heads gives links the heads that the plan assigns, so that each node leads its share. A link changes its
+// head only when the new head is complete and the link has been stable for a while.
 func (v *Situation) heads() *metapb.Reconfigure {
 	r := &metapb.Reconfigure{}
 	for _, w := range v.wants() {
@@ -236,7 +238,8 @@ func (v *Situation) heads() *metapb.Reconfigure {
 			}
 		}
 		if quiet {
-			r.Links = append(r.Links, &metapb.LinkChange{Gmap: w.link.GMap, Position: w.link.Position, Ver: l.Ver, InSync: uint32(l.InSync), Head: uint32(m), Reason: "each node leads its share"})
+			r.Links = append(r.Links, &metapb.LinkChange{Gmap: w.link.GMap, Position: w.link.Position, Ver: l.Ver,
+				InSync: uint32(l.InSync), Head: uint32(m), Reason: "each node leads its share"})
 		}
 	}
 	if len(r.Links) == 0 {
@@ -245,9 +248,9 @@ func (v *Situation) heads() *metapb.Reconfigure {
 	return r
 }
 
-// BetterConnected reports whether another server reaches all live servers, while this
-// one does not. The other one must have data, and portals that can take over from this
-// server's. unreached lists the nodes that each node cannot reach.
+// BetterConnected reports whether node id fails to reach some live node while another node reaches them all.
+// The other node must hold data and have portals that can take over from those of id. unreached lists the
+// nodes that each node cannot reach.
 func (s *State) BetterConnected(id placement.NodeID, live []uint32, unreached map[placement.NodeID][]uint32) bool {
 	self := s.nodes[id]
 	all := func(id placement.NodeID) bool {
@@ -259,7 +262,7 @@ func (s *State) BetterConnected(id placement.NodeID, live []uint32, unreached ma
 	})
 }
 
-// Redundant reports whether all data of a server is complete on others that live.
+// Redundant reports whether a node is live and all its data is also available from other live nodes.
 func (s *State) Redundant(id placement.NodeID, live func(placement.NodeID) bool) bool {
 	if !live(id) {
 		return false

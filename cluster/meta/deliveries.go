@@ -10,33 +10,35 @@ import (
 // maxDeliveries limits the receivers of notifications.
 const maxDeliveries = 16
 
-// Delivery says how far a receiver of notifications has been told of the events, so that any
-// server can go on from there. The zero value is that of a receiver that nobody has named yet.
+// Delivery records which events have been sent to a receiver of notifications, so that any node can continue
+// sending. The zero value stands for a receiver without a record.
 type Delivery struct {
 	Receiver string
-	Turn     uint64           // counts the changes: of the servers that want the same turn, one gets it
-	Through  uint64           // the events up to this number are dealt with; it never falls
-	Node     placement.NodeID // that sends, or has sent or tried last; 0: this turn had no message
+	Turn     uint64           // incremented by each change, so that only one of several competing nodes succeeds
+	Through  uint64           // number of the last event that was handled; never decreases
+	Node     placement.NodeID // the node that is sending or tried last; 0 if this turn had no message
 	Sending  bool
-	Failures uint32 // attempts since the last success
-	Failed   string // why the last of them failed
+	Failures uint32 // failed attempts since the last success
+	Failed   string // error of the last failed attempt
 }
 
-// Delivery returns how far a receiver has been told.
+// Delivery returns the progress of a receiver.
 func (s *State) Delivery(receiver string) Delivery { return s.deliveries.get(receiver) }
 
-// Command returns the command that stores d. It is refused with ErrStale unless d.Turn is the
-// next one.
+// Command returns the command that stores d. It is refused with ErrStale unless d.Turn follows the stored
+// turn.
 func (d Delivery) Command() *metapb.Command {
 	return Command(d.encode())
 }
 
 func (d Delivery) encode() *metapb.Delivery {
-	return &metapb.Delivery{Receiver: d.Receiver, Turn: d.Turn, Through: d.Through, Node: uint32(d.Node), Sending: d.Sending, Failures: d.Failures, Failed: d.Failed}
+	return &metapb.Delivery{Receiver: d.Receiver, Turn: d.Turn, Through: d.Through, Node: uint32(d.Node),
+		Sending: d.Sending, Failures: d.Failures, Failed: d.Failed}
 }
 
 func deliveryOf(p *metapb.Delivery) Delivery {
-	return Delivery{Receiver: p.GetReceiver(), Turn: p.GetTurn(), Through: p.GetThrough(), Node: placement.NodeID(p.GetNode()), Sending: p.GetSending(), Failures: p.GetFailures(), Failed: truncate(p.GetFailed())}
+	return Delivery{Receiver: p.GetReceiver(), Turn: p.GetTurn(), Through: p.GetThrough(), Node: placement.NodeID(p.GetNode()),
+		Sending: p.GetSending(), Failures: p.GetFailures(), Failed: truncate(p.GetFailed())}
 }
 
 func (n *State) setDelivery(c *metapb.Delivery) error {

@@ -11,39 +11,40 @@ import (
 	"petal/placement"
 )
 
-// DiskCopy says of a disk that it is being made of another one. Until it is whole nobody else uses
-// it. The first server that is up does the work, in passes, of which each has a snapshot:
+// DiskCopy marks a disk as an unfinished copy of another disk. Nothing else may use the disk until the copy
+// is complete. The first node that is up copies the data in passes, each of which reads a snapshot:
 //
-//	pass 1   all that the snapshot holds
-//	pass 2   what has changed up to the next snapshot
-//	...      until that is so little that hosts can wait for the rest: then the other disk goes on
-//	         with these data (Replaces)
+//	pass 1   all data of the first snapshot
+//	pass 2   the changes up to the next snapshot
+//	...      until so little is left that hosts can wait for it; then the original disk
+//	         switches to the copied data (Replaces)
 //
 // Without Replaces there is one pass.
 type DiskCopy struct {
 	Of       ID
-	Snapshot string // of that disk, made before; empty: each pass has its own
+	Snapshot string // an existing snapshot of Of; empty if each pass creates its own
 	Replaces bool
-	ReadOnly bool // the disk will be
+	ReadOnly bool // the disk becomes read-only when it is complete
 
-	Run   uint64 // counts the servers that have begun to work on it: only the last one goes on
-	Pass  uint32 // from 1
-	At    uint64 // bytes of the disk that the pass is through with
-	Waits string // why it does not go on; empty: it does
+	Run   uint64 // incremented when a node takes over the copy; only the latest run may continue
+	Pass  uint32 // starts at 1
+	At    uint64 // progress of the pass, as an offset in bytes
+	Waits string // why the copy is waiting; empty if it is running
 }
 
-// copyLabel begins the label of the snapshots that a copy makes for itself.
+// copyLabel is the prefix of the labels of snapshots that a copy creates.
 const copyLabel = "petal-copy="
 
-// CopyLabel labels the snapshots that are made for a copy. They go when it needs them no more.
+// CopyLabel returns the label of the snapshots created for the copy d. They are deleted when it has finished
+// with them.
 func (d *Disk) CopyLabel() string { return fmt.Sprintf("%s%x", copyLabel, d.ID) }
 
-// ForCopy reports whether the snapshot was made for a copy or an export. The cluster deletes it by itself.
+// ForCopy reports whether the snapshot was created for a copy or an export, and so is deleted automatically.
 func (x *Snapshot) ForCopy() bool {
 	return slices.ContainsFunc(x.Labels, func(l string) bool { return strings.HasPrefix(l, copyLabel) })
 }
 
-// PassSnapshot names the snapshot of a pass by which the disk is made.
+// PassSnapshot returns the name of the snapshot that a pass of the copy d reads.
 func (d *Disk) PassSnapshot(pass uint32) string {
 	if d.Copy.Snapshot != "" {
 		return d.Copy.Snapshot
@@ -51,12 +52,12 @@ func (d *Disk) PassSnapshot(pass uint32) string {
 	return fmt.Sprintf("copy-%x-%d", d.ID[:4], pass)
 }
 
-// reads reports whether the disk is being made of that snapshot, or of what has changed since.
+// reads reports whether the current pass of the copy d reads the snapshot or the changes since it.
 func (d *Disk) reads(snapshot string) bool {
 	return snapshot == d.PassSnapshot(d.Copy.Pass) || d.Copy.Pass > 1 && snapshot == d.PassSnapshot(d.Copy.Pass-1)
 }
 
-// Copies returns the disks that are being made of others.
+// Copies returns the disks that are unfinished copies.
 func (s *State) Copies() (out []*Disk) {
 	for _, id := range s.diskCopies.all() {
 		out = append(out, s.disks.get(id))
@@ -64,7 +65,7 @@ func (s *State) Copies() (out []*Disk) {
 	return out
 }
 
-// CopyOf returns the disk that is being made of another one, or nil. There is at most one.
+// CopyOf returns the unfinished copy of a disk, or nil. A disk has at most one.
 func (s *State) CopyOf(disk ID) *Disk {
 	id, ok := s.diskCopies.find(disk)
 	if !ok {
@@ -73,7 +74,7 @@ func (s *State) CopyOf(disk ID) *Disk {
 	return s.disks.get(id)
 }
 
-// replacement returns the disk with whose data another one is to go on, or nil.
+// replacement returns the unfinished copy that will replace the data of a disk, or nil.
 func (s *State) replacement(disk ID) *Disk {
 	if d := s.CopyOf(disk); d != nil && d.Copy.Replaces {
 		return d
@@ -81,13 +82,13 @@ func (s *State) replacement(disk ID) *Disk {
 	return nil
 }
 
-// settledAfter is how long the last snapshot of a copy stays: where the disk has gone on with
-// other data, nodes ask there about writes that had no answer.
+// settledAfter is how long the last snapshot of a copy is kept. After a disk has switched to its copy, nodes
+// still query that snapshot about writes that got no answer.
 const settledAfter = 10 * time.Second
 
-// NeedlessSnapshots returns those that were made for copies which are whole, or given up, or have
-// come to a later pass. It leaves out temporary snapshots, which their owners delete. A snapshot that
-// seems to be from the future counts as old, because a clock was wrong.
+// NeedlessSnapshots returns the snapshots of copies that have completed, were canceled or have reached a
+// later pass. It omits temporary snapshots, which their owners delete. A snapshot dated in the future is
+// treated as old, because a clock was wrong.
 func (s *State) NeedlessSnapshots(now time.Time) (out []*Snapshot) {
 	for _, x := range s.snapshots.all() {
 		if _, temporary := x.Owner(); x.ForCopy() && !temporary && !s.readByCopy(x) && now.Sub(x.Created).Abs() >= settledAfter {
@@ -103,11 +104,11 @@ func (s *State) readByCopy(x *Snapshot) bool {
 	return d != nil && d.reads(x.Name)
 }
 
-// TakenOver reports whether whoever has written to the disk must not go on: another server does, or
-// it is whole.
+// TakenOver reports whether the run x must stop writing, because another node has taken over or the copy is
+// complete.
 func (x *DiskCopy) TakenOver(now *DiskCopy) bool { return x != nil && (now == nil || now.Run != x.Run) }
 
-// FullHolder returns a server of a disk that takes no copies any more since it is nearly full, or nil.
+// FullHolder returns a node that holds data of d and has a brick at FullPercent, or nil.
 func (s *State) FullHolder(d *Disk) *Node {
 	for _, id := range s.Holders(s.families.get(d.Family).GMap) {
 		if v := s.nodes[id]; v != nil && v.Fullest() >= FullPercent {
@@ -117,7 +118,7 @@ func (s *State) FullHolder(d *Disk) *Node {
 	return nil
 }
 
-// copyDisk makes a disk that is to have the data of another one, and has none yet.
+// copyDisk creates the empty destination of a copy.
 func (n *State) copyDisk(c *metapb.CreateDisk) (*Disk, error) {
 	from := n.Disk(c.FromDisk)
 	if from == nil {
@@ -153,13 +154,13 @@ func (n *State) copyDisk(c *metapb.CreateDisk) (*Disk, error) {
 	return d, nil
 }
 
-// beingCopied refuses what the copying to a disk would not survive.
+// beingCopied returns the error for a change that would break a running copy.
 func beingCopied(thing string, to *Disk) error {
-	return refuse(ErrInUse, thing, fmt.Sprintf("it is being copied to disk %q", to.Name), "wait for that, or give it up: `petal disk delete "+to.Name+"`")
+	return refuse(ErrInUse, thing, fmt.Sprintf("it is being copied to disk %q", to.Name), "wait for the copy, or cancel it: `petal disk delete "+to.Name+"`")
 }
 
-// resizeReplacement gives the disk with whose data another one is to go on the size that this one
-// gets. It does not shrink: what lies beyond the end would have to go from both.
+// resizeReplacement resizes the replacement of d together with d. It refuses to shrink, because the data
+// beyond the new end would have to be erased from both disks.
 func (n *State) resizeReplacement(d *Disk, size uint64) error {
 	x := n.replacement(d.ID)
 	switch {
@@ -174,15 +175,15 @@ func (n *State) resizeReplacement(d *Disk, size uint64) error {
 	return nil
 }
 
-// checkWhole refuses a disk that is still being made of another one.
+// checkWhole refuses a disk that is an unfinished copy.
 func (d *Disk) checkWhole() error {
 	if d.Copy == nil {
 		return nil
 	}
-	return refuse(ErrNotYet, diskThing(d.Name), "it is still being copied", "`petal disk show "+d.Name+"` tells how far it is")
+	return refuse(ErrNotYet, diskThing(d.Name), "it is still being copied", "`petal disk show "+d.Name+"` shows the progress")
 }
 
-// stepCopy takes a disk on that is being made of another one.
+// stepCopy records the start, the progress or the completion of a copy.
 func (n *State) stepCopy(c *metapb.StepCopy) error {
 	id, err := idOf(c.Disk, "disk id")
 	if err != nil {
@@ -190,16 +191,16 @@ func (n *State) stepCopy(c *metapb.StepCopy) error {
 	}
 	old := n.disks.get(id)
 	if old == nil || old.Copy == nil || old.Copy.Run != c.Run {
-		return refuse(ErrStale, fmt.Sprintf("the copy that is disk %x", id), "it is over, or another node has taken it on", "")
+		return refuse(ErrStale, fmt.Sprintf("the copy that is disk %x", id), "it has ended, or another node has taken it over", "")
 	}
 	d, x := *old, *old.Copy
 	d.Copy = &x
 	switch {
-	case c.Begin && n.disks.get(x.Of).ReadsHeld: // it would write an earlier pass over the last changes
-		return refuse(ErrNotYet, diskThing(n.disks.get(x.Of).Name), "it is about to go on as its copy", "")
+	case c.Begin && n.disks.get(x.Of).ReadsHeld: // a new run would overwrite the last changes with an earlier pass
+		return refuse(ErrNotYet, diskThing(n.disks.get(x.Of).Name), "it is about to switch to its copy", "")
 	case c.Begin:
 		x.Run++
-		n.revoke(&d) // what another server had sent before is refused
+		n.revoke(&d) // refuse the previous node's writes that are still in flight
 	case c.Whole && !x.Replaces:
 		n.endCopy(x.Of)
 		n.inheritLoss(&d, n.Snapshot(x.Of, d.PassSnapshot(x.Pass)))
@@ -212,27 +213,26 @@ func (n *State) stepCopy(c *metapb.StepCopy) error {
 		}
 		x.Pass, x.At, x.Waits = max(1, c.Pass), min(c.At, d.Size), truncate(c.Waits)
 		n.disks.set(id, &d)
-		if x.Pass > old.Copy.Pass || x.Waits != "" { // while nothing is copied, nobody has to wait for it
+		if x.Pass > old.Copy.Pass || x.Waits != "" { // a waiting copy must not keep slowing hosts
 			n.slowWrites(x.Of, slowedOf(c.SlowedUs))
 		}
 	}
 	return nil
 }
 
-// endCopy forgets that a disk is being copied.
 func (n *State) endCopy(of ID) {
 	n.diskCopies.remove(of)
 	n.slowWrites(of, 0)
 }
 
-// MaxSlowed bounds how long a write to a disk waits that is written faster than it is copied.
+// MaxSlowed limits the delay of each write to a disk that is written faster than it can be copied.
 const MaxSlowed = 100 * time.Millisecond
 
 func slowedOf(us uint64) time.Duration {
 	return time.Duration(min(us, uint64(MaxSlowed.Microseconds()))) * time.Microsecond
 }
 
-// slowWrites has each write to a disk wait from now on.
+// slowWrites sets the delay of each write to a disk.
 func (n *State) slowWrites(disk ID, wait time.Duration) {
 	old := n.disks.get(disk)
 	if old.Slowed == wait {
@@ -266,16 +266,17 @@ func (s *State) decodeCopy(d *Disk, p *metapb.DiskCopy) (err error) {
 	return nil
 }
 
-// A temporary snapshot belongs to a request that one server is working on, such as an export. Its label names that
-// server. The label is a copy label, so apply treats the snapshot as internal and records no events for it.
+// A temporary snapshot belongs to a request that one node is working on, such as an export. Its label names
+// that node. The label is a copy label, so apply treats the snapshot as internal and records no events for
+// it.
 const temporaryLabel = copyLabel + "server-"
 
-// TemporaryLabel returns the label of the temporary snapshots that belong to a server.
+// TemporaryLabel returns the label of a node's temporary snapshots.
 func TemporaryLabel(owner placement.NodeID) string {
 	return fmt.Sprintf("%s%d", temporaryLabel, owner)
 }
 
-// Owner returns the server that a temporary snapshot belongs to. For all other snapshots, temporary is false.
+// Owner returns the node that a temporary snapshot belongs to. For all other snapshots, temporary is false.
 func (x *Snapshot) Owner() (owner placement.NodeID, temporary bool) {
 	for _, l := range x.Labels {
 		if text, ok := strings.CutPrefix(l, temporaryLabel); ok {

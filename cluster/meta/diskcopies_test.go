@@ -47,7 +47,7 @@ func TestCopy(t *testing.T) {
 
 	first := step(d, &metapb.StepCopy{At: 512})
 	s = s.with(t, step(d, &metapb.StepCopy{Begin: true}))
-	refused(t, s, first, ErrStale, "another node has taken it on")
+	refused(t, s, first, ErrStale, "another node has taken it over")
 	now := s.Disk("new")
 	if !d.Copy.TakenOver(now.Copy) || now.Revoked != now.VVer || now.VVer <= d.VVer {
 		t.Errorf("what the server before had sent would still be taken: %+v", now)

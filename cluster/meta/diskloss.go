@@ -7,18 +7,18 @@ import (
 	"petal/placement"
 )
 
-// Loss says which links of a disk, or of a snapshot, have lost acknowledged writes for good:
-// what hosts read there looks like good data.
+// Loss records which links of a disk or snapshot have permanently lost acknowledged writes. Reads there
+// succeed, so hosts cannot detect the loss.
 type Loss struct {
 	Lost      placement.Positions
-	LostSince time.Time // zero: none has
+	LostSince time.Time // zero if no link has lost writes
 }
 
-// recordLoss marks the disks on some links that have lost writes, and all snapshots there. A disk
-// keeps its marks until somebody clears them, or it goes back to a snapshot without them. A
-// snapshot keeps them for good: nothing can restore it.
+// recordLoss marks all disks and snapshots on links that have lost writes. A disk keeps the mark until an
+// administrator clears it or rolls the disk back to an unmarked snapshot. A snapshot keeps it permanently,
+// because it cannot be restored.
 func (n *State) recordLoss(links ...placement.LinkID) {
-	if !n.Supports(LossRecords) { // it would not know of them
+	if !n.Supports(LossRecords) { // an older node would not record the loss
 		return
 	}
 	with := func(old Loss, family placement.Family) Loss {
@@ -49,8 +49,8 @@ func (n *State) recordLoss(links ...placement.LinkID) {
 	}
 }
 
-// inheritLoss marks the copy of a snapshot that has lost data. It is spread in its own way, so what is
-// lacking may be on any of its links.
+// inheritLoss marks the copy of a snapshot that has lost data. The copy has a different layout, so any of its
+// links may be affected.
 func (n *State) inheritLoss(d *Disk, from *Snapshot) {
 	if from == nil || from.LostSince.IsZero() {
 		return
@@ -61,7 +61,6 @@ func (n *State) inheritLoss(d *Disk, from *Snapshot) {
 	}
 }
 
-// clearLoss takes the marks of recordLoss away from a disk.
 func (n *State) clearLoss(d *Disk) {
 	if !d.LostSince.IsZero() {
 		d.Loss = Loss{}

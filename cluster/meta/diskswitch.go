@@ -5,49 +5,51 @@ import (
 	"slices"
 )
 
-// A disk goes on with the data of another one, a copy of it in another family, in two cuts under
-// one hold:
+// A disk switches to the data of its copy, which is in another family, in two cuts under one hold:
 //
-//	Hold, reads too   hosts' commands wait
-//	barriers          no member answers a read that comes now, and what was written is committed
-//	Cut, hold on      the last snapshot of the old family, from which the copy gets what it lacks
-//	barriers          still
-//	Cut, become       the disk is where the copy was
+//	Hold, reads too   all commands of hosts wait
+//	barriers          no member answers new reads, and all earlier writes are committed
+//	Cut, hold on      takes the last snapshot of the old family; the copy reads the final changes from it
+//	barriers          again
+//	Cut, become       the disk takes over the family and the epoch of the copy
 //
-// The old family stays for the snapshots: docs/internals/protocol.md, Cuts.
+// The old family remains for the disk's snapshots. See docs/internals/protocol.md, Cuts.
 
-// CheckSwitch says whether a disk can go on with the data of another one.
+// CheckSwitch checks that the disk d can switch to the data of the disk to.
 func (n *State) CheckSwitch(d, to *Disk) error {
 	switch {
 	case to.ID == d.ID:
-		return refuse(ErrInvalid, diskThing(d.Name), "it is to become itself", "name its copy")
+		return refuse(ErrInvalid, diskThing(d.Name), "it cannot replace itself", "name its copy")
 	case d.Replica:
 		return RefuseReplica(d)
 	case to.Replica:
 		return RefuseReplica(to)
 	case to.Size != d.Size || to.BlockSize != d.BlockSize:
-		return refuse(ErrInvalid, diskThing(to.Name), fmt.Sprintf("it has %d bytes in blocks of %d, and %s has %d in blocks of %d", to.Size, to.BlockSize, diskThing(d.Name), d.Size, d.BlockSize), "make the copy as long as the disk")
+		why := fmt.Sprintf("it has %d bytes in blocks of %d, and %s has %d in blocks of %d", to.Size, to.BlockSize, diskThing(d.Name), d.Size, d.BlockSize)
+		return refuse(ErrInvalid, diskThing(to.Name), why, "give the copy the same size as the disk")
 	case len(n.Exports(to.ID)) > 0:
-		return refuse(ErrInUse, diskThing(to.Name), "hosts can reach it", "take it out of its targets: `petal target unmap`")
+		return refuse(ErrInUse, diskThing(to.Name), "it is exported to hosts", "unmap it: `petal target unmap`")
 	case len(n.Snapshots(to.ID)) > 0:
 		return refuse(ErrInUse, diskThing(to.Name), "it has snapshots", "delete them: `petal snapshot delete`")
 	case !d.LostSince.IsZero():
-		return refuse(ErrInvalid, diskThing(d.Name), "it has lost data for good, and a copy would not tell", fmt.Sprintf("restore it, then `petal disk set %s --clear-loss`", d.Name))
+		return refuse(ErrInvalid, diskThing(d.Name), "it has lost data permanently, and a copy would hide that",
+			fmt.Sprintf("restore it, then run `petal disk set %s --clear-loss`", d.Name))
 	case !to.LostSince.IsZero():
-		return refuse(ErrInvalid, diskThing(to.Name), "it has lost data for good, so "+diskThing(d.Name)+" stays as it is", fmt.Sprintf("`petal disk delete %s`, and begin anew", to.Name))
+		return refuse(ErrInvalid, diskThing(to.Name), "it has lost data permanently, so "+diskThing(d.Name)+" is left unchanged",
+			fmt.Sprintf("run `petal disk delete %s`, and start again", to.Name))
 	}
 	return nil
 }
 
-// switchDisk has a disk go on with the data of another one, which is no more. Nobody may read the old
-// data any more, so reads have to be held.
+// switchDisk gives d the data of another disk, and deletes that disk. The hold must include reads, because no
+// host may read the old data afterwards.
 func (n *State) switchDisk(d *Disk, other []byte, h Hold) error {
 	to, err := n.diskWithID(other)
 	if err != nil {
 		return err
 	}
 	if !h.Reads {
-		return refuse(ErrInvalid, diskThing(d.Name), "its readers do not wait", "")
+		return refuse(ErrInvalid, diskThing(d.Name), "its reads are not held", "")
 	}
 	if err := n.CheckSwitch(d, to); err != nil {
 		return err
@@ -61,10 +63,10 @@ func (n *State) switchDisk(d *Disk, other []byte, h Hold) error {
 	return nil
 }
 
-// asSnapshot names the epoch node that a disk writes to, to give it up.
+// asSnapshot describes the disk's current epoch for dropSnapshots.
 func (d *Disk) asSnapshot() *Snapshot { return &Snapshot{Disk: d.ID, Family: d.Family, Epoch: d.Epoch} }
 
-// forgetDisk removes what is agreed on a disk, but for its data.
+// forgetDisk removes a disk from the state, but leaves its epochs to the caller.
 func (n *State) forgetDisk(d *Disk) {
 	if d.Copy != nil {
 		n.endCopy(d.Copy.Of)

@@ -10,22 +10,23 @@ import (
 	"petal/placement"
 )
 
-// encode turns the state into its snapshot form. Equal states give equal
-// messages: everything is in the order of its key.
+// encode converts the state to protobuf. Equal states give equal messages, because every list is sorted by
+// its key.
 func (s *State) encode() *metapb.State {
 	p := &metapb.State{ClusterId: s.clusterID[:], NextFamily: uint32(s.nextFamily), Discovery: s.discovery.encode()}
 	s.encodeCluster(p)
 	s.encodeShards(p)
 	s.encodeScrubs(p)
 	for _, f := range s.Families() {
-		fam := &metapb.Family{Id: uint32(f.ID), Gmap: f.GMap, NextEpoch: uint32(f.NextEpoch), Dropped: f.Dropped, Freed: encodeNodes(f.Freed), FrozenMs: toMs(f.Frozen)}
-		fam.Epochs = mapAll(f.Epochs, Epoch.encode)
+		fam := &metapb.Family{Id: uint32(f.ID), Gmap: f.GMap, NextEpoch: uint32(f.NextEpoch), Dropped: f.Dropped,
+			Freed: encodeNodes(f.Freed), FrozenMs: toMs(f.Frozen), Epochs: mapAll(f.Epochs, Epoch.encode)}
 		p.Families = append(p.Families, fam)
 	}
 	for _, d := range s.Disks() {
 		disk := &metapb.Disk{Id: d.ID[:], Name: d.Name, Size: d.Size, BlockSize: uint32(d.BlockSize), WriteBack: d.WriteBack,
-			ReadOnly: d.ReadOnly, Family: uint32(d.Family), Epoch: uint32(d.Epoch), Vver: d.VVer, Revoked: d.Revoked, Resets: d.Resets, HardResets: d.HardResets, CreatedUnix: d.Created.Unix(),
-			FirstEpoch: firstEpochOf(d), Replica: d.Replica, Copy: d.Copy.encode(), SlowedUs: uint64(d.Slowed.Microseconds()), Limits: d.Limits.encode(), ByMap: d.ByMap}
+			ReadOnly: d.ReadOnly, Family: uint32(d.Family), Epoch: uint32(d.Epoch), FirstEpoch: firstEpochOf(d),
+			Vver: d.VVer, Revoked: d.Revoked, Resets: d.Resets, HardResets: d.HardResets, CreatedUnix: d.Created.Unix(),
+			Replica: d.Replica, Copy: d.Copy.encode(), SlowedUs: uint64(d.Slowed.Microseconds()), Limits: d.Limits.encode(), ByMap: d.ByMap}
 		disk.Lost, disk.LostMs = d.Loss.encode()
 		p.Disks = append(p.Disks, disk)
 	}
@@ -53,8 +54,7 @@ func (s *State) encode() *metapb.State {
 	return p
 }
 
-// firstEpochOf is as the first release knew it where that is the node that all its disks
-// have.
+// firstEpochOf encodes epoch 1 as 0, because petal 0.1 has no such field and all its disks begin at epoch 1.
 func firstEpochOf(d *Disk) uint32 {
 	if d.FirstEpoch == 1 {
 		return 0
@@ -62,7 +62,7 @@ func firstEpochOf(d *Disk) uint32 {
 	return uint32(d.FirstEpoch)
 }
 
-// decode is the inverse of encode. It refuses what encode could not have made.
+// decode is the inverse of encode. It refuses a message that encode could not have produced.
 func decode(p *metapb.State) (*State, error) {
 	s := (&State{}).clone()
 	var err error
@@ -77,7 +77,8 @@ func decode(p *metapb.State) (*State, error) {
 		return nil, err
 	}
 	for _, f := range p.Families {
-		fam := &Family{ID: placement.Family(f.Id), GMap: f.Gmap, NextEpoch: placement.Epoch(f.NextEpoch), Dropped: f.Dropped, Freed: decodeNodes(f.Freed), Frozen: unixMs(f.FrozenMs)}
+		fam := &Family{ID: placement.Family(f.Id), GMap: f.Gmap, NextEpoch: placement.Epoch(f.NextEpoch), Dropped: f.Dropped,
+			Freed: decodeNodes(f.Freed), Frozen: unixMs(f.FrozenMs)}
 		if s.gmaps[fam.GMap] == nil {
 			return nil, fmt.Errorf("meta: family %d has no placement", f.Id)
 		}
@@ -100,7 +101,9 @@ func (s *State) decodeDisks(p *metapb.State) error {
 			return err
 		}
 		disk := &Disk{ID: id, Name: d.Name, Size: d.Size, BlockSize: int(d.BlockSize), WriteBack: d.WriteBack, ReadOnly: d.ReadOnly,
-			Family: placement.Family(d.Family), Epoch: placement.Epoch(d.Epoch), FirstEpoch: max(1, placement.Epoch(d.FirstEpoch)), VVer: d.Vver, Revoked: d.Revoked, Resets: d.Resets, HardResets: d.HardResets, Slowed: slowedOf(d.SlowedUs), Created: time.Unix(d.CreatedUnix, 0).UTC(), Replica: d.Replica, Limits: limitsOf(d.Limits), ByMap: d.ByMap}
+			Family: placement.Family(d.Family), Epoch: placement.Epoch(d.Epoch), FirstEpoch: max(1, placement.Epoch(d.FirstEpoch)),
+			VVer: d.Vver, Revoked: d.Revoked, Resets: d.Resets, HardResets: d.HardResets, Slowed: slowedOf(d.SlowedUs),
+			Created: time.Unix(d.CreatedUnix, 0).UTC(), Replica: d.Replica, Limits: limitsOf(d.Limits), ByMap: d.ByMap}
 		if s.families.get(disk.Family) == nil {
 			return fmt.Errorf("meta: disk %q belongs to no family", d.Name)
 		}
@@ -159,7 +162,7 @@ func (s *State) decodeTargets(p *metapb.State) error {
 	return nil
 }
 
-// idOf converts an id in a message. what names it in the error.
+// idOf converts an id from a message. The error names the id as what.
 func idOf(b []byte, what string) (ID, error) {
 	if len(b) != len(ID{}) {
 		return ID{}, refuse(ErrInvalid, what, fmt.Sprintf("%d bytes", len(b)), "")

@@ -11,17 +11,18 @@ import (
 	"petal/placement"
 )
 
-// encodeCluster puts servers, placements, links and what belongs to them into p.
+// encodeCluster encodes nodes, placements, links, tokens and events into p.
 func (s *State) encodeCluster(p *metapb.State) {
 	p.Name, p.TimesPermille, p.NextNode, p.NextGmap, p.NextEvent = s.name, s.times, uint32(s.nextNode), s.nextGMap, s.nextEvent
 	p.CaCertificate, p.EncryptedCaKey = s.caCert, s.caKey
 	p.Conf, p.Trust, p.NoRebalance, p.Rebalancing = s.conf.encode(), s.trust.encode(), s.noRebalance, s.rebalancing
 	s.encodeRecovered(p)
 	for _, v := range s.Nodes() {
-		node := &metapb.Node{Id: uint32(v.ID), Name: v.Name, Incarnation: v.Incarnation, Site: v.Site, Kind: metapb.NodeKind(v.Kind), Addresses: v.Addresses, Portals: v.Portals,
-			Confirmed: v.Confirmed, Release: v.Release, DownSinceMs: toMs(v.Down), Leaving: v.Leaving, JoinedMs: toMs(v.Joined), FailedMs: toMs(v.Failed), FullPercent: uint32(v.Full), Draining: v.Draining, Maintenance: v.Maintenance,
+		node := &metapb.Node{Id: uint32(v.ID), Name: v.Name, Incarnation: v.Incarnation, Site: v.Site, Kind: metapb.NodeKind(v.Kind),
+			Addresses: v.Addresses, Portals: v.Portals, Confirmed: v.Confirmed, Release: v.Release, DownSinceMs: toMs(v.Down),
+			Leaving: v.Leaving, JoinedMs: toMs(v.Joined), FailedMs: toMs(v.Failed), FullPercent: uint32(v.Full),
+			Draining: v.Draining, Maintenance: v.Maintenance, Bricks: encodeIDs(v.Bricks), Further: mapAll(v.Further, Brick.encode),
 			BrickBytes: v.Capacity, BrickPath: v.BrickPath, FirstDraining: v.FirstDraining, Numbered: v.Numbered, Hosts: v.Hosts}
-		node.Bricks, node.Further = encodeIDs(v.Bricks), mapAll(v.Further, Brick.encode)
 		p.Nodes = append(p.Nodes, node)
 	}
 	for _, g := range s.GMaps() {
@@ -37,7 +38,8 @@ func (s *State) encodeCluster(p *metapb.State) {
 	}
 	for id, l := range s.links.all() {
 		link := &metapb.Link{Gmap: id.GMap, Position: id.Position, Ver: l.Ver, InSync: uint32(l.InSync), Head: uint32(l.Head), Filling: uint32(l.Filling),
-			Fenced: uint32(l.Fenced), Confirmed: uint32(l.Confirmed), Blank: uint32(l.Blank), Coming: uint32(l.Coming), Leaving: uint32(l.Leaving), ChangedMs: toMs(l.Changed), DegradedMs: toMs(l.Degraded)}
+			Fenced: uint32(l.Fenced), Confirmed: uint32(l.Confirmed), Blank: uint32(l.Blank), Coming: uint32(l.Coming),
+			Leaving: uint32(l.Leaving), ChangedMs: toMs(l.Changed), DegradedMs: toMs(l.Degraded)}
 		if !s.hasInitialMembers(l) {
 			for m, node := range l.Nodes {
 				link.Members = append(link.Members, &metapb.LinkMember{Node: uint32(node), Brick: l.Bricks[m]})
@@ -51,10 +53,12 @@ func (s *State) encodeCluster(p *metapb.State) {
 	}
 	for _, k := range slices.Sorted(maps.Keys(s.tokens)) {
 		t := s.tokens[k]
-		p.Tokens = append(p.Tokens, &metapb.Token{Hash: bytes.Clone(t.Hash[:]), CreatedMs: toMs(t.Created), ExpiresMs: toMs(t.Expires), UsesLeft: t.UsesLeft, UsedBy: t.UsedBy})
+		p.Tokens = append(p.Tokens, &metapb.Token{Hash: bytes.Clone(t.Hash[:]), CreatedMs: toMs(t.Created),
+			ExpiresMs: toMs(t.Expires), UsesLeft: t.UsesLeft, UsedBy: t.UsedBy})
 	}
 	for _, a := range s.access.all() {
-		p.Access = append(p.Access, &metapb.Access{Name: a.Name, Role: a.Role, Hash: bytes.Clone(a.Hash[:]), Authority: bytes.Clone(a.Authority[:]), CreatedMs: toMs(a.Created), ExpiresMs: toMs(a.Expires)})
+		p.Access = append(p.Access, &metapb.Access{Name: a.Name, Role: a.Role, Hash: bytes.Clone(a.Hash[:]),
+			Authority: bytes.Clone(a.Authority[:]), CreatedMs: toMs(a.Created), ExpiresMs: toMs(a.Expires)})
 	}
 	p.Deliveries = mapAll(s.deliveries.values(), Delivery.encode)
 	for _, e := range s.events {
@@ -63,7 +67,6 @@ func (s *State) encodeCluster(p *metapb.State) {
 	}
 }
 
-// encodeRecovered puts what recover.go leaves behind into p.
 func (s *State) encodeRecovered(p *metapb.State) {
 	for _, r := range s.recovered {
 		p.Recovered = append(p.Recovered, &metapb.Recovered{Term: r.Term, Index: r.Index, UnixMs: toMs(r.Time)})
@@ -82,16 +85,17 @@ func (s *State) decodeRecovered(p *metapb.State) {
 	}
 }
 
-// decodeCluster is the inverse of encodeCluster.
 func (s *State) decodeCluster(p *metapb.State) error {
 	s.name, s.times, s.nextNode, s.nextGMap, s.nextEvent = p.Name, p.TimesPermille, placement.NodeID(p.NextNode), p.NextGmap, p.NextEvent
 	s.caCert, s.caKey, s.conf = p.CaCertificate, p.EncryptedCaKey, confOf(p.Conf)
 	s.decodeRecovered(p)
 	s.trust, s.noRebalance, s.rebalancing = trustOf(p.Trust), p.NoRebalance, p.Rebalancing
 	for _, v := range p.Nodes {
-		node := &Node{ID: placement.NodeID(v.Id), Name: v.Name, Incarnation: v.Incarnation, Site: v.Site, Kind: kindOf(v.Kind), Addresses: v.Addresses, Portals: v.Portals,
-			Confirmed: v.Confirmed, Release: max(v.Release, 1), Down: unixMs(v.DownSinceMs), Leaving: v.Leaving, Joined: unixMs(v.JoinedMs), Failed: unixMs(v.FailedMs), Full: int(v.FullPercent), Draining: v.Draining, Maintenance: v.Maintenance,
-			Capacity: v.BrickBytes, BrickPath: v.BrickPath, FirstDraining: v.FirstDraining, Numbered: v.Numbered, Hosts: v.Hosts}
+		node := &Node{ID: placement.NodeID(v.Id), Name: v.Name, Incarnation: v.Incarnation, Site: v.Site, Kind: kindOf(v.Kind),
+			Addresses: v.Addresses, Portals: v.Portals, Confirmed: v.Confirmed, Release: max(v.Release, 1), Down: unixMs(v.DownSinceMs),
+			Leaving: v.Leaving, Joined: unixMs(v.JoinedMs), Failed: unixMs(v.FailedMs), Full: int(v.FullPercent),
+			Draining: v.Draining, Maintenance: v.Maintenance, Capacity: v.BrickBytes,
+			BrickPath: v.BrickPath, FirstDraining: v.FirstDraining, Numbered: v.Numbered, Hosts: v.Hosts}
 		var err error
 		if node.Bricks, err = idsOf(v.Bricks, "brick id"); err != nil {
 			return err
@@ -139,8 +143,8 @@ func (s *State) decodeCluster(p *metapb.State) error {
 	return nil
 }
 
-// decodeGMap also reads what one node alone wrote: no table, since its ring had
-// one server.
+// decodeGMap also accepts the format of single-node versions, which has no table because the ring has one
+// node.
 func (s *State) decodeGMap(g *metapb.GMap) error {
 	if len(g.Table)%2 != 0 || len(g.Table) > 2*placement.Buckets {
 		return fmt.Errorf("meta: gmap %d has a table of %d bytes", g.Id, len(g.Table))
@@ -172,7 +176,7 @@ func (s *State) decodeGMap(g *metapb.GMap) error {
 
 func (s *State) decodeLink(p *metapb.Link) error {
 	id := linkID(p.Gmap, p.Position)
-	l := s.LinkInfo(id) // as it began
+	l := s.LinkInfo(id) // the initial configuration
 	if len(p.Members) > 0 && l.Ver != 0 {
 		var err error
 		if l.Nodes, err = slotsOf(p.Members); err != nil {
@@ -190,7 +194,7 @@ func (s *State) decodeLink(p *metapb.Link) error {
 	if !l.Has(p.Head) || p.Ver == 0 || p.InSync>>p.Head&1 == 0 || sets&^uint32(l.Slots) != 0 {
 		return fmt.Errorf("meta: %s with version %d, members %v, in sync %#x, head %d", linkThing(id), p.Ver, l.Nodes, p.InSync, p.Head)
 	}
-	l.Config = placement.Config{Ver: p.Ver, InSync: placement.Members(p.InSync), Head: placement.Member(p.Head), Slots: l.Slots, Blank: placement.Members(p.Blank)}
+	l.Ver, l.InSync, l.Head, l.Blank = p.Ver, placement.Members(p.InSync), placement.Member(p.Head), placement.Members(p.Blank)
 	l.Filling, l.Fenced, l.Confirmed = placement.Members(p.Filling), placement.Members(p.Fenced), placement.Members(p.Confirmed)
 	l.Coming, l.Leaving = placement.Members(p.Coming), placement.Members(p.Leaving)
 	l.Changed, l.Degraded = unixMs(p.ChangedMs), unixMs(p.DegradedMs)
@@ -198,8 +202,8 @@ func (s *State) decodeLink(p *metapb.Link) error {
 	return nil
 }
 
-// slotsOf reads the members of a link: no brick has two slots, no server three, and the last
-// is not empty.
+// slotsOf decodes the members of a link. A brick may have one slot and a node two, and the last slot must not
+// be empty.
 func slotsOf(p []*metapb.LinkMember) ([]placement.NodeID, error) {
 	if len(p) > placement.MaxSlots || p[len(p)-1].Node == 0 {
 		return nil, fmt.Errorf("%d slots, or an empty one at the end", len(p))
@@ -216,11 +220,13 @@ func slotsOf(p []*metapb.LinkMember) ([]placement.NodeID, error) {
 }
 
 func (c *Conf) encode() *metapb.Conf {
-	return &metapb.Conf{Voters: wide(c.Voters), Learners: wide(c.Learners), VotersOutgoing: wide(c.Outgoing), LearnersNext: wide(c.LearnersNext), AutoLeave: c.AutoLeave}
+	return &metapb.Conf{Voters: wide(c.Voters), Learners: wide(c.Learners), VotersOutgoing: wide(c.Outgoing),
+		LearnersNext: wide(c.LearnersNext), AutoLeave: c.AutoLeave}
 }
 
 func confOf(p *metapb.Conf) Conf {
-	return Conf{Voters: narrow(p.GetVoters()), Learners: narrow(p.GetLearners()), Outgoing: narrow(p.GetVotersOutgoing()), LearnersNext: narrow(p.GetLearnersNext()), AutoLeave: p.GetAutoLeave()}
+	return Conf{Voters: narrow(p.GetVoters()), Learners: narrow(p.GetLearners()), Outgoing: narrow(p.GetVotersOutgoing()),
+		LearnersNext: narrow(p.GetLearnersNext()), AutoLeave: p.GetAutoLeave()}
 }
 
 func encodeNodes(ids []placement.NodeID) []uint32 { return convert[uint32](ids) }
@@ -231,7 +237,7 @@ func wide(ids []placement.NodeID) []uint64 { return convert[uint64](ids) }
 
 func narrow(ids []uint64) []placement.NodeID { return convert[placement.NodeID](ids) }
 
-// convert turns one kind of number into another. None is longer than a Server.
+// convert changes the integer type of node numbers, which always fit in a NodeID.
 func convert[B, A ~uint32 | ~uint64](ids []A) []B {
 	return mapAll(ids, func(id A) B { return B(id) })
 }

@@ -9,12 +9,12 @@ import (
 	"petal/placement"
 )
 
-// maxUnmerged bounds the epoch nodes of a family together with those of deleted snapshots. Only a family whose
-// folds have been waiting for a long time reaches it.
+// maxUnmerged limits the epochs of a family, including those of deleted snapshots. A family reaches it only
+// if its merges have been waiting for a long time.
 const maxUnmerged = 8 * MaxEpochs
 
-// SnapshotsLeft returns how many more snapshots and clones a family can have. Deleted ones count only as long as
-// a server has a release before 4.
+// SnapshotsLeft returns how many more snapshots and clones a family can have. Deleted ones count towards the
+// limit only until all nodes support LazyEpochs.
 func (s *State) SnapshotsLeft(f *Family) int {
 	left, all := MaxEpochs, !s.Supports(LazyEpochs)
 	for i := range f.Epochs {
@@ -25,8 +25,8 @@ func (s *State) SnapshotsLeft(f *Family) int {
 	return left
 }
 
-// addEpoch returns a copy of a family with one more node, for the disk of that name. counts says that the family
-// gets one more snapshot or disk with it.
+// addEpoch returns a copy of a family with one more epoch. counts is set if the epoch adds a snapshot or a
+// disk to the family. disk names the disk in errors.
 func (n *State) addEpoch(family placement.Family, parent placement.Epoch, disk string, counts bool) (*Family, error) {
 	f := n.families.get(family).clone()
 	if (counts || !n.Supports(LazyEpochs)) && n.SnapshotsLeft(f) <= 0 {
@@ -35,7 +35,7 @@ func (n *State) addEpoch(family placement.Family, parent placement.Epoch, disk s
 	}
 	if len(f.Epochs) >= maxUnmerged {
 		return nil, refuse(ErrInUse, diskThing(disk), "thousands of its deleted snapshots have not been merged yet",
-			"`petal cluster status` says what the merge waits for")
+			"`petal cluster status` shows what the merge is waiting for")
 	}
 	f.Epochs = append(f.Epochs, Epoch{ID: f.NextEpoch, Parent: parent})
 	f.NextEpoch++
@@ -48,7 +48,7 @@ func (f *Family) clone() *Family {
 	return &c
 }
 
-// at returns the index of a node in Nodes, which ascend, or -1.
+// at returns the index of an epoch in the sorted list f.Epochs, or -1.
 func (f *Family) at(epoch placement.Epoch) int {
 	i, found := sort.Find(len(f.Epochs), func(i int) int { return cmp.Compare(epoch, f.Epochs[i].ID) })
 	if !found {
@@ -57,5 +57,5 @@ func (f *Family) at(epoch placement.Epoch) int {
 	return i
 }
 
-// Has reports whether a node is in the family, even if it is dropped.
+// Has reports whether an epoch is in the family, even if it is dropped.
 func (f *Family) Has(epoch placement.Epoch) bool { return f.at(epoch) >= 0 }

@@ -5,12 +5,11 @@ import (
 	"fmt"
 )
 
-// Kind is the class of the reason why a command was refused. Kinds work with errors.Is.
+// Kind classifies the reason why a command was refused. Kinds work with errors.Is.
 type Kind string
 
 func (k Kind) Error() string { return string(k) }
 
-// The kinds.
 const (
 	ErrExists   Kind = "exists already"
 	ErrNotFound Kind = "not found"
@@ -23,7 +22,7 @@ const (
 	ErrSlow     Kind = "its own disk is slow" // errors.Is treats it as ErrNoQuorum too
 )
 
-// Temporary reports whether the same command may be accepted later without anybody's intervention.
+// Temporary reports whether the same command may be accepted later without an administrator's help.
 func (k Kind) Temporary() bool {
 	return k == ErrStale || k == ErrNotYet || k == ErrNoQuorum || k == ErrSlow
 }
@@ -31,16 +30,15 @@ func (k Kind) Temporary() bool {
 // Is makes ErrSlow an ErrNoQuorum for errors.Is.
 func (k Kind) Is(target error) bool { return k == ErrSlow && target == ErrNoQuorum }
 
-// Error says which thing was refused, why, and what to do about it. A refused command
-// changes nothing except that some refusals are written into the event log.
+// Error describes a refused command: its subject, the reason, and what to do about it. A refused command
+// changes nothing, except that some refusals are logged as events.
 type Error struct {
 	Kind   Kind
-	Thing  string // "disk \"data\""; empty: Why says it all
-	Why    string // more than the kind tells; may be empty
+	Thing  string // such as `disk "data"`; if empty, Why is the whole message
+	Why    string // details beyond Kind; may be empty
 	Advice string
 }
 
-// Error is one sentence: the thing, the kind, and why.
 func (e *Error) Error() string {
 	if e.Thing == "" {
 		return e.Why
@@ -54,7 +52,7 @@ func (e *Error) Error() string {
 
 func (e *Error) Unwrap() error { return e.Kind }
 
-// Hint says what the operator can do; it may be empty.
+// Hint returns advice for the administrator, which may be empty.
 func (e *Error) Hint() string { return e.Advice }
 
 // HintOf returns the hint of the first error in err's chain that has one.

@@ -76,13 +76,10 @@ type About struct {
 	Name string           // the name at the time
 }
 
-// AboutNode returns a node as a subject.
 func AboutNode(id placement.NodeID) About { return About{Node: id} }
 
-// AboutDisk returns a disk as a subject.
 func AboutDisk(d *Disk) About { return About{Type: "disk", ID: UUID(d.ID), Name: d.Name} }
 
-// AboutBrick returns a brick as a subject.
 func AboutBrick(node placement.NodeID, number uint32, path string) About {
 	return About{Node: node, Type: "brick", ID: fmt.Sprintf("%d/%d", uint32(node), number), Name: path}
 }
@@ -121,7 +118,6 @@ func (n *State) note(c *metapb.Note) error {
 	return nil
 }
 
-// event adds an event to the log.
 func (n *State) event(code EventCode, about About, format string, args ...any) {
 	n.addEvent(n.newEvent(code, about, format, args...))
 }
@@ -192,7 +188,6 @@ func (n *State) eventText(text string) string {
 	return strings.ToValidUTF8(text[:maxEventText-len(mark)], "") + mark
 }
 
-// truncate truncates a text to maxEventText bytes.
 func truncate(text string) string {
 	if len(text) > maxEventText {
 		return strings.ToValidUTF8(text[:maxEventText], "")

@@ -8,28 +8,28 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// InitiatorGroup is a name for some initiators. It may stand wherever the name of an initiator
-// may: in access lists, in masks and as the owner of a CHAP account. A group that is empty or
-// missing stands for nobody, so a list that names a group never becomes one that admits all.
+// InitiatorGroup is a named set of initiators. Its name may be used in place of an initiator's: in access
+// lists, in masks and as the owner of a CHAP account. An empty or missing group matches no initiator, so a
+// list that names a group never turns into a list that admits all.
 type InitiatorGroup struct {
 	Name       string
 	Initiators []string // sorted, at most MaxACL
 }
 
-// MaxGroups is how many groups of initiators there may be.
+// MaxGroups limits the number of initiator groups.
 const MaxGroups = 1024
 
-// IsGroupName reports whether a name in a list is that of a group, and not of an initiator. The
-// word "all" is none, because commands use it for the empty list.
+// IsGroupName reports whether a name in a list refers to a group rather than an initiator. "all" is not a
+// group name, because the CLI uses it for the empty list.
 func IsGroupName(name string) bool {
 	kind, _, dot := strings.Cut(name, ".")
 	return diskName.MatchString(name) && name != "all" && !(dot && (kind == "iqn" || kind == "eui" || kind == "naa"))
 }
 
-// InitiatorGroups returns all groups by name.
+// InitiatorGroups returns all groups, sorted by name.
 func (s *State) InitiatorGroups() []*InitiatorGroup { return s.groups.values() }
 
-// Initiators returns the initiators for which names of initiators and groups stand, sorted.
+// Initiators expands a list of initiators and groups into a sorted list of initiators.
 func (s *State) Initiators(names ...string) (out []string) {
 	for _, name := range names {
 		if g := s.groups.get(name); g != nil {
@@ -42,7 +42,7 @@ func (s *State) Initiators(names ...string) (out []string) {
 	return slices.Compact(out)
 }
 
-// TargetsNaming returns the targets that name a group, by name.
+// TargetsNaming returns the targets that refer to a group, sorted by name.
 func (s *State) TargetsNaming(group string) []*Target {
 	return slices.DeleteFunc(s.Targets(), func(t *Target) bool {
 		return !slices.Contains(t.ACL, group) && !slices.ContainsFunc(t.Users, func(u CHAPUser) bool { return u.Who == group }) &&
@@ -52,11 +52,11 @@ func (s *State) TargetsNaming(group string) []*Target {
 
 func groupThing(name string) string { return fmt.Sprintf("group %q", name) }
 
-// CheckGroups says whether all groups among names of initiators and groups exist.
+// CheckGroups checks that all groups in a list of initiators and groups exist.
 func (s *State) CheckGroups(names []string) error {
 	for _, name := range names {
 		if IsGroupName(name) && s.groups.get(name) == nil {
-			return refuse(ErrInvalid, fmt.Sprintf("initiator %q", name), `no group is called that, and iSCSI names begin with "iqn.", "eui." or "naa."`,
+			return refuse(ErrInvalid, fmt.Sprintf("initiator %q", name), `no group has that name, and iSCSI names begin with "iqn.", "eui." or "naa."`,
 				"`petal target group list` shows the groups; open-iscsi has its name in /etc/iscsi/initiatorname.iscsi")
 		}
 	}
@@ -79,9 +79,10 @@ func (n *State) changeGroup(c *metapb.ChangeGroup) error {
 	case c.Delete:
 		return n.deleteGroup(c.Name)
 	case !IsGroupName(c.Name):
-		return refuse(ErrInvalid, groupThing(c.Name), "not a name for a group", defaultHintDisk+`, but neither "all" nor an iSCSI name; the group comes before its initiators`)
+		return refuse(ErrInvalid, groupThing(c.Name), "not a name for a group",
+			defaultHintDisk+`, but neither "all" nor an iSCSI name; the group comes before its initiators`)
 	case old == nil && n.groups.len() >= MaxGroups:
-		return refuse(ErrInUse, "groups of initiators", fmt.Sprintf("there are %d", MaxGroups), "delete some: `petal target group list`")
+		return refuse(ErrInUse, "groups of initiators", fmt.Sprintf("the limit of %d is reached", MaxGroups), "delete some: `petal target group list`")
 	}
 	members, err := changedMembers(n.Initiators(c.Name), c)
 	if err != nil {
@@ -95,7 +96,7 @@ func (n *State) changeGroup(c *metapb.ChangeGroup) error {
 	return nil
 }
 
-// changedMembers returns what a command makes of the members of a group. It may modify them.
+// changedMembers applies a command to the members of a group. It may modify the slice.
 func changedMembers(members []string, c *metapb.ChangeGroup) ([]string, error) {
 	for _, name := range c.Remove {
 		at, there := slices.BinarySearch(members, name)
@@ -105,7 +106,8 @@ func changedMembers(members []string, c *metapb.ChangeGroup) ([]string, error) {
 		members = slices.Delete(members, at, at+1)
 	}
 	if i := slices.IndexFunc(c.Add, IsGroupName); i >= 0 {
-		return nil, refuse(ErrInvalid, fmt.Sprintf("initiator %q", c.Add[i]), "a group holds only initiators", "give their iSCSI names, like iqn.1998-01.com.vmware:esx3")
+		return nil, refuse(ErrInvalid, fmt.Sprintf("initiator %q", c.Add[i]), "a group holds only initiators",
+			"give their iSCSI names, like iqn.1998-01.com.vmware:esx3")
 	}
 	members = slices.Compact(slices.Sorted(slices.Values(append(members, c.Add...))))
 	return members, checkACL(members, true)
@@ -113,8 +115,8 @@ func changedMembers(members []string, c *metapb.ChangeGroup) ([]string, error) {
 
 func (n *State) deleteGroup(name string) error {
 	if users := n.TargetsNaming(name); len(users) > 0 {
-		return refuse(ErrInUse, groupThing(name), targetThing(users[0].Name)+" names it",
-			"take it out of that target's access list, masks and CHAP accounts first; `petal target group list` shows all such targets")
+		return refuse(ErrInUse, groupThing(name), targetThing(users[0].Name)+" uses it",
+			"remove it from that target's access list, masks and CHAP accounts first; `petal target group list` shows all such targets")
 	}
 	n.groups.remove(name)
 	n.event("target.group-deleted", AboutName("group", name), "deleted initiator group %s", name)

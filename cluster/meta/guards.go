@@ -13,7 +13,7 @@ import (
 // target: replicas, disks that were created without an export, and disks that were unmapped.
 type Guard struct {
 	// Target is a target without LUNs that would enforce the rules. Its ACL combines the access
-	// list and the LUN mask. Its secrets are sealed for its Name, which need not exist any more.
+	// list and the LUN mask. Its secrets are encrypted for its Name, which need not exist any more.
 	Target
 	// Closed means that no initiator has access, or that the rules are unknown.
 	Closed bool
@@ -64,8 +64,8 @@ func (s *State) guardAt(x Export) *Guard {
 	return g
 }
 
-// Admitted returns those of some initiators and groups that the access list of a target admits. A
-// group that the list does not name is replaced by its admitted members.
+// Admitted returns the initiators and groups in names that a target's access list admits. A group that the
+// list does not name is replaced by its admitted members.
 func (s *State) Admitted(t *Target, names []string) (out []string) {
 	if len(t.ACL) == 0 {
 		return names
@@ -131,7 +131,7 @@ func (n *State) createGuardedTarget(name string, p *metapb.Guard) error {
 	return nil
 }
 
-// reencryptGuard replaces a secret of a stored guard, unless it has been set again.
+// reencryptGuard replaces a secret of a stored guard, unless it has changed in the meantime.
 func (n *State) reencryptGuard(r *metapb.Reencrypted) {
 	id, err := idOf(r.GuardOf, "disk id")
 	if old := n.guards.get(id); err == nil && old != nil {

@@ -7,14 +7,14 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// Limits are those of a disk, for all its hosts at all nodes together. The zero value has none.
+// Limits caps the I/O of a disk, summed over all hosts and nodes. The zero value means no limits.
 type Limits struct {
-	IOPS      uint64        // commands a second; 0: any number
-	Bandwidth uint64        // bytes a second; 0: any number
-	Burst     time.Duration // what they allow in so long is saved up while the disk is used less
+	IOPS      uint64        // commands per second; 0 means no limit
+	Bandwidth uint64        // bytes per second; 0 means no limit
+	Burst     time.Duration // unused allowance accumulates for up to this time
 }
 
-// Lower limits would have the few commands that any host has in flight wait longer than it will.
+// With limits below these minimums, even the few commands that a host has in flight would time out.
 const (
 	minIOPS      = 10
 	maxIOPS      = 10_000_000
@@ -33,7 +33,8 @@ func (l Limits) encode() *metapb.Limits {
 	return &metapb.Limits{Iops: &l.IOPS, Bandwidth: &l.Bandwidth, BurstMs: new(uint64(l.Burst.Milliseconds()))}
 }
 
-// setLimits changes those limits of a copy of a disk that c has. The burst goes with the last limit.
+// setLimits applies the limits that c sets to d, which the caller has cloned. Removing the last limit also
+// removes the burst.
 func (n *State) setLimits(d *Disk, c *metapb.Limits) error {
 	l, to := d.Limits, limitsOf(c)
 	if c.Iops != nil {

@@ -10,35 +10,35 @@ import (
 	"petal/placement"
 )
 
-// Link is what is agreed on about a link, a replication group: its configuration, its
-// members, and the state of members that are neither simply in sync nor out of sync.
+// Link is the cluster state of a replication group: its configuration, its members, and the members that are
+// in transition between in sync and out of sync.
 type Link struct {
-	ID               placement.LinkID
-	placement.Config // Blank ones discard what they have: their disk was set back or replaced (R14), the link was forced, or they are new
-	// Nodes are the members by slot, in the order of placement.Member; 0: the slot
-	// is empty. The last one is not. Replaced, not modified. A server has two slots while
-	// the link moves from one of its bricks to another; both are lost together with it.
+	ID placement.LinkID
+	// The Blank members of Config discard their data. They are new, their brick was set back or replaced (R14),
+	// or the link was forced to another copy.
+	placement.Config
+	// Nodes lists the members by slot (placement.Member), with 0 for an empty slot. The last slot is never
+	// empty. A node has two slots while the link moves between its bricks. The slice is replaced, never
+	// modified.
 	Nodes []placement.NodeID
-	// Bricks are those of the members' bricks that hold the link, by their numbers. No
-	// brick has two slots.
+	// Bricks holds the brick number of each slot. No brick has two slots.
 	Bricks [placement.MaxSlots]uint32
-	// Filling members are in sync but still miss blocks, and know which (R9).
+	// Filling members are in sync but still lack blocks, and know which ones (R9).
 	Filling placement.Members
-	// Fenced members are about to be excluded though they have a lease. From the moment
-	// that they apply this they serve nothing of the link, as if they had no lease for
-	// it. Confirmed members have said that they have stopped. Any new Ver ends both.
+	// Fenced members are about to be excluded although they have a lease. Once they apply the fence, they
+	// stop serving the link. Confirmed members have reported that they have stopped. A new Ver clears both
+	// sets.
 	Fenced, Confirmed placement.Members
-	// Leaving members are those of the fenced ones that lose their slot when they are
-	// excluded.
+	// Leaving members are fenced, and lose their slot when they are excluded.
 	Leaving placement.Members
-	// Coming members were added and have never had everything. A link does not go on
-	// with them alone while members that had everything are merely down.
+	// Coming members were added and have never been complete. A link does not continue with them alone while
+	// its complete members are merely down.
 	Coming   placement.Members
-	Changed  time.Time // of Ver; zero if it never did
-	Degraded time.Time // since when fewer members than the scheme wants have had everything; zero: enough have
+	Changed  time.Time // when Ver last changed; zero if it never has
+	Degraded time.Time // since when there are fewer complete copies than the scheme requires; otherwise zero
 }
 
-// Members are the slots that are not empty, with their servers.
+// Members iterates over the occupied slots and their nodes.
 func (l *Link) Members() iter.Seq2[placement.Member, placement.NodeID] {
 	return func(yield func(placement.Member, placement.NodeID) bool) {
 		for m, node := range l.Nodes {
@@ -49,8 +49,7 @@ func (l *Link) Members() iter.Seq2[placement.Member, placement.NodeID] {
 	}
 }
 
-// On returns the members of a server: none, one, or two while the link moves from one of
-// its bricks to another.
+// On returns the slots of a node: none, one, or two while the link moves between the node's bricks.
 func (l *Link) On(id placement.NodeID) (on placement.Members) {
 	for m, node := range l.Members() {
 		if node == id {
@@ -60,8 +59,8 @@ func (l *Link) On(id placement.NodeID) (on placement.Members) {
 	return on
 }
 
-// copies counts the servers on which some of the members are. Two members of one server
-// count as one copy, because both are lost together.
+// copies counts the nodes of a set of members. Two members on one node are one copy, because they fail
+// together.
 func (l *Link) copies(some placement.Members) (n int) {
 	for m, node := range l.Members() {
 		if first := (some & l.On(node)).First(); some.Has(m) && first == m {
@@ -71,15 +70,14 @@ func (l *Link) copies(some placement.Members) (n int) {
 	return n
 }
 
-// Has reports whether the number names a slot that is not empty. Messages may contain
-// any number.
+// Has reports whether member is an occupied slot. It accepts any number, so it can validate a message.
 func (l *Link) Has(member uint32) bool { return int(member) < len(l.Nodes) && l.Nodes[member] != 0 }
 
-// whole are the members that have every acknowledged write.
+// whole returns the complete members, which have every acknowledged write.
 func (l *Link) whole() placement.Members { return l.InSync &^ l.Filling }
 
-// lacks says how much a member in sync may miss: 0 nothing, 1 some blocks, 2 most,
-// since it has never had everything.
+// lacks ranks a member in sync: 0 if it is complete, 1 if it lacks some blocks, and 2 if it was never
+// complete.
 func (l *Link) lacks(m placement.Member) int {
 	switch {
 	case l.Coming.Has(m):
@@ -93,8 +91,8 @@ func (l *Link) lacks(m placement.Member) int {
 // GMap returns a placement, or nil.
 func (s *State) GMap(id uint32) *placement.GMap { return s.gmaps[id] }
 
-// GMapGone reports whether such a placement existed and was removed. That is certain if
-// a later one is known, since numbers are given in order, and never again.
+// GMapGone reports whether a placement is known to have been deleted. That is certain if a later one exists,
+// because numbers are assigned in order and never reused.
 func (s *State) GMapGone(id uint32) bool {
 	if s.gmaps[id] != nil {
 		return false
@@ -107,17 +105,15 @@ func (s *State) GMapGone(id uint32) bool {
 	return false
 }
 
-// GMaps returns all placements by id.
+// GMaps returns all placements, sorted by id.
 func (s *State) GMaps() []*placement.GMap {
 	return slices.SortedFunc(maps.Values(s.gmaps), func(a, b *placement.GMap) int { return cmp.Compare(a.ID, b.ID) })
 }
 
-// Link returns the configuration of a link, or the zero Config if there is no such
-// link.
+// Link returns the configuration of a link, or the zero Config if the link does not exist.
 func (s *State) Link(id placement.LinkID) placement.Config { return s.LinkInfo(id).Config }
 
-// LinkInfo returns all that is agreed upon about a link; its Ver is 0 if there
-// is no such link.
+// LinkInfo returns the full state of a link. Its Ver is 0 if the link does not exist.
 func (s *State) LinkInfo(id placement.LinkID) Link {
 	if l := s.links.get(id); l != nil {
 		return *l
@@ -129,8 +125,7 @@ func (s *State) LinkInfo(id placement.LinkID) Link {
 	return l
 }
 
-// initialMembers returns the members with which a link began, as the ring determines them, or
-// nil if there is no such link.
+// initialMembers returns the members that the ring assigns to a new link, or nil if the link does not exist.
 func (s *State) initialMembers(id placement.LinkID) []placement.NodeID {
 	if g := s.gmaps[id.GMap]; g != nil {
 		return g.Members(id.Position)
@@ -138,8 +133,7 @@ func (s *State) initialMembers(id placement.LinkID) []placement.NodeID {
 	return nil
 }
 
-// LinkNodes returns the members of a link by slot, 0 where one is empty, nil if
-// there is no such link. The caller must not change the slice.
+// LinkNodes returns Link.Nodes, or nil if the link does not exist. The caller must not modify the slice.
 func (s *State) LinkNodes(id placement.LinkID) []placement.NodeID {
 	if l := s.links.get(id); l != nil {
 		return l.Nodes
@@ -147,7 +141,7 @@ func (s *State) LinkNodes(id placement.LinkID) []placement.NodeID {
 	return s.initialMembers(id)
 }
 
-// Links returns the ids of all links, by gmap and position.
+// Links returns the ids of all links, sorted by gmap and position.
 func (s *State) Links() []placement.LinkID {
 	var out []placement.LinkID
 	for _, g := range s.GMaps() {
@@ -156,14 +150,13 @@ func (s *State) Links() []placement.LinkID {
 	return out
 }
 
-// LinksChanged reports whether any link is not as it was in an older state of the same
-// placements.
+// LinksChanged reports whether any link differs from an older state that has the same placements.
 func (s *State) LinksChanged(old *State) (changed bool) {
 	s.links.since(&old.links, func(_ placement.LinkID, then, now *Link) { changed = changed || then != now })
 	return changed
 }
 
-// LinksIn returns the ids of a placement's links, by position.
+// LinksIn returns the ids of a placement's links, sorted by position.
 func (s *State) LinksIn(gmap uint32) []placement.LinkID {
 	g := s.gmaps[gmap]
 	if g == nil {
@@ -176,13 +169,12 @@ func (s *State) LinksIn(gmap uint32) []placement.LinkID {
 	return out
 }
 
-// LinksOf returns the ids of the links that a server is a member of, by gmap
-// and position.
+// LinksOf returns the ids of the links that a node is a member of, sorted by gmap and position.
 func (s *State) LinksOf(id placement.NodeID) []placement.LinkID {
 	var out []placement.LinkID
 	for _, g := range s.gmaps {
 		for _, l := range g.Links(nil, id) {
-			if s.links.get(l) == nil { // it is as it began
+			if s.links.get(l) == nil { // it still has its initial members
 				out = append(out, l)
 			}
 		}
@@ -196,7 +188,7 @@ func (s *State) LinksOf(id placement.NodeID) []placement.LinkID {
 	return out
 }
 
-// Holders returns the servers that are members of a placement's links, ascending.
+// Holders returns the nodes that are members of a placement's links, in ascending order.
 func (s *State) Holders(gmap uint32) []placement.NodeID {
 	var out []placement.NodeID
 	for _, id := range s.LinksIn(gmap) {
@@ -209,8 +201,8 @@ func (s *State) Holders(gmap uint32) []placement.NodeID {
 	return out
 }
 
-// MemberOf returns a server's place in a link; false if it has none. Of two, while the link
-// moves between its bricks, it is the one that leads, else the one that has more.
+// MemberOf returns a node's slot in a link, if it has one. Of two slots it returns the head, or else the more
+// complete one.
 func (s *State) MemberOf(l placement.LinkID, id placement.NodeID) (placement.Member, bool) {
 	at := slices.Index(s.LinkNodes(l), id)
 	if at < 0 || id == 0 {
@@ -222,8 +214,7 @@ func (s *State) MemberOf(l placement.LinkID, id placement.NodeID) (placement.Mem
 	return placement.Member(at), true
 }
 
-// best returns the member that serves hosts best, of some members. There must be at
-// least one.
+// best returns the member of a nonempty set that can serve hosts best.
 func (l *Link) best(some placement.Members) placement.Member {
 	for _, good := range []placement.Members{l.InSync & placement.Members(0).With(l.Head), l.whole(), l.InSync, ^l.Blank} {
 		if some&good != 0 {
@@ -233,8 +224,7 @@ func (l *Link) best(some placement.Members) placement.Member {
 	return some.First()
 }
 
-// MemberOn returns the place in a link of the member that lies on a brick; false if none
-// does.
+// MemberOn returns a brick's slot in a link, if it has one.
 func (s *State) MemberOn(l placement.LinkID, b placement.Brick) (placement.Member, bool) {
 	info := s.LinkInfo(l)
 	return info.memberOn(b)
@@ -249,8 +239,7 @@ func (l *Link) memberOn(b placement.Brick) (placement.Member, bool) {
 	return 0, false
 }
 
-// LinkBricks returns where each member of a link lies, by slot; the zero Brick where one
-// is empty.
+// LinkBricks returns the brick of each slot of a link, and the zero Brick for an empty slot.
 func (s *State) LinkBricks(id placement.LinkID) []placement.Brick {
 	l := s.LinkInfo(id)
 	out := make([]placement.Brick, len(l.Nodes))

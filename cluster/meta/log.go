@@ -64,7 +64,7 @@ func (s *State) ApplyEntry(term, index uint64, data []byte) (n *State, p *metapb
 		n = s.clone()
 		n.recordRefusal(p.Command, err)
 	}
-	if n.nodes[placement.NodeID(p.Origin)] != nil { // one that has left needs no memory
+	if n.nodes[placement.NodeID(p.Origin)] != nil { // a removed node needs no session
 		n.sessions[placement.NodeID(p.Origin)] = seen
 	}
 	n.term, n.index = term, index
@@ -81,9 +81,9 @@ func (s *State) ApplyConf(term, index uint64, conf Conf, context []byte) *State 
 	return n
 }
 
-// confTime is when a leader proposed a change of members: it says so in the
-// context. The second half of a joint change is raft's own and has none; it
-// follows the first at once and takes the time of the last event.
+// confTime returns the time at which the leader proposed a membership change. Raft itself proposes the second
+// half of a joint change, without a context. That half follows the first immediately, so it takes the time of
+// the last event.
 func (n *State) confTime(context []byte) int64 {
 	switch {
 	case len(context) == 8:
@@ -94,7 +94,7 @@ func (n *State) confTime(context []byte) int64 {
 	return 0
 }
 
-// setConf stores raft's members, and removes the servers that are leaving the cluster.
+// setConf stores raft's members, and deletes the leaving nodes that are not among them.
 func (n *State) setConf(c Conf) {
 	old := n.conf
 	n.conf = c
@@ -117,7 +117,7 @@ func (s *State) Marshal() ([]byte, error) {
 	return proto.MarshalOptions{Deterministic: true}.Marshal(&metapb.Snapshot{Format: snapshotFormat, Term: s.term, Index: s.index, State: s.encode()})
 }
 
-// Unmarshal is the inverse of marshal.
+// Unmarshal is the inverse of Marshal.
 func Unmarshal(b []byte) (*State, error) {
 	var msg metapb.Snapshot
 	if err := proto.Unmarshal(b, &msg); err != nil {
@@ -137,18 +137,18 @@ func Unmarshal(b []byte) (*State, error) {
 // MaxProposals is how many unanswered proposals a node may have.
 const MaxProposals = 4096
 
-// Session remembers which proposals of a server's present session were applied, so that
-// a proposal that was sent twice takes effect once.
+// Session records which proposals of a node's current session were applied, so that a proposal that is sent
+// twice takes effect once.
 type Session struct {
 	ID      uint64
-	floor   uint64   // all numbers below it
-	numbers []uint64 // of the others, ascending; replaced, not modified
+	floor   uint64   // all lower numbers count as applied
+	numbers []uint64 // applied numbers from floor on, ascending; replaced, not modified
 }
 
 // Session returns which proposals of a node have been applied.
 func (s *State) Session(id placement.NodeID) Session { return s.sessions[id] }
 
-// take says whether a proposal is new, and the memory with it.
+// take returns the session with p recorded in it, and reports whether p is new.
 func (s Session) take(p *metapb.Proposal) (Session, bool) {
 	if p.Session < s.ID || p.Session == s.ID && s.Has(p.Number) {
 		return s, false
@@ -161,14 +161,14 @@ func (s Session) take(p *metapb.Proposal) (Session, bool) {
 	if at, had := slices.BinarySearch(n.numbers, p.Number); !had && p.Number >= n.floor {
 		n.numbers = slices.Insert(n.numbers, at, p.Number)
 	}
-	if over := len(n.numbers) - MaxProposals; over > 0 { // no group sends that
+	if over := len(n.numbers) - MaxProposals; over > 0 { // a correct node never has this many
 		n.numbers = n.numbers[over:]
 		n.floor = n.numbers[0]
 	}
 	return n, true
 }
 
-// Highest is the greatest number that was applied.
+// Highest returns the greatest number that was applied.
 func (s Session) Highest() uint64 {
 	if n := len(s.numbers); n > 0 {
 		return s.numbers[n-1]

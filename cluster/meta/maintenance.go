@@ -7,8 +7,8 @@ import (
 	"petal/placement"
 )
 
-// maintain records that a server will be off for a while and come back with its data,
-// or ends that.
+// maintain starts or ends the maintenance of a node, during which it may be down and is expected to return
+// with its data.
 func (n *State) maintain(c *metapb.Maintain) error {
 	node, err := n.namedNodeForChange(c.Name)
 	if err != nil || node.Maintenance != c.Off {
@@ -24,18 +24,17 @@ func (n *State) maintain(c *metapb.Maintain) error {
 	return nil
 }
 
-// abandoned reports whether a server's copies should be made anew elsewhere: it has
-// been down for long, and is not in maintenance.
+// abandoned reports whether a node's copies should be rebuilt elsewhere.
 func (n *State) abandoned(v *Node, now int64) bool { return n.downForLong(v, now) && !v.Maintenance }
 
-// copyNodes are the servers that may hold copies: those on which new disks are made,
-// and those that are off for maintenance.
+// copyNodes returns the nodes that may hold copies: those that homes returns, and those that are down for
+// maintenance.
 func (n *State) copyNodes(now int64) []*Node {
 	return slices.DeleteFunc(n.DataNodes(), func(v *Node) bool { return v.Draining || n.abandoned(v, now) })
 }
 
-// leaderOf returns the member that should lead a link: the one that the plan wants, unless
-// its server is in maintenance and another member is there for it.
+// leaderOf returns the member that should be the head of a link. That is the planned head, unless its node is
+// in maintenance and another member can take over.
 func (v *Situation) leaderOf(w *want, l *Link) (placement.Member, bool) {
 	maintained := func(id placement.NodeID) bool { return v.State.nodes[id] != nil && v.State.nodes[id].Maintenance }
 	if maintained(w.head.Server) {

@@ -9,37 +9,39 @@ import (
 	"petal/placement"
 )
 
-// Merge is an epoch node at which there is neither a disk nor a snapshot. Nobody reads it but through
-// its children, and it never gets new ones from outside. So a block of it that is there again on the
-// way from each disk and snapshot is covered: it takes space for nobody.
+// Merge is the cleanup of an unnamed epoch, Into, which belongs to neither a disk nor a snapshot. Such an
+// epoch is read only through its children, and no command adds children to it. A block of it is covered if
+// every disk and snapshot reads a newer version instead. Covered blocks only waste space.
 //
-// An only child that takes no more writes is moved into the node, a few blocks at a time, and then dropped.
-// So to delete a snapshot costs what was written between it and the next one, however much is older.
+// If the epoch has a single child that takes no more writes, the child's blocks move into the epoch a few at
+// a time, and the child is dropped. Deleting a snapshot therefore costs only as much as was written between
+// it and the next one.
 //
 //	into -> from -> others         into -> others
 //	     unnamed   s2                   s2
 //
-// Other children stay: those to which a disk writes, those by which operations name a disk, those with
-// references, and more than one. Then the blocks that are covered are erased from the node, again and again.
+// A child stays if a disk writes to it, if it is the FirstEpoch of a disk, if it has references, or if it has
+// siblings. In that case the covered blocks are erased from the epoch periodically.
 //
-// A node whose references end is folded into itself: what it reads through them is written to it.
+// An epoch whose references are ending is merged into itself: the data that it reads through them is written
+// to it.
 type Merge struct {
 	Family     placement.Family
 	Into, From placement.Epoch // From is the youngest child
 	Stays      bool            // all children stay
-	Round      uint32          // of a node that is folded into itself
+	Round      uint32          // set if the epoch is merged into itself
 }
 
-// Itself reports whether the fold is to end references.
+// Itself reports whether the merge replaces references by data.
 func (x Merge) Itself() bool { return x.Into == x.From }
 
-// Moves reports whether the child's blocks move into the node, after which the child is dropped.
+// Moves reports whether the child's blocks move into the epoch, after which the child is dropped.
 func (x Merge) Moves() bool { return !x.Stays && !x.Itself() }
 
-// MergeTrouble is the kind of the troubles of folds. The subject is the number of the family.
+// MergeTrouble is the Trouble.Kind of failing merges. The subject is the number of the family.
 const MergeTrouble = "merge"
 
-// MergeAwaitsSpace reports whether a fold must not run at present, because it would take space that hosts need.
+// MergeAwaitsSpace reports whether a merge must wait, because it would use space that hosts need.
 func (s *State) MergeAwaitsSpace(x Merge) bool {
 	if x.Itself() {
 		return s.FullHolder(x.AsDisk()) != nil
@@ -51,7 +53,7 @@ func (s *State) MergeAwaitsSpace(x Merge) bool {
 // FullPercent is the usage of a brick, in percent, at which it gets no more copies and background work stops adding data to it.
 const FullPercent = 95
 
-// NearlyFull reports whether a brick has only the space left that background work leaves to hosts.
+// NearlyFull reports whether a brick has reached FullPercent.
 func (s *State) NearlyFull(b placement.Brick) bool {
 	v := s.nodes[b.Server]
 	return v != nil && v.Brick(b.Number).Full >= FullPercent
@@ -72,8 +74,8 @@ func (s *State) AwaitsCopies(gmap uint32) bool {
 	})
 }
 
-// Merges returns what is to be done in a family: the first fold whose child goes, or else all of nodes into
-// themselves and all whose children stay.
+// Merges returns the pending merges of a family: the first merge that drops a child or, if there is none, all
+// others.
 func (s *State) Merges(f *Family) (stay []Merge) {
 	if f == nil || f.Dropped {
 		return nil
@@ -101,8 +103,8 @@ func (s *State) Merges(f *Family) (stay []Merge) {
 	return stay
 }
 
-// Over returns the nodes through which a fold's node is read, youngest first: those at which there is
-// a disk or a snapshot, and those in between.
+// Over returns the descendants through which an unnamed epoch is read, youngest first: the nearest disks and
+// snapshots, and the unnamed epochs in between.
 func (f *Family) Over(epoch placement.Epoch) (all []Epoch) {
 	for _, x := range f.Epochs { // parents come first
 		if !x.Dropped && (x.Parent == epoch || slices.ContainsFunc(all, func(o Epoch) bool { return o.ID == x.Parent && o.Unnamed })) {
@@ -113,7 +115,7 @@ func (f *Family) Over(epoch placement.Epoch) (all []Epoch) {
 	return all
 }
 
-// SoleReader returns the disk through which alone a fold's node is read, or nil.
+// SoleReader returns the disk that is the only reader of x.Into, or nil.
 func (s *State) SoleReader(x Merge) *Disk {
 	over := s.Family(x.Family).Over(x.Into)
 	if slices.ContainsFunc(over[1:], func(n Epoch) bool { return !n.Unnamed }) {
@@ -127,25 +129,27 @@ func (s *State) SoleReader(x Merge) *Disk {
 	return nil
 }
 
-// isFirst reports whether a node is the first one of a disk, by which operations name the disk.
+// isFirst reports whether an epoch is the FirstEpoch of a disk.
 func (s *State) isFirst(f placement.Family, epoch placement.Epoch) bool {
 	return slices.ContainsFunc(s.Disks(), func(d *Disk) bool { return d.Family == f && d.FirstEpoch == epoch })
 }
 
-// These are set in the first node of what AsDisk of a fold returns, by which its operations name it.
+// Merge.AsDisk sets one of these flags in FirstEpoch, so that operations can tell the merge from a real disk.
 const (
 	mergedEpoch  placement.Epoch = 1 << 30
 	coveredEpoch placement.Epoch = 1 << 29 // if the children stay
-	ownEpoch     placement.Epoch = 1 << 28 // if it is folded into itself
+	ownEpoch     placement.Epoch = 1 << 28 // if the epoch is merged into itself
 )
 
-// AsDisk returns a fold as a disk: it reads what the child does, and what is written to it goes to
-// the node. Its version rises when the node of a child is another one, so that no write goes to the
-// node before. While the children stay it is another disk than later, when the last of them is written
-// into the node: what was covered until then must not be erased any more. A fold of a node into itself
-// has a version for each round, so that it never writes what it has read before a child was folded in.
+// AsDisk presents a merge as a disk that reads from the child and writes to Into.
+//
+// Its version rises when the child gets a different parent, so that no write reaches the previous parent. A
+// merge whose children stay is a different disk from the later merge that moves the last child, because
+// blocks that were covered must not be erased once the move has begun. A merge of an epoch into itself has
+// one version per round, so that it never writes data that it read before a child was merged in.
 func (x Merge) AsDisk() *Disk {
-	d := &Disk{Size: 1 << 62, BlockSize: placement.BlockSize, Family: x.Family, Epoch: x.From, FirstEpoch: x.From | mergedEpoch, VVer: uint64(math.MaxUint32 - x.Into)}
+	d := &Disk{Size: 1 << 62, BlockSize: placement.BlockSize, Family: x.Family, Epoch: x.From,
+		FirstEpoch: x.From | mergedEpoch, VVer: uint64(math.MaxUint32 - x.Into)}
 	copy(d.ID[:], "fold")
 	if x.Stays {
 		d.FirstEpoch = x.From | coveredEpoch
@@ -162,12 +166,12 @@ func (x Merge) AsDisk() *Disk {
 	return d
 }
 
-// mergeEpoch ends a fold: every member in sync has in the node what the child has.
+// mergeEpoch completes a merge, after every member in sync has stored the child's blocks in the parent.
 func (n *State) mergeEpoch(c *metapb.MergeEpoch) error {
 	f := n.families.get(placement.Family(c.Family))
 	x := Merge{placement.Family(c.Family), placement.Epoch(c.Into), placement.Epoch(c.From), false, c.Round}
 	if !slices.Contains(n.Merges(f), x) {
-		return refuse(ErrStale, "fold", "the nodes are not as they were", "")
+		return refuse(ErrStale, "merge", "its snapshots have changed", "")
 	}
 	f = f.clone()
 	into, from := &f.Epochs[f.at(x.Into)], &f.Epochs[f.at(x.From)]

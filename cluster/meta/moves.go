@@ -10,11 +10,11 @@ import (
 	"petal/placement"
 )
 
-// Data moves link by link toward the members that placement's planner wants. Nobody
-// keeps a list of what is under way: each step follows from the members that there are
-// and the wanted ones, so the next leader goes on where the last one was.
+// Data moves one link at a time towards the bricks that the planner in package placement chooses. There is no
+// list of moves in progress. Each step follows from the current and the planned members, so a new leader
+// continues where the previous one stopped.
 
-// want is where a link should be, and which server should lead it.
+// want is the plan for one link: its bricks and its head.
 type want struct {
 	link   placement.LinkID
 	bricks []placement.Brick
@@ -22,19 +22,18 @@ type want struct {
 	places []placement.Brick // of its shards, if it has parity
 }
 
-// Homes returns the servers on which data should lie at a time: those that hold data,
-// except those that are drained or have been down for long.
+// Homes returns the nodes that should hold data: all data nodes except those that are draining or have been
+// down for long.
 func (s *State) Homes(now time.Time) []*Node { return s.homes(now.UnixMilli()) }
 
-// Move is a copy that has to be made, or is being made.
+// Move is a copy that is planned or in progress.
 type Move struct {
 	Link     placement.LinkID
-	To, From placement.Brick // From loses its copy then; zero: one is missing
-	Shards   bool            // it is no copy of the link, but one place of its shards
+	To, From placement.Brick // From loses its copy afterwards; it is zero if the move replaces a missing copy
+	Shards   bool            // the move is of one shard place, not of a copy of the link
 }
 
-// Moves returns the copies that the controller works towards, by link. It costs about a
-// millisecond for some hundred links.
+// Moves returns the planned moves, sorted by link. It takes about a millisecond for a few hundred links.
 func (s *State) Moves(now time.Time) []Move { return s.moves(now.UnixMilli()) }
 
 func (s *State) moves(now int64) (out []Move) {
@@ -61,15 +60,15 @@ func (s *State) moves(now int64) (out []Move) {
 	return out
 }
 
-// rooms are the bricks that may hold copies, for the planner. Capacities that differ by
-// less than a quarter count as equal: bricks that share a file system each count what
-// is free there as theirs, so the one with more data seems larger, and would get still
-// more.
+// rooms returns the bricks that may hold copies, as input for the planner. Similar capacities are treated as
+// equal. Bricks that share a file system each count its free space as their own, so the brick with more data
+// would seem larger and receive even more.
 func (s *State) rooms(now int64) (rooms []placement.Room) {
 	for _, v := range s.copyNodes(now) {
 		for _, b := range v.AllBricks() {
 			if v.Incarnation > 0 && !b.Draining && !s.failedForLong(b.Failed, now) {
-				rooms = append(rooms, placement.Room{Brick: placement.Brick{Server: v.ID, Number: b.Number}, Site: v.Site, Weight: b.Capacity, Full: v.unsuitability(b) > 0})
+				rooms = append(rooms, placement.Room{Brick: placement.Brick{Server: v.ID, Number: b.Number},
+					Site: v.Site, Weight: b.Capacity, Full: v.unsuitability(b) > 0})
 			}
 		}
 	}
@@ -109,8 +108,8 @@ func (s *State) plan(rooms []placement.Room) []want {
 		if w.bricks = bricks; len(bricks) > 0 {
 			w.head = bricks[0]
 		}
-		// A ring has few links, and each server leads one: the planner would let two be led
-		// by one server.
+		// A ring placement has one link per node. Keep its heads, because the planner might give one node two
+		// links to lead.
 		if first := s.initialMembers(w.link); !s.gmaps[w.link.GMap].Uniform && slices.Equal(first, s.LinkNodes(w.link)) {
 			w.head = s.LinkBricks(w.link)[0]
 		}
@@ -119,9 +118,9 @@ func (s *State) plan(rooms []placement.Room) []want {
 	return wants
 }
 
-// wants returns State.plan, which it computes again only when its inputs have changed. In a large cluster that takes
-// most of a second, during which no node gets a lease, and each step of a move changes links. So if only links
-// have changed, the last plan stays in use for ten times as long as it took to compute.
+// wants returns State.plan, and recomputes it only when its inputs have changed. In a large cluster, planning
+// takes most of a second, during which no node gets a lease, and every step of a move changes links. So if
+// only links have changed, the last plan stays in use for ten times as long as it took to compute.
 func (c *Controller) wants(s *State, unixMs int64) []want {
 	p := &c.plan
 	rooms, gmaps := s.rooms(unixMs), [2]uint32{s.nextGMap, uint32(len(s.gmaps))}
@@ -139,41 +138,40 @@ func (c *Controller) wants(s *State, unixMs int64) []want {
 type cachedPlan struct {
 	links  *treeNode[placement.LinkID, *Link]
 	shards *treeNode[placement.LinkID, *Shards]
-	gmaps  [2]uint32 // the next one's number, and how many there are
+	gmaps  [2]uint32 // the next placement number, and the number of placements
 	even   bool
 	rooms  []placement.Room
 	wants  []want
-	again  time.Duration // when it may be made again only because links have changed
+	again  time.Duration // earliest time at which changed links alone cause a new plan
 }
 
-// need is why a link has to change its members; a greater one comes first.
+// need is the reason why a link must change its members. Higher values are more urgent.
 type need uint8
 
 const (
-	forBalance need = iota // the servers would have more even shares
-	forDrain               // a member's server is to hold nothing any more
-	forSafety              // fewer servers than the scheme wants have it, or one is gone for good
+	forBalance need = iota // the nodes would hold more even shares
+	forDrain               // a member's node or brick is draining
+	forSafety              // the link has fewer copies than its scheme requires, not counting lost ones
 )
 
-// Copies are made in so many servers at a time, or in one of so many in a large cluster.
+// At most movesMax nodes receive copies concurrently, or one node in movesMax if that is more.
 const movesMax = 4
 
-// A server gets copies of so many links at a time, as long as they are small: each takes some
-// steps that everybody has to agree on, and waits for them. Of larger ones it gets as many as
-// have intoBytes together, and always intoLarge, so that one is copied while others take their
-// steps: hosts' writes go to one more server while a copy is made.
+// A node receives up to intoLinks small links concurrently, because each move spends most of its time waiting
+// for raft. Larger links are limited to intoBytes in total, because hosts' writes go to one more node during
+// a move. A node may always receive intoLarge links, so that one is copied while another waits for raft.
 const (
 	intoLinks = 32
 	intoLarge = 2
 	intoBytes = 256 << 20
 )
 
-// settleTime is how old, with the default times, the last newcomer is before data moves for
-// balance: others may follow it.
+// settleTime is how long rebalancing waits after a node has joined, at the default time scale. More nodes may
+// follow.
 const settleTime = 30 * time.Second
 
-// move returns the next steps of data that moves, nil if there is none to take now. All
-// steps wait while it is not known of a server whether it lives.
+// move returns the command for the next steps of the moves, or nil. Nothing moves while any node is neither
+// live nor known to be down.
 func (v *Situation) move() *metapb.Command {
 	s := v.State
 	unknown := func(node *Node) bool { return node.Incarnation > 0 && node.Down.IsZero() && !v.Live(node.ID) }
@@ -188,7 +186,8 @@ func (v *Situation) move() *metapb.Command {
 		l := s.LinkInfo(w.link)
 		begin, cancel, placed := v.nextPlaces(&l, w.places)
 		adds, cancels = append(adds, begin...), append(cancels, cancel...)
-		there = there && placed && l.Coming == 0 && l.Slots.Len() == len(w.bricks) && !slices.ContainsFunc(w.bricks, func(b placement.Brick) bool { return !l.liesOn(b) })
+		there = there && placed && l.Coming == 0 && l.Slots.Len() == len(w.bricks) &&
+			!slices.ContainsFunc(w.bricks, func(b placement.Brick) bool { return !l.liesOn(b) })
 		if b := v.removable(&l, w.bricks); b.Server != 0 {
 			drops = append(drops, &metapb.DropMember{Gmap: l.ID.GMap, Position: l.ID.Position, Ver: l.Ver, Node: uint32(b.Server), Brick: &b.Number})
 			continue
@@ -217,8 +216,8 @@ func (v *Situation) move() *metapb.Command {
 	return nil
 }
 
-// addCommand returns the command for those of some adds that are of the same kind as the first.
-// The others are chosen again in the next step.
+// addCommand returns the command for the adds of the same kind as the first. The others are chosen again in
+// the next step.
 func (s *State) addCommand(adds []add) *metapb.Command {
 	shards := adds[0].shards
 	adds = slices.DeleteFunc(adds, func(a add) bool { return a.shards != shards })
@@ -227,13 +226,14 @@ func (s *State) addCommand(adds []add) *metapb.Command {
 	}
 	var all []*metapb.AddMember
 	for _, a := range adds {
-		all = append(all, &metapb.AddMember{Gmap: a.link.GMap, Position: a.link.Position, Ver: s.Link(a.link).Ver, Node: uint32(a.to.Server), Brick: &a.to.Number})
+		all = append(all, &metapb.AddMember{Gmap: a.link.GMap, Position: a.link.Position, Ver: s.Link(a.link).Ver,
+			Node: uint32(a.to.Server), Brick: &a.to.Number})
 	}
 	all[0].More = all[1:]
 	return Command(all[0])
 }
 
-// choose returns what is to be added now, the most urgent first, given what is under way.
+// choose returns the adds that can start beside the moves in progress (coming), most urgent first.
 func (v *Situation) choose(adds []add, coming map[placement.NodeID][]placement.LinkID) (now []add) {
 	slices.SortStableFunc(adds, func(a, b add) int { return cmp.Or(cmp.Compare(b.why, a.why), cmp.Compare(a.margin, b.margin)) })
 	sizes := map[placement.NodeID]uint64{}
@@ -255,8 +255,8 @@ func (v *Situation) choose(adds []add, coming map[placement.NodeID][]placement.L
 	return now
 }
 
-// size estimates how much data a link has: as much as the links of a member that has all of
-// it have on average. sizes remembers that by server.
+// size estimates the data in a link as the average over all links of a complete member. sizes caches that
+// average by node.
 func (v *Situation) size(link placement.LinkID, sizes map[placement.NodeID]uint64) (bytes uint64) {
 	l := v.State.LinkInfo(link)
 	for m, id := range l.Members() {
@@ -271,14 +271,14 @@ func (v *Situation) size(link placement.LinkID, sizes map[placement.NodeID]uint6
 	return bytes
 }
 
-// copiesInProgress returns the links that servers are getting, and whether data may move
-// for balance alone: no copies or shards are missing, and no server has just joined, unless
-// the operator asked for it.
+// copiesInProgress returns the links that each node is receiving. calm reports whether rebalancing may
+// proceed: no copies or shards are missing, and no node has just joined. A requested rebalancing does not
+// wait for more nodes to join.
 func (v *Situation) copiesInProgress() (coming map[placement.NodeID][]placement.LinkID, calm bool) {
 	coming, calm = map[placement.NodeID][]placement.LinkID{}, v.State.Rebalances() || v.State.rebalancing
 	for _, l := range v.State.links.all() {
 		for m, id := range l.Members() {
-			if l.Coming.Has(m) && v.copied(l) { // else it may wait for ever
+			if l.Coming.Has(m) && v.copied(l) { // without a source, the move may never finish
 				coming[id] = append(coming[id], l.ID)
 			}
 		}
@@ -286,27 +286,27 @@ func (v *Situation) copiesInProgress() (coming map[placement.NodeID][]placement.
 	}
 	calm = v.shardMovesInProgress(coming) && calm
 	young := func(node *Node) bool {
-		age := v.UnixMs - toMs(node.Joined) // negative: the calendar was put right since
+		age := v.UnixMs - toMs(node.Joined) // negative if the clock has been corrected since
 		return age >= 0 && age < v.State.scaled(settleTime).Milliseconds()
 	}
 	return coming, calm && (v.State.rebalancing || !slices.ContainsFunc(v.State.DataNodes(), young))
 }
 
-// add is a member that a link should get, or a brick that is to get one of its shard places.
+// add is a planned new member of a link, or a new brick for one of its shard places.
 type add struct {
 	link    placement.LinkID
 	to      placement.Brick
 	why     need
-	drained bool // what it replaces is to be emptied
+	drained bool // the brick that it replaces is draining
 	margin  int  // how many more copies or places the link could lose
 	shards  bool
-	place   int // of the shards
+	place   int // index of the shard place
 }
 
-// removable returns the brick of a member that can go, or the zero Brick. A member can
-// go if it is not wanted while enough others have everything, or if it is out of sync
-// and takes the slot of one that is wanted. None goes while the members that have
-// everything are down: if they are lost, an older copy is better than none.
+// removable returns the brick of a member that can be dropped, or the zero Brick. An unplanned member can be
+// dropped if enough others are complete, or if it is out of sync and a planned member needs its slot. No
+// member is dropped while all complete members are down: if those are lost, an older copy is better than
+// none.
 func (v *Situation) removable(l *Link, wanted []placement.Brick) placement.Brick {
 	if l.Fenced != 0 || !v.copied(l) {
 		return placement.Brick{}
@@ -315,7 +315,7 @@ func (v *Situation) removable(l *Link, wanted []placement.Brick) placement.Brick
 	for m, id := range l.Members() {
 		at, rest := placement.Brick{Server: id, Number: l.Bricks[m]}, l.whole().Without(m)
 		if !l.InSync.Has(m) && rest != 0 && v.State.onFailedBrick(l, m, v.UnixMs) {
-			return at // its server may get another copy on another brick
+			return at // so that its node can receive a copy on another brick
 		}
 		if slices.Contains(wanted, at) {
 			continue
@@ -330,14 +330,12 @@ func (v *Situation) removable(l *Link, wanted []placement.Brick) placement.Brick
 	return placement.Brick{}
 }
 
-// liesOn reports whether a member of the link lies on a brick.
 func (l *Link) liesOn(b placement.Brick) bool {
 	_, on := l.memberOn(b)
 	return on
 }
 
-// copied reports whether a live member has everything, so that others can copy the link
-// from it.
+// copied reports whether the link has a live, complete member to copy from.
 func (v *Situation) copied(l *Link) bool {
 	for m, id := range l.Members() {
 		if l.whole().Has(m) && v.Live(id) {
@@ -347,8 +345,8 @@ func (v *Situation) copied(l *Link) bool {
 	return false
 }
 
-// nextMember returns the next member that a link should get, if it can have one now.
-// Another server comes before another brick of a server that has the link.
+// nextMember returns the next member to add to a link, if one can be added. It prefers a new node to another
+// brick of a current node.
 func (v *Situation) nextMember(l *Link, wanted []placement.Brick) (a add, ok bool) {
 	at := slices.IndexFunc(wanted, func(b placement.Brick) bool { return l.On(b.Server) == 0 })
 	if at < 0 {
@@ -377,7 +375,7 @@ func (s *State) needs(l *Link, now int64) (why need) {
 	return forBalance
 }
 
-// drains reports whether a member of a link is to hold nothing any more.
+// drains reports whether any member of a link is draining.
 func (s *State) drains(l *Link) bool {
 	for m, id := range l.Members() {
 		if s.drained(id, l.Bricks[m]) {
@@ -387,7 +385,7 @@ func (s *State) drains(l *Link) bool {
 	return false
 }
 
-// drained reports whether a brick is to hold nothing any more, or its whole server.
+// drained reports whether a brick or its node is draining.
 func (s *State) drained(id placement.NodeID, brick uint32) bool {
 	node := s.nodes[id]
 	return node != nil && (node.Draining || node.Brick(brick).Draining)

@@ -7,10 +7,10 @@ import (
 	"petal/placement"
 )
 
-// Shard places move by the same plan and within the same bounds as copies (moves.go). The
-// controller only sets and clears To. At changes when the head says that To has everything.
+// Shard places move by the same plan and within the same limits as copies (moves.go). The controller only
+// sets and clears To. At changes when the head reports that To is complete.
 
-// planShards adds to the wants of links with parity where their places should be.
+// planShards adds the planned places to the wants of links with parity.
 func (s *State) planShards(rooms []placement.Room, wants []want) {
 	var links []placement.Sharding
 	var of []*want
@@ -23,7 +23,7 @@ func (s *State) planShards(rooms []placement.Room, wants []want) {
 		l.Data, _ = s.gmaps[w.link.GMap].Scheme.Shards()
 		for _, p := range x.Places {
 			if to := s.nodes[p.To.Server]; to != nil && to.Maintenance && !to.Down.IsZero() {
-				p.To = placement.Brick{} // the link would seal nothing until it is back
+				p.To = placement.Brick{} // otherwise the link could not seal until the node returns
 			}
 			l.Places = append(l.Places, placement.ShardHolder{At: p.At, To: p.To, Lost: !s.Serves(p.At)})
 		}
@@ -37,20 +37,20 @@ func (s *State) planShards(rooms []placement.Room, wants []want) {
 	}
 }
 
-// Serves reports whether a brick is open and sound, on a server that is not known to be down.
+// Serves reports whether a brick is open and has not failed, and its node is not known to be down.
 func (s *State) Serves(b placement.Brick) bool {
 	node := s.nodes[b.Server]
 	return node != nil && node.Incarnation > 0 && node.Down.IsZero() && !node.Absent(b.Number) && node.Brick(b.Number).Failed.IsZero()
 }
 
-// margin returns how many more places of a link could fail before its sealed data can't be
-// read. Only whole places on the servers for which up is true count.
+// margin returns how many more places of a link could fail before its sealed data becomes unreadable. It
+// counts only complete places on nodes for which up is true.
 func (s *State) margin(id placement.LinkID, up func(placement.NodeID) bool) int {
 	return s.spareOf(id, func(b placement.Brick) bool { return up(b.Server) && s.Serves(b) })
 }
 
-// rebuildable reports whether as many places of a link are in service as a stripe has data shards.
-// One that lacks some shards counts, since it may have nearly all.
+// rebuildable reports whether a link has as many places in service as a stripe has data shards. It counts
+// places that lack shards, because they may have nearly all.
 func (s *State) rebuildable(id placement.LinkID, up func(placement.NodeID) bool) bool {
 	k, _ := s.gmaps[id.GMap].Scheme.Shards()
 	for _, p := range s.shards.get(id).Places {
@@ -72,7 +72,7 @@ func (s *State) placeNeeds(at placement.Brick, now int64) need {
 	return forBalance
 }
 
-// shardMoves returns the places of a link that move or are to move.
+// shardMoves returns the planned and running moves of a link's places.
 func (s *State) shardMoves(w *want, now int64) (out []Move) {
 	for i, to := range w.places {
 		p := s.shards.get(w.link).Places[i]
@@ -83,18 +83,18 @@ func (s *State) shardMoves(w *want, now int64) (out []Move) {
 	return out
 }
 
-// movable reports whether the To of a place may change. Its shards must be there to be copied or
-// rebuilt, or else what To has got may be needed. The exception is a place that was given up
-// together with too many others: without a brick its link would never seal again. A move
-// begins even if only a part can be rebuilt.
+// movable reports whether the To of a place may change. Its shards must be available to copy or rebuild;
+// otherwise the shards that To has already received may be needed. The exception is a place that was given up
+// together with too many others, because its link cannot seal again until the place has a brick. A move
+// starts even if only a part can be rebuilt.
 func (v *Situation) movable(id placement.LinkID, p ShardPlace) bool {
 	s := v.State
 	return s.Serves(p.At) && v.Live(p.At.Server) || s.margin(id, v.Live) >= 0 || p.At.Server == 0 && s.spare(id) < 0 ||
 		p.To.Server == 0 && s.rebuildable(id, v.Live)
 }
 
-// nextPlaces returns the moves that a link's places could begin now, and those that are to be
-// cancelled, as adds to no brick. It also reports whether all places are where they should be.
+// nextPlaces returns the moves of a link's places that can start, and the moves to cancel, as adds without a
+// brick. there reports whether all places are where the plan wants them.
 func (v *Situation) nextPlaces(l *Link, wanted []placement.Brick) (adds, cancels []add, there bool) {
 	s, x, there := v.State, v.State.shards.get(l.ID), true
 	for i, to := range wanted {
@@ -116,8 +116,8 @@ func (v *Situation) nextPlaces(l *Link, wanted []placement.Brick) (adds, cancels
 	return adds, cancels, there
 }
 
-// shardMovesInProgress adds to coming the links of which servers are getting shards. It reports whether
-// all places are whole and in service, apart from links that are beyond repair.
+// shardMovesInProgress adds to coming the links whose shards each node is receiving. It reports whether all
+// places are complete and in service, ignoring links that are beyond repair.
 func (v *Situation) shardMovesInProgress(coming map[placement.NodeID][]placement.LinkID) (whole bool) {
 	s, whole := v.State, true
 	for id, x := range s.shards.all() {
@@ -126,7 +126,7 @@ func (v *Situation) shardMovesInProgress(coming map[placement.NodeID][]placement
 			if p.To.Server == 0 {
 				continue
 			}
-			if l := s.LinkInfo(id); v.copied(&l) && s.margin(id, v.Live) >= 0 { // else it may wait for ever
+			if l := s.LinkInfo(id); v.copied(&l) && s.margin(id, v.Live) >= 0 { // otherwise the move may never finish
 				coming[p.To.Server] = append(coming[p.To.Server], id)
 			}
 		}

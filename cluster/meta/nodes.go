@@ -12,7 +12,7 @@ import (
 	"petal/placement"
 )
 
-// NodeKind says what a server is for.
+// NodeKind is the role of a node.
 type NodeKind uint8
 
 const (
@@ -30,35 +30,35 @@ func (k NodeKind) String() string {
 // Node is a member of the cluster.
 type Node struct {
 	ID          placement.NodeID
-	Name        string // no other has it
+	Name        string // unique in the cluster
 	Site        string // may be empty
 	Kind        NodeKind
-	Incarnation uint64   // of its latest process, from 1; 0: it has never started
-	Confirmed   uint64   // the latest incarnation that its bricks bear witness of (R14)
-	Bricks      []ID     // the first of its bricks, as it has opened it last
+	Incarnation uint64   // number of its latest process, from 1; 0 if it has never started
+	Confirmed   uint64   // latest incarnation that its first brick has stored (R14)
+	Bricks      []ID     // id of its first brick, as of its latest start
 	Addresses   []string // host:port of the peer protocol
 	Portals     []string // host:port of iSCSI
-	Hosts       []string // the initiators that stand in its site; a name may end with *
+	Hosts       []string // initiators located at its site; a name may end with *
 	Release     uint32   // of its latest process
 	Joined      time.Time
-	Down        time.Time // since when it has had no lease; zero: it has one, or nobody has noticed yet
-	Failed      time.Time // since when its process has served nothing of its brick, which has failed; zero: it has not
-	Full        int       // the threshold that its brick is beyond, in percent; 0: none
-	Capacity    uint64    // of its brick in bytes, as of when it last told; 0: not known
-	Leaving     bool      // it is being taken out of the voters and then out of the cluster
-	Draining    bool      // its data moves to others, and it gets none
-	Maintenance bool      // it will be back: its copies are not made anew elsewhere, and it leads no links that others could
-	BrickPath   string    // of its first brick; empty: it has not said
-	Further     []Brick   // its bricks but for the first, by number; replaced, not modified
+	Down        time.Time // when it was found to have no lease; zero while it is considered up
+	Failed      time.Time // Brick.Failed of its first brick
+	Full        int       // Brick.Full of its first brick
+	Capacity    uint64    // Brick.Capacity of its first brick
+	Leaving     bool      // it is being removed from the raft group, and then from the cluster
+	Draining    bool      // its data is moving to other nodes, and it receives none
+	Maintenance bool      // its copies are not rebuilt while it is down, and other members replace it as head
+	BrickPath   string    // Brick.Path of its first brick
+	Further     []Brick   // its other bricks, sorted by number; replaced, not modified
 
-	FirstDraining bool   // the data of its first brick moves to others
-	Numbered      uint32 // the greatest number that a brick had which was removed
+	FirstDraining bool   // Brick.Draining of its first brick
+	Numbered      uint32 // highest number of any removed brick
 }
 
-// takes reports whether a server may get data.
+// takes reports whether a node accepts new data.
 func (v *Node) takes() bool { return v.Kind == Data && !v.Leaving && !v.Draining }
 
-// public reports whether initiators elsewhere reach one of the server's portals.
+// public reports whether the node has a portal that is not on loopback.
 func (v *Node) public() bool {
 	return slices.ContainsFunc(v.Portals, func(p string) bool {
 		a, err := netip.ParseAddrPort(p)
@@ -66,25 +66,24 @@ func (v *Node) public() bool {
 	})
 }
 
-// Conf is the membership of the raft group. Outgoing voters count too until a change of
-// voters is complete.
+// Conf is the membership of the raft group. Outgoing voters keep their vote until a change of voters is
+// complete.
 type Conf struct {
 	Voters, Learners, Outgoing, LearnersNext []placement.NodeID // ascending
 	AutoLeave                                bool
 }
 
-// Joint reports whether a change of voters is under way.
+// Joint reports whether a change of voters is in progress.
 func (c Conf) Joint() bool { return len(c.Outgoing) > 0 }
 
-// Voter reports whether a server is a voter.
 func (c Conf) Voter(id placement.NodeID) bool { return slices.Contains(c.Voters, id) }
 
-// Learner reports whether a server is a learner, or is about to become one.
+// Learner reports whether a node is a learner, or is about to become one.
 func (c Conf) Learner(id placement.NodeID) bool {
 	return slices.Contains(c.Learners, id) || slices.Contains(c.LearnersNext, id)
 }
 
-// Has reports whether raft knows the server at all.
+// Has reports whether a node is in the raft group in any role.
 func (c Conf) Has(id placement.NodeID) bool {
 	return c.Voter(id) || c.Learner(id) || slices.Contains(c.Outgoing, id)
 }
@@ -102,12 +101,12 @@ func (s *State) NodeByName(name string) *Node {
 	return nil
 }
 
-// Nodes returns the members by id.
+// Nodes returns the members, sorted by id.
 func (s *State) Nodes() []*Node {
 	return slices.SortedFunc(maps.Values(s.nodes), func(a, b *Node) int { return cmp.Compare(a.ID, b.ID) })
 }
 
-// DataNodes returns the members that hold data and stay, by id.
+// DataNodes returns the members that are neither witnesses nor leaving, sorted by id.
 func (s *State) DataNodes() []*Node {
 	return slices.DeleteFunc(s.Nodes(), func(v *Node) bool { return v.Kind != Data || v.Leaving })
 }
@@ -118,22 +117,20 @@ func (s *State) FormerNodes() []placement.NodeID { return slices.Sorted(maps.Key
 // Conf returns raft's membership as of this state.
 func (s *State) Conf() Conf { return s.conf }
 
-// Rebalances reports whether data moves so that all servers have their share.
+// Rebalances reports whether automatic rebalancing is on.
 func (s *State) Rebalances() bool { return !s.noRebalance }
 
-// Rebalancing reports whether an operator has asked for even shares that are not
-// reached yet.
+// Rebalancing reports whether a rebalancing that an administrator has requested is in progress.
 func (s *State) Rebalancing() bool { return s.rebalancing }
 
-// Name is the cluster's name; it may be empty.
+// Name returns the cluster's name, which may be empty.
 func (s *State) Name() string { return s.name }
 
-// TimesPermille is the factor of the cluster's intervals against the default
-// ones, in thousandths; 0 if nobody has said.
+// TimesPermille returns the cluster's time scale in thousandths of the default, or 0 if none is recorded.
 func (s *State) TimesPermille() uint32 { return s.times }
 
-// Release is the lowest release among the members. Commands of later releases are not
-// accepted, so that every member knows all commands in the log.
+// Release returns the lowest release among the members. Commands of later releases are refused, so that every
+// member knows all commands in the log.
 func (s *State) Release() uint32 {
 	low := uint32(0)
 	for _, v := range s.nodes {
@@ -144,38 +141,36 @@ func (s *State) Release() uint32 {
 	return low
 }
 
-// Gone reports whether a server was a member and was removed: numbers are given in
-// order, and never again.
+// Gone reports whether a node has been removed. Node numbers are assigned in order and never reused.
 func (s *State) Gone(id placement.NodeID) bool {
 	return id != 0 && id < s.nextNode && s.nodes[id] == nil
 }
 
-// CA returns the certificate and the sealed key of the cluster's own
-// authority, nil before it has one. Whoever has the cluster's key opens the
-// latter (Sealer, owner "ca").
+// CA returns the certificate and the encrypted key of the cluster's certificate authority, or nil if it has
+// none yet. Cipher decrypts the key with the owner "ca".
 func (s *State) CA() (certificate, sealedKey []byte) { return s.caCert, s.caKey }
 
-// Token is a right to join that was given to somebody. The secret itself is not kept,
-// so that nobody who reads the state can use it.
+// Token permits nodes to join. Only the hash of its secret is stored, so reading the state does not reveal
+// the secret.
 type Token struct {
 	Hash     [32]byte // SHA-256 of the secret
 	Created  time.Time
 	Expires  time.Time
 	UsesLeft uint32
-	UsedBy   string // names of those who have used it, with commas
+	UsedBy   string // comma-separated names of the nodes that have used it
 }
 
-// Tokens returns the tokens, the used and the expired ones too, oldest first.
+// Tokens returns all join tokens, including used and expired ones, oldest first.
 func (s *State) Tokens() []Token {
 	return slices.SortedFunc(maps.Values(s.tokens), func(a, b Token) int {
 		return cmp.Or(a.Created.Compare(b.Created), cmp.Compare(string(a.Hash[:]), string(b.Hash[:])))
 	})
 }
 
-// MaxHosts limits the names in Server.Hosts.
+// MaxHosts limits the names in Node.Hosts.
 const MaxHosts = 256
 
-// setHosts replaces the server's Hosts, unless list is nil.
+// setHosts does nothing if list is nil.
 func (v *Node) setHosts(list *metapb.Hosts) error {
 	if list == nil {
 		return nil
@@ -192,8 +187,7 @@ func (v *Node) setHosts(list *metapb.Hosts) error {
 	return nil
 }
 
-// HostsAt returns the initiators that any server of a site names as standing there. A server
-// without a site is in none.
+// HostsAt returns the Hosts of all nodes at a site. The empty site has none.
 func (s *State) HostsAt(site string) (names []string) {
 	for _, v := range s.nodes {
 		if site != "" && v.Site == site {
@@ -204,8 +198,8 @@ func (s *State) HostsAt(site string) (names []string) {
 	return slices.Compact(names)
 }
 
-// Sidelined reports whether a server shares links with others and is in sync in none of them, as
-// after a rest for being slow, or when its disks have failed.
+// Sidelined reports whether a node shares links with other nodes but is in sync in none of them. That happens
+// after it was excluded for being slow, or when its drives have failed.
 func (s *State) Sidelined(id placement.NodeID) (sidelined bool) {
 	for _, link := range s.LinksOf(id) {
 		l := s.LinkInfo(link)

@@ -8,7 +8,7 @@ import (
 	"petal/placement"
 )
 
-// familyFreed notes that a server has freed its part of a dropped family.
+// familyFreed records that a node has freed its part of a dropped family or epoch.
 func (n *State) familyFreed(c *metapb.FamilyFreed) error {
 	old := n.families.get(placement.Family(c.Family))
 	if old == nil || !old.Dropped && c.Epoch == 0 {
@@ -32,11 +32,10 @@ func (n *State) familyFreed(c *metapb.FamilyFreed) error {
 	return nil
 }
 
-// epochFreed notes that a server has freed its part of a dropped epoch node.
 func (n *State) epochFreed(f *Family, epoch placement.Epoch, who placement.NodeID) error {
 	at := f.at(epoch)
 	if at < 0 || !f.Epochs[at].Dropped {
-		return refuse(ErrNotFound, fmt.Sprintf("dropped node %d of family %d", epoch, f.ID), "", "")
+		return refuse(ErrNotFound, fmt.Sprintf("dropped epoch %d of family %d", epoch, f.ID), "", "")
 	}
 	f = f.clone()
 	f.Epochs[at].Freed = withNode(f.Epochs[at].Freed, who)
@@ -53,10 +52,10 @@ func withNode(ids []placement.NodeID, id placement.NodeID) []placement.NodeID {
 	return ids
 }
 
-// dropFreed forgets the dropped nodes of a family that no member has anything of, or all of
-// it if it is dropped itself, and its placement with it if it was the last. From release 4 on, dropped
-// nodes do not wait for a server that is down, because they would pile up. That server finds them on
-// its bricks when it returns.
+// dropFreed deletes the dropped epochs of a family that all nodes have freed. If the whole family is dropped
+// and freed, it deletes the family, and also its placement unless another family uses it. With LazyEpochs,
+// dropped epochs do not wait for a node that is down, because they would pile up. That node finds them on its
+// bricks when it returns.
 func (n *State) dropFreed(f *Family) {
 	if !f.Dropped {
 		c := f.clone()
@@ -74,8 +73,8 @@ func (n *State) dropFreed(f *Family) {
 	n.dropGMap(f.GMap)
 }
 
-// allFreed reports whether all who hold a placement's data are among some servers. With onlyUp, those that
-// are down do not count.
+// allFreed reports whether all holders of a placement are in freed. With onlyUp, it ignores nodes that are
+// down.
 func (n *State) allFreed(gmap uint32, freed []placement.NodeID, onlyUp bool) bool {
 	return !slices.ContainsFunc(n.Holders(gmap), func(id placement.NodeID) bool {
 		v := n.nodes[id]
@@ -83,8 +82,7 @@ func (n *State) allFreed(gmap uint32, freed []placement.NodeID, onlyUp bool) boo
 	})
 }
 
-// dropAllFreed calls dropFreed for all families, after a change of the servers that
-// hold data of them.
+// dropAllFreed calls dropFreed for all families. It is needed whenever a placement loses a holder.
 func (n *State) dropAllFreed() {
 	for _, f := range n.dropped.all() {
 		n.dropFreed(f)

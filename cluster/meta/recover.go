@@ -10,19 +10,19 @@ import (
 	"petal/placement"
 )
 
-// When the majority of the voters is lost for good, nobody can agree on anything
-// any more. Then a survivor goes on from what it has, as the only voter:
+// When the majority of the voters is permanently lost, raft cannot commit anything. A survivor then continues
+// from its own state as the only voter:
 //
-//	lost      ... 103 | 104  105                       never heard again
-//	survivor  ... 103 |                  2^32+103 ...  the same cluster, without the lost
-//	another   ... 103 |                  follows by a snapshot, as one far behind
+//	lost      ... 103 | 104  105                       never seen again
+//	survivor  ... 103 |                  2^32+103 ...  the same cluster, without the lost nodes
+//	another   ... 103 |                  catches up from a snapshot, like any node that is far behind
 //
-// The survivor may lack the last entries, and cannot know. So nothing that they may
-// have used is used again: every number that grows takes a leap. Whoever has
-// applied one of them does not follow (conflict): what it knows can't be merged.
+// The survivor may lack the last entries, and cannot know whether it does. Every counter therefore leaps
+// ahead, so that no number which those entries may have assigned is reused. A node that has applied such an
+// entry refuses to follow (CheckCanFollow), because the two histories cannot be merged.
 
-// How far numbers leap. The incarnation and the version of a link have 32 bits in a
-// brick's superblock.
+// The distances by which counters leap. Incarnations and link versions must fit in 32 bits in a brick's
+// superblock.
 const (
 	leapIndex       = 1 << 32
 	leapTerm        = 1 << 20
@@ -31,39 +31,38 @@ const (
 	leapFamily      = 1 << 16
 	leapEpoch       = 1 << 16
 	leapGMap        = 1 << 16
-	leapNode        = 16 // there are few
+	leapNode        = 16 // node numbers are scarce (maxNodes)
 )
 
-// Recovered says where a survivor went on without the majority.
+// Recovered records the point in the log from which a survivor continued without the majority.
 type Recovered struct {
-	Term, Index uint64 // of the last entry that it had from before
+	Term, Index uint64 // of the survivor's last entry before the recovery
 	Time        time.Time
 }
 
-// Recovery is how a cluster goes on without a majority.
+// Recovery holds the parameters of State.Recover.
 type Recovery struct {
-	Keep []placement.NodeID // other survivors: they stay members
-	Who  string             // for the audit
+	Keep []placement.NodeID // other survivors, which remain members
+	Who  string             // the user who runs the recovery, for the event log
 	Now  time.Time
-	// What the survivor's own bricks bear witness of (R14): a state that was set back
-	// must not use these numbers again.
+	// The numbers that the survivor's bricks have recorded (R14). A state that was set back must not reuse
+	// them.
 	Incarnation uint64
 	Versions    map[placement.LinkID]uint64
 	Index       uint64
 	Holdings    Holdings
-	// Stale says that the state is known to be older than the bricks. Doubtful are links whose data
-	// is not what the state says, for example because they have moved to another brick.
+	// Stale is set if the state is known to be older than the bricks. Doubtful lists the links whose data
+	// does not match the state, for example because they have moved to another brick.
 	Stale    bool
 	Doubtful []placement.LinkID
-	// NewID makes ids for the disks and snapshots of a Salvage.
+	// NewID generates ids for the disks and snapshots of a Salvage.
 	NewID func() ID
-	// Certificate and EncryptedKey, if set, are a certificate authority that replaces one whose key is
-	// lost. All tokens end with the old authority.
+	// Certificate and EncryptedKey, if set, replace a certificate authority whose key is lost. That revokes
+	// all tokens.
 	Certificate, EncryptedKey []byte
 }
 
-// Majority reports whether these servers could agree without any other. Then there is
-// nothing to recover.
+// Majority reports whether these nodes form a quorum, in which case there is nothing to recover.
 func (s *State) Majority(nodes []placement.NodeID) bool {
 	most := func(voters []placement.NodeID) bool {
 		n := 0
@@ -82,7 +81,7 @@ func (s *State) Majority(nodes []placement.NodeID) bool {
 func (s *State) Recover(self placement.NodeID, own *State, r Recovery) (*State, Salvage, error) {
 	n := s.clone()
 	n.now = max(r.Now.UnixMilli(), 1)
-	// Restored servers may have held elections in terms that the bricks have not seen.
+	// Restored nodes may have held elections in terms that the bricks have not seen.
 	end := Recovered{Term: max(s.term, own.term), Index: max(s.index, own.index), Time: unixMs(n.now)}
 	n.recovered = append(slices.Clone(s.recovered), end)
 	n.index, n.term = max(end.Index, r.Index)+leapIndex, end.Term+leapTerm
@@ -112,7 +111,7 @@ func (s *State) Recover(self placement.NodeID, own *State, r Recovery) (*State, 
 				n.former[node] = s.NameOf(node)
 			}
 		}
-		if in := l.InSync & left; in&^l.Coming != 0 { // else it waits for ForceLink
+		if in := l.InSync & left; in&^l.Coming != 0 { // otherwise the link waits for ForceLink
 			l.InSync = in
 			l.Head = l.headOf()
 		}
@@ -126,7 +125,7 @@ func (s *State) Recover(self placement.NodeID, own *State, r Recovery) (*State, 
 		node := *old
 		if node.ID != self {
 			node.Incarnation += leapIncarnation
-		} else { // its bricks know
+		} else { // its own bricks have the exact number
 			node.Incarnation = max(node.Incarnation, r.Incarnation)
 		}
 		n.nodes[node.ID] = &node
@@ -138,8 +137,8 @@ func (s *State) Recover(self placement.NodeID, own *State, r Recovery) (*State, 
 	return n, salvage, nil
 }
 
-// leapFamilies skips the numbers of families and epoch nodes that entries unknown here may have
-// given out. Any brick may hold data under such a number, and a new disk would show that data.
+// leapFamilies skips the family and epoch numbers that lost entries may have assigned. Any brick may hold
+// data under such a number, and a new disk would expose that data.
 func (n *State) leapFamilies() {
 	n.nextFamily += leapFamily
 	for _, f := range n.Families() {
@@ -149,8 +148,7 @@ func (n *State) leapFamilies() {
 	}
 }
 
-// loseNodes removes all servers for which stays is false, and returns a text that
-// names them.
+// loseNodes removes all nodes for which stays is false, and returns a text that names them.
 func (n *State) loseNodes(stays func(placement.NodeID) bool) string {
 	var names []string
 	var sealed []placement.LinkID
@@ -170,9 +168,9 @@ func (n *State) loseNodes(stays func(placement.NodeID) bool) string {
 	return "permanently lost: " + someOf(names)
 }
 
-// CheckCanFollow returns an error if a server whose own state is s can't follow a survivor's
-// state, because it has applied entries that the survivor never had. Entries of the
-// same index may be of different terms: the later one was agreed on.
+// CheckCanFollow returns an error if a node with the state s cannot follow a survivor, because it has applied
+// entries that the survivor never had. Terms are compared first: of two entries with the same index, the
+// later term was committed.
 func (s *State) CheckCanFollow(survivor *State) error {
 	for _, r := range survivor.recovered {
 		if s.index < r.Index+leapIndex && cmp.Or(cmp.Compare(s.term, r.Term), cmp.Compare(s.index, r.Index)) > 0 {
@@ -184,8 +182,8 @@ func (s *State) CheckCanFollow(survivor *State) error {
 
 func conflictError(r Recovered, s *State) error {
 	return refuse(ErrOld, "the state that the cluster was recovered from",
-		fmt.Sprintf("it ends with entry %d of term %d, and this node knows what was agreed on until entry %d of term %d: "+
-			"what only it knows would be lost", r.Index, r.Term, s.index, s.term),
+		fmt.Sprintf("it ends with entry %d of term %d, and this node has the state up to entry %d of term %d: "+
+			"the changes that only this node has would be lost", r.Index, r.Term, s.index, s.term),
 		"if nothing has been written since the recovery, stop the other nodes and run `petal cluster recover` here; "+
 			"otherwise let this node join again with an empty directory and brick")
 }

@@ -11,15 +11,15 @@ import (
 	"petal/placement"
 )
 
-// Reference says that some chunks read as a part of a snapshot does. It lies between an epoch node
-// and that node's parent: what is written at the node or later hides it, and it hides what is older.
-// A copy by map makes it (docs/internals/protocol.md, References).
+// Reference maps a range of chunks to a part of a snapshot. It lies between an epoch and its parent: writes
+// to that epoch or later ones hide the reference, and the reference hides older data. A copy by map creates
+// references (docs/internals/protocol.md, References).
 type Reference struct {
-	At, End placement.Chunk // from At on and before End
+	At, End placement.Chunk // the range [At, End)
 	Source
-	Off    uint64 // where chunk At is in the snapshot, in bytes
-	Depth  int    // how many references a read follows at most, this one included
-	Ending bool   // its snapshot is being deleted, so its data are to be written to the node
+	Off    uint64 // offset of chunk At in the snapshot, in bytes
+	Depth  int    // longest chain of references that a read follows, including this one
+	Ending bool   // the snapshot is being deleted, so the data must be written to the epoch
 }
 
 // Source names a snapshot that copies refer to.
@@ -28,12 +28,12 @@ type Source struct {
 	Snapshot string
 }
 
-// Bounds of references. A copy that would exceed one goes by data.
+// Limits of references. A copy that would exceed one copies the data instead.
 const (
-	// MaxSources bounds the sources of a disk, and the epoch nodes of a family that have references. Neither
-	// are folded, and each makes reads look one step further.
+	// MaxSources limits the sources of a disk, and the epochs of a family that have references. Neither can
+	// be merged away, and each adds a step to reads.
 	MaxSources    = 32
-	maxReferences = 8192 // of a family: they are part of the agreed state
+	maxReferences = 8192 // per family, because they are part of the cluster state
 	maxDepth      = 4
 )
 
@@ -42,13 +42,13 @@ const SourceLabel = sourceKey + "map"
 
 const sourceKey = "petal-offload="
 
-// SourceLife is how long a source stays to which nothing refers. Tokens name it meanwhile.
+// SourceLife is how long an unreferenced source is kept, because copy tokens may still name it.
 const SourceLife = 2 * time.Minute
 
 // IsSource reports whether the snapshot was made for copies by map.
 func (x *Snapshot) IsSource() bool { return slices.Contains(x.Labels, SourceLabel) }
 
-// Internal reports whether petal has made the snapshot for its own work, and deletes it by itself.
+// Internal reports whether petal has created the snapshot for its own use, and deletes it automatically.
 func (x *Snapshot) Internal() bool { return x.ForCopy() || x.IsSource() }
 
 // Sources returns the snapshots of a disk that were made for copies by map, oldest first.
@@ -56,28 +56,30 @@ func (s *State) Sources(disk ID) []*Snapshot {
 	return slices.DeleteFunc(s.Snapshots(disk), func(x *Snapshot) bool { return !x.IsSource() })
 }
 
-// OffsetOf returns where one of the chunks is in the snapshot, in bytes.
+// OffsetOf returns the offset of chunk c in the snapshot, in bytes.
 func (r *Reference) OffsetOf(c placement.Chunk) uint64 {
 	return r.Off + uint64(c-r.At)*placement.ChunkSize
 }
 
-// References are those of one epoch node, ascending and without overlap. They are replaced, not modified.
+// References lists the references of one epoch, ascending and without overlap. It is replaced, never
+// modified.
 type References []Reference
 
-// From returns those that end after a chunk begins.
+// From returns the references that contain or follow chunk c.
 func (all References) From(c placement.Chunk) References {
 	i, _ := slices.BinarySearchFunc(all, c+1, func(r Reference, end placement.Chunk) int { return cmp.Compare(r.End, end) })
 	return all[i:]
 }
 
-// Within returns those that have a chunk from at on and before end.
+// Within returns the references that overlap the range [at, end).
 func (all References) Within(at, end placement.Chunk) References {
 	all = all.From(at)
 	i, _ := slices.BinarySearchFunc(all, end, func(r Reference, at placement.Chunk) int { return cmp.Compare(r.At, at) })
 	return all[:i]
 }
 
-// with returns them with one more, which overlaps none. It is joined with its neighbours if it continues them.
+// with returns a new list that includes r, which must overlap no other reference. Contiguous references are
+// joined.
 func (all References) with(r Reference) References {
 	after := all.From(r.At)
 	before := all[:len(all)-len(after)]
@@ -96,7 +98,7 @@ func (r *Reference) joins(next *Reference) bool {
 
 func isEnding(r Reference) bool { return r.Ending }
 
-// Epoch returns a node of the family, which must be there.
+// Epoch returns an epoch of the family. It panics if there is no such epoch.
 func (f *Family) Epoch(id placement.Epoch) Epoch { return f.Epochs[f.at(id)] }
 
 // Referenced returns how many bytes of disks and snapshots refer to each source. Sources to which nothing
@@ -113,8 +115,7 @@ func (s *State) Referenced() map[Source]uint64 {
 	return out
 }
 
-// NeedlessSources returns the sources to which nothing refers, and that are being deleted or are too old
-// for tokens.
+// NeedlessSources returns the unreferenced sources that are being deleted or are older than SourceLife.
 func (s *State) NeedlessSources(now time.Time) (out []*Snapshot) {
 	for _, x := range s.snapshots.all() {
 		if x.IsSource() && (x.Ending || now.Sub(x.Created).Abs() >= SourceLife) {
@@ -128,20 +129,20 @@ func (s *State) NeedlessSources(now time.Time) (out []*Snapshot) {
 	return slices.DeleteFunc(out, func(x *Snapshot) bool { return used[Source{x.Disk, x.Name}] > 0 })
 }
 
-// AwaitsCut reports whether references are to be written to the node at which the disk is. That has to
-// wait until hosts write elsewhere.
+// AwaitsCut reports whether the disk's current epoch has ending references. Their data can be written to the
+// epoch only after a cut has directed hosts' writes to a new one.
 func (s *State) AwaitsCut(d *Disk) bool {
 	return slices.ContainsFunc(s.Family(d.Family).Epoch(d.Epoch).References, isEnding)
 }
 
-// CopiesByMap reports whether the disk may be a source or a destination of copies by map at present. One that
-// has lost data is not: a reference would hide that.
+// CopiesByMap reports whether the disk can currently be the source or destination of a copy by map. A disk
+// that has lost data cannot, because a reference would hide the loss.
 func (s *State) CopiesByMap(d *Disk) bool {
 	return d != nil && d.ByMap && !d.Replica && d.Copy == nil && d.LostSince.IsZero() && s.CopyOf(d.ID) == nil
 }
 
-// MayRefer reports whether a disk may refer to snapshots of a family, and has room for that. Both must be
-// placed alike, so that a copy is as safe as the disk's own data.
+// MayRefer reports whether a disk may add a reference to a snapshot in the family to. Both must have the same
+// placement, so that the copied data is as safe as the disk's own.
 func (s *State) MayRefer(d *Disk, to placement.Family) bool {
 	if !s.CopiesByMap(d) || s.Family(to).GMap != s.Family(d.Family).GMap {
 		return false
@@ -155,7 +156,7 @@ func (s *State) MayRefer(d *Disk, to placement.Family) bool {
 	return references < maxReferences && others < MaxSources
 }
 
-// depthAt returns how many references a read of n bytes of a snapshot follows at most.
+// depthAt returns the longest chain of references that a read of n bytes of a snapshot follows.
 func (s *State) depthAt(x *Snapshot, off, n uint64) (depth int) {
 	f := s.Family(x.Family)
 	for _, id := range f.Lineage(x.Epoch) {
@@ -166,7 +167,8 @@ func (s *State) depthAt(x *Snapshot, off, n uint64) (depth int) {
 	return depth
 }
 
-// addReference has chunks of a disk refer to a source. It is a write, and is refused as one would be.
+// addReference maps chunks of a disk to a source. It acts as a write, and is refused whenever a write would
+// be.
 func (n *State) addReference(c *metapb.AddReference) error {
 	id, err := idOf(c.Disk, "disk id")
 	if err != nil {
@@ -182,15 +184,15 @@ func (n *State) addReference(c *metapb.AddReference) error {
 	}
 	d, f, bytes := *old, n.families.get(old.Family).clone(), uint64(r.End-r.At)*placement.ChunkSize
 	if uint64(r.End) > d.Size/placement.ChunkSize || r.Off > source.Size || bytes > source.Size-r.Off || r.Off%uint64(source.BlockSize) != 0 {
-		return refuse(ErrInvalid, diskThing(d.Name), "a reference leaves it or its source", "")
+		return refuse(ErrInvalid, diskThing(d.Name), "the reference extends beyond the disk or its source", "")
 	}
 	x := &f.Epochs[f.at(d.Epoch)]
 	r.Depth, r.Ending = n.depthAt(source, r.Off, bytes)+1, false
 	switch {
 	case d.Held || d.ReadOnly || d.Revoked > c.Vver || uint32(d.Family) != c.Family || uint32(d.Epoch) != c.Epoch || len(x.References.Within(r.At, r.End)) > 0:
-		return refuse(ErrStale, diskThing(d.Name), "it is not as the copy has found it", "")
-	case x.Parent == 0 || r.Depth > maxDepth || !n.MayRefer(&d, source.Family): // the first node does not keep what was zeroed
-		return refuse(ErrInUse, diskThing(d.Name), "it takes no such reference", "")
+		return refuse(ErrStale, diskThing(d.Name), "it has changed since the copy began", "")
+	case x.Parent == 0 || r.Depth > maxDepth || !n.MayRefer(&d, source.Family): // the first epoch does not record zeroed blocks
+		return refuse(ErrInUse, diskThing(d.Name), "it cannot hold this reference", "")
 	}
 	x.References = x.References.with(r)
 	d.VVer++
@@ -199,7 +201,8 @@ func (n *State) addReference(c *metapb.AddReference) error {
 	return nil
 }
 
-// endReferences begins to delete a source if anything refers to it, and reports whether that is so.
+// endReferences reports whether anything refers to the source x, and if so marks it and those references as
+// ending.
 func (n *State) endReferences(x *Snapshot) (referenced bool) {
 	source := Source{x.Disk, x.Name}
 	if !x.IsSource() || n.Referenced()[source] == 0 {
@@ -235,8 +238,8 @@ func (n *State) endReferences(x *Snapshot) (referenced bool) {
 	return true
 }
 
-// checkUnreferenced refuses to delete a disk if anything still refers to one of its snapshots, which have
-// been dropped.
+// checkUnreferenced refuses to delete a disk while anything refers to one of its snapshots. The caller has
+// already dropped the snapshots, and with them the disk's own references.
 func (n *State) checkUnreferenced(d *Disk, snaps []*Snapshot) error {
 	if !slices.ContainsFunc(snaps, (*Snapshot).IsSource) {
 		return nil
@@ -251,11 +254,11 @@ func (n *State) checkUnreferenced(d *Disk, snaps []*Snapshot) error {
 	if len(needed) == 0 {
 		return nil
 	}
-	return refuse(ErrInUse, diskThing(d.Name), "hosts have copied from it by map, and other disks still read these data from it",
-		fmt.Sprintf("give them their own with `petal snapshot delete %s`, and wait until `petal snapshot list` shows that no more", strings.Join(needed, " ")))
+	return refuse(ErrInUse, diskThing(d.Name), "hosts have copied from it by map, and other disks still read that data from it",
+		fmt.Sprintf("run `petal snapshot delete %s` to give those disks their own data, and wait until the deletion is complete (`petal snapshot list`)",
+			strings.Join(needed, " ")))
 }
 
-// setByMap changes how hosts' copies from and to a disk are made.
 func (n *State) setByMap(d *Disk, byMap bool) {
 	if byMap != d.ByMap {
 		n.event("disk.copy-mode", AboutDisk(d), "offloaded copies of disk %s are made by %s", d.Name, map[bool]string{true: "map", false: "data"}[byMap])
@@ -263,13 +266,14 @@ func (n *State) setByMap(d *Disk, byMap bool) {
 	d.ByMap = byMap
 }
 
-// Encode returns the reference as commands and the stored state have it.
+// Encode converts the reference to protobuf.
 func (r Reference) Encode() *metapb.Reference {
 	return &metapb.Reference{At: uint64(r.At), End: uint64(r.End), Disk: r.Disk[:], Snapshot: r.Snapshot, Off: r.Off, Depth: uint32(r.Depth), Ending: r.Ending}
 }
 
 func referenceOf(p *metapb.Reference) (r Reference, err error) {
-	r = Reference{At: placement.Chunk(p.GetAt()), End: placement.Chunk(p.GetEnd()), Source: Source{Snapshot: p.GetSnapshot()}, Off: p.GetOff(), Depth: int(p.GetDepth()), Ending: p.GetEnding()}
+	r = Reference{At: placement.Chunk(p.GetAt()), End: placement.Chunk(p.GetEnd()), Source: Source{Snapshot: p.GetSnapshot()},
+		Off: p.GetOff(), Depth: int(p.GetDepth()), Ending: p.GetEnding()}
 	if r.At >= r.End {
 		return r, refuse(ErrInvalid, "reference", "it has no chunks", "")
 	}
@@ -283,14 +287,15 @@ func (x Epoch) encode() *metapb.Epoch {
 }
 
 func epochOf(p *metapb.Epoch) (Epoch, error) {
-	x := Epoch{ID: placement.Epoch(p.Id), Parent: placement.Epoch(p.Parent), Frozen: p.Frozen, Unnamed: p.Unnamed, Dropped: p.Dropped, Freed: decodeNodes(p.Freed), Round: p.Round}
+	x := Epoch{ID: placement.Epoch(p.Id), Parent: placement.Epoch(p.Parent), Frozen: p.Frozen, Unnamed: p.Unnamed,
+		Dropped: p.Dropped, Freed: decodeNodes(p.Freed), Round: p.Round}
 	for _, m := range p.References {
 		r, err := referenceOf(m)
 		if err != nil {
 			return x, err
 		}
 		if len(x.References.From(r.At)) > 0 {
-			return x, fmt.Errorf("meta: the references of epoch node %d are out of order", p.Id)
+			return x, fmt.Errorf("meta: the references of epoch %d are out of order", p.Id)
 		}
 		x.References = append(x.References, r)
 	}

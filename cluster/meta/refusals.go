@@ -8,10 +8,9 @@ import (
 	"petal/placement"
 )
 
-// recordRefusal writes into the event log that a command was refused which the cluster's
-// operator should know of, even if a machine sent it: a server that may not join or
-// start, one that may not be removed, a copy that may not replace the others, a disk
-// that can't be placed.
+// recordRefusal logs an event for the refusals that an administrator should know of even if a program sent
+// the command: a node that may not join, start or be removed, a copy that may not be forced, and a disk that
+// cannot be placed.
 func (n *State) recordRefusal(cmd *metapb.Command, why error) {
 	var e *Error
 	if n.clusterID == (ID{}) || !errors.As(why, &e) {
@@ -28,8 +27,8 @@ func (n *State) recordRefusal(cmd *metapb.Command, why error) {
 	}
 }
 
-// refusalText describes what was refused, and to which server; it is empty if the
-// operator does not need to know.
+// refusalText returns the code, the node and the opening words of the event for a refusal. The text is empty
+// if the refusal needs no event.
 func (n *State) refusalText(cmd *metapb.Command, e *Error) (EventCode, placement.NodeID, string) {
 	switch k := cmd.Kind.(type) {
 	case *metapb.Command_Join:

@@ -89,7 +89,7 @@ func TestForceOfNothing(t *testing.T) {
 	for i, brick := range []ID{{9: 9}, {8: 8}} { // another brick than it had
 		s = s.with(t, &metapb.Command{UnixMs: int64(50 + i), Kind: &metapb.Command_Start{Start: &metapb.Start{Node: uint32(nodes[1]), Release: Release, Bricks: [][]byte{brick[:]}, HasWitness: true, AcceptLoss: i > 0}}})
 	}
-	refused(t, s, force, ErrInvalid, "n2 is void", "brick was replaced", "backup")
+	refused(t, s, force, ErrInvalid, "n2 is invalid: its brick", "brick was replaced", "backup")
 }
 
 // TestForceOfOneThatCopies: a member in sync that still misses blocks, which only
@@ -105,7 +105,7 @@ func TestForceOfOneThatCopies(t *testing.T) {
 	s = s.with(t, reconfigure(s, l, 1, 0))
 	s = s.with(t, &metapb.Command{UnixMs: 80, Kind: &metapb.Command_Rejoined{Rejoined: &metapb.Rejoined{Gmap: 1, Position: 0, Ver: s.Link(l).Ver, Member: 1}}})
 	s = s.with(t, reconfigure(s, l, 2, 1)) // the source is gone, and member 1 has not copied all
-	refused(t, s, force(true), ErrInUse, "may be alive, and have what node n2 misses")
+	refused(t, s, force(true), ErrInUse, "may be alive and have data that node n2 lacks")
 	refused(t, s, force(false, source), ErrInvalid, "has not copied", "only n1 had", "--accept-loss")
 	ver := s.Link(l).Ver
 	s = s.with(t, force(true, source))
@@ -140,8 +140,8 @@ func TestEmptyBrick(t *testing.T) {
 		alone = alone.with(t, reconfigure(alone, id, placement.Members(0).With(m), m))
 	}
 	for what, brick := range map[string]byte{"another": 8, "made anew": 7} {
-		refused(t, alone, begin(owner, brick, 0, false), ErrOld, "lack only the last writes", "petal link force 1.0 1.1 --node n2")
-		refused(t, alone, begin(owner, brick, 0, true), ErrOld, "throw these away", "petal link force 1.0 1.1 --node n2 --accept-loss")
+		refused(t, alone, begin(owner, brick, 0, false), ErrOld, "older or incomplete copies", "petal link force 1.0 1.1 --node n2")
+		refused(t, alone, begin(owner, brick, 0, true), ErrOld, "discard those copies", "petal link force 1.0 1.1 --node n2 --accept-loss")
 		// What the hint says works.
 		s := alone
 		for _, id := range s.LinksOf(owner) {
@@ -166,7 +166,7 @@ func TestEmptyBrick(t *testing.T) {
 		copies = copies.with(t, reconfigure(copies, id, placement.Members(0).With(1-m), 1-m))
 	}
 	for _, witnessed := range []uint64{0, inc - 1} {
-		refused(t, copies, begin(owner, 7, witnessed, false), ErrOld, "no other node has all of links 1.0", "--accept-loss")
+		refused(t, copies, begin(owner, 7, witnessed, false), ErrOld, "no other node has a complete copy", "(links 1.0", "--accept-loss")
 		s := copies.with(t, begin(owner, 7, witnessed, true))
 		if i := s.LinkInfo(l); i.InSync != 2 || i.Blank != 1 || i.Filling != 2 {
 			t.Errorf("its source is blank: %+v", i)

@@ -8,23 +8,22 @@ import (
 	"petal/placement"
 )
 
-// Release is the number of this release. A cluster's servers are at most one
-// release apart, and commands that a release brought are accepted once every
-// member has it:
+// Release is the number of this release. The nodes of a cluster are at most one release apart, and the
+// commands that a release introduces are accepted once every member runs it:
 //
 //	1  one node: disks, targets, reservations
 //	2  petal 0.1: several nodes: members, links, leases, barriers
-//	3  petal 0.2: what a unit shares over all nodes, recovery of a lost majority, data that moves, parity, scrubs
-//	4  petal 0.3: inherited access rules, failures of background work, the authors of events
+//	3  petal 0.2: cluster-wide SCSI state, recovery from a lost majority, data moves, parity, scrubs
+//	4  petal 0.3: inherited access rules, failures of background work, the callers of events
 //
-// What apply makes of a command never changes, since a log that an older release
-// wrote is applied again: other behaviour is asked for by a new field of the
-// command, which proposers set only where State.Supports reports that all know it.
+// The result of applying a command never changes, because logs that older releases wrote are replayed. New
+// behaviour needs a new field in the command, which proposers set only if State.Supports reports that all
+// nodes know it.
 const Release = 4
 
-// ReleaseToAnnounce returns the release that server self names when it starts. That is Release,
-// unless another member is more than one release behind. The server then acts as the newest
-// release that this member accepts, and announces a later one at its next start.
+// ReleaseToAnnounce returns the release that node self announces when it starts. That is Release, unless
+// another member is more than one release behind. The node then acts as the newest release that this member
+// accepts, and announces a later one at its next start.
 func ReleaseToAnnounce(s *State, self placement.NodeID) uint32 {
 	release := uint32(Release)
 	for _, v := range s.Nodes() {
@@ -101,10 +100,9 @@ func (n *State) checkRelease(need uint32) error {
 	return nil
 }
 
-// needsRelease3 reports whether the state holds facts that release 2 would ignore: the
-// public keys of servers, further bricks, servers that are drained or in maintenance,
-// placements without a table, members of links that do not follow from the ring, disks that
-// have lost data, shards, scrubs, groups of initiators, and limits of targets and disks.
+// needsRelease3 reports whether the state holds anything that petal 0.1 would ignore: public keys of nodes,
+// further bricks, drains, maintenance, uniform placements, links that have moved, records of data loss,
+// shards, scrubs, initiator groups, and limits of targets and disks.
 func (n *State) needsRelease3() bool {
 	if n.shards.len()+n.scrubs.len() > 0 || n.scrub != (Scrub{}) {
 		return true
@@ -112,7 +110,8 @@ func (n *State) needsRelease3() bool {
 	if len(n.trust.keys) > 0 || slices.ContainsFunc(n.DataNodes(), func(v *Node) bool { return v.Draining || v.Maintenance }) {
 		return true
 	}
-	if n.groups.len() > 0 || slices.ContainsFunc(n.Targets(), (*Target).Limited) || slices.ContainsFunc(n.Disks(), func(d *Disk) bool { return d.Limits != Limits{} || d.ByMap || !d.LostSince.IsZero() }) {
+	if n.groups.len() > 0 || slices.ContainsFunc(n.Targets(), (*Target).Limited) ||
+		slices.ContainsFunc(n.Disks(), func(d *Disk) bool { return d.Limits != Limits{} || d.ByMap || !d.LostSince.IsZero() }) {
 		return true
 	}
 	for _, g := range n.gmaps {

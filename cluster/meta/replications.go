@@ -10,45 +10,44 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// Replication has another cluster kept up to date with some disks. What is to be done follows
-// from it and the snapshots that there are, so any server can go on with it.
+// Replication keeps replicas of some disks up to date in another cluster. The remaining work follows from
+// this record and the existing snapshots, so any node can continue it.
 type Replication struct {
-	Disks  []ID // each is sent as it was at the same moment; no other replication has them
+	Disks  []ID // sent as of the same moment; a disk is in at most one replication
 	Names  []string
-	To     []string // addresses of nodes there
-	Token  []byte   // sealed
+	To     []string // addresses of the other cluster's nodes
+	Token  []byte   // encrypted
 	Every  time.Duration
-	Keep   int    // snapshots of each disk there
-	Scheme string // of replicas that are still to be made; empty: the default there
+	Keep   int    // snapshots of each disk to keep in the other cluster
+	Scheme string // scheme for new replicas; empty for the other cluster's default
 	Replicated
 }
 
-// Replicated is how far a replication is. The snapshots of both cuts are kept: one is what the
-// next increment builds on, and the other is needed until all of it is there.
+// Replicated is the progress of a replication. The snapshots of both cuts are kept: Sent is the base of the
+// next increment, and Sending is needed until it has arrived completely.
 type Replicated struct {
-	Sent     ID // the latest cut that is there; zero: none
+	Sent     ID // latest cut that has arrived; zero if none
 	SentAt   time.Time
-	Sending  ID        // the cut on its way; zero: none
-	Failed   string    // why the last attempt was in vain; empty: it was not
-	Advice   string    // what to do about that
-	Since    time.Time // when the first one of those that were
-	Failures int       // how many these are
+	Sending  ID        // cut that is being sent; zero if none
+	Failed   string    // error of the last attempt; empty if it succeeded
+	Advice   string    // what to do about the error
+	Since    time.Time // time of the first of the consecutive failures
+	Failures int       // number of consecutive failures
 }
 
-// Bounds of replications.
 const (
 	MaxReplications   = 256
 	maxReplicateTo    = 16
 	maxEncryptedToken = 1024
 )
 
-// ReplicationSchedule is the name under which the snapshots are made that a replication asks for.
+// ReplicationSchedule is the name of the schedule that creates the snapshots for a replication.
 const ReplicationSchedule = "replicate"
 
-// Replications returns all of them, by their first disks.
+// Replications returns all replications, sorted by the id of their first disk.
 func (s *State) Replications() []*Replication { return s.replications.values() }
 
-// Replication returns the one that has a disk, or nil.
+// Replication returns the replication that includes a disk, or nil.
 func (s *State) Replication(disk ID) *Replication {
 	for _, x := range s.replications.all() {
 		if slices.Contains(x.Disks, disk) {
@@ -74,13 +73,13 @@ func (s *State) Replicates(snap *Snapshot) bool {
 
 var partName = regexp.MustCompile(`\.part-[0-9a-f]{16}$`)
 
-// IsPart reports whether a disk holds what has come so far of a stream. Such disks come and go
-// without events, which would leave no room for others.
+// IsPart reports whether name is that of a temporary disk which holds a partly received stream. Such disks
+// cause no events, because they would flood the event log.
 func IsPart(name string) bool { return partName.MatchString(name) }
 
 func (n *State) isQuiet(name string) bool { return n.Supports(Replications) && IsPart(name) }
 
-// setReplication makes a replication, or takes the place of those of its disks.
+// setReplication creates a replication, and replaces any existing replications of its disks.
 func (n *State) setReplication(c *metapb.Replication) error {
 	x, err := replicationOf(c)
 	if err != nil {
@@ -95,7 +94,7 @@ func (n *State) setReplication(c *metapb.Replication) error {
 			return noDiskWithID(id)
 		}
 		if d.Replica && x.Every > 0 {
-			return refuse(ErrInvalid, diskThing(d.Name), "it is a replica, and has no snapshots but those that it gets", "without --every these are sent on")
+			return refuse(ErrInvalid, diskThing(d.Name), "it is a replica, and has only the snapshots that it receives", "omit --every to forward those")
 		}
 		old := n.Replication(id)
 		if old == nil {
@@ -103,7 +102,7 @@ func (n *State) setReplication(c *metapb.Replication) error {
 		}
 		if other := slices.IndexFunc(old.Disks, func(id ID) bool { return !slices.Contains(x.Disks, id) }); other >= 0 {
 			return refuse(ErrInUse, diskThing(d.Name), fmt.Sprintf("it is replicated together with disk %q", n.disks.get(old.Disks[other]).Name),
-				"name both, or end that first: `petal replicate delete`")
+				"name both disks, or delete that replication first: `petal replicate delete`")
 		}
 		if slices.Equal(old.To, x.To) && slices.Equal(old.Names, x.Names) {
 			x.Sent, x.SentAt, x.Sending = old.Sent, old.SentAt, old.Sending
@@ -111,7 +110,7 @@ func (n *State) setReplication(c *metapb.Replication) error {
 		n.replications.remove(old.Disks[0])
 	}
 	if n.replications.len() >= MaxReplications {
-		return refuse(ErrInUse, "replications", fmt.Sprintf("there are %d", n.replications.len()), "remove some: `petal replicate list`")
+		return refuse(ErrInUse, "replications", fmt.Sprintf("the limit of %d is reached", n.replications.len()), "remove some: `petal replicate list`")
 	}
 	n.replications.set(x.Disks[0], x)
 	about := AboutDisk(n.disks.get(x.Disks[0]))
@@ -123,22 +122,24 @@ func (x *Replication) check() error {
 	thing := "replication"
 	switch {
 	case len(x.Disks) == 0 || len(x.Disks) > MaxCutDisks || len(x.Names) != len(x.Disks):
-		return refuse(ErrInvalid, thing, fmt.Sprintf("%d disks with %d names there", len(x.Disks), len(x.Names)), fmt.Sprintf("name 1 to %d disks, each once, and as many names", MaxCutDisks))
+		return refuse(ErrInvalid, thing, fmt.Sprintf("%d disks with %d replica names", len(x.Disks), len(x.Names)),
+			fmt.Sprintf("name 1 to %d different disks, and one replica for each", MaxCutDisks))
 	case len(x.To) == 0 || len(x.To) > maxReplicateTo || slices.ContainsFunc(x.To, func(to string) bool { return to == "" || !printable(to, maxLabel) }):
-		return refuse(ErrInvalid, thing, fmt.Sprintf("to %d nodes", len(x.To)), fmt.Sprintf("name the addresses of 1 to %d nodes of the other cluster", maxReplicateTo))
+		return refuse(ErrInvalid, thing, fmt.Sprintf("to %d nodes", len(x.To)),
+			fmt.Sprintf("name the addresses of 1 to %d nodes of the other cluster", maxReplicateTo))
 	case len(x.Token) == 0 || len(x.Token) > maxEncryptedToken:
-		return refuse(ErrInvalid, thing, "no access token of the other cluster", "`petal access create` makes one there")
+		return refuse(ErrInvalid, thing, "no access token of the other cluster", "create one there with `petal access create`")
 	case x.Every != 0 && (x.Every < MinEvery || x.Every > maxEvery):
 		return refuse(ErrInvalid, thing, fmt.Sprintf("every %v", x.Every), "use a time from 1 minute to 366 days")
 	case x.Keep < 1 || x.Keep > MaxEpochs/2:
-		return refuse(ErrInvalid, thing, fmt.Sprintf("it would keep %d snapshots there", x.Keep), fmt.Sprintf("keep 1 to %d", MaxEpochs/2))
+		return refuse(ErrInvalid, thing, fmt.Sprintf("it would keep %d snapshots in the other cluster", x.Keep), fmt.Sprintf("keep 1 to %d", MaxEpochs/2))
 	}
 	for i, name := range x.Names {
 		if err := CheckDiskName(name); err != nil {
 			return err
 		}
 		if slices.Contains(x.Names[:i], name) {
-			return refuse(ErrInvalid, thing, fmt.Sprintf("two disks would be %q there", name), "give each its own name")
+			return refuse(ErrInvalid, thing, fmt.Sprintf("two replicas would be named %q", name), "give each its own name")
 		}
 	}
 	return nil
@@ -168,8 +169,8 @@ func (n *State) noteReplicated(c *metapb.NoteReplicated) error {
 	if old == nil {
 		return refuse(ErrNotFound, "replication", "", "")
 	}
-	if !bytes.Equal(c.EncryptedToken, old.Token) { // what the other cluster has may not be what this one has
-		return refuse(ErrStale, "replication", "it has been set again", "")
+	if !bytes.Equal(c.EncryptedToken, old.Token) { // the note may be about a different destination
+		return refuse(ErrStale, "replication", "its settings have changed", "")
 	}
 	x := *old
 	if x.Replicated, err = replicatedOf(c.Now); err != nil {
@@ -184,7 +185,7 @@ func (n *State) noteReplicated(c *metapb.NoteReplicated) error {
 	return nil
 }
 
-// unreplicate takes a disk out of its replication, which ends with its last one.
+// unreplicate removes a disk from its replication, and deletes the replication with its last disk.
 func (n *State) unreplicate(disk ID) {
 	old := n.Replication(disk)
 	if old == nil {
@@ -198,8 +199,8 @@ func (n *State) unreplicate(disk ID) {
 	}
 }
 
-// applyReplicaRule refuses a cut that is not meant for the disk as it is: an increment for one
-// that was taken over, and everything else that would change a replica.
+// applyReplicaRule turns a disk into a replica or back, as the cut requests. It refuses an increment for a
+// disk that was taken over, and any other change to a replica.
 func (n *State) applyReplicaRule(d *Disk, c *metapb.CutDisk) error {
 	switch rule, x := c.Replica, n.replacement(d.ID); {
 	case rule == metapb.ReplicaRule_YIELD && x != nil:
@@ -219,14 +220,16 @@ func (n *State) applyReplicaRule(d *Disk, c *metapb.CutDisk) error {
 	return nil
 }
 
-// RefuseReplica says that only its first disk changes a replica.
+// RefuseReplica returns the error for an attempt to change a replica.
 func RefuseReplica(d *Disk) error {
-	return refuse(ErrInUse, diskThing(d.Name), "it is a replica, which only the disk in the other cluster changes", fmt.Sprintf("clone one of its snapshots, or have it used here: `petal replicate takeover %s`", d.Name))
+	return refuse(ErrInUse, diskThing(d.Name), "it is a replica, which only replication from the other cluster can change",
+		fmt.Sprintf("clone one of its snapshots, or take it over: `petal replicate takeover %s`", d.Name))
 }
 
-// RefuseTaken says that a disk takes no increments.
+// RefuseTaken returns the error for an increment that is sent to a disk which is not a replica.
 func RefuseTaken(name string) error {
-	return refuse(ErrInUse, diskThing(name), "it is no replica, or was taken over: what it holds stays", fmt.Sprintf("in its cluster, `petal replicate yield %s` has it follow the other one, and keeps what it holds as a snapshot", name))
+	return refuse(ErrInUse, diskThing(name), "it is not a replica, or was taken over, so its data is not overwritten",
+		fmt.Sprintf("in its cluster, `petal replicate yield %s` makes it a replica and keeps its present data as a snapshot", name))
 }
 
 func (x *Replication) encode() *metapb.Replication {
@@ -234,16 +237,16 @@ func (x *Replication) encode() *metapb.Replication {
 		EveryS: uint64(x.Every / time.Second), Keep: uint32(x.Keep), Scheme: x.Scheme, Now: x.Replicated.encode()}
 }
 
-// Command returns the command that sets the replication. How far it is follows from what was
-// there.
+// Command returns the command that sets the replication. It omits the progress, which apply takes from the
+// state.
 func (x *Replication) Command() *metapb.Replication {
 	p := x.encode()
 	p.Now = nil
 	return p
 }
 
-// Note returns the command that says how far the replication is. It is refused if somebody has set
-// the replication again, perhaps to another cluster.
+// Note returns the command that records the progress of the replication. It is refused if the replication has
+// been set again in the meantime, perhaps to another cluster.
 func (x *Replication) Note(now Replicated) *metapb.NoteReplicated {
 	return &metapb.NoteReplicated{Disk: bytes.Clone(x.Disks[0][:]), Now: now.encode(), EncryptedToken: x.Token}
 }
@@ -263,7 +266,8 @@ func (r Replicated) encode() *metapb.Replicated {
 }
 
 func replicatedOf(p *metapb.Replicated) (r Replicated, err error) {
-	r = Replicated{SentAt: unixMs(p.GetSentMs()), Failed: truncate(p.GetFailed()), Advice: truncate(p.GetAdvice()), Since: unixMs(p.GetFailedMs()), Failures: int(p.GetFailures())}
+	r = Replicated{SentAt: unixMs(p.GetSentMs()), Failed: truncate(p.GetFailed()), Advice: truncate(p.GetAdvice()),
+		Since: unixMs(p.GetFailedMs()), Failures: int(p.GetFailures())}
 	if b := p.GetSent(); len(b) > 0 {
 		r.Sent, err = idOf(b, "cut id")
 	}
@@ -274,7 +278,8 @@ func replicatedOf(p *metapb.Replicated) (r Replicated, err error) {
 }
 
 func replicationOf(p *metapb.Replication) (*Replication, error) {
-	x := &Replication{Names: p.Names, To: p.To, Token: p.EncryptedToken, Every: time.Duration(min(p.EveryS, uint64(2*maxEvery/time.Second))) * time.Second, Keep: int(p.Keep), Scheme: p.Scheme}
+	x := &Replication{Names: p.Names, To: p.To, Token: p.EncryptedToken, Keep: int(p.Keep), Scheme: p.Scheme,
+		Every: time.Duration(min(p.EveryS, uint64(2*maxEvery/time.Second))) * time.Second}
 	var err error
 	if x.Replicated, err = replicatedOf(p.Now); err != nil {
 		return nil, err

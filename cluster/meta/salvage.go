@@ -9,17 +9,17 @@ import (
 	"petal/placement"
 )
 
-// A recovery may have to use a state that is older than the bricks: the bricks were written by a
-// release that kept no copy of the state, their copies are damaged, or the survivor took writes
-// before it had heard of the snapshot that preceded them. The bricks then hold epoch nodes and
-// families that the state has never given out.
+// A recovery may have to use a state that is older than the bricks. That happens if the bricks were written
+// by a version that kept no copy of the state, if their copies are damaged, or if the survivor accepted
+// writes before it learned of the snapshot that preceded them. The bricks then hold epochs and families that
+// the state has never assigned.
 //
-// Nothing says how these nodes descend from each other. So the recovery keeps them as new
-// read-only disks, on the assumption that only snapshots were made, and marks these disks and the
-// disks that may lack the writes as having lost data. The operator decides what is right.
+// The ancestry of these epochs is unknown. The recovery keeps them as new read-only disks, assuming that only
+// snapshots were created. It marks these disks, and the disks that may lack the writes, as having lost data.
+// The administrator decides which data is correct.
 
-// Holdings has the highest chunk of each epoch node of which a server's bricks hold anything. The
-// keys name no chunk. The first node of a family stands for the whole family.
+// Holdings maps each epoch that has data on a node's bricks to its highest chunk. The Chunk of each key is
+// zero. The first epoch of a family stands for the whole family.
 type Holdings map[placement.Key]placement.Chunk
 
 // Add records that a brick holds the chunk k.
@@ -28,8 +28,8 @@ func (h Holdings) Add(k placement.Key) {
 	h[epoch] = max(h[epoch], k.Chunk)
 }
 
-// Unknown returns the nodes of h that s has never given out, ascending, by family. If there are
-// any, s is older than the bricks.
+// Unknown returns, for each family, the sorted epochs in h that s has never assigned. If there are any, s is
+// older than the bricks.
 func (s *State) Unknown(h Holdings) map[placement.Family][]placement.Epoch {
 	unknown := map[placement.Family][]placement.Epoch{}
 	for k := range h {
@@ -43,15 +43,15 @@ func (s *State) Unknown(h Holdings) map[placement.Family][]placement.Epoch {
 	return unknown
 }
 
-// Salvage says what a recovery does about data that its state does not describe. All fields are
-// names of disks.
+// Salvage lists, by name, the disks that a recovery has changed or created for data that its state did not
+// describe.
 type Salvage struct {
 	Outdated []string // may lack writes, and are marked as having lost data
-	Found    []string // are made of the data
-	Grown    []string // are enlarged, because there is data beyond their end
+	Found    []string // created from that data
+	Grown    []string // enlarged, because there is data beyond their end
 }
 
-// salvage gives all data of r.Holdings a place in the state.
+// salvage makes the state account for all data in r.Holdings.
 func (n *State) salvage(r *Recovery) (out Salvage, err error) {
 	unknown := n.Unknown(r.Holdings)
 	newFamilies := slices.ContainsFunc(slices.Collect(maps.Keys(unknown)), func(f placement.Family) bool { return n.families.get(f) == nil })
@@ -60,7 +60,7 @@ func (n *State) salvage(r *Recovery) (out Salvage, err error) {
 		d := *old
 		last := r.Holdings[placement.Key{Family: d.Family, Node: d.Epoch}]
 		if at := uint64(last) * placement.ChunkSize; r.Stale && at >= d.Size && at >= n.largestIn(d.Family, disks) {
-			d.Size, out.Grown = endOfChunk(last), append(out.Grown, d.Name) // a start would erase what lies beyond the end
+			d.Size, out.Grown = endOfChunk(last), append(out.Grown, d.Name) // otherwise the next start would erase that data
 		}
 		doubtful := slices.ContainsFunc(r.Doubtful, func(l placement.LinkID) bool { return l.GMap == n.families.get(d.Family).GMap })
 		// Any disk may have moved to an unknown family, by a flatten or a change of scheme.
@@ -84,7 +84,7 @@ func endOfChunk(c placement.Chunk) uint64 {
 	return min(uint64(c), MaxDiskSize/placement.ChunkSize-1)*placement.ChunkSize + placement.ChunkSize
 }
 
-// largestIn returns the size of the largest of the disks, or of their snapshots, that is in a family.
+// largestIn returns the greatest size of any disk or snapshot in a family.
 func (n *State) largestIn(family placement.Family, disks []*Disk) (size uint64) {
 	for _, d := range disks {
 		if d.Family == family {
@@ -108,8 +108,8 @@ func (n *State) lossEverywhere(family placement.Family) Loss {
 	return loss
 }
 
-// adopt makes a disk of the unknown nodes of a family, and returns its name. Each node becomes the
-// child of the one before it. The last node is the disk, and the others are its snapshots.
+// adopt creates a disk from the unknown epochs of a family, and returns its name. Each epoch becomes the
+// child of the previous one. The last epoch is the disk, and the others are its snapshots.
 func (n *State) adopt(family placement.Family, epochs []placement.Epoch, r *Recovery) (string, error) {
 	d := &Disk{ID: r.NewID(), Name: "found", BlockSize: 512, ReadOnly: true, Family: family, FirstEpoch: epochs[0], VVer: 1, Created: r.Now.UTC()}
 	f, parent := n.families.get(family), placement.Epoch(0)
@@ -130,7 +130,7 @@ func (n *State) adopt(family placement.Family, epochs []placement.Epoch, r *Reco
 		f.Epochs = append(f.Epochs, Epoch{ID: id, Parent: parent, Frozen: id != epochs[len(epochs)-1]})
 		parent, d.Epoch, d.Size = id, id, max(d.Size, endOfChunk(r.Holdings[placement.Key{Family: family, Node: id}]))
 	}
-	if from != nil && origin.Family == family && origin.Epoch == from.Epoch { // its writes must not show through in the new disk
+	if from != nil && origin.Family == family && origin.Epoch == from.Epoch { // its later writes must not appear in the new disk
 		at, moved := f.at(origin.Epoch), *origin
 		f.Epochs[at].Frozen, f.Epochs[at].Unnamed = true, true
 		f.NextEpoch += leapEpoch
@@ -154,9 +154,9 @@ func (n *State) adopt(family placement.Family, epochs []placement.Epoch, r *Reco
 	return d.Name, nil
 }
 
-// likelyOrigin returns the disk from which the unknown nodes of a family most likely descend, and
-// the node and size at which they do. That is a disk whose snapshot was under way, else the oldest
-// disk of the family, else the disk of its newest snapshot. The results are nil if there is none.
+// likelyOrigin returns the disk from which the unknown epochs of a family most likely descend, with the epoch
+// and size at the branch point. It prefers a disk whose snapshot was in progress, then the oldest disk of the
+// family, then the disk of the newest snapshot. The results are nil if there is none.
 func (n *State) likelyOrigin(family placement.Family) (origin *Disk, from *Snapshot) {
 	rank := func(d *Disk) placement.Epoch {
 		if d.Held {

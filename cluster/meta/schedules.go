@@ -9,27 +9,27 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// Schedule has snapshots made by themselves, and deletes those that it does not keep.
-// What is due follows from the snapshots that there are, so any leader can go on with it.
+// Schedule creates snapshots periodically and deletes old ones. The work that is due follows from the
+// existing snapshots, so any leader can continue it.
 type Schedule struct {
 	Name  string
-	Disks []ID // all are cut at one moment
+	Disks []ID // their snapshots are taken at the same moment
 	Every time.Duration
 	Keep  Keep
 }
 
-// Keep says which of a schedule's snapshots stay: the newest of each of the last so many
-// hours, days, weeks and months that have one, and the Last newest. All are in UTC.
+// Keep is the retention policy of a schedule. It keeps the Last newest snapshots, and the newest snapshot of
+// each of the last Hourly hours that have one. Days, weeks and months work in the same way. All periods are
+// in UTC.
 type Keep struct{ Last, Hourly, Daily, Weekly, Monthly int }
 
-// Bounds of schedules.
 const (
 	MaxSchedules = 256
 	MinEvery     = time.Minute
 	maxEvery     = 366 * 24 * time.Hour
 )
 
-// Schedules returns all schedules by name.
+// Schedules returns all schedules, sorted by name.
 func (s *State) Schedules() []*Schedule { return s.schedules.values() }
 
 // AllSchedules returns the schedules that administrators have made, and those that replications need.
@@ -43,8 +43,8 @@ func (s *State) AllSchedules() []*Schedule {
 	return all
 }
 
-// ScheduleSubject returns a name for a schedule that no other has. The schedules of replications
-// share one name, so their first disk is added: "replicate/data".
+// ScheduleSubject returns a unique name for a schedule. The schedules of replications share one name, so
+// their first disk is appended: "replicate/data".
 func (s *State) ScheduleSubject(x *Schedule) string {
 	if x.Name == ReplicationSchedule {
 		return x.Name + "/" + s.disks.get(x.Disks[0]).Name
@@ -54,19 +54,20 @@ func (s *State) ScheduleSubject(x *Schedule) string {
 
 func scheduleThing(name string) string { return fmt.Sprintf("schedule %q", name) }
 
-// setSchedule makes a schedule, or takes the place of the one of that name.
+// setSchedule creates a schedule, or replaces the one of the same name.
 func (n *State) setSchedule(c *metapb.Schedule) error {
 	x, err := scheduleOf(c)
 	if err != nil {
 		return err
 	}
 	if err := CheckSnapshotName(x.Name + "-"); err != nil || len(x.Name) > 32 {
-		return refuse(ErrInvalid, scheduleThing(x.Name), "not a name for it", "use 1 to 32 letters, digits, '-', '_' and '.', beginning with a letter or digit")
+		return refuse(ErrInvalid, scheduleThing(x.Name), "not a schedule name",
+			"use 1 to 32 letters, digits, '-', '_' and '.', beginning with a letter or digit")
 	}
 	_, had := n.schedules.find(x.Name)
 	switch {
 	case x.Name == ReplicationSchedule:
-		return refuse(ErrInvalid, scheduleThing(x.Name), "the snapshots for `petal replicate` are called so", "choose another name")
+		return refuse(ErrInvalid, scheduleThing(x.Name), "the name is reserved for `petal replicate`", "choose another name")
 	case len(x.Disks) == 0 || len(x.Disks) > MaxCutDisks:
 		return refuse(ErrInvalid, scheduleThing(x.Name), fmt.Sprintf("it has %d disks", len(x.Disks)), fmt.Sprintf("name 1 to %d disks", MaxCutDisks))
 	case x.Every < MinEvery || x.Every > maxEvery:
@@ -74,7 +75,7 @@ func (n *State) setSchedule(c *metapb.Schedule) error {
 	case x.Keep.total() == 0 || x.Keep.total() > MaxEpochs/2:
 		return refuse(ErrInvalid, scheduleThing(x.Name), fmt.Sprintf("it would keep %d snapshots", x.Keep.total()), fmt.Sprintf("keep 1 to %d", MaxEpochs/2))
 	case !had && n.schedules.len() >= MaxSchedules:
-		return refuse(ErrInUse, "schedules", fmt.Sprintf("there are %d", n.schedules.len()), "remove some: `petal snapshot schedule list`")
+		return refuse(ErrInUse, "schedules", fmt.Sprintf("the limit of %d is reached", n.schedules.len()), "remove some: `petal snapshot schedule list`")
 	}
 	var names []string
 	for _, id := range x.Disks {
@@ -83,7 +84,8 @@ func (n *State) setSchedule(c *metapb.Schedule) error {
 			return noDiskWithID(id)
 		}
 		if d.Replica {
-			return refuse(ErrInvalid, diskThing(d.Name), "it is a replica, and gets its snapshots from the other cluster", "make the schedule there, or here after `petal replicate takeover`")
+			return refuse(ErrInvalid, diskThing(d.Name), "it is a replica, and gets its snapshots from the other cluster",
+				"create the schedule there, or here after `petal replicate takeover`")
 		}
 		names = append(names, d.Name)
 	}
@@ -103,8 +105,7 @@ func (n *State) removeSchedule(c *metapb.RemoveSchedule) error {
 	return nil
 }
 
-// unschedule takes a disk that is deleted out of all schedules, and with the last disk the
-// schedule.
+// unschedule removes a disk from all schedules, and deletes a schedule with its last disk.
 func (n *State) unschedule(disk ID) {
 	for _, old := range n.schedules.values() {
 		if !slices.Contains(old.Disks, disk) {
@@ -136,8 +137,8 @@ func (x *Schedule) Command() *metapb.Schedule {
 		Hourly: uint32(x.Keep.Hourly), Daily: uint32(x.Keep.Daily), Weekly: uint32(x.Keep.Weekly), Monthly: uint32(x.Keep.Monthly)}
 }
 
-// Scheduled returns the snapshots of a disk that a schedule has made, newest first. The order is
-// that in which they were made, whatever the clocks said at the time.
+// Scheduled returns the snapshots of a disk that a schedule has created, newest first. The order is that of
+// creation, and does not depend on clocks.
 func (s *State) Scheduled(disk ID, name string) []*Snapshot {
 	label := ScheduleLabel + name
 	all := slices.DeleteFunc(s.Snapshots(disk), func(x *Snapshot) bool { return !slices.Contains(x.Labels, label) })
@@ -147,8 +148,8 @@ func (s *State) Scheduled(disk ID, name string) []*Snapshot {
 	return all
 }
 
-// LastScheduled returns when a schedule's newest snapshot was made that all its disks have; zero:
-// there is none.
+// LastScheduled returns the latest time at which all disks of a schedule had received a snapshot from it, or
+// the zero Time if some disk has none.
 func (s *State) LastScheduled(x *Schedule) (last time.Time) {
 	for i, id := range x.Disks {
 		made := s.Scheduled(id, x.Name)

@@ -10,37 +10,37 @@ import (
 	"petal/placement"
 )
 
-// Scrub says when and how fast the heads of links read and check all that is stored.
+// Scrub holds the settings that control when and how fast the heads of links verify all stored data.
 type Scrub struct {
-	Every time.Duration // from the beginning of one scrub of a link to that of the next; 0: only when asked
-	Rate  int64         // bytes a second that the heads on one brick have read
-	// Scrubs that nobody asked for run daily from From to Until, both counted from midnight UTC.
-	// The window may span midnight. If they are equal it is the whole day.
+	Every time.Duration // interval between the starts of a link's scrubs; 0 means only on request
+	Rate  int64         // bytes per second for all heads on one brick together
+	// Automatic scrubs run daily between From and Until, both measured from midnight UTC. The window may span
+	// midnight. If they are equal, it is the whole day.
 	From, Until time.Duration
-	Asked       uint64 // how often somebody has asked for a scrub of everything
+	Asked       uint64 // number of times that a full scrub has been requested
 }
 
 var defaultScrub = Scrub{Every: 14 * day, Rate: 64 << 20}
 
 const (
 	day = 24 * time.Hour
-	// MaxFindings is how many findings of a link's scrub are kept.
+	// MaxFindings limits the findings that are kept for each link.
 	MaxFindings = 16
 )
 
 // LinkScrub is the result of a link's last scrub.
 type LinkScrub struct {
 	Asked uint64    // Scrub.Asked when it began
-	Began time.Time // if there was none: when the link or the cluster was made
-	Ended time.Time // zero: there was none
-	Bytes uint64    // that were read
-	// These count blocks. Findings names the first of those that were not mended.
+	Began time.Time // if it was never scrubbed, when the link or the cluster was created
+	Ended time.Time // zero if it was never scrubbed
+	Bytes uint64    // bytes read
+	// These count blocks. Findings lists the first blocks that were not repaired.
 	Repaired, Lost, Differing, Unrepaired uint64
-	Partial                               bool // a copy or a place was away
+	Partial                               bool // a copy or a place was unavailable
 	Findings                              []Finding
 }
 
-// Finding is damage to some blocks of a chunk that a scrub did not mend.
+// Finding describes damaged blocks of a chunk that a scrub did not repair.
 type Finding struct {
 	Kind metapb.ScrubFindingKind
 	placement.Key
@@ -48,13 +48,12 @@ type Finding struct {
 	Nodes []placement.NodeID
 }
 
-// The kinds of findings; meta.proto says what they mean.
+// The kinds of findings, which meta.proto explains.
 const (
 	FoundLost      = metapb.ScrubFindingKind_LOST
 	FoundDiffering = metapb.ScrubFindingKind_DIFFERS
 )
 
-// Scrub returns the settings of scrubbing.
 func (s *State) Scrub() Scrub { return cmp.Or(s.scrub, defaultScrub) }
 
 // Scrubbed returns the result of a link's last scrub.
@@ -62,7 +61,7 @@ func (s *State) Scrubbed(id placement.LinkID) LinkScrub {
 	if last := s.scrubs.get(id); last != nil {
 		return *last
 	}
-	var oldest *Node // the link is of an older release, which did not record when it was made
+	var oldest *Node // an older release created the link, and did not record the time
 	for _, v := range s.nodes {
 		if oldest == nil || v.ID < oldest.ID {
 			oldest = v
@@ -74,15 +73,15 @@ func (s *State) Scrubbed(id placement.LinkID) LinkScrub {
 	return LinkScrub{Began: oldest.Joined}
 }
 
-// ScrubDue reports whether a link should be scrubbed: somebody has asked for it, or its time has
-// come. A last scrub that lies far in the future, by a wrong calendar, does not put it off.
+// ScrubDue reports whether a link should be scrubbed, because a scrub was requested or its interval has
+// passed. A last scrub that a wrong clock has dated far in the future does not postpone the next one.
 func (s *State) ScrubDue(id placement.LinkID, now time.Time) bool {
 	x, last := s.Scrub(), s.Scrubbed(id)
-	again := last.Partial && !s.ScrubLeavesOut(id) // what the last one left out is back
+	again := last.Partial && !s.ScrubLeavesOut(id) // the copies that the last scrub skipped are available
 	return (again || x.Asked > last.Asked || x.Every > 0 && now.Sub(last.Began).Abs() >= x.Every) && s.Supports(Scrubs)
 }
 
-// ScrubLeavesOut reports whether a copy or a place of a link can't be scrubbed now.
+// ScrubLeavesOut reports whether a copy or a place of a link is currently unavailable for scrubbing.
 func (s *State) ScrubLeavesOut(id placement.LinkID) bool {
 	l, x := s.LinkInfo(id), s.Shards(id)
 	return l.whole() != l.Slots || x != nil && slices.ContainsFunc(x.Places, func(p ShardPlace) bool { return !s.Serves(p.At) })
@@ -95,9 +94,9 @@ func (s *State) ScrubPaused(id placement.LinkID, now time.Time) bool {
 	return x.From != x.Until && now.Sub(opened) >= (x.Until-x.From+day)%day && x.Asked <= s.Scrubbed(id).Asked
 }
 
-// beginScrubs has the time until the first scrub of a new placement count from now.
+// beginScrubs starts the interval until the first scrub of a new placement.
 func (n *State) beginScrubs(g *placement.GMap) {
-	if !g.Uniform { // the command may be of a release that knew no scrub
+	if !g.Uniform { // the command may come from petal 0.1, which has no scrubs
 		return
 	}
 	none := &LinkScrub{Asked: n.scrub.Asked, Began: unixMs(n.now)}
@@ -106,7 +105,7 @@ func (n *State) beginScrubs(g *placement.GMap) {
 	}
 }
 
-// setScrub changes the settings that the command has, or asks for a scrub.
+// setScrub changes the settings that the command contains, or requests a scrub.
 func (n *State) setScrub(c *metapb.SetScrub) error {
 	x := n.Scrub()
 	if c.EveryS != nil {
@@ -120,9 +119,9 @@ func (n *State) setScrub(c *metapb.SetScrub) error {
 	}
 	switch {
 	case x.Every != 0 && x.Every < time.Minute || x.Every > 366*day:
-		return refuse(ErrInvalid, "", "scrubs must be between a minute and a year apart", "14d is usual, and off leaves them to `petal scrub now`")
+		return refuse(ErrInvalid, "", "scrubs must be between a minute and a year apart", "the default is 14d; with off, only `petal scrub now` starts a scrub")
 	case x.Rate < 1<<20 || x.Rate > 1<<40:
-		return refuse(ErrInvalid, "", "a scrub reads between 1M and 1T a second", "64M is usual")
+		return refuse(ErrInvalid, "", "a scrub reads between 1M and 1T a second", "the default is 64M")
 	case x.From >= day || x.Until >= day:
 		return refuse(ErrInvalid, "", "the window of scrubs is not given as two times of day", "write it like 22:00-06:00")
 	}
@@ -137,8 +136,8 @@ func (n *State) setScrub(c *metapb.SetScrub) error {
 	return nil
 }
 
-// scrubbed replaces the result of a link's last scrub. A bad disk shows in a hundred links, so
-// the events have no numbers and are not repeated.
+// scrubbed replaces the result of a link's last scrub. A bad drive affects hundreds of links, so the events
+// contain no numbers and are not repeated.
 func (n *State) scrubbed(c *metapb.Scrubbed) error {
 	l, err := n.linkForChange(c.Gmap, c.Position)
 	if err != nil {
@@ -179,7 +178,8 @@ func (s *State) encodeScrubs(p *metapb.State) {
 		c := &metapb.Scrubbed{Gmap: id.GMap, Position: id.Position, Asked: x.Asked, BeganMs: toMs(x.Began), EndedMs: toMs(x.Ended), Bytes: x.Bytes,
 			Repaired: x.Repaired, Lost: x.Lost, Differing: x.Differing, Unrepaired: x.Unrepaired, Partial: x.Partial}
 		for _, f := range x.Findings {
-			c.Findings = append(c.Findings, &metapb.ScrubFinding{Kind: f.Kind, Family: uint32(f.Family), Epoch: uint32(f.Node), Chunk: uint64(f.Chunk), Mask: uint32(f.Mask), Nodes: encodeNodes(f.Nodes)})
+			c.Findings = append(c.Findings, &metapb.ScrubFinding{Kind: f.Kind, Family: uint32(f.Family), Epoch: uint32(f.Node),
+				Chunk: uint64(f.Chunk), Mask: uint32(f.Mask), Nodes: encodeNodes(f.Nodes)})
 		}
 		p.Scrubbed = append(p.Scrubbed, c)
 	}

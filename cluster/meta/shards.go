@@ -8,21 +8,21 @@ import (
 	"petal/placement"
 )
 
-// ShardPlace says where one shard of each stripe of a link lies.
+// ShardPlace is the location of one shard of every stripe of a link.
 type ShardPlace struct {
-	// At holds the shards. It is zero only if its server was removed, and then Lacks is set. To,
-	// unless it is zero, is getting them, and becomes At when it has all.
+	// At holds the shards. It is zero only if its node was removed or given up, and then Lacks is set. To, if
+	// it is not zero, is receiving the shards, and replaces At when it is complete.
 	At, To placement.Brick
-	Lacks  bool // At is known to lack some
+	Lacks  bool // At is known to lack some shards
 }
 
-// Shards are the places of a link with parity: place i holds shard i of all its stripes, first
-// the data and then the parity. They do not depend on the link's members.
+// Shards lists the places of a link with parity. Place i holds shard i of all its stripes; the data shards
+// come first. The places are independent of the link's members.
 //
-// Invariant: no server is in two places, as At or as To.
+// Invariant: no node is in two places, as At or as To.
 type Shards struct {
-	// Ver counts from 1. It rises with every change that the link's head did not report itself,
-	// and when a place's server starts or its brick is opened. Then the head checks the places.
+	// Ver starts at 1. It rises with every change that the link's head did not report itself, and whenever
+	// the node of a place starts or opens its brick. The head then checks the places.
 	Ver    uint64
 	Places []ShardPlace
 }
@@ -31,18 +31,18 @@ type Shards struct {
 // caller must not change the result.
 func (s *State) Shards(id placement.LinkID) *Shards { return s.shards.get(id) }
 
-// ShardsChanged reports whether the Shards of any link are not as they were in an older state.
+// ShardsChanged reports whether the Shards of any link differ from an older state.
 func (s *State) ShardsChanged(old *State) (changed bool) {
 	s.shards.since(&old.shards, func(_ placement.LinkID, then, now *Shards) { changed = changed || then != now })
 	return changed
 }
 
-// PlacesOf returns the links of which a server holds shards or is getting some, in order.
+// PlacesOf returns the sorted links whose shards a node holds or is receiving.
 func (s *State) PlacesOf(id placement.NodeID) []placement.LinkID {
 	return s.placesAt(func(b placement.Brick) bool { return b.Server == id })
 }
 
-// PlacesOn is PlacesOf for one of the server's bricks.
+// PlacesOn is PlacesOf for one brick.
 func (s *State) PlacesOn(id placement.NodeID, brick uint32) []placement.LinkID {
 	return s.placesAt(func(b placement.Brick) bool { return b == placement.Brick{Server: id, Number: brick} })
 }
@@ -56,13 +56,12 @@ func (s *State) placesAt(is func(placement.Brick) bool) (links []placement.LinkI
 	return links
 }
 
-// PartsOf returns the links of which a server has a copy or shards, in order. A server without
-// any holds no data.
+// PartsOf returns the sorted links of which a node has a copy or shards. A node without any holds no data.
 func (s *State) PartsOf(id placement.NodeID) []placement.LinkID {
 	return unionOf(s.LinksOf(id), s.PlacesOf(id))
 }
 
-// PartsOn is PartsOf for one of the server's bricks.
+// PartsOn is PartsOf for one brick.
 func (s *State) PartsOn(id placement.NodeID, brick uint32) []placement.LinkID {
 	return unionOf(s.LinksOn(id, brick), s.PlacesOn(id, brick))
 }
@@ -73,13 +72,13 @@ func unionOf(a, b []placement.LinkID) []placement.LinkID {
 	return slices.Compact(all)
 }
 
-// spare returns how many more places a link could lose if all its servers were up. Below zero,
-// some of its sealed data may be lost.
+// spare returns how many more places a link could lose if all its nodes were up. If that is negative, some of
+// its sealed data may be lost.
 func (s *State) spare(id placement.LinkID) int {
 	return s.spareOf(id, func(placement.Brick) bool { return true })
 }
 
-// spareOf is spare if only some bricks count.
+// spareOf is like spare, but treats the bricks for which counts is false as lost.
 func (s *State) spareOf(id placement.LinkID, counts func(placement.Brick) bool) int {
 	_, m := s.gmaps[id.GMap].Scheme.Shards()
 	for _, p := range s.shards.get(id).Places {
@@ -90,20 +89,20 @@ func (s *State) spareOf(id placement.LinkID, counts func(placement.Brick) bool) 
 	return m
 }
 
-// SealedSurvives reports whether the bricks that are left have enough whole places for all that a link has sealed.
+// SealedSurvives reports whether the bricks for which left is true have enough complete places for a link's
+// sealed data.
 func (s *State) SealedSurvives(id placement.LinkID, left func(placement.Brick) bool) bool {
 	return s.shards.get(id) == nil || s.spareOf(id, left) >= 0
 }
 
-// next returns a copy with the next version, to be changed.
+// next returns a modifiable copy with the next version.
 func (x *Shards) next() *Shards { return &Shards{Ver: x.Ver + 1, Places: slices.Clone(x.Places)} }
 
-// has reports whether a server is in the place.
 func (p ShardPlace) has(id placement.NodeID) bool {
 	return id != 0 && (p.At.Server == id || p.To.Server == id)
 }
 
-// distinct reports whether no server is in two places, and no place moves to where it is.
+// distinct reports whether no node is in two places, and no place moves to its own brick.
 func (x *Shards) distinct() bool {
 	for i, p := range x.Places {
 		shared := func(o ShardPlace) bool { return o.has(p.At.Server) || o.has(p.To.Server) }

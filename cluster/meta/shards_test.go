@@ -109,7 +109,7 @@ func TestMoreSchemesThanLinks(t *testing.T) {
 func TestPlaceMoves(t *testing.T) {
 	before := sharded(t, 4, "parity:2+1", 8).with(t, join("n5", nil), start(5))
 	refused(t, before, placeTo(before, firstLink, 2, 1, 0), ErrExists)
-	refused(t, before, placeTo(before, firstLink, 2, 5, 1), ErrInvalid, "takes no data")
+	refused(t, before, placeTo(before, firstLink, 2, 5, 1), ErrInvalid, "accepts no data")
 	s := before.with(t, placeTo(before, firstLink, 2, 5, 0))
 	refused(t, s, placeTo(s, firstLink, 1, 5, 0), ErrExists)
 	refused(t, s, checked(before, firstLink, 0, 0, 4), ErrStale)
@@ -144,7 +144,7 @@ func TestBrickWithShardsOnly(t *testing.T) {
 		t.Errorf("after it was set back: %+v, loss %t", n.Shards(firstLink), n.hasLoss())
 	}
 	s = s.with(t, checked(s, firstLink, 1, 0, 0))
-	refused(t, s, setBack, ErrOld, "sealed data of disks a would be lost")
+	refused(t, s, setBack, ErrOld, "erasure-coded data of disks a would be lost")
 	if lost := s.with(t, openBrickOf(s, 3, 0x51, "/b", 0, true)).Disk("a").Lost; !lost.Has(0) || lost.Has(1) {
 		t.Errorf("two places of three are given up, and the lost links are %v", lost)
 	}

@@ -13,43 +13,42 @@ import (
 	"petal/placement"
 )
 
-// A snapshot is a cut through any number of disks:
+// A snapshot of any number of disks is taken in three steps:
 //
-//	Hold      new writes to the disks wait; reads go on
-//	barriers  what was admitted before is committed, on every member in sync
-//	Cut       each disk gets a new epoch node, to which the writes go on
+//	Hold      new writes to the disks wait; reads continue
+//	barriers  all writes that were admitted earlier are committed on every member in sync
+//	Cut       each disk gets a new epoch, and the waiting writes go there
 //
-// So of two writes of which the second was sent after the first was acknowledged, a cut
-// has the second only if it has the first, whatever disks and servers they went to.
-// Clones and rollbacks are epoch nodes, too: docs/internals/protocol.md, Cuts.
+// If one write was sent after another was acknowledged, the snapshots therefore contain the later write only
+// if they contain the earlier one, whichever disks and nodes the writes went to. Clones and rollbacks also
+// create epochs; see docs/internals/protocol.md, Cuts.
 
 // Snapshot is a disk as it was at one moment.
 type Snapshot struct {
 	Disk      ID
 	Name      string
 	Family    placement.Family
-	Epoch     placement.Epoch // of the family: it takes no writes
+	Epoch     placement.Epoch // takes no more writes
 	Size      uint64          // bytes
 	BlockSize int
 	Created   time.Time
 	Labels    []string // "key=value", sorted
-	Cut       ID       // the same for all that were made at one moment
+	Cut       ID       // shared by all snapshots that were taken together
 
 	Loss
-	Ending bool            // of a source: it is deleted when nothing refers to it any more
-	First  placement.Epoch // the node at which it was made, if it was folded into another one; else 0
+	Ending bool            // a source that is deleted as soon as nothing refers to it
+	First  placement.Epoch // its original epoch, if that was merged into another; otherwise 0
 }
 
-// Hold has the new writes to some disks wait.
+// Hold makes new writes to some disks wait.
 type Hold struct {
 	Cut   ID
 	Disks []ID
-	Reads bool // they wait, too
+	Reads bool // reads wait too
 }
 
-// Bounds of snapshots.
 const (
-	MaxEpochs   = 512 // of a family: a disk, its snapshots, and their clones; deleted ones do not count
+	MaxEpochs   = 512 // per family: a disk, its snapshots and their clones, not counting deleted ones
 	MaxCutDisks = 256
 	maxLabels   = 16
 	maxLabel    = 128
@@ -68,10 +67,11 @@ func (bySnapshot) compare(a, b snapshotKey) int {
 	return cmp.Or(byID{}.compare(a.disk, b.disk), strings.Compare(a.name, b.name))
 }
 
-// CheckSnapshotName says whether name can name a snapshot.
+// CheckSnapshotName checks that name is a valid name for a snapshot.
 func CheckSnapshotName(name string) error {
 	if !validSnapshot.MatchString(name) {
-		return refuse(ErrInvalid, fmt.Sprintf("snapshot name %q", name), "", "use 1 to 63 letters, digits, '-', '_', '.', ':' and '+', beginning with a letter or digit")
+		return refuse(ErrInvalid, fmt.Sprintf("snapshot name %q", name), "",
+			"use 1 to 63 letters, digits, '-', '_', '.', ':' and '+', beginning with a letter or digit")
 	}
 	return nil
 }
@@ -82,13 +82,13 @@ func checkLabels(labels []string) error {
 	}
 	for _, l := range labels {
 		if key, _, ok := strings.Cut(l, "="); !ok || key == "" || !printable(l, maxLabel) {
-			return refuse(ErrInvalid, fmt.Sprintf("label %q", l), "", fmt.Sprintf("a label looks like key=value, with at most %d printable characters and no comma", maxLabel))
+			return refuse(ErrInvalid, fmt.Sprintf("label %q", l), "",
+				fmt.Sprintf("a label looks like key=value, with at most %d printable characters and no comma", maxLabel))
 		}
 	}
 	return nil
 }
 
-// snapshotThing names a snapshot as people do.
 func snapshotThing(disk, name string) string { return fmt.Sprintf("snapshot %q", disk+"@"+name) }
 
 func noSnapshot(disk, name string) error {
@@ -107,7 +107,8 @@ func (s *State) namedSnapshot(disk, name string) (*Disk, *Snapshot, error) {
 	return nil, nil, noSnapshot(disk, name)
 }
 
-// Snapshots returns a disk's snapshots, oldest first. It looks at no others.
+// Snapshots returns a disk's snapshots, oldest first. Its cost does not depend on the snapshots of other
+// disks.
 func (s *State) Snapshots(disk ID) []*Snapshot {
 	var out []*Snapshot
 	for _, snap := range s.snapshots.from(snapshotKey{disk: disk}) {
@@ -135,12 +136,11 @@ func (s *State) SnapshotsSince(old *State, f func(then, now *Snapshot)) {
 	changes(&old.snapshots, &s.snapshots, f)
 }
 
-// readOnlyEpoch is set in the first node of what AsDisk returns: the disk whose snapshot it
-// is may have the same one.
+// Snapshot.AsDisk sets readOnlyEpoch in FirstEpoch, because the snapshot's disk may have the same first
+// epoch.
 const readOnlyEpoch placement.Epoch = 1 << 31
 
-// AsDisk returns a snapshot as a disk that can only be read, and has no name. Of nil it
-// returns nil.
+// AsDisk presents a snapshot as a read-only disk without a name. It returns nil if x is nil.
 func (x *Snapshot) AsDisk() *Disk {
 	if x == nil {
 		return nil
@@ -153,14 +153,14 @@ func (x *Snapshot) AsDisk() *Disk {
 	return as
 }
 
-// firstEpoch returns the node at which the snapshot was made, by which reads name it.
+// firstEpoch returns the snapshot's original epoch, by which reads identify it.
 func (x *Snapshot) firstEpoch() placement.Epoch { return cmp.Or(x.First, x.Epoch) }
 
-// Holds returns the holds that there are, oldest first.
+// Holds returns the current holds, oldest first.
 func (s *State) Holds() []Hold { return s.holds }
 
-// Versions returns the sum of the versions of a placement's links. They only rise: while
-// the sum is the same, so is each.
+// Versions returns the sum of the versions of a placement's links. Versions only rise, so an unchanged sum
+// means that no version has changed.
 func (s *State) Versions(gmap uint32) (sum uint64) {
 	for _, id := range s.LinksIn(gmap) {
 		sum += s.Link(id).Ver
@@ -174,7 +174,7 @@ func (n *State) hold(c *metapb.Hold) error {
 		return err
 	}
 	if len(h.Disks) == 0 || len(h.Disks) > MaxCutDisks {
-		return refuse(ErrInvalid, fmt.Sprintf("a cut through %d disks", len(h.Disks)), "", fmt.Sprintf("name 1 to %d disks", MaxCutDisks))
+		return refuse(ErrInvalid, fmt.Sprintf("a snapshot of %d disks", len(h.Disks)), "", fmt.Sprintf("name 1 to %d disks", MaxCutDisks))
 	}
 	for i, id := range h.Disks {
 		d := n.disks.get(id)
@@ -194,7 +194,7 @@ func (n *State) hold(c *metapb.Hold) error {
 	return nil
 }
 
-// setHold adds a hold of those of its disks that are there.
+// setHold adds a hold, omitting disks that have been deleted.
 func (n *State) setHold(h Hold) {
 	h.Disks = slices.DeleteFunc(slices.Clone(h.Disks), func(id ID) bool { return n.disks.get(id) == nil })
 	for _, id := range h.Disks {
@@ -205,11 +205,11 @@ func (n *State) setHold(h Hold) {
 	n.holds = append(slices.Clip(n.holds), h)
 }
 
-// unhold takes a hold away, and returns it with copies of its disks.
+// unhold removes a hold, and returns it with modifiable copies of its disks.
 func (n *State) unhold(cut ID) (h Hold, disks []*Disk, err error) {
 	at := slices.IndexFunc(n.holds, func(h Hold) bool { return h.Cut == cut })
 	if at < 0 {
-		return h, nil, refuse(ErrStale, "cut", "its nodes did not answer in time, or it was given up", "try again")
+		return h, nil, refuse(ErrStale, "snapshot", "the nodes did not answer in time, or it was canceled", "try again")
 	}
 	h = n.holds[at]
 	for _, id := range h.Disks {
@@ -230,8 +230,8 @@ func (n *State) releaseHold(c *metapb.ReleaseHold) error {
 	return err
 }
 
-// cut ends a hold whose barriers are complete: under the versions of the links that the
-// proposer names, every member in sync has committed what it had admitted.
+// cut ends a hold whose barriers are complete: under the link versions that the command names, every member
+// in sync has committed all writes that it had admitted.
 func (n *State) cut(c *metapb.Cut) error {
 	id, err := idOf(c.Cut, "cut id")
 	if err != nil {
@@ -247,7 +247,7 @@ func (n *State) cut(c *metapb.Cut) error {
 	for _, d := range disks {
 		at := slices.IndexFunc(c.Disks, func(x *metapb.CutDisk) bool { return bytes.Equal(x.Disk, d.ID[:]) })
 		if at < 0 {
-			return refuse(ErrInvalid, diskThing(d.Name), "the cut does not say what becomes of it", "")
+			return refuse(ErrInvalid, diskThing(d.Name), "it is held, but missing from the snapshot command", "")
 		}
 		gmap := n.families.get(d.Family).GMap
 		if !slices.ContainsFunc(c.Versions, func(v *metapb.GMapVersions) bool { return v.Gmap == gmap && v.Sum == n.Versions(gmap) }) {
@@ -271,8 +271,8 @@ func (n *State) cut(c *metapb.Cut) error {
 	return nil
 }
 
-// ScheduleLabel begins the label of the snapshots that a schedule makes. They come and go without
-// events, which would leave no room for others.
+// ScheduleLabel is the prefix of the label of scheduled snapshots. They cause no events, because they would
+// flood the log.
 const ScheduleLabel = "schedule="
 
 // IsAutomatic reports whether a label is that of a schedule or a copy, which delete their snapshots.
@@ -284,7 +284,7 @@ func isNext(c *metapb.CutDisk) bool { return c.Replica == metapb.ReplicaRule_NEX
 
 // reportCut adds one event for a cut, however many disks it has.
 func (n *State) reportCut(disks []*Disk, c *metapb.Cut) {
-	if len(disks) == 0 || n.isQuiet(disks[0].Name) { // all have been deleted meanwhile, or it is a part
+	if len(disks) == 0 || n.isQuiet(disks[0].Name) { // all were deleted in the meantime, or IsPart applies
 		return
 	}
 	first := c.Disks[0]
@@ -303,15 +303,17 @@ func (n *State) reportCut(disks []*Disk, c *metapb.Cut) {
 	}
 }
 
-// CheckCut says whether a disk can be cut so: what it was gets the name of a snapshot,
-// unless that is empty, and it goes on as another one was, or as it is.
+// CheckCut checks a cut of d that saves its data as snapshot and rolls it back to backTo. Either name may be
+// empty.
 func (n *State) CheckCut(d *Disk, snapshot, backTo string) error {
 	if backTo != "" {
 		switch back := n.Snapshot(d.ID, backTo); {
 		case back == nil:
 			return noSnapshot(d.Name, backTo)
 		case back.Family != d.Family:
-			return refuse(ErrInvalid, snapshotThing(d.Name, backTo), "the disk has been copied to another scheme or placement since, and can't go back to it", "make a disk of it: `petal snapshot clone`")
+			return refuse(ErrInvalid, snapshotThing(d.Name, backTo),
+				"the disk has since been copied to another scheme or placement, and cannot be rolled back to it",
+				"clone the snapshot instead: `petal snapshot clone`")
 		}
 	}
 	if x := n.replacement(d.ID); x != nil && backTo != "" {
@@ -324,12 +326,12 @@ func (n *State) CheckCut(d *Disk, snapshot, backTo string) error {
 		return err
 	}
 	if n.Snapshot(d.ID, snapshot) != nil {
-		return refuse(ErrExists, snapshotThing(d.Name, snapshot), "", "choose another name, or delete that one: `petal snapshot delete`")
+		return refuse(ErrExists, snapshotThing(d.Name, snapshot), "", "choose another name, or delete the existing snapshot: `petal snapshot delete`")
 	}
 	return CheckSnapshotName(snapshot)
 }
 
-// cutDisk has a disk go on at a new epoch node.
+// cutDisk ends the current epoch of a disk and starts a new one.
 func (n *State) cutDisk(d *Disk, c *metapb.CutDisk, cut ID, labels []string) error {
 	if err := n.takeSnapshot(d, c); err != nil {
 		return err
@@ -350,10 +352,11 @@ func (n *State) cutDisk(d *Disk, c *metapb.CutDisk, cut ID, labels []string) err
 	if c.BackTo != "" {
 		back := n.Snapshot(d.ID, c.BackTo)
 		parent, d.Size, d.Loss = back.Epoch, back.Size, back.Loss
-		d.Revoked = d.VVer + 1 // what hosts sent before is not for what the disk is now
+		d.Revoked = d.VVer + 1 // writes that hosts sent before the rollback must not take effect
 	}
 	if c.Snapshot != "" {
-		n.snapshots.set(snapshotKey{d.ID, c.Snapshot}, &Snapshot{Disk: d.ID, Name: c.Snapshot, Family: d.Family, Epoch: d.Epoch, BlockSize: d.BlockSize, Size: old.Size, Loss: old.Loss,
+		n.snapshots.set(snapshotKey{d.ID, c.Snapshot}, &Snapshot{Disk: d.ID, Name: c.Snapshot, Family: d.Family, Epoch: d.Epoch,
+			BlockSize: d.BlockSize, Size: old.Size, Loss: old.Loss,
 			Created: unixMs(cmp.Or(c.CreatedMs, n.now)), Labels: slices.Sorted(slices.Values(labels)), Cut: cut})
 	}
 	f, err := n.addEpoch(d.Family, parent, d.Name, c.Snapshot != "")
@@ -369,7 +372,8 @@ func (n *State) cutDisk(d *Disk, c *metapb.CutDisk, cut ID, labels []string) err
 	return nil
 }
 
-// takeSnapshot has a snapshot of another disk become that of the one which is to go on as it.
+// takeSnapshot transfers the snapshot c.BackTo from the disk c.TakenFrom to d, which the cut then rolls back
+// to it.
 func (n *State) takeSnapshot(d *Disk, c *metapb.CutDisk) error {
 	if len(c.TakenFrom) == 0 {
 		return nil
@@ -380,7 +384,7 @@ func (n *State) takeSnapshot(d *Disk, c *metapb.CutDisk) error {
 	}
 	old := n.Snapshot(id, c.BackTo)
 	if old == nil || old.Family != d.Family {
-		return refuse(ErrNotFound, fmt.Sprintf("snapshot %q that disk %q is to have", c.BackTo, d.Name), "", "")
+		return refuse(ErrNotFound, fmt.Sprintf("snapshot %q for disk %q", c.BackTo, d.Name), "", "")
 	}
 	if err := n.CheckCut(d, c.BackTo, ""); err != nil {
 		return err
@@ -395,7 +399,7 @@ func (n *State) takeSnapshot(d *Disk, c *metapb.CutDisk) error {
 	return nil
 }
 
-// clone makes a disk of a snapshot, in the snapshot's family.
+// cloneDisk creates a disk from a snapshot, in the snapshot's family.
 func (n *State) cloneDisk(c *metapb.CreateDisk) (*Disk, error) {
 	from, snap, err := n.namedSnapshot(c.FromDisk, c.FromSnapshot)
 	if err != nil {
@@ -416,7 +420,8 @@ func (n *State) deleteSnapshot(c *metapb.DeleteSnapshot) error {
 		return err
 	}
 	if x := n.Replication(d.ID); x != nil && n.Replicates(snap) {
-		return refuse(ErrInUse, snapshotThing(d.Name, c.Name), "the next one that is sent to "+x.To[0]+" builds on it", "wait until a later one is there, or `petal replicate delete "+d.Name+"`")
+		return refuse(ErrInUse, snapshotThing(d.Name, c.Name), "the next snapshot that is sent to "+x.To[0]+" builds on it",
+			"wait until a later snapshot has been replicated, or run `petal replicate delete "+d.Name+"`")
 	}
 	if x := n.CopyOf(d.ID); x != nil && x.reads(c.Name) {
 		return beingCopied(snapshotThing(d.Name, c.Name), x)
@@ -431,7 +436,6 @@ func (n *State) deleteSnapshot(c *metapb.DeleteSnapshot) error {
 	return nil
 }
 
-// dropSnapshots takes some snapshots away.
 func (n *State) dropSnapshots(snaps ...*Snapshot) {
 	for len(snaps) > 0 {
 		f := n.families.get(snaps[0].Family).clone()
@@ -443,9 +447,8 @@ func (n *State) dropSnapshots(snaps ...*Snapshot) {
 	}
 }
 
-// pruned drops what nobody reads any more of a copy of a family: nodes at which neither a
-// disk nor a snapshot is, and that no other node needs. If nothing is left, all of it is
-// dropped.
+// pruned marks as dropped the unnamed epochs of f that no other epoch needs, and the whole family if no epoch
+// is left. f must be a modifiable copy.
 func (n *State) pruned(f *Family) *Family {
 	needed := make(map[placement.Epoch]bool, len(f.Epochs))
 	for i := range slices.Backward(f.Epochs) { // children come after their parents
@@ -456,7 +459,7 @@ func (n *State) pruned(f *Family) *Family {
 		needed[x.Parent] = needed[x.Parent] || !x.Dropped
 	}
 	if f.Dropped = !slices.ContainsFunc(f.Epochs, func(x Epoch) bool { return !x.Dropped }); f.Dropped {
-		for i, x := range f.Epochs { // it goes as a whole, and as the first release knows it
+		for i, x := range f.Epochs { // the family is freed as a whole, in the form that petal 0.1 knows
 			f.Epochs[i] = Epoch{ID: x.ID, Parent: x.Parent}
 		}
 	}
@@ -501,17 +504,18 @@ func (s *State) decodeSnapshots(p *metapb.State) error {
 		}
 		d := s.disks.get(disk)
 		if d == nil {
-			return fmt.Errorf("meta: snapshot %q is of no disk", x.Name)
+			return fmt.Errorf("meta: snapshot %q belongs to no disk", x.Name)
 		}
 		family := cmp.Or(placement.Family(x.Family), d.Family)
 		if s.families.get(family) == nil {
-			return fmt.Errorf("meta: snapshot %q is of no family", x.Name)
+			return fmt.Errorf("meta: snapshot %q belongs to no family", x.Name)
 		}
 		loss, err := lossOf(x.Lost, x.LostMs)
 		if err != nil {
 			return err
 		}
-		s.snapshots.set(snapshotKey{disk, x.Name}, &Snapshot{Loss: loss, Disk: disk, Name: x.Name, Family: family, BlockSize: d.BlockSize, Epoch: placement.Epoch(x.Epoch), Size: x.Size,
+		s.snapshots.set(snapshotKey{disk, x.Name}, &Snapshot{Loss: loss, Disk: disk, Name: x.Name, Family: family,
+			BlockSize: d.BlockSize, Epoch: placement.Epoch(x.Epoch), Size: x.Size,
 			Created: unixMs(x.CreatedMs), Labels: x.Labels, Cut: cut, First: placement.Epoch(x.First), Ending: x.Ending})
 	}
 	for _, m := range p.Schedules {

@@ -16,25 +16,25 @@ import (
 // ID is a UUID.
 type ID [16]byte
 
-// State is everything that is agreed on. It is immutable; see the package doc. The zero
-// State is the one before the first command.
+// State is the cluster state. It is immutable; see the package comment. The zero State precedes the first
+// command.
 type State struct {
-	index uint64 // of the last entry of the log that is in it
+	index uint64 // of the last log entry that was applied
 	term  uint64
 
 	clusterID   ID
 	name        string
-	times       uint32 // permille of the default intervals; 0: nobody said
+	times       uint32 // time scale in thousandths; 0 if not recorded
 	nextFamily  placement.Family
 	nextNode    placement.NodeID
 	nextGMap    uint32
 	nextEvent   uint64
 	nodes       map[placement.NodeID]*Node
 	gmaps       map[uint32]*placement.GMap
-	links       table[placement.LinkID, *Link, byLink]   // those that are not as they began
+	links       table[placement.LinkID, *Link, byLink]   // only links that differ from their initial state
 	shards      table[placement.LinkID, *Shards, byLink] // of all links with parity
 	scrubs      table[placement.LinkID, *LinkScrub, byLink]
-	scrub       Scrub // zero: defaultScrub
+	scrub       Scrub // zero means defaultScrub
 	conf        Conf
 	sessions    map[placement.NodeID]Session
 	tokens      map[string]Token // by hash
@@ -42,21 +42,21 @@ type State struct {
 	events      []*Event // oldest first, at most MaxEvents
 	deliveries  table[string, Delivery, byText]
 	caCert      []byte
-	caKey       []byte                      // sealed
+	caKey       []byte                      // encrypted
 	recovered   []Recovered                 // oldest first; replaced, not modified
-	former      map[placement.NodeID]string // names of lost servers that links still name
+	former      map[placement.NodeID]string // names of lost nodes that are still members of links
 	trust       trust
 	noRebalance bool
-	rebalancing bool // to even shares, for once
+	rebalancing bool // a requested rebalancing is in progress
 
-	now          int64  // unix ms; while a command is applied: when it was proposed
-	caller       string // while a command is applied: who requested it
+	now          int64  // while a command is applied, the time of its proposal in Unix milliseconds
+	caller       string // while a command is applied, its requester
 	families     table[placement.Family, *Family, byNumber]
-	dropped      table[placement.Family, *Family, byNumber] // of them, follows from families: setFamily
+	dropped      table[placement.Family, *Family, byNumber] // families with anything dropped; derived by setFamily
 	disks        table[ID, *Disk, byID]
 	diskNames    table[string, ID, byText]
 	targets      table[string, *Target, byText]
-	exports      table[ID, []Export, byID] // follows from targets: setTarget
+	exports      table[ID, []Export, byID] // derived by setTarget
 	discovery    CHAP
 	groups       table[string, *InitiatorGroup, byText]
 	reservations table[ID, Reservation, byID]
@@ -68,10 +68,10 @@ type State struct {
 	guards       table[ID, *Guard, byID]         // of disks that are in no target
 	troubles     table[string, *Trouble, byText] // by kind and subject
 	holds        []Hold                          // oldest first; replaced, not modified
-	diskCopies   table[ID, ID, byID]             // by the disk that is copied, the one that is made of it; follows from disks
+	diskCopies   table[ID, ID, byID]             // maps a disk to its unfinished copy; derived from disks
 }
 
-// The orders of the tables.
+// The sort orders of the tables.
 type (
 	byNumber    struct{}
 	byID        struct{}
@@ -88,30 +88,29 @@ func (byTargetLUN) compare(a, b retiredKey) int {
 	return cmp.Or(strings.Compare(a.target, b.target), cmp.Compare(a.lun, b.lun))
 }
 
-// Family is a disk with its snapshots and clones: a tree of epoch nodes.
+// Family is a disk with its snapshots and clones, which form a tree of epochs.
 type Family struct {
 	ID        placement.Family
 	GMap      uint32
 	NextEpoch placement.Epoch
 	Epochs    []Epoch
 	Dropped   bool               // no disk uses it; its space is being freed
-	Freed     []placement.NodeID // of a dropped one: who has nothing of it left, ascending
-	Frozen    time.Time          // when somebody last asked that all of it be sealed; it only rises
+	Freed     []placement.NodeID // once it is dropped, the nodes that have freed it, ascending
+	Frozen    time.Time          // time of the latest request to seal all its data; never decreases
 }
 
-// Epoch is where one version of a family's data is written.
+// Epoch is one level of a family's tree. It holds the blocks that were written between two snapshots.
 type Epoch struct {
-	ID, Parent placement.Epoch    // Parent is zero for the first
+	ID, Parent placement.Epoch    // Parent is zero for the root
 	Frozen     bool               // takes no more writes
-	Unnamed    bool               // neither a disk nor a snapshot is at it
-	Dropped    bool               // nobody reads it; its space is being freed
-	Freed      []placement.NodeID // of a dropped one: who has nothing of it left, ascending
+	Unnamed    bool               // belongs to neither a disk nor a snapshot
+	Dropped    bool               // nothing reads it; its space is being freed
+	Freed      []placement.NodeID // once it is dropped, the nodes that have freed it, ascending
 	References References
-	Round      uint32 // rises when references of it begin to end, and when a child is folded into one that has some
+	Round      uint32 // rises when references begin to end, and when a child is merged into an epoch with references
 }
 
-// Lineage returns the nodes that a read at node sees, newest first: node and
-// its ancestors.
+// Lineage returns an epoch and its ancestors, newest first. A read of the epoch searches them in that order.
 func (f *Family) Lineage(epoch placement.Epoch) []placement.Epoch {
 	var out []placement.Epoch
 	for epoch != 0 {
@@ -127,7 +126,7 @@ func (f *Family) Lineage(epoch placement.Epoch) []placement.Epoch {
 
 // Disk is a virtual disk.
 type Disk struct {
-	ID         ID // never changes and is never reused: NAA and serial number come from it
+	ID         ID // never changed or reused; the NAA identifier and serial number derive from it
 	Name       string
 	Size       uint64 // bytes, a multiple of BlockSize
 	BlockSize  int    // 512 or 4096
@@ -135,35 +134,35 @@ type Disk struct {
 	ReadOnly   bool
 	Family     placement.Family
 	Epoch      placement.Epoch // where new writes go
-	FirstEpoch placement.Epoch // its first one of the family: operations name the disk by both
-	Held       bool            // new writes wait for a cut: see Hold
-	ReadsHeld  bool            // and so do reads
-	VVer       uint64          // bumped by whatever ops in flight must notice
-	Revoked    uint64          // the VVer at which rights were last taken away (reservations, reset): an op older than that is not resent
-	Resets     uint64          // how often the logical unit was reset
+	FirstEpoch placement.Epoch // operations identify the disk by Family and FirstEpoch
+	Held       bool            // new writes wait for a cut; see Hold
+	ReadsHeld  bool            // reads wait too
+	VVer       uint64          // incremented by every change that operations in flight must notice
+	Revoked    uint64          // VVer at the last revocation of access (reservation, reset); older operations are not resent
+	Resets     uint64          // number of resets of the logical unit
 	Created    time.Time
-	Replica    bool          // of a disk of another cluster: only its next snapshot changes it, and no target has it
-	Slowed     time.Duration // how long each write waits, since the disk is written faster than it is copied
-	Copy       *DiskCopy     // what it is still being made of; nil: it is whole. Replaced, not modified
+	Replica    bool          // follows a disk in another cluster; only replication changes it, and it is in no target
+	Slowed     time.Duration // delay of each write while the disk is written faster than it is copied
+	Copy       *DiskCopy     // set while the disk is an unfinished copy; replaced, not modified
 	Limits     Limits
-	ByMap      bool // hosts' copies from and to it may be references
+	ByMap      bool // offloaded copies from and to it may use references
 	Loss
 
-	HardResets uint64 // how many of the Resets were of a whole target
+	HardResets uint64 // number of Resets that were of a whole target
 }
 
 // LUN maps a number of a target to a disk.
 type LUN struct {
 	Number uint16
 	Disk   ID
-	Mask   []string // the initiators and groups that see it; empty: all that may log in
+	Mask   []string // initiators and groups that see it; empty means all that may log in
 }
 
-// same reports whether two LUNs lead to the same disk by the same number.
+// same ignores the masks.
 func (l LUN) same(o LUN) bool { return l.Number == o.Number && l.Disk == o.Disk }
 
-// CHAP is an account for one-way and, with MutualUser, mutual authentication.
-// The secrets are sealed (Unseal). The zero CHAP asks for none.
+// CHAP is an account for one-way or, with MutualUser, mutual authentication. The secrets are encrypted with
+// Cipher. The zero value requires no authentication.
 type CHAP struct {
 	User         string
 	Secret       []byte
@@ -171,25 +170,24 @@ type CHAP struct {
 	MutualSecret []byte
 }
 
-// Enabled reports whether authentication is asked for.
 func (c CHAP) Enabled() bool { return c.User != "" }
 
 // Target is an iSCSI target.
 type Target struct {
 	Name string
 	LUNs []LUN    // by number
-	ACL  []string // initiators and groups that may log in; empty: all
-	CHAP CHAP     // of the initiators that have no account in Users
+	ACL  []string // initiators and groups that may log in; empty means all
+	CHAP CHAP     // shared by the initiators that have no account in Users
 
-	Users        []CHAPUser         // by Who
-	Subnets      []netip.Prefix     // from which initiators may log in; empty: all
-	Nodes        []placement.NodeID // that offer it; empty: all. One that has left stays in the list
-	PortalGroups []uint16           // of these servers, that offer it; empty: all
+	Users        []CHAPUser         // sorted by Who
+	Subnets      []netip.Prefix     // subnets from which initiators may log in; empty means all
+	Nodes        []placement.NodeID // nodes that offer it; empty means all; a removed node stays in the list
+	PortalGroups []uint16           // portal groups of these nodes that offer it; empty means all
 
-	WithDisk bool // it was made with a disk and its ACL, and goes with its last disk
+	WithDisk bool // created together with a disk and its ACL, and deleted with its last disk
 }
 
-// Reservation is the versioned value behind a unit's reservations.
+// Reservation is the versioned, encoded reservation state of a disk.
 type Reservation struct {
 	Version uint64
 	Value   []byte
@@ -200,17 +198,16 @@ type retiredKey struct {
 	lun    uint16
 }
 
-// Index is the place in the log of the last command applied. It grows with
-// every change.
+// Index returns the index of the last log entry that was applied. It grows with every change.
 func (s *State) Index() uint64 { return s.index }
 
-// Term is the raft term of the last entry applied.
+// Term returns the raft term of that entry.
 func (s *State) Term() uint64 { return s.term }
 
-// ClusterID is the cluster's identity, zero before it has one.
+// ClusterID returns the cluster's identity, or zero before the first command.
 func (s *State) ClusterID() ID { return s.clusterID }
 
-// Disks returns all disks by name.
+// Disks returns all disks, sorted by name.
 func (s *State) Disks() []*Disk {
 	out := make([]*Disk, 0, s.disks.len())
 	for _, id := range s.diskNames.all() {
@@ -234,8 +231,8 @@ func (s *State) DiskByID(id ID) *Disk { return s.disks.get(id) }
 // Family returns a family, or nil.
 func (s *State) Family(id placement.Family) *Family { return s.families.get(id) }
 
-// FamilyGone reports whether a family is dropped, or its number was given out and it is no
-// longer there. A family of which this state has not heard yet is not gone.
+// FamilyGone reports whether a family is dropped or deleted. A family that is newer than this state is not
+// gone.
 func (s *State) FamilyGone(id placement.Family) bool {
 	if f := s.families.get(id); f != nil {
 		return f.Dropped
@@ -243,10 +240,10 @@ func (s *State) FamilyGone(id placement.Family) bool {
 	return id != 0 && id < s.nextFamily
 }
 
-// Families returns all families by id, the dropped ones too.
+// Families returns all families, including dropped ones, sorted by id.
 func (s *State) Families() []*Family { return s.families.values() }
 
-// Targets returns all targets by name.
+// Targets returns all targets, sorted by name.
 func (s *State) Targets() []*Target { return s.targets.values() }
 
 // Target returns the target of that name, or nil.
@@ -256,7 +253,6 @@ func (s *State) Target(name string) *Target { return s.targets.get(name) }
 // change the slice.
 func (s *State) Exports(disk ID) []Export { return s.exports.get(disk) }
 
-// setTarget replaces a target, or adds one.
 func (s *State) setTarget(t *Target) {
 	var had []LUN
 	if old := s.targets.get(t.Name); old != nil {
@@ -271,7 +267,7 @@ func (s *State) dropTarget(t *Target) {
 	s.updateExports(t.Name, t.LUNs, nil)
 }
 
-// updateExports brings exports up to a change of a target's LUNs.
+// updateExports updates the index of exports after a change of a target's LUNs.
 func (s *State) updateExports(target string, then, now []LUN) {
 	for _, l := range then {
 		if slices.ContainsFunc(now, l.same) {
@@ -308,7 +304,6 @@ func (s *State) TargetsSince(old *State, f func(then, now *Target)) {
 	changes(&old.targets, &s.targets, f)
 }
 
-// setFamily changes a family, or adds it.
 func (n *State) setFamily(f *Family) {
 	n.families.set(f.ID, f)
 	if f.Dropped || slices.ContainsFunc(f.Epochs, func(x Epoch) bool { return x.Dropped }) {
@@ -318,8 +313,8 @@ func (n *State) setFamily(f *Family) {
 	}
 }
 
-// DroppedSince calls f, in order, for each family that has changed since another state and
-// that is dropped, or of which a node is. It looks at no other families.
+// DroppedSince calls f, in order, for each family that has changed since another state and is dropped or has
+// a dropped epoch. Its cost does not depend on the other families.
 func (s *State) DroppedSince(old *State, f func(*Family)) {
 	s.dropped.since(&old.dropped, func(_ placement.Family, then, now *Family) {
 		if then != now && now != nil {
@@ -343,20 +338,20 @@ func (s *State) ReservationsSince(old *State, f func(disk ID)) {
 	})
 }
 
-// Export is a place where a disk can be reached.
+// Export is a LUN of a target, through which hosts reach a disk.
 type Export struct {
 	Target string
 	LUN    uint16
 }
 
-// Discovery is the account that discovery sessions need, if any.
+// Discovery returns the CHAP account for discovery sessions.
 func (s *State) Discovery() CHAP { return s.discovery }
 
-// Reservation returns the reservation value of a disk; version 0 is none yet.
+// Reservation returns the reservation state of a disk. Its version is 0 if it was never set.
 func (s *State) Reservation(disk ID) Reservation { return s.reservations.get(disk) }
 
-// clone returns a copy whose maps and tables may be changed; what they point to is
-// shared and must be replaced, not modified.
+// clone returns a copy whose maps and tables may be changed. Their values are shared, and must be replaced,
+// not modified.
 func (s *State) clone() *State {
 	n := *s
 	n.nodes = cloneMap(s.nodes)
@@ -374,7 +369,7 @@ func cloneMap[K comparable, V any](m map[K]V) map[K]V {
 	return maps.Clone(m)
 }
 
-// UUID formats an ID as people and the API see it.
+// UUID formats an ID in the standard form, as the API shows it.
 func UUID(id ID) string {
 	b := make([]byte, 0, 36)
 	for _, part := range [...][]byte{id[0:4], id[4:6], id[6:8], id[8:10]} {

@@ -5,26 +5,25 @@ import (
 	"iter"
 )
 
-// table is a sorted map of which a copy costs nothing: each version shares what it
-// has in common with the others. A State is copied for every command, and has tens of
-// thousands of disks. The zero table is empty. Versions may be read at the same time.
+// table is a persistent sorted map: copying it is free, and all versions share their common parts. That
+// matters because a State is copied for every command, and may have tens of thousands of disks. The zero
+// table is empty. Versions may be read concurrently.
 //
-// It is a treap: a search tree by key and a heap by the hashes of the keys, so that its
-// shape follows from its keys, whatever the order in which they came. Two versions are
-// compared by looking only at what they do not share.
+// It is a treap: a search tree by key, and a heap by the hash of the key. Its shape therefore depends only on
+// its keys, and two versions can be compared by visiting only the subtrees that they do not share.
 type table[K comparable, V any, O order[K]] struct {
 	root *treeNode[K, V]
 	size int
 }
 
-// order compares keys; it has no state.
+// An order compares keys, and has no state.
 type order[K any] interface{ compare(a, b K) int }
 
 // treeNode is never changed once it is in a table.
 type treeNode[K comparable, V any] struct {
 	key         K
 	value       V
-	rank        uint64 // no child has a greater one
+	rank        uint64 // at least that of each child
 	left, right *treeNode[K, V]
 }
 
@@ -53,7 +52,7 @@ func (t *table[K, V, O]) find(k K) (v V, ok bool) {
 	return v, false
 }
 
-// set changes this version, and no other.
+// set affects only this version of the table, as does remove.
 func (t *table[K, V, O]) set(k K, v V) {
 	if _, had := t.find(k); !had {
 		t.size++
@@ -71,7 +70,7 @@ func (t *table[K, V, O]) insert(n, add *treeNode[K, V]) *treeNode[K, V] {
 	case c == 0:
 		add.left, add.right = n.left, n.right
 		return add
-	case add.rank > n.rank: // so it is not below
+	case add.rank > n.rank: // so the key is not in this subtree
 		add.left, _, add.right = t.split(n, add.key)
 		return add
 	}
@@ -84,7 +83,6 @@ func (t *table[K, V, O]) insert(n, add *treeNode[K, V]) *treeNode[K, V] {
 	return &m
 }
 
-// remove takes k out of this version, if it is there.
 func (t *table[K, V, O]) remove(k K) {
 	if _, had := t.find(k); !had {
 		return
@@ -94,7 +92,7 @@ func (t *table[K, V, O]) remove(k K) {
 	t.root = joinTrees(left, right)
 }
 
-// split returns what is before k, k's own node if there is one, and what is behind it.
+// split returns the subtree of keys before k, the node of k if there is one, and the subtree of keys after k.
 func (t *table[K, V, O]) split(n *treeNode[K, V], k K) (left, at, right *treeNode[K, V]) {
 	if n == nil {
 		return nil, nil, nil
@@ -113,7 +111,7 @@ func (t *table[K, V, O]) split(n *treeNode[K, V], k K) (left, at, right *treeNod
 	return &m, at, right
 }
 
-// joinTrees makes one tree of two, of which the first is before the second.
+// joinTrees joins two trees. All keys of a must precede those of b.
 func joinTrees[K comparable, V any](a, b *treeNode[K, V]) *treeNode[K, V] {
 	switch {
 	case a == nil:
@@ -130,7 +128,7 @@ func joinTrees[K comparable, V any](a, b *treeNode[K, V]) *treeNode[K, V] {
 	return &m
 }
 
-// all are the keys in order, with their values.
+// all iterates in key order.
 func (t *table[K, V, O]) all() iter.Seq2[K, V] {
 	return func(yield func(K, V) bool) { t.root.walk(yield) }
 }
@@ -139,7 +137,7 @@ func (n *treeNode[K, V]) walk(yield func(K, V) bool) bool {
 	return n == nil || n.left.walk(yield) && yield(n.key, n.value) && n.right.walk(yield)
 }
 
-// from is all but for the keys before k.
+// from is like all, but skips the keys before k.
 func (t *table[K, V, O]) from(k K) iter.Seq2[K, V] {
 	return func(yield func(K, V) bool) {
 		var o O
@@ -157,7 +155,7 @@ func (t *table[K, V, O]) from(k K) iter.Seq2[K, V] {
 	}
 }
 
-// values are the values in the order of their keys.
+// values returns the values in key order.
 func (t *table[K, V, O]) values() []V {
 	out := make([]V, 0, t.size)
 	for _, v := range t.all() {
@@ -166,9 +164,8 @@ func (t *table[K, V, O]) values() []V {
 	return out
 }
 
-// since calls f, in order, for each key that has changed since another version, with
-// its value then and now; the zero value stands for none. f may also be called for keys
-// that have not changed, a few for each that has.
+// since calls f, in key order, with the old and new value of each key that has changed since another version.
+// A missing key has the zero value. f may also be called for a few unchanged keys per changed one.
 func (t *table[K, V, O]) since(old *table[K, V, O], f func(k K, then, now V)) {
 	t.differ(old.root, t.root, f)
 }

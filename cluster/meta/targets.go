@@ -14,7 +14,7 @@ import (
 // MaxSubnets is how many subnets a target may have. The same limit applies to its nodes and its portal groups.
 const MaxSubnets = 256
 
-// Limited reports whether more than ACL and CHAP limit what hosts find of the target.
+// Limited reports whether the target has restrictions other than ACL and CHAP.
 func (t *Target) Limited() bool {
 	return len(t.Users)+len(t.Subnets)+len(t.Nodes)+len(t.PortalGroups) > 0 || t.Masked()
 }
@@ -24,7 +24,7 @@ func (t *Target) Masked() bool {
 	return slices.ContainsFunc(t.LUNs, func(l LUN) bool { return len(l.Mask) > 0 })
 }
 
-// Offered reports whether a portal group of a server offers the target.
+// Offered reports whether a portal group of a node offers the target.
 func (t *Target) Offered(node placement.NodeID, portalGroup uint16) bool {
 	return (len(t.Nodes) == 0 || slices.Contains(t.Nodes, node)) && (len(t.PortalGroups) == 0 || slices.Contains(t.PortalGroups, portalGroup))
 }
@@ -35,7 +35,8 @@ func (n *State) limitTarget(c *metapb.LimitTarget) error {
 		return err
 	}
 	if most := max(len(c.Subnets.GetAll()), len(c.Nodes.GetAll()), len(c.PortalGroups.GetAll())); most > MaxSubnets {
-		return refuse(ErrInvalid, targetThing(t.Name), fmt.Sprintf("a list of %d subnets, nodes or portal groups", most), fmt.Sprintf("name at most %d", MaxSubnets))
+		return refuse(ErrInvalid, targetThing(t.Name), fmt.Sprintf("a list of %d subnets, nodes or portal groups", most),
+			fmt.Sprintf("name at most %d", MaxSubnets))
 	}
 	if c.Subnets != nil {
 		if t.Subnets, err = subnetsOf(c.Subnets.All); err != nil {
@@ -103,16 +104,17 @@ func (n *State) maskLUN(c *metapb.MaskLun) error {
 	return nil
 }
 
-// checkSameMask refuses to map a LUN again for other initiators than it has.
+// checkSameMask refuses to repeat the mapping of a LUN with a different mask.
 func (t *Target) checkSameMask(l LUN, mask []string) error {
 	if len(mask) == 0 || slices.Equal(l.Mask, mask) {
 		return nil
 	}
-	return refuse(ErrExists, fmt.Sprintf("LUN %d of %s", l.Number, targetThing(t.Name)), "the disk is there, for other initiators", "`petal target mask` changes who sees it")
+	return refuse(ErrExists, fmt.Sprintf("LUN %d of %s", l.Number, targetThing(t.Name)),
+		"the disk is already mapped there, for other initiators", "change the initiators with `petal target mask`")
 }
 
-// renameTarget gives a target another name, with all that it has and that is remembered of its
-// LUNs. To hosts that know the old name it is a target that was deleted.
+// renameTarget renames a target, which keeps its settings and the history of its LUNs. To hosts that know the
+// old name, the target appears to have been deleted.
 func (n *State) renameTarget(c *metapb.RenameTarget) error {
 	old, err := n.targetForChange(c.Name)
 	if err != nil {
@@ -126,7 +128,8 @@ func (n *State) renameTarget(c *metapb.RenameTarget) error {
 	}
 	for _, l := range old.LUNs {
 		if !c.Force && n.Mistaken(l.Disk, Export{c.To, l.Number}) {
-			return refuse(ErrInUse, fmt.Sprintf("LUN %d of %s", l.Number, targetThing(c.To)), "it was taken away from another disk in use, and hosts that come back would write to this one",
+			return refuse(ErrInUse, fmt.Sprintf("LUN %d of %s", l.Number, targetThing(c.To)),
+				"another disk was unmapped from it while in use, and hosts that reconnect would write to the wrong disk",
 				"choose another name; or log those hosts out, and use --force")
 		}
 	}
@@ -142,8 +145,8 @@ func (n *State) renameTarget(c *metapb.RenameTarget) error {
 	return nil
 }
 
-// renameLUNs gives what is remembered of a target's LUNs to its new name. Those that were taken
-// away in use stay under the old name too, where hosts look for them.
+// renameLUNs moves the history of a target's LUNs to its new name. LUNs that were unmapped while in use are
+// also kept under the old name, where hosts will look for them.
 func (n *State) renameLUNs(old *Target, to string, inUse bool) {
 	for lun := uint16(0); lun <= MaxLUN; lun++ {
 		if disk, had := n.retired.find(retiredKey{old.Name, lun}); had {
@@ -212,7 +215,7 @@ func (n *State) deleteTarget(c *metapb.DeleteTarget) error {
 	return nil
 }
 
-// targetForChange returns a copy of the named target, its LUNs cloned.
+// targetForChange returns a modifiable copy of the named target, with its LUNs cloned.
 func (n *State) targetForChange(name string) (*Target, error) {
 	old := n.targets.get(name)
 	if old == nil {
@@ -223,15 +226,15 @@ func (n *State) targetForChange(name string) (*Target, error) {
 	return &t, nil
 }
 
-// ensureTarget makes the target of a disk, unless it is there.
+// ensureTarget creates the target of a mapping if the command asks for that.
 func (n *State) ensureTarget(c *metapb.MapLun) error {
 	if c.Guard != nil {
 		return n.createGuardedTarget(c.Target, c.Guard)
 	}
 	there := n.targets.get(c.Target) != nil
 	if there && len(c.Acl) > 0 {
-		return refuse(ErrExists, targetThing(c.Target), "only a target that is made with the disk gets an access list with it",
-			"choose another target; or leave the list out, and see `petal target acl`")
+		return refuse(ErrExists, targetThing(c.Target), "an access list can be given only for a target that is created with the disk",
+			"choose another target; or omit the list, and use `petal target acl`")
 	}
 	if there || !c.Make {
 		return nil
@@ -272,7 +275,7 @@ func (n *State) mapLUN(c *metapb.MapLun) error {
 		if t.LUNs[at].Disk == d.ID {
 			return t.checkSameMask(t.LUNs[at], c.Mask)
 		}
-		return refuse(ErrInUse, fmt.Sprintf("LUN %d of %s", lun, targetThing(t.Name)), "another disk is mapped there", "leave --lun out to take the next free one")
+		return refuse(ErrInUse, fmt.Sprintf("LUN %d of %s", lun, targetThing(t.Name)), "another disk is mapped there", "omit --lun to get the next free LUN")
 	}
 	t.LUNs = slices.Insert(t.LUNs, at, LUN{Number: lun, Disk: d.ID, Mask: slices.Clone(c.Mask)})
 	n.setTarget(t)
@@ -303,7 +306,7 @@ func (n *State) unmapLUN(c *metapb.UnmapLun) error {
 	return nil
 }
 
-// unexport takes a disk out of all targets. With inUse, hosts may remember it.
+// unexport removes a disk from all targets. inUse means that hosts may still be using its LUNs.
 func (n *State) unexport(d *Disk, inUse bool) {
 	n.keepGuard(d.ID, n.Exports(d.ID)...)
 	for _, x := range n.Exports(d.ID) {

@@ -16,13 +16,13 @@ type Trouble struct {
 	Subject string // distinguishes troubles of one kind; must not change when something is renamed
 	About   About  // optional; the default is the type "job" with Subject as its ID
 	Text    string // describes the failure
-	Advice  string // says what to do; may be empty
+	Advice  string // what to do; may be empty
 	Since   time.Time
 }
 
 // The kinds of troubles.
 const (
-	ScheduleTrouble = "schedule" // the subject is Schedule.Subject
+	ScheduleTrouble = "schedule" // the subject is State.ScheduleSubject
 	ClockTrouble    = "clock"    // the subject is the number of a node
 )
 
@@ -67,7 +67,7 @@ func (s *State) EndTrouble(kind, subject, text string) *metapb.Command {
 	return Command(&metapb.Trouble{Kind: kind, Subject: subject, Text: truncate(text), Over: true})
 }
 
-// setTrouble can be repeated: only the first report and the first end of a trouble are events.
+// setTrouble is idempotent: only the first report and the first end of a trouble cause events.
 func (n *State) setTrouble(c *metapb.Trouble) error {
 	key := troubleKey(c.Kind, c.Subject)
 	old, x := n.troubles.get(key), troubleOf(c, n.now)
@@ -82,7 +82,7 @@ func (n *State) setTrouble(c *metapb.Trouble) error {
 		x.Since = old.Since
 		n.troubles.set(key, x)
 	case n.troubles.len() >= maxTroubles:
-		return refuse(ErrInUse, "reports of failures", fmt.Sprintf("there are %d", maxTroubles), "")
+		return refuse(ErrInUse, "reports of failures", fmt.Sprintf("the limit of %d is reached", maxTroubles), "")
 	default:
 		n.troubles.set(key, x)
 		n.event(EventCode(c.Kind+".began"), x.About, "%s", strings.TrimSuffix(x.Text+"; "+x.Advice, "; "))

@@ -10,50 +10,49 @@ import (
 	"petal/placement"
 )
 
-// A server that is taken out keeps its disk, and on it the key that opens the
-// cluster's secrets, the authority's among them: with that it could be any server. So
-// each server is known by the public key of its certificates, whose private one never
-// leaves it; and when one has gone, another authority with another key follows:
+// A removed node keeps its drive, which holds the key to the cluster's secrets, including the key of the
+// certificate authority. With that it could impersonate any node. Each node is therefore identified by its
+// public key, whose private key never leaves the node, and each removal is followed by a new authority and a
+// new cluster key:
 //
 //	removed --> AuthorityDue --> leader proposes SetCA{Replaces}
-//	                             new authority, sealed with a new key
-//	                             new key, for each member alone (wrapped)
-//	                             former keys, sealed with the new one
+//	                             new authority, encrypted with the new key
+//	                             new key, wrapped separately for each member
+//	                             former keys, encrypted with the new key
 //
-// Members that are off find their part in the state when they are back.
+// Members that are down find their wrapped key in the state when they return.
 
-// trust holds the keys by which servers are known.
+// trust holds the keys that identify nodes, and records which nodes know the cluster key.
 type trust struct {
-	keys   map[placement.NodeID]nodeKey // replaced, never changed: states share it
-	knew   []placement.NodeID           // members when the present key was made
-	next   placement.NodeID             // the next server at that time; 0: it is the first key
-	former []byte                       // the keys before it, sealed with it
+	keys   map[placement.NodeID]nodeKey // replaced, not modified
+	knew   []placement.NodeID           // the members when the current cluster key was created
+	next   placement.NodeID             // State.nextNode at that time; 0 for the first key
+	former []byte                       // all earlier keys, encrypted with the current one
 }
 
 type nodeKey struct{ public, wrapped []byte }
 
-// Bounds, in bytes: more than a public key has, and than all keys that there ever were.
+// Generous limits, in bytes.
 const (
 	maxPublicKey  = 256
 	maxFormerKeys = 256 << 10
 )
 
-// know stores a server's public key, unless it is empty.
+// know stores a node's public key, unless it is empty.
 func (t *trust) know(id placement.NodeID, public []byte) {
 	if len(public) == 0 {
 		return
 	}
 	k := t.keys[id]
 	if !bytes.Equal(k.public, public) {
-		k.wrapped = nil // it can't be opened any more
+		k.wrapped = nil // the node cannot unwrap it with its new key
 	}
 	k.public = bytes.Clone(public)
 	t.keys = cloneMap(t.keys)
 	t.keys[id] = k
 }
 
-// PublicKey returns the key by which a member is known, or nil if it has not sent one
-// yet.
+// PublicKey returns the key that identifies a member, or nil if it has not sent one yet.
 func (s *State) PublicKey(id placement.NodeID) []byte {
 	if s.nodes[id] == nil {
 		return nil
@@ -61,15 +60,15 @@ func (s *State) PublicKey(id placement.NodeID) []byte {
 	return s.trust.keys[id].public
 }
 
-// Keys returns the key that opens the cluster's secrets, wrapped for a member alone,
-// and those before it, sealed with it (Sealer, owner "keys"). wrapped is nil for who
-// got the present one when it joined, or if there never was another.
+// Keys returns the cluster key, wrapped for one member, and the former keys, encrypted with it (Cipher, owner
+// "keys"). wrapped is nil if the member received the current key when it joined, or if the key was never
+// replaced.
 func (s *State) Keys(id placement.NodeID) (wrapped, former []byte) {
 	return s.trust.keys[id].wrapped, s.trust.former
 }
 
-// AuthorityDue reports whether the cluster needs a new authority: a server that is no
-// member any more knows the present key, or a member does not know it.
+// AuthorityDue reports whether the cluster needs a new authority, because a removed node knows the current
+// key or a member does not.
 func (s *State) AuthorityDue() bool {
 	if len(s.caCert) == 0 {
 		return false
@@ -82,14 +81,15 @@ func (s *State) AuthorityDue() bool {
 	return slices.ContainsFunc(s.trust.knew, func(id placement.NodeID) bool { return s.Gone(id) || s.trust.keys[id].wrapped == nil })
 }
 
-// replaceCA puts another authority and another key in the place of the present ones.
+// replaceCA replaces the certificate authority and the cluster key.
 func (n *State) replaceCA(c *metapb.SetCA) error {
 	const thing = "certificate authority"
 	switch {
 	case !bytes.Equal(n.caCert, c.Replaces):
 		return refuse(ErrStale, thing, "it has been replaced meanwhile", "")
 	case len(c.Certificate) == 0 || len(c.Certificate) > maxCertificate || len(c.EncryptedKey) > maxCertificate || len(c.FormerKeys) > maxFormerKeys:
-		return refuse(ErrInvalid, thing, fmt.Sprintf("certificate of %d bytes, keys of %d and %d", len(c.Certificate), len(c.EncryptedKey), len(c.FormerKeys)), "")
+		why := fmt.Sprintf("certificate of %d bytes, keys of %d and %d", len(c.Certificate), len(c.EncryptedKey), len(c.FormerKeys))
+		return refuse(ErrInvalid, thing, why, "")
 	}
 	keys := map[placement.NodeID]nodeKey{}
 	for _, k := range c.Keys {
@@ -104,7 +104,7 @@ func (n *State) replaceCA(c *metapb.SetCA) error {
 		t.knew = append(t.knew, v.ID)
 	}
 	if len(keys) != len(t.knew) {
-		return refuse(ErrStale, thing, "a node that is no member would get the new key", "")
+		return refuse(ErrStale, thing, "a node that is not a member would get the new key", "")
 	}
 	n.caCert, n.caKey, n.trust = bytes.Clone(c.Certificate), bytes.Clone(c.EncryptedKey), t
 	n.event("member.keys-replaced", About{}, "the cluster has a new authority and a new encryption key, so removed nodes cannot connect; "+
@@ -112,7 +112,7 @@ func (n *State) replaceCA(c *metapb.SetCA) error {
 	return nil
 }
 
-// encode returns nil where nothing is known, as in states of older releases.
+// encode returns nil if there are no keys, as in the states of older releases.
 func (t *trust) encode() *metapb.Trust {
 	if len(t.keys) == 0 && t.next == 0 {
 		return nil

@@ -67,7 +67,7 @@ func TestMoveBetweenBricks(t *testing.T) {
 	refused(t, s, addedOn(s, l, 1, 0), ErrExists)
 	refused(t, s, addedOn(s, l, 1, 2), ErrNotFound, "brick 2 of node n1")
 	refused(t, s, addedOn(s, l, 2, 1), ErrNotFound, "brick 1 of node n2")
-	refused(t, s, droppedFrom(s, l, 1, 1), ErrNotFound, "does not lie on brick 1")
+	refused(t, s, droppedFrom(s, l, 1, 1), ErrNotFound, "has no copy on brick 1")
 	ver := s.Link(l).Ver
 	s = s.with(t, addedOn(s, l, 1, 1))
 	is("it comes", bricks{old, next}, 0b01, 0)

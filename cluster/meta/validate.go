@@ -11,19 +11,18 @@ import (
 	"petal/placement"
 )
 
-// Bounds of names and counts.
 const (
 	MaxTargetName     = 223 // RFC 7143 section 4.2.7.1
 	MaxLUN            = 255 // single-level peripheral addressing, SAM-5 section 4.7
 	MaxACL            = 1024
 	MaxUserName       = 223
-	MaxReservation    = 512 << 10 // bytes of a unit's reservation value; a command must fit a log segment
+	MaxReservation    = 512 << 10 // bytes of Reservation.Value; a command must fit in a log segment
 	MaxDiskSize       = 1<<64 - placement.ChunkSize
 	MaxNodeName       = 63
 	MaxSite           = 63
 	maxAddresses      = 16
 	maxAddress        = 272  // a host name, a colon and a port, a comma and a portal group
-	maxNodes          = 4095 // target port groups are numbered by them, never again by another
+	maxNodes          = 4095 // node numbers identify target port groups, and are never reused
 	maxEventText      = 500
 	maxEventKind      = 32
 	maxTokens         = 100
@@ -40,7 +39,7 @@ var (
 	naaName  = regexp.MustCompile(`^naa\.([0-9a-f]{16}|[0-9a-f]{32})$`)
 )
 
-// CheckDiskName says whether name can name a disk.
+// CheckDiskName checks that name is a valid name for a disk.
 func CheckDiskName(name string) error {
 	if !diskName.MatchString(name) {
 		return refuse(ErrInvalid, diskThing(name), "not a disk name", defaultHintDisk)
@@ -48,8 +47,8 @@ func CheckDiskName(name string) error {
 	return nil
 }
 
-// CheckISCSIName says whether name is an iSCSI name in its normal form (RFC
-// 7143 section 4.2.7, RFC 3722: lower case).
+// CheckISCSIName checks that name is an iSCSI name in normal form, which is lower case (RFC 7143 section
+// 4.2.7, RFC 3722).
 func CheckISCSIName(name string) error {
 	if len(name) > MaxTargetName || !iqnName.MatchString(name) && !euiName.MatchString(name) && !naaName.MatchString(name) {
 		return refuse(ErrInvalid, fmt.Sprintf("iSCSI name %q", name), "", defaultHintTarget)
@@ -57,7 +56,7 @@ func CheckISCSIName(name string) error {
 	return nil
 }
 
-// CheckSize says whether a disk may have that size, in bytes.
+// CheckSize checks the size and the block size of a disk, both in bytes.
 func CheckSize(size uint64, blockSize int) error {
 	thing := "size " + exactSize(size)
 	switch {
@@ -67,14 +66,15 @@ func CheckSize(size uint64, blockSize int) error {
 		return refuse(ErrInvalid, thing, "a disk needs at least one block", `give a size like "10GiB"`)
 	case size%uint64(blockSize) != 0:
 		return refuse(ErrInvalid, thing, fmt.Sprintf("not a multiple of the block size, %d bytes", blockSize),
-			fmt.Sprintf("the next greater one is %d bytes", nextMultiple(size, uint64(blockSize))))
+			fmt.Sprintf("the next larger size is %d bytes", nextMultiple(size, uint64(blockSize))))
 	case size > MaxDiskSize:
-		return refuse(ErrInvalid, thing, "beyond the greatest disk", fmt.Sprintf("the greatest is %d bytes (2^64 less one chunk)", uint64(MaxDiskSize)))
+		return refuse(ErrInvalid, thing, "larger than the maximum", fmt.Sprintf("the maximum is %d bytes (2^64 minus 64 KiB)", uint64(MaxDiskSize)))
 	}
 	return nil
 }
 
-// exactSize is a size as people write it, in the greatest unit that needs no rounding: "2.5GiB".
+// exactSize formats a size in the largest unit that needs no rounding: "2.5GiB". A refusal must not round as
+// phrase.Size does, because the size may be wrong by a single byte.
 func exactSize(bytes uint64) string {
 	for i, unit := range []string{"EiB", "PiB", "TiB", "GiB", "MiB", "KiB"} {
 		one := uint64(1) << (60 - 10*i)
@@ -92,8 +92,8 @@ func nextMultiple(n, of uint64) uint64 {
 	return (n + of - 1) / of * of
 }
 
-// checkInitiator takes any name that can be stored and shown. Who proposes it has
-// folded it: what letters there are is not for the log to know.
+// checkInitiator accepts any name that can be stored and displayed. The proposer has already normalized its
+// case, because the result of apply must not depend on Unicode tables.
 func checkInitiator(name string) error {
 	if name == "" || len(name) > MaxTargetName || strings.ContainsFunc(name, func(r rune) bool { return r < ' ' || r == 0x7f }) {
 		return refuse(ErrInvalid, fmt.Sprintf("initiator name %q", name), "", "use 1 to 223 bytes of printable text")
@@ -101,7 +101,7 @@ func checkInitiator(name string) error {
 	return nil
 }
 
-// checkACL checks an access list; text allows names of any text.
+// checkACL checks an access list. If text is set, it also accepts names that are not iSCSI names.
 func checkACL(acl []string, text bool) error {
 	check := CheckISCSIName
 	if text {
@@ -128,7 +128,7 @@ func checkCHAP(c CHAP) error {
 		}
 	}
 	if c.User == "" && c.MutualUser != "" {
-		return refuse(ErrInvalid, "CHAP account", "mutual authentication without the one-way one", "set the initiator's user and secret too")
+		return refuse(ErrInvalid, "CHAP account", "mutual authentication requires one-way authentication", "set the initiator's user and secret too")
 	}
 	return nil
 }
@@ -137,7 +137,6 @@ func printable(s string, max int) bool {
 	return len(s) <= max && utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r == 0x7f || r == ',' })
 }
 
-// checkNode says whether a server may be described so.
 func checkNode(name, site string, addrs, portals []string) error {
 	if !printable(name, MaxNodeName) {
 		return refuse(ErrInvalid, fmt.Sprintf("node name %q", name), "", "use at most 63 printable characters without commas")
@@ -146,7 +145,8 @@ func checkNode(name, site string, addrs, portals []string) error {
 		return refuse(ErrInvalid, fmt.Sprintf("site %q", site), "", "use at most 63 printable characters without commas")
 	}
 	if len(addrs) > maxAddresses || len(portals) > maxAddresses {
-		return refuse(ErrInvalid, namedNodeThing(name), fmt.Sprintf("%d addresses and %d portals", len(addrs), len(portals)), fmt.Sprintf("at most %d of each", maxAddresses))
+		return refuse(ErrInvalid, namedNodeThing(name), fmt.Sprintf("%d addresses and %d portals", len(addrs), len(portals)),
+			fmt.Sprintf("use at most %d of each", maxAddresses))
 	}
 	for _, a := range slices.Concat(addrs, portals) {
 		if a == "" || !printable(strings.ReplaceAll(a, ",", ""), maxAddress) {
