@@ -10,11 +10,11 @@ import (
 	"petal/placement"
 )
 
-// What initiators and operators do to a disk while others use it. None of it may
-// harm anybody; the first makes a promise that is checked.
+// This file has the administrative operations that run while clients use the disk. None of them may disturb
+// the clients.
 
-// revokeAlways does so again and again: only what is under way at the very moment
-// can break the promise.
+// revokeAlways calls revoke frequently, because only commands in flight at that moment can violate its
+// guarantee.
 func (s *Sim) revokeAlways(rng *rand.Rand, until time.Duration) {
 	if s.e.now >= until || s.failed() {
 		return
@@ -23,9 +23,8 @@ func (s *Sim) revokeAlways(rng *rand.Rand, until time.Duration) {
 	s.e.after(between(rng, 0, s.scaled(time.Second)), nil, nil, func() { s.revokeAlways(rng, until) })
 }
 
-// revoke does what PERSISTENT RESERVE OUT with PREEMPT does, or a LOGICAL UNIT
-// RESET: when it has been answered, nothing that was admitted before takes effect
-// any more that had not (docs/internals/protocol.md, Barriers).
+// revoke acts like PERSISTENT RESERVE OUT with PREEMPT, or LOGICAL UNIT RESET. Once it has completed, no
+// command that was admitted earlier may newly take effect (docs/internals/protocol.md, Barriers).
 func (s *Sim) revoke(rng *rand.Rand) {
 	m := s.reachAny(rng)
 	if m == nil {
@@ -36,13 +35,13 @@ func (s *Sim) revoke(rng *rand.Rand) {
 	if !ok || d == nil {
 		return
 	}
-	vver := d.VVer // the barrier's is greater
-	s.tracef("revoke: through %d, what is of vver %d", m.id, vver)
+	vver := d.VVer // the barrier has a greater vver
+	s.tracef("revoke: through %d, commands of vver %d", m.id, vver)
 	done := func(err error) {
 		if w.life.over {
 			return
 		}
-		s.tracef("revoke: through %d, what is of vver %d: %v", m.id, vver, err)
+		s.tracef("revoke: through %d, commands of vver %d: %v", m.id, vver, err)
 		if err == nil {
 			s.report.Counts.Barriers++
 			s.history.fence(vver)
@@ -53,7 +52,7 @@ func (s *Sim) revoke(rng *rand.Rand) {
 	} else {
 		r := w.node.Reservations(d.ID)
 		value, version := r.Load()
-		if s.cfg.Faults&Hosts == 0 { // else the value is theirs
+		if s.cfg.Faults&Hosts == 0 { // otherwise the simulated hosts own the value
 			value = []byte(fmt.Sprint("held through ", m.id))
 		}
 		r.StoreAsync(value, version, true, done)
@@ -61,7 +60,7 @@ func (s *Sim) revoke(rng *rand.Rand) {
 	m.kick()
 }
 
-// resize makes the disk twice as large, or small again.
+// resize doubles the size of the disk, or restores it.
 func (s *Sim) resize(rng *rand.Rand) {
 	m := s.reachAny(rng)
 	if m == nil {
@@ -76,10 +75,9 @@ func (s *Sim) resize(rng *rand.Rand) {
 	s.command(m, meta.Command(&metapb.UpdateDisk{Name: diskName, Size: &size, AllowShrink: true}))
 }
 
-// otherName is the name of the disk that comes and goes.
+// otherName is the name of the disk that churn creates and deletes.
 const otherName = "other"
 
-// churn makes another disk, or deletes it.
 func (s *Sim) churn(rng *rand.Rand) {
 	m := s.reachAny(rng)
 	if m == nil {
@@ -99,7 +97,7 @@ func (s *Sim) churn(rng *rand.Rand) {
 	}))
 }
 
-// command proposes what may be refused: somebody else may have been faster.
+// command proposes a command and tolerates its refusal, because it may race with others.
 func (s *Sim) command(m *machine, cmd *metapb.Command) {
 	s.tracef("operator: through %d: %T", m.id, cmd.Kind)
 	m.proc.propose(cmd, func(_ *meta.State, err error) { s.tracef("operator: %T: %v", cmd.Kind, err) })

@@ -22,7 +22,7 @@ func (s *Sim) allStarted() bool {
 	return true
 }
 
-// gmap is the disk's, as the newest state of a living machine has it.
+// gmap returns the disk's placement in the newest state of any running machine.
 func (s *Sim) gmap() *placement.GMap {
 	st := s.state()
 	if st == nil || st.Disk(diskName) == nil {
@@ -73,15 +73,14 @@ func (s *Sim) allServe() bool {
 	return true
 }
 
-// linksAt returns the links that a machine is a member of, without those of gmaps
-// that went with the last of their disks.
+// linksAt returns the links that a machine is a member of, except those of deleted placements.
 func (s *Sim) linksAt(m *machine) []replica.LinkStatus {
 	st := s.state()
 	return slices.DeleteFunc(m.proc.links(), func(l replica.LinkStatus) bool { return st.GMap(l.Link.GMap) == nil })
 }
 
-// whole reports whether every link has the members that it should have, and as many as
-// its scheme wants, all of them in sync, serving, and missing nothing.
+// whole reports whether every link has exactly its planned members, and all of them are in sync, complete and
+// serving.
 func (s *Sim) whole() bool {
 	if !s.guests.settled() || !s.allServe() {
 		return false
@@ -94,12 +93,13 @@ func (s *Sim) whole() bool {
 		if l := st.LinkInfo(id); l.Slots.Len() != st.GMap(id.GMap).Copies || l.Fenced != 0 || l.Coming != 0 {
 			return false
 		}
-		if x := st.Shards(id); x != nil && slices.ContainsFunc(x.Places, func(p meta.ShardPlace) bool { return p.Lacks || p.To.Server != 0 || !st.Serves(p.At) }) {
+		unsettled := func(p meta.ShardPlace) bool { return p.Lacks || p.To.Server != 0 || !st.Serves(p.At) }
+		if x := st.Shards(id); x != nil && slices.ContainsFunc(x.Places, unsettled) {
 			return false
 		}
 	}
 	for _, m := range s.members() {
-		if m.brick.dead || !m.servesAll() { // which nobody may have noticed yet
+		if m.brick.dead || !m.servesAll() { // the cluster may not have noticed yet
 			return false
 		}
 		for _, l := range s.linksAt(m) {
@@ -111,7 +111,7 @@ func (s *Sim) whole() bool {
 	return true
 }
 
-// status tells how all links are, for people.
+// status describes all links, for a failure message.
 func (s *Sim) status() string {
 	var b strings.Builder
 	for _, m := range s.machines {
@@ -120,31 +120,32 @@ func (s *Sim) status() string {
 			continue
 		}
 		for _, l := range m.proc.links() {
-			fmt.Fprintf(&b, "machine %d: link %v of %v self %d ver %d in sync %b head %d filling %b serving %v %s in flight %d marks %d missing %d joining %d\n",
+			fmt.Fprintf(&b, "machine %d: link %v of %v self %d ver %d in sync %b head %d filling %b serving %v %s "+
+				"in flight %d marks %d missing %d joining %d\n",
 				m.id, l.Link, l.Members, l.Self, l.Ver, l.InSync, l.Head, l.Filling, l.Serving, l.State, l.InFlight, l.Marks, l.Missing, l.Joining)
 		}
 	}
 	if st := s.state(); st != nil {
 		for _, id := range st.Links() {
 			l := st.LinkInfo(id)
-			fmt.Fprintf(&b, "agreed: link %v of %v ver %d in sync %b head %d filling %b fenced %b leaving %b coming %b blank %b\n",
+			fmt.Fprintf(&b, "state: link %v of %v ver %d in sync %b head %d filling %b fenced %b leaving %b coming %b blank %b\n",
 				id, l.Nodes, l.Ver, l.InSync, l.Head, l.Filling, l.Fenced, l.Leaving, l.Coming, l.Blank)
 			if x := st.Shards(id); x != nil {
-				fmt.Fprintf(&b, "agreed: link %v has the places %v\n", id, *x)
+				fmt.Fprintf(&b, "state: link %v has the places %v\n", id, *x)
 			}
 		}
 		for _, m := range st.Moves(s.machines[0].clock.realtime()) {
 			fmt.Fprintf(&b, "wanted: %+v\n", m)
 		}
 		for _, v := range st.Nodes() {
-			fmt.Fprintf(&b, "server %d: incarnation %d drained %v down %v joined %v bricks %+v\n", v.ID, v.Incarnation, v.Draining, v.Down, v.Joined, v.AllBricks())
+			fmt.Fprintf(&b, "node %d: incarnation %d drained %v down %v joined %v bricks %+v\n",
+				v.ID, v.Incarnation, v.Draining, v.Down, v.Joined, v.AllBricks())
 		}
 	}
 	return b.String()
 }
 
-// audit ends all processes, opens the bricks as they lie on the disks, and
-// compares the copies of every chunk, checksum by checksum.
+// audit kills all processes, opens their bricks, and compares the checksums of all copies of every chunk.
 func (s *Sim) audit() {
 	st, g := s.state(), s.gmap()
 	disk := st.Disk(diskName)
@@ -194,22 +195,22 @@ func (s *Sim) audit() {
 	}
 }
 
-// compareNodes has no brick keep anything of nodes that are no more.
+// compareNodes checks that no brick has data of deleted epochs.
 func (s *Sim) compareNodes(bricks []opened, f *meta.Family) {
 	for _, b := range bricks {
 		found, err := b.Epochs(f.ID, nil)
 		for _, n := range found {
 			if !slices.ContainsFunc(f.Epochs, func(x meta.Epoch) bool { return x.ID == n }) {
-				s.failf("%v has something of node %d, which is dropped", b, n)
+				s.failf("%v has data of epoch %d, which is dropped", b, n)
 			}
 		}
 		if err != nil {
-			s.failf("the nodes at %v: %v", b, err)
+			s.failf("the epochs at %v: %v", b, err)
 		}
 	}
 }
 
-// compareCovered has no block take space twice when all snapshots are deleted.
+// compareCovered checks that no block is stored twice after all snapshots have been deleted.
 func (s *Sim) compareCovered(bricks []opened, d *meta.Disk) {
 	if d.Epoch == 1 || s.cfg.Faults&Snapshots == 0 {
 		return
@@ -226,7 +227,7 @@ func (s *Sim) compareCovered(bricks []opened, d *meta.Disk) {
 	}
 }
 
-// compare has all members of a chunk's link hold the same of it, and nobody else any.
+// compare checks that all members of a chunk's link have equal copies, and that no other brick has one.
 func (s *Sim) compare(st *meta.State, g *placement.GMap, bricks []opened, k placement.Key) {
 	l := st.LinkInfo(g.LinkOf(placement.BucketOf(k.Family, k.Chunk)))
 	var first *brick.Sums
@@ -257,22 +258,21 @@ type opened struct {
 
 func (o opened) String() string { return fmt.Sprintf("brick %d of machine %d", o.number, o.node) }
 
-// has reports whether a link lies on the brick.
+// has reports whether the brick is a member of a link.
 func (o opened) has(st *meta.State, l placement.LinkID) bool {
 	_, member := st.MemberOn(l, placement.Brick{Server: o.node, Number: o.number})
 	return member
 }
 
-// checkBlank looks whether an empty disk in the place of an old one is known for
-// what it is, when its server begins to serve (R14). That is more than what clients
-// can see: each bucket's last stamp, which an empty disk lacks, has all of it copied
-// all the same.
+// checkBlank checks that a replacement drive is recognized as empty when its node begins to serve (R14).
+// Clients could not detect a violation: an empty drive lacks each bucket's last stamp, which causes a full
+// copy anyway.
 func (s *Sim) checkBlank(m *machine, b *store, st *meta.State) {
 	number, _ := b.number(m, st)
 	for _, id := range st.LinksOn(m.id, number) {
 		l := st.LinkInfo(id)
 		self, _ := st.MemberOn(id, placement.Brick{Server: m.id, Number: number})
-		if id.GMap != s.firstGMap { // of a disk that may be younger than this
+		if id.GMap != s.firstGMap { // its disk may be newer than the drive
 			continue
 		}
 		if l.InSync.Has(self) && l.InSync.Len() > 1 || !l.InSync.Has(self) && !l.Blank.Has(self) {
@@ -281,9 +281,8 @@ func (s *Sim) checkBlank(m *machine, b *store, st *meta.State) {
 	}
 }
 
-// checkBricks does what `petal brick check` does: unless its disk rots, a machine that
-// is off has all as it was written, whatever became of it meanwhile. With copies
-// elsewhere nobody else would notice.
+// checkBricks runs the equivalent of `petal brick check` on a stopped machine. Unless corruption was
+// injected, its bricks must hold what was written. Other copies would hide such damage from clients.
 func (s *Sim) checkBricks(m *machine) {
 	for _, b := range m.bricks() {
 		s.checkBrick(m, b)
@@ -298,7 +297,7 @@ func (s *Sim) checkBrick(m *machine, b *store) {
 	defer pool.Discard()
 	s.report.Counts.Checks++
 	_, err := brick.Check(s.brickOptions(m, b, &life{}, pool), func(p brick.Problem) {
-		if p.Thing != "super" { // it has four copies since a write of it may tear
+		if p.Thing != "super" { // a write of the superblock may tear, which is why it has four copies
 			s.failf("brick %s of machine %d is not as it was written: %v", b.path, m.id, p)
 		}
 	})
@@ -307,11 +306,11 @@ func (s *Sim) checkBrick(m *machine, b *store) {
 	}
 }
 
-// copyOf returns the checksums of a chunk's copy. Whether the data match them is
-// not looked at: where a disk rots they need not, and the next reader repairs it.
+// copyOf returns the checksums of a chunk's copy. It does not verify the data, which may have injected
+// corruption that the next read repairs.
 func copyOf(b *brick.Brick, k placement.Key) (sums brick.Sums, err error) {
 	err = b.Sums(k, &sums)
-	if k.Node == 1 { // what it hides there is none
+	if k.Node == 1 { // in the first epoch, a zero block hides nothing
 		dropZeroBlocks(&sums)
 	}
 	return sums, err
@@ -324,8 +323,7 @@ func (s *Sim) brickOptions(m *machine, b *store, l *life, pool *slab.Pool) brick
 	}
 }
 
-// dropZeroBlocks forgets what makes no difference to readers: a zero block and one that
-// was never written.
+// dropZeroBlocks makes zero blocks equal to unwritten ones, because readers cannot tell them apart.
 func dropZeroBlocks(s *brick.Sums) {
 	s.Zero = 0
 	for i := range s.Sum {

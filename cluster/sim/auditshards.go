@@ -11,23 +11,22 @@ import (
 	"petal/placement/erasure"
 )
 
-// Space is what the disk takes on all bricks at the end of a run, in bytes.
+// Space is the space that the disk uses on all bricks at the end of a run, in bytes.
 type Space struct{ Copies, Shards int64 }
 
-// stripe is one that seals name.
+// stripe identifies a stripe that a seal names.
 type stripe struct {
 	family placement.Family
 	link   placement.LinkID
 	seal   placement.Seal
 }
 
-// shardAt is a shard on a brick.
 type shardAt struct {
 	brick placement.Brick
 	key   placement.Key
 }
 
-// shardAudit holds the shards on all bricks against the seals there.
+// shardAudit compares the shards on all bricks with the seals.
 type shardAudit struct {
 	*Sim
 	st      *meta.State
@@ -35,8 +34,8 @@ type shardAudit struct {
 	stripes map[stripe]*erasure.Row
 }
 
-// auditShards has each shard that a seal names lie at its place and hold what it should, and no other
-// shard lie anywhere.
+// auditShards checks that every shard that a seal names is in its place and correct, and that no other shard
+// exists.
 func (s *Sim) auditShards(st *meta.State, bricks []opened) {
 	a := shardAudit{s, st, map[shardAt][]byte{}, map[stripe]*erasure.Row{}}
 	var found []shardAt
@@ -65,12 +64,13 @@ func (s *Sim) auditShards(st *meta.State, bricks []opened) {
 	}
 	for _, at := range found {
 		if position, i, number := at.key.Shard(); a.unnamed[at] != nil && !s.failed() {
-			s.failf("%+v has shard %d of stripe %#x of family %d at position %d, which nobody names there", at.brick, i, number, at.key.Family.Disks(), position)
+			s.failf("%+v has shard %d of stripe %#x of family %d at position %d, which nobody names there",
+				at.brick, i, number, at.key.Family.Disks(), position)
 		}
 	}
 }
 
-// list returns all that a brick has, but for the copies of families that are gone.
+// list returns all chunks of a brick, except the copies of deleted families.
 func (a *shardAudit) list(b opened) (all []brick.Listed) {
 	families, err := b.Families(nil)
 	for _, f := range families {
@@ -86,7 +86,7 @@ func (a *shardAudit) list(b opened) (all []brick.Listed) {
 	return all
 }
 
-// read returns a chunk's data. No block of it may be bad.
+// read returns a chunk's data, and fails the run if a block is bad.
 func (a *shardAudit) read(b opened, c brick.Listed) (data []byte) {
 	ops := []brick.ReadOp{{Family: c.Key.Family, Lineage: []placement.Epoch{c.Key.Node}, Chunk: c.Key.Chunk}}
 	b.ReadRun(ops, func() {})
@@ -102,7 +102,7 @@ func (a *shardAudit) read(b opened, c brick.Listed) (data []byte) {
 	return data
 }
 
-// checkSeals has the sealed blocks of a chunk be in their stripes.
+// checkSeals checks that the sealed blocks of a chunk match their stripes.
 func (a *shardAudit) checkSeals(b opened, c brick.Listed) {
 	g := a.st.GMap(a.st.Family(c.Key.Family).GMap)
 	k, m := g.Scheme.Shards()
@@ -119,7 +119,7 @@ func (a *shardAudit) checkSeals(b opened, c brick.Listed) {
 	}
 }
 
-// take takes the shards of a stripe from their places, and checks its parity.
+// take collects the shards of a stripe from their places, and checks its parity.
 func (a *shardAudit) take(x stripe, k, m int) *erasure.Row {
 	var row, coded erasure.Row
 	for i, p := range a.st.Shards(x.link).Places {
@@ -141,8 +141,9 @@ func (a *shardAudit) take(x stripe, k, m int) *erasure.Row {
 	return &row
 }
 
-// checkSpace has no k adjacent chunks take over 5 % more than they would as one stripe. That is by the
-// head's copy: how many blocks lie in slots differs between members. Chunks that only have slots stay.
+// checkSpace checks that no k adjacent chunks use over 5 % more space than they would as one stripe. It
+// measures the head's copy, because members differ in how many blocks they keep in slots. Chunks that use
+// only slots are exempt.
 func (a *shardAudit) checkSpace(b opened, chunks []brick.Listed) {
 	takes, needs, counted := map[placement.Key]int{}, map[placement.Key]int{}, map[stripe]bool{}
 	var groups []placement.Key

@@ -13,18 +13,18 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// store is a brick of a machine: a disk, and what its map is kept on.
+// store is a machine's brick: a drive, and the file system of its map.
 type store struct {
 	*disk
 	path     string
 	maps     *pebblefs.MemFS
 	mapFault *mapFault // of the process's map
-	blank    bool      // an empty disk has taken its place: the next process is to begin with it
-	away     *store    // what the process finds in its place; nil: it is there
-	removed  bool      // its operator has asked for that
+	blank    bool      // it is an empty replacement, so the next process starts with AcceptLoss
+	away     *store    // while it is missing, the empty store that the process finds instead
+	removed  bool      // its removal has been requested
 
-	busyUntil time.Duration    // it takes no work before that
-	speed     [2]time.Duration // least and most time that it needs for a piece of work by itself
+	busyUntil time.Duration    // it does no work until then
+	speed     [2]time.Duration // range of extra time that each piece of work takes
 }
 
 func newStore(m *machine, path string, rng *rand.Rand) *store {
@@ -35,10 +35,9 @@ func newStore(m *machine, path string, rng *rand.Rand) *store {
 
 func (b *store) ailing() bool { return b.dead || b.hurt || b.mapFault.hurt() }
 
-// bricks are a machine's, the first one first.
+// bricks returns all bricks of a machine, starting with the first.
 func (m *machine) bricks() []*store { return append([]*store{m.brick}, m.more...) }
 
-// disks are all that a machine has.
 func (m *machine) disks() []*disk {
 	out := []*disk{m.node}
 	for _, b := range m.bricks() {
@@ -47,7 +46,6 @@ func (m *machine) disks() []*disk {
 	return out
 }
 
-// anyBrick draws one.
 func (m *machine) anyBrick() *store {
 	if len(m.more) == 0 {
 		return m.brick
@@ -55,13 +53,13 @@ func (m *machine) anyBrick() *store {
 	return m.bricks()[m.s.faults.bricks.IntN(1+len(m.more))]
 }
 
-// addBrick gives a machine that is off one more brick.
+// addBrick adds a brick to a stopped machine.
 func (m *machine) addBrick() {
 	m.added++
 	m.more = append(m.more, newStore(m, fmt.Sprint("brick", m.added), m.s.e.rng(fmt.Sprint("brick disk ", m.id, ".", m.added))))
 }
 
-// env is the brick as a process sees it.
+// env returns the brick as a process sees it.
 func (b *store) env(m *machine, l *life) cluster.BrickEnv {
 	s, at := m.s, b
 	if b.away != nil {
@@ -78,13 +76,13 @@ func (b *store) env(m *machine, l *life) cluster.BrickEnv {
 	}}
 }
 
-// rest has the brick take no work for a while.
+// rest stalls the brick for d.
 func (b *store) rest(m *machine, d time.Duration) {
 	b.busyUntil = m.s.e.now + d
 	m.s.e.after(d, m, m.life, m.kick)
 }
 
-// number is that of the brick in the agreed state; false if it has none.
+// number returns the brick's number in the cluster state, if it has one.
 func (b *store) number(m *machine, st *meta.State) (uint32, bool) {
 	if b == m.brick {
 		return 0, true
@@ -110,7 +108,7 @@ func (m *machine) servesAll() bool {
 	return !slices.ContainsFunc(m.bricks(), func(b *store) bool { return !b.serves(m) })
 }
 
-// atBegin draws how many bricks each machine has from the beginning.
+// atBegin chooses how many bricks a machine starts with.
 func (n *nemesis) atBegin(m *machine) {
 	if n.has(Bricks) || n.has(LoseBrick) {
 		for range n.bricks.IntN(3) {
@@ -119,10 +117,10 @@ func (n *nemesis) atBegin(m *machine) {
 	}
 }
 
-// mostBricks bounds how many further bricks a machine gets.
+// mostBricks limits the further bricks of a machine.
 const mostBricks = 4
 
-// brickFault has something happen to one brick alone.
+// brickFault injects a fault into a single brick.
 func (n *nemesis) brickFault() {
 	m := n.target()
 	if !m.alive() {
@@ -130,7 +128,8 @@ func (n *nemesis) brickFault() {
 	}
 	b, rng := m.anyBrick(), n.bricks
 	n.s.report.Counts.Bricks++
-	what := [...]string{"is slow", "stands still", "is full", "fails", "can't flush its map", "is missing at a start", "is there, and one more comes", "is drained, or removed"}
+	what := [...]string{"is slow", "stalls", "is full", "fails", "can't flush its map", "is missing at a start",
+		"is joined by a new brick", "is drained, or removed"}
 	i := rng.IntN(len(what))
 	n.s.tracef("faults: brick %s of %d %s", b.path, m.id, what[i])
 	switch i {
@@ -149,8 +148,9 @@ func (n *nemesis) brickFault() {
 		n.failMap(m, b)
 	case 5:
 		st := m.proc.state()
-		number, _ := b.number(m, st) // if it has no data, the empty directory in its place is as good, and stays
-		if m.kill("for a brick to be missing"); number != 0 && len(st.PartsOn(m.id, number)) > 0 && !slices.ContainsFunc(m.bricks(), func(b *store) bool { return b.blank }) {
+		number, _ := b.number(m, st) // a brick without data would be replaced by the empty directory for ever
+		m.kill("for a brick to be missing")
+		if number != 0 && len(st.PartsOn(m.id, number)) > 0 && !slices.ContainsFunc(m.bricks(), func(b *store) bool { return b.blank }) {
 			b.away = newStore(m, b.path, rng)
 		}
 		m.start()
@@ -164,8 +164,8 @@ func (n *nemesis) brickFault() {
 	}
 }
 
-// drainBrick has a brick's data move to others, if the machine has any, or ends that. One
-// that has none left is removed.
+// drainBrick starts to drain a brick if the machine has another one, or stops the drain. A fully drained
+// brick is removed.
 func (n *membership) drainBrick(m *machine, b *store) {
 	s := n.s
 	via := s.reachAny(s.faults.bricks)
@@ -190,7 +190,7 @@ func (n *membership) drainBrick(m *machine, b *store) {
 	}
 }
 
-// unplug takes the disks out of a machine whose bricks have been removed.
+// unplug takes the drives of removed bricks out of a machine.
 func (n *membership) unplug(m *machine, st *meta.State) {
 	m.more = slices.DeleteFunc(slices.Clone(m.more), func(b *store) bool {
 		_, known := b.number(m, st)
@@ -198,8 +198,8 @@ func (n *membership) unplug(m *machine, st *meta.State) {
 	})
 }
 
-// loseBrick takes a further brick from the victim, for good or for an empty one in its
-// place, if nobody depends on it.
+// loseBrick removes a further brick of the victim, or replaces it by an empty one, once all its data exists
+// elsewhere.
 func (n *nemesis) loseBrick() {
 	m, rng := n.s.machine(n.victim), n.bricks
 	if !m.alive() || len(m.more) == 0 || !n.spare() {

@@ -9,20 +9,20 @@ import (
 	"petal/placement"
 )
 
-// servedDisk is a disk as one process serves it to its initiators. Calls never
-// block; done may come at once. After the process's end nothing is called.
+// servedDisk is a disk as one process serves it to initiators. Calls never block, and may call done before
+// they return. No callback runs after the process has ended.
 type servedDisk interface {
 	read(off uint64, n int, done func(p []byte, err error))
 	write(off uint64, p []byte, done func(error))
 	zero(off, n uint64, done func(error))
-	// compareAndWrite: miscompare is the first byte that differs, or negative.
+	// miscompare is the offset of the first differing byte, or negative if there is none.
 	compareAndWrite(off uint64, compare, p []byte, done func(miscompare int, err error))
 }
 
-// errBusy: what was not done never will be; the node is well.
+// errBusy means that the node is healthy, and that any part of the command that was not done never will be.
 var errBusy = errors.New("sim: busy")
 
-// client is a program on a host: it has one command under way at a time and
+// client is a program on a host: it has one command in flight at a time, and
 // resends it through another node as multipath does.
 //
 //	next --> try a node --> done: think, next
@@ -36,13 +36,12 @@ type client struct {
 	node placement.NodeID // the path in use
 
 	op    *command
-	fate  uint64 // of the timers of the current try
-	flies bool   // a try is under way
+	fate  uint64 // generation of the current try; invalidates older timers
+	flies bool   // a try is in flight
 	ended int
 	stop  bool
 }
 
-// command is what the program asks for.
 type command struct {
 	kind   kind
 	off    uint64
@@ -53,9 +52,8 @@ type command struct {
 	count  int
 }
 
-// Patience of hosts: a path that gives no answer is lost after hostTimeout
-// (NOP-Out 5 s + 5 s); what was under way on a lost path is resent after
-// replacement, the least that petal asks hosts for (R13).
+// The timeouts of hosts. A silent path is considered lost after hostTimeout (NOP-Out 5 s + 5 s). Its commands
+// are resent after replacement, which is the minimum that petal requires of hosts (R13).
 const (
 	hostTimeout = 10 * time.Second
 	replacement = 5 * time.Second
@@ -71,8 +69,7 @@ func (c *client) next() {
 	c.try()
 }
 
-// try sends the command through the client's node, or another one if that can't
-// be reached.
+// try sends the command through the client's node, or through another if that node is unreachable.
 func (c *client) try() {
 	m := c.s.reach(c.node)
 	if m == nil {
@@ -102,8 +99,8 @@ func (c *client) try() {
 	m.kick()
 }
 
-// whole reports whether a volume carries the command out in one piece, so all of
-// it or nothing: whether it lies in one chunk, and zeroes whole blocks or in one.
+// whole reports whether a volume executes the command atomically. It must lie in one chunk, and a zero must
+// cover only whole blocks or lie within one block.
 func (op *command) whole() bool {
 	last := op.off + uint64(op.n) - 1
 	if op.off/placement.ChunkSize != last/placement.ChunkSize {
@@ -113,7 +110,6 @@ func (op *command) whole() bool {
 	return op.kind != opZero || op.off/bs == last/bs || op.off%bs == 0 && (last+1)%bs == 0
 }
 
-// send hands the command to a volume.
 func (c *client) send(vol servedDisk, op *command, v value, answer func(outcome, []byte, error)) {
 	ended := func(err error) {
 		switch {
@@ -153,7 +149,7 @@ func (c *client) send(vol servedDisk, op *command, v value, answer func(outcome,
 	}
 }
 
-// begin notes a try in the history of each block that it touches.
+// begin records a try in the history of each block that it touches.
 func (c *client) begin(m *machine, op *command, v value) {
 	op.tries = op.tries[:0]
 	vver := m.proc.state().Disk(diskName).VVer
@@ -174,14 +170,14 @@ func (c *client) begin(m *machine, op *command, v value) {
 	}
 }
 
-// sectors is the mask of the sectors of bytes [off, end) in their block.
+// sectors returns the sectors of their block that the bytes [off, end) cover, as a mask.
 func sectors(off, end uint64) uint8 {
 	first := off % placement.BlockSize / sectorBytes
 	n := (end - off) / sectorBytes
 	return uint8((1<<n - 1) << first)
 }
 
-// answer ends a try.
+// answer completes a try.
 func (c *client) answer(o outcome, seen []byte, err error) {
 	c.fate++
 	c.flies = false
@@ -190,7 +186,7 @@ func (c *client) answer(o outcome, seen []byte, err error) {
 	for _, a := range op.tries {
 		a.until = c.s.e.now
 		a.outcome = o
-		if o != unknown { // else its ret is set when the next try begins
+		if o != unknown { // otherwise ret is set when the next try begins
 			a.ret = now
 		}
 		if op.kind == opRead && o == done {
@@ -220,14 +216,15 @@ func (c *client) answer(o outcome, seen []byte, err error) {
 
 var outcomeNames = [...]string{unknown: "unknown", done: "done", miscompare: "miscompare", never: "never"}
 
-// again resends, or gives up: in either case, from now on the last try must have no effect any more (R13).
+// again resends or abandons the command. In either case the previous try must not take effect afterwards
+// (R13).
 func (c *client) again() {
 	for _, a := range c.op.tries {
 		if a.outcome == unknown {
 			a.ret = c.s.history.now()
 		}
 	}
-	if c.rng.IntN(2) == 0 { // the program has lost patience
+	if c.rng.IntN(2) == 0 { // the program gives up
 		c.op = nil
 		c.next()
 		return
@@ -235,8 +232,7 @@ func (c *client) again() {
 	c.try()
 }
 
-// lost tells the client that its node's process has ended: its connection is
-// closed.
+// lost closes the client's connection if it is to a node whose process has ended.
 func (c *client) lost(node placement.NodeID) {
 	if c.flies && c.node == node {
 		c.fate++
@@ -251,25 +247,25 @@ func (c *client) lost(node placement.NodeID) {
 
 func (c *client) later(d time.Duration, f func()) { c.s.e.after(d, nil, nil, f) }
 
-// workload draws the commands of all clients. How many there are, of what kind
-// and how near to each other is the seed's: crowds on few blocks find what goes
-// wrong between commands, single ones on many what goes wrong behind their back.
+// workload generates the commands of all clients. The seed decides their rate, kinds and locality. Many
+// commands on few blocks find races between commands; few commands on many blocks find faults in background
+// work.
 type workload struct {
 	s     *Sim
 	rng   *rand.Rand
 	last  value
-	known map[uint64][]byte // what a unit was seen to hold last, for COMPARE AND WRITE
+	known map[uint64][]byte // last content seen in each logical block, for COMPARE AND WRITE
 
-	link   *placement.LinkID // all chunks are of this link; nil: of any
+	link   *placement.LinkID // if set, all chunks are in this link
 	hot    []uint64          // chunks
-	blocks []int             // of a chunk
+	blocks []int             // within a chunk
 	unit   int               // logical block length, bytes
-	pause  time.Duration     // most usual time between a client's commands
-	// Of a hundred commands, so many are these; the others read.
+	pause  time.Duration     // usual upper limit of the time between a client's commands
+	// Percentages of the commands; the rest are reads.
 	write, caw, zero, whole int
 }
 
-// choose draws the chunks, half of the time all of one link.
+// choose picks the chunks to use, usually all from one link.
 func (w *workload) choose(g *placement.GMap) {
 	family := w.s.state().Disk(diskName).Family
 	linkOf := func(c uint64) placement.LinkID {
@@ -293,18 +289,17 @@ func (w *workload) choose(g *placement.GMap) {
 	w.s.tracef("workload: chunks %v of link %v, blocks %v of %d bytes, pause %v", w.hot, w.link, w.blocks, w.unit, w.pause)
 }
 
-// value is a fresh one.
+// value returns a value that was never written before.
 func (w *workload) value() value { w.last++; return w.last }
 
-// learn remembers what was seen, so that a later COMPARE AND WRITE has something
-// to expect.
+// learn records the data of a read, as the expected value for a later COMPARE AND WRITE.
 func (w *workload) learn(op *command, seen []byte) {
 	for i := 0; i+w.unit <= len(seen); i += w.unit {
 		w.known[op.off+uint64(i)] = slices.Clone(seen[i : i+w.unit])
 	}
 }
 
-// think is the time between commands.
+// think returns the time until the next command.
 func (w *workload) think(c *client) time.Duration {
 	if c.rng.IntN(20) == 0 {
 		return between(c.rng, 0, 500*time.Millisecond)
@@ -312,7 +307,6 @@ func (w *workload) think(c *client) time.Duration {
 	return between(c.rng, 0, w.pause)
 }
 
-// draw makes a command.
 func (w *workload) draw(c *client) *command {
 	r := c.rng
 	if r.IntN(40) == 0 {
@@ -338,7 +332,7 @@ func (w *workload) draw(c *client) *command {
 		op.expect = slices.Clone(op.expect)
 	case among(w.zero):
 		op.kind, op.n = opZero, w.span(c, op, 2)
-	case among(w.whole): // for the other path of a brick
+	case among(w.whole): // a brick has a separate path for whole chunks
 		op.kind, op.off, op.n = opWrite, chunk*placement.ChunkSize, placement.ChunkSize
 	default:
 		op.n = w.span(c, op, 3)
@@ -346,9 +340,8 @@ func (w *workload) draw(c *client) *command {
 	return op
 }
 
-// drawSealed may make the command one that parity needs, and reports whether it has. Chunks are written
-// less and less often from the first to the last, so that some stay sealed for long. Whole stripes are
-// unmapped and written.
+// drawSealed may adapt the command to a parity disk, and reports whether it did. Later chunks are written
+// less often, so that some stay sealed for long. Some commands write or unmap whole stripes.
 func (w *workload) drawSealed(r *rand.Rand, op *command) bool {
 	chunk := op.off / placement.ChunkSize
 	at := slices.Index(w.hot, chunk)
@@ -368,7 +361,7 @@ func (w *workload) drawSealed(r *rand.Rand, op *command) bool {
 	return true
 }
 
-// span draws a length, and sometimes moves the beginning inside its block.
+// span chooses a length, and sometimes moves the start within its block.
 func (w *workload) span(c *client, op *command, blocks int) int {
 	r := c.rng
 	if w.unit == sectorBytes && r.IntN(3) == 0 {

@@ -6,26 +6,24 @@ import (
 	"petal/cluster/times"
 )
 
-// machineClock is a machine's boot time clock: it runs at its own rate, up to
-// drift off the true one, from when the machine was switched on.
+// machineClock is a machine's CLOCK_BOOTTIME. Its rate differs from true time by up to drift.
 type machineClock struct {
 	e    *engine
 	m    *machine
-	rate float64       // seconds of this clock in a true second
+	rate float64       // seconds of this clock per true second
 	on   time.Duration // true time when the machine was switched on
-	show time.Duration // what it showed then
-	wall time.Time     // real time when it was switched on; jumps change it
+	show time.Duration // its reading at that time
+	wall time.Time     // CLOCK_REALTIME at that time; clock jumps change it
 }
 
 func (c *machineClock) now() time.Duration {
 	return c.show + time.Duration(float64(c.e.now-c.on)*c.rate)
 }
 
-// realtime is the machine's CLOCK_REALTIME.
+// realtime returns the machine's CLOCK_REALTIME.
 func (c *machineClock) realtime() time.Time { return c.wall.Add(c.now() - c.show) }
 
-// clock is what a process sees of its machine's clock. What a dead process had
-// planned does not happen.
+// clock is a machine's clock as one process sees it. The timers of a dead process do not fire.
 type clock struct {
 	c    *machineClock
 	life *life
@@ -33,7 +31,6 @@ type clock struct {
 
 var _ times.Clock = (*clock)(nil)
 
-// Now implements times.Clock.
 func (c *clock) Now() time.Duration { return c.c.now() }
 
 // AfterFunc implements times.Clock. It never calls f early by this clock.
@@ -51,10 +48,8 @@ func (c *clock) AfterFunc(d time.Duration, f func()) times.Timer {
 	return t
 }
 
-// timer is a planned call.
 type timer struct{ over bool }
 
-// Stop implements times.Timer.
 func (t *timer) Stop() bool {
 	was := t.over
 	t.over = true

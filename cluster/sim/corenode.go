@@ -20,9 +20,8 @@ import (
 	"petal/placement"
 )
 
-// coreNode is a node without package cluster: raft group, links and a brick, with the
-// simplest coordinator there can be. What it finds is in these lower layers, and it
-// runs faster than a full node.
+// coreNode is a node without package cluster: a raft group, links and a brick, with a minimal coordinator. It
+// runs faster than a full node, and any bug that it finds is in these lower layers.
 type coreNode struct {
 	s     *Sim
 	m     *machine
@@ -44,7 +43,7 @@ type coreNode struct {
 		index uint64
 	}
 	number uint64
-	ops    []*coreOp // under way, oldest first
+	ops    []*coreOp // in flight, oldest first
 	rng    *rand.Rand
 	failed error
 }
@@ -107,7 +106,7 @@ func (b *coreNode) openBrick() error {
 	return err
 }
 
-// now is the brick's clock: boot time, as a time.
+// now returns the boot time as a time.Time, for the brick.
 func (b *coreNode) now() time.Time { return epoch.Add(b.clock.Now()) }
 
 func (b *coreNode) fail(err error) {
@@ -117,7 +116,7 @@ func (b *coreNode) fail(err error) {
 	}
 }
 
-// maintain destages and flushes from time to time.
+// maintain destages and flushes periodically.
 func (b *coreNode) maintain() {
 	b.clock.AfterFunc(500*time.Millisecond, func() {
 		for b.brick.Failed() == nil && b.brick.StepDestage(time.Second) {
@@ -163,7 +162,7 @@ func (b *coreNode) propose(cmd *metapb.Command, done func(*meta.State, error)) {
 	b.group.ProposeAsync(cmd, done)
 }
 
-// watch gets each agreed state.
+// watch receives each new cluster state.
 func (b *coreNode) watch(st *meta.State) {
 	if b.life.over {
 		return
@@ -175,7 +174,7 @@ func (b *coreNode) watch(st *meta.State) {
 	}
 }
 
-// begin asks for an incarnation, and starts the replica with it.
+// begin requests an incarnation, and starts the replica with it.
 func (b *coreNode) begin() {
 	b.starting = true
 	super := b.brick.Super()
@@ -231,7 +230,7 @@ func (b *coreNode) command(cmd *metapb.Command) {
 	})
 }
 
-// forwardProposal proposes to the raft group what the replica wants to be agreed on.
+// forwardProposal passes a proposal of the replica to the raft group.
 func (b *coreNode) forwardProposal(p replica.Proposal) {
 	b.s.tracef("machine %d proposes: %v link %v member %d ver %d", b.m.id, p.Kind, p.Link, p.Member, p.Ver)
 	switch p.Kind {
@@ -262,7 +261,7 @@ func (b *coreNode) onLease(until time.Duration, index uint64) {
 	}
 }
 
-// Receive, Up and Down are what the transport tells.
+// Receive, Up and Down implement handler.
 func (b *coreNode) Receive(from placement.NodeID, incarnation uint64, m *wire.Message) {
 	switch {
 	case m.Kind == wire.Raft:
@@ -291,24 +290,25 @@ func (b *coreNode) Down(peer placement.NodeID) {
 	}
 }
 
-// groupTransport carries what groups say to each other.
+// groupTransport carries the messages of the raft group.
 type groupTransport struct{ b *coreNode }
 
 func (t groupTransport) Send(to placement.NodeID, body []byte) bool {
 	return t.b.ends.Send(to, &wire.Message{Kind: wire.Raft, Body: body})
 }
 
-// logger puts a machine's log into the trace.
+// logger returns a logger that writes to the trace.
 func (s *Sim) logger(m *machine) *slog.Logger {
 	if !s.e.tracing() {
 		return slog.New(slog.DiscardHandler)
 	}
-	return slog.New(slog.NewTextHandler(traceWriter{s.e, m.id}, &slog.HandlerOptions{Level: slog.LevelDebug, ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
+	dropTimes := func(_ []string, a slog.Attr) slog.Attr {
 		if a.Key == slog.TimeKey || a.Key == "took" || a.Key == "elapsed" {
 			return slog.Attr{}
 		}
 		return a
-	}}))
+	}
+	return slog.New(slog.NewTextHandler(traceWriter{s.e, m.id}, &slog.HandlerOptions{Level: slog.LevelDebug, ReplaceAttr: dropTimes}))
 }
 
 type traceWriter struct {

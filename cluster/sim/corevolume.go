@@ -16,8 +16,8 @@ import (
 	"petal/placement"
 )
 
-// coreOp is a command under way: it concerns one chunk, and is sent to one server at a
-// time until there is an answer, the command is too old, or it is cancelled.
+// coreOp is a command in flight on one chunk. It is sent to one node at a time until it is answered, times
+// out or is cancelled.
 type coreOp struct {
 	b       *coreNode
 	id      placement.OpID
@@ -25,9 +25,9 @@ type coreOp struct {
 	key     placement.Key
 	from    uint32
 	to      uint32
-	data    []byte // write: what to write; compare and write: expected, then new
+	data    []byte // the data to write; for COMPARE AND WRITE, the expected data and then the new
 	began   time.Duration
-	at      placement.NodeID // who has it, 0: nobody
+	at      placement.NodeID // the node that it was sent to; 0 if none
 	hint    placement.NodeID
 	again   bool
 	tries   uint64
@@ -81,7 +81,7 @@ func (op *coreOp) end(p []byte, at int, err error) {
 	op.done(p, at, err)
 }
 
-// retry sends the command again, soon.
+// retry resends the command after a short delay.
 func (op *coreOp) retry() {
 	op.at = 0
 	op.tries++
@@ -93,8 +93,7 @@ func (op *coreOp) retry() {
 	})
 }
 
-// send picks a server and hands it the command. A command that is too old is
-// cancelled instead (R13).
+// send sends the command to a node, or cancels it if it is too old (R13).
 func (op *coreOp) send() {
 	b := op.b
 	if b.clock.Now()-op.began >= b.s.times.Command || b.incarnation == 0 {
@@ -160,7 +159,7 @@ func (op *coreOp) local(d *meta.Disk, ver uint64) {
 	op.b.replica.Do(o)
 }
 
-// blocks lays the data out as a write wants it.
+// blocks returns the data in the layout that replica.Write requires, with its checksums.
 func (op *coreOp) blocks() (*slab.Buf, [placement.BlocksPerChunk]uint32) {
 	first := op.from / placement.BlockSize * placement.BlockSize
 	end := (op.to + placement.BlockSize - 1) / placement.BlockSize * placement.BlockSize
@@ -198,7 +197,7 @@ func (op *coreOp) remote(to placement.NodeID, d *meta.Disk, l placement.LinkID, 
 	}
 }
 
-// reply takes another server's answer.
+// reply handles an answer from another node.
 func (b *coreNode) reply(from placement.NodeID, m *wire.Message) {
 	i := slices.IndexFunc(b.ops, func(o *coreOp) bool { return o.id == m.Op })
 	if i < 0 || b.ops[i].at != from {
@@ -223,7 +222,7 @@ func (b *coreNode) reply(from placement.NodeID, m *wire.Message) {
 	op.answer(m.Status, p, at, m.Head, fmt.Sprintf("bad %#x", m.Bad))
 }
 
-// assemble puts together what a reply has: data, and zeros between them.
+// assemble expands a reply into data and zeros.
 func (op *coreOp) assemble(m *wire.Message) []byte {
 	var data []byte
 	for _, r := range m.Data {
@@ -243,7 +242,7 @@ func (op *coreOp) assemble(m *wire.Message) []byte {
 	return p
 }
 
-// answer deals with how a try ended.
+// answer handles the result of a try.
 func (op *coreOp) answer(st wire.Status, p []byte, at int, head placement.NodeID, detail string) {
 	if op.ended {
 		return
@@ -256,7 +255,8 @@ func (op *coreOp) answer(st wire.Status, p []byte, at int, head placement.NodeID
 	case wire.Canceled:
 		op.end(nil, -1, errBusy)
 	case wire.NoSpace, wire.Invalid, wire.Medium:
-		op.b.s.failf("machine %d: %v of bytes %d to %d of chunk %d through %d ends with %v, %s", op.b.m.id, op.kind, op.from, op.to, op.key.Chunk, op.at, st, detail)
+		op.b.s.failf("machine %d: %v of bytes %d to %d of chunk %d through %d ends with %v, %s",
+			op.b.m.id, op.kind, op.from, op.to, op.key.Chunk, op.at, st, detail)
 		op.end(nil, -1, fmt.Errorf("sim: %v", st))
 	default:
 		op.hint = head
@@ -264,7 +264,7 @@ func (op *coreOp) answer(st wire.Status, p []byte, at int, head placement.NodeID
 	}
 }
 
-// cancel makes sure that the command has no effect any more, or gives it up.
+// cancel tries to prevent any later effect of the command. If that times out, the outcome is unknown.
 func (op *coreOp) cancel() {
 	if op.cancels || op.kind == opRead {
 		op.end(nil, -1, fmt.Errorf("sim: no answer within %v", op.b.s.times.Command))
@@ -295,8 +295,8 @@ func (op *coreOp) cancel() {
 	b.replica.Cancel(op.id, op.key, func(st wire.Status, _ placement.NodeID) { op.cancelled(st) })
 }
 
-// cancelled takes the answer to cancel. A COMPARE AND WRITE that had been done
-// had succeeded, or else it would not have been remembered as done.
+// cancelled handles the answer to cancel. A COMPARE AND WRITE that is reported as done has succeeded, because
+// only successful ones are recorded as done.
 func (op *coreOp) cancelled(st wire.Status) {
 	switch st {
 	case wire.OK:

@@ -5,21 +5,20 @@ import (
 	"encoding/binary"
 )
 
-// sectorBytes is what describes itself. Every sector of a disk is zero, or says
-// which attempt of which operation wrote it, and where; the rest follows from
-// both:
+// sectorBytes is the size of a self-describing sector. Every sector of a disk is either zero, or records
+// which attempt wrote it and where. The filling is derived from those two numbers:
 //
 //	| value 8 | sector 8 | filling 496 |
 //
-// so that a torn, misplaced or made-up sector shows without a checker. There is
-// no CRC in it: with one of its own at its end every sector would have the same
-// CRC32C, and petal's checksums could not tell one from another.
+// A torn, misplaced or invented sector is therefore evident without a checker. A sector has no CRC of its
+// own: with a trailing CRC, all sectors would have the same CRC32C, and petal's checksums could not tell them
+// apart.
 const sectorBytes = 512
 
-// value is what a sector holds: the number of the attempt that wrote it, or 0.
+// value identifies the content of a sector: the number of the attempt that wrote it, or 0.
 type value uint64
 
-// writeSector writes the sector that attempt v writes at a place.
+// writeSector fills p with the content that attempt v writes to a sector.
 func writeSector(p []byte, v value, sector uint64) {
 	if v == 0 {
 		clear(p[:sectorBytes])
@@ -36,8 +35,7 @@ func writeSector(p []byte, v value, sector uint64) {
 	}
 }
 
-// readSector decodes a sector. It reports false if no attempt wrote it so at this
-// place.
+// readSector decodes a sector. It reports false if no attempt could have written this content there.
 func readSector(p []byte, sector uint64) (value, bool) {
 	v := value(binary.LittleEndian.Uint64(p))
 	var want [sectorBytes]byte

@@ -11,56 +11,55 @@ import (
 	"petal/journal/vfs"
 )
 
-// errDead is what a process's file system says after its end.
 var errDead = errors.New("sim: the process that had this file open is dead")
 
-// disk is one disk of a machine. It outlives processes; a crash of the machine
-// replaces its content by what a crash leaves.
+// disk is a drive of a machine. It outlives processes. A crash of the machine discards some of its unsynced
+// writes.
 type disk struct {
 	name string
 	mem  *vfs.Memory
 	rng  *rand.Rand
 
-	// trouble, if set, is asked before each read, write and sync of file data.
+	// trouble, if set, decides the fate of each read, write and sync of file data.
 	trouble func(op vfs.Op) verdict
-	// full: others have taken all space that was left.
+	// full means that other programs have used all free space.
 	full bool
-	// dead: every operation fails with EIO, of this process and later ones.
+	// dead makes every operation fail with EIO, also in later processes.
 	dead bool
-	// refuse has the next write or sync fail with EIO, of a file whose name begins with
-	// only; with syncs it is a sync. After that (hurt) nobody knows what of the unsynced
-	// is left: a later sync of that file (lost) says yes, and what the system has given
-	// up is gone all the same. The process can do no more with the disk.
+	// refuse makes the next write or sync of a file with the prefix only fail with EIO; with syncs, only a
+	// sync fails. The drive is then hurt, and the fate of its unsynced writes is unknown: a later sync of
+	// that file (lost) succeeds, although the kernel has discarded the data. The process must not rely on the
+	// drive afterwards.
 	refuse, hurt bool
 	syncs        bool
 	only, lost   string
-	// ops counts down to a crash in the middle of an operation; 0: none.
+	// crashIn counts operations down to a crash in the middle of one; 0 means no crash.
 	crashIn int
 	onCrash func()
-	// onChange, if set, is called before each operation that counts for that.
+	// onChange, if set, is called before each operation that crashIn counts.
 	onChange func()
 }
 
-// verdict is what a disk does to a read or write.
+// verdict is the fault that a drive applies to a read or write.
 type verdict struct {
-	err     error // it fails and nothing happens
-	lose    bool  // a write claims success
-	flip    bool  // one bit is inverted, for ever
-	flipBit int64 // which one, of the operation's bits
-	shift   int64 // it goes so many bytes further on
+	err     error // the operation fails without effect
+	lose    bool  // a write reports success, but is lost
+	flip    bool  // one bit is inverted permanently
+	flipBit int64 // index of that bit within the operation
+	shift   int64 // the operation is misdirected by this many bytes
 }
 
 func newDisk(name string, bytes int64, rng *rand.Rand) *disk {
 	return &disk{name: name, mem: vfs.NewMemory(bytes), rng: rng}
 }
 
-// crash takes the machine's power: what was not durable is lost, or not, by chance.
+// crash simulates a power loss. Each write that was not durable may be lost.
 func (d *disk) crash() {
 	d.mem = d.mem.Crash(d.rng.Uint64())
 	d.crashIn, d.refuse, d.hurt = 0, false, false
 }
 
-// lives is a disk as one process sees it.
+// lives is a drive as one process sees it.
 type lives struct {
 	d     *disk
 	life  *life
@@ -69,7 +68,7 @@ type lives struct {
 
 var _ vfs.FS = (*lives)(nil)
 
-// attach returns the disk for a new process.
+// attach returns the file system for a new process.
 func (d *disk) attach(l *life) vfs.FS { return &lives{d: d, life: l, locks: map[string]bool{}} }
 
 func (l *lives) check(kind vfs.Kind, name string) error {
@@ -82,7 +81,8 @@ func (l *lives) check(kind vfs.Kind, name string) error {
 	return nil
 }
 
-// change is check for what changes the disk: the place for a crash in the middle.
+// change is check for operations that modify the drive. It also triggers the crash that crashIn has
+// scheduled.
 func (l *lives) change(kind vfs.Kind, name string) error {
 	if err := l.check(kind, name); err != nil {
 		return err
@@ -176,7 +176,7 @@ func (l *lives) Free() (avail, total uint64, err error) {
 	return avail, total, err
 }
 
-// Lock implements vfs.FS. Locks are the process's: they end with it.
+// Lock implements vfs.FS. Locks are released when the process ends.
 func (l *lives) Lock(name string) (io.Closer, error) {
 	if err := l.check(vfs.OpOpen, name); err != nil {
 		return nil, err
@@ -194,7 +194,6 @@ func (c closer) Close() error { return c() }
 
 func (l *lives) Direct() bool { return true }
 
-// file is an open file of a process.
 type file struct {
 	vfs.File
 	l    *lives
@@ -208,7 +207,7 @@ func size(vec [][]byte) (n int64) {
 	return n
 }
 
-// verdict asks what happens to an operation on data.
+// verdict decides the fate of an operation on file data.
 func (f *file) verdict(kind vfs.Kind, off, n int64) (verdict, error) {
 	var v verdict
 	check := f.l.check

@@ -5,9 +5,8 @@ import (
 	"time"
 )
 
-// refuse has a disk fail a write or sync. A node whose brick has failed serves on
-// without it, and is started again some time; one whose own directory has failed
-// ends.
+// refuse makes a drive fail a write or sync. A node whose brick has failed keeps serving without it, and is
+// restarted later. A node whose own directory has failed exits.
 func (n *nemesis) refuse() {
 	m := n.target()
 	if !m.alive() {
@@ -20,14 +19,14 @@ func (n *nemesis) refuse() {
 	n.refuseNext(m, d)
 }
 
-// refuseNext has a disk fail its next write or sync.
+// refuseNext makes a drive fail its next write or sync.
 func (n *nemesis) refuseNext(m *machine, d *disk) {
 	n.s.report.Counts.Refusals++
 	d.refuse, d.only, d.syncs = true, "", false
 	wait := n.long()
-	if d != m.node && n.looks.IntN(4) > 0 { // else it is mostly the journal's
+	if d != m.node && n.looks.IntN(4) > 0 { // otherwise it nearly always hits the journal
 		d.only, d.syncs = "data", n.looks.IntN(2) == 0
-		wait /= 4 // before what should have been written is written anew
+		wait /= 4 // restart before the lost data is written again
 	}
 	n.s.tracef("faults: the next write or sync of the %s disk of %d fails, of %q", d.name, m.id, d.only)
 	n.later(wait, func() {
@@ -38,8 +37,8 @@ func (n *nemesis) refuseNext(m *machine, d *disk) {
 	})
 }
 
-// diskDies ends the victim's brick for good as soon as nobody depends on it. Some
-// time later an empty one takes its place, and the operator says that he knows.
+// diskDies destroys the victim's first brick as soon as all its data exists elsewhere. Later an empty brick
+// replaces it, and the administrator accepts the loss.
 func (n *nemesis) diskDies() {
 	m := n.s.machine(n.victim)
 	if n.over {
@@ -56,7 +55,7 @@ func (n *nemesis) diskDies() {
 	n.s.e.after(n.long(), nil, nil, n.newDisk)
 }
 
-// newDisk replaces the victim's brick, also when the faults are over already.
+// newDisk replaces the victim's first brick, even after the faults have ended.
 func (n *nemesis) newDisk() {
 	m := n.s.machine(n.victim)
 	if !n.spare() {
@@ -73,8 +72,7 @@ func (n *nemesis) newDisk() {
 	m.start()
 }
 
-// spare reports whether each link of the victim has all its data elsewhere: the
-// rest is in sync, runs, and misses nothing.
+// spare reports whether each link of the victim has another member that is in sync, complete and serving.
 func (n *nemesis) spare() bool {
 	s := n.s
 	st, g := s.state(), s.gmap()

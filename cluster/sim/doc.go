@@ -1,60 +1,55 @@
-// Package sim runs a whole cluster in one thread, from one seed: real nodes
-// with real raft, links (replication groups), bricks and journals, and around them machines, disks,
-// clocks and a network that are simulated and go wrong.
+// Package sim runs a whole cluster deterministically, in one thread, from one seed. The nodes are real, with
+// real raft, links (replication groups), bricks and journals. Machines, drives, clocks and the network are
+// simulated, and suffer faults.
 //
-//	          clients: reads, writes, COMPARE AND WRITE, zeros; resend elsewhere, as multipath does
+//	          clients: read, write, COMPARE AND WRITE, zero; resend through another node, as multipath does
 //	             |  |  |
-//	machine 1    2  3  4  5        crash, restart, pause, drifting clock, join, removal
-//	  node       .  .  .  .        package cluster, as it is, with Manual set
-//	    |                          network: delay, loss of connections, cuts of one way or both, slow edges
-//	  disks      .  .  .  .        vfs.Memory: what was not synced may vanish or tear; rot, lost and misdirected writes, EIO
-//	             |
-//	          history -> per-block linearizability, every operation ended; the links lie where
-//	                     the planner wants them, all copies are equal, and nobody else has any;
-//	                     bricks of disks that don't rot hold what was written (brick.Check);
-//	                     each named shard is right and in its place, there is no other, and all
-//	                     that is worth it is sealed
+//	machine 1    2  3  4  5        crash, restart, pause, clock drift, join, removal
+//	  node       .  .  .  .        package cluster, unchanged, with Manual set
+//	    |                          network: delay, lost connections, one-way or full partitions, slow paths
+//	  drives     .  .  .  .        vfs.Memory: unsynced writes vanish or tear; corruption, misdirected writes, EIO
 //
-// One loop takes the next event, by time and then by the order in which it was
-// made, and runs it to its end. Nothing else runs, so a seed always gives the
-// same run, to the byte of its trace. What comes from the seed comes from
-// streams of its own for each purpose, so that a change in one does not change
-// all others.
+// At the end of a run, the simulator checks that:
+//   - every command has completed, and the history of each block is linearizable;
+//   - each link is where the planner wants it, its copies are equal, and no other brick has its data;
+//   - bricks without injected corruption hold what was written (brick.Check);
+//   - every shard that a seal names is correct and in its place, no other shard exists, and all eligible data
+//     is sealed.
 //
-// What goes wrong, and where it is made:
+// One loop runs events to completion, ordered by time and then by creation. Nothing else runs, so a seed
+// always gives the same trace, byte for byte. Each purpose draws from a separate random stream, so that a
+// change in one does not affect the others.
 //
-//	messages late, lost, cut one way or both     network.go  Reset, Cut*, Isolate, SlowEdge, LossyRaft
-//	a crash, kill -9, a pause, power cut of all  machine.go  PowerOff, Kill, Pause, PowerCut
-//	a write torn by a crash, unsynced ones gone  vfs.Memory, powerOffSoon
-//	writes lost, misdirected, flipped            rot.go      Rot (data), RotJournal (journal)
-//	sectors that can't be read                   rot.go      Rot, RotJournal
-//	bits that flip in what lies there            rot.go      RotJournal: journal and superblock, between runs
-//	EIO on a write or sync                       diskfaults.go Refuse; mapfault.go MapError: Pebble's files
-//	a disk dies and is replaced                  diskfaults.go DeadDisk
-//	a slow disk                                  faults.go   SlowDisk
-//	clocks                                       clock.go    each drifts by up to 1 %; ClockJump
-//	machines join and are removed                membership.go Members
-//	data moves: drained nodes, shares, lost ones moves.go    Drain, Balance, Lost; Members
-//	one brick of several is slow, full, stands
-//	still, fails, is missing, comes, is drained,
-//	goes                                         bricks.go   Bricks, LoseBrick
-//	any of these while shards are put; scrubs    parity.go   Scrubs
-//	hosts preempt each other, release, reserve   fencing.go  Hosts
-//	heartbeats are aborted and sent again        heartbeat.go Hosts
-//	copies by map; their sources are deleted     references.go References
+// The faults, and the files that inject them:
 //
-// Never more than the scheme must survive: what destroys data does so at one
-// victim, whose neighbours on the ring nothing happens to; nor to anybody else, where
-// links move. Not made: errors of Pebble's manifest and compactions (they come from
-// goroutines of Pebble's own, at no time that a seed could decide), rot in the log of
-// the agreed state (that node would have to be removed and join anew).
+//	delayed or lost messages, partitions      network.go     Reset, Cut*, Isolate, SlowEdge, LossyRaft
+//	crash, kill -9, pause, total power cut    machine.go     PowerOff, Kill, Pause, PowerCut
+//	torn and lost unsynced writes             vfs.Memory     PowerOff, PowerCut
+//	lost, misdirected or corrupted writes     rot.go         Rot (data), RotJournal (journal)
+//	unreadable sectors                        rot.go         Rot, RotJournal
+//	corruption while a node is down           rot.go         RotJournal (journal and superblock)
+//	EIO on a write or sync                    diskfaults.go  Refuse
+//	EIO in Pebble's files                     mapfault.go    MapError
+//	a drive dies and is replaced              diskfaults.go  DeadDisk
+//	a slow drive                              faults.go      SlowDisk
+//	clock drift of up to 1 %, and jumps       clock.go       ClockJump
+//	nodes join and are removed                membership.go  Members
+//	drains, rebalancing, long outages         moves.go       Drain, Balance, Lost, Members
+//	faults of one brick among several         bricks.go      Bricks, LoseBrick
+//	faults during sealing; scrubs             parity.go      Scrubs
+//	hosts reserve, preempt and release        fencing.go     Hosts
+//	heartbeats are aborted and resent         heartbeat.go   Hosts
+//	copies by map, and deletion of sources    references.go  References
 //
-// It is not a model of petal: no line of the protocol is here. And it is no
-// proof: package explore searches one link exhaustively, this one tries whole
-// clusters at random.
+// The faults never exceed what the scheme must survive. Faults that destroy data hit a single victim, and its
+// neighbours on the ring are spared all faults; if links move, all other machines are spared. Two faults are
+// not simulated. Errors in Pebble's manifest and compactions occur in Pebble's own goroutines, whose timing
+// no seed controls. Corruption of the raft log would require the node to be removed and to join again.
 //
-// A Config says what a run is made of, Run runs it, and the Report says what it
-// found. A failing run names its seed; with that and a trace it can be replayed:
+// The simulator is not a model: it contains no code of the protocol. Nor is it a proof: it tests whole
+// clusters at random, whereas package explore searches one link exhaustively.
+//
+// Run executes a Config and returns a Report. A failing run names its seed, which replays it with a trace:
 //
 //	make sim SEED=4711
 //

@@ -8,20 +8,20 @@ import (
 	"time"
 )
 
-// engine is the loop: virtual time and what is to happen in it.
+// engine is the event loop, with its virtual time.
 type engine struct {
 	seed  uint64
 	now   time.Duration // true time, which no machine's clock shows
 	seq   uint64
 	queue []event // a heap by (at, seq)
-	count uint64  // events so far
-	mark  uint64  // of all events so far: equal runs have equal marks
+	count uint64  // events executed
+	mark  uint64  // digest of all events; equal runs have equal marks
 
-	text io.Writer // the trace, nil: none
+	text io.Writer // receives the trace; may be nil
 }
 
-// event is something to happen. It happens to a machine, or to nobody (nil); if
-// to a process, then only if that still lives.
+// event is a scheduled action. If to is set, the event waits while that machine is paused. If life is set, it
+// is dropped once that process has ended.
 type event struct {
 	at   time.Duration
 	seq  uint64
@@ -30,7 +30,7 @@ type event struct {
 	do   func()
 }
 
-// life is a process's: what belongs to a dead one no longer happens.
+// life is the lifetime of a process.
 type life struct{ over bool }
 
 func newEngine(seed uint64, trace io.Writer) *engine {
@@ -44,13 +44,13 @@ func (e *engine) rng(purpose string) *rand.Rand {
 	return rand.New(rand.NewPCG(e.seed, h.Sum64()))
 }
 
-// after plans an event d from now.
+// after schedules an event d from now.
 func (e *engine) after(d time.Duration, to *machine, l *life, do func()) {
 	e.seq++
 	e.push(event{at: e.now + max(0, d), seq: e.seq, to: to, life: l, do: do})
 }
 
-// run lets events happen until the time has come or nothing is left.
+// run executes events up to the time until.
 func (e *engine) run(until time.Duration) {
 	for len(e.queue) > 0 && e.queue[0].at <= until {
 		ev := e.pop()
@@ -76,10 +76,9 @@ func (e *engine) run(until time.Duration) {
 // mixDigest mixes an observation into the digest of the run.
 func (e *engine) mixDigest(x uint64) { e.mark = (e.mark ^ x) * 0xff51afd7ed558ccd }
 
-// tracing reports whether anyone reads the trace; ask before composing a line.
+// tracing reports whether there is a trace. Check it before composing an expensive line.
 func (e *engine) tracing() bool { return e.text != nil }
 
-// tracef writes a line.
 func (e *engine) tracef(format string, args ...any) {
 	if e.text != nil {
 		fmt.Fprintf(e.text, "%12.6f ", e.now.Seconds())

@@ -12,48 +12,52 @@ import (
 // Faults is a set of kinds of faults.
 type Faults uint32
 
-// The kinds.
+// The kinds of faults. Revoke, Resize, Churn, Members, Drain, Balance, and Snapshots to Schedules are normal
+// operations that run concurrently with the faults.
 const (
 	PowerOff   Faults = 1 << iota // a machine loses power, between or in the middle of writes
 	Kill                          // kill -9 of a process
-	PowerCut                      // all machines lose power at once
-	Pause                         // SIGSTOP, SIGCONT; the longest outlast a lease
-	Reset                         // a connection is lost with all that is under way
-	Cut                           // two machines can't reach each other
-	CutOneWay                     // one can't reach another, but the other can
-	CutData                       // the same, but the raft class passes
-	Isolate                       // a machine can't reach anybody
-	SlowEdge                      // messages take tens of milliseconds and more
-	SlowDisk                      // so do disks
-	LossyRaft                     // part of the raft class vanishes, or all of a machine's
+	PowerCut                      // all machines lose power simultaneously
+	Pause                         // SIGSTOP and SIGCONT; the longest pauses outlast a lease
+	Reset                         // a connection is lost, with all messages in flight
+	Cut                           // a partition between two machines
+	CutOneWay                     // a partition in one direction only
+	CutData                       // a partition that lets raft messages pass
+	Isolate                       // a machine is partitioned from all others
+	SlowEdge                      // messages take tens of milliseconds or more
+	SlowDisk                      // so do the operations of drives
+	LossyRaft                     // some raft messages are lost, or all of one machine's
 	ClockJump                     // CLOCK_REALTIME jumps
-	Refuse                        // a write or sync fails with EIO, of the brick or of the node's own directory
-	Revoke                        // not a fault: PREEMPT and LOGICAL UNIT RESET, while commands are in flight
-	Resize                        // nor this: the disk grows and shrinks, but for what is in use
-	Churn                         // nor this: other disks come and go
-	Rot                           // bits of the victim's brick flip, writes to it are lost or go elsewhere, sectors can't be read
-	DeadDisk                      // the victim's brick dies, and an empty one takes its place
+	Refuse                        // a write or sync fails with EIO, in a brick or in the node's directory
+	Revoke                        // PREEMPT and LOGICAL UNIT RESET while commands are in flight
+	Resize                        // the disk grows and shrinks, but never below the part in use
+	Churn                         // other disks are created and deleted
+	Rot                           // the victim's data suffers bit flips, lost and misdirected writes, and unreadable sectors
+	DeadDisk                      // the victim's brick dies, and is replaced by an empty one
 	MapError                      // Pebble can't write or read the files of a brick's map
-	Members                       // not a fault: machines join and are removed
-	RotJournal                    // as Rot, of the victim's journal; and bits flip there and in the superblock while it is off
-	Drain                         // not a fault: a machine's data moves to the others, perhaps back again
-	Balance                       // nor this: it is switched off and on that all have their share
-	Lost                          // a machine is off for so long that its data lies elsewhere when it comes back
-	Bricks                        // machines have several bricks; each by itself is slow, full, stands still, fails, is missing at a start, comes new
-	LoseBrick                     // one of the victim's further bricks is taken away, or an empty one takes its place
-	Snapshots                     // not a fault: snapshots of the disk are made
-	Scrubs                        // nor this: everything is scrubbed, again and again
-	Hosts                         // nor this: clustered hosts take a reservation from each other, and write heartbeats
-	References                    // nor this: hosts copy by map
-	Schedules                     // nor this: a schedule takes snapshots, while all wall clocks skip minutes
+	Members                       // machines join and are removed
+	RotJournal                    // like Rot, in the victim's journal; while it is down, in its superblock too
+	Drain                         // a machine is drained, and perhaps accepts data again
+	Balance                       // automatic rebalancing is turned off and on
+	Lost                          // a machine is down for so long that its data is rebuilt elsewhere
+	Bricks                        // machines have several bricks, which are individually slow, full, stalled, failing, missing or new
+	LoseBrick                     // one of the victim's further bricks is removed, or replaced by an empty one
+	Snapshots                     // snapshots of the disk are taken
+	Scrubs                        // all data is scrubbed repeatedly
+	Hosts                         // clustered hosts preempt each other's reservation, and write heartbeats
+	References                    // hosts copy by map
+	Schedules                     // a schedule takes snapshots, while all wall clocks skip minutes
 
-	// Benign faults harm no durable byte: any number of them, anywhere, at any
-	// time must not lose anything.
-	Benign = PowerOff | Kill | PowerCut | Pause | Reset | Cut | CutOneWay | CutData | Isolate | SlowEdge | SlowDisk | LossyRaft | ClockJump | Refuse | Revoke | Resize | Churn | MapError | Members | Drain | Balance | Lost | Bricks | Snapshots | Scrubs | Hosts | References
+	// Benign faults damage no durable data, so no number or combination of them may lose anything.
+	Benign = PowerOff | Kill | PowerCut | Pause | Reset | Cut | CutOneWay | CutData | Isolate | SlowEdge | SlowDisk |
+		LossyRaft | ClockJump | Refuse | Revoke | Resize | Churn | MapError | Members | Drain | Balance | Lost | Bricks |
+		Snapshots | Scrubs | Hosts | References
 )
 
 var faultNames = [...]string{
-	"power-off", "kill", "power-cut", "pause", "reset", "cut", "cut-one-way", "cut-data", "isolate", "slow-edge", "slow-disk", "lossy-raft", "clock-jump", "refuse", "revoke", "resize", "churn", "rot", "dead-disk", "map-error", "members", "rot-journal", "drain", "balance", "lost", "bricks", "lose-brick", "snapshots", "scrubs", "hosts", "references", "schedules",
+	"power-off", "kill", "power-cut", "pause", "reset", "cut", "cut-one-way", "cut-data", "isolate", "slow-edge", "slow-disk",
+	"lossy-raft", "clock-jump", "refuse", "revoke", "resize", "churn", "rot", "dead-disk", "map-error", "members", "rot-journal",
+	"drain", "balance", "lost", "bricks", "lose-brick", "snapshots", "scrubs", "hosts", "references", "schedules",
 }
 
 func (f Faults) String() string {
@@ -66,34 +70,34 @@ func (f Faults) String() string {
 	return strings.Join(names, ",")
 }
 
-// harmful ones destroy data, at the victim only.
+// harmful faults destroy data, and affect only the victim.
 const harmful = Rot | DeadDisk | RotJournal | LoseBrick
 
-// moving ones have links change their members.
+// moving faults change the members of links.
 const moving = Members | Drain | Lost
 
-// nemesis brings faults about. It keeps a budget: what destroys data happens at
-// one victim only, and while that is possible nothing takes away the other
-// copies of what the victim holds. So a block never suffers more than its
-// scheme must survive.
+// nemesis injects faults. Those that destroy data hit a single victim, and in such a run no fault makes the
+// other copies of the victim's data unavailable. A block therefore never suffers more than its scheme must
+// survive.
 type nemesis struct {
 	s      *Sim
 	rng    *rand.Rand
 	kinds  []Faults
 	pace   time.Duration // mean time between faults
 	victim placement.NodeID
-	spared map[placement.NodeID]bool // holds other copies of what the victim holds
-	focus  *placement.LinkID         // faults prefer its members; nil: nobody
-	next   *machine                  // the next fault prefers it to those
-	latent map[sector]bool           // blocks of the victim's brick that can't be read
-	decay  *rand.Rand                // of RotJournal
-	looks  *rand.Rand                // which bricks are checked before a start
-	bricks *rand.Rand                // of what happens to one of several
+	spared map[placement.NodeID]bool // machines with other copies of the victim's data
+	focus  *placement.LinkID         // if set, faults prefer its members
+	next   *machine                  // if set, the preferred target of the next fault
+	latent map[sector]bool           // unreadable blocks of the victim's brick
+	decay  *rand.Rand                // for RotJournal
+	looks  *rand.Rand                // for minor choices, such as which bricks are checked before a start
+	bricks *rand.Rand                // for faults of single bricks
 	over   bool
 }
 
 func newNemesis(s *Sim, faults Faults) *nemesis {
-	n := &nemesis{s: s, rng: s.e.rng("faults"), decay: s.e.rng("decay"), looks: s.e.rng("looks"), bricks: s.e.rng("bricks"), spared: map[placement.NodeID]bool{}}
+	n := &nemesis{s: s, rng: s.e.rng("faults"), decay: s.e.rng("decay"), looks: s.e.rng("looks"), bricks: s.e.rng("bricks"),
+		spared: map[placement.NodeID]bool{}}
 	for i := range faultNames {
 		if k := Faults(1) << i; faults&k != 0 {
 			n.kinds = append(n.kinds, k)
@@ -101,15 +105,14 @@ func newNemesis(s *Sim, faults Faults) *nemesis {
 	}
 	n.pace = s.scaled([]time.Duration{400 * time.Millisecond, 1500 * time.Millisecond, 5 * time.Second}[n.rng.IntN(3)])
 	if faults&^(Reset|SlowEdge|SlowDisk|LossyRaft|ClockJump|Revoke|Resize|Rot|Snapshots|Scrubs|Hosts|References) == 0 {
-		n.pace /= 10 // nothing that it takes long to come back from
+		n.pace /= 10 // the cluster recovers quickly from all of these
 	} else if s.scheme.Seals() {
-		n.pace *= 2 // nothing is sealed while a machine is away, and sealing brings faults of its own
+		n.pace *= 2 // sealing needs all machines up, and triggers further faults
 	}
 	return n
 }
 
-// choose names the victim, once it is known who holds what, and prefers the
-// members of the link that all clients work on, if there is one.
+// choose picks the victim, once the disk has been placed. l is the link that all clients use, or nil.
 func (n *nemesis) choose(l *placement.LinkID) {
 	n.focus = l
 	ring := n.s.gmap().Ring
@@ -136,9 +139,9 @@ func (n *nemesis) choose(l *placement.LinkID) {
 	}
 }
 
-// protect names whom no fault may harm, so that each link of the victim has a member
-// that is always there. Of three copies that is one; the third may be out, too.
-// Where links move, anybody may come to be that member, so only the victim is harmed.
+// protect exempts the victim's neighbours from faults, so that each of its links always has an available
+// member. With three copies, the third may still fail. If links move, any machine may become that member, so
+// target then picks only the victim.
 func (n *nemesis) protect() {
 	ring := n.s.gmap().Ring
 	v := slices.Index(ring, n.victim)
@@ -151,7 +154,7 @@ func (n *nemesis) moves() bool {
 	return slices.ContainsFunc(n.kinds, func(k Faults) bool { return k&moving != 0 })
 }
 
-// run plans faults until the time has come.
+// run injects faults up to the time until.
 func (n *nemesis) run(until time.Duration) {
 	if n.s.e.now >= until || n.over || n.s.failed() {
 		return
@@ -162,7 +165,7 @@ func (n *nemesis) run(until time.Duration) {
 
 func (n *nemesis) has(k Faults) bool { return slices.Contains(n.kinds, k) }
 
-// target draws a machine that may be harmed.
+// target picks a machine for a fault.
 func (n *nemesis) target() *machine {
 	for {
 		m := n.s.machines[n.rng.IntN(len(n.s.machines))]
@@ -184,8 +187,7 @@ func (n *nemesis) target() *machine {
 	}
 }
 
-// long draws how long something lasts: mostly less than a lease, sometimes much
-// more.
+// long picks the duration of a fault: often less than a lease, sometimes much more.
 func (n *nemesis) long() time.Duration {
 	return n.s.scaled(between(n.rng, 0, []time.Duration{200 * time.Millisecond, 2 * time.Second, 4 * time.Second, 15 * time.Second}[n.rng.IntN(4)]))
 }
@@ -196,7 +198,7 @@ func (n *nemesis) one() {
 	}
 	k := n.kinds[n.rng.IntN(len(n.kinds))]
 	if k&(harmful|Revoke|Lost|Snapshots|Scrubs|Hosts|References) != 0 {
-		return // of their own accord
+		return // these schedule themselves
 	}
 	c := &n.s.report.Counts
 	switch k {
@@ -260,7 +262,7 @@ func (n *nemesis) slowDisk() {
 	n.later(n.long(), func() { m.speed = [2]time.Duration{diskFast, diskSlow} })
 }
 
-// network harms a way between two machines, or all of one.
+// network injects a fault between two machines, or between one and all others.
 func (n *nemesis) network(k Faults) {
 	a := n.target()
 	b := n.target()
@@ -298,14 +300,14 @@ func (n *nemesis) network(k Faults) {
 		net.edge(a.id, b.id).slow = n.s.scaled(between(n.rng, time.Millisecond, 1500*time.Millisecond))
 	case LossyRaft:
 		net.edge(a.id, b.id).lossy = n.rng.Float64()
-		if n.looks.IntN(2) == 0 { // all of one machine's: it serves on until its lease ends, and learns nothing
+		if n.looks.IntN(2) == 0 { // the machine serves until its lease expires, without learning of any change
 			heal = n.each(a, func(way *edge) { way.lossy = 1 })
 		}
 	}
 	n.later(n.long(), heal)
 }
 
-// each does something to all ways from and to a machine, and returns what heals them.
+// each applies do to all edges from and to a machine, and returns a function that heals them.
 func (n *nemesis) each(a *machine, do func(*edge)) (heal func()) {
 	all := func(f func(from, to placement.NodeID)) {
 		for _, o := range n.s.machines {
@@ -319,7 +321,7 @@ func (n *nemesis) each(a *machine, do func(*edge)) (heal func()) {
 	return func() { all(n.s.net.heal) }
 }
 
-// later plans the end of a fault.
+// later schedules the end of a fault.
 func (n *nemesis) later(d time.Duration, heal func()) {
 	n.s.e.after(d, nil, nil, func() {
 		if !n.over {
@@ -328,7 +330,7 @@ func (n *nemesis) later(d time.Duration, heal func()) {
 	})
 }
 
-// heal ends all faults for good: everything runs and reaches everything.
+// heal ends all faults permanently, so that every machine runs and reaches all others.
 func (n *nemesis) heal() {
 	n.over = true
 	s := n.s
@@ -345,9 +347,9 @@ func (n *nemesis) heal() {
 		switch {
 		case m.node.hurt || slices.ContainsFunc(m.bricks(), func(b *store) bool { return b.hurt || b.mapFault.hurt() }):
 			m.kill("for its disk has failed it")
-		case m.alive() && len(m.more) > 0 && (!m.up() || !m.servesAll()): // what can't be opened once waits for the next start
+		case m.alive() && len(m.more) > 0 && (!m.up() || !m.servesAll()): // a brick that could not be opened needs a restart
 			m.kill("for all its bricks are well again")
-		case m.id == n.victim && n.has(RotJournal): // what has rotted shows
+		case m.id == n.victim && n.has(RotJournal): // a restart exposes corruption in the journal
 			m.kill("to come back from its journal")
 		}
 		m.pausedUntil = min(m.pausedUntil, s.e.now)

@@ -7,33 +7,32 @@ import (
 	"petal/cluster"
 )
 
-// Hosts of a failover cluster fence each other with a reservation. The nodes treat it as package
-// lun does: the stored value names the holder, a node hands a write to its volume if the value
-// that it knows allows that, and a change is a compare and swap. The promise:
+// The hosts of a failover cluster fence each other with a reservation. The nodes handle it as package lun
+// does: the stored value names the holder, a node admits a write if the value that it knows allows that, and
+// a change is a compare-and-swap. The guarantee is:
 //
-//	When a host has been told that it holds the disk, no write of another host that an older
-//	value has allowed takes effect any more, unless it had before.
+//	Once a host has been notified that it holds the disk, no write of another host that was
+//	admitted under an older value may newly take effect.
 //
-// That holds for the host that was preempted, and for one that had released the disk and has
-// written while nobody held it. It holds for a host that repeats its command through another
-// node, too, and finds that the first try has done the change.
+// This covers a preempted host, and a host that wrote while nobody held the disk. It also holds if the new
+// holder repeats its command through another node and finds that the first try succeeded.
 
-// guarded is what the reservation is about.
+// guarded is the part of the disk that the reservation protects.
 type guarded struct {
-	blocks []uint64       // offsets; each host writes one, which keeps the histories easy to judge
-	writes []guardedWrite // that no takeover has ended yet
-	taken  uint64         // the greatest version of which a host was told that it holds the disk
+	blocks []uint64       // offsets; each host writes one block, which keeps the histories easy to check
+	writes []guardedWrite // those that no takeover has ended yet
+	taken  uint64         // highest version at which a host was notified that it holds the disk
 	holder int            // that host
 }
 
-// guardedWrite is a write that a node has allowed by a version of the reservation.
+// guardedWrite is a write that a node has admitted under a version of the reservation.
 type guardedWrite struct {
 	*attempt
 	version uint64
 }
 
-// takenOver records that a host has been told that it holds the disk by a version. It returns how
-// many writes that ends whose outcome is still open.
+// takenOver records that a host has been notified that it holds the disk at a version. It returns the number
+// of open writes that the takeover ends.
 func (g *guarded) takenOver(h *history, holder int, version uint64) (open int) {
 	if version > g.taken {
 		g.taken, g.holder = version, holder
@@ -50,24 +49,23 @@ func (g *guarded) takenOver(h *history, holder int, version uint64) (open int) {
 	return open
 }
 
-// fencer is a host that writes whenever a node lets it, and now and then takes the disk or releases it.
+// fencer is a host that writes whenever a node allows it, and occasionally takes or releases the disk.
 type fencer struct {
 	host
 	disk   *guarded
 	off    uint64 // of its block
-	flying int    // writes
+	flying int    // writes in flight
 }
 
-// reservations returns the disk's reservations at a node.
 func (w *fullNode) reservations() *cluster.Reservations {
 	return w.node.Reservations(w.state().Disk(diskName).ID)
 }
 
-// mine is the value of the reservation while this host holds it. It is empty while nobody does.
+// mine returns the value of the reservation while this host holds it. The value is empty while no host does.
 func (f *fencer) mine() []byte { return []byte{byte(f.id)} }
 
-// write sends writes through any node, up to three at a time. A host that has been fenced
-// does not know that, so it goes on.
+// write keeps up to three writes in flight through random nodes. A fenced host continues, because it is not
+// notified.
 func (f *fencer) write() {
 	if f.over() {
 		return
@@ -81,7 +79,7 @@ func (f *fencer) write() {
 	if len(value) > 0 && !slices.Equal(value, f.mine()) {
 		return // RESERVATION CONFLICT
 	}
-	barred := version < f.disk.taken && f.disk.holder != f.id // the node lags
+	barred := version < f.disk.taken && f.disk.holder != f.id // the node's state is out of date
 	f.flying++
 	a := f.issue(m, opWrite, f.off, 0, func(a *attempt) {
 		f.flying--
@@ -89,14 +87,14 @@ func (f *fencer) write() {
 			f.s.failf("host %d writes through %d by version %d of the reservation, after another one has taken it by %d", f.id, m.id, version, f.disk.taken)
 		}
 		if barred {
-			a.outcome = never // nobody may read it
+			a.outcome = never // no read may return it
 		}
 	})
 	m.kick()
 	f.disk.writes = append(f.disk.writes, guardedWrite{a, version})
 }
 
-// rest lets some time pass before the next change.
+// rest waits, and then takes or releases the disk.
 func (f *fencer) rest() {
 	f.later(between(f.rng, 0, f.s.scaled(time.Second)), func() {
 		f.connected(func(_ *machine, w *fullNode) {
@@ -111,7 +109,7 @@ func (f *fencer) rest() {
 	})
 }
 
-// take is PREEMPT, or RESERVE if nobody holds the disk. An impatient host repeats it through
+// take sends PREEMPT, or RESERVE if no host holds the disk. Sometimes the host repeats the command through
 // another node without waiting for the answer.
 func (f *fencer) take() {
 	f.connected(func(m *machine, w *fullNode) {
@@ -144,8 +142,8 @@ func (f *fencer) take() {
 	})
 }
 
-// took goes on after the answer. The host reads what the others have left, as it would to recover
-// their journal, so a write that comes too late is seen.
+// took continues after a takeover. The host reads the other hosts' blocks, as it would to recover their
+// journals, and so detects a write that takes effect too late.
 func (f *fencer) took(version uint64, repeated bool) {
 	f.s.tracef("host %d: has the disk by version %d", f.id, version)
 	if f.s.report.Counts.Takeovers++; repeated {

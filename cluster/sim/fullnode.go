@@ -39,7 +39,7 @@ func (s *Sim) bootFull(m *machine) (process, error) {
 		}
 	})
 	node.OnLease(func(leased bool) {
-		if !w.life.over && !leased { // its sessions end
+		if !w.life.over && !leased { // the node closes its sessions
 			s.clientsOf(m)
 		}
 	})
@@ -53,7 +53,8 @@ func (s *Sim) options(m *machine) cluster.Options {
 		ColdAfter: s.cfg.ColdAfter,
 	}
 	for _, b := range m.bricks() {
-		o.Bricks = append(o.Bricks, cluster.BrickOptions{Path: b.path, AcceptLoss: b.blank, Journal: s.cfg.JournalBytes, Segment: s.cfg.JournalBytes / 8, Capacity: s.cfg.BrickBytes / 2})
+		o.Bricks = append(o.Bricks, cluster.BrickOptions{Path: b.path, AcceptLoss: b.blank,
+			Journal: s.cfg.JournalBytes, Segment: s.cfg.JournalBytes / 8, Capacity: s.cfg.BrickBytes / 2})
 	}
 	return o
 }
@@ -81,7 +82,7 @@ func (w *fullNode) env() cluster.Env {
 	return e
 }
 
-// transport is an endpoint as package cluster wants it.
+// transport adapts an endpoint to cluster.Transport.
 type transport struct{ *endpoint }
 
 func (t transport) SetPeers(peers []cluster.Peer) {
@@ -92,8 +93,7 @@ func (t transport) SetPeers(peers []cluster.Peer) {
 	t.setPeers(ids)
 }
 
-// join makes a machine a member, and writes into its directory what it has to
-// know, as a join by token does.
+// join makes a machine a member and saves the membership in its directory, as a join by token does.
 func (s *Sim) join(first, m *machine) {
 	if s.cfg.Bare {
 		s.propose(first, meta.Command(&metapb.Join{
@@ -102,7 +102,8 @@ func (s *Sim) join(first, m *machine) {
 		return
 	}
 	name, ended := fmt.Sprintf("m%d", m.id), false
-	first.proc.(*fullNode).node.AddMember(cluster.JoinRequest{Name: name, Addresses: []string{name}, Release: meta.Release, Times: uint32(1000 * s.cfg.Scale)}, func(a cluster.JoinAnswer, err error) {
+	request := cluster.JoinRequest{Name: name, Addresses: []string{name}, Release: meta.Release, Times: uint32(1000 * s.cfg.Scale)}
+	first.proc.(*fullNode).node.AddMember(request, func(a cluster.JoinAnswer, err error) {
 		ended = true
 		if err == nil {
 			err = cluster.SaveMembership(cluster.Env{FS: m.node.attach(&life{})}, a)
@@ -119,10 +120,10 @@ func (s *Sim) join(first, m *machine) {
 
 func (w *fullNode) step() bool {
 	switch err := w.node.Failed(); {
-	case err != nil && w.m.ailing(): // its supervisor starts it again
+	case err != nil && w.m.ailing(): // its supervisor restarts it
 		w.m.kill(err.Error())
 		return false
-	case err != nil && w.s.guests.out(w.m): // and its operator switches it off
+	case err != nil && w.s.guests.out(w.m): // it was removed, so its administrator turns it off
 		w.m.kill(err.Error())
 		return false
 	case err != nil && w.m.rotten && refusal(err):
@@ -140,8 +141,8 @@ func (w *fullNode) step() bool {
 	return w.node.Step()
 }
 
-// refusal reports whether an error says that a start would serve what it should
-// not, since the journal has rotted: then the operator has to take another disk.
+// refusal reports whether a node has refused to start because of a corrupt journal, so that its drive must be
+// replaced.
 func refusal(err error) bool {
 	return errors.Is(err, meta.ErrInvalid) || errors.Is(err, brick.ErrCorrupt) || errors.Is(err, journal.ErrUnreadable)
 }
@@ -171,13 +172,13 @@ func (w *fullNode) volume() servedDisk {
 	return fullVolume{w, v}
 }
 
-// fullVolume is a Volume with the methods that clients need.
+// fullVolume adapts a Volume to servedDisk.
 type fullVolume struct {
 	w *fullNode
 	v *volume.Volume
 }
 
-// ended translates an error. What is final for an initiator must not happen.
+// ended translates an error. A medium error fails the run, because an initiator would not retry it.
 func (v fullVolume) ended(err error) error {
 	var busy interface{ Busy() bool }
 	var bad *volume.MediumError
@@ -187,7 +188,7 @@ func (v fullVolume) ended(err error) error {
 	case errors.As(err, &busy) && busy.Busy():
 		return errBusy
 	case errors.As(err, &bad):
-		v.w.s.failf("machine %d: an initiator is told %v", v.w.m.id, err)
+		v.w.s.failf("machine %d: an initiator gets the error %v", v.w.m.id, err)
 	}
 	return err
 }

@@ -5,25 +5,25 @@ import (
 	"time"
 )
 
-// heartbeat is a host that shows that it lives as ESXi does on VMFS: by COMPARE AND WRITE of a
-// logical block of its own, from the value that it wrote last to a new one.
+// heartbeat is a host that proves that it is alive as ESXi does on VMFS: it uses COMPARE AND WRITE to replace
+// the last value in its own logical block by a new one.
 //
 //	beat --done--> beat
-//	  | no answer in time: ABORT TASK, which is answered when the command has ended
+//	  | timeout: ABORT TASK, which is answered when the command has ended
 //	  | that fails too: LOGICAL UNIT RESET through another node, or the path's replacement timeout
 //	  v
 //	beat again from the old value, or read first
 //	  | miscompare: read
 //	  v
-//	the block holds what an aborted command wrote: go on from that; else the datastore is lost
+//	if the block holds the value of an aborted command, continue from it; otherwise the datastore is lost
 //
-// After the host has read the block, no aborted command may take effect any more. The next beat
-// would miscompare, and the host would take that for the work of another one.
+// No aborted command may take effect after the host has read the block. The next beat would miscompare, and
+// the host would conclude that another host had written the block.
 type heartbeat struct {
 	host
 	off     uint64
-	last    value   // the block holds it, or one of aborted
-	aborted []value // of commands whose status the host has not got
+	last    value   // the block holds this value or one in aborted
+	aborted []value // values of commands whose status the host did not receive
 }
 
 // abortAfter is how long ESXi waits for a heartbeat.
@@ -31,16 +31,16 @@ const abortAfter = 8 * time.Second
 
 func (b *heartbeat) beat() {
 	b.connected(func(m *machine, _ *fullNode) {
-		// Only aborts during the few milliseconds of a healthy command find what goes wrong there.
-		patience := []time.Duration{b.s.scaled(abortAfter), between(b.rng, 0, 2*time.Millisecond)}[b.rng.IntN(2)]
+		// Also abort within the few milliseconds that a healthy command takes, to find the races there.
+		timeout := []time.Duration{b.s.scaled(abortAfter), between(b.rng, 0, 2*time.Millisecond)}[b.rng.IntN(2)]
 		b.issue(m, opCAW, b.off, b.last, func(a *attempt) {
 			switch {
 			case a.outcome == unknown:
 				b.aborted = append(b.aborted, a.v)
 				b.escalate(a)
-			case a.until-a.at > patience:
+			case a.until-a.at > timeout:
 				b.s.report.Counts.Aborts++
-				if a.outcome != never { // so a command that was cancelled and is there loses the datastore
+				if a.outcome != never { // so a cancelled command that took effect fails the run
 					b.aborted = append(b.aborted, a.v)
 				}
 				b.retry()
@@ -51,7 +51,7 @@ func (b *heartbeat) beat() {
 	})
 }
 
-// answered goes on after a command that has a status.
+// answered continues after a command has returned a status.
 func (b *heartbeat) answered(a *attempt) {
 	switch {
 	case a.outcome == done:
@@ -67,7 +67,7 @@ func (b *heartbeat) answered(a *attempt) {
 	}
 }
 
-// escalate ends a command whose outcome is open. Its session is lost, so its abort has no answer.
+// escalate ends a command whose outcome is unknown. Its session is lost, so an abort would get no answer.
 func (b *heartbeat) escalate(a *attempt) {
 	b.failOver()
 	ended := false
@@ -90,7 +90,7 @@ func (b *heartbeat) escalate(a *attempt) {
 	})
 }
 
-// retry goes on after an abort, on any path.
+// retry continues after an abort, on any path.
 func (b *heartbeat) retry() {
 	if b.rng.IntN(2) == 0 {
 		b.failOver()
@@ -102,7 +102,7 @@ func (b *heartbeat) retry() {
 	b.beat()
 }
 
-// look finds out what has become of the aborted commands.
+// look reads the block to learn whether an aborted command took effect.
 func (b *heartbeat) look() {
 	b.read(b.off, func(v value) {
 		switch {

@@ -12,10 +12,8 @@ import (
 	"petal/placement"
 )
 
-// sectorsPerBlock is how many self-describing sectors a block has.
 const sectorsPerBlock = placement.BlockSize / sectorBytes
 
-// kind is a kind of operation.
 type kind uint8
 
 const (
@@ -33,18 +31,16 @@ func (k kind) String() string { return kindNames[k] }
 type outcome uint8
 
 const (
-	unknown    outcome = iota // it may take effect until its end, or never
+	unknown    outcome = iota // it may take effect at any time before its end, or never
 	done                      // it took effect between call and return
-	miscompare                // a COMPARE AND WRITE found something else
+	miscompare                // a COMPARE AND WRITE found other data
 	never                     // it had and will have no effect
 )
 
-// content is what a block holds.
 type content [sectorsPerBlock]value
 
-// attempt is one try of an operation through one node, as far as it concerns
-// one block. Each attempt writes a value of its own, so whether one of unknown
-// outcome took effect is often seen later.
+// attempt is the part of one try of an operation that affects one block. Each attempt writes a unique value,
+// so later reads often reveal whether an attempt with an unknown outcome took effect.
 type attempt struct {
 	kind    kind
 	block   uint64
@@ -52,15 +48,15 @@ type attempt struct {
 	node    placement.NodeID
 	v       value
 	mask    uint8   // sectors
-	seen    content // of a read; what a COMPARE AND WRITE expects
+	seen    content // the result of a read, or the expected data of a COMPARE AND WRITE
 	outcome outcome
 
-	call, ret int64         // in the order of all calls and returns; ret of an unknown one bounds its effect
-	at, until time.Duration // the same in time, for people
-	lax       bool          // of a miscompare: anything may have been there
+	call, ret int64         // logical times; if the outcome is unknown, ret is the latest time of its effect
+	at, until time.Duration // the same in virtual time, for messages
+	lax       bool          // accept a miscompare whatever the block held
 
-	vver  uint64 // of the disk, as far as the node knew at the call
-	limit int64  // no effect after this: a barrier was complete (see fence); 0: none
+	vver  uint64 // of the disk, as known to the node at the call
+	limit int64  // if not 0, a barrier forbids any effect after this time; see fence
 }
 
 const forever = math.MaxInt64
@@ -83,8 +79,8 @@ func (h *history) add(block uint64, a *attempt) {
 	h.blocks[block] = append(h.blocks[block], a)
 }
 
-// fence records that a barrier is complete: what was admitted under vver or an older
-// one has no new effect from now on (docs/internals/protocol.md, Barriers).
+// fence records that a barrier is complete: commands admitted under vver or earlier must not newly take
+// effect (docs/internals/protocol.md, Barriers).
 func (h *history) fence(vver uint64) {
 	now := h.now()
 	for _, all := range h.blocks {
@@ -96,14 +92,13 @@ func (h *history) fence(vver uint64) {
 	}
 }
 
-// unorderedBlock is a block whose attempts can't be put in one order.
+// unorderedBlock is a block whose history is not linearizable.
 type unorderedBlock struct {
 	block uint64
 	text  string // the attempts
 }
 
-// check looks at all blocks and returns those that are not linearizable, and
-// how many could not be judged in time.
+// check returns the blocks that are not linearizable, and the number of blocks whose check timed out.
 func (h *history) check(limit time.Duration) (bad []unorderedBlock, gaveUp int) {
 	blocks := make([]uint64, 0, len(h.blocks))
 	for b := range h.blocks {
@@ -122,15 +117,13 @@ func (h *history) check(limit time.Duration) (bad []unorderedBlock, gaveUp int) 
 	return bad, gaveUp
 }
 
-// resolveAttempts decides what it can about attempts of unknown outcome, so that the
-// checker has less to try:
-//
-//   - one that somebody saw took effect before that one returned;
-//   - one that nobody saw can be left out, unless it explains a COMPARE AND
-//     WRITE that did not compare: then that one is taken at its word;
-//   - zeros have no value of their own: they stay open.
+// resolveAttempts simplifies attempts with an unknown outcome, so that the checker has fewer orders to try:
+//   - An attempt whose value was seen took effect before the observing command returned.
+//   - An attempt whose value was never seen is omitted. A miscompare that it could explain is accepted
+//     unconditionally.
+//   - Zeros have no unique value, so their outcome stays unknown.
 func resolveAttempts(all []*attempt) []attempt {
-	seenBy := map[value]int64{} // the earliest return of who saw it
+	seenBy := map[value]int64{} // earliest return of a command that saw the value
 	for _, a := range all {
 		if a.outcome == done && (a.kind == opRead || a.kind == opCAW) {
 			for i, v := range a.seen {
@@ -180,15 +173,15 @@ func operations(ops []attempt) []porcupine.Operation {
 	return out
 }
 
-// blockModel is a block: a register of sectors.
+// blockModel models a block as a register of sectors.
 var blockModel = (&porcupine.NondeterministicModel{
 	Init:  func() []any { return []any{content{}} },
 	Step:  func(state, input, _ any) []any { return input.(*attempt).step(state.(content)) },
 	Equal: func(a, b any) bool { return a.(content) == b.(content) },
 }).ToModel()
 
-// step returns what a block may hold after the attempt, nothing if the attempt
-// can't have been where it held s.
+// step returns the possible contents of a block after the attempt, or nil if the attempt is impossible on the
+// content s.
 func (a *attempt) step(s content) []any {
 	match := true
 	for i, v := range a.seen {
@@ -221,8 +214,7 @@ func (a *attempt) step(s content) []any {
 	return []any{after}
 }
 
-// describe writes the attempts on a block for people, in the order of their
-// calls.
+// describe formats the attempts on a block in the order of their calls.
 func describe(ops []*attempt) string {
 	var b strings.Builder
 	for _, a := range ops {

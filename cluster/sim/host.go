@@ -9,18 +9,18 @@ import (
 	"petal/placement"
 )
 
-// hostsFrom is the first seed for which there may be hosts.
+// hostsFrom is the first seed that may enable Hosts.
 const hostsFrom = 8_400_000
 
-// host is a member of a cluster of hosts that share the disk. Unlike a client, it acts on what it
-// has been promised: see fencing.go and heartbeat.go. Its commands are part of the history.
+// host is one of several clustered hosts that share the disk. Unlike a client, it relies on the guarantees in
+// fencing.go and heartbeat.go. Its commands are part of the history.
 type host struct {
 	client
-	until time.Duration // then it begins nothing new
+	until time.Duration // it starts no commands after this time
 }
 
-// hostsChunk is where hosts work: a chunk that clients leave alone, on the link that faults prefer if
-// there is one.
+// hostsChunk returns a chunk for the hosts that clients do not use, if possible in the link that faults
+// prefer.
 func (s *Sim) hostsChunk() (chunk uint64) {
 	for c := range uint64(diskChunks) {
 		if !slices.Contains(s.work.hot, c) {
@@ -32,7 +32,6 @@ func (s *Sim) hostsChunk() (chunk uint64) {
 	return chunk
 }
 
-// startHosts starts the hosts.
 func (s *Sim) startHosts(until time.Duration) {
 	off, id := s.hostsChunk()*placement.ChunkSize, s.cfg.Clients+len(s.machines)
 	newHost := func() host {
@@ -46,7 +45,7 @@ func (s *Sim) startHosts(until time.Duration) {
 		disk.blocks = append(disk.blocks, f.off)
 		f.write()
 		f.rest()
-		// With small logical blocks, the heartbeats lie side by side in one block, as those of VMFS do.
+		// With small logical blocks, the heartbeats share one block, as those of VMFS do.
 		b := &heartbeat{host: newHost(), off: off + 3*placement.BlockSize + uint64(i*s.work.unit)}
 		b.beat()
 	}
@@ -54,7 +53,7 @@ func (s *Sim) startHosts(until time.Duration) {
 
 func (h *host) over() bool { return h.s.e.now >= h.until || h.s.failed() }
 
-// connected calls f when the host has a session, with its node if that can be reached.
+// connected calls f once the host has a session, preferably with its current node.
 func (h *host) connected(f func(m *machine, w *fullNode)) {
 	m := h.s.reach(h.node)
 	if m == nil {
@@ -71,29 +70,28 @@ func (h *host) connected(f func(m *machine, w *fullNode)) {
 	}
 }
 
-// failOver has the host go on through another node.
+// failOver switches the host to another node.
 func (h *host) failOver() { h.node = h.s.otherNode(h.node, h.rng) }
 
-// errSilent ends a request to which the node gives no answer.
 var errSilent = errors.New("sim: no answer")
 
-// await returns a function that passes the first result on to then. If none comes in time, the
-// result is errSilent.
+// await returns a function that passes its first result to then. After a timeout, then receives errSilent
+// instead.
 func (h *host) await(then func(error)) func(error) {
 	ended := false
 	end := func(err error) {
 		if !ended {
 			ended = true
-			h.later(0, func() { then(err) }) // not inside the node
+			h.later(0, func() { then(err) }) // leave the node's call stack first
 		}
 	}
 	h.later(h.s.scaled(hostTimeout), func() { end(errSilent) })
 	return end
 }
 
-// issue sends a command of one logical block through a machine, and returns its attempt. then is
-// called when the command has ended, or when the path counts as lost. In that case the outcome is
-// unknown, and the attempt stays open until the caller ends it.
+// issue sends a command for one logical block through a machine, and returns its attempt. It calls then when
+// the command completes or the path times out. After a timeout the outcome is unknown, and the attempt stays
+// open until the caller ends it.
 func (h *host) issue(m *machine, k kind, off uint64, expect value, then func(*attempt)) *attempt {
 	s := h.s
 	op, v := &command{kind: k, off: off, n: s.work.unit, expect: make([]byte, s.work.unit)}, s.work.value()
@@ -125,7 +123,7 @@ func (h *host) issue(m *machine, k kind, off uint64, expect value, then func(*at
 	return a
 }
 
-// read reads a logical block, through one node after another until that succeeds.
+// read reads a logical block, trying one node after another until it succeeds.
 func (h *host) read(off uint64, then func(value)) {
 	h.connected(func(m *machine, _ *fullNode) {
 		h.issue(m, opRead, off, 0, func(a *attempt) {

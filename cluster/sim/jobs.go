@@ -18,10 +18,9 @@ const (
 	scheduleKeep = 2
 )
 
-// schedulesFrom is the first seed for which the disk may have a schedule.
+// schedulesFrom is the first seed that may enable Schedules.
 const schedulesFrom = 8_600_000
 
-// startSchedule creates the schedule.
 func (s *Sim) startSchedule() {
 	x := meta.Schedule{Name: scheduleName, Disks: []meta.ID{s.state().Disk(diskName).ID}, Every: time.Minute, Keep: meta.Keep{Last: scheduleKeep}}
 	s.propose(s.machines[0], meta.Command(x.Command()))

@@ -14,7 +14,7 @@ import (
 	"petal/placement"
 )
 
-// machine is a computer: clock, disks, and at most one process of petal. It
+// machine is a computer: a clock, drives, and at most one process of petal. It
 // outlives the process.
 //
 //	off --boot--> starting --> running --crash (machine), kill (process)--> off
@@ -30,37 +30,36 @@ type machine struct {
 	node  *disk            // the node's own directory
 	brick *store           // its first brick
 	more  []*store         // the others
-	speed [2]time.Duration // least and most time of a step of the disks
-	life  *life            // of the process; nil: none
-	proc  process          // nil: none
-	ends  *endpoint        // its transport
+	speed [2]time.Duration // range of the time that a step of drive work takes
+	life  *life            // of the process; nil if there is none
+	proc  process
+	ends  *endpoint // its transport
 	boots int
-	added int // further bricks so far
+	added int // number of further bricks ever added
 
-	member        bool // of those that join late: it has been seen to be one
-	gone, leaving bool // it is none any more, or is being taken out
-	doubted       bool // a write or sync has failed: what it left is looked at before the next start
-	rotten        bool // its first brick's journal has rotted: it may have to get another disk
-	waits         bool // for that disk
+	member        bool // a machine that joined late has been seen as a member
+	gone, leaving bool // it has been removed, or is being removed
+	doubted       bool // a write or sync has failed, so its bricks are checked before the next start
+	rotten        bool // the journal of its first brick is corrupt, so the drive may need replacing
+	waits         bool // it is waiting for that replacement
 	lostUntil     time.Duration
 
 	pausedUntil time.Duration
-	stepping    bool // a step of the disks is planned
+	stepping    bool // a step of drive work is scheduled
 }
 
-// process is petal on a machine. step does one piece of the work that waits for
-// disks and reports whether there was any.
+// process is petal running on a machine. step does one piece of pending drive work, and reports whether there
+// was any.
 type process interface {
 	step() bool
-	// started reports whether it serves, as far as it knows; then volume is not
-	// nil if there is a disk and initiators could have sessions with it.
+	// started reports whether the process believes that it is serving. volume is then not nil if the disk
+	// exists and initiators could have sessions with the node.
 	started() bool
 	volume() servedDisk
 	state() *meta.State
 	links() []replica.LinkStatus
 	propose(cmd *metapb.Command, done func(*meta.State, error))
-	// abandon gives back memory after the process's life is over. It must not
-	// reach any disk.
+	// abandon frees the memory of a process that has ended. It must not access any drive.
 	abandon()
 }
 
@@ -83,7 +82,7 @@ func newMachine(s *Sim, id placement.NodeID) *machine {
 // epoch is when all simulations begin.
 var epoch = time.Date(2026, 11, 21, 0, 0, 0, 0, time.UTC)
 
-// switchOn starts the machine's clock at some small value, as boot time is.
+// switchOn resets the machine's boot time clock to a small value.
 func (m *machine) switchOn() {
 	c := &m.clock
 	c.wall = c.realtime()
@@ -94,7 +93,7 @@ func (m *machine) paused() bool { return m.pausedUntil > m.s.e.now }
 func (m *machine) alive() bool  { return m.life != nil }
 func (m *machine) up() bool     { return m.proc != nil && m.proc.started() }
 
-// kick plans a step of the disks if none is.
+// kick schedules a step of drive work, unless one is scheduled.
 func (m *machine) kick() {
 	if m.stepping || m.proc == nil {
 		return
@@ -109,7 +108,6 @@ func (m *machine) kick() {
 	})
 }
 
-// start runs a process.
 func (m *machine) start() {
 	if m.alive() || m.gone || m.brick.dead || m.waits || m.lostUntil > m.s.e.now {
 		return
@@ -123,7 +121,7 @@ func (m *machine) start() {
 	m.s.tracef("machine %d: start %d", m.id, m.boots)
 	proc, err := m.s.boot(m)
 	switch {
-	case m.life == nil: // it lost its power meanwhile
+	case m.life == nil: // it lost power while starting
 	case err != nil:
 		m.s.failf("machine %d does not start: %v", m.id, err)
 	default:
@@ -132,8 +130,8 @@ func (m *machine) start() {
 	}
 }
 
-// kill ends the process as kill -9 does: what it wrote is with the system, durable
-// or not, and the others see their connections closed soon.
+// kill ends the process like kill -9. Its unsynced writes survive in the page cache, and its peers soon see
+// their connections close.
 func (m *machine) kill(why string) {
 	m.doubt()
 	for _, d := range m.disks() {
@@ -143,8 +141,8 @@ func (m *machine) kill(why string) {
 		d.refuse = false
 	}
 	if m.alive() {
-		// The old process may still be at its maps: the new one gets its own. How much
-		// the clone draws depends on what Pebble does in the background.
+		// The old process may still be using its maps, so the new one gets clones. They use a separate random
+		// source, because the number of draws depends on Pebble's background work.
 		for _, b := range m.bricks() {
 			b.maps = b.maps.CrashClone(pebblefs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 1))})
 		}
@@ -170,14 +168,14 @@ func (m *machine) end(why string, least, most time.Duration) {
 		m.s.upkeep.count(m.stats())
 		proc := m.proc
 		m.proc = nil
-		// Not at once: we may be deep inside it.
+		// Defer this, because the process may be on the call stack.
 		m.s.e.after(0, nil, nil, proc.abandon)
 	}
 	m.s.clientsOf(m)
 }
 
-// powerOff takes the machine's power: its disks keep what was durable and some
-// of the rest, and the others only notice that it is silent.
+// powerOff cuts the machine's power. Its drives keep all durable writes and some others. Its peers notice
+// only its silence.
 func (m *machine) powerOff(why string) {
 	if !m.alive() {
 		return
@@ -193,8 +191,7 @@ func (m *machine) powerOff(why string) {
 	m.switchOn()
 }
 
-// powerOffSoon takes the power in the middle of one of the next operations of a
-// disk.
+// powerOffSoon cuts the power in the middle of one of the next operations of a drive.
 func (m *machine) powerOffSoon() {
 	d := m.anyBrick().disk
 	if m.rng.IntN(4) == 0 {
@@ -203,7 +200,7 @@ func (m *machine) powerOffSoon() {
 	d.crashIn = 1 + m.rng.IntN(6)
 }
 
-// replaceDisk puts an empty disk into the place of the first brick's.
+// replaceDisk replaces the drive of the first brick by an empty one.
 func (m *machine) replaceDisk() {
 	m.kill("its disk is replaced")
 	m.brick = newStore(m, m.brick.path, m.brick.rng)
@@ -211,15 +208,15 @@ func (m *machine) replaceDisk() {
 	m.brick.blank = true
 }
 
-// ailing reports whether a disk has failed the process that it can't do without.
+// ailing reports whether a drive that the process depends on has failed.
 func (m *machine) ailing() bool { return m.node.hurt || m.brick.ailing() }
 
-// doubt notes whether a disk has failed the process that is about to end.
+// doubt records whether any drive has failed during the process that is about to end.
 func (m *machine) doubt() {
 	m.doubted = m.doubted || m.node.hurt || slices.ContainsFunc(m.bricks(), (*store).ailing)
 }
 
-// pause stops the process for d, as SIGSTOP does; its clock goes on.
+// pause stops the process for d, like SIGSTOP. Its clock keeps running.
 func (m *machine) pause(d time.Duration) {
 	if !m.alive() {
 		return

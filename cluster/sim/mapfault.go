@@ -9,19 +9,18 @@ import (
 	pebblefs "github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// mapFS is what a process sees of the file system of its brick's map. Pebble uses
-// it from goroutines of its own, at moments that no seed decides; so only that
-// fails which comes at a moment of ours: what a flush writes, for which the brick
-// waits, and the first look at the map by Open. A compaction is never hurt.
+// mapFS is the file system of a brick's map as a process sees it. Pebble uses it from its own goroutines,
+// whose timing no seed controls. Faults are therefore injected only where the brick waits for Pebble: in the
+// writes of a flush, and in the first access by Open. Compactions never fail.
 type mapFS struct {
 	pebblefs.FS
 	fault *mapFault
 }
 
-// mapFault is what is wrong with it, from some moment on until the process ends.
+// mapFault is a fault of a map. It lasts until the process ends.
 type mapFault struct {
-	flush  atomic.Int32 // a mapOp of all flushes that fails; 0: none
-	unread atomic.Bool  // nothing can be opened
+	flush  atomic.Int32 // the mapOp that fails in every flush; 0 if none
+	unread atomic.Bool  // no file can be opened
 	tries  atomic.Int32
 }
 
@@ -35,11 +34,11 @@ const (
 	mapOps = iota
 )
 
-// flushCategory is what Pebble says of the files that a flush writes.
+// flushCategory is Pebble's category for the files that a flush writes.
 const flushCategory pebblefs.DiskWriteCategory = "pebble-memtable-flush"
 
-// fails is the error of an operation, or nil. Pebble repeats a flush that has
-// failed until the process ends: in real time, of which this takes it some.
+// fails returns the injected error of an operation, or nil. Pebble retries a failed flush in real time until
+// the process ends, so retries are slowed down.
 func (f *mapFault) fails(op mapOp, name string) error {
 	if mapOp(f.flush.Load()) != op {
 		return nil
@@ -101,8 +100,8 @@ func (f mapFile) SyncData() error {
 	return f.File.SyncData()
 }
 
-// mapFails makes the map of a machine's brick fail: its flushes, or the next
-// start. The brick fails with it, and the node serves on without.
+// mapFails injects a fault into the flushes or the next opening of the map of a machine's first brick. The
+// brick then fails, and the node keeps serving without it.
 func (n *nemesis) mapFails() {
 	m := n.target()
 	if !m.alive() {
@@ -111,7 +110,6 @@ func (n *nemesis) mapFails() {
 	n.failMap(m, m.brick)
 }
 
-// failMap makes the map of one brick fail.
 func (n *nemesis) failMap(m *machine, b *store) {
 	n.s.report.Counts.MapErrors++
 	if n.rng.IntN(4) == 0 {
@@ -125,12 +123,12 @@ func (n *nemesis) failMap(m *machine, b *store) {
 	}
 	fault := b.mapFault
 	n.later(n.long(), func() {
-		if b.mapFault == fault { // else it has been restarted meanwhile
+		if b.mapFault == fault { // otherwise it has already been restarted
 			m.kill("for its map has failed it")
 		}
 		m.start()
 	})
 }
 
-// hurt reports whether the map fails, or did.
+// hurt reports whether a fault has been injected.
 func (f *mapFault) hurt() bool { return f.flush.Load() != 0 || f.unread.Load() }

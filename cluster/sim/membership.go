@@ -11,25 +11,24 @@ import (
 	"petal/placement"
 )
 
-// Machines that come and go while clients work: they join by the word of any
-// member, vote perhaps, serve the clients that find them, may get links of the
-// disks that come and go (Churn), and are removed again, dead or alive. None of
-// it may harm anybody.
+// membership adds and removes machines while clients work. A new machine joins through any member, may become
+// a voter, serves clients and may receive data. Later it is removed, whether it is up or down. None of this
+// may disturb the clients.
 //
-//	nobody --Join--> member --start--> serves --Leave--> leaving --> gone
-//	         |  ^                                          for a while it does not
-//	         +--+ no answer: the same again                know, and goes on
+//	outside --Join--> member --start--> serves --Leave--> leaving --> gone
+//	          |  ^                                          it keeps running for a while,
+//	          +--+ no answer: repeat                        unaware of its removal
 type membership struct {
 	s       *Sim
-	joining *machine                              // asks to be let in; nil: none
-	newest  *meta.State                           // of all that were seen
-	coming  map[placement.LinkID]placement.NodeID // who was getting a copy then
+	joining *machine                              // the machine that is trying to join, or nil
+	newest  *meta.State                           // newest state that was seen
+	coming  map[placement.LinkID]placement.NodeID // in that state, the node that is receiving a copy of each link
 }
 
-// mostJoins bounds how many machines join in a run.
+// mostJoins limits how many machines join in a run.
 const mostJoins = 4
 
-// one lets somebody join or leave.
+// one starts a join or a removal.
 func (n *membership) one(over bool) {
 	rng := n.s.faults.rng
 	n.look()
@@ -50,8 +49,8 @@ func (n *membership) one(over bool) {
 	}
 }
 
-// join asks some member to let the machine in, until one has done it: after no
-// answer nobody knows whether it is a member, and it has to ask again.
+// join asks members to admit the machine until one succeeds. Without an answer the outcome is unknown, so it
+// asks again.
 func (n *membership) join() {
 	s, m := n.s, n.joining
 	via := s.reachAny(s.faults.rng)
@@ -74,20 +73,20 @@ func (n *membership) join() {
 		case err != nil:
 			s.e.after(s.scaled(200*time.Millisecond), nil, nil, n.join)
 		case a.Node != m.id:
-			s.failf("machine %d has joined as server %d", m.id, a.Node)
+			s.failf("machine %d has joined as node %d", m.id, a.Node)
 		default:
 			n.joining = nil
 			s.machines = append(s.machines, m)
 			s.e.after(between(m.rng, 0, s.scaled(300*time.Millisecond)), nil, nil, m.start)
 		}
 	}
-	via.proc.(*fullNode).node.AddMember(cluster.JoinRequest{Name: name, Addresses: []string{name}, Release: meta.Release, Times: uint32(1000 * s.cfg.Scale)}, ended)
+	request := cluster.JoinRequest{Name: name, Addresses: []string{name}, Release: meta.Release, Times: uint32(1000 * s.cfg.Scale)}
+	via.proc.(*fullNode).node.AddMember(request, ended)
 	via.kick()
 	s.e.after(s.scaled(4*time.Second), nil, nil, func() { ended(cluster.JoinAnswer{}, errors.New("no answer")) })
 }
 
-// remove asks some member to take a machine out, or first to drain it while it holds
-// copies or shards of a disk.
+// remove asks a member to remove a machine, or to drain it first if it holds data.
 func (n *membership) remove(m *machine) {
 	if via := n.s.reachAny(n.s.faults.rng); via != nil {
 		if len(via.proc.state().PartsOf(m.id)) > 0 {
@@ -99,8 +98,8 @@ func (n *membership) remove(m *machine) {
 	}
 }
 
-// watch notes who is a member no more. Such a machine goes on for a while: nobody
-// has told it.
+// watch periodically looks for removed machines. They keep running for a while, because they are not
+// notified.
 func (n *membership) watch() {
 	n.look()
 	n.s.e.after(n.s.scaled(100*time.Millisecond), nil, nil, n.watch)
@@ -110,7 +109,7 @@ func (n *membership) look() {
 	s := n.s
 	st := s.state()
 	if st == nil || n.newest != nil && st.Index() < n.newest.Index() {
-		return // all who know more are down
+		return // all machines with a newer state are down
 	}
 	n.newest = st
 	n.count(st)
@@ -126,19 +125,19 @@ func (n *membership) look() {
 		m.leaving = m.member && (srv == nil || srv.Leaving)
 		if m.leaving && srv == nil && !m.gone {
 			m.gone = true
-			s.tracef("operator: %d is no member any more", m.id)
+			s.tracef("operator: %d has been removed", m.id)
 			s.e.after(s.faults.long(), nil, nil, func() { m.end("nobody needs it", 0, 5*time.Millisecond) })
 		}
 	}
 }
 
-// out reports whether a machine is no member any more, or about to be none.
+// out reports whether a machine has been removed or is leaving.
 func (n *membership) out(m *machine) bool {
 	n.look()
 	return m.leaving
 }
 
-// settled reports whether nobody is on the way in or out.
+// settled reports whether no machine is joining or leaving.
 func (n *membership) settled() bool {
 	if n.joining != nil {
 		return false
@@ -151,7 +150,7 @@ func (n *membership) settled() bool {
 	return true
 }
 
-// members are the machines that are of the cluster still.
+// members returns the machines that have not been removed.
 func (s *Sim) members() (out []*machine) {
 	for _, m := range s.machines {
 		if !m.gone {

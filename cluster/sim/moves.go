@@ -8,18 +8,17 @@ import (
 	"petal/placement"
 )
 
-// Data that moves while clients work and all else goes wrong: machines are drained
-// and take data again, get their share when they join, and lose what they have to
-// others when they are off for long.
+// This file moves data during the workload and the other faults. Machines are drained and accept data again,
+// receive their share when they join, and have their data rebuilt elsewhere when they are down for long.
 
-// replaceAfter is how long a machine has to be off, with the default times, until its
-// data lies elsewhere.
+// replaceAfter is how long a machine must be down before its data is rebuilt elsewhere, at the default time
+// scale.
 const replaceAfter = 5 * time.Minute
 
-// lostMore is how much longer it is off at most.
+// lostMore limits how much longer a lost machine stays down.
 const lostMore = time.Minute
 
-// drainSome drains some machine, or ends that.
+// drainSome starts or stops the drain of a random machine.
 func (n *membership) drainSome() {
 	s := n.s
 	via, m := s.reachAny(s.faults.rng), s.machines[s.faults.rng.IntN(len(s.machines))]
@@ -31,8 +30,8 @@ func (n *membership) drainSome() {
 	}
 }
 
-// drain has a machine's data move to the others, if as many stay as the disk needs, or
-// ends that.
+// drain starts or stops the drain of a machine. It does not start one if too few machines would remain for
+// the scheme.
 func (n *membership) drain(via, m *machine, on bool) {
 	s := n.s
 	st := via.proc.state()
@@ -50,7 +49,7 @@ func (n *membership) drain(via, m *machine, on bool) {
 	s.command(via, meta.Command(&metapb.Drain{Name: srv.Name, Off: !on}))
 }
 
-// balance switches off, or on again, that data moves only to spread it.
+// balance toggles automatic rebalancing.
 func (n *membership) balance() {
 	if via := n.s.reachAny(n.s.faults.rng); via != nil {
 		n.s.report.Counts.Balances++
@@ -58,7 +57,7 @@ func (n *membership) balance() {
 	}
 }
 
-// lose switches a machine off for so long that the others replace it.
+// lose turns a machine off for so long that the others rebuild its data.
 func (n *membership) lose() {
 	s := n.s
 	s.report.Counts.Losses++
@@ -70,8 +69,8 @@ func (n *membership) lose() {
 	s.faults.later(off, m.start)
 }
 
-// letDataMove ends what would keep data where it should not stay: it sets the calendars
-// right, and allows data to move for balance. Drained machines stay drained.
+// letDataMove removes the obstacles to the planned placement: it corrects the wall clocks and turns
+// rebalancing on. Drained machines stay drained.
 func (n *membership) letDataMove() {
 	s := n.s
 	for _, m := range s.machines {
@@ -87,7 +86,7 @@ func (n *membership) letDataMove() {
 	})
 }
 
-// count notes who is getting a copy.
+// count counts the moves that have begun since the last call.
 func (n *membership) count(st *meta.State) {
 	was := n.coming
 	n.coming = map[placement.LinkID]placement.NodeID{}

@@ -11,69 +11,66 @@ import (
 	"petal/placement"
 )
 
-// network carries messages between the processes of the machines, as package
-// peer does: for each pair a data connection of three ordered classes that is
-// up or down as a whole, and a best-effort way for the raft class.
+// network carries messages between processes as package peer does. Each pair has a data connection with three
+// ordered classes, which is up or down as a whole, and a best-effort channel for the raft class.
 //
-//	         dial              both greeted                  cut, death, time-out
-//	closed --------> dialling --------------> up at both ----------------------> closed at each, not at once
+//	         dial              both greeted                  partition, death, timeout
+//	closed --------> dialling --------------> up at both ----------------------> closed, at different times at each end
 //
-// What is under way on a connection when it closes is lost, at either end from
-// its own moment on; nothing of an old connection arrives on a new one.
+// Each end loses the messages in flight from the moment that it closes. No message of an old connection
+// arrives on a new one.
 type network struct {
 	e     *engine
 	rng   *rand.Rand
 	edges map[[2]placement.NodeID]*edge // of each ordered pair
-	ends  []*endpoint                   // living processes', by server
-	conns map[[2]placement.NodeID]*conn // of each pair, lower server first
+	ends  []*endpoint                   // of the running processes, sorted by node
+	conns map[[2]placement.NodeID]*conn // of each pair, lower node first
 
-	see func(to *machine, m *wire.Message) // if set, it is shown each message that arrives
+	see func(to *machine, m *wire.Message) // if set, called for each message that arrives
 
-	scale float64 // of time-outs
+	scale float64 // of timeouts
 	stats struct{ sent, delivered, lost, downs uint64 }
 }
 
-// edge is the way from one machine to another.
+// edge is the path from one machine to another.
 type edge struct {
-	cut     bool // nothing arrives: it is held until the cut or the connection ends
-	cutRaft bool // the same for the raft class
+	cut     bool // messages are held until the partition or the connection ends
+	cutRaft bool // raft messages are dropped
 	slow    time.Duration
-	lossy   float64 // part of the raft class that vanishes
+	lossy   float64 // fraction of raft messages that are lost
 }
 
-// conn is a data connection. Side 0 is the lower server's.
+// conn is a data connection. Side 0 belongs to the lower node.
 type conn struct {
 	ends   [2]*endpoint
 	up     [2]bool
 	closed [2]bool
 	ways   [2]way // from side 0, from side 1
-	fate   uint64 // of the time-out that was planned last
+	fate   uint64 // generation of the latest timeout; invalidates older ones
 }
 
-// way is what is under way from one side of a connection.
+// way is one direction of a connection.
 type way struct {
 	last [wire.Classes]time.Duration // when the latest message of a class arrives
-	held []func()                    // behind a cut
+	held []func()                    // messages held by a partition
 }
 
-// limits of the simulated transport.
 const (
 	queueBytes  = 8 << 20
 	dialEvery   = 20 * time.Millisecond
-	noticeLeast = 150 * time.Millisecond  // until a silent connection is given up
-	noticeMost  = 2200 * time.Millisecond // what a silent peer is given at most
+	noticeLeast = 150 * time.Millisecond // noticeLeast and noticeMost bound the timeout of a silent connection
+	noticeMost  = 2200 * time.Millisecond
 )
 
 func newNetwork(e *engine, scale float64) *network {
 	return &network{e: e, scale: scale, rng: e.rng("network"), edges: map[[2]placement.NodeID]*edge{}, conns: map[[2]placement.NodeID]*conn{}}
 }
 
-// scaled draws a time-out.
+// scaled picks a random timeout at the run's time scale.
 func (n *network) scaled(least, most time.Duration) time.Duration {
 	return time.Duration(float64(between(n.rng, least, most)) * n.scale)
 }
 
-// edge returns the way from a to b.
 func (n *network) edge(a, b placement.NodeID) *edge {
 	k := [2]placement.NodeID{a, b}
 	if n.edges[k] == nil {
@@ -98,23 +95,23 @@ type endpoint struct {
 	sent, bytes uint64
 }
 
-// handler is what a process's transport tells it: see cluster.Handler.
+// handler mirrors cluster.Handler.
 type handler interface {
 	Receive(from placement.NodeID, incarnation uint64, m *wire.Message)
 	Up(peer placement.NodeID, incarnation uint64)
 	Down(peer placement.NodeID)
 }
 
-// attach makes the transport of a process.
+// attach creates the transport of a process.
 func (n *network) attach(m *machine, l *life, self placement.NodeID, pool *slab.Pool, h handler) *endpoint {
-	p := &endpoint{n: n, m: m, life: l, self: self, pool: pool, handler: h, queued: map[placement.NodeID]int64{}, raftLast: map[placement.NodeID]time.Duration{}}
+	p := &endpoint{n: n, m: m, life: l, self: self, pool: pool, handler: h,
+		queued: map[placement.NodeID]int64{}, raftLast: map[placement.NodeID]time.Duration{}}
 	n.ends = slices.DeleteFunc(n.ends, func(o *endpoint) bool { return o.self == self })
 	n.ends = append(n.ends, p)
 	slices.SortFunc(n.ends, func(a, b *endpoint) int { return int(a.self) - int(b.self) })
 	return p
 }
 
-// setPeers says whom to talk to.
 func (p *endpoint) setPeers(peers []placement.NodeID) {
 	p.peers = slices.Clone(peers)
 	slices.Sort(p.peers)
@@ -134,13 +131,12 @@ func (p *endpoint) SetIncarnation(incarnation uint64) {
 	}
 }
 
-// Close ends what the process sends and gets.
 func (p *endpoint) Close() error {
 	p.n.detach(p, 0, time.Millisecond)
 	return nil
 }
 
-// detach ends an endpoint; the others notice after a while.
+// detach closes an endpoint. Its peers notice after a delay between least and most.
 func (n *network) detach(p *endpoint, least, most time.Duration) {
 	p.closed = true
 	n.ends = slices.DeleteFunc(n.ends, func(o *endpoint) bool { return o == p })
@@ -164,8 +160,7 @@ func (c *conn) side(p *endpoint) int {
 	return 1
 }
 
-// dial opens the connection of two processes if it can be; else it tries again
-// as long as both live and want it.
+// dial connects two processes, and keeps trying for as long as both are running and list each other as peers.
 func (n *network) dial(a, b *endpoint) {
 	if a == b || !n.wanted(a, b) || n.conns[pair(a.self, b.self)] != nil {
 		return
@@ -188,8 +183,8 @@ func (n *network) greet(c *conn) {
 	n.e.after(between(n.rng, dialEvery/2, dialEvery*2), nil, nil, func() {
 		a, b := c.ends[0], c.ends[1]
 		if !n.wanted(a, b) {
-			// One has died. Its next process may be up already, and have found this
-			// connection in its way.
+			// One process has died. Its successor may already have tried to dial, and been blocked by this
+			// connection.
 			delete(n.conns, pair(a.self, b.self))
 			n.redial(pair(a.self, b.self))
 			return
@@ -204,8 +199,7 @@ func (n *network) greet(c *conn) {
 	})
 }
 
-// open tells one side that the connection is up. What the other has sent already
-// waits for that.
+// open notifies one side that the connection is up, and delivers what the other side has already sent.
 func (n *network) open(c *conn, side int) {
 	if c.closed[side] || c.closed[1-side] {
 		n.closeSide(c, side, 0)
@@ -221,7 +215,7 @@ func (n *network) open(c *conn, side int) {
 	p.m.kick()
 }
 
-// release lets what side has sent and is held go on, if it may.
+// release delivers the held messages from side, unless they are still blocked.
 func (n *network) release(c *conn, side int) {
 	to := 1 - side
 	if !c.up[to] || n.edge(c.ends[side].self, c.ends[to].self).cut {
@@ -234,15 +228,14 @@ func (n *network) release(c *conn, side int) {
 	}
 }
 
-// teardown closes both sides, each in its own time.
+// teardown closes both sides, each after a random delay.
 func (n *network) teardown(c *conn, least, most time.Duration) {
 	for side := range 2 {
 		n.closeSide(c, side, between(n.rng, least, most))
 	}
 }
 
-// closeSide lets a side notice after d that the connection is lost. When both
-// have, another one can be made.
+// closeSide notifies a side after d that the connection is lost. When both sides are closed, they dial again.
 func (n *network) closeSide(c *conn, side int, d time.Duration) {
 	p := c.ends[side]
 	n.e.after(d, p.m, nil, func() {
@@ -278,7 +271,7 @@ func (n *network) redial(k [2]placement.NodeID) {
 	}
 }
 
-// Send never calls back: what happens, happens in a later event.
+// Send never calls a handler directly; all its effects happen in later events.
 func (p *endpoint) Send(to placement.NodeID, m *wire.Message) bool {
 	if p.life.over || p.closed {
 		return false
@@ -304,7 +297,7 @@ func (p *endpoint) encode(to placement.NodeID, m *wire.Message) []byte {
 	m.Sent = p.m.clock.now().Truncate(time.Microsecond)
 	frame, err := m.AppendFrame(nil)
 	if err != nil {
-		panic(fmt.Sprintf("sim: server %d sends what no transport takes: %v\n%s", p.self, err, messageText(m)))
+		panic(fmt.Sprintf("sim: node %d sends an invalid message: %v\n%s", p.self, err, messageText(m)))
 	}
 	p.n.stats.sent++
 	p.sent++
@@ -326,8 +319,7 @@ func (n *network) delay(from, to placement.NodeID) time.Duration {
 	return d
 }
 
-// carry brings a frame to the other side, behind what was sent before in its
-// class.
+// carry sends a frame to the other side, behind the earlier frames of its class.
 func (n *network) carry(c *conn, side int, class wire.Class, frame []byte, sent time.Duration) {
 	from, to := c.ends[side], c.ends[1-side]
 	w := &c.ways[side]
@@ -350,12 +342,11 @@ func (n *network) arrive(c *conn, side int, frame []byte, sent time.Duration) {
 	}
 }
 
-// deliver hands a frame to its receiver.
 func (n *network) deliver(from, to *endpoint, frame []byte, sent time.Duration, incarnation uint64) {
 	var m wire.Message
 	size, err := m.DecodeFrame(frame, to.pool)
 	if err != nil || size != len(frame) {
-		panic(fmt.Sprintf("sim: server %d sent what can't be decoded: %v", from.self, err))
+		panic(fmt.Sprintf("sim: node %d sent an undecodable frame: %v", from.self, err))
 	}
 	under := n.e.now - sent
 	m.Age = under + under/32 + 500*time.Microsecond
@@ -372,8 +363,7 @@ func (n *network) deliver(from, to *endpoint, frame []byte, sent time.Duration, 
 	to.m.kick()
 }
 
-// sendRaft carries the raft class: in order for each pair, but anything may be
-// lost, and nobody is told.
+// sendRaft sends a message of the raft class. These arrive in order, but any of them may be lost silently.
 func (p *endpoint) sendRaft(to placement.NodeID, m *wire.Message) bool {
 	n := p.n
 	if !slices.Contains(p.peers, to) {
@@ -407,8 +397,8 @@ func (p *endpoint) sendRaft(to placement.NodeID, m *wire.Message) bool {
 	return true
 }
 
-// cut stops what goes from a to b, raft class included or not. Data connections
-// through it are given up after a while unless it heals before.
+// cut partitions the edge from a to b, optionally for the raft class too. The data connection times out
+// unless the partition heals first.
 func (n *network) cut(a, b placement.NodeID, raftToo bool) {
 	edge := n.edge(a, b)
 	edge.cut, edge.cutRaft = true, edge.cutRaft || raftToo
@@ -423,7 +413,7 @@ func (n *network) cut(a, b placement.NodeID, raftToo bool) {
 	}
 }
 
-// heal ends a cut and lets go what it held.
+// heal ends all faults of an edge, and delivers the messages that it held.
 func (n *network) heal(a, b placement.NodeID) {
 	edge := n.edge(a, b)
 	*edge = edge0
@@ -438,15 +428,14 @@ func (n *network) heal(a, b placement.NodeID) {
 
 var edge0 edge
 
-// reset loses the connection of a pair: whatever is under way is gone.
+// reset drops the connection of a pair, with all messages in flight.
 func (n *network) reset(a, b placement.NodeID) {
 	if c := n.conns[pair(a, b)]; c != nil {
 		n.teardown(c, 0, 30*time.Millisecond)
 	}
 }
 
-// silent makes the others give up their connections with a machine that says
-// nothing until then.
+// silent lets the connections to a paused machine time out, unless it resumes first.
 func (n *network) silent(m *machine, until time.Duration) {
 	for _, o := range n.ends {
 		c := n.conns[pair(m.id, o.self)]

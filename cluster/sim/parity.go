@@ -13,25 +13,25 @@ import (
 	"petal/placement"
 )
 
-// parityFrom is the first seed for which disks may have parity, and be scrubbed.
+// parityFrom is the first seed that may enable parity and scrubs.
 const parityFrom = 8_300_000
 
-// upkeep follows what heads do in the background: sealing, tallies and scrubs.
+// upkeep observes the background work of heads: sealing, tallies and scrubs.
 type upkeep struct {
 	s   *Sim
 	rng *rand.Rand
 
-	seals    map[placement.Key]placement.Seal // the last one of each chunk's first block
-	scrubs   map[placement.LinkID]time.Time   // when the last one ended
-	lastCall time.Duration                    // from a head to a brick
-	calm     time.Duration                    // until then no call brings a fault about
+	seals    map[placement.Key]placement.Seal // latest seal of each chunk's first block
+	scrubs   map[placement.LinkID]time.Time   // when each link's last scrub ended
+	lastCall time.Duration                    // time of the last call from a head to a brick
+	calm     time.Duration                    // no call triggers a fault until then
 }
 
 func newUpkeep(s *Sim) *upkeep {
 	return &upkeep{s: s, rng: s.e.rng("upkeep"), seals: map[placement.Key]placement.Seal{}, scrubs: map[placement.LinkID]time.Time{}}
 }
 
-// choose draws whether the disk has parity and is scrubbed, unless the given configuration says so.
+// choose decides whether the disk has parity and is scrubbed, unless the given configuration specifies that.
 func (u *upkeep) choose(given Config) {
 	s := u.s
 	if s.cfg.ColdAfter == 0 {
@@ -66,8 +66,8 @@ func (u *upkeep) nextScheme() placement.Scheme {
 	return placement.Mirror
 }
 
-// see looks at a message that arrives. The work of heads takes milliseconds, which faults at any time
-// would seldom hit. So its calls bring further ones about, half of them at a holder that is slow to write.
+// see inspects each message that arrives. Sealing takes only milliseconds, so random faults would seldom hit
+// it. Its messages therefore trigger extra faults, half of them at the receiver while its drive is stalled.
 func (u *upkeep) see(to *machine, m *wire.Message) {
 	s, n := u.s, u.s.faults
 	if m.Kind == wire.Replicate && m.Seals != nil && m.Seals.Mask&1 != 0 {
@@ -80,7 +80,7 @@ func (u *upkeep) see(to *machine, m *wire.Message) {
 		u.lastCall = s.e.now
 	}
 	if m.Kind == wire.Put && m.Index == 0 {
-		s.guests.look() // a place that lacks shards may be whole again in a moment
+		s.guests.look() // a place may lack shards only briefly
 	}
 	if m.Kind == wire.Put && len(s.clients) > 0 && s.e.now >= u.calm {
 		u.calm = s.e.now + between(u.rng, 0, s.times.Lease)
@@ -93,8 +93,8 @@ func (u *upkeep) see(to *machine, m *wire.Message) {
 	}
 }
 
-// look judges what heads have had agreed on. Parity would make up for a shard that petal itself has
-// lost, so no host would tell of it.
+// look checks the results that heads have recorded in the state. Parity would hide a shard that petal itself
+// has lost, so no client could detect the loss.
 func (u *upkeep) look(st *meta.State) {
 	s := u.s
 	for _, id := range st.Links() {
@@ -125,7 +125,6 @@ func (m *machine) retries() bool {
 	})
 }
 
-// stats returns what a machine's process has done.
 func (m *machine) stats() keeper.Stats {
 	if w, ok := m.proc.(*fullNode); ok {
 		return w.node.Upkeep()
@@ -133,7 +132,7 @@ func (m *machine) stats() keeper.Stats {
 	return keeper.Stats{}
 }
 
-// count adds what a process has done that ends.
+// count adds the statistics of a process that is ending.
 func (u *upkeep) count(x keeper.Stats) {
 	c := &u.s.report.Counts
 	c.Sealed += int(x.Sealed / placement.ChunkSize)
@@ -147,7 +146,7 @@ func scrubNow() *metapb.Command {
 	return meta.Command(&metapb.SetScrub{Now: true})
 }
 
-// scrubAlways asks for scrubs again and again.
+// scrubAlways requests scrubs repeatedly.
 func (u *upkeep) scrubAlways() {
 	s := u.s
 	s.faults.later(between(u.rng, 0, s.cfg.Faulty/8), func() {
@@ -158,7 +157,7 @@ func (u *upkeep) scrubAlways() {
 	})
 }
 
-// scrubAll has a last scrub mend all that has rotted. The audit then reads the victim's bricks, too.
+// scrubAll runs a final scrub to repair all corruption, so that the audit can read the victim's bricks too.
 func (u *upkeep) scrubAll() {
 	s := u.s
 	if !u.mends() {
@@ -183,7 +182,7 @@ func (u *upkeep) mends() bool {
 	return n.has(Scrubs) || u.s.scheme.Seals() && (n.has(Rot) || n.has(RotJournal))
 }
 
-// rest waits until a cut has passed at which no head had anything to do.
+// rest waits until the heads have been idle for a whole ColdAfter period.
 func (u *upkeep) rest() {
 	s := u.s
 	if !s.scheme.Seals() {
@@ -200,7 +199,7 @@ func (u *upkeep) rest() {
 	}
 }
 
-// fill writes all chunks of the workload, and has them sealed before anything goes wrong.
+// fill writes all chunks of the workload, and waits until they are sealed, before the faults begin.
 func (u *upkeep) fill() {
 	for _, c := range u.s.work.hot {
 		u.s.carryOut(opWrite, c*placement.ChunkSize, placement.ChunkSize)

@@ -13,11 +13,11 @@ import (
 	"petal/placement"
 )
 
-// Hosts copy by map, within the disk and between it and a second one. What is copied says nothing of its
-// place, so it is not part of the history. Instead each host has areas of its own, does one thing at a time
-// through any node, and knows what they hold. Only one write races with each copy.
+// Hosts copy by map, within the disk and between it and a second disk. Copied sectors describe their original
+// location, so they cannot be part of the history. Instead, each host has its own areas, tracks their
+// content, and runs one operation at a time through a random node. At most one write races with each copy.
 
-// referencesFrom is the first seed for which hosts may copy by map.
+// referencesFrom is the first seed that may enable References.
 const referencesFrom = 8_500_000
 
 const (
@@ -26,7 +26,7 @@ const (
 	areaBytes  = areaChunks * placement.ChunkSize
 )
 
-// area is a part of a disk or of a snapshot, with what it has to hold.
+// area is a part of a disk or a snapshot, with its expected content.
 type area struct {
 	disk     meta.ID
 	snapshot string
@@ -42,7 +42,7 @@ type mapper struct {
 	cuts  int
 }
 
-// startMappers makes the second disk and starts the hosts, in chunks that nobody else uses.
+// startMappers creates the second disk and starts the hosts, in chunks that nothing else uses.
 func (s *Sim) startMappers() {
 	m, id := s.machines[0], [16]byte{6}
 	s.propose(m, meta.Command(&metapb.CreateDisk{
@@ -66,7 +66,7 @@ func (s *Sim) startMappers() {
 	}
 }
 
-// next does the next thing, after a pause.
+// next runs a random operation after a pause.
 func (x *mapper) next() {
 	if x.over() {
 		x.s.hostsBusy--
@@ -94,8 +94,8 @@ func (x *mapper) next() {
 	})
 }
 
-// try sends a request through any node. After an error the host waits until the request can have no
-// effect any more (R13).
+// try sends a request through a random node. After an error, the host waits until the request cannot take
+// effect (R13).
 func (x *mapper) try(send func(w *fullNode, end func(error)), then func(error)) {
 	m := x.s.reachAny(x.rng)
 	if m == nil {
@@ -144,14 +144,14 @@ func (x *mapper) insist(a *area, send func(v fullVolume, end func(error)), then 
 	})
 }
 
-// fresh returns n bytes that nobody has written yet.
+// fresh returns n bytes with a value that was never written before.
 func (x *mapper) fresh(a *area, at, n int) []byte {
 	p := make([]byte, n)
 	writeSectors(p, x.s.work.value(), a.off+uint64(at))
 	return p
 }
 
-// change draws data or zeros for a part of n bytes at first.
+// change picks a random part of the n bytes at first, and new data or zeros for it.
 func (x *mapper) change(a *area, first, n int) (at int, p []byte) {
 	unit := x.s.work.unit
 	at = x.rng.IntN(n/unit) * unit
@@ -162,7 +162,7 @@ func (x *mapper) change(a *area, first, n int) (at int, p []byte) {
 	return first + at, p
 }
 
-// write writes, or unmaps if there are only zeros.
+// write writes p, or unmaps the range if p is all zeros.
 func (x *mapper) write(a *area, at int, p []byte, then func()) {
 	op := &command{kind: opWrite, off: a.off + uint64(at), n: len(p)}
 	if bytes.Count(p, []byte{0}) == len(p) {
@@ -172,7 +172,7 @@ func (x *mapper) write(a *area, at int, p []byte, then func()) {
 	copy(a.want[at:], p)
 	x.insist(a, func(v fullVolume, end func(error)) {
 		ended := func(err error) {
-			if err != nil && !op.whole() { // a part of it may still be under way
+			if err != nil && !op.whole() { // a part of it may still be in flight
 				err = errSilent
 			}
 			end(err)
@@ -185,7 +185,8 @@ func (x *mapper) write(a *area, at int, p []byte, then func()) {
 	}, then)
 }
 
-// swap is COMPARE AND WRITE. Only a try of its own can have changed the block.
+// swap runs a COMPARE AND WRITE. It may miscompare only if one of its own earlier tries has changed the
+// block.
 func (x *mapper) swap(a *area, then func()) {
 	unit := x.s.work.unit
 	at, tries := x.rng.IntN(areaBytes/unit)*unit, 0
@@ -202,7 +203,7 @@ func (x *mapper) swap(a *area, then func()) {
 	}, then)
 }
 
-// check reads an area. Each sector has to be as it is wanted, or as in one of the others, and has to stay so.
+// check reads an area. Each sector must match a.want or one of others, and later reads must return the same.
 func (x *mapper) check(a *area, others [][]byte, then func()) {
 	var got []byte
 	x.insist(a, func(v fullVolume, end func(error)) {
@@ -225,7 +226,8 @@ func (x *mapper) check(a *area, others [][]byte, then func()) {
 	})
 }
 
-// cut may make a snapshot, which is read later. A node makes few sources by itself, so half of them are one.
+// cut sometimes takes a snapshot, which is read later. Half of them are sources, because nodes create few by
+// themselves.
 func (x *mapper) cut(a *area, then func()) {
 	if x.cuts >= 16 || x.rng.IntN(2) == 0 {
 		then()
@@ -256,7 +258,7 @@ func harmless(err error) error {
 	return nil
 }
 
-// deleteSnapshot deletes any snapshot of a disk, unless it is one of those that the history is about.
+// deleteSnapshot deletes a random one of mappersSnapshots.
 func (x *mapper) deleteSnapshot(a *area) {
 	st := x.s.state()
 	if m := x.s.reachAny(x.rng); m != nil {
@@ -274,25 +276,27 @@ func (s *Sim) mappersSnapshots(disk meta.ID) []*meta.Snapshot {
 	})
 }
 
-// mapping is one copy.
+// mapping is one copy by map.
 type mapping struct {
 	*mapper
 	from, to *area
-	off, at  int // in them
+	off, at  int // offsets in from and to
 	data     []byte
 	source   meta.Source
 }
 
-// copyTo copies some chunks to an area, by data if it must.
+// copyTo copies some chunks to an area, falling back to a plain write if no reference can be made.
 func (x *mapper) copyTo(to *area, then func()) {
 	chunks, unit := 1+x.rng.IntN(areaChunks), x.s.work.unit
 	n := chunks * placement.ChunkSize
-	c := &mapping{mapper: x, from: x.areas[x.rng.IntN(2)], to: to, off: x.rng.IntN((areaBytes-n)/unit+1) * unit, at: x.rng.IntN(areaChunks-chunks+1) * placement.ChunkSize}
+	c := &mapping{mapper: x, from: x.areas[x.rng.IntN(2)], to: to,
+		off: x.rng.IntN((areaBytes-n)/unit+1) * unit, at: x.rng.IntN(areaChunks-chunks+1) * placement.ChunkSize}
 	c.data = slices.Clone(c.from.want[c.off:][:n])
 	find := func() {
 		var name string
 		x.try(func(w *fullNode, end func(error)) {
-			w.node.Snapshots().SourceAsync(c.from.disk, []cluster.Range{{Off: c.from.off + uint64(c.off), N: uint64(n)}}, func(found string) { name = found; end(nil) })
+			ranges := []cluster.Range{{Off: c.from.off + uint64(c.off), N: uint64(n)}}
+			w.node.Snapshots().SourceAsync(c.from.disk, ranges, func(found string) { name = found; end(nil) })
 		}, func(err error) {
 			if c.source = (meta.Source{Disk: c.from.disk, Snapshot: name}); err != nil || name == "" {
 				then()
@@ -330,9 +334,11 @@ func (c *mapping) refer(then func()) {
 	} else {
 		p = nil
 	}
-	c.s.tracef("mapper %d: %d bytes at %d of disk %d are to refer to %d@%s at %d", c.id, len(c.data), c.to.off+uint64(c.at), c.to.disk[0], c.source.Disk[0], c.source.Snapshot, c.from.off+uint64(c.off))
+	dest, from := cluster.Range{Off: c.to.off + uint64(c.at), N: uint64(len(c.data))}, c.from.off+uint64(c.off)
+	c.s.tracef("mapper %d: %d bytes at %d of disk %d are to refer to %d@%s at %d",
+		c.id, dest.N, dest.Off, c.to.disk[0], c.source.Disk[0], c.source.Snapshot, from)
 	c.try(func(w *fullNode, end func(error)) {
-		w.node.Snapshots().ReferAsync(c.to.disk, cluster.Range{Off: c.to.off + uint64(c.at), N: uint64(len(c.data))}, c.source, c.from.off+uint64(c.off), func(ok bool, err error) {
+		w.node.Snapshots().ReferAsync(c.to.disk, dest, c.source, from, func(ok bool, err error) {
 			made = ok
 			end(err)
 		})
@@ -342,8 +348,9 @@ func (c *mapping) refer(then func()) {
 	})
 }
 
-// settle goes on when the copy and the write have ended. A copy that has failed is given up, and must not
-// take effect later. That rests on the clocks, so where they jump it is made by data.
+// settle checks the result once the copy and the write have ended. A failed copy is abandoned, and must not
+// take effect later. That guarantee depends on the clocks, so in runs with ClockJump the data is written
+// instead.
 func (c *mapping) settle(made bool, err error, writtenLast []byte, then func()) {
 	c.s.tracef("mapper %d: the reference is made: %v, %v", c.id, made, err)
 	others := [][]byte{writtenLast}
@@ -362,7 +369,7 @@ func (c *mapping) settle(made bool, err error, writtenLast []byte, then func()) 
 	c.check(c.to, others, then)
 }
 
-// endReferences reads all that was copied, deletes the snapshots that it took, and reads it again.
+// endReferences reads all copied data, deletes the snapshots that it refers to, and reads it again.
 func (s *Sim) endReferences() {
 	if len(s.mappers) == 0 {
 		return
@@ -387,7 +394,7 @@ func (s *Sim) endReferences() {
 	}
 }
 
-// readAreas reads the areas of the disks and snapshots that there are, through several nodes.
+// readAreas checks the areas of all remaining disks and snapshots, through several nodes.
 func (s *Sim) readAreas() {
 	left := 0
 	for _, x := range s.mappers {

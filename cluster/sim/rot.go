@@ -15,18 +15,18 @@ type sector struct {
 	block int64
 }
 
-// rots reports whether a machine's brick may hold data that was not written.
+// rots reports whether corruption is injected into a machine's first brick.
 func (n *nemesis) rots(m *machine) bool {
 	return m.id == n.victim && (n.has(Rot) || n.has(RotJournal))
 }
 
-// rot gives the victim's brick an unreliable disk: where data are, and where the
-// journal is. Names and the map are the file system's and Pebble's to protect. A
-// block that can't be read is so until it is written again.
+// rot makes the victim's drive unreliable in the data files and the journal. Directories and the map are left
+// alone, because the file system and Pebble protect them. An unreadable block stays unreadable until it is
+// written again.
 func (n *nemesis) rot() {
 	chance, rare := []float64{0.003, 0.02, 0.1}[n.rng.IntN(3)], []float64{0, 0.001, 0.01}[n.decay.IntN(3)]
 	if n.s.scheme.Seals() {
-		chance *= 4 // shards take few requests
+		chance *= 4 // shards cause few requests
 	}
 	n.latent = map[sector]bool{}
 	m := n.s.machine(n.victim)
@@ -51,7 +51,7 @@ func (n *nemesis) rot() {
 	}
 }
 
-// spoil draws what becomes of a read or write.
+// spoil picks a fault for a read or write.
 func (n *nemesis) spoil(op vfs.Op, rng *rand.Rand, d *disk) (v verdict) {
 	n.s.report.Counts.Rots++
 	n.s.tracef("faults: rot in %v of %s at %d, %d bytes", op.Kind, op.Name, op.Off, op.Len)
@@ -67,7 +67,7 @@ func (n *nemesis) spoil(op vfs.Op, rng *rand.Rand, d *disk) (v verdict) {
 	case 2:
 		v.shift = vfs.BlockSize * int64(1+rng.IntN(8))
 		if i, err := d.mem.Stat(op.Name); isSegment(op.Name) && (err != nil || op.Off+op.Len+v.shift > i.Size()) {
-			v.shift, v.lose = 0, true // there is nothing behind a segment
+			v.shift, v.lose = 0, true // it would land beyond the end of the segment
 		}
 	case 3:
 		n.latent[sector{op.Name, op.Off / vfs.BlockSize}] = true
@@ -79,8 +79,7 @@ func isSegment(name string) bool {
 	return strings.HasPrefix(name, "journal/") && strings.HasSuffix(name, ".seg")
 }
 
-// unreadable reports whether an operation reads a block that can't be read; one
-// that writes makes what it writes whole.
+// unreadable reports whether an operation reads an unreadable block. A write makes its blocks readable again.
 func (n *nemesis) unreadable(op vfs.Op) (bad bool) {
 	for b := op.Off / vfs.BlockSize; b*vfs.BlockSize < op.Off+op.Len; b++ {
 		at := sector{op.Name, b}
@@ -92,9 +91,8 @@ func (n *nemesis) unreadable(op vfs.Op) (bad bool) {
 	return bad
 }
 
-// beforeStart is what happens to a machine that was off: the victim's journal and
-// superblock may rot, if all that it has is elsewhere, too; others' bricks are
-// looked at.
+// beforeStart runs before a machine restarts. It may corrupt the victim's journal and superblock, if all its
+// data exists elsewhere. On other machines it sometimes checks the bricks.
 func (n *nemesis) beforeStart(m *machine) {
 	if !n.rots(m) {
 		if m.doubted || n.looks.IntN(8) == 0 {
@@ -118,15 +116,14 @@ func (n *nemesis) beforeStart(m *machine) {
 	m.rotten = true
 	n.s.report.Counts.JournalRots++
 	if n.decay.IntN(4) == 0 {
-		n.damage(m, "super") // one copy of four, at most
+		n.damage(m, "super") // at most one of its four copies
 	}
 	for range 1 + n.decay.IntN(3) {
 		n.damage(m, segments[n.decay.IntN(len(segments))])
 	}
 }
 
-// damage changes some of one block of a file, of one that is in use if one can be
-// found.
+// damage corrupts a part of one block of a file, preferably a block that is in use.
 func (n *nemesis) damage(m *machine, name string) {
 	i, err := m.brick.mem.Stat(name)
 	if err != nil || i.Size() < vfs.BlockSize {
@@ -186,8 +183,8 @@ func (s *Sim) flipBits(m *machine) (flipped int) {
 	return flipped
 }
 
-// replaceBrick does what the operator does with a brick whose journal has rotted so
-// that its node refuses to start: as the node advises, an empty one takes its place.
+// replaceBrick follows the advice of a node that refuses to start because of a corrupt journal: it installs
+// an empty brick.
 func (n *nemesis) replaceBrick(m *machine, why error) {
 	n.s.report.Counts.Replaced++
 	m.kill(why.Error())

@@ -16,28 +16,28 @@ import (
 
 const diskName = "disk"
 
-// Phases of a run, in virtual time.
+// Time limits of the phases of a run, in virtual time.
 const (
 	formWithin = 60 * time.Second // for the cluster to form and all links to open
-	endWithin  = 60 * time.Second // for all commands to end once faults have stopped
-	healWithin = 10 * time.Minute // for all copies to be whole again: links move one after another
+	endWithin  = 60 * time.Second // for all commands to complete once the faults have ended
+	healWithin = 10 * time.Minute // for all copies to be complete again; links move one after another
 	judgeLimit = 10 * time.Second // of real time, for each block
 )
 
-// Run makes a run.
+// Run runs one simulation.
 func Run(cfg Config) *Report {
 	s := newSim(cfg)
 	return s.run(s.form, s.work1, s.quiet, s.heal, s.finishCopy, s.finishSchedule, s.readAll, s.readSnapshots,
 		s.endReferences, s.deleteSnapshots, s.readAreas, s.upkeep.rest, s.upkeep.scrubAll, s.upkeep.rest, s.jobsRecover, s.audit, s.judge)
 }
 
-// run goes through phases until one fails.
+// run executes phases until one fails.
 func (s *Sim) run(phases ...func()) (r *Report) {
 	cfg := s.cfg
 	defer func() {
-		if p := recover(); p != nil { // nothing that happens may make a node panic
+		if p := recover(); p != nil { // no fault may make a node panic
 			s.failf("panic: %v\n%s", p, debug.Stack())
-			r = &s.report // its locks are as they are: nobody may ask it anything
+			r = &s.report // do not close the nodes, because they may hold locks
 			r.Seed = cfg.Seed
 			return
 		}
@@ -108,7 +108,7 @@ func newSim(cfg Config) *Sim {
 	return s
 }
 
-// chooseFaults draws the kinds of faults, unless they are given.
+// chooseFaults picks the kinds of faults, unless the configuration specifies them.
 func (s *Sim) chooseFaults(rng *rand.Rand, machinesToo bool) {
 	some := Faults(0)
 	for i := range firstKinds {
@@ -123,7 +123,7 @@ func (s *Sim) chooseFaults(rng *rand.Rand, machinesToo bool) {
 	switch rng.IntN(6) {
 	case 0: // one kind alone
 		s.cfg.Faults = Faults(1) << rng.IntN(firstBenign)
-	case 1: // a storm
+	case 1: // a storm of resets
 		s.cfg.Faults = Reset | some&(SlowEdge|SlowDisk|LossyRaft)
 	}
 	switch rng.IntN(6) {
@@ -151,12 +151,13 @@ func (s *Sim) chooseFaults(rng *rand.Rand, machinesToo bool) {
 	}
 	if s.cfg.Bare {
 		s.cfg.Faults &^= Schedules
-		s.cfg.Faults &^= Refuse | Revoke | DeadDisk | MapError | Members | RotJournal | Drain | Balance | Lost | Bricks | LoseBrick | Snapshots | Hosts | References
+		s.cfg.Faults &^= Refuse | Revoke | DeadDisk | MapError | Members | RotJournal | Drain | Balance | Lost | Bricks |
+			LoseBrick | Snapshots | Hosts | References
 	}
 }
 
-// The kinds of faults that there were first. Those that came later are drawn from
-// a stream of their own, so that half of all seeds give the runs they always gave.
+// The numbers of kinds that chooseFaults draws from the main stream. The later kinds use separate streams, so
+// that adding a kind leaves the runs of half of all seeds unchanged.
 const (
 	firstBenign = 17
 	firstKinds  = 19
@@ -173,11 +174,11 @@ func (s *Sim) moreFaults(machinesToo bool) {
 		}
 	}
 	if s.cfg.Faults&Members != 0 && machinesToo && rng.IntN(2) == 0 {
-		s.cfg.Machines = 4 // then guests become voters
+		s.cfg.Machines = 4 // so that new machines become voters
 	}
 }
 
-// movingFaults are those that have data move, in a stream of their own, too.
+// movingFaults picks the faults that move data.
 func (s *Sim) movingFaults() {
 	rng := s.e.rng("moving faults")
 	if rng.IntN(2) == 0 {
@@ -188,22 +189,22 @@ func (s *Sim) movingFaults() {
 			s.cfg.Faults |= k
 		}
 	}
-	if rng.IntN(3) == 0 && s.cfg.Faults&harmful == 0 && s.cfg.Scale <= 0.25 { // else it would take long
+	if rng.IntN(3) == 0 && s.cfg.Faults&harmful == 0 && s.cfg.Scale <= 0.25 { // otherwise the run would take too long
 		s.cfg.Faults |= Lost
 	}
 }
 
-// severalFrom is the first seed for which machines may have several bricks.
+// severalFrom is the first seed that may enable Bricks.
 const severalFrom = 5_000_000
 
-// brickFaults has what happens to one brick of several.
+// brickFaults picks the faults of single bricks.
 func (s *Sim) brickFaults() {
 	rng := s.e.rng("brick faults")
 	if s.cfg.Seed < severalFrom || rng.IntN(2) == 0 {
 		return
 	}
 	s.cfg.Faults |= Bricks
-	if rng.IntN(3) == 0 && s.cfg.Scale <= 0.25 { // else it would take long
+	if rng.IntN(3) == 0 && s.cfg.Scale <= 0.25 { // otherwise the run would take too long
 		s.cfg.Faults |= LoseBrick
 	}
 }
@@ -220,20 +221,19 @@ func newWorkload(s *Sim) *workload {
 
 const diskChunks = 1024
 
-// links draws how many links a disk has. Few find what goes wrong between many commands,
-// and move sooner; 0 stands for the ring of the first release.
+// links picks the number of links of a disk. Few links find more races between commands, and move sooner. 0
+// selects the ring placement of petal 0.1.
 func (s *Sim) links() uint32 {
 	if s.cfg.Links != 0 {
 		return s.cfg.Links
 	}
-	if s.scheme.Seals() { // the first release had no parity
+	if s.scheme.Seals() { // a ring placement cannot have parity
 		return []uint32{16, 16, 16, 32}[s.e.rng("links").IntN(4)]
 	}
 	return []uint32{0, 0, 0, 16, 16, 16, 32, 128}[s.e.rng("links").IntN(8)]
 }
 
-// until lets events happen until the condition holds; false if it does not
-// within the time.
+// until runs events until the condition holds, and reports false on a timeout.
 func (s *Sim) until(within time.Duration, holds func() bool) bool {
 	end := s.e.now + within
 	step := 100 * time.Microsecond
@@ -247,7 +247,7 @@ func (s *Sim) until(within time.Duration, holds func() bool) bool {
 	return holds()
 }
 
-// form switches all machines on, and makes one cluster and a disk of them.
+// form starts all machines, forms a cluster, and creates the disk.
 func (s *Sim) form() {
 	first := s.machines[0]
 	first.start()
@@ -289,7 +289,7 @@ func (s *Sim) propose(m *machine, cmd *metapb.Command) {
 	}
 }
 
-// work1 lets clients work while faults happen.
+// work1 runs the clients while faults are injected.
 func (s *Sim) work1() {
 	s.work.choose(s.gmap())
 	if s.scheme.Seals() {
@@ -328,7 +328,7 @@ func (s *Sim) work1() {
 	s.until(s.cfg.Faulty, func() bool { return false })
 }
 
-// quiet ends the faults; soon every command must have ended.
+// quiet ends the faults, and checks that all commands complete.
 func (s *Sim) quiet() {
 	s.faults.heal()
 	s.e.run(s.e.now + s.scaled(5*time.Second)) // some more work on the healed cluster
@@ -340,7 +340,8 @@ func (s *Sim) quiet() {
 	}
 	for _, c := range s.clients {
 		if op := c.op; op != nil {
-			s.failf("client %d: a %v at %d has not ended %v after the faults, try %d through %d\n%s", c.id, op.kind, op.off, endWithin, op.count, c.node, s.status())
+			s.failf("client %d: a %v at %d has not ended %v after the faults, try %d through %d\n%s",
+				c.id, op.kind, op.off, endWithin, op.count, c.node, s.status())
 			return
 		}
 	}
@@ -351,8 +352,7 @@ func (s *Sim) idle() bool {
 	return s.hostsBusy == 0 && !slices.ContainsFunc(s.clients, func(c *client) bool { return c.op != nil })
 }
 
-// heal waits until all links have the members that they should have, in sync and
-// missing nothing.
+// heal waits until all links have their planned members, in sync and complete.
 func (s *Sim) heal() {
 	s.guests.letDataMove()
 	if !s.until(healWithin, s.whole) && !s.failed() {
@@ -381,7 +381,8 @@ func (s *Sim) readAll() {
 	}
 }
 
-// insist returns a function that reports whether a command is done, and else has a host send it.
+// insist returns a function that reports whether a command has completed, and sends the command if it is not
+// in flight.
 func (s *Sim) insist(k kind, off uint64, n int) func() bool {
 	c := &client{s: s, rng: s.work.rng, stop: true}
 	return func() bool {
@@ -393,14 +394,14 @@ func (s *Sim) insist(k kind, off uint64, n int) func() bool {
 	}
 }
 
-// carryOut has a host send a command until it is done.
+// carryOut repeats a command until it completes.
 func (s *Sim) carryOut(k kind, off uint64, n int) {
 	if !s.until(endWithin, s.insist(k, off, n)) && !s.failed() {
 		s.failf("a %v at %d does not end\n%s", k, off, s.status())
 	}
 }
 
-// judge puts the history into order.
+// judge checks that the history is linearizable.
 func (s *Sim) judge() {
 	bad, gaveUp := s.history.check(judgeLimit)
 	s.report.Unjudged = gaveUp

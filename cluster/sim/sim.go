@@ -11,42 +11,42 @@ import (
 	"petal/placement"
 )
 
-// Config is what a run is made of. The seed decides what it does not say.
+// Config describes a run. The seed decides the numbers, the faults and the scheme that are left zero.
 type Config struct {
 	Seed     uint64
-	Machines int           // 3 to 9; 0: by the seed
-	Clients  int           // 0: by the seed
-	Faulty   time.Duration // virtual time under faults; 0: 60 s
-	Faults   Faults        // 0: by the seed
-	Trace    io.Writer     // every event as a line; nil: none
+	Machines int // 3 to 9
+	Clients  int
+	Faulty   time.Duration // virtual time under faults
+	Faults   Faults
+	Trace    io.Writer // if set, receives a line for every event
 
-	Scheme placement.Scheme // 0: by the seed
-	Parity bool             // the seed chooses among the schemes with parity only
-	Links  uint32           // of a disk; 0: by the seed
-	Bare   bool             // nodes without package cluster: see coreNode
-	Scale  float64          // of all intervals against the default ones; 0: by the seed
+	Scheme placement.Scheme
+	Parity bool    // the seed chooses among the schemes with parity only
+	Links  uint32  // of a disk
+	Bare   bool    // run nodes without package cluster; see coreNode
+	Scale  float64 // factor for all intervals
 
-	ColdAfter time.Duration // from one internal cut to the next; 0: by the seed
+	ColdAfter time.Duration // interval between internal cuts
 
-	BrickBytes, JournalBytes int64 // of a brick's disk and journal; 0: small ones
+	BrickBytes, JournalBytes int64 // sizes of a brick's drive and journal; the defaults are small
 }
 
-// Report is what a run found.
+// Report is the result of a run.
 type Report struct {
 	Seed     uint64
-	Failures []string      // what must not be; empty: a clean run
-	Unjudged int           // blocks whose history could not be judged in time
-	Virtual  time.Duration // simulated
+	Failures []string      // empty after a clean run
+	Unjudged int           // blocks whose linearizability check timed out
+	Virtual  time.Duration // simulated time
 	Events   uint64
-	Commands int // ended
+	Commands int // completed
 	Attempts int
-	Mark     uint64 // of all events: equal runs have equal marks
+	Mark     uint64 // digest of all events; equal runs have equal marks
 	Worst    time.Duration
 	Counts   Counts
 	Space    Space // of runs with parity or scrubs
 }
 
-// Counts is how often what happened.
+// Counts records how often each kind of event happened in a run.
 type Counts struct {
 	Crashes, Kills, Pauses, Cuts, Resets, PowerCuts, Rots, DeadDisks     int
 	Refusals, MapErrors, Barriers, Resizes, Churns                       int
@@ -82,14 +82,14 @@ type Sim struct {
 	upkeep   *upkeep
 	report   Report
 
-	hostsBusy int // commands of hosts that are under way
+	hostsBusy int // hosts' commands in flight
 
 	snapshots []*snapshot
 	mappers   []*mapper
-	firstGMap uint32 // of the disk, when it was made
+	firstGMap uint32 // the disk's initial placement
 
 	observed   *meta.State // the newest state that any node has applied
-	scheduled  []*snapshot // that the schedule has taken, oldest first
+	scheduled  []*snapshot // snapshots that the schedule has taken, oldest first
 	lastUnheld int64       // the time in the history at which a state was last observed without a hold on the disk
 	late       *machine    // see delayAnswers
 
@@ -98,10 +98,9 @@ type Sim struct {
 	clusterID [16]byte
 }
 
-// scaled is a duration that is meant beside the default intervals.
+// scaled applies the run's time scale to a duration.
 func (s *Sim) scaled(d time.Duration) time.Duration { return time.Duration(float64(d) * s.cfg.Scale) }
 
-// failf notes a failure.
 func (s *Sim) failf(format string, args ...any) {
 	text := fmt.Sprintf("at %v: ", s.e.now) + fmt.Sprintf(format, args...)
 	s.report.Failures = append(s.report.Failures, text)
@@ -139,7 +138,7 @@ func (s *Sim) reachAny(r *rand.Rand) *machine {
 	return nil
 }
 
-// otherNode draws a node that is not id.
+// otherNode picks a random node other than id.
 func (s *Sim) otherNode(id placement.NodeID, r *rand.Rand) placement.NodeID {
 	for {
 		if o := placement.NodeID(1 + r.IntN(len(s.machines))); o != id {
@@ -154,8 +153,8 @@ func (s *Sim) clientsOf(m *machine) {
 	}
 }
 
-// contentOf reads the sectors of part of a block, at byte off of the disk. What
-// describes itself wrongly is a failure by itself.
+// contentOf decodes the sectors of a part of a block, at byte off of the disk. An invalid sector fails the
+// run.
 func (s *Sim) contentOf(p []byte, off uint64) (c content) {
 	for i := 0; i+sectorBytes <= len(p); i += sectorBytes {
 		sector := (off + uint64(i)) / sectorBytes
@@ -170,7 +169,6 @@ func (s *Sim) contentOf(p []byte, off uint64) (c content) {
 
 func (s *Sim) latency(d time.Duration) { s.report.Worst = max(s.report.Worst, d) }
 
-// boot starts a process on a machine.
 func (s *Sim) boot(m *machine) (process, error) {
 	if s.cfg.Bare {
 		return s.bootCore(m)

@@ -18,21 +18,21 @@ import (
 	"petal/placement"
 )
 
-// snapshot is one that the run has asked for. It was made between call and ret.
+// snapshot is a snapshot that the run has requested. It was taken between call and ret.
 type snapshot struct {
 	name      string
-	call, ret int64 // as an attempt's
+	call, ret int64 // logical times, as in attempt
 	scheduled bool  // its name is not valid for a disk
 }
 
-// snapshotsMost bounds those of a run, each of which is read at the end.
+// snapshotsMost limits the snapshots of a run, because each is read at the end.
 const snapshotsMost = 12
 
-// snapshotsFrom is the first seed for which disks may have snapshots.
+// snapshotsFrom is the first seed that may enable Snapshots.
 const snapshotsFrom = 8_000_000
 
-// snapshotsAlways takes snapshots of the disk again and again, each through any machine. Some are
-// deleted, and others get clones, which are written to and deleted.
+// snapshotsAlways repeatedly takes or deletes a snapshot, uses a clone, or copies the disk, through random
+// machines.
 func (s *Sim) snapshotsAlways(rng *rand.Rand, until time.Duration) {
 	if s.e.now >= until || s.failed() || len(s.snapshots) >= snapshotsMost {
 		return
@@ -53,7 +53,6 @@ func (s *Sim) snapshotsAlways(rng *rand.Rand, until time.Duration) {
 	s.e.after(between(rng, 0, s.scaled(4*time.Second)), nil, nil, func() { s.snapshotsAlways(rng, until) })
 }
 
-// snapshot takes a snapshot through a machine.
 func (s *Sim) snapshot(m *machine, done func(*snapshot, error)) {
 	w, ok := m.proc.(*fullNode)
 	if !ok {
@@ -76,7 +75,7 @@ func (s *Sim) snapshot(m *machine, done func(*snapshot, error)) {
 	m.kick()
 }
 
-// cloneName is the name of the one clone that there is at a time.
+// cloneName is the name of the clone. There is at most one at a time.
 const cloneName = "clone"
 
 // useClone makes a clone, writes to it, or deletes it.
@@ -99,7 +98,7 @@ func (s *Sim) useClone(m *machine, rng *rand.Rand) {
 			fullVolume{w, v}.write(off, bytes.Repeat([]byte{0xcc}, placement.BlockSize), func(error) {})
 		}
 	}
-	if rng.IntN(2) == 0 { // while they are under way
+	if rng.IntN(2) == 0 { // while the writes are in flight
 		s.command(m, deleteDisk(cloneName))
 	}
 	m.kick()
@@ -131,23 +130,24 @@ func (s *Sim) deleteSnapshots() {
 	if s.failed() {
 		return
 	}
-	// What is left is the first node and the one to which the disk writes.
+	// Only the first epoch and the disk's current epoch may remain.
 	if !s.until(endWithin, func() bool {
 		return len(family().Epochs) <= 2 && !slices.ContainsFunc(family().Epochs, func(n meta.Epoch) bool { return n.Dropped }) &&
 			!slices.ContainsFunc(s.state().Families(), func(f *meta.Family) bool { return f.Dropped })
 	}) {
-		s.failf("the nodes of deleted snapshots are not folded and freed: %+v", family().Epochs)
+		s.failf("the epochs of deleted snapshots are not merged and freed: %+v", family().Epochs)
 		return
 	}
 	if s.cfg.Faults&(Snapshots|Schedules) != 0 {
-		s.until(s.scaled(40*time.Second), func() bool { return false }) // what is covered is erased
-		s.readAll()                                                     // what was written is where it was
+		s.until(s.scaled(40*time.Second), func() bool { return false }) // wait until covered blocks are erased
+		s.readAll()                                                     // merging must not have changed any data
 	}
 }
 
-// readSnapshots reads all blocks that were ever touched of each snapshot, of every other one
-// through a clone. Each block has to be as a read at that time could have found it, and all
-// of them as they were at one moment. What differs from the snapshot before is listed.
+// readSnapshots reads every block that was ever touched from each snapshot, alternately directly and through
+// a clone. Each block must have a value that a read could have returned at the time of the snapshot, and all
+// blocks must be from the same moment. All differences from the previous snapshot must be reported as
+// changes.
 func (s *Sim) readSnapshots() {
 	m := s.members()[0]
 	disk := m.proc.state().Disk(diskName)
@@ -181,14 +181,14 @@ func (s *Sim) readSnapshots() {
 		for b, c := range seen {
 			s.history.add(b, &attempt{kind: opRead, client: len(s.clients), mask: 0xff, seen: c, outcome: done, call: snap.call, ret: snap.ret})
 		}
-		if before != nil && before.Family == x.Family && before.Epoch < x.Epoch { // else it was asked for later, and made sooner
+		if before != nil && before.Family == x.Family && before.Epoch < x.Epoch { // otherwise it was requested later but taken earlier
 			s.compareSnapshots(m, before, x, then, seen)
 		}
 		before, then = x, seen
 	}
 }
 
-// snapshotVolume returns what a snapshot can be read by, or nil while that can't be.
+// snapshotVolume returns a volume that reads a snapshot, or nil if the node cannot serve it at present.
 func (s *Sim) snapshotVolume(m *machine, snap *meta.Snapshot) *volume.Volume {
 	w := m.proc.(*fullNode)
 	if !w.node.Leased() {
@@ -204,7 +204,7 @@ func (s *Sim) snapshotVolume(m *machine, snap *meta.Snapshot) *volume.Volume {
 	return v
 }
 
-// compareSnapshots looks whether all blocks that differ are said to have changed.
+// compareSnapshots checks that every block that differs between two snapshots is reported as changed.
 func (s *Sim) compareSnapshots(m *machine, a, b *meta.Snapshot, then, now map[uint64]content) {
 	changed := map[uint64]bool{}
 	var ended bool
@@ -215,7 +215,7 @@ func (s *Sim) compareSnapshots(m *machine, a, b *meta.Snapshot, then, now map[ui
 			s.e.after(busyWait, nil, nil, func() { ask(from) })
 			return
 		}
-		now := m.proc.state().Snapshot(a.Disk, a.Name) // its node may have been folded
+		now := m.proc.state().Snapshot(a.Disk, a.Name) // its epoch may have been merged
 		v.ChangedAsync(now.Epoch, from, func(found []replica.MappedChunk, next placement.Chunk, err error) {
 			for _, c := range found {
 				for i := range placement.BlocksPerChunk {
@@ -235,7 +235,7 @@ func (s *Sim) compareSnapshots(m *machine, a, b *meta.Snapshot, then, now map[ui
 	}
 	ask(0)
 	if !s.until(endWithin, func() bool { return ended }) {
-		s.failf("what has changed from snapshot %s to %s is not told\n%s", a.Name, b.Name, s.status())
+		s.failf("the changes from snapshot %s to %s are not reported\n%s", a.Name, b.Name, s.status())
 	}
 	for _, block := range slices.Sorted(maps.Keys(now)) {
 		if then[block] != now[block] && !changed[block] {
@@ -245,7 +245,6 @@ func (s *Sim) compareSnapshots(m *machine, a, b *meta.Snapshot, then, now map[ui
 	}
 }
 
-// readSnapshot reads a block of a snapshot.
 func (s *Sim) readSnapshot(m *machine, snap *meta.Snapshot, block uint64) (c content, ok bool) {
 	off, ended := block*placement.BlockSize, false
 	var read func()
@@ -272,10 +271,10 @@ func (s *Sim) readSnapshot(m *machine, snap *meta.Snapshot, block uint64) (c con
 	return c, ended
 }
 
-// atOneMoment looks for a write that is in what was seen although it was sent after
-// another one had been acknowledged that is not.
+// atOneMoment returns an error if seen contains a write but lacks another that was acknowledged before the
+// first was sent.
 func (h *history) atOneMoment(seen map[uint64]content) error {
-	var last, lacks *attempt // the last to be sent that is there, the first to be acknowledged that is not
+	var last, lacks *attempt // the last-sent write that is present, and the first-acknowledged one that is missing
 	for _, b := range slices.Sorted(maps.Keys(seen)) {
 		all := h.blocks[b]
 		for i, v := range seen[b] {
@@ -286,7 +285,7 @@ func (h *history) atOneMoment(seen map[uint64]content) error {
 			case at < 0 && v != 0:
 				return fmt.Errorf("block %d holds %d, which nobody has written", b, v)
 			case v == 0 && slices.ContainsFunc(all, func(a *attempt) bool { return a.kind == opZero && a.writes(i) }):
-				continue // nobody can say which zeros they are
+				continue // zeros cannot be attributed to a write
 			}
 			since := int64(0)
 			if at >= 0 {
@@ -302,7 +301,8 @@ func (h *history) atOneMoment(seen map[uint64]content) error {
 		}
 	}
 	if last != nil && lacks != nil && lacks.ret < last.call {
-		return errors.New("it has a write without an earlier one that was acknowledged before\nthere:   " + describe([]*attempt{last}) + "missing: " + describe([]*attempt{lacks}))
+		return errors.New("it has a write without an earlier one that was acknowledged before\nthere: " +
+			describe([]*attempt{last}) + "missing: " + describe([]*attempt{lacks}))
 	}
 	return nil
 }

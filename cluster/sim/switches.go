@@ -51,7 +51,7 @@ func (s *Sim) observe(now *meta.State) {
 	}
 }
 
-// observeCopy counts the switches, and brings about the faults that are hardest for a switch.
+// observeCopy counts the switches, and injects the faults that are hardest for a switch.
 func (s *Sim) observeCopy(before, now *meta.State) {
 	was, d, to := before.Disk(diskName), now.Disk(diskName), now.Disk(copyName)
 	if d.Family != was.Family {
