@@ -8,12 +8,13 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// TestAccessTokens: who has a secret is found by its hash until it is removed; names are
-// taken once, but for those that have expired; servers of older releases hear nothing of it.
+// TestAccessTokens checks that a token is found by its hash until it is removed, that only an expired token's
+// name can be reused, and that older releases refuse the command.
 func TestAccessTokens(t *testing.T) {
 	hash := func(b byte) []byte { return slices.Repeat([]byte{b}, 32) }
 	create := func(name string, secret byte, now, expires int64) *metapb.Command {
-		return &metapb.Command{UnixMs: now, Kind: &metapb.Command_CreateAccess{CreateAccess: &metapb.Access{Name: name, Role: "viewer", Hash: hash(secret), Authority: hash(9), ExpiresMs: expires}}}
+		return &metapb.Command{UnixMs: now, Kind: &metapb.Command_CreateAccess{CreateAccess: &metapb.Access{Name: name, Role: "viewer",
+			Hash: hash(secret), Authority: hash(9), ExpiresMs: expires}}}
 	}
 	s := clusterOf(t, 2).with(t, create("anna@example.org", 1, 1000, 0), create("ci", 2, 1000, 2000))
 	a, ok := s.AccessBy([32]byte(hash(2)))

@@ -13,9 +13,8 @@ import (
 	"petal/placement"
 )
 
-// Whatever is proposed: states stay immutable, a refused command changes
-// nothing and says why, the invariants hold, and a replica that goes through snapshots comes
-// to the same states.
+// TestApply checks, for random commands, that states stay immutable, a refused command changes nothing, the
+// invariants hold, and a node that reloads its state reaches the same results.
 func TestApply(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := (&State{}).clone()
@@ -24,7 +23,8 @@ func TestApply(t *testing.T) {
 		first := initCmd()
 		first.GetInit().Release = Release
 		s, replica := must(t, s, first), must(t, s, first)
-		for _, c := range []*metapb.Command{join("n2", nil), join("n3", nil), start(2), diskOf("d0", 1, "mirror"), diskOf("d1", 2, "mirror3"), diskOf("d2", 3, "parity:2+1"), join("n4", nil)}[:d.n(0, 7, "beginning")] {
+		for _, c := range []*metapb.Command{join("n2", nil), join("n3", nil), start(2), diskOf("d0", 1, "mirror"),
+			diskOf("d1", 2, "mirror3"), diskOf("d2", 3, "parity:2+1"), join("n4", nil)}[:d.n(0, 7, "beginning")] {
 			s, replica = must(t, s, c), must(t, replica, c)
 		}
 		s.conf = Conf{Voters: []placement.NodeID{1}}
@@ -72,7 +72,7 @@ func must(t *rapid.T, s *State, c *metapb.Command) *State {
 	return n
 }
 
-// reread takes a state through its snapshot.
+// reread encodes and decodes a state.
 func reread(t *rapid.T, s *State) *State {
 	b, err := s.Marshal()
 	if err != nil {
@@ -85,8 +85,8 @@ func reread(t *rapid.T, s *State) *State {
 	return n
 }
 
-// checkLinks: every link has somebody in sync who leads it, and no configuration
-// changes without a new version.
+// checkLinks checks that every link has a head in sync, and that no configuration changes without a new
+// version.
 func checkLinks(t *rapid.T, old, s *State) {
 	for _, id := range s.Links() {
 		l := s.LinkInfo(id)
@@ -131,7 +131,7 @@ func checkLinks(t *rapid.T, old, s *State) {
 	}
 }
 
-// cluster makes the state of a cluster of n data servers, all started.
+// clusterOf returns the state of a cluster of n started data nodes.
 func clusterOf(t *testing.T, n int) *State {
 	t.Helper()
 	first := initCmd()
@@ -194,7 +194,7 @@ func TestSchemes(t *testing.T) {
 	if s.GMap(gmaps["a"]).Scheme != placement.Mirror || gmaps["a"] != gmaps["b"] || gmaps["a"] != gmaps["d"] || gmaps["c"] == gmaps["a"] {
 		t.Errorf("placements %v", gmaps)
 	}
-	// The last family takes its placement along, when every server has freed its part.
+	// The placement is deleted with its last family, once every node has freed its part.
 	s = s.with(t, deleteCmd("c"))
 	fam := s.Families()[2].ID
 	for i := 1; i <= 3; i++ {
@@ -223,7 +223,7 @@ func TestJoinTokens(t *testing.T) {
 	refused(t, s, late, ErrInvalid, "expired", "1970-01-01T00:00:02Z")
 	s = s.with(t, join("x", hash))
 	refused(t, s, join("y", hash), ErrInUse, "used by x")
-	// The newcomer never got the answer: it asks again and is the same.
+	// A node that repeats its request keeps its number.
 	again := s.with(t, join("x", hash))
 	if len(again.Nodes()) != 2 || again.NodeByName("x").ID != s.NodeByName("x").ID {
 		t.Error("asking again made another server")
@@ -246,7 +246,7 @@ func TestReleases(t *testing.T) {
 	for server, release := range map[int]uint32{1: 2, 2: 1} {
 		s.nodes[placement.NodeID(server)].Release = release
 	}
-	// One member can't do the newer commands: nobody may.
+	// Newer commands are refused while any member is too old for them.
 	refused(t, s, Command(&metapb.Note{Kind: "x", Text: "y"}), ErrInvalid, "n2", "upgrade")
 	s.nodes[2].Release = 2
 	s.with(t, Command(&metapb.Note{Kind: "x", Text: "y"}))
@@ -302,8 +302,8 @@ func reconfigure(s *State, l placement.LinkID, in placement.Members, head placem
 		{Gmap: l.GMap, Position: l.Position, Ver: s.Link(l).Ver, InSync: uint32(in), Head: uint32(head), Reason: "test"}}}}}
 }
 
-// TestReconfigureCompares: a change that was decided upon an older version does
-// nothing, and takes no other along.
+// TestReconfigureCompares checks that a change based on an old version is skipped without affecting the
+// others.
 func TestReconfigureCompares(t *testing.T) {
 	s := clusterOf(t, 3).with(t, diskOf("a", 1, "mirror"))
 	links := s.Links()
@@ -325,28 +325,29 @@ func rejoined(l placement.LinkID, ver uint64, m placement.Member) *metapb.Comman
 	return Command(&metapb.Rejoined{Gmap: l.GMap, Position: l.Position, Ver: ver, Member: uint32(m)})
 }
 
-// TestWitness is R14, at start.
+// TestWitness checks R14 at a start.
 func TestWitness(t *testing.T) {
 	begin := func(server int, witnessed uint64, brick byte) *metapb.Command {
-		return Command(&metapb.Start{Node: uint32(server), Release: Release, HasWitness: true, Witnessed: witnessed, Bricks: [][]byte{append(make([]byte, 15), brick)}})
+		return Command(&metapb.Start{Node: uint32(server), Release: Release, HasWitness: true, Witnessed: witnessed,
+			Bricks: [][]byte{append(make([]byte, 15), brick)}})
 	}
 	confirm := func(server int, inc uint64) *metapb.Command {
 		return Command(&metapb.Confirm{Node: uint32(server), Incarnation: inc})
 	}
 	s := clusterOf(t, 3).with(t, diskOf("a", 1, "mirror"), begin(2, 0, 9), confirm(2, 2))
-	// The state is older than the disk.
+	// The state is older than the brick.
 	refused(t, s, begin(2, 5, 9), ErrOld, "records 2 starts", "record 5", "older than the data")
 	seen := begin(2, 2, 9)
 	seen.GetStart().Links = []*metapb.SeenLink{{Gmap: 1, Position: 0, Ver: 99}}
 	refused(t, s, seen, ErrOld, "link 1.0", "99")
-	// A crash between the start and its note on the disk is no rollback.
+	// A crash before the brick has stored the incarnation is not a rollback.
 	ok := s.with(t, begin(2, 2, 9)).with(t, begin(2, 2, 9))
 	for _, l := range ok.LinksOf(2) {
 		if c := ok.Link(l); c.InSync != 3 {
 			t.Errorf("%v: %+v after two starts", l, c)
 		}
 	}
-	// A disk that was set back is out of date everywhere; so is another disk.
+	// A brick that was set back or replaced is invalid in all its links.
 	for what, cmd := range map[string]*metapb.Command{"set back": begin(2, 1, 9), "replaced": begin(2, 0, 8)} {
 		back := s.with(t, cmd)
 		for _, l := range back.LinksOf(2) {
@@ -357,7 +358,7 @@ func TestWitness(t *testing.T) {
 			}
 		}
 	}
-	// Where it has the only copy, that has to be said.
+	// If it has the only copy, the loss must be accepted.
 	l := s.LinksOf(2)[0]
 	m, _ := s.MemberOf(l, 2)
 	s = s.with(t, reconfigure(s, l, placement.Members(0).With(m), m))
@@ -373,8 +374,8 @@ func TestWitness(t *testing.T) {
 	}
 }
 
-// TestStartBumpsEveryLink: also those where the server is out of sync, so that a
-// Rejoined of its former life comes too late.
+// TestStartBumpsEveryLink checks that a start also changes the links in which the node is out of sync, so
+// that a Rejoined of its previous process is refused.
 func TestStartBumpsEveryLink(t *testing.T) {
 	s := clusterOf(t, 3).with(t, diskOf("a", 1, "mirror"))
 	l := s.LinksOf(2)[0]
@@ -391,8 +392,7 @@ func TestStartBumpsEveryLink(t *testing.T) {
 	refused(t, n, late, ErrStale)
 }
 
-// TestForceLinkOfThree: what the others have is not compared with the forced copy,
-// whether they were in sync or not.
+// TestForceLinkOfThree checks that forcing a copy invalidates all others, whether or not they were in sync.
 func TestForceLinkOfThree(t *testing.T) {
 	s := clusterOf(t, 3).with(t, diskOf("a", 1, "mirror3"))
 	l := placement.LinkID{GMap: 1, Position: 0}
@@ -404,9 +404,8 @@ func TestForceLinkOfThree(t *testing.T) {
 	}
 }
 
-// TestFillingInSync: a member in sync that comes to miss blocks while the link
-// opens says so under the same version; and is whole only by a word of that
-// version.
+// TestFillingInSync checks that a member in sync can report missing blocks without a new version, and becomes
+// complete only by a Filled of that version.
 func TestFillingInSync(t *testing.T) {
 	s := clusterOf(t, 3).with(t, diskOf("a", 1, "mirror"))
 	l := placement.LinkID{GMap: 1, Position: 0}
@@ -426,8 +425,8 @@ func TestFillingInSync(t *testing.T) {
 	}
 }
 
-// TestTwoMachinesOfOneName: a newcomer may ask again before it has been started;
-// another machine that has its name may not.
+// TestTwoMachinesOfOneName checks that a new node may repeat its join before it starts, but another machine
+// of the same name may not.
 func TestTwoMachinesOfOneName(t *testing.T) {
 	s := clusterOf(t, 1)
 	ask := func(addr string) *metapb.Command {
@@ -447,7 +446,8 @@ func TestForceLink(t *testing.T) {
 	s := clusterOf(t, 2).with(t, diskOf("a", 1, "mirror"))
 	l := placement.LinkID{GMap: 1, Position: 0}
 	force := func(accept bool, over ...uint32) *metapb.Command {
-		return &metapb.Command{UnixMs: 99, Kind: &metapb.Command_ForceLink{ForceLink: &metapb.ForceLink{Gmap: 1, Position: 0, Member: 1, AcceptLoss: accept, Over: over, Who: "root"}}}
+		return &metapb.Command{UnixMs: 99, Kind: &metapb.Command_ForceLink{ForceLink: &metapb.ForceLink{Gmap: 1, Position: 0, Member: 1,
+			AcceptLoss: accept, Over: over, Who: "root"}}}
 	}
 	refused(t, s, force(true), ErrInvalid, "all its copies are complete", "nothing needs to be forced")
 	s = s.with(t, reconfigure(s, l, 1, 0)) // member 0 alone
@@ -462,14 +462,14 @@ func TestForceLink(t *testing.T) {
 	if last.Kind != "loss" || !strings.Contains(last.Text, `"root"`) {
 		t.Errorf("%+v", last)
 	}
-	// Whoever comes back gets everything anew.
+	// A member that returns copies everything again.
 	s = s.with(t, Command(&metapb.Rejoined{Gmap: 1, Position: 0, Ver: s.Link(l).Ver, Member: 0}))
 	if i := s.LinkInfo(l); i.Blank != 0 || i.InSync != 3 || i.Filling != 1 {
 		t.Errorf("%+v", i)
 	}
 }
 
-// TestBarrierCompletion: M13, M17 and what lies between.
+// TestBarrierCompletion checks M13, M17 and the cases in between.
 func TestBarrierCompletion(t *testing.T) {
 	s := clusterOf(t, 2).with(t, diskOf("a", 1, "mirror"))
 	d := s.Disk("a")
@@ -495,7 +495,7 @@ func TestBarrierCompletion(t *testing.T) {
 		}
 		return Command(c)
 	}
-	// M13: one without lease has to be excluded while the other lives.
+	// M13: a member without a lease must be excluded while the other is live.
 	refused(t, s, complete(all[:3], 2), ErrNotYet, "link "+links[1].String())
 	// M17: nobody has a lease, so the links get new versions.
 	n := s.with(t, complete(all[:2], 1, 2))
@@ -509,11 +509,12 @@ func TestBarrierCompletion(t *testing.T) {
 	}
 }
 
-// TestEvents: they are bounded and numbered.
+// TestEvents checks that events are numbered and bounded.
 func TestEvents(t *testing.T) {
 	s := clusterOf(t, 1)
 	for i := range MaxEvents + 50 {
-		s = s.with(t, &metapb.Command{UnixMs: int64(i), Kind: &metapb.Command_Note{Note: &metapb.Note{Kind: "test", Text: fmt.Sprint(i) + strings.Repeat("é", 400)}}})
+		s = s.with(t, &metapb.Command{UnixMs: int64(i),
+			Kind: &metapb.Command_Note{Note: &metapb.Note{Kind: "test", Text: fmt.Sprint(i) + strings.Repeat("é", 400)}}})
 	}
 	e := s.Events()
 	if len(e) != MaxEvents || e[len(e)-1].Number != e[0].Number+MaxEvents-1 || len(e[0].Text) > maxEventText {
@@ -521,9 +522,9 @@ func TestEvents(t *testing.T) {
 	}
 }
 
-// TestChangesAreTold: the event log tells of every disk and target that is made,
-// changed or deleted, and of nothing that was refused.
-func TestChangesAreTold(t *testing.T) {
+// TestChangesCauseEvents checks that every change of a disk or target causes an event, and that refused changes
+// cause none.
+func TestChangesCauseEvents(t *testing.T) {
 	s := clusterOf(t, 1)
 	const iqn = "iqn.2026-11.petal:a"
 	size, yes := uint64(2<<20), true
@@ -540,7 +541,8 @@ func TestChangesAreTold(t *testing.T) {
 		{Command(&metapb.SetAcl{Target: iqn, Acl: []string{"iqn.2026-11.host:a"}}), "changed the access list of " + iqn + " (entries: 1)"},
 		{Command(&metapb.SetAcl{Target: iqn}), "every initiator may log in to " + iqn},
 		{Command(&metapb.SetChap{Target: iqn}), "turned CHAP off for " + iqn},
-		{Command(&metapb.SetChap{Target: iqn, Chap: &metapb.Chap{User: "u", EncryptedSecret: []byte("sealed")}}), "changed the CHAP names and secrets of " + iqn},
+		{Command(&metapb.SetChap{Target: iqn, Chap: &metapb.Chap{User: "u", EncryptedSecret: []byte("sealed")}}),
+			"changed the CHAP names and secrets of " + iqn},
 		{Command(&metapb.UpdateDisk{Name: "d", WriteBack: &yes}), "disk d acknowledges writes before they are durable"},
 		{Command(&metapb.UpdateDisk{Name: "d", ReadOnly: &yes}), "made disk d read-only"},
 		{Command(&metapb.UnmapLun{Target: iqn, Number: 3}), "unmapped disk d from LUN 3 of " + iqn},
@@ -558,9 +560,8 @@ func TestChangesAreTold(t *testing.T) {
 	}
 }
 
-// TestDisksWithoutTheGone: a server that has long been down gets no new disks, so
-// that what it held can be copied away from it; one that is briefly down does,
-// and one whose absence would leave too few.
+// TestDisksWithoutTheGone checks that new disks avoid a node that has been down for long, but not one that is
+// briefly down.
 func TestDisksWithoutTheGone(t *testing.T) {
 	s := clusterOf(t, 3)
 	down := reconfigure(s, placement.LinkID{}, 0, 0)
@@ -581,8 +582,7 @@ func TestDisksWithoutTheGone(t *testing.T) {
 	s.with(t, leave("n3"))
 }
 
-// TestResizeFromAnotherSize: of two who resize a disk at once, through two nodes,
-// one is told that it has changed.
+// TestResizeFromAnotherSize checks that one of two concurrent resizes is refused.
 func TestResizeFromAnotherSize(t *testing.T) {
 	s := clusterOf(t, 1).with(t, diskOf("a", 4, "stripe"))
 	was := s.Disk("a").Size

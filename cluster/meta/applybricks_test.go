@@ -7,8 +7,8 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// A brick that holds data stays; one that is empty can be removed, and its number is not
-// given again. What is said of the first one is kept, too.
+// TestBrickIsDrainedAndRemoved checks that only an empty brick can be removed, that its number is not reused,
+// and that drains survive encoding.
 func TestBrickIsDrainedAndRemoved(t *testing.T) {
 	drain := func(node string, brick uint32, off bool) *metapb.Command {
 		return Command(&metapb.DrainBrick{Node: node, Brick: brick, Off: off})
@@ -37,7 +37,7 @@ func TestBrickIsDrainedAndRemoved(t *testing.T) {
 	}
 }
 
-// A failure that a wrong calendar has dated far ahead does not put the rebuilding off until then.
+// TestFailureInTheFuture checks that a failure dated far ahead by a wrong clock does not postpone rebuilding.
 func TestFailureInTheFuture(t *testing.T) {
 	s, now := bricked(t), time.Unix(1e9, 0)
 	for ahead, want := range map[time.Duration]bool{-time.Hour: true, -time.Minute: false, time.Minute: false, time.Hour: true} {

@@ -9,9 +9,8 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// TestWhatChangesNothingIsNotTold: a command that finds all as it wants it is no
-// event, and leaves the event log to what has happened.
-func TestWhatChangesNothingIsNotTold(t *testing.T) {
+// TestNoEventWithoutChange checks that a command which changes nothing causes no event.
+func TestNoEventWithoutChange(t *testing.T) {
 	const iqn = "iqn.2026-11.petal:a"
 	s := clusterOf(t, 1).with(t, createCmd("d", 1, iqn))
 	size, back := s.Disk("d").Size, false
@@ -28,9 +27,8 @@ func TestWhatChangesNothingIsNotTold(t *testing.T) {
 	}
 }
 
-// TestHalfOfACommandIsNotTold: what a command did before it was refused has not
-// happened, and the event log does not say so.
-func TestHalfOfACommandIsNotTold(t *testing.T) {
+// TestRefusedCommandLeavesNoEvent checks that a command which is refused halfway leaves no change and no event.
+func TestRefusedCommandLeavesNoEvent(t *testing.T) {
 	const iqn = "iqn.2026-11.petal:a"
 	s := clusterOf(t, 1).with(t, createCmd("d", 1, iqn)) // LUN 0
 	cmd := createCmd("e", 2, iqn)

@@ -8,7 +8,7 @@ import (
 	"petal/placement"
 )
 
-// The tests here have a mirrored disk on the first two of four servers: 1.0 of 1 and 2.
+// These tests use a mirrored disk whose link 1.0 is on the first two of four nodes.
 var moving = placement.LinkID{GMap: 1}
 
 func added(s *State, server uint32) *metapb.Command {
@@ -28,8 +28,8 @@ func movingCluster(t *testing.T) *State {
 	return s
 }
 
-// TestMove: a copy goes from one server to another. All the time as many as the scheme
-// wants have everything, and each configuration has its version.
+// TestMove checks that a link keeps enough complete copies throughout a move, and that each configuration has
+// a new version.
 func TestMove(t *testing.T) {
 	s := movingCluster(t)
 	is := func(when string, nodes []placement.NodeID, in, blank, fenced placement.Members) {
@@ -76,8 +76,8 @@ func TestMove(t *testing.T) {
 	is("who is out of sync goes at once", []placement.NodeID{0, 2, 3}, 0b110, 0, 0)
 }
 
-// TestDeathDuringAMove: who was to go stays, with all that it has, when its copy is needed
-// after all; and one who has never had everything is not left alone with what there is.
+// TestDeathDuringAMove checks that a leaving member stays if its copy is needed after all, and that a link
+// never continues with only a member that was never complete.
 func TestDeathDuringAMove(t *testing.T) {
 	type ids = []placement.NodeID
 	s := movingCluster(t)
@@ -137,8 +137,8 @@ func TestDeathDuringAMove(t *testing.T) {
 	}
 }
 
-// TestLeavingIsOver: a member in sync says that it misses blocks, at the same time as the
-// one that was to leave, and has everything, is taken out: that one stays.
+// TestLeavingIsOver checks that a leaving member stays if another member reports missing blocks at the same
+// time.
 func TestLeavingIsOver(t *testing.T) {
 	s := movingCluster(t)
 	s = s.with(t, added(s, 3))
@@ -155,20 +155,19 @@ func TestLeavingIsOver(t *testing.T) {
 	}
 }
 
-// TestLastWholeCopy: who is out of sync stays while nobody has everything, since it may
-// have what the others miss.
+// TestLastWholeCopy checks that a member out of sync stays while no member is complete, because it may have
+// the missing blocks.
 func TestLastWholeCopy(t *testing.T) {
 	s := movingCluster(t)
 	s = s.with(t, reconfigure(s, moving, 0b01, 0))
 	s = s.with(t, rejoined(moving, s.Link(moving).Ver, 1))
-	s = s.with(t, reconfigure(s, moving, 0b10, 1)) // the one that has all is merely down
+	s = s.with(t, reconfigure(s, moving, 0b10, 1)) // the complete member is merely down
 	refused(t, s, dropped(s, 1), ErrInUse, "0 others are complete")
 	refused(t, s, added(s, 3), ErrInvalid, "no member has a complete copy")
 }
 
-// TestNewcomerGoesFirst: two members that both miss blocks do not reach each other, and one
-// of them has never had everything: that one is told to stop, whoever complains, since
-// nobody could go on without the other.
+// TestNewcomerGoesFirst checks that, of two incomplete members that cannot reach each other, the new one is
+// fenced, whichever complains.
 func TestNewcomerGoesFirst(t *testing.T) {
 	s := movingCluster(t)
 	s = s.with(t, added(s, 3))
@@ -183,8 +182,7 @@ func TestNewcomerGoesFirst(t *testing.T) {
 	}
 }
 
-// TestReplacedBrickIsNoSurvivor: what holds for a newcomer holds for one whose data are
-// void, until it has everything.
+// TestReplacedBrickIsNoSurvivor checks that a blank member is treated like a new one until it is complete.
 func TestReplacedBrickIsNoSurvivor(t *testing.T) {
 	s := movingCluster(t)
 	s = s.with(t, reconfigure(s, moving, 0b01, 0))
@@ -193,8 +191,8 @@ func TestReplacedBrickIsNoSurvivor(t *testing.T) {
 	refused(t, s, reconfigure(s, moving, 0b01, 0), ErrInvalid, "has ever had a complete copy")
 }
 
-// TestForcedNewcomer: when all who had everything are gone for good, a copy that was still
-// being made can be taken for the truth, and it is said what is lost.
+// TestForcedNewcomer checks that an unfinished copy can be forced when all complete ones are lost, and that
+// the loss is reported.
 func TestForcedNewcomer(t *testing.T) {
 	s := movingCluster(t)
 	s = s.with(t, added(s, 3))
@@ -213,8 +211,8 @@ func TestForcedNewcomer(t *testing.T) {
 	}
 }
 
-// TestWhoTakesData: no copies for those that are on their way out, and none before every
-// server knows what a member is.
+// TestWhoTakesData checks that witnesses and draining nodes get no copies, and that no data moves before all
+// nodes support that.
 func TestWhoTakesData(t *testing.T) {
 	s := movingCluster(t)
 	drain := func(name string, off bool) *metapb.Command {
@@ -230,7 +228,7 @@ func TestWhoTakesData(t *testing.T) {
 		t.Error("a new disk lies on a server that is drained")
 	}
 	drained.with(t, drain("n3", true), added(s, 3))
-	refused(t, atRelease(drained, 3), startOf(4, 2), ErrInvalid, "uses features of petal 0.2") // it would have new disks lie on n3
+	refused(t, atRelease(drained, 3), startOf(4, 2), ErrInvalid, "uses features of petal 0.2") // it would place new disks on n3
 	witness := join("w", nil)
 	witness.GetJoin().Kind = metapb.NodeKind_WITNESS
 	refused(t, s.with(t, witness), added(s, 5), ErrInvalid, "w accepts no data")
@@ -248,8 +246,8 @@ func TestWhoTakesData(t *testing.T) {
 	refused(t, s.with(t, added(s, 3)), startOf(4, 2), ErrInvalid, "uses features of petal 0.2")
 }
 
-// TestLastHolderOfADeletedDisk: a server that had yet to free its part of a deleted disk
-// loses its last link to it instead.
+// TestLastHolderOfADeletedDisk checks that a deleted disk is forgotten when the last node that had to free it
+// leaves its links.
 func TestLastHolderOfADeletedDisk(t *testing.T) {
 	s := movingCluster(t)
 	s = s.with(t, diskOf("b", 2, "stripe"), deleteCmd("a")) // 1.1 of 2 and 1 stays as it is
@@ -276,8 +274,8 @@ func TestRebalanceSwitch(t *testing.T) {
 	}
 }
 
-// TestOneWordOfManyLinks: what a server has to say of many links goes with one command,
-// and what is out of date among it takes nothing along.
+// TestOneWordOfManyLinks checks that one command can cover many links, and that its outdated parts do not
+// affect the others.
 func TestOneWordOfManyLinks(t *testing.T) {
 	c := diskOf("a", 1, "mirror")
 	c.GetCreateDisk().Links = 4

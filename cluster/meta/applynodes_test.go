@@ -7,7 +7,7 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// TestRename: a server takes a name that no other has, and keeps its number.
+// TestRename checks that a node can take an unused name, and keeps its number.
 func TestRename(t *testing.T) {
 	s, first := (&State{}).clone(), initCmd()
 	first.GetInit().Release = Release

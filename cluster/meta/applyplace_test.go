@@ -10,8 +10,8 @@ import (
 	"petal/placement"
 )
 
-// TestUniformPlacement: new disks of a scheme share one placement with many links, as long
-// as it lies on nobody who is to have no more data; others join it by moving.
+// TestUniformPlacement checks that new disks of a scheme share one placement, unless it includes a node that
+// accepts no data.
 func TestUniformPlacement(t *testing.T) {
 	of := func(name string, n byte) *metapb.Command {
 		c := diskOf(name, n, "mirror")
@@ -50,9 +50,8 @@ func TestUniformPlacement(t *testing.T) {
 	}
 }
 
-// TestEnoughLinks: a brick notes something of each link and has room for so many. So new
-// disks share a placement that does not suit them before there are too many links, also when
-// some server is always new or off while one is made.
+// TestEnoughLinks checks that new disks share an imperfect placement before the links exceed maxLinks, even
+// if some node is always new or down.
 func TestEnoughLinks(t *testing.T) {
 	s, n := clusterOf(t, 3), byte(0)
 	of := func(scheme string) *metapb.Command {
@@ -70,7 +69,7 @@ func TestEnoughLinks(t *testing.T) {
 		t.Errorf("there are %d links", all)
 	}
 	s = s.with(t, of("mirror3"))
-	for i := range uint32(20) { // a disk with one copy can't lie on who is down
+	for i := range uint32(20) { // a disk with one copy cannot use a node that is down
 		down := &metapb.Command{UnixMs: 1, Kind: &metapb.Command_Reconfigure{Reconfigure: &metapb.Reconfigure{Down: []uint32{i + 1}}}}
 		c := of("stripe")
 		c.UnixMs = goneAfter.Milliseconds() + 1
@@ -93,9 +92,8 @@ func startOf(server int, release uint32) *metapb.Command {
 	return c
 }
 
-// TestDefaultScheme: a disk of which nobody said how many copies it should have is
-// mirrored wherever there are two servers for it. One of them being down makes
-// no disk with one copy, but an error that says how to make one.
+// TestDefaultScheme checks that the default is mirror if there are two data nodes. If one has been down for
+// long, the result is an error with advice, not a disk with one copy.
 func TestDefaultScheme(t *testing.T) {
 	of := func(name string, n byte, scheme string, ms int64) *metapb.Command {
 		c := diskOf(name, n, scheme)
@@ -115,7 +113,8 @@ func TestDefaultScheme(t *testing.T) {
 		t.Errorf("on two servers: %v; one is down for a moment: %v", a, b)
 	}
 	late := down.UnixMs + goneAfter.Milliseconds()
-	refused(t, s, of("c", 3, "", late), ErrInvalid, "scheme mirror", "it needs 2 nodes that hold data, there are 1, not counting those that have been down for long (n2)", "start n2", "--scheme stripe")
+	refused(t, s, of("c", 3, "", late), ErrInvalid, "scheme mirror",
+		"it needs 2 nodes that hold data, there are 1, not counting those that have been down for long (n2)", "start n2", "--scheme stripe")
 	if s = s.with(t, of("c", 3, "stripe", late)); scheme(s, "c") != placement.Stripe {
 		t.Errorf("asked for: %v", scheme(s, "c"))
 	}

@@ -7,7 +7,7 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// BenchmarkApply is the cost of a command beside many disks: each state is a copy.
+// BenchmarkApply measures a command in a state with many disks.
 func BenchmarkApply(b *testing.B) {
 	s := (&State{}).clone()
 	first := initCmd()

@@ -6,10 +6,11 @@ import (
 	"petal/placement"
 )
 
-// Who does not reach all is told so only if another server with data does, which
-// is to have the initiators: a node that nobody can stand in for goes on.
+// TestBetterConnected checks that a partly partitioned node is asked to give way only if a data node that
+// reaches all others can take over its initiators.
 func TestBetterConnected(t *testing.T) {
-	nodes := map[placement.NodeID]*Node{1: {ID: 1, Kind: Data}, 2: {ID: 2, Kind: Data}, 3: {ID: 3, Kind: Data}, 4: {ID: 4, Kind: Data}, 5: {ID: 5, Kind: Witness}}
+	nodes := map[placement.NodeID]*Node{1: {ID: 1, Kind: Data}, 2: {ID: 2, Kind: Data}, 3: {ID: 3, Kind: Data}, 4: {ID: 4, Kind: Data},
+		5: {ID: 5, Kind: Witness}}
 	const here, there = "127.0.0.1:3260", "192.0.2.9:3260"
 	for _, c := range []struct {
 		name      string
@@ -22,8 +23,10 @@ func TestBetterConnected(t *testing.T) {
 		{"two miss each other", nil, []uint32{1, 2, 3, 4, 5}, map[placement.NodeID][]uint32{2: {4}, 4: {2}}, []placement.NodeID{2, 4}},
 		{"everybody misses one", nil, []uint32{1, 2, 3, 4, 5}, map[placement.NodeID][]uint32{1: {3}, 2: {4}, 3: {1}, 4: {2}}, nil},
 		{"only a witness reaches all", nil, []uint32{2, 4, 5}, map[placement.NodeID][]uint32{2: {4}, 4: {2}}, nil},
-		{"who could has no portal for others", map[placement.NodeID]string{1: here, 2: there, 3: here, 4: there}, []uint32{1, 2, 3, 4}, map[placement.NodeID][]uint32{2: {4}, 4: {2}}, nil},
-		{"nor has one of them", map[placement.NodeID]string{1: here, 2: here, 3: here, 4: there}, []uint32{1, 2, 3, 4}, map[placement.NodeID][]uint32{2: {4}, 4: {2}}, []placement.NodeID{2}},
+		{"who could has no portal for others", map[placement.NodeID]string{1: here, 2: there, 3: here, 4: there}, []uint32{1, 2, 3, 4},
+			map[placement.NodeID][]uint32{2: {4}, 4: {2}}, nil},
+		{"nor has one of them", map[placement.NodeID]string{1: here, 2: here, 3: here, 4: there}, []uint32{1, 2, 3, 4},
+			map[placement.NodeID][]uint32{2: {4}, 4: {2}}, []placement.NodeID{2}},
 		{"who is missed has died since", nil, []uint32{1, 2, 3, 5}, map[placement.NodeID][]uint32{2: {4}}, nil},
 	} {
 		for id, v := range nodes {

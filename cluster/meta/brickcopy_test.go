@@ -58,7 +58,8 @@ func BenchmarkBrickCopy(b *testing.B) {
 	})
 }
 
-// A state whose log has outgrown a brick's copy is still older if it lacks a change of the copy.
+// TestCheckNotOlder checks that a state is older than a brick's copy if it lacks a change, even if its log is
+// longer.
 func TestCheckNotOlder(t *testing.T) {
 	old := clusterOf(t, 2).with(t, diskOf("a", 1, "mirror"))
 	changed := func(f func(*State)) *State { s := old.clone(); f(s); return s }
@@ -102,7 +103,8 @@ func FuzzDecodeCopy(f *testing.F) {
 	})
 }
 
-// Other servers may hold data under epoch nodes of which the survivor has seen nothing.
+// TestRecoverySkipsEpochNodes checks that a recovery skips epoch numbers under which other nodes may hold
+// data.
 func TestRecoverySkipsEpochNodes(t *testing.T) {
 	s := clusterOf(t, 2).with(t, diskOf("a", 1, "mirror"))
 	n, _, err := s.Recover(1, s, Recovery{Keep: []placement.NodeID{2}})
@@ -114,8 +116,8 @@ func TestRecoverySkipsEpochNodes(t *testing.T) {
 	}
 }
 
-// TestConflict: who has applied what the survivor never had is found by term and index,
-// since a leader that was cut off may have more entries than were agreed on without it.
+// TestConflict checks that conflicts are detected by term and index, because a partitioned leader may have a
+// longer log.
 func TestConflict(t *testing.T) {
 	survivor := &State{recovered: []Recovered{{Term: 5, Index: 103}}}
 	for _, c := range []struct {

@@ -7,7 +7,6 @@ import (
 	"petal/placement"
 )
 
-// openBrickOf is a server's word that it is about to serve a further brick.
 func openBrickOf(s *State, server, id byte, path string, witnessed uint64, accept bool) *metapb.Command {
 	return Command(&metapb.OpenBrick{Node: uint32(server), Incarnation: s.Node(placement.NodeID(server)).Incarnation,
 		Id: append(make([]byte, 15), id), Path: path, Witnessed: witnessed, AcceptLoss: accept})
@@ -17,8 +16,7 @@ func confirmBrickOf(s *State, server, number uint32) *metapb.Command {
 	return Command(&metapb.Confirm{Node: server, Incarnation: s.Node(placement.NodeID(server)).Incarnation, Brick: number})
 }
 
-// bricked is a cluster of two servers, the first with two bricks, and a disk with one copy
-// and one with two.
+// bricked returns a cluster of two nodes, the first with two bricks, and one disk each of stripe and mirror.
 func bricked(t *testing.T) *State {
 	t.Helper()
 	s := clusterOf(t, 2)
@@ -32,7 +30,8 @@ func bricked(t *testing.T) *State {
 	return s
 }
 
-// New disks are shared out to the bricks, and what is agreed is read as it was written.
+// TestLinksAreDealtToBricks checks that new links are spread over the bricks, and that this survives
+// encoding.
 func TestLinksAreDealtToBricks(t *testing.T) {
 	s := bricked(t)
 	for _, want := range []struct {
@@ -55,8 +54,7 @@ func TestLinksAreDealtToBricks(t *testing.T) {
 	}
 }
 
-// R14 holds for each brick by itself: one that was set back, or replaced, is worth nothing,
-// and the other keeps what it has.
+// TestBrickIsWitnessedByItself checks that R14 invalidates only the brick that was set back or replaced.
 func TestBrickIsWitnessedByItself(t *testing.T) {
 	s := bricked(t).with(t, start(1))
 	refused(t, s, openBrickOf(s, 1, 0x51, "/b", 0, false), ErrOld, "stripe")
@@ -74,8 +72,8 @@ func TestBrickIsWitnessedByItself(t *testing.T) {
 	}
 }
 
-// A brick that the server's process has not opened is not waited for; one that has failed
-// for long leaves its links, so that they can come to another.
+// TestAbsentBrickIsNotWaitedFor checks that links continue without an unopened brick, and move away from one
+// that has failed for long.
 func TestAbsentBrickIsNotWaitedFor(t *testing.T) {
 	s := bricked(t).with(t, start(1))
 	v := situationOf(t, s, []placement.NodeID{1, 2}, nil)
@@ -88,7 +86,8 @@ func TestAbsentBrickIsNotWaitedFor(t *testing.T) {
 	if r := cmd.GetReconfigure(); r == nil || len(r.Links) != 64 {
 		t.Fatalf("the controller wants %v", cmd)
 	}
-	failed := &metapb.Command{UnixMs: 1, Kind: &metapb.Command_BrickFailed{BrickFailed: &metapb.BrickFailed{Node: 1, Incarnation: s.Node(1).Incarnation, Brick: 1, Why: "gone"}}}
+	failed := &metapb.Command{UnixMs: 1, Kind: &metapb.Command_BrickFailed{BrickFailed: &metapb.BrickFailed{Node: 1,
+		Incarnation: s.Node(1).Incarnation, Brick: 1, Why: "gone"}}}
 	s = s.with(t, failed)
 	v = situationOf(t, s, []placement.NodeID{1, 2}, nil)
 	v.Now = 0
@@ -118,7 +117,7 @@ func TestAbsentBrickIsNotWaitedFor(t *testing.T) {
 	}
 }
 
-// No number is given that the node's cache could not tell from another.
+// TestBrickNumbersEnd checks that no brick number exceeds what the cache can store.
 func TestBrickNumbersEnd(t *testing.T) {
 	s := bricked(t).clone()
 	v := *s.nodes[1]

@@ -11,12 +11,11 @@ import (
 	"petal/placement"
 )
 
-// The controller's tables are in words. A cluster of three with one mirrored
-// disk has the links
+// The tests of the controller use a cluster of three nodes with one mirrored disk, whose links are:
 //
-//	1.0 of servers 1 and 2    1.1 of 2 and 3    1.2 of 3 and 1
+//	1.0 on nodes 1 and 2    1.1 on 2 and 3    1.2 on 3 and 1
 //
-// Servers are "live" (have a lease), "over" (surely have none), or neither.
+// A node is "live" (it has a lease), "over" (its lease has expired), or neither.
 func situationOf(t *testing.T, s *State, live, over []placement.NodeID, complaints ...Complaint) *Situation {
 	return &Situation{State: s, Now: time.Hour, Complaints: complaints, CommandTimeout: 4 * time.Second,
 		Live:         func(id placement.NodeID) bool { return slices.Contains(live, id) },
@@ -27,7 +26,7 @@ func situationOf(t *testing.T, s *State, live, over []placement.NodeID, complain
 		Held: func(placement.NodeID) uint64 { return 0 }}
 }
 
-// words tells a command in a line.
+// words formats a command in one line.
 func words(c *metapb.Command) string {
 	if c == nil {
 		return "nothing"
@@ -81,7 +80,7 @@ func TestController(t *testing.T) {
 	}
 	filling := rejoined(set(base, 0, 2, 1), 0, 0)
 	filled := filling.with(t, Command(&metapb.Filled{Gmap: 1, Position: 0, Member: 0, Incarnation: 1}))
-	other := complains(base, 2, 0, 1) // server 3 complains of 1 too
+	other := complains(base, 2, 0, 1) // node 3 also complains about node 1
 	for _, c := range []struct {
 		name       string
 		s          *State
@@ -104,9 +103,11 @@ func TestController(t *testing.T) {
 		{"a complaint fences the one complained of", base, ids{1, 2, 3}, nil, []Complaint{complains(base, 0, 0, 1)}, "fence 1 of 1.0 v1"},
 		{"unless others complain of the head", base, ids{1, 2, 3}, nil, []Complaint{complains(base, 0, 0, 1), other}, "fence 0 of 1.0 v1"},
 		{"who misses blocks is fenced, whoever complains (D.7)", filling, ids{1, 2, 3}, nil, []Complaint{complains(filling, 0, 0, 1)}, "fence 0 of 1.0 v3"},
-		{"even if others complain of the one that has them", filling, ids{1, 2, 3}, nil, []Complaint{complains(filling, 0, 1, 0), complains(filling, 1, 1, 0)}, "fence 0 of 1.0 v3"},
+		{"even if others complain of the one that has them", filling, ids{1, 2, 3}, nil,
+			[]Complaint{complains(filling, 0, 1, 0), complains(filling, 1, 1, 0)}, "fence 0 of 1.0 v3"},
 		{"a complaint of the dead counts for nothing", base, ids{2, 3}, nil, []Complaint{complains(base, 0, 0, 1)}, "nothing"},
-		{"a complaint of an older version counts for nothing", set(set(base, 0, 1, 0), 1, 2, 1), ids{1, 2, 3}, nil, []Complaint{complains(base, 0, 0, 1)}, "nothing"},
+		{"a complaint of an older version counts for nothing", set(set(base, 0, 1, 0), 1, 2, 1), ids{1, 2, 3}, nil,
+			[]Complaint{complains(base, 0, 0, 1)}, "nothing"},
 		{"a failed disk says so itself, and is out", base, ids{1, 2, 3}, nil, []Complaint{complains(base, 0, 1, 1)}, "1.0 v1 in 1 head 0"},
 		{"the head's disk fails", base, ids{1, 2, 3}, nil, []Complaint{complains(base, 0, 0, 0)}, "1.0 v1 in 10 head 1"},
 		{"the only copy's disk fails", set(base, 0, 1, 0), ids{1, 2, 3}, nil, []Complaint{complains(set(base, 0, 1, 0), 0, 0, 0)}, "nothing"},
@@ -115,7 +116,8 @@ func TestController(t *testing.T) {
 		{"its word that it stopped ends it", fenced(base, 0, 1, true), ids{1, 2, 3}, nil, nil, "1.0 v1 in 1 head 0"},
 		{"so does the end of its lease", fenced(base, 0, 1, false), ids{1, 3}, ids{2}, nil, "1.0 v1 in 1 head 0; 1.1 v1 in 10 head 1; down 2"},
 		{"the head is fenced: the other leads", fenced(base, 0, 0, true), ids{1, 2, 3}, nil, nil, "1.0 v1 in 10 head 1"},
-		{"the survivor dies first: the fenced one goes on", fenced(base, 0, 1, true), ids{2, 3}, ids{1}, nil, "1.0 v1 in 10 head 1; 1.2 v1 in 1 head 0; down 1"},
+		{"the survivor dies first: the fenced one goes on", fenced(base, 0, 1, true), ids{2, 3}, ids{1}, nil,
+			"1.0 v1 in 10 head 1; 1.2 v1 in 1 head 0; down 1"},
 		{"who was to go on misses blocks: nobody goes (D.7)", rejoined(fenced(base, 0, 1, true), 0, 0), ids{1, 2, 3}, nil, nil, "1.0 v1 in 11 head 1"},
 		{"both miss some", rejoined(rejoined(fenced(base, 0, 1, true), 0, 0), 0, 1), ids{1, 2, 3}, nil, nil, "1.0 v1 in 1 head 0"},
 		{"stopped, and its lease is not known of", fenced(base, 0, 1, true), ids{1, 3}, nil, nil, "1.0 v1 in 1 head 0"},
@@ -146,8 +148,8 @@ func TestControllerThreeCopies(t *testing.T) {
 	}
 }
 
-// TestManyLinksBetweenTwo: two servers that share many links and do not reach each other
-// part with one command, not with one for each link.
+// TestManyLinksBetweenTwo checks that one command fences all links between two nodes that cannot reach each
+// other.
 func TestManyLinksBetweenTwo(t *testing.T) {
 	c := diskOf("a", 1, "mirror")
 	c.GetCreateDisk().Links = 8
@@ -162,7 +164,7 @@ func TestManyLinksBetweenTwo(t *testing.T) {
 	for _, id := range s.Links() {
 		want := placement.Members(0)
 		if slices.Equal(s.LinkNodes(id), s.LinkNodes(complaints[0].Link)) {
-			want = 0b1 // server 3 complains of server 1, too
+			want = 0b1 // node 3 also complains about node 1
 			fenced++
 		}
 		if got := n.LinkInfo(id).Fenced; got != want {
@@ -181,8 +183,8 @@ func TestManyLinksBetweenTwo(t *testing.T) {
 	}
 }
 
-// TestFencedOneIsAllThatIsLeft: a member has stopped since it was to go, and then the disk of
-// the one that was to stay fails: the first one goes on.
+// TestFencedOneIsAllThatIsLeft checks that a fenced member resumes if the drive of the remaining member
+// fails.
 func TestFencedOneIsAllThatIsLeft(t *testing.T) {
 	s := bricked(t)
 	l := on(t, s, 2)

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// TestDeliveryTurns checks that one server gets each turn, that no event is passed over or gone
-// back to, and that a snapshot keeps all of it.
+// TestDeliveryTurns checks that one node gets each turn, that no event is skipped or repeated, and that the
+// progress survives encoding.
 func TestDeliveryTurns(t *testing.T) {
 	s := clusterOf(t, 2)
 	d := Delivery{Receiver: "mail", Turn: 1, Through: s.nextEvent, Node: 2, Sending: true, Failures: 3, Failed: "why"}

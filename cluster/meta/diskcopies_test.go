@@ -24,8 +24,8 @@ func step(d *Disk, c *metapb.StepCopy) *metapb.Command {
 	return &metapb.Command{UnixMs: 1000, Kind: &metapb.Command_StepCopy{StepCopy: c}}
 }
 
-// TestCopy: a disk is being made of another one. What that would not survive is refused by name, a
-// server that was taken over from can't go on, and in the end it is a disk like any other.
+// TestCopy checks that a running copy blocks conflicting changes, that a superseded run cannot continue, and
+// that the result is an ordinary disk.
 func TestCopy(t *testing.T) {
 	s := clusterOf(t, 3).with(t, diskOf("data", 1, "mirror"))
 	size := s.Disk("data").Size
@@ -38,7 +38,8 @@ func TestCopy(t *testing.T) {
 	for _, c := range []*metapb.Command{copyOf("more", 3, "data", ""), deleteCmd("data")} {
 		refused(t, s, c, ErrInUse, `disk "data"`, `copied to disk "new"`, "petal disk delete new")
 	}
-	for _, c := range []*metapb.Command{copyOf("more", 3, "new", ""), {Kind: &metapb.Command_UpdateDisk{UpdateDisk: &metapb.UpdateDisk{Name: "new", Size: proto.Uint64(size * 2)}}}} {
+	for _, c := range []*metapb.Command{copyOf("more", 3, "new", ""),
+		{Kind: &metapb.Command_UpdateDisk{UpdateDisk: &metapb.UpdateDisk{Name: "new", Size: proto.Uint64(size * 2)}}}} {
 		refused(t, s, c, ErrNotYet, `disk "new"`, "still being copied")
 	}
 	if s.CheckCut(d, "early", "") == nil {
@@ -53,7 +54,8 @@ func TestCopy(t *testing.T) {
 		t.Errorf("what the server before had sent would still be taken: %+v", now)
 	}
 	s = s.with(t, step(now, &metapb.StepCopy{Pass: 1, At: 512, Waits: "the moon is full"}))
-	if now = s.Disk("new"); now.Copy.At != 512 || !slices.ContainsFunc(s.Events(), func(e *Event) bool { return strings.Contains(e.Text, "the moon is full") }) {
+	if now = s.Disk("new"); now.Copy.At != 512 || !slices.ContainsFunc(s.Events(),
+		func(e *Event) bool { return strings.Contains(e.Text, "the moon is full") }) {
 		t.Errorf("%+v", now.Copy)
 	}
 	s = s.with(t, step(now, &metapb.StepCopy{Whole: true}))
@@ -63,12 +65,13 @@ func TestCopy(t *testing.T) {
 	s.with(t, deleteCmd("data"))
 }
 
-// TestNeedlessSnapshots: those of a copy go when it has come to the pass after the next one, or is
-// given up. Those of others stay.
+// TestNeedlessSnapshots checks that a copy's snapshots become needless two passes later or when it is
+// canceled.
 func TestNeedlessSnapshots(t *testing.T) {
 	s := clusterOf(t, 2).with(t, diskOf("data", 1, "mirror"), copyOf("new", 2, "data", ""))
 	d, from := s.Disk("new"), s.Disk("data")
-	for _, x := range []Snapshot{{Name: d.PassSnapshot(1), Labels: []string{d.CopyLabel()}}, {Name: d.PassSnapshot(2), Labels: []string{d.CopyLabel()}}, {Name: "copy-1"}} {
+	for _, x := range []Snapshot{{Name: d.PassSnapshot(1), Labels: []string{d.CopyLabel()}},
+		{Name: d.PassSnapshot(2), Labels: []string{d.CopyLabel()}}, {Name: "copy-1"}} {
 		x.Disk, x.Family, x.Epoch, x.Created = from.ID, from.Family, 1, time.Unix(100, 0)
 		s.snapshots.set(snapshotKey{from.ID, x.Name}, &x)
 	}
@@ -86,8 +89,8 @@ func TestNeedlessSnapshots(t *testing.T) {
 	}
 }
 
-// TestSlowedWhileCopied: a disk that is faster than it can be copied is slowed down from pass to
-// pass, which is told once, and only until the copy is given up.
+// TestSlowedWhileCopied checks that the write delay changes from pass to pass, causes one event, and ends
+// with the copy.
 func TestSlowedWhileCopied(t *testing.T) {
 	c := copyOf("new", 2, "data", "mirror3")
 	c.GetCreateDisk().Replaces = true
@@ -123,15 +126,15 @@ func TestSlowedWhileCopied(t *testing.T) {
 	}
 }
 
-// replacing returns a state in which disk "data" is to go on as its copy "new".
+// replacing returns a state in which disk "data" will switch to its copy "new".
 func replacing(t *testing.T, scheme string) *State {
 	c := copyOf("new", 2, "data", scheme)
 	c.GetCreateDisk().Replaces = true
 	return clusterOf(t, 3).with(t, diskOf("data", 1, "mirror"), c)
 }
 
-// TestNoTakeOverInSwitch: a server that took the copy on now would write what the pass before had, over
-// the last changes, and the disk would go on with that.
+// TestNoTakeOverInSwitch checks that no node takes over a copy during the switch, because it would overwrite
+// the last changes.
 func TestNoTakeOverInSwitch(t *testing.T) {
 	s := replacing(t, "mirror3")
 	id, begin := s.Disk("data").ID, step(s.Disk("new"), &metapb.StepCopy{Begin: true})
@@ -140,7 +143,7 @@ func TestNoTakeOverInSwitch(t *testing.T) {
 	s.with(t, Command(&metapb.ReleaseHold{Cut: id[:]}), begin)
 }
 
-// TestCopyThatLostData: a disk that has all its data does not go on as a copy that has lost some.
+// TestCopyThatLostData checks that an intact disk does not switch to a copy that has lost data.
 func TestCopyThatLostData(t *testing.T) {
 	s := replacing(t, "stripe").clone()
 	s.recordLoss(s.LinksIn(s.Family(s.Disk("new").Family).GMap)[0])
@@ -150,7 +153,7 @@ func TestCopyThatLostData(t *testing.T) {
 	refused(t, s, Command(&metapb.UpdateDisk{Name: "new", ClearLoss: true}), ErrNotYet, "still being copied")
 }
 
-// TestCopyOfLostData: a copy lacks what its snapshot has lost, and says so as a clone does.
+// TestCopyOfLostData checks that a copy inherits the loss of its snapshot.
 func TestCopyOfLostData(t *testing.T) {
 	s := clusterOf(t, 3).with(t, diskOf("data", 1, "stripe"), copyOf("new", 2, "data", "mirror")).clone()
 	from, d := s.Disk("data"), s.Disk("new")

@@ -7,7 +7,7 @@ import (
 	"petal/placement"
 )
 
-// lostLinks counts the links of a disk that have lost data for good.
+// lostLinks counts the links of a disk that have lost data.
 func lostLinks(s *State, disk string) (n int) {
 	for p := range uint32(placement.MaxLinks) {
 		if s.Disk(disk).Lost.Has(p) {
@@ -17,8 +17,8 @@ func lostLinks(s *State, disk string) (n int) {
 	return n
 }
 
-// TestLossStays: a disk of which the only copy of a part is given up is marked until
-// somebody clears that, whichever way it went. Others are not.
+// TestLossStays checks that every way of losing a disk's only copy marks that disk, and no other, until the
+// mark is cleared.
 func TestLossStays(t *testing.T) {
 	s := bricked(t)
 	s = s.with(t, confirmBrickOf(s, 1, 0))
@@ -57,8 +57,8 @@ func TestLossStays(t *testing.T) {
 	}
 }
 
-// TestLossDuringUpgrade: the last node may get the release that knows of losses together
-// with an empty brick.
+// TestLossDuringUpgrade checks that a loss is recorded if the last node is upgraded and starts with an empty
+// brick in one step.
 func TestLossDuringUpgrade(t *testing.T) {
 	first, begin := initCmd(), start(1)
 	first.GetInit().Release, begin.GetStart().Release = 2, 2
@@ -73,8 +73,7 @@ func TestLossDuringUpgrade(t *testing.T) {
 	}
 }
 
-// TestCloneHasLoss: a clone of a snapshot that has lost data lacks it, too, and so does a disk
-// that goes back to it, whatever was cleared or restored since.
+// TestCloneHasLoss checks that clones of a snapshot, and disks rolled back to it, inherit its loss.
 func TestCloneHasLoss(t *testing.T) {
 	s := bricked(t).with(t, start(1))
 	d := s.Disk("stripe")

@@ -8,8 +8,8 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// TestBecome: a disk goes on with the data of another one only while readers wait, too. Its snapshots
-// stay in the family in which they were made, which is there until the last of them is deleted.
+// TestBecome checks that a disk switches to its copy only while reads are held, and that its old family
+// remains until its last snapshot is deleted.
 func TestBecome(t *testing.T) {
 	s := build(t, initCmd(), start(1), createCmd("data", 1, "iqn.2026-11.petal:t"), createCmd("copy", 2, ""))
 	data, to := s.Disk("data"), s.Disk("copy")
@@ -38,7 +38,8 @@ func TestBecome(t *testing.T) {
 	}
 	s = s.with(t, become())
 	d := s.Disk("data")
-	if d.ID != data.ID || d.Family != to.Family || d.Held || d.VVer <= data.VVer || len(s.Exports(d.ID)) != 1 || s.Disk("copy") != nil || s.DiskByID(to.ID) != nil {
+	if d.ID != data.ID || d.Family != to.Family || d.Held || d.VVer <= data.VVer || len(s.Exports(d.ID)) != 1 || s.Disk("copy") != nil ||
+		s.DiskByID(to.ID) != nil {
 		t.Errorf("the disk is %+v", d)
 	}
 	again, err := decode(s.encode())

@@ -9,11 +9,11 @@ import (
 	"petal/placement"
 )
 
-// FuzzApply: no entry of the log makes a server panic, and what it makes of it
-// can be kept.
+// FuzzApply checks that no log entry causes a panic or a state that cannot be stored.
 func FuzzApply(f *testing.F) {
 	base := fuzzState(f)
-	for _, c := range []*metapb.Command{initCmd(), start(1), join("q", nil), leave("n2"), diskOf("z", 5, "mirror"), deleteCmd("a"), reconfigure(base, placement.LinkID{GMap: 1}, 1, 0)} {
+	for _, c := range []*metapb.Command{initCmd(), start(1), join("q", nil), leave("n2"), diskOf("z", 5, "mirror"), deleteCmd("a"),
+		reconfigure(base, placement.LinkID{GMap: 1}, 1, 0)} {
 		b, err := proto.Marshal(&metapb.Proposal{Origin: 1, Session: 1, Number: 1, Command: c})
 		if err != nil {
 			f.Fatal(err)
@@ -39,7 +39,8 @@ func fuzzState(f *testing.F) *State {
 	s := (&State{}).clone()
 	first := initCmd()
 	first.GetInit().Release = Release
-	for _, c := range []*metapb.Command{first, start(1), join("n2", nil), join("n3", nil), start(2), start(3), diskOf("a", 1, "mirror"), diskOf("b", 2, "mirror3")} {
+	for _, c := range []*metapb.Command{first, start(1), join("n2", nil), join("n3", nil), start(2), start(3), diskOf("a", 1, "mirror"),
+		diskOf("b", 2, "mirror3")} {
 		n, err := apply(s, c)
 		if err != nil {
 			f.Fatal(err)
@@ -50,7 +51,7 @@ func fuzzState(f *testing.F) *State {
 	return s
 }
 
-// FuzzSession holds the memory of proposals to a plain set.
+// FuzzSession compares Session with a plain set.
 func FuzzSession(f *testing.F) {
 	f.Add([]byte{1, 2, 3, 2, 1, 0x81, 0x92})
 	f.Fuzz(func(t *testing.T, ops []byte) {

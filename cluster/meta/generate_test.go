@@ -11,12 +11,11 @@ import (
 	"petal/placement"
 )
 
-// What is drawn is the same from one run to the next, unless -rapid.seed says
-// otherwise: what is red was made so by a change.
+// The random commands are the same in every run, unless -rapid.seed is given, so that only a change can make
+// a test fail.
 func init() { flag.Set("rapid.seed", "1") }
 
-// drawn draws commands that are mostly acceptable, from few names, so that they
-// meet each other.
+// drawn generates mostly valid commands from few names, so that they interact.
 type drawn struct{ t *rapid.T }
 
 func (d drawn) n(lo, hi int, label string) int { return rapid.IntRange(lo, hi).Draw(d.t, label) }
@@ -33,7 +32,7 @@ func (d drawn) acl() []string { return [][]string{nil, {"iqn.2026-11.host:a"}}[d
 
 func (d drawn) hash() []byte { return append(make([]byte, 31), byte(d.n(0, 2, "hash"))) }
 
-// link draws a link that is there, mostly, and its version.
+// link picks a link, usually an existing one, and its version.
 func (d drawn) link(s *State) (gmap, position uint32, ver uint64) {
 	all := s.Links()
 	if len(all) == 0 || d.n(0, 9, "foreign") == 0 {
@@ -162,7 +161,8 @@ func (d drawn) serverCommand() *metapb.Command {
 		return Command(&metapb.Start{Node: server, Bricks: [][]byte{d.id()}, Release: uint32(d.n(1, 3, "release")), AcceptLoss: d.bool("loss"),
 			HasWitness: d.bool("witness"), Witnessed: uint64(d.n(0, 6, "witnessed"))})
 	case 2, 3:
-		c := &metapb.Join{Name: fmt.Sprintf("n%d", d.n(1, 6, "name")), Release: Release, Kind: metapb.NodeKind(d.n(0, 1, "kind")), Site: fmt.Sprint(d.n(0, 2, "site")), Addresses: []string{fmt.Sprintf("h%d", d.n(1, 6, "addr"))}}
+		c := &metapb.Join{Name: fmt.Sprintf("n%d", d.n(1, 6, "name")), Release: Release, Kind: metapb.NodeKind(d.n(0, 1, "kind")),
+			Site: fmt.Sprint(d.n(0, 2, "site")), Addresses: []string{fmt.Sprintf("h%d", d.n(1, 6, "addr"))}}
 		if d.bool("token") {
 			c.TokenHash = d.hash()
 		}
@@ -212,7 +212,8 @@ func (d drawn) linkCommand(s *State) *metapb.Command {
 	case 6:
 		return Command(&metapb.Filled{Gmap: gmap, Position: position, Member: member, Incarnation: uint64(d.n(0, 4, "incarnation"))})
 	case 7:
-		return Command(&metapb.ForceLink{Gmap: gmap, Position: position, Member: member, AcceptLoss: d.bool("loss"), Over: []uint32{1, 2, 3}[:d.n(0, 3, "over")], Who: "root"})
+		return Command(&metapb.ForceLink{Gmap: gmap, Position: position, Member: member, AcceptLoss: d.bool("loss"),
+			Over: []uint32{1, 2, 3}[:d.n(0, 3, "over")], Who: "root"})
 	}
 	switch server := uint32(d.n(1, 5, "server")); d.n(0, 4, "move") {
 	case 0, 1:
@@ -238,5 +239,6 @@ func (d drawn) upkeepCommand(s *State) *metapb.Command {
 	case kind < 4:
 		return setScrub(&metapb.SetScrub{Now: d.bool("now"), EveryS: proto.Uint32(30 * bits("every"))})
 	}
-	return scrubbed(&metapb.Scrubbed{Gmap: gmap, Position: position, Asked: uint64(bits("asked")), Lost: uint64(bits("lost")), Findings: []*metapb.ScrubFinding{{Family: bits("family")}}})
+	return scrubbed(&metapb.Scrubbed{Gmap: gmap, Position: position, Asked: uint64(bits("asked")), Lost: uint64(bits("lost")),
+		Findings: []*metapb.ScrubFinding{{Family: bits("family")}}})
 }

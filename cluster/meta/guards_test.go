@@ -10,8 +10,8 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// TestGuardsNeedTheirRelease: while a node of release 3 is a member, nothing stores a guard, since that node's
-// state would differ from the others'. Afterwards guards and troubles survive in the state file.
+// TestGuardsNeedTheirRelease checks that no guard is stored while a member runs petal 0.2, and that guards
+// and troubles survive encoding afterwards.
 func TestGuardsNeedTheirRelease(t *testing.T) {
 	const target, host = "iqn.2026-11.petal:a", "iqn.2026-11.host:a"
 	s := atRelease(clusterOf(t, 1), 4).with(t, createCmd("a", 4, target),
@@ -41,7 +41,8 @@ func TestGuardsNeedTheirRelease(t *testing.T) {
 	}
 }
 
-// TestTimesFromTheFuture: what happened while the clock was ahead neither suppresses an event nor keeps a dead node.
+// TestTimesFromTheFuture checks that a time in the future neither suppresses an event nor keeps a dead node
+// from being replaced.
 func TestTimesFromTheFuture(t *testing.T) {
 	now := time.Date(2026, 3, 1, 0, 0, 0, 0, time.UTC)
 	future := now.AddDate(1, 0, 0)

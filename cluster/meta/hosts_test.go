@@ -8,7 +8,7 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// TestHosts: the hosts of a site are those that any of its servers names, from release 3 on.
+// TestHosts checks that the hosts of a site are those that any of its nodes lists.
 func TestHosts(t *testing.T) {
 	name := func(server uint32, site string, hosts ...string) *metapb.Command {
 		return Command(&metapb.UpdateNode{Node: server, Site: &site, Hosts: &metapb.Hosts{Names: hosts}})

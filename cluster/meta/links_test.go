@@ -8,8 +8,8 @@ import (
 	"petal/placement"
 )
 
-// TestMembersOfALink: a link that names its members has these, also after a restart, and
-// one that does not has those of the ring.
+// TestMembersOfALink checks that explicit members survive encoding, and that other links have the members of
+// the ring.
 func TestMembersOfALink(t *testing.T) {
 	s := clusterOf(t, 4).with(t, diskOf("a", 1, "mirror")) // 1.0 of 1 and 2, 1.1 of 2 and 3, 1.2 of 3 and 4, 1.3 of 4 and 1
 	moved := placement.LinkID{GMap: 1, Position: 1}

@@ -6,8 +6,8 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// TestTargetWithDisk: a target that is made with a disk and an access list is closed to others
-// from the beginning, and goes with its last disk; other targets stay.
+// TestTargetWithDisk checks that a target created with a disk and an access list is restricted from the
+// start, and is deleted with its last disk.
 func TestTargetWithDisk(t *testing.T) {
 	const iqn = "iqn.2026-11.petal:a"
 	first := createCmd("d", 1, iqn)
@@ -30,8 +30,8 @@ func TestTargetWithDisk(t *testing.T) {
 	}
 }
 
-// TestDeleteDiskOfTwoLUNs: a disk that is two LUNs of the target that was made with it takes both
-// along, and the target.
+// TestDeleteDiskOfTwoLUNs checks that deleting a disk removes both its LUNs, and the target that was created
+// with it.
 func TestDeleteDiskOfTwoLUNs(t *testing.T) {
 	const iqn = "iqn.2026-11.petal:a"
 	first := createCmd("d", 1, iqn)

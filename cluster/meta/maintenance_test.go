@@ -7,8 +7,8 @@ import (
 	"petal/placement"
 )
 
-// TestMaintenance: the copies of a server that will be back stay, however long it is off,
-// and others lead what they can. New disks are made without it.
+// TestMaintenance checks that a node in maintenance keeps its copies, hands over as head, and gets no new
+// disks.
 func TestMaintenance(t *testing.T) {
 	c := diskOf("a", 1, "mirror")
 	c.GetCreateDisk().Links = 8
@@ -45,7 +45,7 @@ func TestMaintenance(t *testing.T) {
 		t.Errorf("a new disk would lie on %d servers", len(homes))
 	}
 
-	// What another server had that is lost does not wait for this one.
+	// The copies of another, lost node are rebuilt without waiting for this one.
 	lost := s.with(t, &metapb.Command{UnixMs: 1, Kind: &metapb.Command_Reconfigure{Reconfigure: &metapb.Reconfigure{Down: []uint32{3}}}})
 	for cmd := (*metapb.Command)(nil); ; lost = lost.with(t, cmd).served(t) {
 		v := situationOf(t, lost, []placement.NodeID{1, 4}, []placement.NodeID{2, 3})

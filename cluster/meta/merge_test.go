@@ -7,12 +7,12 @@ import (
 	"petal/placement"
 )
 
-// TestFolds: which children of a deleted snapshot are written into its node, and which stay.
-func TestFolds(t *testing.T) {
+// TestMerges checks which children of a deleted snapshot are merged into its epoch, and which stay.
+func TestMerges(t *testing.T) {
 	const live, named, unnamed, dropped = "live", "named", "unnamed", "dropped"
 	for _, x := range []struct {
 		what    string
-		parents []placement.Epoch // of nodes 1, 2, ...
+		parents []placement.Epoch // of epochs 1, 2, ...
 		at      []string
 		first   placement.Epoch // of a clone
 		want    []Merge

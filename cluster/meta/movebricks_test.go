@@ -10,14 +10,14 @@ import (
 	"petal/placement"
 )
 
-// TestDataFollowsBricks: a server gets one more brick, and data of the others moves there
-// until each has its share; a brick that is drained is empty in the end, and another one is
-// the server's own if there is no other server.
+// TestDataFollowsBricks checks that a new brick receives its share, and that a drained brick becomes empty,
+// if necessary by moves within its node.
 func TestDataFollowsBricks(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		d := drawn{t}
 		servers := d.n(1, 3, "servers")
-		w := &movers{t: t, ms: goneAfter.Milliseconds(), down: map[placement.NodeID]bool{}, has: map[placement.LinkID]map[placement.Brick]uint64{}, acked: map[placement.LinkID]uint64{}}
+		w := &movers{t: t, ms: goneAfter.Milliseconds(), down: map[placement.NodeID]bool{},
+			has: map[placement.LinkID]map[placement.Brick]uint64{}, acked: map[placement.LinkID]uint64{}}
 		first := initCmd()
 		first.GetInit().Release = Release
 		w.s = must(t, (&State{}).clone(), first)
@@ -30,7 +30,7 @@ func TestDataFollowsBricks(t *testing.T) {
 		c.GetCreateDisk().Links = 16
 		w.apply(c)
 		w.write()
-		w.ms += 2 * goneAfter.Milliseconds() // nobody is young any more
+		w.ms += 2 * goneAfter.Milliseconds() // no node has joined recently
 		w.bricksOf(1)
 		w.settle()
 		here := len(w.s.LinksOf(1))

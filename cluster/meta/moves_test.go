@@ -14,9 +14,8 @@ import (
 	"petal/placement"
 )
 
-// movers is a cluster as the controller sees it, and what its servers do about it: those
-// that come copy everything, those that are fenced stop. Each write is a bit, and who is in
-// sync gets it.
+// movers simulates the nodes around a controller: new members copy everything, and fenced ones stop. Each
+// write is one bit, which all members in sync receive.
 type movers struct {
 	t      *rapid.T
 	s      *State
@@ -39,7 +38,7 @@ func (w *movers) apply(c *metapb.Command) {
 		was, is := w.s.LinkInfo(id), n.LinkInfo(id)
 		for b := range w.has[id] {
 			if m, ok := n.MemberOn(id, b); !ok || is.Blank.Has(m) {
-				delete(w.has[id], b) // it throws away what it has
+				delete(w.has[id], b) // it discards its data
 			}
 		}
 		if c.GetReconfigure() == nil && is.copies(is.whole()) < was.copies(was.whole()) {
@@ -50,7 +49,7 @@ func (w *movers) apply(c *metapb.Command) {
 	w.check()
 }
 
-// check: who counts as having everything does, and nothing is lost.
+// check checks that complete members have all writes, and that no write is lost.
 func (w *movers) check() {
 	for _, id := range w.s.Links() {
 		l, all := w.s.LinkInfo(id), uint64(0)
@@ -88,7 +87,7 @@ func (w *movers) write() {
 	}
 }
 
-// serve has one server do what its links want of it next; false if there is nothing.
+// serve lets one node take its next step, and reports whether there was one.
 func (w *movers) serve() bool {
 	for _, id := range w.s.Links() {
 		l := w.s.LinkInfo(id)
@@ -122,10 +121,11 @@ func (w *movers) serve() bool {
 	return w.serveShards()
 }
 
-// lead has the controller take its next step; false if there is none.
+// lead lets the controller take its next step, and reports whether there was one.
 func (w *movers) lead() bool {
 	up := func(id placement.NodeID) bool { return !w.down[id] }
-	v := &Situation{State: w.s, Now: time.Hour, Live: up, LeaseExpired: func(id placement.NodeID) bool { return w.down[id] }, Missed: func(id placement.NodeID) bool { return w.down[id] },
+	v := &Situation{State: w.s, Now: time.Hour, Live: up, LeaseExpired: func(id placement.NodeID) bool { return w.down[id] },
+		Missed:      func(id placement.NodeID) bool { return w.down[id] },
 		StableSince: func(placement.LinkID) time.Duration { return 0 }, UnixMs: w.ms, CommandTimeout: time.Second, settled: true,
 		Held: func(placement.NodeID) uint64 { return uint64(w.writes) << 24 }}
 	v.wants = func() []want { return w.s.plan(w.s.rooms(w.ms)) }
@@ -137,12 +137,12 @@ func (w *movers) lead() bool {
 	return true
 }
 
-// TestDataFollows: servers come and go, are drained and lost. At the end every link lies on
-// as many servers as its scheme wants, on none that should have nothing, and all of it is
-// there; and then nothing moves any more.
+// TestDataFollows checks that, after random joins, drains and losses, every link ends up with all its data on
+// enough suitable nodes, and then stops moving.
 func TestDataFollows(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		w := &movers{t: t, ms: 1, down: map[placement.NodeID]bool{}, has: map[placement.LinkID]map[placement.Brick]uint64{}, acked: map[placement.LinkID]uint64{}}
+		w := &movers{t: t, ms: 1, down: map[placement.NodeID]bool{}, has: map[placement.LinkID]map[placement.Brick]uint64{},
+			acked: map[placement.LinkID]uint64{}}
 		d := drawn{t}
 		first := initCmd()
 		first.GetInit().Release = Release
@@ -194,14 +194,14 @@ func TestDataFollows(t *testing.T) {
 			}
 		}
 		w.settle()
-		w.ms += goneAfter.Milliseconds() // who is still down is gone
+		w.ms += goneAfter.Milliseconds() // nodes that are still down are given up
 		w.settle()
 		w.ended()
 		w.shardsEnded()
 	})
 }
 
-// bricksOf gives a server that is up another brick, which it serves at once.
+// bricksOf gives a running node another brick, and confirms it.
 func (w *movers) bricksOf(id placement.NodeID) {
 	if node := w.s.Node(id); node != nil && !w.down[id] && len(node.Further) < 2 {
 		w.apply(openBrickOf(w.s, byte(id), byte(0x50+8*int(id)+len(node.Further)), fmt.Sprint("/", len(node.Further)), 0, false))
@@ -209,7 +209,7 @@ func (w *movers) bricksOf(id placement.NodeID) {
 	}
 }
 
-// roomsOf are those of a server's bricks that take part.
+// roomsOf returns the planner's rooms on one node.
 func (s *State) roomsOf(id placement.NodeID, ms int64) []placement.Room {
 	return slices.DeleteFunc(s.rooms(ms), func(r placement.Room) bool { return r.Server != id })
 }
@@ -244,8 +244,8 @@ func (w *movers) ended() {
 	}
 }
 
-// TestMoveOrder: what moves next, and when nothing does. Four servers hold a mirrored disk
-// of eight links, two begin at each.
+// TestMoveOrder checks what moves next, and when nothing moves, for a mirrored disk of eight links on four
+// nodes.
 func TestMoveOrder(t *testing.T) {
 	c := diskOf("a", 1, "mirror")
 	c.GetCreateDisk().Links = 8
@@ -283,7 +283,7 @@ func TestMoveOrder(t *testing.T) {
 		}
 	}
 
-	// When all were off for long, who is back last is not gone for good.
+	// After a long outage of all nodes, the last to return is not treated as lost.
 	off := base.with(t, downSince(1, 2))
 	v := situationOf(t, off, []placement.NodeID{1, 3, 4}, nil)
 	v.UnixMs, v.wants, v.settled = ms, func() []want { return off.plan(off.rooms(ms)) }, false
@@ -291,7 +291,7 @@ func TestMoveOrder(t *testing.T) {
 		t.Errorf("just after a start of all: %s", got)
 	}
 
-	// What is drained waits for what has lost a copy.
+	// A drain waits for links that have lost a copy.
 	s := base.with(t, drainOf("n4"), downSince(1, 2))
 	v = situationOf(t, s, []placement.NodeID{1, 3, 4}, nil)
 	v.UnixMs, v.wants = ms, func() []want { return s.plan(s.rooms(ms)) }
@@ -310,8 +310,7 @@ func toAdd(c *metapb.Command) []*metapb.AddMember {
 	return nil
 }
 
-// TestMovesAtATime: a server gets many small links at a time, and few large ones; which
-// these are shows by what the others have.
+// TestMovesAtATime checks that a node receives many small links concurrently, but few large ones.
 func TestMovesAtATime(t *testing.T) {
 	c := diskOf("a", 1, "mirror")
 	c.GetCreateDisk().Links = 256
@@ -335,8 +334,8 @@ func TestMovesAtATime(t *testing.T) {
 	}
 }
 
-// TestNoRebalance: while data is not to move for even shares, it moves from drained servers,
-// and when somebody says so: until the shares are even, and once.
+// TestNoRebalance checks that, with rebalancing off, data moves only for drains and for one requested
+// rebalancing.
 func TestNoRebalance(t *testing.T) {
 	rebalance := func(r *metapb.Rebalance) *metapb.Command {
 		return Command(r)
@@ -384,7 +383,7 @@ func TestNoRebalance(t *testing.T) {
 	}
 }
 
-// served is the state after all servers have done what their links want of them.
+// served returns the state after all nodes have taken their pending steps.
 func (s *State) served(t *testing.T) *State {
 	for _, id := range s.Links() {
 		l := s.LinkInfo(id)
@@ -402,7 +401,7 @@ func (s *State) served(t *testing.T) *State {
 	return s
 }
 
-// TestCapacities: a larger server has more, and one that only seems so has not.
+// TestCapacities checks that a larger node holds more, and a slightly larger one does not.
 func TestCapacities(t *testing.T) {
 	c := diskOf("a", 1, "mirror")
 	c.GetCreateDisk().Links = 16
@@ -421,9 +420,8 @@ func TestCapacities(t *testing.T) {
 	}
 }
 
-// TestStaleCopiesStay: a copy that lacks the last writes may be all that is left when the
-// one that has them is lost. So none goes while no whole one lives, nor to make room for a
-// server that has a place already.
+// TestStaleCopiesStay checks that a stale copy is not dropped while no complete one is live, or for a node
+// that already has a slot. It may be all that remains.
 func TestStaleCopiesStay(t *testing.T) {
 	s := clusterOf(t, 4).with(t, diskOf("a", 1, "mirror"))
 	id := s.Links()[0]
@@ -445,7 +443,7 @@ func TestStaleCopiesStay(t *testing.T) {
 	}
 }
 
-// slowClock passes a second each time that somebody looks at it.
+// slowClock advances by a second each time that it is read.
 type slowClock struct {
 	now time.Duration
 }
@@ -455,8 +453,8 @@ func (c *slowClock) Now() time.Duration {
 	return c.now
 }
 
-// TestPlanningTakesItsTime: where planning is slow, steps of moves that are under way go by the
-// last plan for a while. Who comes or goes counts at once.
+// TestPlanningTakesItsTime checks that a slow plan is reused for a while when only links change, but not when
+// nodes change.
 func TestPlanningTakesItsTime(t *testing.T) {
 	c := diskOf("a", 1, "mirror")
 	c.GetCreateDisk().Links = 8
@@ -478,8 +476,8 @@ func TestPlanningTakesItsTime(t *testing.T) {
 	}
 }
 
-// TestAnotherServerFirst: a link that is on one server alone gets its second copy before it
-// moves to another brick there.
+// TestAnotherServerFirst checks that a link gets its second node before it moves between the bricks of its
+// first.
 func TestAnotherServerFirst(t *testing.T) {
 	s := clusterOf(t, 3).with(t, diskOf("a", 1, "mirror"))
 	l := Link{ID: s.Links()[0], Nodes: []placement.NodeID{1}, Config: placement.Config{Ver: 9, InSync: 1, Slots: 1}}

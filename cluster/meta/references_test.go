@@ -32,7 +32,7 @@ func (s *State) withCut(t *testing.T, snapshot string, labels ...string) *State 
 		Disks: []*metapb.CutDisk{{Disk: d.ID[:], Snapshot: snapshot}}, Versions: []*metapb.GMapVersions{{Gmap: gmap, Sum: s.Versions(gmap)}}}))
 }
 
-// refer has one chunk of the disk refer to a source, from off on.
+// refer maps one chunk of the disk to a source at offset off.
 func refer(s *State, at placement.Chunk, source string, off uint64) *metapb.Command {
 	d := s.Disk("data")
 	r := Reference{At: at, End: at + 1, Source: Source{d.ID, source}, Off: off}
@@ -77,8 +77,8 @@ func TestBoundsOfReferences(t *testing.T) {
 	refused(t, s.with(t, refer(s, 0, "s", 0)), refer(s, 1, "s", 0), ErrInUse)
 }
 
-// TestReferencesEnd: a node is folded into itself when it takes no more writes, and begins anew when more of its
-// references end or a child was folded in. Each state is the same when it has been stored.
+// TestReferencesEnd checks that a frozen epoch is merged into itself, and that this restarts when more
+// references end or a child is merged in. Each state must survive encoding.
 func TestReferencesEnd(t *testing.T) {
 	s := referring(t).withCut(t, "t", SourceLabel)
 	family := s.Disk("data").Family

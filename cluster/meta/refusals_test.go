@@ -11,12 +11,12 @@ import (
 	"petal/placement"
 )
 
-// TestRefusalsAreTold: who was refused what is an event, once an hour for the
-// same reason; nothing else changes.
-func TestRefusalsAreTold(t *testing.T) {
+// TestRefusalEvents checks that a refusal causes an event, at most once an hour for the same reason, and
+// changes nothing else.
+func TestRefusalEvents(t *testing.T) {
 	s := clusterOf(t, 2).with(t, diskOf("a", 1, "mirror"))
 	number := uint64(0)
-	// try proposes what is to be refused, and returns the event that comes of it.
+	// try proposes a command that must be refused, and returns the resulting event.
 	try := func(at int64, cmd *metapb.Command) string {
 		t.Helper()
 		number++
@@ -68,14 +68,13 @@ func TestRefusalsAreTold(t *testing.T) {
 			t.Errorf("an hour later: event %q, want %q", got, c.want)
 		}
 	}
-	// What only its author needs to know.
+	// This refusal concerns only the caller.
 	if got := try(5, diskOf("a", 3, "mirror")); got != "" {
 		t.Errorf("a name that is taken is an event: %q", got)
 	}
 }
 
-// TestForceOfNothing: a copy that counts as nothing is not taken for the truth:
-// not only the writes since then would be lost, but all of the link.
+// TestForceOfNothing checks that a blank copy cannot be forced, because all data of the link would be lost.
 func TestForceOfNothing(t *testing.T) {
 	s := clusterOf(t, 2).with(t, diskOf("a", 1, "mirror"))
 	l := placement.LinkID{GMap: 1, Position: 0}
@@ -84,23 +83,25 @@ func TestForceOfNothing(t *testing.T) {
 		m, _ := s.MemberOf(id, nodes[1])
 		s = s.with(t, reconfigure(s, id, placement.MembersOf(2).Without(m), 1-m))
 	}
-	force := &metapb.Command{UnixMs: 99, Kind: &metapb.Command_ForceLink{ForceLink: &metapb.ForceLink{Gmap: 1, Position: 0, Member: 1, AcceptLoss: true, Over: []uint32{uint32(nodes[0])}, Who: "root"}}}
+	force := &metapb.Command{UnixMs: 99, Kind: &metapb.Command_ForceLink{ForceLink: &metapb.ForceLink{Gmap: 1, Position: 0, Member: 1,
+		AcceptLoss: true, Over: []uint32{uint32(nodes[0])}, Who: "root"}}}
 	s.with(t, force)
 	for i, brick := range []ID{{9: 9}, {8: 8}} { // another brick than it had
-		s = s.with(t, &metapb.Command{UnixMs: int64(50 + i), Kind: &metapb.Command_Start{Start: &metapb.Start{Node: uint32(nodes[1]), Release: Release, Bricks: [][]byte{brick[:]}, HasWitness: true, AcceptLoss: i > 0}}})
+		s = s.with(t, &metapb.Command{UnixMs: int64(50 + i), Kind: &metapb.Command_Start{Start: &metapb.Start{Node: uint32(nodes[1]),
+			Release: Release, Bricks: [][]byte{brick[:]}, HasWitness: true, AcceptLoss: i > 0}}})
 	}
 	refused(t, s, force, ErrInvalid, "n2 is invalid: its brick", "brick was replaced", "backup")
 }
 
-// TestForceOfOneThatCopies: a member in sync that still misses blocks, which only
-// one that is gone has, may be taken for the truth: those blocks are lost then. Not
-// while that one may come back.
+// TestForceOfOneThatCopies checks that an incomplete member in sync can be forced, but only once its source
+// has no lease.
 func TestForceOfOneThatCopies(t *testing.T) {
 	s := clusterOf(t, 2).with(t, diskOf("a", 1, "mirror"))
 	l := placement.LinkID{GMap: 1, Position: 0}
 	source := uint32(s.LinkNodes(l)[0])
 	force := func(accept bool, over ...uint32) *metapb.Command {
-		return &metapb.Command{UnixMs: 99, Kind: &metapb.Command_ForceLink{ForceLink: &metapb.ForceLink{Gmap: 1, Position: 0, Member: 1, AcceptLoss: accept, Over: over, Who: "root"}}}
+		return &metapb.Command{UnixMs: 99, Kind: &metapb.Command_ForceLink{ForceLink: &metapb.ForceLink{Gmap: 1, Position: 0, Member: 1,
+			AcceptLoss: accept, Over: over, Who: "root"}}}
 	}
 	s = s.with(t, reconfigure(s, l, 1, 0))
 	s = s.with(t, &metapb.Command{UnixMs: 80, Kind: &metapb.Command_Rejoined{Rejoined: &metapb.Rejoined{Gmap: 1, Position: 0, Ver: s.Link(l).Ver, Member: 1}}})
@@ -115,17 +116,17 @@ func TestForceOfOneThatCopies(t *testing.T) {
 	if last := s.Events()[len(s.Events())-1]; last.Kind != "loss" || !strings.Contains(last.Text, "that it has not copied") {
 		t.Errorf("%+v", last)
 	}
-	// One in sync that misses nothing is not forced, whoever else is gone.
+	// A complete member needs no force.
 	s = s.with(t, Command(&metapb.Filled{Gmap: 1, Position: 0, Member: 1, Incarnation: 1}))
 	refused(t, s, force(true, source), ErrInvalid, "is in sync", "nothing needs to be forced")
 }
 
-// TestEmptyBrick: an empty brick in the place of a lost one is no truth where
-// another server has a copy that counts, however much is accepted: that copy has to
-// be taken first. Where nobody has all, the loss has to be accepted.
+// TestEmptyBrick checks that an empty replacement brick never overrides another node's valid copy, which must
+// be forced first. If no copy is complete, the loss must be accepted.
 func TestEmptyBrick(t *testing.T) {
 	begin := func(id placement.NodeID, brick byte, witnessed uint64, accept bool) *metapb.Command {
-		return &metapb.Command{UnixMs: 60, Kind: &metapb.Command_Start{Start: &metapb.Start{Node: uint32(id), Release: Release, Bricks: [][]byte{append(make([]byte, 15), brick)},
+		return &metapb.Command{UnixMs: 60, Kind: &metapb.Command_Start{Start: &metapb.Start{Node: uint32(id), Release: Release,
+			Bricks:     [][]byte{append(make([]byte, 15), brick)},
 			HasWitness: true, Witnessed: witnessed, AcceptLoss: accept}}}
 	}
 	base := clusterOf(t, 2).with(t, diskOf("a", 1, "mirror"))
@@ -142,18 +143,19 @@ func TestEmptyBrick(t *testing.T) {
 	for what, brick := range map[string]byte{"another": 8, "made anew": 7} {
 		refused(t, alone, begin(owner, brick, 0, false), ErrOld, "older or incomplete copies", "petal link force 1.0 1.1 --node n2")
 		refused(t, alone, begin(owner, brick, 0, true), ErrOld, "discard those copies", "petal link force 1.0 1.1 --node n2 --accept-loss")
-		// What the hint says works.
+		// The advice works.
 		s := alone
 		for _, id := range s.LinksOf(owner) {
 			m, _ := s.MemberOf(id, other)
-			s = s.with(t, Command(&metapb.ForceLink{Gmap: id.GMap, Position: id.Position, Member: uint32(m), AcceptLoss: true, Over: []uint32{uint32(owner)}, Who: "root"}))
+			s = s.with(t, Command(&metapb.ForceLink{Gmap: id.GMap, Position: id.Position, Member: uint32(m), AcceptLoss: true,
+				Over: []uint32{uint32(owner)}, Who: "root"}))
 		}
 		s = s.with(t, begin(owner, brick, 0, false))
 		if i := s.LinkInfo(l); i.InSync != 2 || i.Blank != 1 {
 			t.Errorf("%s brick: %+v", what, i)
 		}
 	}
-	// One that was set back has data, and may be the better copy: that is the operator's choice.
+	// A brick that was set back may still be the better copy, so the administrator chooses.
 	refused(t, alone, begin(owner, 7, inc-1, false), ErrOld, "would be lost", "link force")
 	if i := alone.with(t, begin(owner, 7, inc-1, true)).LinkInfo(l); i.InSync != 1 || i.Blank != 2 {
 		t.Errorf("set back: %+v", i)
@@ -187,19 +189,20 @@ func TestEmptyBrick(t *testing.T) {
 	}
 }
 
-// TestBrickFailed: that a process serves nothing of its brick is known to all until
-// the next one starts.
+// TestBrickFailed checks that the failure of a brick is recorded until its node restarts.
 func TestBrickFailed(t *testing.T) {
 	s := clusterOf(t, 2)
 	failed := func(incarnation uint64) *metapb.Command {
-		return &metapb.Command{UnixMs: 77, Kind: &metapb.Command_BrickFailed{BrickFailed: &metapb.BrickFailed{Node: 2, Incarnation: incarnation, Why: "input/output error"}}}
+		return &metapb.Command{UnixMs: 77, Kind: &metapb.Command_BrickFailed{BrickFailed: &metapb.BrickFailed{Node: 2,
+			Incarnation: incarnation, Why: "input/output error"}}}
 	}
 	refused(t, s, failed(9), ErrStale)
 	s = s.with(t, failed(1))
 	if at := s.Node(2).Failed; at.UnixMilli() != 77 {
 		t.Errorf("failed at %v", at)
 	}
-	if last := s.Events()[len(s.Events())-1]; last.Kind != "brick" || !strings.Contains(last.Text, "n2 has failed") || !strings.Contains(last.Text, "input/output error") {
+	if last := s.Events()[len(s.Events())-1]; last.Kind != "brick" || !strings.Contains(last.Text, "n2 has failed") ||
+		!strings.Contains(last.Text, "input/output error") {
 		t.Errorf("%+v", last)
 	}
 	b, err := s.Marshal()

@@ -20,12 +20,12 @@ import (
 
 var releasedFlag = flag.String("released", "", "write what this version makes of commands to testdata/`VERSION`.log.gz; once for each release")
 
-// TestReleased: what apply makes of the commands of released versions is what they made
-// of them. A log is applied again at each start, and one server of a cluster may have a
-// state from a snapshot that an older release wrote, another the same one from the log.
+// TestReleased checks that the commands of released versions still have the results that they had. The log is
+// replayed at each start, and one node may load a state from an old snapshot while another derives it from
+// the log.
 //
-// A file is pairs of a command and the State after it, each with its length before it. A
-// command without content begins a new log.
+// A file holds pairs of a command and the resulting State, each preceded by its length. An empty command
+// begins a new log.
 func TestReleased(t *testing.T) {
 	if *releasedFlag != "" {
 		writeReleased(t, filepath.Join("testdata", *releasedFlag+".log.gz"))
@@ -64,9 +64,9 @@ func TestReleased(t *testing.T) {
 			}
 			before := s
 			s = appliedReleased(s, cmd)
-			if now := untold(s); !proto.Equal(then, now) {
+			if now := withoutEvents(s); !proto.Equal(then, now) {
 				t.Fatalf("%s: command %d\n%s\nin the state\n%s\nmade\n%s\nand makes\n%s", name, applied,
-					prototext.Format(cmd), prototext.Format(untold(before)), prototext.Format(then), prototext.Format(now))
+					prototext.Format(cmd), prototext.Format(withoutEvents(before)), prototext.Format(then), prototext.Format(now))
 			}
 		}
 		if applied < 1000 {
@@ -81,12 +81,12 @@ func appliedReleased(s *State, cmd *metapb.Command) *State {
 		s.conf = Conf{Voters: []placement.NodeID{1}}
 		return s
 	}
-	s, _ = apply(s, cmd) // or as it was
+	s, _ = apply(s, cmd) // unchanged if it is refused
 	return s
 }
 
-// untold is a state without its events: their words may change.
-func untold(s *State) *metapb.State {
+// withoutEvents returns a state without its events, whose wording may change.
+func withoutEvents(s *State) *metapb.State {
 	p := s.encode()
 	p.Events, p.NextEvent = nil, 0
 	return p
@@ -113,11 +113,12 @@ func writeReleased(t *testing.T, name string) {
 			step := func(c *metapb.Command) {
 				s = appliedReleased(s, c)
 				put(c)
-				put(untold(s))
+				put(withoutEvents(s))
 			}
 			first := initCmd()
 			first.GetInit().Release = Release
-			for _, c := range []*metapb.Command{{}, first, join("n2", nil), join("n3", nil), start(2), diskOf("d0", 1, "mirror"), diskOf("d1", 2, "mirror3")}[:d.n(2, 7, "beginning")] {
+			for _, c := range []*metapb.Command{{}, first, join("n2", nil), join("n3", nil), start(2), diskOf("d0", 1, "mirror"),
+				diskOf("d1", 2, "mirror3")}[:d.n(2, 7, "beginning")] {
 				step(c)
 			}
 			for accepted := 0; accepted < 100; {

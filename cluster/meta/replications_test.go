@@ -6,7 +6,7 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// cutOne takes a snapshot of a disk, or does with it what the rule says.
+// cutOne applies a hold and a cut to one disk.
 func cutOne(t *testing.T, s *State, disk string, x *metapb.CutDisk, cut byte) (*State, error) {
 	t.Helper()
 	d, id := s.Disk(disk), ID{15: cut}
@@ -25,8 +25,8 @@ func mustCut(t *testing.T, s *State, disk string, x *metapb.CutDisk, cut byte) *
 	return s
 }
 
-// TestReplicaRules: a disk that has yielded is in no target and no schedule, and only its next
-// snapshot changes it, until it is taken over. Then that is refused.
+// TestReplicaRules checks that a disk which has yielded leaves all targets and schedules, and accepts only
+// increments until it is taken over.
 func TestReplicaRules(t *testing.T) {
 	s := clusterOf(t, 1).with(t, createCmd("a", 4, "iqn.2026-11.petal:a"))
 	s = mustCut(t, s, "a", &metapb.CutDisk{Snapshot: "one"}, 1)
@@ -62,8 +62,8 @@ func TestReplicaRules(t *testing.T) {
 	}
 }
 
-// TestReplicationKeeps: the snapshots that a replication needs can't be deleted, those before can.
-// A disk is in one replication, and leaves it when it is deleted.
+// TestReplicationKeeps checks that the snapshots which a replication needs cannot be deleted, and that a disk
+// is in at most one replication.
 func TestReplicationKeeps(t *testing.T) {
 	s := clusterOf(t, 1).with(t, diskOf("a", 4, "stripe"), diskOf("b", 5, "stripe"))
 	for i, name := range []string{"one", "two", "three"} {
@@ -83,12 +83,12 @@ func TestReplicationKeeps(t *testing.T) {
 	refused(t, s, drop("two"), ErrInUse, "petal replicate delete a")
 	refused(t, s, drop("three"), ErrInUse)
 	refused(t, s, set(a), ErrInUse, `together with disk "b"`)
-	s = s.with(t, set(a, b)) // the same again keeps how far it is
+	s = s.with(t, set(a, b)) // setting it again keeps the progress
 	refused(t, s, drop("two"), ErrInUse)
 	elsewhere := set(a, b)
 	elsewhere.GetSetReplication().To, elsewhere.GetSetReplication().EncryptedToken = []string{"elsewhere"}, []byte("another")
 	s = s.with(t, elsewhere)
-	refused(t, s, Command(note), ErrStale) // of the cluster before
+	refused(t, s, Command(note), ErrStale) // a note about the previous destination
 	if x := s.Replication(a); x.Sent != (ID{}) {
 		t.Errorf("nothing has been sent there, but %+v", x)
 	}

@@ -7,8 +7,8 @@ import (
 	"petal/placement"
 )
 
-// TestFailedDiskOfAnotherVersion: R6. A member's word that its disk has failed is
-// about the version that it served. Under the next it may be whole again.
+// TestFailedDiskOfAnotherVersion checks that a report of a failed drive applies only to the link version that
+// it names (R6).
 func TestFailedDiskOfAnotherVersion(t *testing.T) {
 	s := clusterOf(t, 2).with(t, diskOf("a", 1, "mirror"))
 	l := placement.LinkID{GMap: 1}
@@ -23,7 +23,7 @@ func TestFailedDiskOfAnotherVersion(t *testing.T) {
 	}
 }
 
-// TestHeadMissesNothing: D.7. Of those who are left, one that has everything leads.
+// TestHeadMissesNothing checks that a complete member is preferred as head (D.7).
 func TestHeadMissesNothing(t *testing.T) {
 	s := clusterOf(t, 3).with(t, diskOf("a", 1, "mirror3"))
 	l := placement.LinkID{GMap: 1}
@@ -35,8 +35,7 @@ func TestHeadMissesNothing(t *testing.T) {
 	}
 }
 
-// TestRevocationMovesTheDisk: B. Reservations that take rights away, and nothing
-// else of theirs, give the disk a new vver, and say since when rights are gone.
+// TestRevocationMovesTheDisk checks that only reservations which revoke access change VVer and Revoked (B).
 func TestRevocationMovesTheDisk(t *testing.T) {
 	s := clusterOf(t, 2).with(t, diskOf("a", 1, "mirror"))
 	d := s.Disk("a")
@@ -45,14 +44,15 @@ func TestRevocationMovesTheDisk(t *testing.T) {
 		s = s.with(t, Command(&metapb.SwapReservation{
 			Disk: d.ID[:], Version: uint64(version), Value: []byte{byte(version + 1)}, Revokes: revokes}))
 		now := s.Disk("a")
-		if moved := now.VVer == before.VVer+1; moved != revokes || !moved && now.VVer != before.VVer || revokes != (now.Revoked > before.Revoked) || revokes && now.Revoked != now.VVer {
+		if moved := now.VVer == before.VVer+1; moved != revokes || !moved && now.VVer != before.VVer ||
+			revokes != (now.Revoked > before.Revoked) || revokes && now.Revoked != now.VVer {
 			t.Errorf("revokes %t: vver %d revoked %d, before %d and %d", revokes, now.VVer, now.Revoked, before.VVer, before.Revoked)
 		}
 	}
 }
 
-// TestFilledOfAFormerLife: R9. A process has nothing missing, says so, and ends;
-// its successor may miss blocks again by the time that this is agreed on.
+// TestFilledOfAFormerLife checks that a Filled of a previous process is refused, because its successor may
+// lack blocks again (R9).
 func TestFilledOfAFormerLife(t *testing.T) {
 	s := clusterOf(t, 2).with(t, diskOf("a", 1, "mirror"))
 	l := placement.LinkID{GMap: 1}
@@ -67,8 +67,8 @@ func TestFilledOfAFormerLife(t *testing.T) {
 	}
 }
 
-// TestBrickReplacedBeforeItWasConfirmed: R14. Another brick is another brick, even
-// if the agreed state does not know yet that the first one bears witness.
+// TestBrickReplacedBeforeItWasConfirmed checks that a replaced brick is detected even if its predecessor was
+// never confirmed (R14).
 func TestBrickReplacedBeforeItWasConfirmed(t *testing.T) {
 	begin := func(brick byte) *metapb.Command {
 		return Command(&metapb.Start{Node: 2, Release: Release, HasWitness: true, Bricks: [][]byte{append(make([]byte, 15), brick)}})

@@ -12,8 +12,7 @@ import (
 	"petal/placement"
 )
 
-// sharded returns a cluster with the disk "a" of as many links. The places of link 1.0 are on
-// servers 1, 2, 3 and so on.
+// sharded returns a cluster with a parity disk "a". The places of link 1.0 are on nodes 1, 2, 3 and so on.
 func sharded(t *testing.T, servers int, scheme string, links uint32) *State {
 	c := diskOf("a", 1, scheme)
 	c.GetCreateDisk().Links = links
@@ -39,8 +38,8 @@ func downSince(ms int64, servers ...uint32) *metapb.Command {
 	return &metapb.Command{UnixMs: ms, Kind: &metapb.Command_Reconfigure{Reconfigure: &metapb.Reconfigure{Down: servers}}}
 }
 
-// checkShards: no server is in two places, and only a head's report changes a place under the
-// same version, or gives it the brick that was getting its shards.
+// checkShards checks that no node is in two places, and that only a head's report completes a move or changes
+// a place under the same version.
 func checkShards(t *rapid.T, old, s *State, cmd *metapb.Command) {
 	for id, x := range s.shards.all() {
 		in, was, byHead := map[placement.NodeID]int{}, old.Shards(id), cmd.GetShardsChecked() != nil
@@ -93,7 +92,7 @@ func TestParityDisks(t *testing.T) {
 	}
 }
 
-// TestMoreSchemesThanLinks: a large cluster has no room for the links of all schemes at once.
+// TestMoreSchemesThanLinks checks that a large cluster refuses a scheme for whose links it has no room.
 func TestMoreSchemesThanLinks(t *testing.T) {
 	s := clusterOf(t, 10)
 	for i, scheme := range placement.Schemes() {
@@ -130,7 +129,7 @@ func TestPlaceMoves(t *testing.T) {
 	}
 }
 
-// TestBrickWithShardsOnly: a brick that holds no copy is not empty for that.
+// TestBrickWithShardsOnly checks that a brick with shards but no copies is not treated as empty.
 func TestBrickWithShardsOnly(t *testing.T) {
 	s := sharded(t, 3, "parity:2+1", 8)
 	s = s.with(t, openBrickOf(s, 3, 0x51, "/b", 0, false), confirmBrickOf(s, 3, 1))
@@ -150,7 +149,8 @@ func TestBrickWithShardsOnly(t *testing.T) {
 	}
 }
 
-// TestForceGivesUpPlaces: only a brick that is away, and whose shards are being rebuilt from enough others.
+// TestForceGivesUpPlaces checks that ForceLink gives up only an unavailable brick whose shards are being
+// rebuilt.
 func TestForceGivesUpPlaces(t *testing.T) {
 	force := func(accept bool) *metapb.Command {
 		return Command(&metapb.ForceLink{Gmap: 1, AcceptLoss: accept})
@@ -168,7 +168,7 @@ func TestForceGivesUpPlaces(t *testing.T) {
 	}
 }
 
-// TestLastShardsAreNamed: who is asked to accept the loss of a brick hears of sealed data that needs it.
+// TestLastShardsAreNamed checks that DisksOnlyOn includes disks whose sealed data needs the node.
 func TestLastShardsAreNamed(t *testing.T) {
 	s := sharded(t, 3, "parity:2+1", 8)
 	if whole, weak := s.DisksOnlyOn(3), s.with(t, checked(s, firstLink, 1, 0, 0)).DisksOnlyOn(3); whole != "no disk" || weak != "disks a" {
@@ -185,7 +185,8 @@ func TestRecoveryGivesUpPlaces(t *testing.T) {
 		}
 		x := n.Shards(firstLink)
 		left := func(b placement.Brick) bool { return b.Server == 1 || slices.Contains(keep, b.Server) }
-		if x.Ver < leapVersion || x.Places[5] != (ShardPlace{Lacks: true}) || n.hasLoss() != (len(keep) < 3) || s.SealedSurvives(firstLink, left) == n.hasLoss() {
+		if x.Ver < leapVersion || x.Places[5] != (ShardPlace{Lacks: true}) || n.hasLoss() != (len(keep) < 3) ||
+			s.SealedSurvives(firstLink, left) == n.hasLoss() {
 			t.Errorf("with %v: %+v, loss %t", keep, x, n.hasLoss())
 		}
 		if !situationOf(t, n, append(keep, 1), nil).movable(firstLink, x.Places[5]) {
@@ -194,8 +195,8 @@ func TestRecoveryGivesUpPlaces(t *testing.T) {
 	}
 }
 
-// placesBegun lets the controller take all steps that need no server, and returns the places that
-// move then. Each link has so many bytes.
+// placesBegun runs the controller until it needs the nodes, and returns the places that are moving. bytes is
+// the size of each link.
 func placesBegun(t *testing.T, s *State, bytes uint64) (begun []Move) {
 	ms := 2 * goneAfter.Milliseconds()
 	for range 10 {
@@ -255,11 +256,11 @@ func TestWhichPlacesMove(t *testing.T) {
 	}
 }
 
-// serveShards has one head complete a move of a place; false if none can.
+// serveShards completes one move of a place, and reports whether there was one.
 func (w *movers) serveShards() bool {
 	for id, x := range w.s.shards.all() {
 		for i, p := range x.Places {
-			if p.To.Server != 0 && !w.down[p.To.Server] { // one server is down at most
+			if p.To.Server != 0 && !w.down[p.To.Server] { // at most one node is down
 				w.apply(checked(w.s, id, 0, 0, 1<<i))
 				return true
 			}
@@ -268,7 +269,7 @@ func (w *movers) serveShards() bool {
 	return false
 }
 
-// shardsEnded checks that no place moves, and none is left where nothing should be.
+// shardsEnded checks that no place is moving, or on a node that should be empty.
 func (w *movers) shardsEnded() {
 	for id, x := range w.s.shards.all() {
 		l := w.s.LinkInfo(id)
@@ -281,8 +282,8 @@ func (w *movers) shardsEnded() {
 	}
 }
 
-// TestOldSnapshotsKeepTheirServers: a disk has gone on in another scheme, on other servers. The
-// shards of its earlier snapshot are not given up with their server.
+// TestOldSnapshotsKeepTheirServers checks that a node cannot be removed while it has shards of a snapshot
+// from before a change of scheme.
 func TestOldSnapshotsKeepTheirServers(t *testing.T) {
 	s := sharded(t, 3, "parity:2+1", 8).with(t, drainOf("n3"), diskOf("b", 2, "mirror"))
 	old := &Snapshot{Disk: s.Disk("b").ID, Name: "old", Family: s.Disk("a").Family, Epoch: 1}
@@ -291,7 +292,7 @@ func TestOldSnapshotsKeepTheirServers(t *testing.T) {
 	refused(t, s, leave("n3"), ErrInUse, "disks b")
 }
 
-// TestNeededShardsDoNotRest: a slow server keeps its lease if sealed data can't be read without it.
+// TestNeededShardsDoNotRest checks that a slow node keeps its lease if sealed data cannot be read without it.
 func TestNeededShardsDoNotRest(t *testing.T) {
 	s := sharded(t, 3, "parity:2+1", 8)
 	live := func(placement.NodeID) bool { return true }

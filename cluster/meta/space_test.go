@@ -6,7 +6,7 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// A brick that fills up is agreed on by those who all know what that is.
+// TestBrickSpace checks that the usage of a brick is recorded once all nodes support that.
 func TestBrickSpace(t *testing.T) {
 	s := clusterOf(t, 2)
 	full := func(server, percent uint32) *metapb.Command {

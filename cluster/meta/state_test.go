@@ -21,8 +21,7 @@ func encoded(s *State) string {
 	return string(b)
 }
 
-// checkState holds the facts that every state must satisfy. pairs remembers
-// which disk each (target, LUN) pair has ever had.
+// checkState checks the invariants of a state. pairs records which disk each (target, LUN) pair has ever had.
 func checkState(t *rapid.T, s *State, pairs map[retiredKey]ID) {
 	for _, d := range s.Disks() {
 		if s.Disk(d.Name) != d || s.DiskByID(d.ID) != d {
@@ -101,8 +100,8 @@ func checkState(t *rapid.T, s *State, pairs map[retiredKey]ID) {
 	}
 }
 
-// checkSnapshots checks that every disk and snapshot has an epoch node of its own and all
-// that this one needs, and that nothing else is kept.
+// checkSnapshots checks that every disk and snapshot has a separate epoch with all its ancestors, and that no
+// other epoch is kept.
 func checkSnapshots(t *rapid.T, s *State) {
 	type place struct {
 		family placement.Family
@@ -154,8 +153,8 @@ func checkSnapshots(t *rapid.T, s *State) {
 	}
 }
 
-// TestLUNRules: a number that another disk has had is given again when it is asked for,
-// when no other is free, and in a target of which nobody remembers anything.
+// TestLUNRules checks that a used LUN is reused only on request, if no other is free, or if no host can
+// remember it.
 func TestLUNRules(t *testing.T) {
 	const iqn = "iqn.2026-11.petal:t"
 	id := 0
@@ -206,9 +205,8 @@ func TestLUNRules(t *testing.T) {
 	}
 }
 
-// TestLUNsTakenAwayInUse: what hosts were cut off from is not where they find another
-// disk while there are other numbers, whatever becomes of the target; and then it is the
-// number that they have had the most time to forget.
+// TestLUNsTakenAwayInUse checks that a LUN that was unmapped while in use is reused last, oldest first, even
+// if its target is recreated.
 func TestLUNsTakenAwayInUse(t *testing.T) {
 	const iqn = "iqn.2026-11.petal:t"
 	dropTarget := Command(&metapb.DeleteTarget{Name: iqn, Forget: true})
@@ -257,7 +255,7 @@ func TestLUNsTakenAwayInUse(t *testing.T) {
 		at(s, lun, true)
 		s = take(s, true)
 	}
-	for i := range MaxRemembered { // what is remembered is bounded
+	for i := range MaxRemembered { // the list is bounded
 		s = take(create(s, fmt.Sprint(iqn, i), -1), true)
 	}
 	if len(s.remembered) != MaxRemembered {
@@ -298,8 +296,9 @@ func TestNames(t *testing.T) {
 			t.Errorf("disk name %q: %v", name, err)
 		}
 	}
-	for name, ok := range map[string]bool{"iqn.2026-11.petal:demo": true, "iqn.2026-11.com.example": true, "eui.02004567a425678d": true, "naa.52004567ba64678d": true,
-		"iqn.2026-13.petal:x": false, "iqn.2026-11.petal:": false, "IQN.2026-11.petal:x": false, "demo": false, "iqn.2026-11.petal:a b": false} {
+	for name, ok := range map[string]bool{"iqn.2026-11.petal:demo": true, "iqn.2026-11.com.example": true, "eui.02004567a425678d": true,
+		"naa.52004567ba64678d": true,
+		"iqn.2026-13.petal:x":  false, "iqn.2026-11.petal:": false, "IQN.2026-11.petal:x": false, "demo": false, "iqn.2026-11.petal:a b": false} {
 		if err := CheckISCSIName(name); (err == nil) != ok {
 			t.Errorf("iSCSI name %q: %v", name, err)
 		}
@@ -311,7 +310,8 @@ func TestSizes(t *testing.T) {
 		size  uint64
 		block int
 		ok    bool
-	}{{512, 512, true}, {4096, 4096, true}, {0, 512, false}, {513, 512, false}, {512, 4096, false}, {MaxDiskSize, 4096, true}, {MaxDiskSize + 512, 512, false}, {512, 520, false}} {
+	}{{512, 512, true}, {4096, 4096, true}, {0, 512, false}, {513, 512, false}, {512, 4096, false}, {MaxDiskSize, 4096, true},
+		{MaxDiskSize + 512, 512, false}, {512, 520, false}} {
 		if err := CheckSize(c.size, c.block); (err == nil) != c.ok {
 			t.Errorf("size %d in blocks of %d: %v", c.size, c.block, err)
 		}

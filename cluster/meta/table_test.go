@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestTableTwin: versions of a table are what maps that are copied would be, also when
-// later ones have changed, and what differs between two is told.
+// TestTableTwin checks that the versions of a table behave like copied maps, and that since reports all
+// differences.
 func TestTableTwin(t *testing.T) {
 	type version struct {
 		table table[string, int, byText]
@@ -60,7 +60,7 @@ func TestTableTwin(t *testing.T) {
 	}
 }
 
-// TestTableShares: what a change costs does not grow with the table.
+// TestTableShares checks that the cost of a change does not grow with the table.
 func TestTableShares(t *testing.T) {
 	var a table[string, int, byText]
 	for i := range 100_000 {

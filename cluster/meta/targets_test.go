@@ -27,7 +27,7 @@ func renameCmd(from, to string, secrets ...*metapb.Reencrypted) *metapb.Command 
 	return Command(&metapb.RenameTarget{Name: from, To: to, Secrets: secrets})
 }
 
-// hostCommand draws a command about who finds what.
+// hostCommand generates a command about access control.
 func (d drawn) hostCommand() *metapb.Command {
 	who := []string{someHost, "web", "db"}[d.n(0, 2, "who")]
 	switch d.n(0, 5, "kind") {
@@ -49,7 +49,8 @@ func (d drawn) hostCommand() *metapb.Command {
 // TestApplyHosts checks that these commands leave old states alone, that snapshots keep what they
 // do, and that none of them opens a target or leaves the name of a group dangling.
 func TestApplyHosts(t *testing.T) {
-	first := clusterOf(t, 1).with(t, createCmd("d", 1, oldName), groupCmd(&metapb.ChangeGroup{Name: "web", Add: []string{someHost}}), userCmd(oldName, "web", "x"))
+	first := clusterOf(t, 1).with(t, createCmd("d", 1, oldName), groupCmd(&metapb.ChangeGroup{Name: "web", Add: []string{someHost}}),
+		userCmd(oldName, "web", "x"))
 	rapid.Check(t, func(t *rapid.T) {
 		s, d := first, drawn{t}
 		for range 10 {

@@ -8,8 +8,8 @@ import (
 	"petal/placement"
 )
 
-// TestReplaceCA: the authority is due when somebody who knows its key has gone, and is
-// replaced only if every member gets the next one.
+// TestReplaceCA checks that a new authority is due when a node that knows the key is removed, and is accepted
+// only if every member gets the new key.
 func TestReplaceCA(t *testing.T) {
 	s, first := (&State{}).clone(), initCmd()
 	first.GetInit().Release = Release
@@ -18,7 +18,7 @@ func TestReplaceCA(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		b, err := next.Marshal() // what a snapshot loses shows
+		b, err := next.Marshal() // detects anything that encoding loses
 		if err == nil {
 			s, err = Unmarshal(b)
 		}

@@ -21,10 +21,11 @@ func droppedFrom(s *State, l placement.LinkID, server, brick uint32) *metapb.Com
 }
 
 func filledNow(s *State, l placement.LinkID, m placement.Member) *metapb.Command {
-	return Command(&metapb.Filled{Gmap: l.GMap, Position: l.Position, Member: uint32(m), Incarnation: s.Node(s.LinkNodes(l)[m]).Incarnation, Ver: s.Link(l).Ver})
+	return Command(&metapb.Filled{Gmap: l.GMap, Position: l.Position, Member: uint32(m),
+		Incarnation: s.Node(s.LinkNodes(l)[m]).Incarnation, Ver: s.Link(l).Ver})
 }
 
-// on returns a link of a placement that lies on brick 0 of server 1.
+// on returns a link of a placement that is on brick 0 of node 1.
 func on(t *testing.T, s *State, gmap uint32) placement.LinkID {
 	t.Helper()
 	for _, l := range s.LinksOn(1, 0) {
@@ -36,8 +37,8 @@ func on(t *testing.T, s *State, gmap uint32) placement.LinkID {
 	return placement.LinkID{}
 }
 
-// TestMoveBetweenBricks: the only copy goes from one disk of a server to another. All the
-// time one of the two has everything, and each step is read as it was written.
+// TestMoveBetweenBricks checks that one of two bricks is always complete while the only copy moves between
+// them, and that each step survives encoding.
 func TestMoveBetweenBricks(t *testing.T) {
 	s := bricked(t)
 	l := on(t, s, 1)
@@ -91,9 +92,7 @@ func TestMoveBetweenBricks(t *testing.T) {
 	}
 }
 
-// TestTwoBricksAreOneCopy: of a mirrored disk one server has a link on two disks, and all of
-// it on both. Without the other server it lacks a copy all the same, and that server's copy
-// is not to spare.
+// TestTwoBricksAreOneCopy checks that complete members on two bricks of one node count as a single copy.
 func TestTwoBricksAreOneCopy(t *testing.T) {
 	s := bricked(t)
 	l := on(t, s, 2)
@@ -109,7 +108,8 @@ func TestTwoBricksAreOneCopy(t *testing.T) {
 	if !slices.Contains(alone.onlyOn(1), l) {
 		t.Error("what is on two bricks of a server is not lost with it")
 	}
-	// What is on the old brick is on the new one: it may go, whatever has become of server 2.
+	// The new brick has all data of the old one, so the old one may be dropped whatever has happened to node
+	// 2.
 	alone = alone.with(t, droppedFrom(alone, l, 1, 0))
 	one, _ := alone.MemberOn(l, placement.Brick{Server: 1})
 	v := situationOf(t, alone.with(t, Command(&metapb.FenceConfirm{Gmap: l.GMap, Position: l.Position, Ver: alone.Link(l).Ver, Member: uint32(one)})),
@@ -130,9 +130,8 @@ func dropOf(s *State, l placement.LinkID, server uint32) *metapb.Command {
 	return c
 }
 
-// TestBrickLostInAMove: the disk from which a link moves is lost, and what was on it alone.
-// That has to be accepted. What the other disk has got by then is all that is left, so it
-// counts, whether it was in sync at the time or not.
+// TestBrickLostInAMove checks that losing the source brick of a move must be accepted, and that the partial
+// copy is then kept.
 func TestBrickLostInAMove(t *testing.T) {
 	s := bricked(t)
 	s = s.with(t, confirmBrickOf(s, 1, 0))
@@ -148,7 +147,7 @@ func TestBrickLostInAMove(t *testing.T) {
 			t.Errorf("%s: %+v", name, after)
 		}
 	}
-	// One that has come to nothing yet does not count.
+	// A member that is still blank is not kept.
 	s = bricked(t)
 	s = s.with(t, confirmBrickOf(s, 1, 0), addedOn(s, l, 1, 1))
 	c := start(1)
@@ -158,8 +157,8 @@ func TestBrickLostInAMove(t *testing.T) {
 	}
 }
 
-// TestMovesBetweenBricksAtRandom: whatever is proposed of links whose servers have two bricks,
-// the invariants of links hold, and what is written is read as it was.
+// TestMovesBetweenBricksAtRandom checks the invariants and the encoding of links under random commands, on
+// nodes with two bricks.
 func TestMovesBetweenBricksAtRandom(t *testing.T) {
 	begin := clusterOf(t, 2)
 	for id := range byte(2) {

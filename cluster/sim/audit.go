@@ -181,9 +181,9 @@ func (s *Sim) audit() {
 			}
 		}
 	}
-	s.compareNodes(bricks, st.Family(disk.Family))
+	s.compareEpochs(bricks, st.Family(disk.Family))
 	s.compareCovered(bricks, disk)
-	if s.scheme.Seals() || s.upkeep.mends() {
+	if s.scheme.Seals() || s.upkeep.endsWithScrub() {
 		s.auditShards(st, bricks)
 	}
 	for _, node := range st.Family(disk.Family).Epochs {
@@ -195,8 +195,8 @@ func (s *Sim) audit() {
 	}
 }
 
-// compareNodes checks that no brick has data of deleted epochs.
-func (s *Sim) compareNodes(bricks []opened, f *meta.Family) {
+// compareEpochs checks that no brick has data of deleted epochs.
+func (s *Sim) compareEpochs(bricks []opened, f *meta.Family) {
 	for _, b := range bricks {
 		found, err := b.Epochs(f.ID, nil)
 		for _, n := range found {

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// story is a history of one block, told by calls and returns in order.
+// story builds the history of one block from calls and returns.
 type story struct{ h *history }
 
 func (s *story) call(k kind, v value, seen ...value) *attempt {
@@ -24,7 +24,7 @@ func (s *story) end(a *attempt, o outcome) { a.outcome, a.ret = o, s.h.now() }
 func (s *story) read(v value)  { s.end(s.call(opRead, 0, v), done) }
 func (s *story) write(v value) { s.end(s.call(opWrite, v), done) }
 
-// TestChecker tells stories that are possible, and the nearest ones that are not.
+// TestChecker checks the checker with possible histories and similar impossible ones.
 func TestChecker(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -103,8 +103,7 @@ func TestSectorsDescribeThemselves(t *testing.T) {
 	}
 }
 
-// TestSectorsDifferForChecksums: petal's checksum tells any two blocks apart
-// that a run writes, which it can't if sectors end with a CRC of their own.
+// TestSectorsDifferForChecksums checks that petal's checksum distinguishes the blocks that a run writes.
 func TestSectorsDifferForChecksums(t *testing.T) {
 	seen := map[uint32]value{}
 	for v := value(0); v < 2000; v++ {

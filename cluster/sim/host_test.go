@@ -16,12 +16,14 @@ const hostFaults = Hosts | Kill | PowerOff | Pause | LossyRaft | Reset | SlowEdg
 func TestHosts(t *testing.T) {
 	var all Report
 	for seed := range uint64(2) {
-		r := Run(Config{Seed: hostsFrom + seed, Faults: hostFaults, Machines: 5, Clients: 1, Scale: 0.25, Faulty: 10 * time.Second, Scheme: placement.Mirror, Links: 16})
-		tellRun(t, r)
+		r := Run(Config{Seed: hostsFrom + seed, Faults: hostFaults, Machines: 5, Clients: 1, Scale: 0.25, Faulty: 10 * time.Second,
+			Scheme: placement.Mirror, Links: 16})
+		logRun(t, r)
 		all.add(r)
 	}
 	c := all.Counts
-	if happened := []int{c.Takeovers, c.Repeated, c.Releases, c.Barred, c.Heartbeats, c.Aborts, c.Recovered, c.Kills + c.Crashes}; slices.Contains(happened, 0) {
+	if happened := []int{c.Takeovers, c.Repeated, c.Releases, c.Barred, c.Heartbeats, c.Aborts, c.Recovered,
+		c.Kills + c.Crashes}; slices.Contains(happened, 0) {
 		t.Errorf("not all has happened: %v", happened)
 	}
 }

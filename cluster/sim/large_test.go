@@ -12,9 +12,8 @@ import (
 	"petal/placement"
 )
 
-// TestLarge tells what a cluster costs itself: what its servers send when nobody uses it, and
-// how long it takes to make a disk, and to go on after a server's death. With PETAL_SOAK it
-// has 100 servers and 10,000 disks.
+// TestLarge measures the overhead of a cluster: its idle traffic, and the times to create a disk and to
+// recover from a node's death. With PETAL_SOAK it uses 100 nodes and 10,000 disks.
 func TestLarge(t *testing.T) {
 	servers, disks := 12, 100
 	if os.Getenv("PETAL_SOAK") != "" {
@@ -84,11 +83,12 @@ func TestLarge(t *testing.T) {
 func (s *Sim) newDisk(n int) *metapb.Command {
 	id := [16]byte{3, byte(n), byte(n >> 8)}
 	return &metapb.Command{Kind: &metapb.Command_CreateDisk{CreateDisk: &metapb.CreateDisk{
-		Id: id[:], Name: fmt.Sprint("disk-", n), Size: diskChunks * placement.ChunkSize, BlockSize: placement.BlockSize, Scheme: s.scheme.String(), Links: s.links(),
+		Id: id[:], Name: fmt.Sprint("disk-", n), Size: diskChunks * placement.ChunkSize, BlockSize: placement.BlockSize,
+		Scheme: s.scheme.String(), Links: s.links(),
 	}}}
 }
 
-// idleCost tells what the servers send in ten seconds.
+// idleCost logs what the nodes send in ten seconds.
 func (s *Sim) idleCost(t *testing.T) {
 	const span = 10 * time.Second
 	type cost struct{ messages, bytes float64 }

@@ -20,24 +20,25 @@ var (
 	mutationTime = flag.Duration("mutationtime", 3*time.Minute, "how long to look for each")
 )
 
-// mutation is a deliberate bug: in a file of petal's, old is replaced by new.
-// Some are rules that the link machine knows how to break for package explore.
+// mutation is a deliberate bug, which replaces old by new in one file. Some enable the faults that package
+// link has for package explore.
 type mutation struct {
 	name string
-	rule string // R1 to R14 of docs/internals/protocol.md; B: its barriers, F: its links that change members; D.4 (journal), D.5 (checksums): docs/internals/storage.md
+	// R1 to R14, B (barriers) or F (changes of members) of docs/internals/protocol.md; D.4 (journal) or D.5
+	// (checksums) of docs/internals/storage.md
+	rule string
 	file string // below the module's root
 	old  string // occurs once
 	new  string
 }
 
-// brokenRule is one of the link machine's own.
+// brokenRule enables one of the faults of package link.
 func brokenRule(name, rule, fault string) mutation {
 	return mutation{name, rule, "cluster/link/faults.go", "return m.o.Fault&f != 0", "return f == " + fault}
 }
 
-// What needs several rare things at once (a takeover without marks, a cut that is
-// acknowledged before it is stored) is left to package explore, which finds it
-// every time.
+// Bugs that need several rare events together, such as a takeover without marks, are left to package explore,
+// which always finds them.
 var mutations = []mutation{
 	{"ack-before-members", "R2", "cluster/link/questions.go", "if b.have[k.First()].Before(s.rec.Stamp) {", "if false {"},
 	brokenRule("read-in-doubt", "R4", "FaultReadInDoubt"),
@@ -48,7 +49,8 @@ var mutations = []mutation{
 	brokenRule("no-exchange", "R10", "FaultNoExchange"),
 	{"no-dedupe", "R12", "cluster/replica/history.go", "	_, done = h.opIndex[id]\n", "	done = false\n"},
 	{"missing-reads-as-zeros", "R9", "cluster/brick/find.go", "	op.Missing = at.ofKind(placeMissing) & all\n", "	_ = all\n"},
-	{"no-checksum-on-read", "D.5", "cluster/brick/fetch.go", "if e != nil || blockSum(to.block(i)) != at[i].sum {", "if e != nil || blockSum(to.block(i)) != at[i].sum && e != nil {"},
+	{"no-checksum-on-read", "D.5", "cluster/brick/fetch.go", "if e != nil || blockSum(to.block(i)) != at[i].sum {",
+		"if e != nil || blockSum(to.block(i)) != at[i].sum && e != nil {"},
 	{"exclusion-before-the-lease-ends", "R6", "cluster/consensus/leader.go", "g.lastHeard(id)+g.cfg.Times.Guard\n", "g.lastHeard(id)+g.cfg.Times.Guard/20\n"},
 	{"barrier-without-members", "B", "cluster/barrier/barrier.go", "range s.LinksIn(s.Family(d.Family).GMap) {", "range []placement.LinkID(nil) {"},
 	{"barrier-does-not-wait", "B", "cluster/replica/barrier.go", "		if b.left > 0 {\n", "		if false {\n"},
@@ -56,7 +58,8 @@ var mutations = []mutation{
 	{"repeated-without-barrier", "Hosts", "cluster/reservations.go", "return d == nil || r.barrierDone.Load() >= d.Revoked", "return true || d == nil"},
 	{"busy-without-cancel", "Hosts", "cluster/volume/retry.go", "	if !p.inDoubt {\n		p.end(err)", "	if true {\n		p.end(err)"},
 	{"cut-without-hold", "Cuts", "cluster/replica/do.go", "	case t.d.readsHeld || t.d.held && op.Kind != Read:\n", "	case false:\n"},
-	{"copied-while-read", "Cuts", "cluster/replica/do.go", "	case t.d.readsHeld || t.d.held && op.Kind != Read:\n", "	case t.d.held && op.Kind != Read:\n"},
+	{"copied-while-read", "Cuts", "cluster/replica/do.go", "	case t.d.readsHeld || t.d.held && op.Kind != Read:\n",
+		"	case t.d.held && op.Kind != Read:\n"},
 	{"reads-while-behind-a-cut", "Cuts", "cluster/replica/view.go", "return f.seen.Load() >= uint32(f.next) }", "return false }"},
 	{"merged-before-it-is-written", "Cuts", "cluster/snapshot/merge.go", "if len(runs) == 0 && p.next <= x.at {", "if true {"},
 	{"merged-despite-an-error", "Jobs", "cluster/snapshot/merge.go", "		err := do(t, runs[i])\n", "		_ = do(t, runs[i])\n		var err error\n"},
@@ -65,13 +68,15 @@ var mutations = []mutation{
 	{"erased-before-it-is-moved", "Cuts", "cluster/snapshot/merge.go", "	if !x.sealed {\n", "	if x.sealed = false; false {\n"},
 	{"erased-but-not-covered", "Cuts", "cluster/brick/covered.go", "return has[len(over)] & above[len(over)], err", "return has[len(over)], err"},
 	{"source-was-written", "References", "cluster/snapshot/references.go", "		case !same:\n", "		case false:\n"},
-	{"referred-without-barrier", "References", "cluster/snapshot/references.go", "x.m.c.Barriers.Raise(s, []meta.ID{x.disk},", "x.m.c.Barriers.Raise(s, []meta.ID{{}},"},
+	{"referred-without-barrier", "References", "cluster/snapshot/references.go", "x.m.c.Barriers.Raise(s, []meta.ID{x.disk},",
+		"x.m.c.Barriers.Raise(s, []meta.ID{{}},"},
 	{"referred-without-second-look", "References", "cluster/snapshot/references.go", "x.done(blank && d != nil", "x.done(d != nil"},
 	{"ended-before-it-is-written", "References", "cluster/snapshot/merge.go", "r.Ending && c < r.End &&", "r.Ending && c < r.End-1 &&"},
 	{"reference-is-no-change", "References", "cluster/replica/mapped.go", "	if epoch&Written != 0 {\n", "	if true {\n"},
 	{"revoked-but-resent", "B", "cluster/volume/chunkop.go", "	if st.revoked > p.VVer {", "	if false {"},
 	{"failed-journal-write-counts", "D.4", "journal/commit.go", "	clear(c.vec)\n	if err != nil {\n", "	clear(c.vec)\n	if false {\n"},
-	{"failed-home-write-counts", "D.4", "cluster/brick/destage.go", "b.writeMany(b.destager.runs); err != nil {", "b.writeMany(b.destager.runs); err != nil && false {"},
+	{"failed-home-write-counts", "D.4", "cluster/brick/destage.go", "b.writeMany(b.destager.runs); err != nil {",
+		"b.writeMany(b.destager.runs); err != nil && false {"},
 	{"failed-home-sync-counts", "D.4", "cluster/brick/destage.go", "return syncAll(b.destager.dirty)", "_ = syncAll(b.destager.dirty)\n	return nil"},
 	{"failed-map-flush-counts", "D.4", "cluster/brick/destage.go", "b.pmap.flush(b.stop); err != nil {", "b.pmap.flush(b.stop); err != nil && false {"},
 	{"replaced-disk-counts", "R14", "cluster/meta/applystart.go", "	case !c.HasWitness || node.Kind == Witness:\n", "	case true:\n"},
@@ -79,8 +84,10 @@ var mutations = []mutation{
 	{"forgotten-with-the-journal", "R12", "cluster/brick/doneops.go", "	if len(d.list) == 0 {\n		if !d.saved", "	if true {\n		if !d.saved"},
 	{"seal-ignores-the-watch", "Parity", "cluster/replica/head.go", "seals.Mask &^= w.written[key]; ", ""},
 	{"watch-ignores-what-is-in-flight", "Parity", "cluster/replica/head.go", "			w.add(t.rec)\n", ""},
-	{"sealed-though-a-put-failed", "Parity", "cluster/keeper/seal.go", "^shard.Holders(0) }); err != nil {", "^shard.Holders(0) }); err == job.ErrInterrupted {"},
-	{"put-answered-before-durable", "Parity", "cluster/shard/store.go", "	if !began {\n		r.reply(", "	if began {\n		r.end(nil)\n	} else {\n		r.reply("},
+	{"sealed-though-a-put-failed", "Parity", "cluster/keeper/seal.go", "^shard.Holders(0) }); err != nil {",
+		"^shard.Holders(0) }); err == job.ErrInterrupted {"},
+	{"put-answered-before-durable", "Parity", "cluster/shard/store.go", "	if !began {\n		r.reply(",
+		"	if began {\n		r.end(nil)\n	} else {\n		r.reply("},
 	{"seal-number-reused", "Parity", "cluster/keeper/seal.go", "placement.MaxSealCount) + 1", "placement.MaxSealCount+1) % 8"},
 	{"collected-while-named", "Parity", "cluster/keeper/tally.go", "range g.seals() {", "range g[:1].seals() {"},
 	{"former-heads-shards-stay", "Parity", "cluster/keeper/tally.go", "<= t.head.Ver", "== t.head.Ver"},
@@ -96,7 +103,7 @@ var mutations = []mutation{
 // jobFaults interrupt copies, merges and schedules.
 const jobFaults = Snapshots | Schedules | Kill | Pause | Reset | Isolate | CutData | LossyRaft
 
-// foundBy names the tests for the bugs that need more at once than fresh seeds bring about.
+// foundBy names the tests for the bugs that random seeds are unlikely to trigger.
 var foundBy = map[string]string{
 	"collected-while-filling":    "TestHeadMissesSeals",
 	"moved-while-filling":        "TestHeadMissesSeals",
@@ -104,7 +111,7 @@ var foundBy = map[string]string{
 	"lost-while-a-place-is-away": "TestTooManyPlacesAway",
 }
 
-// TestMutationsApply: each deliberate bug is still one place of the code.
+// TestMutationsApply checks that each mutation still matches exactly one place in the code.
 func TestMutationsApply(t *testing.T) {
 	for _, m := range mutations {
 		if _, err := m.mutate(); err != nil {
@@ -125,8 +132,8 @@ func (m *mutation) mutate() (string, error) {
 	return strings.Replace(string(text), m.old, m.new, 1), nil
 }
 
-// TestMutations is the test of the test: with -mutations=all each deliberate
-// bug must be found by fresh seeds within -mutationtime.
+// TestMutations checks the simulator: with -mutations=all, fresh seeds must find each bug within
+// -mutationtime.
 func TestMutations(t *testing.T) {
 	for _, m := range mutations {
 		if *mutationFlag != "all" && !strings.Contains(","+*mutationFlag+",", ","+m.name+",") {
@@ -146,7 +153,7 @@ func TestMutations(t *testing.T) {
 			if m.rule == "Parity" || m.rule == "Scrub" {
 				cmd.Args = append(cmd.Args, "-parity")
 			}
-			if m.rule == "Hosts" { // without Revoke, whose promise the clients check
+			if m.rule == "Hosts" { // without Revoke, whose guarantee the clients check
 				cmd.Args = append(cmd.Args, "-faults="+hostFaults.String())
 			}
 			if m.rule == "Jobs" {
@@ -163,13 +170,14 @@ func TestMutations(t *testing.T) {
 				t.Errorf("%s: %v\n%s", m.rule, err, out)
 			default:
 				used := cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
-				t.Logf("%s, found after %v, %v of CPU, %s: %.300s", m.rule, time.Since(began).Round(time.Second), used.Round(time.Second), runsOf.Find(out), out[seed:])
+				t.Logf("%s, found after %v, %v of CPU, %s: %.300s", m.rule, time.Since(began).Round(time.Second), used.Round(time.Second),
+					runsOf.Find(out), out[seed:])
 			}
 		})
 	}
 }
 
-// runsOf finds in what TestFreshSeeds says how many seeds it took.
+// runsOf finds the number of runs in the output of TestFreshSeeds.
 var runsOf = regexp.MustCompile(`\d+ runs, \S+ simulated`)
 
 // build compiles this package's tests against the mutated file.

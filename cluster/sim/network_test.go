@@ -16,8 +16,8 @@ func (t *talker) Receive(placement.NodeID, uint64, *wire.Message) {}
 func (t *talker) Up(p placement.NodeID, _ uint64)                 { t.up[p] = true }
 func (t *talker) Down(p placement.NodeID)                         { delete(t.up, p) }
 
-// TestRestartWhileDialling: whoever starts again while another one still dials
-// the process before it gets a connection in the end.
+// TestRestartWhileDialling checks that a restarted process gets a connection although a peer is still
+// dialling its predecessor.
 func TestRestartWhileDialling(t *testing.T) {
 	s := newSim(Config{Seed: 1})
 	pool := slab.New(1 << 20)

@@ -110,7 +110,7 @@ func (u *upkeep) look(st *meta.State) {
 			continue
 		}
 		u.scrubs[id] = x.Ended
-		s.report.Counts.Mended += int(x.Repaired)
+		s.report.Counts.Repaired += int(x.Repaired)
 		if x.Lost+x.Differing > 0 || x.Repaired+x.Unrepaired > 0 && s.faults.victim == 0 {
 			s.failf("a scrub of link %v has found %+v", id, x)
 		}
@@ -160,7 +160,7 @@ func (u *upkeep) scrubAlways() {
 // scrubAll runs a final scrub to repair all corruption, so that the audit can read the victim's bricks too.
 func (u *upkeep) scrubAll() {
 	s := u.s
-	if !u.mends() {
+	if !u.endsWithScrub() {
 		return
 	}
 	if s.faults.has(Rot) {
@@ -176,8 +176,8 @@ func (u *upkeep) scrubAll() {
 	u.look(s.state())
 }
 
-// mends reports whether the run ends with a scrub.
-func (u *upkeep) mends() bool {
+// endsWithScrub reports whether the run ends with a scrub.
+func (u *upkeep) endsWithScrub() bool {
 	n := u.s.faults
 	return n.has(Scrubs) || u.s.scheme.Seals() && (n.has(Rot) || n.has(RotJournal))
 }

@@ -15,20 +15,20 @@ import (
 	"petal/placement"
 )
 
-// TestParityUnderFaults: all that heads do in the background happens in random runs, and harms nobody.
+// TestParityUnderFaults checks that random runs exercise all background work of heads, without failures.
 func TestParityUnderFaults(t *testing.T) {
 	var c Counts
 	for seed := range uint64(20) {
 		r := Run(Config{Seed: seed, Parity: true, Machines: 6, Faults: PowerOff | Rot | DeadDisk | Scrubs, Scale: 0.25, Faulty: 6 * time.Second})
-		tellRun(t, r)
-		if c.add(&r.Counts); min(c.Sealed, c.Resealed, c.Rebuilt, c.Collected, c.Scrubbed, c.Mended, c.DegradedReads) > 0 {
+		logRun(t, r)
+		if c.add(&r.Counts); min(c.Sealed, c.Resealed, c.Rebuilt, c.Collected, c.Scrubbed, c.Repaired, c.DegradedReads) > 0 {
 			return
 		}
 	}
 	t.Errorf("not all has happened: %+v", c)
 }
 
-// dataUnreadable is the trouble of a disk that can't read its data files.
+// dataUnreadable fails all reads of data files.
 func dataUnreadable(op vfs.Op) (v verdict) {
 	if op.Kind == vfs.OpRead && strings.HasPrefix(op.Name, "data") {
 		v.err = syscall.EIO
@@ -36,11 +36,11 @@ func dataUnreadable(op vfs.Op) (v verdict) {
 	return v
 }
 
-// TestSealedAfterReadError: what the head could not read at one cut is sealed at a later one, though nobody
-// writes any more.
+// TestSealedAfterReadError checks that data which the head could not read is sealed later, even without new
+// writes.
 func TestSealedAfterReadError(t *testing.T) {
 	x := newScenario(t)
-	tellRun(t, x.run(x.form, x.begin, func() {
+	logRun(t, x.run(x.form, x.begin, func() {
 		head := x.head()
 		x.faults.victim, head.brick.trouble = head.id, dataUnreadable
 		x.write()
@@ -49,23 +49,23 @@ func TestSealedAfterReadError(t *testing.T) {
 	}, x.end, x.audit))
 }
 
-// TestSealedAfterDestage: a block that is written right after the seal keeps the extent of its chunk. That shows
-// only when both are destaged, which is after the next cut.
+// TestSealedAfterDestage checks that a chunk is sealed again if a write right after the seal keeps its
+// extent, which becomes visible only at destage.
 func TestSealedAfterDestage(t *testing.T) {
 	x := newScenario(t)
-	tellRun(t, x.run(x.form, x.begin, x.write, func() {
+	logRun(t, x.run(x.form, x.begin, x.write, func() {
 		x.until(endWithin, func() bool { return len(x.upkeep.seals) > 0 })
 		x.carryOut(opWrite, x.off, placement.BlockSize)
 	}, x.end, x.end, x.audit))
 }
 
-// TestCollectedDespiteLoss: a head that misses a block which nobody has any more still deletes shards.
+// TestCollectedDespiteLoss checks that a head still deletes shards while it lacks a permanently lost block.
 func TestCollectedDespiteLoss(t *testing.T) {
 	x := newScenario(t)
 	misses := func(m *machine) bool {
 		return m.up() && slices.ContainsFunc(m.proc.links(), func(l replica.LinkStatus) bool { return l.Missing > 0 && l.Filling == 0 && l.InSync == l.Slots })
 	}
-	tellRun(t, x.run(x.form, x.begin, x.write, x.settle, func() {
+	logRun(t, x.run(x.form, x.begin, x.write, x.settle, func() {
 		x.carryOut(opWrite, x.off+3*stripeBytes, placement.BlockSize)
 		x.e.run(x.e.now + 2*time.Second) // it is destaged
 		head := x.head()
@@ -94,10 +94,10 @@ func TestCollectedDespiteLoss(t *testing.T) {
 	}))
 }
 
-// TestTooManyPlacesAway: while three holders are off, hosts wait. They are not told that their data is lost.
+// TestTooManyPlacesAway checks that hosts wait, and get no medium error, while three holders are down.
 func TestTooManyPlacesAway(t *testing.T) {
 	x := newScenario(t)
-	tellRun(t, x.run(x.form, x.begin, x.write, x.settle, func() {
+	logRun(t, x.run(x.form, x.begin, x.write, x.settle, func() {
 		for _, p := range x.places()[3:] {
 			m := x.machine(p.At.Server)
 			m.powerOff("with two others")
@@ -107,11 +107,11 @@ func TestTooManyPlacesAway(t *testing.T) {
 	}, x.end, x.audit, x.judge))
 }
 
-// TestHeadMissesSeals: a head misses sealed blocks without the agreed state knowing it, as after a crash while
-// the link opened. Until it has copied them, it neither deletes their shards nor lets a place move without them.
+// TestHeadMissesSeals checks that a head which lacks sealed blocks, unknown to the cluster state, neither
+// deletes their shards nor moves a place without them.
 func TestHeadMissesSeals(t *testing.T) {
 	x := newScenario(t)
-	tellRun(t, x.run(x.form, x.begin, x.write, x.settle, func() {
+	logRun(t, x.run(x.form, x.begin, x.write, x.settle, func() {
 		head := x.head()
 		x.forgetStripe(head)
 		head.start()
@@ -119,13 +119,14 @@ func TestHeadMissesSeals(t *testing.T) {
 	}, x.end, x.audit))
 }
 
-// TestMoveWaitsForPuts: a place does not move to a brick that has refused its shards.
+// TestMoveWaitsForPuts checks that a place does not move to a brick that has refused its shards.
 func TestMoveWaitsForPuts(t *testing.T) {
 	x := newScenario(t)
-	tellRun(t, x.run(x.form, x.begin, x.write, x.settle, func() { x.moveWithout(wire.Put) }, x.end, x.audit))
+	logRun(t, x.run(x.form, x.begin, x.write, x.settle, func() { x.moveWithout(wire.Put) }, x.end, x.audit))
 }
 
-// moveWithout drains a holder that is no member of the link. For a while all messages of a kind are damaged.
+// moveWithout drains a holder that is not a member of the link, while all messages of one kind are damaged
+// for a time.
 func (x *scenario) moveWithout(kind wire.Kind) {
 	holder, see := x.machine(x.places()[5].At.Server), x.net.see
 	x.net.see = func(_ *machine, m *wire.Message) {
@@ -138,7 +139,7 @@ func (x *scenario) moveWithout(kind wire.Kind) {
 	x.net.see = see
 }
 
-// forgetStripe ends a machine's process, and has its brick miss the chunks of the first stripe.
+// forgetStripe kills a machine's process, and marks the chunks of the first stripe as missing on its brick.
 func (x *scenario) forgetStripe(m *machine) {
 	k := placement.Key{Family: x.state().Disk(diskName).Family, Node: 1, Chunk: placement.Chunk(x.off / placement.ChunkSize)}
 	m.kill("to forget a stripe")

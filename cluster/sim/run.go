@@ -27,7 +27,7 @@ const (
 // Run runs one simulation.
 func Run(cfg Config) *Report {
 	s := newSim(cfg)
-	return s.run(s.form, s.work1, s.quiet, s.heal, s.finishCopy, s.finishSchedule, s.readAll, s.readSnapshots,
+	return s.run(s.form, s.runWorkload, s.quiet, s.heal, s.finishCopy, s.finishSchedule, s.readAll, s.readSnapshots,
 		s.endReferences, s.deleteSnapshots, s.readAreas, s.upkeep.rest, s.upkeep.scrubAll, s.upkeep.rest, s.jobsRecover, s.audit, s.judge)
 }
 
@@ -289,8 +289,8 @@ func (s *Sim) propose(m *machine, cmd *metapb.Command) {
 	}
 }
 
-// work1 runs the clients while faults are injected.
-func (s *Sim) work1() {
+// runWorkload runs the clients while faults are injected.
+func (s *Sim) runWorkload() {
 	s.work.choose(s.gmap())
 	if s.scheme.Seals() {
 		s.upkeep.fill()

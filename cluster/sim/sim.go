@@ -55,7 +55,7 @@ type Counts struct {
 	Switches, Scheduled, References, Declined, GivenUp                   int
 	Takeovers, Repeated, Releases, Barred, Heartbeats, Aborts, Recovered int
 	Sealed, Resealed, Rebuilt, Collected, Scrubbed                       int // chunks
-	Mended, DegradedReads                                                int
+	Repaired, DegradedReads                                              int
 	Sent, Delivered, Lost                                                uint64
 }
 
@@ -219,7 +219,7 @@ func (c *Counts) add(o *Counts) {
 	c.Rebuilt += o.Rebuilt
 	c.Collected += o.Collected
 	c.Scrubbed += o.Scrubbed
-	c.Mended += o.Mended
+	c.Repaired += o.Repaired
 	c.DegradedReads += o.DegradedReads
 	c.Sent += o.Sent
 	c.Delivered += o.Delivered

@@ -30,7 +30,7 @@ var (
 // TestSeed replays a seed: make sim SEED=n.
 func TestSeed(t *testing.T) {
 	if *seedFlag == 0 {
-		return // nobody asked
+		return // no seed was given
 	}
 	cfg := Config{Seed: *seedFlag, Faults: chosen(t), Parity: *parityFlag}
 	if *schemeFlag != "" {
@@ -41,10 +41,10 @@ func TestSeed(t *testing.T) {
 		cfg.Scheme = scheme
 	}
 	cfg.Trace = traceOf(t)
-	tellRun(t, Run(cfg))
+	logRun(t, Run(cfg))
 }
 
-// traceOf returns where -trace says that the trace goes.
+// traceOf returns the writer that -trace selects.
 func traceOf(t *testing.T) io.Writer {
 	switch *traceFlag {
 	case "":
@@ -72,7 +72,7 @@ func chosen(t *testing.T) (f Faults) {
 	return f
 }
 
-// TestFreshSeeds runs seeds that nobody has run before, if it is given the time.
+// TestFreshSeeds runs new seeds for the time that -simtime gives.
 func TestFreshSeeds(t *testing.T) {
 	first, least := *firstFlag, 0
 	switch {
@@ -90,7 +90,7 @@ func TestFreshSeeds(t *testing.T) {
 		began = time.Now()
 		kinds = chosen(t)
 	)
-	for range min(*workerFlag, runtime.GOMAXPROCS(0)) { // a run is one thread's work
+	for range min(*workerFlag, runtime.GOMAXPROCS(0)) { // a run uses one thread
 		wg.Go(func() {
 			mu.Lock()
 			defer mu.Unlock()
@@ -101,7 +101,7 @@ func TestFreshSeeds(t *testing.T) {
 				r := Run(Config{Seed: seed, Faults: kinds, Parity: *parityFlag})
 				mu.Lock()
 				if len(r.Failures) > 0 {
-					tellRun(t, r)
+					logRun(t, r)
 				}
 				total.add(r)
 			}
@@ -122,15 +122,16 @@ func (r *Report) add(o *Report) {
 	r.Counts.add(&o.Counts)
 }
 
-func tellRun(t *testing.T, r *Report) {
+func logRun(t *testing.T, r *Report) {
 	t.Helper()
 	for _, f := range r.Failures {
 		t.Errorf("seed %d: %s", r.Seed, f)
 	}
-	t.Logf("seed %d: %v simulated, %d events, %d commands, %d blocks not judged, mark %x, longest command %v, %+v", r.Seed, r.Virtual, r.Events, r.Commands, r.Unjudged, r.Mark, r.Worst, r.Counts)
+	t.Logf("seed %d: %v simulated, %d events, %d commands, %d blocks not judged, mark %x, longest command %v, %+v", r.Seed, r.Virtual,
+		r.Events, r.Commands, r.Unjudged, r.Mark, r.Worst, r.Counts)
 }
 
-// TestPastFailures runs the seeds that have found something once.
+// TestPastFailures runs the seeds that have once found a bug.
 func TestPastFailures(t *testing.T) {
 	text, err := os.ReadFile("testdata/seeds")
 	if err != nil {
@@ -146,13 +147,12 @@ func TestPastFailures(t *testing.T) {
 			t.Fatal(err)
 		}
 		if r := Run(Config{Seed: seed}); len(r.Failures) > 0 {
-			tellRun(t, r)
+			logRun(t, r)
 		}
 	}
 }
 
-// TestSameSeedSameTrace: a seed gives the same run, byte for byte, and looking
-// at it changes nothing.
+// TestSameSeedSameTrace checks that a seed always gives the same run, with or without a trace.
 func TestSameSeedSameTrace(t *testing.T) {
 	for _, seed := range []uint64{1, 2, 3, 8300036} { // the last has parity, rot and scrubs
 		var a, b bytes.Buffer
@@ -174,8 +174,7 @@ func TestSameSeedSameTrace(t *testing.T) {
 	}
 }
 
-// TestLaterFaults: the faults that half of all seeds do without happen, and harm
-// nobody.
+// TestLaterFaults checks that the faults which only some seeds enable occur, and cause no failure.
 func TestLaterFaults(t *testing.T) {
 	for _, x := range []struct {
 		faults Faults
@@ -191,7 +190,7 @@ func TestLaterFaults(t *testing.T) {
 	} {
 		t.Run(x.faults.String(), func(t *testing.T) {
 			r := Run(Config{Seed: 1, Faults: x.faults, Scale: 0.25, Faulty: 20 * time.Second})
-			tellRun(t, r)
+			logRun(t, r)
 			if slices.Contains(x.happen(&r.Counts), 0) {
 				t.Errorf("not all has happened: %v", x.happen(&r.Counts))
 			}
@@ -199,12 +198,12 @@ func TestLaterFaults(t *testing.T) {
 	}
 }
 
-// TestCheckFindsBits: bits that flip on a disk that should not rot are a failure of
-// the run, though every client would get the right data from elsewhere.
+// TestCheckFindsBits checks that the audit detects unexpected corruption, even if other copies hide it from
+// clients.
 func TestCheckFindsBits(t *testing.T) {
 	s := newSim(Config{Seed: 2, Faults: Reset, Machines: 5, Faulty: 5 * time.Second})
 	defer s.close()
-	for _, phase := range []func(){s.form, s.work1, s.quiet, s.heal, s.readAll} {
+	for _, phase := range []func(){s.form, s.runWorkload, s.quiet, s.heal, s.readAll} {
 		phase()
 	}
 	if s.failed() {

@@ -16,9 +16,8 @@ import (
 
 var stepFlag = flag.Int("step", 0, "TestEachStep takes only this step, with a trace to -trace")
 
-// scenario is the life of three stripes of 4+2 in one link. A step of it is a call that changes a brick, or
-// the arrival of a message about the link or about shards. All runs are the same up to the step at which
-// the fault strikes.
+// scenario follows three 4+2 stripes in one link. A step is a call that changes a brick, or the arrival of a
+// message about the link or its shards. All runs are identical up to the step of the fault.
 type scenario struct {
 	*Sim
 	fault func(*scenario)
@@ -27,12 +26,13 @@ type scenario struct {
 	link   placement.LinkID
 	off    uint64 // of the stripes on the disk
 	steps  int
-	stages []int // how many steps there were at the end of each
+	stages []int // number of steps at the end of each stage
 }
 
 const stripeBytes = 4 * placement.ChunkSize
 
-// newScenario returns one without a fault. No client works at random, so the kind named here never happens.
+// newScenario returns a scenario without a fault. It has no random clients, so the kind of fault named here
+// never occurs.
 func newScenario(t *testing.T) *scenario {
 	return &scenario{Sim: newSim(Config{Seed: 1, Machines: 8, Links: 8, Scheme: placement.Parity(4, 2), Faults: Resize, Scale: 0.25,
 		ColdAfter: 250 * time.Millisecond, JournalBytes: 2 << 20, Trace: traceOf(t)})}
@@ -73,13 +73,13 @@ func (x *scenario) begin() {
 	}
 }
 
-// step counts one, and reports whether the fault strikes at it.
+// step counts a step, and reports whether the fault strikes at it.
 func (x *scenario) step() bool {
 	x.steps++
 	return x.steps == x.at
 }
 
-// follow makes steps of the calls to a disk. The fault strikes in the middle of one.
+// follow counts the calls to a drive as steps.
 func (x *scenario) follow(d *disk) {
 	d.onCrash = func() { x.fault(x) }
 	d.onChange = func() {
@@ -104,7 +104,7 @@ func (x *scenario) move() {
 	x.until(endWithin, func() bool { return len(x.members()) < len(x.machines) || x.drained(head, true) })
 }
 
-// drained reports whether a machine is drained or not, as wanted. If not it asks for that.
+// drained reports whether a machine's drain setting equals want, and requests the change if not.
 func (x *scenario) drained(m *machine, want bool) bool {
 	via := x.reachAny(x.faults.rng)
 	if via == nil || via.proc.state().Node(m.id).Draining == want {
@@ -122,7 +122,7 @@ func (x *scenario) replaceDisk() {
 	m.start()
 }
 
-// settle waits until all is sealed and lies where it should, and reads it.
+// settle waits until all data is sealed and in place, and reads it.
 func (x *scenario) settle() {
 	for before := -1; before != x.steps && !x.failed(); {
 		if !x.until(healWithin, x.whole) {
@@ -132,7 +132,7 @@ func (x *scenario) settle() {
 		x.upkeep.rest()
 	}
 	toCome := x.steps < x.at
-	if x.carryOut(opRead, x.off, 3*stripeBytes); toCome && x.steps >= x.at { // the next stage may take a third disk
+	if x.carryOut(opRead, x.off, 3*stripeBytes); toCome && x.steps >= x.at { // the next stage may destroy a third drive
 		x.settle()
 		return
 	}
@@ -163,15 +163,16 @@ func (x *scenario) cutAll() {
 	}
 }
 
-// cutHead has the head come back at once, or at every other step after another has taken over.
+// cutHead cuts the head's power. It returns immediately or, at every other step, after another member has
+// taken over.
 func (x *scenario) cutHead() {
 	m := x.head()
 	m.powerOff("at the head")
 	x.e.after(time.Duration(x.at%2)*4*x.times.Lease, nil, nil, m.start)
 }
 
-// loseTwo takes two machines with shards away for good, another pair at each step. One whose disk was replaced
-// is among them. When a host has read everything without them, they are drained in place of any other.
+// loseTwo permanently removes two machines with shards, a different pair at each step, including any whose
+// drive was replaced. Once a host has read everything without them, they are drained instead of any other.
 func (x *scenario) loseTwo() {
 	places := x.places()
 	first := slices.IndexFunc(places, func(p meta.ShardPlace) bool { return p.At.Server == x.faults.victim })
@@ -196,9 +197,9 @@ func (x *scenario) loseTwo() {
 	x.e.after(0, nil, nil, operate)
 }
 
-// TestEachStep has a fault strike at a step of sealing, writing over, unmapping, moving and rebuilding. Nothing
-// is lost, no shard is left over, and the data takes 1.5 times its size. With PETAL_SOAK it takes every step,
-// and otherwise one of each stage.
+// TestEachStep injects a fault at a step of sealing, overwriting, unmapping, moving or rebuilding. It checks
+// that nothing is lost, no shard is left over, and the data uses 1.5 times its size. It tries one step of
+// each stage, or all with PETAL_SOAK.
 func TestEachStep(t *testing.T) {
 	stages := runScenario(t, nil, 0).stages[:5]
 	t.Logf("the stages end at the steps %v", stages)
