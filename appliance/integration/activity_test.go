@@ -26,10 +26,10 @@ func (d *demo) silentAt(node int) (names []string) {
 // a node's failure before the cluster has declared it down.
 func TestActivity(t *testing.T) {
 	const host = "iqn.2026-11.test:watched"
-	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--set", patient, "--unsupervised")
+	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--set", longLeases, "--unsupervised")
 	l := d.loadOn(2, 3, "--initiator", host, "--size", "1MiB")
 	var a api.Activity
-	eventually(t, healLimit, "n1 tells of reads and writes at n2 and n3", func() bool {
+	eventually(t, healLimit, "n1 reports reads and writes at n2 and n3", func() bool {
 		a, _ = d.client().Activity(t.Context())
 		return len(a.Nodes) == 3 && a.Nodes[1].Read.IOPS > 0 && a.Nodes[2].Write.IOPS > 0
 	})
@@ -50,7 +50,7 @@ func TestActivity(t *testing.T) {
 	eventually(t, healLimit, "n1 hears all", func() bool { return len(d.silentAt(1)) == 0 })
 	d.play("kill", 3)
 	eventually(t, healLimit, "n3 is silent while it counts as up", func() bool { return slices.Equal(d.silentAt(1), []string{"n3"}) })
-	eventually(t, healLimit, "n1 tells of the others", func() bool {
+	eventually(t, healLimit, "n1 reports the others", func() bool {
 		a, _ = d.client().Activity(t.Context())
 		return len(a.Nodes) == 2 && slices.Equal(a.Silent, []string{"n3"})
 	})

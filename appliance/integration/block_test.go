@@ -40,8 +40,8 @@ func openDisk(t *testing.T, portal, target string) *initiator.Disk {
 	return disk
 }
 
-// patiently retries a command for as long as it times out, as hosts do.
-func patiently(t *testing.T, command func() error) {
+// retryTimeouts retries a command for as long as it times out, as hosts do.
+func retryTimeouts(t *testing.T, command func() error) {
 	t.Helper()
 	var err error
 	eventually(t, healLimit, "a command that is not BUSY", func() bool {
@@ -67,7 +67,7 @@ func (d *demo) read(node int) map[string]int {
 	d.t.Helper()
 	disk, texts, block := d.disk(node), map[string]int{}, make([]byte, 4096)
 	for mib := range uint64(16) {
-		patiently(d.t, func() error { return disk.Read(context.Background(), mib*stride, block) })
+		retryTimeouts(d.t, func() error { return disk.Read(context.Background(), mib*stride, block) })
 		texts[string(bytes.TrimRight(block, "\x00"))]++
 	}
 	return texts

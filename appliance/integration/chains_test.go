@@ -93,7 +93,7 @@ func (d *demo) writeChains(names []string) (acknowledged func() [chains]uint64, 
 		all.Go(func() {
 			for n := uint64(1); !stopped.Load(); n++ {
 				disk, lba := chainPlace(chain, n)
-				patiently(d.t, func() error { return disks[disk].Write(d.t.Context(), lba, blockOf(fmt.Sprintln(n))) })
+				retryTimeouts(d.t, func() error { return disks[disk].Write(d.t.Context(), lba, blockOf(fmt.Sprintln(n))) })
 				at[chain].Store(n)
 			}
 		})
@@ -113,7 +113,7 @@ func readChain(t *testing.T, disks []*initiator.Disk, chain int) []uint64 {
 	has, block := make([]uint64, chainPlaces), make([]byte, 4096)
 	for place := range uint64(chainPlaces) {
 		disk, lba := chainPlace(chain, place)
-		patiently(t, func() error { return disks[disk].Read(t.Context(), lba, block) })
+		retryTimeouts(t, func() error { return disks[disk].Read(t.Context(), lba, block) })
 		if _, err := fmt.Sscan(string(block), &has[place]); err != nil || has[place]%chainPlaces != place {
 			t.Fatalf("chain %d has %q at place %d", chain, block[:16], place)
 		}

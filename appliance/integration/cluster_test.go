@@ -388,7 +388,7 @@ func TestPaths(t *testing.T) {
 		out := must(t, runLimit, "iscsi-ls", "iscsi://"+d.portal(node))
 		for other := 1; other <= 4; other++ {
 			if want := fmt.Sprintf("%s,%d", d.portal(other), other); !strings.Contains(out, want) {
-				t.Errorf("node %d does not tell of %s:\n%s", node, want, out)
+				t.Errorf("node %d does not list %s:\n%s", node, want, out)
 			}
 		}
 	}
@@ -449,7 +449,7 @@ func reserveOverTwo(t *testing.T, a, b *initiator.Disk) {
 			conflict("WRITE", d.other.Write(ctx, 0, block))
 			_, err = d.other.Command(ctx, initiator.Reserve6(), nil, nil)
 			conflict("RESERVE", err)
-			good("WRITE of who has reserved it", d.has.Write(ctx, 0, block))
+			good("WRITE by the reservation holder", d.has.Write(ctx, 0, block))
 			_, err = d.has.Command(ctx, initiator.Release6(), nil, nil)
 			good("RELEASE", err)
 			good("WRITE after the other's RELEASE", d.other.Write(ctx, 0, block))

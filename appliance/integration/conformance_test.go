@@ -21,8 +21,8 @@ import (
 
 // TestConformance runs libiscsi's iscsi-test-cu, all tests of family ALL, against
 // a node with two portals. (Package target runs it against a disk in memory;
-// here the disk is durable.) Each worker uses one disk again and again. What does
-// not pass is listed with its reason in target/testdata/libiscsi-skips.txt.
+// here the disk is durable.) Each worker uses one disk repeatedly. Tests that do
+// not pass are listed with their reasons in target/testdata/libiscsi-skips.txt.
 func TestConformance(t *testing.T) {
 	need(t, "iscsi-test-cu", "libiscsi-bin")
 	conformance(t, startNode(t, ""))
@@ -65,7 +65,7 @@ func conformance(t *testing.T, n *node) {
 	workers.Wait()
 	eventually(t, healLimit, "the node is well", func() bool { return n.status(t).State == "ok" })
 	if st := n.status(t); st.Incarnation != before.Incarnation {
-		t.Errorf("the node has started anew: %+v", st)
+		t.Errorf("the node has restarted: %+v", st)
 	}
 }
 

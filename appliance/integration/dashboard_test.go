@@ -57,7 +57,8 @@ func (b *browser) audit(axe, name string) {
 	if b.eval("return window.axe ? [] : null", &found); found == nil {
 		b.eval(axe, nil)
 	}
-	b.eval(`return axe.run({preload: false, resultTypes: ["violations"]}).then((r) => r.violations.flatMap((v) => v.nodes.map((n) => v.id + ": " + n.html + " " + n.failureSummary)).concat(
+	b.eval(`return axe.run({preload: false, resultTypes: ["violations"]}).then((r) => r.violations
+		.flatMap((v) => v.nodes.map((n) => v.id + ": " + n.html + " " + n.failureSummary)).concat(
 		document.documentElement.scrollWidth > document.documentElement.clientWidth ? ["wider than the window"] : [],
 		window.hit || document.querySelector("img[src=x], main script") ? ["a name has become markup"] : []))`, &found)
 	if len(found) > 0 {

@@ -18,7 +18,7 @@ func TestDemoExec(t *testing.T) {
 	dir, port := t.TempDir(), freePort(t)
 	script := `echo "url $PETAL_URL"; echo "portals $PETAL_PORTALS"; echo "dir $PETAL_DIR"; echo "admin $PETAL_ADMIN"
 		echo "pid $(cat $PETAL_DIR/n1/pid)"; ` + binary + ` disk list --json >disks.json && ` + binary + ` status >/dev/null && exit 7`
-	o := runIn(t, dir, binary, "demo", "--nodes", "1", "--dir", "kept", "--port", strconv.Itoa(port), "--size", "1GB", "--set", patient, "--exec", script)
+	o := runIn(t, dir, binary, "demo", "--nodes", "1", "--dir", "kept", "--port", strconv.Itoa(port), "--size", "1GB", "--set", longLeases, "--exec", script)
 	if o.status != 7 {
 		t.Fatalf("status %d, want CMD's 7\n%s%s", o.status, o.stdout, o.stderr)
 	}

@@ -159,9 +159,9 @@ func must(t *testing.T, limit time.Duration, name string, args ...string) string
 	return o.stdout
 }
 
-// patient is a setting for tests that are not about leases. A node that stalls for less than 10 s keeps its
+// longLeases is a setting for tests that are not about leases. A node that stalls for less than 10 s keeps its
 // lease and its sessions.
-const patient = "time.scale=5"
+const longLeases = "time.scale=5"
 
 // demo is a running `petal demo` without --exec.
 type demo struct {
@@ -186,7 +186,7 @@ func startDemo(t *testing.T, dir string, args ...string) *demo {
 func startDemoOf(t *testing.T, program, dir string, args ...string) *demo {
 	t.Helper()
 	if !slices.Contains(args, "--nodes") {
-		args = append([]string{"--nodes", "1", "--set", patient}, args...)
+		args = append([]string{"--nodes", "1", "--set", longLeases}, args...)
 	}
 	d := &demo{t: t, dir: dir, stderr: &bytes.Buffer{}, ended: make(chan struct{})}
 	if _, err := os.Stat(filepath.Join(dir, "n2")); err != nil { // nodes of a cluster keep their addresses

@@ -163,7 +163,7 @@ ip route add 10.77.0.0/16 via $gateway # other guests
 modprobe -a iscsi_tcp sd_mod sg
 echo "InitiatorName=$initiator" >/etc/iscsi/initiatorname.iscsi
 iscsid
-mkfifo /run/never # reading it is a pause without a process, which is dear here
+mkfifo /run/never # reading it is a pause without a process, which is expensive here
 # await COMMAND: until what the kernel or a daemon brings about is there. $awaited has its output.
 await() {
 	local last=$((SECONDS + await_seconds))

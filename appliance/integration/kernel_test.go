@@ -118,7 +118,8 @@ func kernelFiles(t *testing.T, d *demo, g *guest, mkfs string) {
 	g.must(t, "login demo "+d.portal(1)+" && blkdiscard -f /dev/demo && "+mkfs+" /dev/demo && mkdir -p /run/fs && mount /dev/demo /run/fs && cd /run/fs && "+
 		"head -c 64M /dev/urandom >large && cp -r /usr/lib/udev small && find . -type f -exec sha256sum {} + >/tmp/sums && cd / && umount /run/fs")
 	eventually(t, healLimit, "64 MiB of data are in the brick", func() bool { return used() >= 64<<20 })
-	g.must(t, "mount /dev/demo /run/fs && cd /run/fs && echo 3 >/proc/sys/vm/drop_caches && sha256sum --quiet -c /tmp/sums && rm large && sync && fstrim . && cd / && umount /run/fs")
+	g.must(t, "mount /dev/demo /run/fs && cd /run/fs && echo 3 >/proc/sys/vm/drop_caches && sha256sum --quiet -c /tmp/sums && "+
+		"rm large && sync && fstrim . && cd / && umount /run/fs")
 	eventually(t, healLimit, "the space of what was deleted and trimmed is free", func() bool { return used() < 32<<20 })
 }
 
@@ -175,7 +176,8 @@ func kernelSnapshots(t *testing.T, d *demo, a, b *guest) {
 		petal("disk", "create", name, "--size", "512MiB")
 	}
 	a.must(t, "iscsiadm -m discovery -t sendtargets -p "+d.portal(1)+" && login ext "+d.portal(1)+" && login xfs "+d.portal(3)+`&&
-		mkfs.ext4 -q -E nodiscard /dev/ext && mkfs.xfs -q -K /dev/xfs && mkdir -p /run/ext /run/xfs && mount /dev/ext /run/ext && mount /dev/xfs /run/xfs || return
+		mkfs.ext4 -q -E nodiscard /dev/ext && mkfs.xfs -q -K /dev/xfs && mkdir -p /run/ext /run/xfs &&
+			mount /dev/ext /run/ext && mount /dev/xfs /run/xfs || return
 		rm -f /tmp/enough
 		chain() {
 			local n

@@ -98,7 +98,8 @@ func plantSecrets(t *testing.T, n *node) (secrets []string) {
 
 	h, here := startHook(t), fmt.Sprintf("127.0.0.1:%d", freePort(t))
 	h.away.Store(true)
-	n.edit(t, "[admin]\n", fmt.Sprintf("[notify]\nwebhook = %q\n# was %[1]q\nmail_to = ['a@example.com']\nmail_from = 'b@example.com'\nmail_server = '127.0.0.1:%d'\nmail_user = 'u'\nmail_password_file = %q\n[admin]\nlisten = %q\n",
+	n.edit(t, "[admin]\n", fmt.Sprintf("[notify]\nwebhook = %q\n# was %[1]q\nmail_to = ['a@example.com']\nmail_from = 'b@example.com'\n"+
+		"mail_server = '127.0.0.1:%d'\nmail_user = 'u'\nmail_password_file = %q\n[admin]\nlisten = %q\n",
 		h.url, freePort(t), file("password-of-the-mail"), here))
 	if err := n.client().Reload(t.Context()); err != nil {
 		t.Fatal(err)

@@ -87,7 +87,7 @@ func (o offloader) writeToken(id uint32, token *scsi.Token, r scsi.BlockRange) (
 // device returns the name by which EXTENDED COPY knows the disk: the first one of VPD page 83h.
 func (o offloader) device() scsi.CopyDevice {
 	page := make([]byte, 255)
-	patiently(o.t, func() error {
+	retryTimeouts(o.t, func() error {
 		_, err := o.Command(o.t.Context(), initiator.InquiryVPD(scsi.VPDIdentification, 255), nil, page)
 		return err
 	})
@@ -111,9 +111,9 @@ func offloadAcrossNodes(t *testing.T, d *demo) {
 	const lba = 7
 	from, to, data := offloader{d.disk(2), t}, offloader{d.diskNamed(3, "copy"), t}, make([]byte, 1<<20)
 	rand.Read(data)
-	patiently(t, func() error { return from.Write(t.Context(), lba, data) })
+	retryTimeouts(t, func() error { return from.Write(t.Context(), lba, data) })
 	var made scsi.TokenInfo
-	patiently(t, func() (err error) {
+	retryTimeouts(t, func() (err error) {
 		made, err = from.populate(1, scsi.BlockRange{LBA: lba, Blocks: 2048})
 		return err
 	})
@@ -123,17 +123,17 @@ func offloadAcrossNodes(t *testing.T, d *demo) {
 	}
 	wantCode(t, "without a session to the source at that node", write(), scsi.CodeTokenUnusable)
 	d.disk(3)
-	patiently(t, write)
+	retryTimeouts(t, write)
 	holds := func() {
 		t.Helper()
 		got := make([]byte, len(data))
-		if patiently(t, func() error { return to.Read(t.Context(), 1, got) }); !bytes.Equal(got, data) {
+		if retryTimeouts(t, func() error { return to.Read(t.Context(), 1, got) }); !bytes.Equal(got, data) {
 			t.Error("the destination does not have the token's data")
 		}
 	}
 	holds()
 	third := d.disk(4)
-	patiently(t, func() error { return third.Write(t.Context(), 1024, blockOf("changed")) })
+	retryTimeouts(t, func() error { return third.Write(t.Context(), 1024, blockOf("changed")) })
 	wantCode(t, "after a change of the source", write(), scsi.CodeTokenRevoked)
 	holds()
 }
@@ -162,13 +162,13 @@ func offloadByMap(t *testing.T, d *demo) {
 	})
 	there := offloader{d.diskNamed(2, "machine"), t}
 	d.awaitReferenced("machine", 8<<20, func() {
-		patiently(t, func() error { return gaugedCopy{there, 16384}.byODX(1, 0, 16384) })
+		retryTimeouts(t, func() error { return gaugedCopy{there, 16384}.byODX(1, 0, 16384) })
 	})
 	copy(data[8<<20:], data)
 	holds := func() {
 		t.Helper()
 		got, third := make([]byte, len(data)), d.diskNamed(3, "machine")
-		if patiently(t, func() error { return third.Read(t.Context(), 0, got) }); !bytes.Equal(got, data) {
+		if retryTimeouts(t, func() error { return third.Read(t.Context(), 0, got) }); !bytes.Equal(got, data) {
 			t.Error("the copies do not have the template's data")
 		}
 	}
@@ -233,7 +233,8 @@ func offloadKernel(t *testing.T, d *demo) {
 		"sg_copy_results --params /dev/copy && sg_copy_results --status --list_id=1 /dev/demo | grep 'without errors'",
 		"populate 00 && ddptctl --info --rtf=/tmp/token 2>&1 | grep -i 'change vulnerable'",
 		"gives data copy write_token copy 00 00004000",
-		`sg_get_lba_status --maxlen=56 --brief /dev/copy >/tmp/map && cat /tmp/map && grep -E '^0x0+ +0x1000 +1' /tmp/map && grep -E '^0x0+1000 +0x1800 +0' /tmp/map`, // holes stay
+		`sg_get_lba_status --maxlen=56 --brief /dev/copy >/tmp/map && cat /tmp/map && grep -E '^0x0+ +0x1000 +1' /tmp/map && ` +
+			`grep -E '^0x0+1000 +0x1800 +0' /tmp/map`, // holes stay
 		"populate 01 && gives data wide write_token wide 01 00000800",
 		"{ bytes ffff0001000001f8; head -c 504 /dev/zero; } >/tmp/token && gives zeros copy write_token copy 00 00004000",
 		"sg_vpd --page=tpc /dev/demo | grep -i 'maximum token transfer size: 131072'",
@@ -274,7 +275,7 @@ func offloadCHAP(t *testing.T, d *demo) {
 		wantCode(t, "from "+disk, o.xcopy(guarded, o.device(), 0, 0, 8), scsi.CodeCopyTargetNotReachable)
 	}
 	o := login("alike", "the-first-secret")
-	patiently(t, func() error { return o.xcopy(guarded, o.device(), 0, 0, 8) })
+	retryTimeouts(t, func() error { return o.xcopy(guarded, o.device(), 0, 0, 8) })
 }
 
 var offloadMiB = flag.Int("offload-mib", 1024, "how much TestOffloadFigures copies, a multiple of 64; the nodes need four times that")

@@ -16,16 +16,15 @@ import (
 	"petal/appliance/api"
 )
 
-// What an operator does to a cluster, and what it answers: on real processes, by
-// the command line.
+// These tests run an administrator's commands against a cluster of real processes.
 
-// at runs a command of the binary against a node.
+// at runs a petal command against a node.
 func (d *demo) at(node int, args ...string) outcome {
 	d.t.Helper()
 	return run(d.t, runLimit, binary, append(args, "--admin", filepath.Join(d.dir, fmt.Sprintf("n%d", node), "admin.sock"))...)
 }
 
-// refuses runs a command that has to fail, with words that say why.
+// refuses runs a command that must fail with a message that contains the given words.
 func (d *demo) refuses(node, status int, words []string, args ...string) {
 	d.t.Helper()
 	o := d.at(node, args...)
@@ -39,7 +38,8 @@ func (d *demo) refuses(node, status int, words []string, args ...string) {
 	}
 }
 
-// linksOf finds the links of two neighbours, by number: what happens to one happens to all.
+// linksOf returns the numbers of the links that two neighbouring nodes share. A failure affects them all
+// equally.
 func (d *demo) linksOf(a, b int) (one api.Link, ids []string) {
 	d.t.Helper()
 	list, err := d.clientOf(1).Links(context.Background())
@@ -57,14 +57,14 @@ func (d *demo) linksOf(a, b int) (one api.Link, ids []string) {
 	return one, ids
 }
 
-// linkOf is one of them.
+// linkOf returns one of the links that linksOf returns.
 func (d *demo) linkOf(a, b int) api.Link {
 	d.t.Helper()
 	l, _ := d.linksOf(a, b)
 	return l
 }
 
-// told waits for an event that has all words in it.
+// told waits for an event that contains all the words.
 func (d *demo) told(node int, words ...string) {
 	d.t.Helper()
 	eventually(d.t, healLimit, fmt.Sprintf("an event with %q", words), func() bool {
@@ -75,10 +75,9 @@ func (d *demo) told(node int, words ...string) {
 	})
 }
 
-// TestForce is the last resort. n4 dies; n3, alone, takes writes and dies too; n4
-// comes back. What only n3 has is not served, and it is said what would serve it
-// and what would be lost. Forced, the old copy is served, and n3 gets all of it
-// anew when it returns.
+// TestForce checks the last resort. n4 fails; n3 accepts writes alone and then fails too; n4 returns. Data
+// that only n3 has must be unavailable, and the status must explain how to restore service and what would be
+// lost. After forcing, the old copy is served, and n3 copies all of it again when it returns.
 func TestForce(t *testing.T) {
 	d := startCluster(t, t.TempDir(), "--size", "256MiB")
 	_, ids := d.linksOf(3, 4)
@@ -89,7 +88,7 @@ func TestForce(t *testing.T) {
 		t.Helper()
 		disk := d.disk(node)
 		for mib := range uint64(16) {
-			patiently(t, func() error { return disk.Write(context.Background(), mib*stride, blockOf(text)) })
+			retryTimeouts(t, func() error { return disk.Write(context.Background(), mib*stride, blockOf(text)) })
 		}
 	}
 	write(1, "seen by both")
@@ -110,7 +109,8 @@ func TestForce(t *testing.T) {
 	}
 	advice := fmt.Sprintf("since %s and without any blocks that it had not copied by then: `petal link force %s --node n4 --accept-loss` (can lose data)",
 		degraded.Since.Local().Format(time.DateTime), strings.Join(ids, " "))
-	if o := d.at(1, "cluster", "status"); o.status != 1 || !strings.Contains(o.stdout, advice) || !strings.Contains(o.stdout, "[disk-unavailable] 25% of disk") {
+	if o := d.at(1, "cluster", "status"); o.status != 1 || !strings.Contains(o.stdout, advice) ||
+		!strings.Contains(o.stdout, "[disk-unavailable] 25% of disk") {
 		t.Errorf("cluster status does not say %q:\n%s", advice, o.stdout)
 	}
 	d.refuses(1, 2, []string{"loses the writes"}, force("n4")...)
@@ -118,7 +118,8 @@ func TestForce(t *testing.T) {
 	eventually(t, healLimit, "n3 is surely dead", func() bool {
 		return d.at(1, force("n4", "--accept-loss")...).status == 0
 	})
-	d.told(1, "loss", "forced to the copy on node n4", fmt.Sprintf("uid %d on n1", os.Getuid()), "only n3 had are lost", degraded.Since.UTC().Format("2006-01-02 15:04:05"))
+	d.told(1, "loss", "forced to the copy on node n4", fmt.Sprintf("uid %d on n1", os.Getuid()),
+		"only n3 had are lost", degraded.Since.UTC().Format("2006-01-02 15:04:05"))
 	eventually(t, healLimit, "all is served", func() bool { return d.health(1).Served == 100 })
 	if got := d.read(1); got["seen by both"] != 4 || got["seen by n3 alone"] != 12 {
 		t.Errorf("with the old copy of a quarter: %v", got)
@@ -132,7 +133,7 @@ func TestForce(t *testing.T) {
 	write(1, "after the loss")
 	d.play("start", 3)
 	d.awaitHealthy()
-	for node := range 4 { // whichever copy is asked
+	for node := range 4 { // read through every node
 		if got := d.read(node + 1); got["after the loss"] != 16 {
 			t.Errorf("through n%d: %v", node+1, got)
 		}
@@ -140,9 +141,8 @@ func TestForce(t *testing.T) {
 	d.told(1, "n3 is copying the writes")
 }
 
-// TestWithoutQuorum: a node that has lost the others says so within 2 s to
-// whatever would change something, answers what it can, with a warning, and takes
-// nothing.
+// TestWithoutQuorum checks that a node without a majority rejects every change within 2 s, and answers
+// queries with a warning.
 func TestWithoutQuorum(t *testing.T) {
 	d := startCluster(t, t.TempDir(), "--size", "64MiB")
 	if o := d.at(1, "target", "create", "iqn.2026-11.petal:other"); o.status != 0 {
@@ -151,8 +151,10 @@ func TestWithoutQuorum(t *testing.T) {
 	d.play("cut", 1)
 	eventually(t, healLimit, "the node misses the others", func() bool { return !d.status().Cluster.Quorum })
 	for _, args := range [][]string{
-		{"disk", "create", "late", "--size", "1GiB"}, {"disk", "resize", "demo", "128MiB"}, {"disk", "delete", "demo"}, {"disk", "set", "demo", "--read-only", "yes"},
-		{"target", "create", "iqn.2026-11.petal:late"}, {"target", "delete", "iqn.2026-11.petal:other"}, {"target", "acl", "iqn.2026-11.petal:other", "--add", "iqn.2026-11.petal:me"},
+		{"disk", "create", "late", "--size", "1GiB"}, {"disk", "resize", "demo", "128MiB"},
+		{"disk", "delete", "demo"}, {"disk", "set", "demo", "--read-only", "yes"},
+		{"target", "create", "iqn.2026-11.petal:late"}, {"target", "delete", "iqn.2026-11.petal:other"},
+		{"target", "acl", "iqn.2026-11.petal:other", "--add", "iqn.2026-11.petal:me"},
 		{"target", "map", "iqn.2026-11.petal:other", "demo"}, {"cluster", "token"}, {"node", "remove", "n4"},
 	} {
 		began := time.Now()
@@ -161,7 +163,8 @@ func TestWithoutQuorum(t *testing.T) {
 			t.Errorf("petal %v: an answer after %v", args, took)
 		}
 	}
-	for _, args := range [][]string{{"node", "list"}, {"link", "list"}, {"disk", "list"}, {"disk", "show", "demo"}, {"events"}, {"target", "list"}, {"session", "list"}} {
+	for _, args := range [][]string{{"node", "list"}, {"link", "list"}, {"disk", "list"},
+		{"disk", "show", "demo"}, {"events"}, {"target", "list"}, {"session", "list"}} {
 		if o := d.at(1, args...); o.status != 0 || !strings.Contains(o.stderr, "no quorum, so its view of the cluster may be out of date") || o.stdout == "" {
 			t.Errorf("petal %v: status %d\n%s%s", args, o.status, o.stdout, o.stderr)
 		}
@@ -187,9 +190,8 @@ func TestWithoutQuorum(t *testing.T) {
 	}
 }
 
-// TestRemove: what may be taken out of a cluster and what not, with what would be
-// lost and the way out; what is left of a node that was taken out; tokens that do
-// not count.
+// TestRemove checks which nodes may be removed, that a refusal explains what would be lost and what to do,
+// what remains of a removed node, and that invalid tokens are rejected.
 func TestRemove(t *testing.T) {
 	d := startCluster(t, t.TempDir(), "--size", "64MiB", "--set", `time.replace="10s"`)
 	d.refuses(1, 5, []string{"n4", "copies of disks demo", "`petal node drain n4 --wait` moves its data"}, "node", "remove", "n4")
@@ -208,7 +210,7 @@ func TestRemove(t *testing.T) {
 		return strings.Contains(d.at(1, "node", "remove", neighbour).stderr, "last copy of ")
 	})
 	d.refuses(1, 5, []string{"last copy of ", "data of disks demo would be lost"}, "node", "remove", neighbour)
-	// Down for [time] replace, it loses its vote to the learner, so that one more may fail.
+	// After [time] replace, the dead node's vote passes to the learner, so that another node may fail.
 	d.told(1, "voter", "node "+learner+" became a voter")
 	eventually(t, healLimit, voter+" votes no more", func() bool {
 		return slices.ContainsFunc(d.nodes(1), func(n api.Node) bool { return n.Name == voter && n.Vote != "voter" })
@@ -227,8 +229,8 @@ func TestRemove(t *testing.T) {
 	}
 }
 
-// votes waits until three of four vote, and names the one that does not, and one
-// that does, is not the first and does not lead.
+// votes waits until three of the four nodes vote. It returns the non-voter, and a voter that is neither the
+// first node nor the leader.
 func (d *demo) votes() (learner, voter string) {
 	d.t.Helper()
 	eventually(d.t, healLimit, "three of four vote", func() bool {
@@ -264,9 +266,9 @@ func (d *demo) refusesJoin(token string, word string) {
 	}
 }
 
-// TestOldState is R14 of docs/internals/protocol.md: what was put back from a backup is found out. An agreed
-// state that is older than the bricks is refused; a brick that is older than the
-// state counts as empty and is filled from its neighbours, and that is said.
+// TestOldState checks R14 of docs/internals/protocol.md: a restore from a backup is detected. A cluster state
+// that is older than the bricks is rejected. A brick that is older than the state is reported, treated as
+// empty, and refilled from its neighbours.
 func TestOldState(t *testing.T) {
 	dir := t.TempDir()
 	d := startCluster(t, dir, "--size", "64MiB")
@@ -298,12 +300,13 @@ func TestOldState(t *testing.T) {
 	if o := d.petal("bench", d.urlAt(3), "--state", state, "--check", "--quiet"); o.status != 0 {
 		t.Errorf("through the node whose brick was old: status %d\n%s%s", o.status, o.stdout, o.stderr)
 	}
-	// Its disk is replaced by an empty one: not unless it is said that it is meant.
+	// Replacing its drive with an empty one needs explicit confirmation.
 	d.play("kill", 3)
 	if err := os.RemoveAll(path(3, "brick")); err != nil {
 		t.Fatal(err)
 	}
-	if o := run(t, runLimit, binary, "demo", "start", "--dir", dir, "3"); o.status == 0 || !strings.Contains(o.stderr, "has kept its data there before") || !strings.Contains(o.stderr, "--accept-loss") {
+	if o := run(t, runLimit, binary, "demo", "start", "--dir", dir, "3"); o.status == 0 ||
+		!strings.Contains(o.stderr, "has kept its data there before") || !strings.Contains(o.stderr, "--accept-loss") {
 		t.Errorf("without its brick: status %d\n%s", o.status, o.stderr)
 	}
 	serve := command(t, binary, "serve", "--config", path(3, "petal.toml"), "--accept-loss")
@@ -320,7 +323,7 @@ func TestOldState(t *testing.T) {
 	if o := d.petal("bench", d.urlAt(3), "--state", state, "--check", "--quiet"); o.status != 0 {
 		t.Errorf("through the node whose brick was empty: status %d\n%s%s", o.status, o.stdout, o.stderr)
 	}
-	// What it was given is enough to do without its neighbours: each in turn is dead.
+	// The copied data must be enough to serve the disk while each neighbour in turn is down.
 	for _, neighbour := range []int{2, 4} {
 		d.play("kill", neighbour)
 		eventually(t, healLimit, "the neighbour is missed", func() bool { return d.health(1).State == "degraded" })
@@ -333,7 +336,7 @@ func TestOldState(t *testing.T) {
 	d.play("start", 3)
 	d.awaitHealthy()
 	d.stop()
-	// All agreed states from before one more start.
+	// Restore the cluster state of all nodes to before their last start.
 	for node := 1; node <= 4; node++ {
 		copyTree(path(node, "meta"), path(node, "meta.old"))
 	}
@@ -356,8 +359,8 @@ func TestOldState(t *testing.T) {
 	load("--check")
 }
 
-// TestStrangers: a node with the certificate of another cluster, and two with one
-// identity. Nobody is disturbed, and it is said.
+// TestStrangers starts a node with another cluster's certificate, and two nodes with the same identity. Both
+// cases must be reported without disturbing the cluster.
 func TestStrangers(t *testing.T) {
 	d := startCluster(t, t.TempDir(), "--size", "64MiB")
 	other := startCluster(t, t.TempDir(), "--size", "64MiB")
@@ -366,14 +369,15 @@ func TestStrangers(t *testing.T) {
 	d.play("kill", 3)
 	must(t, runLimit, "cp", "-a", tls(d, 3), tls(d, 3)+".own")
 	must(t, runLimit, "sh", "-c", `rm -r "$2" && cp -a "$1" "$2"`, "sh", tls(other, 3), tls(d, 3))
-	if o := run(t, runLimit, binary, "demo", "start", "--dir", d.dir, "3"); o.status == 0 || !strings.Contains(o.stderr, "certificate") || !strings.Contains(o.stderr, "hint: ") {
+	if o := run(t, runLimit, binary, "demo", "start", "--dir", d.dir, "3"); o.status == 0 ||
+		!strings.Contains(o.stderr, "certificate") || !strings.Contains(o.stderr, "hint: ") {
 		t.Errorf("a node with another cluster's certificate: status %d\n%s\n%s", o.status, o.stderr, ends(d.logOf(3)))
 	}
 	must(t, runLimit, "sh", "-c", `rm -r "$1" && mv "$1.own" "$1"`, "sh", tls(d, 3))
 	d.play("start", 3)
 	d.awaitHealthy()
-	// A copy of n3 on another machine: the newer process is the server, and the
-	// older one says that it no longer is.
+	// Start a copy of n3 on another machine. The newer process becomes the node, and the older one reports
+	// that it has been replaced.
 	twin := filepath.Join(t.TempDir(), "n3")
 	must(t, runLimit, "cp", "-a", "--sparse=always", filepath.Join(d.dir, "n3"), twin)
 	file := filepath.Join(twin, "petal.toml")
@@ -381,7 +385,8 @@ func TestStrangers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	text = []byte(strings.NewReplacer(filepath.Join(d.dir, "n3"), twin, "127.0.0.3:", "127.0.0.7:", "127.0.1.3:", "127.0.1.7:", "127.0.2.3:", "127.0.2.7:").Replace(string(text)))
+	text = []byte(strings.NewReplacer(filepath.Join(d.dir, "n3"), twin, "127.0.0.3:", "127.0.0.7:", "127.0.1.3:",
+		"127.0.1.7:", "127.0.2.3:", "127.0.2.7:").Replace(string(text)))
 	if err := os.WriteFile(file, text, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -405,8 +410,8 @@ func TestStrangers(t *testing.T) {
 	cmd.Process.Signal(syscall.SIGKILL)
 }
 
-// TestCertificates: with certificates that last a few seconds a cluster outlives
-// them, and so does a node that was off when its own ended.
+// TestCertificates uses certificates that last a few seconds. The cluster must survive their expiry, and so
+// must a node that was off when its certificate expired.
 func TestCertificates(t *testing.T) {
 	const life = 15 * time.Second
 	d := startCluster(t, t.TempDir(), "--size", "64MiB", "--set", `cluster.certificate_life="15s"`)
@@ -414,7 +419,7 @@ func TestCertificates(t *testing.T) {
 	off := time.Now()
 	eventually(t, healLimit, "n3's certificate is renewed", func() bool { return strings.Contains(d.logOf(3), "certificate renewed") })
 	eventually(t, healLimit, "n2's certificate is over", func() bool { return time.Since(off) > life })
-	d.play("kill", 4) // connections are made anew, with the certificates of now
+	d.play("kill", 4) // forces new connections with the current certificates
 	d.play("start", 2, 4)
 	d.awaitHealthy()
 	for _, node := range []int{2, 4} {
@@ -423,7 +428,7 @@ func TestCertificates(t *testing.T) {
 	d.wantWhole(2)
 }
 
-// TestTooFewServers: a scheme that the servers do not suffice for.
+// TestTooFewServers checks a scheme that needs more nodes than the cluster has.
 func TestTooFewServers(t *testing.T) {
 	d := startDemo(t, t.TempDir(), "--size", "64MiB")
 	d.refuses(1, 5, []string{`scheme mirror`, "2 nodes", "there are 1", "join"}, "disk", "create", "x", "--size", "1GiB", "--scheme", "mirror")
@@ -431,9 +436,9 @@ func TestTooFewServers(t *testing.T) {
 	d.refuses(1, 5, []string{"last one", "disks would be lost"}, "node", "remove", "n1")
 }
 
-// TestThreeCopies: a disk gets a third copy under load, although the node dies that makes it. Then it
-// is served whole with any two nodes dead, and says what a third would do; they come back and have
-// all of it. In the end it has two copies again.
+// TestThreeCopies gives a disk a third copy under load, although the node that makes the copy fails. The
+// whole disk must then be served with any two nodes down, and report what a third failure would do. The nodes
+// return and catch up, and finally the disk goes back to two copies.
 func TestThreeCopies(t *testing.T) {
 	d := startCluster(t, t.TempDir(), "--size", "64MiB", "--unsupervised")
 	state := filepath.Join(t.TempDir(), "state")
@@ -466,7 +471,8 @@ func TestThreeCopies(t *testing.T) {
 		return disk.Health
 	}
 	bench(2, "--time", "500ms")
-	eventually(t, healLimit, "n1 has what it missed", func() bool { return health().State == "healthy" }) // else two dead ones may be all who have it
+	// otherwise the two dead nodes may have the only copies
+	eventually(t, healLimit, "n1 has what it missed", func() bool { return health().State == "healthy" })
 	learner, voter := d.votes()
 	a, b := int(learner[1]-'0'), int(voter[1]-'0')
 	d.play("kill", a)
@@ -492,8 +498,8 @@ func TestThreeCopies(t *testing.T) {
 	})
 }
 
-// becomes changes the scheme of a disk under a load through nodes 3 and 4, while something
-// happens. The disk stays the same for its hosts.
+// becomes changes the scheme of a disk under load through nodes 3 and 4, during a fault. Hosts must keep
+// seeing the same disk.
 func (d *demo) becomes(disk, scheme string, during func()) {
 	d.t.Helper()
 	ctx, client := context.Background(), d.clientOf(3)

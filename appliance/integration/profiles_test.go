@@ -137,9 +137,9 @@ func TestTokenWriteUnderALimit(t *testing.T) {
 	d := startDemo(t, t.TempDir(), "--nodes", "1", "--size", "64MiB")
 	o, data, got := offloader{d.disk(1), t}, make([]byte, size), make([]byte, size)
 	rand.Read(data)
-	patiently(t, func() error { return o.Write(t.Context(), 0, data) })
+	retryTimeouts(t, func() error { return o.Write(t.Context(), 0, data) })
 	var made scsi.TokenInfo
-	patiently(t, func() (err error) {
+	retryTimeouts(t, func() (err error) {
 		made, err = o.populate(1, scsi.BlockRange{Blocks: blocks})
 		return err
 	})
@@ -150,7 +150,7 @@ func TestTokenWriteUnderALimit(t *testing.T) {
 		t.Fatalf("the command has ended with the error %v, want COPY ABORTED 0D/04", err)
 	}
 	d.well("disk", "set", "demo", "--bandwidth", "0")
-	patiently(t, func() error { return o.Read(t.Context(), blocks, got) })
+	retryTimeouts(t, func() error { return o.Read(t.Context(), blocks, got) })
 	if n := answer.Sense.Info * 512; !bytes.Equal(got[:n], data[:n]) {
 		t.Errorf("the %d bytes that the command has counted are not all written", n)
 	}

@@ -77,7 +77,8 @@ func startPrometheus(t *testing.T, programs string, d *demo, nodes int) promethe
 	rules, err := filepath.Abs(monitoringDir + "alerts.yml")
 	if err == nil {
 		err = os.WriteFile(dir+"/p.yml",
-			fmt.Appendf(nil, "global: {scrape_interval: 1s, evaluation_interval: 1s}\nrule_files: [%q]\nscrape_configs: [{job_name: petal, static_configs: [{targets: ['%s']}]}]\n",
+			fmt.Appendf(nil, "global: {scrape_interval: 1s, evaluation_interval: 1s}\nrule_files: [%q]\n"+
+				"scrape_configs: [{job_name: petal, static_configs: [{targets: ['%s']}]}]\n",
 				rules, strings.Join(targets, "', '")), 0o600)
 	}
 	cmd := command(t, filepath.Join(programs, "prometheus"), "--config.file="+dir+"/p.yml", "--storage.tsdb.path="+dir+"/data", "--web.listen-address="+at)
@@ -143,7 +144,7 @@ func TestPrometheus(t *testing.T) {
 			query += " or vector(0)"
 		}
 		eventually(t, healLimit, query+" has an answer", func() bool {
-			patiently(t, func() error { return disk.Write(t.Context(), 0, blockOf("x")) })
+			retryTimeouts(t, func() error { return disk.Write(t.Context(), 0, blockOf("x")) })
 			return len(p.query(query)) > 0
 		})
 	}

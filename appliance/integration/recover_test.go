@@ -79,7 +79,7 @@ func TestRecoverOfSeveral(t *testing.T) {
 	d.awaitHealthy()
 	disk := d.disk(4)
 	for mib := range uint64(16) {
-		patiently(t, func() error { return disk.Write(context.Background(), mib*stride, blockOf("here")) })
+		retryTimeouts(t, func() error { return disk.Write(context.Background(), mib*stride, blockOf("here")) })
 	}
 	var voters, left []int
 	for _, n := range d.nodes(1) {

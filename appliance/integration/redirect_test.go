@@ -71,15 +71,15 @@ func TestKernelOnePath(t *testing.T) {
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--scale", "2")
 	d.awaitHealthy()
 	g := startGuest(t, root, 1)
-	const patience = 12 // seconds
+	const hostTimeout = 12 // seconds
 	g.must(t, fmt.Sprintf(`iscsiadm -m discovery -t sendtargets -p %[1]s && setting node.session.timeo.replacement_timeout %[2]d && login demo %[1]s &&
 		sg_persist --out --register --param-sark=abc1 /dev/demo && sg_persist --out --reserve --param-rk=abc1 --prout-type=3 /dev/demo &&
-		sg_vpd -p di /dev/demo >/tmp/identity || return`, d.portal(2), patience)+onePathLoad)
+		sg_vpd -p di /dev/demo >/tmp/identity || return`, d.portal(2), hostTimeout)+onePathLoad)
 
 	stopped(d, 2)
 	taker := d.awaitAt(g.name, 1, 3)
 	g.must(t, fmt.Sprintf("until=$((SECONDS + %d + 2)); await eval '[ $SECONDS -gt $until ]'; more 2 && sg_vpd -p di /dev/demo | cmp - /tmp/identity",
-		patience))
+		hostTimeout))
 	if out := g.must(t, "sg_rtpg --decode /dev/demo"); strings.Count(out, "(active/optimized)") != 3 {
 		t.Errorf("the host's path is in a group that it must not use:\n%s", out)
 	}
@@ -201,7 +201,7 @@ func (d *demo) reloadWith(node int, table, keys string) {
 
 // TestSites checks that hosts prefer the nodes of their site, and get the same states through every path.
 func TestSites(t *testing.T) {
-	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--set", patient)
+	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--set", longLeases)
 	d.awaitHealthy()
 	paths := map[string][]path{}
 	for _, host := range []string{"east-1", "west", "elsewhere"} {

@@ -67,7 +67,7 @@ func (d *demo) overwriteAndRollBack(names ...string) {
 		}
 		disk, data := d.open(about.URLs[0], initiator.Options{Reconnect: healLimit}), slices.Repeat(blockOf("new"), 255)
 		for _, at := range []uint64{0, 1 << 20} {
-			patiently(d.t, func() error { return disk.Write(d.t.Context(), at/uint64(disk.Capacity.BlockLength), data) })
+			retryTimeouts(d.t, func() error { return disk.Write(d.t.Context(), at/uint64(disk.Capacity.BlockLength), data) })
 		}
 		d.well("snapshot", "rollback", name+"@old", "--force")
 	}
@@ -145,7 +145,7 @@ func (d *demo) compareData(file string) {
 		disk := d.open("iscsi://"+d.portal(1)+"/"+export, initiator.Options{Reconnect: healLimit})
 		hash, part, size := sha256.New(), make([]byte, 1<<20), uint64(disk.Capacity.BlockLength)
 		for at := offset; at < offset+bytes; at += uint64(len(part)) {
-			patiently(d.t, func() error { return disk.Read(context.Background(), at/size, part) })
+			retryTimeouts(d.t, func() error { return disk.Read(context.Background(), at/size, part) })
 			hash.Write(part)
 		}
 		if got := fmt.Sprintf("%x", hash.Sum(nil)); got != sum {

@@ -45,7 +45,7 @@ func TestReload(t *testing.T) {
 	moved := fmt.Sprintf("127.0.0.3:%d", freePort(t))
 	changed := strings.Replace(string(text), "[node]\n", "[node]\nname = \"other\"\n", 1)
 	changed = strings.Replace(changed, n.portals[1], moved, 1) + "[cluster]\nsite = \"rack-7\"\n[cache]\nsize = \"65MiB\"\n"
-	eventually(t, healLimit, "the broken file is told of", func() bool { return strings.Contains(n.log.String(), "petal.toml:4: log.level") })
+	eventually(t, healLimit, "the broken file is logged", func() bool { return strings.Contains(n.log.String(), "petal.toml:4: log.level") })
 	if st := n.status(t); st.Node == "broken" || st.PID != pid {
 		t.Errorf("a broken file has changed something: %+v", st)
 	} else if st.State != "degraded" || !strings.Contains(fmt.Sprint(st.Problems), "petal.toml:4: log.level") {

@@ -14,16 +14,16 @@ import (
 	"petal/appliance/api"
 )
 
-// TestReplicate: a disk under load and another one are replicated to a second cluster, snapshot by
-// snapshot. The node that sends them is killed, and another goes on. The second cluster takes over,
-// with what the latest snapshots of one moment had, and keeps that when the first one is back and
-// sends again. Then the first one yields, and gets what has changed.
+// TestReplicate replicates two disks, one under load, to a second cluster. The sending node is killed, and
+// another continues. The second cluster takes over from the latest snapshots that were taken together, and
+// keeps its data when the first cluster returns and sends again. The first cluster then yields and receives
+// the changes.
 func TestReplicate(t *testing.T) {
 	ctx, dir := context.Background(), t.TempDir()
 	first := startDemo(t, dir, "--nodes", "3", "--size", "64MiB")
 	second := startNode(t, "")
 	toSecond, toFirst := fmt.Sprintf("127.0.0.1:%d", freePort(t)), first.dashboard(2)
-	second.edit(t, "", "listen = \""+toSecond+"\"\n") // goes on in [admin], the last table
+	second.edit(t, "", "listen = \""+toSecond+"\"\n") // appended to [admin], the last table
 	if err := second.client().Reload(ctx); err != nil {
 		t.Fatal(err)
 	}
@@ -38,7 +38,7 @@ func TestReplicate(t *testing.T) {
 			t.Errorf("petal %v: status %d, want it to say %q\n%s%s", args, o.status, why, o.stdout, o.stderr)
 		}
 	}
-	// access makes a file with a token of a cluster.
+	// access writes a token for a cluster to a file.
 	access := func(socket string) string {
 		t.Helper()
 		file := filepath.Join(t.TempDir(), "token")
@@ -47,7 +47,7 @@ func TestReplicate(t *testing.T) {
 		}
 		return file
 	}
-	// sum is of what a snapshot has.
+	// sum returns the checksum of a snapshot's contents.
 	sum := func(socket, disk, snapshot string) [32]byte {
 		t.Helper()
 		var all bytes.Buffer
@@ -71,7 +71,7 @@ func TestReplicate(t *testing.T) {
 		name := fmt.Sprint("s", i)
 		well(there, "snapshot", "create", "demo,log", "--name", name)
 		if i == 1 {
-			first.play("kill", 1) // it is the one that sends
+			first.play("kill", 1) // the sending node
 		}
 		arrives(name)
 	}

@@ -25,7 +25,8 @@ busybox syslogd -O /tmp/syslog && await test -S /dev/log || return # or daemons 
 systemctl() {
 	case "$*" in
 	"restart o2cb") /etc/init.d/o2cb start ;;
-	"restart wdmd sanlock") . /etc/default/sanlock && wdmd && await test -S /run/wdmd/wdmd.sock && sanlock daemon $sanlock_opts && await sanlock client status ;;
+	"restart wdmd sanlock") . /etc/default/sanlock && wdmd && await test -S /run/wdmd/wdmd.sock &&
+		sanlock daemon $sanlock_opts && await sanlock client status ;;
 	"restart lvmlockd") mkdir -p /run/lvm && lvmlockd && await test -S /run/lvm/lvmlockd.socket ;;
 	*) false ;;
 	esac

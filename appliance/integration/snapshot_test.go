@@ -25,7 +25,7 @@ func TestSnapshots(t *testing.T) {
 	number := func(node int, disk string) int {
 		t.Helper()
 		opened, block := d.diskNamed(node, disk), make([]byte, 4096)
-		patiently(t, func() error { return opened.Read(context.Background(), 0, block) })
+		retryTimeouts(t, func() error { return opened.Read(context.Background(), 0, block) })
 		n, err := strconv.Atoi(string(bytes.TrimRight(block, "\x00")))
 		if err != nil {
 			t.Fatalf("disk %s: %v", disk, err)
@@ -40,8 +40,8 @@ func TestSnapshots(t *testing.T) {
 	go func() {
 		defer close(stopped)
 		for n := 1; ; n++ {
-			patiently(t, func() error { return first.Write(context.Background(), 0, blockOf(strconv.Itoa(n))) })
-			patiently(t, func() error { return second.Write(context.Background(), 0, blockOf(strconv.Itoa(n))) })
+			retryTimeouts(t, func() error { return first.Write(context.Background(), 0, blockOf(strconv.Itoa(n))) })
+			retryTimeouts(t, func() error { return second.Write(context.Background(), 0, blockOf(strconv.Itoa(n))) })
 			written.Store(int64(n))
 			select {
 			case <-stop:

@@ -68,7 +68,7 @@ func (g gauged) scatter(disk *initiator.Disk, chunks []int, block, depth int) {
 	for part := range slices.Chunk(chunks, len(chunks)/depth) {
 		all.Go(func() {
 			for _, chunk := range part {
-				patiently(g.t, func() error { return disk.Write(g.t.Context(), uint64(chunk*16+block)*8, blockOf("new")) })
+				retryTimeouts(g.t, func() error { return disk.Write(g.t.Context(), uint64(chunk*16+block)*8, blockOf("new")) })
 			}
 		})
 	}
@@ -122,7 +122,7 @@ func measurePause(g gauged, disks int) {
 		all.Go(func() {
 			for disk, block := sessions[i%len(sessions)], blockOf("new"); !stop.Load(); {
 				start := time.Now()
-				patiently(g.t, func() error { return disk.Write(g.t.Context(), uint64(rand.IntN(size/4096))*8, block) })
+				retryTimeouts(g.t, func() error { return disk.Write(g.t.Context(), uint64(rand.IntN(size/4096))*8, block) })
 				writes[i] = append(writes[i], span{start, time.Now()})
 			}
 		})

@@ -81,7 +81,7 @@ func stopped(d *demo, node int) {
 }
 
 var (
-	soakSeed  = flag.Uint64("seed", 0, "of TestKills and TestModel: what happens to whom (0: with PETAL_SOAK another one each time)")
+	soakSeed  = flag.Uint64("seed", 0, "of TestKills and TestModel: selects the faults and their nodes (0: random with PETAL_SOAK)")
 	soakKills = flag.Int("kills", 100, "TestKills with PETAL_SOAK ends after so many, if its time is over")
 	soakOnly  = flag.String("only", "", "TestKills with PETAL_SOAK: only mishaps with it in their names")
 )
@@ -171,7 +171,8 @@ func (s *soak) suffer(i int, m mishap) {
 	s.lost = t.Failed() && !failed
 	s.stalls[m.name] = append(s.stalls[m.name], stall(r))
 	slowest := r.Disks[0].Stall
-	t.Logf("%3d %s %-22s n%d, %5s through n%d n%d: longest stall %5d ms from %+.2f s, %s, chunk %d, %d reconnects, a write of the machine %v at most, waiting for a processor %s", i, began.Format("15:04:05.000"), m.name, node,
+	t.Logf("%3d %s %-22s n%d, %5s through n%d n%d: longest stall %5d ms from %+.2f s, %s, chunk %d, %d reconnects, "+
+		"a write of the machine %v at most, waiting for a processor %s", i, began.Format("15:04:05.000"), m.name, node,
 		block, seen[0], seen[1], stall(r).Milliseconds(), slowest.Began.Sub(began).Seconds(), slowest.Command, slowest.LBA/128, r.Disks[0].Reconnects,
 		time.Duration(s.probe.longest.Load()).Round(time.Millisecond), pressure())
 	if machine := time.Duration(s.probe.longest.Load()); stall(r) > within(m.limit)+machine {

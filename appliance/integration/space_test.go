@@ -31,7 +31,7 @@ func TestFull(t *testing.T) {
 	if o := run(t, runLimit, binary, "bench", n.url("thin"), "--size", "64MiB", "--read", "50", "--time", "500ms", "--quiet"); o.status != 0 {
 		t.Errorf("reads and overwrites on a full brick: status %d\n%s%s", o.status, o.stdout, o.stderr)
 	}
-	eventually(t, healLimit, "the session of who has ended is over", func() bool {
+	eventually(t, healLimit, "the session of the exited initiator has ended", func() bool {
 		return n.client().DeleteDisk(context.Background(), "thin", api.DeleteDisk{}) == nil
 	})
 	eventually(t, healLimit, "the space is free again", func() bool { return n.status(t).State == "ok" })

@@ -66,7 +66,7 @@ func TestStreamCutShort(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !regexp.MustCompile(`resuming a stream.* offset=[1-9]`).MatchString(n.log.String()) {
-		t.Error("it began anew")
+		t.Error("the transfer restarted instead of resuming")
 	}
 	// The disk yields and receives the same snapshot again. As a replica, it rolls back to that snapshot.
 	yielded, err := n.client().Yield(ctx, api.Yield{Disks: []string{"near"}})

@@ -79,7 +79,7 @@ petal setup --undo --destroy-data petal-1`},
 [node]
 name = "petal-1"
 [time]
-scale = 10 # a busy machine may stand still for longer than a lease lasts
+scale = 10 # a busy machine may stall for longer than a lease lasts
 [[portal]]
 listen = "127.0.0.1:3260"
 [[brick]]
@@ -114,7 +114,7 @@ dpkg -i /root/petal.deb
 [ $node = $(main) ]
 systemctl restart petal
 [ $node != $(main) ]`},
-		{"the watchdog ends a node that stands still", `node=$(main)
+		{"the watchdog ends a node that has stalled", `node=$(main)
 kill -STOP $node
 until [ $(main) != $node ] && systemctl is-active petal; do sleep 1; done >/dev/null
 load --check`},

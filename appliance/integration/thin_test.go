@@ -50,7 +50,8 @@ func TestKernelThin(t *testing.T) {
 	const used = `await eval 'both | grep "Used LBA mapping threshold resource count: %d$"' && cat /tmp/n3` // another LOG SENSE could meet a unit attention
 	sgSteps(t, []sgStep{
 		{g, fmt.Sprintf(used, 0), 0, `(?s)Available LBA mapping threshold resource count: 4\d\n.*percentage: 100 %`},
-		{g, "sg_wr_mode -p 0x1c,2 --contents=0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,80,0,0,0,0,0,0,4 --mask=0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,80,0,0,0,ff,ff,ff,ff /dev/n1", 0, ""},
+		{g, "sg_wr_mode -p 0x1c,2 --contents=0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,80,0,0,0,0,0,0,4 " +
+			"--mask=0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,80,0,0,0,ff,ff,ff,ff /dev/n1", 0, ""},
 		{g, "tur /dev/n3", sgUnitAttention, "Mode parameters changed"},
 		{g, "sg_modes -p 0x1c,2 /dev/n3", 0, "81 02 00 00 00 00 00 04"},
 		{g, "put 4 && told /dev/n3", 0, "Info fld=0x10"},

@@ -176,20 +176,20 @@ func reserveFrom(t *testing.T, holder, other *initiator.Disk) {
 	ask := func(d *initiator.Disk, action, typ uint8, key, next uint64) {
 		t.Helper()
 		list := initiator.PersistentList(key, next, 0)
-		patiently(t, func() error {
+		retryTimeouts(t, func() error {
 			_, err := d.Command(ctx, initiator.PersistentOut(action, typ, len(list)), list, nil)
 			return err
 		})
 	}
 	ask(holder, register, 0, 0, 1)
 	ask(holder, reserve, writeExclusive, 1, 0)
-	patiently(t, func() error { return holder.Write(ctx, 0, block) })
+	retryTimeouts(t, func() error { return holder.Write(ctx, 0, block) })
 	var refused *initiator.StatusError
 	if err := other.Write(ctx, 0, block); !errors.As(err, &refused) || refused.Status != scsi.StatusReservationConflict {
 		t.Errorf("a write through another node while the disk is reserved: %v", err)
 	}
 	ask(holder, clear, 0, 1, 0)
-	patiently(t, func() error { return other.Write(ctx, 0, block) })
+	retryTimeouts(t, func() error { return other.Write(ctx, 0, block) })
 }
 
 // want is like at, for commands that must succeed and print a given text.
