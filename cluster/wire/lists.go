@@ -16,12 +16,11 @@ type Mark struct {
 	Mask placement.Mask
 }
 
-// Element sizes in bytes, and the maximum number of elements in a list.
+// Element sizes in bytes, and the maximum length of a Progress list.
 const (
 	ProgressSize = 2 + 4*8
 	MarkSize     = 8 + 8 + 2
 	ProgressMax  = MaxList / ProgressSize
-	MarksMax     = MaxList / MarkSize
 )
 
 // AppendProgress appends p to the list b.

@@ -258,21 +258,21 @@ func TestConfigIsChecked(t *testing.T) {
 	_, url := serve(t, lun.NewMemoryDisk(regionBytes, 512))
 	good := verifying(url)
 	for want, change := range map[string]func(*Config){
-		"no URL":              func(c *Config) { c.URLs = nil },
-		"one URL":             func(c *Config) { c.URLs = []string{url, url} },
-		"no job":              func(c *Config) { c.Jobs = nil },
-		"block size 100":      func(c *Config) { c.Jobs = []Job{{BlockSize: 100}} },
-		"depth 5000":          func(c *Config) { c.Jobs = []Job{{Depth: 5000}} },
-		"percentages":         func(c *Config) { c.Jobs = []Job{{ReadPercent: 101}} },
-		"-1 sessions":         func(c *Config) { c.Jobs = []Job{{Sessions: -1}} },
-		"state file":          func(c *Config) { c.CheckOnly = true },
-		"power of two":        func(c *Config) { c.AtomicBytes = 1000 },
-		"process ids":         func(c *Config) { c.PIDs = []int{1, 2} },
-		"does not fit":        func(c *Config) { c.Size = regionBytes + 4096 },
-		"is not the start of a block":         func(c *Config) { c.Offset = 100 },
-		"must not be negativ": func(c *Config) { c.Rounds = -1 },
-		"no such file":        func(c *Config) { c.CheckOnly, c.VerifyState = true, filepath.Join(t.TempDir(), "x") },
-		"iscsi://":            func(c *Config) { c.URLs = []string{"http://x"} },
+		"no URL":                      func(c *Config) { c.URLs = nil },
+		"one URL":                     func(c *Config) { c.URLs = []string{url, url} },
+		"no job":                      func(c *Config) { c.Jobs = nil },
+		"block size 100":              func(c *Config) { c.Jobs = []Job{{BlockSize: 100}} },
+		"depth 5000":                  func(c *Config) { c.Jobs = []Job{{Depth: 5000}} },
+		"percentages":                 func(c *Config) { c.Jobs = []Job{{ReadPercent: 101}} },
+		"-1 sessions":                 func(c *Config) { c.Jobs = []Job{{Sessions: -1}} },
+		"state file":                  func(c *Config) { c.CheckOnly = true },
+		"power of two":                func(c *Config) { c.AtomicBytes = 1000 },
+		"process ids":                 func(c *Config) { c.PIDs = []int{1, 2} },
+		"does not fit":                func(c *Config) { c.Size = regionBytes + 4096 },
+		"is not the start of a block": func(c *Config) { c.Offset = 100 },
+		"must not be negativ":         func(c *Config) { c.Rounds = -1 },
+		"no such file":                func(c *Config) { c.CheckOnly, c.VerifyState = true, filepath.Join(t.TempDir(), "x") },
+		"iscsi://":                    func(c *Config) { c.URLs = []string{"http://x"} },
 	} {
 		c := good
 		change(&c)
