@@ -92,6 +92,7 @@ type Damage struct {
 	What string
 }
 
+// Error names the damaged contents and the position of the damage.
 func (e *Damage) Error() string {
 	of := e.Of
 	if of == "" {
