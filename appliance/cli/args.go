@@ -110,7 +110,6 @@ func takeFlag(command string, known []cli.Flag, word string, next []string, usag
 	return 0, config.Usage(fmt.Sprintf("%s: unknown flag %s", command, word), hint+" (an argument that begins with a dash goes after --)")
 }
 
-// valueHint describes the value that a flag takes, using its help text.
 func valueHint(word string, f cli.Flag) string {
 	return word + ": " + strings.ReplaceAll(f.(cli.DocGenerationFlag).GetUsage(), "`", "")
 }

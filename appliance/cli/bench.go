@@ -108,7 +108,6 @@ func runBench(c *call) error {
 	return nil
 }
 
-// benchError adds advice to the error of a failed run.
 func benchError(ctx context.Context, conf load.Config, err error) error {
 	if _, bad := errors.AsType[load.ConfigError](err); bad {
 		return config.Usage("petal bench: "+strings.TrimPrefix(err.Error(), "load: "), helpHint("petal bench"))
@@ -129,7 +128,6 @@ func benchError(ctx context.Context, conf load.Config, err error) error {
 	return config.WithHint(err, "see the target's log for details")
 }
 
-// loginHint returns advice for a refused login.
 func loginHint(status iscsi.LoginStatus, name string) string {
 	switch status {
 	case iscsi.LoginAuthFailure:
@@ -142,7 +140,6 @@ func loginHint(status iscsi.LoginStatus, name string) string {
 	return "see the target's log for details"
 }
 
-// benchConfig converts the flags to a configuration.
 func benchConfig(c *call) (conf load.Config, err error) {
 	conf = load.Config{
 		URLs: c.Args().Slice(), Rounds: c.Int("rounds"), Time: c.Duration("time"), Warmup: c.Duration("warmup"), Seed: c.Uint64("seed"),
@@ -260,7 +257,6 @@ func numbers(c *call, flag string) (list []int, err error) {
 	return list, nil
 }
 
-// isTerminal reports whether a stream is a terminal.
 func isTerminal(stream any) bool {
 	f, ok := stream.(*os.File)
 	if !ok {

@@ -11,7 +11,6 @@ import (
 var brickCommand = group("brick", "manage bricks, the directories on drives where nodes store data",
 	brickListCommand, brickAddCommand, brickDrainCommand, brickRemoveCommand, brickCheckCommand)
 
-// listedBrick is a brick with the node that it belongs to.
 type listedBrick struct {
 	Node string `json:"node"`
 	api.NodeBrick

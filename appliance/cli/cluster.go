@@ -3,6 +3,7 @@ package cli
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"petal/appliance/api"
@@ -17,7 +18,6 @@ var clusterStatusCommand = spec{
 	flags:       nodeFlags(), run: runClusterStatus,
 }
 
-// clusterReport is the result of petal cluster status.
 type clusterReport struct {
 	Cluster  api.Cluster  `json:"cluster"`
 	Nodes    []api.Node   `json:"nodes"`
@@ -34,7 +34,7 @@ type clusterReport struct {
 }
 
 func runClusterStatus(c *call) error {
-	ctx, node := c.Context.Context, c.node()
+	ctx, node := c.ctx(), c.node()
 	st, err := node.Status(ctx)
 	if err != nil {
 		return err
@@ -63,17 +63,9 @@ func runClusterStatus(c *call) error {
 }
 
 func (r *clusterReport) well() bool {
-	for _, d := range r.Disks {
-		if d.Health.State != api.DiskHealthy {
-			return false
-		}
-	}
-	for _, n := range r.Nodes {
-		if n.State == api.NodeDown {
-			return false
-		}
-	}
-	return len(r.Problems) == 0
+	return len(r.Problems) == 0 &&
+		!slices.ContainsFunc(r.Disks, func(d api.Disk) bool { return d.Health.State != api.DiskHealthy }) &&
+		!slices.ContainsFunc(r.Nodes, func(n api.Node) bool { return n.State == api.NodeDown })
 }
 
 func showCluster(w io.Writer, r clusterReport) {

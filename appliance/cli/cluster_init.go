@@ -33,7 +33,7 @@ Start the node afterwards. To add another node, run "petal cluster token" here a
 			return err
 		}
 		c.say("next: %s; then create a token for the next node with `petal cluster token`", startAdvice(c))
-		return c.done("first", conf.Node.Name)
+		return c.done("first", conf.Node.Name, nil)
 	},
 }
 
@@ -59,11 +59,10 @@ func runClusterToken(c *call) error {
 		return err
 	}
 	t, err := c.node().CreateToken(c.ctx(), api.NewToken{Seconds: int64(life / time.Second), Uses: uses})
-	if err != nil {
-		return err
+	if err == nil {
+		c.say("expires %s; on the new node: petal node join --token TOKEN", t.Expires.Local().Format(time.DateTime))
 	}
-	c.say("expires %s; on the new node: petal node join --token TOKEN", t.Expires.Local().Format(time.DateTime))
-	return c.line(t, nil, "%s", t.Token)
+	return c.line(t, err, "%s", t.Token)
 }
 
 var clusterRebalanceCommand = spec{
@@ -78,19 +77,13 @@ every node has its share of each disk, to within one link. "petal cluster status
 the progress, "petal events" shows the end, and "off" stops it.`,
 	flags: nodeFlags(),
 	run: func(c *call) error {
-		word := c.arg(0)
-		var err error
-		switch word {
+		switch word := c.arg(0); word {
 		case "on", "off":
-			err = c.node().Rebalance(c.ctx(), word == "on")
+			return c.done("rebalance", word, c.node().Rebalance(c.ctx(), word == "on"))
 		case "now":
-			err = c.node().RebalanceNow(c.ctx())
+			return c.done("rebalance", word, c.node().RebalanceNow(c.ctx()))
 		default:
-			err = c.misuse(fmt.Sprintf("%q is not on, off or now", word), "usage: petal cluster rebalance on|off|now")
+			return c.misuse(fmt.Sprintf("%q is not on, off or now", word), "usage: petal cluster rebalance on|off|now")
 		}
-		if err != nil {
-			return err
-		}
-		return c.done("rebalance", word)
 	},
 }

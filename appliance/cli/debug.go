@@ -17,7 +17,6 @@ import (
 	"petal/appliance/config"
 )
 
-// longestProfile limits --cpu.
 const longestProfile = 5 * time.Minute
 
 var debugCommand = group("debug", "collect information for diagnosing a problem", spec{
@@ -37,7 +36,6 @@ node's own machine.`,
 	run: runBundle,
 })
 
-// bundleReport is the result of petal debug bundle.
 type bundleReport struct {
 	File    string            `json:"file"`
 	Files   []string          `json:"files"`

@@ -194,14 +194,13 @@ func (b *bundle) addMachine(ctx context.Context, from bundleSources) {
 // withoutValues reduces a configuration error to its line number. The full error quotes the file, which may
 // contain a misplaced secret.
 func withoutValues(err error) error {
-	var all config.Errors
-	if !errors.As(err, &all) || all[0].Line == 0 {
+	all, ok := errors.AsType[config.Errors](err)
+	if !ok || all[0].Line == 0 {
 		return err
 	}
 	return fmt.Errorf("%s has a mistake in line %d: see `petal config check`", all[0].File, all[0].Line)
 }
 
-// tailOf returns the end of a file.
 func tailOf(path string) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {

@@ -110,7 +110,6 @@ func (c *call) writeOpened(ctx context.Context, f *os.File, name string, write f
 	return writeHint(err)
 }
 
-// writeHint adds advice to common write errors.
 func writeHint(err error) error {
 	switch {
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT), errors.Is(err, syscall.EFBIG):

@@ -149,10 +149,7 @@ host would write to it as if it were the old disk.`,
 		&cli.BoolFlag{Name: "snapshots", Usage: "also delete its snapshots"},
 	),
 	run: func(c *call) error {
-		name := c.arg(0)
-		if err := c.node().DeleteDisk(c.ctx(), name, api.DeleteDisk{Force: c.Bool("force"), Snapshots: c.Bool("snapshots")}); err != nil {
-			return err
-		}
-		return c.done("deleted", name)
+		err := c.node().DeleteDisk(c.ctx(), c.arg(0), api.DeleteDisk{Force: c.Bool("force"), Snapshots: c.Bool("snapshots")})
+		return c.done("deleted", c.arg(0), err)
 	},
 }

@@ -96,7 +96,6 @@ func (c *call) awaitCopy(d api.Disk) (api.Disk, error) {
 	return d, err
 }
 
-// copyProgress describes the progress of a copy.
 func copyProgress(x *api.Copy) string {
 	text := fmt.Sprintf("%d%% copied", x.Percent)
 	if x.Pass > 1 {

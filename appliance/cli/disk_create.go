@@ -59,7 +59,6 @@ func placeFlags() []cli.Flag {
 	}
 }
 
-// schemes are the values of --scheme.
 var schemes = []string{"stripe", "mirror", "mirror3", api.AnyParity, "parity:2+1",
 	"parity:2+2", "parity:4+1", "parity:4+2", "parity:8+1", "parity:8+2"}
 

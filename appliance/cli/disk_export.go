@@ -35,7 +35,6 @@ type export struct {
 	temporary atomic.Pointer[exportSnapshot] // nil before the snapshot is known and after it is deleted
 }
 
-// exportSnapshot is the temporary snapshot of an export.
 type exportSnapshot struct {
 	name   string
 	ofNode bool // the node created it, and the cluster deletes it even if this command cannot

@@ -102,7 +102,6 @@ func importError(err error) error {
 	return config.Usage("petal disk import: "+refused.Text, refused.Advice)
 }
 
-// importSource is the source that petal disk import reads.
 type importSource struct {
 	*image.Source
 	c      *call
@@ -162,7 +161,7 @@ func (s *importSource) openFile(ctx context.Context) (err error) {
 	if s.name == "-" {
 		s.name = "standard input"
 	} else if f, err = os.Open(s.name); err != nil {
-		return s.c.misuse(fmt.Sprintf("%v", err), hint)
+		return s.c.misuse(err.Error(), hint)
 	} else {
 		s.close = func() { f.Close() }
 	}

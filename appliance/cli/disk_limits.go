@@ -61,7 +61,6 @@ func limitFlag(c *call, flag string, parse func(string) (uint64, error)) (*uint6
 	return &n, err
 }
 
-// limitsText describes a disk's limits.
 func limitsText(l *api.Limits) string {
 	var parts []string
 	if l.IOPS > 0 {

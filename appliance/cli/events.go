@@ -37,12 +37,8 @@ func runEvents(c *call) error {
 	if c.Bool("follow") {
 		return followEvents(c)
 	}
-	events, err := c.node().Events(c.Context.Context, c.Uint64("after"))
-	if err != nil {
-		return err
-	}
-	events = lastOf(events, c.Int("last"))
-	return c.result(events, func(w io.Writer) {
+	events, err := c.node().Events(c.ctx(), c.Uint64("after"))
+	return show(c, lastOf(events, c.Int("last")), err, func(w io.Writer, events []api.Event) {
 		for _, e := range events {
 			fmt.Fprintln(w, eventLine(e))
 		}

@@ -20,7 +20,6 @@ func diskWord(d api.Disk) string {
 	return healthWord(d.Health)
 }
 
-// healthWord returns a disk's health as a word for a table.
 func healthWord(h api.Health) string {
 	switch {
 	case h.State == api.DiskUnavailable:

@@ -100,7 +100,7 @@ func runLinkForce(c *call) error {
 			return err
 		}
 	}
-	return c.done("forced", strings.Join(links, " "))
+	return c.done("forced", strings.Join(links, " "), nil)
 }
 
 // heldDisks names the disks of a link, or counts them if they would not fit on a line.

@@ -37,7 +37,7 @@ func writeManual(b *strings.Builder, above string, c *cli.Command) {
 		fmt.Fprintf(b, ".PP\n%s\n", roff(strings.TrimSpace(name+" [options] "+c.ArgsUsage)))
 	}
 	if c.Description != "" {
-		for _, paragraph := range strings.Split(c.Description, "\n\n") {
+		for paragraph := range strings.SplitSeq(c.Description, "\n\n") {
 			fmt.Fprintf(b, ".PP\n%s\n", roff(paragraph))
 		}
 	}

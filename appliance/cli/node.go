@@ -128,8 +128,5 @@ func runNodeThrottle(c *call) (err error) {
 	if rate < least || rate > most {
 		return c.misuse(text+" is out of range", "give a rate from 1MiB to 1TiB per second")
 	}
-	if err := c.node().Throttle(c.ctx(), int64(rate)); err != nil {
-		return err
-	}
-	return c.done("throttled", text)
+	return c.done("throttled", text, c.node().Throttle(c.ctx(), int64(rate)))
 }

@@ -72,7 +72,7 @@ func checkDrainFlags(c *call) error {
 // drainChanged reports that the drain of a node or a brick was started or stopped.
 func (c *call) drainChanged(name string) error {
 	if c.Bool("off") {
-		return c.done("kept", name)
+		return c.done("kept", name, nil)
 	}
 	return c.line(map[string]string{"draining": name}, nil, "%s is being drained in the background; `petal cluster status` shows the progress", name)
 }
@@ -81,7 +81,6 @@ func drainStopped(name string) error {
 	return &api.Error{Kind: api.InUse, Message: "the drain of " + name + " was stopped, and it still holds data", Advice: "`petal events` shows when"}
 }
 
-// drainProgress describes the progress of a node's drain.
 func drainProgress(n api.Node, m api.Moves) string {
 	text := fmt.Sprintf("%s: %s left", n.Name, phrase.Count(n.Links, "link"))
 	left, rate := uint64(0), 0.0

@@ -66,10 +66,9 @@ func runJoin(c *call, witness bool) error {
 		return err
 	}
 	c.say("joined; %s", startAdvice(c))
-	return c.done("joined", conf.Node.Name)
+	return c.done("joined", conf.Node.Name, nil)
 }
 
-// token returns the value of --token.
 func (c *call) token() (string, error) {
 	token := c.String("token")
 	if token == "-" {

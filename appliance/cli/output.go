@@ -28,9 +28,9 @@ func (c *call) result(v any, human func(w io.Writer)) error {
 	return e.Encode(v)
 }
 
-// done reports a successful change. It prints {what: thing} with --json, and nothing otherwise.
-func (c *call) done(what, thing string) error {
-	return c.result(map[string]string{what: thing}, func(io.Writer) {})
+// done is like show for a change. It prints {what: thing} with --json, and nothing otherwise.
+func (c *call) done(what, thing string, err error) error {
+	return show(c, map[string]string{what: thing}, err, func(io.Writer, map[string]string) {})
 }
 
 // show returns err if it is not nil. Otherwise it prints v as JSON, or as text by calling human.
@@ -58,10 +58,7 @@ func listing[T any](fetch func(*api.Client, context.Context) (T, error), human f
 // success like done.
 func onName(what string, request func(*api.Client, context.Context, string) error) func(*call) error {
 	return func(c *call) error {
-		if err := request(c.node(), c.ctx(), c.arg(0)); err != nil {
-			return err
-		}
-		return c.done(what, c.arg(0))
+		return c.done(what, c.arg(0), request(c.node(), c.ctx(), c.arg(0)))
 	}
 }
 

@@ -87,7 +87,6 @@ func showReplications(w io.Writer, list []api.Replication) {
 	columns(w, []string{"disks", "to", ">lag", "latest sent", "state"}, rows)
 }
 
-// replicationState describes the state of a replication in a few words.
 func replicationState(x api.Replication) string {
 	switch {
 	case x.Late && x.Failing == nil:
@@ -110,7 +109,6 @@ var replicateShowCommand = spec{
 	},
 }
 
-// replicationOf returns the replication that includes a disk.
 func (c *call) replicationOf(disk string) (api.Replication, error) {
 	list, err := c.node().Replications(c.ctx())
 	if err != nil {

@@ -14,8 +14,7 @@ import (
 
 // report prints an error and its hint, as text or as a line of JSON.
 func report(w io.Writer, err error, asJSON bool) {
-	var status statusError
-	if err == nil || errors.As(err, &status) {
+	if _, printed := errors.AsType[statusError](err); err == nil || printed {
 		return
 	}
 	if asJSON {
@@ -66,7 +65,6 @@ func failureOf(err error) failure {
 	return f
 }
 
-// writeLine writes v as one line of JSON.
 func writeLine(w io.Writer, v any) {
 	e := json.NewEncoder(w)
 	e.SetEscapeHTML(false)

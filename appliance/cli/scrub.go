@@ -119,7 +119,6 @@ func showScrub(w io.Writer, x api.Scrub) {
 	columns(w, []string{"disk", ">lba", ">blocks", "damage", "nodes", "may also be in"}, rows)
 }
 
-// scrubSchedule describes the scrub settings.
 func scrubSchedule(x api.Scrub) string {
 	const day = 24 * 60 * 60
 	when := "every " + formatSeconds(uint64(x.Every))

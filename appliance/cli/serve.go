@@ -79,7 +79,6 @@ func configFlags(more ...cli.Flag) []cli.Flag {
 		&cli.StringSliceFlag{Name: "portal", Usage: "with --dir: initiators connect to `ADDRESS:PORT` (may be repeated)"})
 }
 
-// flagPortals returns the portals that --portal names.
 func flagPortals(command string, addresses []string) (portals []config.Portal, err error) {
 	for _, a := range addresses {
 		if a == "" { // for example, a script's variable is not set

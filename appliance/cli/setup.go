@@ -89,7 +89,6 @@ func runSetup(c *call) error {
 	return c.result(r, r.Print)
 }
 
-// setupOptions converts the flags to options.
 func (c *call) setupOptions(ctx context.Context) (o *setup.Options, err error) {
 	o = &setup.Options{Name: c.String("name"), Replace: c.Bool("replace-config"),
 		Nodes: api.WithPort(c.String("nodes"), setup.PeerPort), Admin: api.WithPort(c.String("dashboard"), api.DefaultPort)}
@@ -139,7 +138,6 @@ func (c *call) setupToken(ctx context.Context) (string, error) {
 	return c.readSecret("token", "", false)
 }
 
-// asker returns a function that asks questions at the terminal.
 func (c *call) asker(ctx context.Context) setup.Asker {
 	return func(question, fallback string) (string, error) {
 		if fallback != "" {

@@ -25,7 +25,6 @@ func snapshotArg(c *call, text string) (disk, name string, err error) {
 	return disk, name, nil
 }
 
-// labelsText returns sorted labels in the form KEY=VALUE.
 func labelsText(labels map[string]string) string {
 	var words []string
 	for _, key := range slices.Sorted(maps.Keys(labels)) {

@@ -37,8 +37,7 @@ func runSnapshotDiff(c *call) error {
 	}
 	out := bufio.NewWriter(c.out)
 	lines := json.NewEncoder(out)
-	err := c.node().Changes(c.ctx(), disk, of, func(r api.Range) error { return lines.Encode(r) })
-	if err != nil {
+	if err := c.node().Changes(c.ctx(), disk, of, func(r api.Range) error { return lines.Encode(r) }); err != nil {
 		return err
 	}
 	return out.Flush()

@@ -41,7 +41,7 @@ func runSnapshotReceive(c *call) error {
 	if path := c.arg(0); c.NArg() == 2 && path != "-" {
 		f, err := os.Open(path)
 		if err != nil {
-			return c.misuse(fmt.Sprintf("%v", err), "name a file that `petal snapshot send -o` has written")
+			return c.misuse(err.Error(), "name a file that `petal snapshot send -o` has written")
 		}
 		defer f.Close()
 		from = f

@@ -84,7 +84,6 @@ func formatSeconds(seconds uint64) string {
 	return text
 }
 
-// retentionText describes which snapshots a schedule keeps.
 func retentionText(k api.Keep) string {
 	var words []string
 	for _, x := range []struct {

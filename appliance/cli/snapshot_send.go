@@ -45,7 +45,6 @@ func runSnapshotSend(c *call) error {
 	})
 }
 
-// sendArgs returns the disk and the snapshots to send.
 func sendArgs(c *call) (disk string, of api.Contents, err error) {
 	if disk, of.Snapshot, err = snapshotArg(c, c.arg(c.NArg()-1)); err != nil {
 		return "", of, err

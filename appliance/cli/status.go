@@ -17,7 +17,6 @@ var statusCommand = spec{
 	flags: nodeFlags(), run: runStatus,
 }
 
-// statusReport is the result of petal status.
 type statusReport struct {
 	api.Status
 	Space *api.Space `json:"space,omitempty"`
@@ -25,7 +24,7 @@ type statusReport struct {
 
 func runStatus(c *call) error {
 	node := c.node()
-	st, err := node.Status(c.Context.Context)
+	st, err := node.Status(c.ctx())
 	if err != nil {
 		return err
 	}

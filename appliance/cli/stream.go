@@ -38,9 +38,8 @@ func (c *call) checkStream(r io.Reader) (*checkedStream, error) {
 
 // streamError converts the error of an invalid stream to a refusal.
 func streamError(err error) error {
-	var damage *stream.Damage
-	switch {
-	case errors.As(err, &damage):
+	switch damage, damaged := errors.AsType[*stream.Damage](err); {
+	case damaged:
 		return &api.Error{Kind: api.Invalid, Message: damage.Error(), Advice: damage.Hint()}
 	case errors.Is(err, stream.ErrNewer), errors.Is(err, stream.ErrNoStream):
 		return &api.Error{Kind: api.Invalid, Message: err.Error(), Advice: "to import an image from another program, use `petal disk import`"}

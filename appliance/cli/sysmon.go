@@ -10,11 +10,6 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// monitorSlack is how late the Go runtime's monitor thread may wake up. While any goroutine runs, the
-// monitor looks for system calls that keep a processor. It intends to do so every 20 us, and with the
-// kernel's default slack it does so every 70 us. With one write after the other, that takes a fifth
-// of a cluster's CPU time. Reads and writes of data give up their processors themselves (package
-// vfs), so the monitor need not hurry. Rarer calls do not, so it must not be much later.
 const (
 	// monitorSlack is how late the Go runtime's monitor thread (sysmon) may wake up. While any goroutine runs, the
 	// monitor looks for system calls that block a processor. It tries to do so every 20 us, which the kernel's

@@ -71,7 +71,6 @@ func luns(t api.Target) string {
 	return spaced(parts)
 }
 
-// hostNames formats a list of initiators and groups.
 func hostNames(list []string) string {
 	if len(list) == 0 {
 		return "all"
@@ -85,7 +84,6 @@ func hostNames(list []string) string {
 	return strings.Join(names, " ")
 }
 
-// targetCHAPText summarizes the CHAP accounts of a target.
 func targetCHAPText(t api.Target) string {
 	switch {
 	case len(t.Users) == 0:
@@ -151,10 +149,6 @@ var targetDeleteCommand = spec{
 any node.`,
 	flags: nodeFlags(&cli.BoolFlag{Name: "force", Usage: "delete it even while it is in use"}),
 	run: func(c *call) error {
-		name := c.arg(0)
-		if err := c.node().DeleteTarget(c.ctx(), name, c.Bool("force")); err != nil {
-			return err
-		}
-		return c.done("deleted", name)
+		return c.done("deleted", c.arg(0), c.node().DeleteTarget(c.ctx(), c.arg(0), c.Bool("force")))
 	},
 }

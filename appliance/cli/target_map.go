@@ -59,10 +59,8 @@ func runTargetUnmap(c *call) error {
 	if err != nil {
 		return err
 	}
-	if err := c.node().UnmapLUN(c.ctx(), c.arg(0), lun, c.Bool("force")); err != nil {
-		return err
-	}
-	return c.done("unmapped", fmt.Sprintf("%s/%d", c.arg(0), lun))
+	err = c.node().UnmapLUN(c.ctx(), c.arg(0), lun, c.Bool("force"))
+	return c.done("unmapped", fmt.Sprintf("%s/%d", c.arg(0), lun), err)
 }
 
 var targetMaskCommand = spec{

@@ -17,7 +17,6 @@ import (
 	"petal/appliance/api"
 )
 
-// topEvery is the time between two samples.
 const topEvery = time.Second
 
 var topCommand = spec{
@@ -134,7 +133,6 @@ func (s *fullScreen) enter() (err error) {
 	return nil
 }
 
-// leave restores the terminal.
 func (s *fullScreen) leave() {
 	if s.before != nil {
 		fmt.Fprint(s.out, "\x1b[?25h\x1b[?1049l")

@@ -10,7 +10,6 @@ import (
 	"petal/cluster/meta"
 )
 
-// upgrade describes the progress of a rolling upgrade.
 type upgrade struct {
 	Release uint32   `json:"release"` // the newest among the nodes
 	Left    []string `json:"left"`    // the nodes that run an older release
