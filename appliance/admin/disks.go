@@ -76,11 +76,9 @@ func (a disks) describeDisk(state *meta.State, d *meta.Disk, sessions map[string
 func exportingTargets(state *meta.State, id meta.ID) []string {
 	var out []string
 	for _, x := range state.Exports(id) {
-		if len(out) == 0 || out[len(out)-1] != x.Target {
-			out = append(out, x.Target)
-		}
+		out = append(out, x.Target)
 	}
-	return out
+	return slices.Compact(out)
 }
 
 func (a disks) CreateDisk(ctx context.Context, d api.NewDisk) (api.Disk, error) {
@@ -206,10 +204,9 @@ func (a disks) DeleteDisk(ctx context.Context, name string, o api.DeleteDisk) er
 			return err
 		}
 	}
-	if err := a.publish(ctx, a.node.DeleteDisk(ctx, name, inUse, o.Snapshots)); err != nil {
+	if err := a.commit(ctx, a.node.DeleteDisk(ctx, name, inUse, o.Snapshots), "disk deleted", "disk", name, "force", o.Force); err != nil {
 		return err
 	}
-	a.log.Info("disk deleted", "disk", name, "force", o.Force)
 	return a.dropDefaultTarget(ctx, name)
 }
 
@@ -306,10 +303,9 @@ func (a disks) rewrite(ctx context.Context, d *meta.Disk, c api.DiskChange) erro
 	}
 	_, err := a.node.CreateDisk(ctx, cluster.DiskSpec{Name: fmt.Sprintf("%s.copy-%x", d.Name[:min(len(d.Name), 50)], d.ID[:3]),
 		FromDisk: d.Name, Copy: true, Replaces: true, Scheme: scheme})
-	if err := a.publish(ctx, err); err != nil {
+	if err := a.commit(ctx, err, "disk rewrite started", "disk", d.Name, "scheme", scheme); err != nil {
 		return err
 	}
-	a.log.Info("disk rewrite started", "disk", d.Name, "scheme", scheme)
 	if s.Replication(d.ID) != nil {
 		api.Warn(ctx, fmt.Sprintf("disk %s is replicated: after this change it must be sent in full to a new replica; "+
 			"`petal replicate list` will show how", d.Name))
@@ -354,8 +350,7 @@ func (a disks) freeSpace(ctx context.Context, s *meta.State) (free uint64) {
 	defer cancel()
 	space := a.node.Copying(ctx)
 	for _, v := range s.Homes(time.Now()) {
-		c := space[v.ID]
-		free += usableSpace(c)
+		free += usableSpace(space[v.ID])
 	}
 	return free
 }

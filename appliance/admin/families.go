@@ -108,12 +108,12 @@ func treeOf(s *meta.State) tree { return treeAmong(s, s.Disks()) }
 
 // treeAmong returns the tree of some disks. It is complete for a family only if all its disks are given.
 func treeAmong(s *meta.State, disks []*meta.Disk) tree {
-	nodes := 0 // an estimate, to size the maps
+	epochs := 0 // an estimate, to size the maps
 	for _, d := range disks {
-		nodes += len(s.Family(d.Family).Epochs)
+		epochs += len(s.Family(d.Family).Epochs)
 	}
-	nodes = min(nodes, s.SnapshotCount()+len(disks)) // clones share their epochs
-	t := tree{make(map[epoch]string, nodes), map[epoch][]string{}, sync.OnceValue(s.Referenced), s, make(map[epoch]base, nodes)}
+	epochs = min(epochs, s.SnapshotCount()+len(disks)) // clones share their epochs
+	t := tree{make(map[epoch]string, epochs), map[epoch][]string{}, sync.OnceValue(s.Referenced), s, make(map[epoch]base, epochs)}
 	for _, d := range disks {
 		for _, snap := range s.Snapshots(d.ID) {
 			t.snapshots[epoch{snap.Family, snap.Epoch}] = d.Name + "@" + snap.Name
@@ -129,12 +129,12 @@ func treeAmong(s *meta.State, disks []*meta.Disk) tree {
 
 // cloneSource returns the epoch from which a disk was cloned. ok is false if the disk is not a clone.
 func cloneSource(s *meta.State, d *meta.Disk) (from epoch, ok bool) {
-	nodes := s.Family(d.Family).Epochs
-	at := slices.IndexFunc(nodes, func(x meta.Epoch) bool { return x.ID == d.FirstEpoch })
-	if at < 0 || nodes[at].Parent == 0 {
+	epochs := s.Family(d.Family).Epochs
+	at := slices.IndexFunc(epochs, func(x meta.Epoch) bool { return x.ID == d.FirstEpoch })
+	if at < 0 || epochs[at].Parent == 0 {
 		return from, false
 	}
-	return epoch{d.Family, nodes[at].Parent}, true
+	return epoch{d.Family, epochs[at].Parent}, true
 }
 
 // origin returns the snapshot from which a disk was cloned, as DISK@NAME. It returns "" if the disk is not a

@@ -145,8 +145,10 @@ func (a moves) checkDrain(ctx context.Context, s *meta.State, member *meta.Node)
 // enough, or if some node has not reported its space.
 func spaceObstacle(member *meta.Node, homes []*meta.Node, space map[placement.NodeID]query.CopyProgress) string {
 	own, known := space[member.ID]
-	free := uint64(0)
+	var free uint64
+	var names []string
 	for _, h := range homes {
+		names = append(names, h.Name)
 		c, ok := space[h.ID]
 		known = known && ok
 		free += usableSpace(c)
@@ -154,14 +156,7 @@ func spaceObstacle(member *meta.Node, homes []*meta.Node, space map[placement.No
 	if !known || own.Used <= free {
 		return ""
 	}
-	return fmt.Sprintf("it holds %s, but only %s is free on %s", phrase.Size(own.Used), phrase.Size(free), phrase.Some(nodeNames(homes)))
-}
-
-func nodeNames(list []*meta.Node) (out []string) {
-	for _, v := range list {
-		out = append(out, v.Name)
-	}
-	return out
+	return fmt.Sprintf("it holds %s, but only %s is free on %s", phrase.Size(own.Used), phrase.Size(free), phrase.Some(names))
 }
 
 // usableSpace returns how many bytes may be copied to a node. The last 5 % of its bricks are kept free.

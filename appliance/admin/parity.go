@@ -30,7 +30,6 @@ func (a *core) queryTimeout(ctx context.Context) (context.Context, context.Cance
 	return context.WithTimeout(ctx, 500*time.Millisecond)
 }
 
-// gmapOf returns the placement of a disk.
 func gmapOf(s *meta.State, d *meta.Disk) *placement.GMap { return s.GMap(s.Family(d.Family).GMap) }
 
 // parities returns a function that adds the space figures to the description of a disk with parity. It

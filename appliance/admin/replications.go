@@ -83,7 +83,6 @@ func noReplication(disk string) error {
 	return &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("disk %q is not replicated", disk), Advice: "`petal replicate list` lists the replicated disks"}
 }
 
-// replicationOf returns the replication that includes the named disk.
 func (a replications) replicationOf(disk string) (*meta.Replication, error) {
 	found, err := a.disksNamed([]string{disk})
 	if err != nil {

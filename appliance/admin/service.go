@@ -145,7 +145,6 @@ func (a *core) commit(ctx context.Context, err error, message string, attrs ...a
 	return err
 }
 
-// nodeList names nodes for a message.
 func nodeList(s *meta.State, ids []placement.NodeID) string {
 	var names []string
 	for _, id := range ids {

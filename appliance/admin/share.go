@@ -106,8 +106,7 @@ func (a shares) exportOnlyTo(ctx context.Context, s *meta.State, d *meta.Disk, n
 	if slices.Equal(l.Mask, mask) {
 		return nil
 	}
-	l.Mask = mask
-	return a.node.Submit(ctx, &metapb.MaskLun{Target: name, Number: uint32(l.Number), Disk: l.Disk[:], Mask: l.Mask})
+	return a.node.Submit(ctx, &metapb.MaskLun{Target: name, Number: uint32(l.Number), Disk: l.Disk[:], Mask: mask})
 }
 
 func (a shares) describeShare(ctx context.Context, name string, hosts []string) (api.Share, error) {

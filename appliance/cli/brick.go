@@ -4,8 +4,13 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"path/filepath"
+
+	"github.com/urfave/cli/v2"
 
 	"petal/appliance/api"
+	"petal/appliance/config"
+	"petal/appliance/offline"
 )
 
 var brickCommand = group("brick", "manage bricks, the directories on drives where nodes store data",
@@ -52,4 +57,48 @@ func showBricks(w io.Writer, list []listedBrick) {
 		rows[i] = []string{b.Node, fmt.Sprint(b.Number), orDash(b.Path), state, size(b.Total), fmt.Sprint(b.Links)}
 	}
 	columns(w, []string{"node", ">number", "path", "state", ">size", ">links"}, rows)
+}
+
+var brickCheckCommand = spec{
+	name: "check", usage: "verify a brick's superblock, journal, map and every checksum", args: "DIR",
+	description: `Stop the node first. The command changes nothing. Its exit status is 6 if it finds a
+problem.
+
+If the node's directory is available, damaged blocks are reported by disk and LBA, and
+damaged shards by disk.`,
+	flags: []cli.Flag{jsonFlag,
+		&cli.StringFlag{Name: "node-dir", Usage: "`DIR` of the brick's node (node.dir), where the names of disks are stored",
+			DefaultText: "the brick's parent directory"}},
+	run: runBrickCheck,
+}
+
+func runBrickCheck(c *call) error {
+	dir, err := filepath.Abs(c.arg(0))
+	if err != nil {
+		return err
+	}
+	r, err := offline.CheckBrick(dir, cmp.Or(c.String("node-dir"), filepath.Dir(dir)))
+	if err != nil {
+		if config.HintOf(err) == "" {
+			err = config.WithHint(err, "stop the node first, and check that this is the directory of a brick")
+		}
+		return err
+	}
+	err = c.result(r, func(w io.Writer) {
+		for _, p := range r.Problems {
+			fmt.Fprintln(w, p)
+		}
+		if more := r.Found - int64(len(r.Problems)); more > 0 {
+			fmt.Fprintf(w, "... and %d more\n", more)
+		}
+		fmt.Fprintf(w, "%s: %d map entries, %d extents, %d blocks compared, %d journal records, %d problems, %.1f s\n",
+			r.Path, r.Entries, r.Extents, r.Blocks, r.Records, r.Found, r.Seconds)
+	})
+	if err == nil && r.Found > 0 {
+		err = config.WithHint(fmt.Errorf("%w: %d problems in %s", errDamage, r.Found, r.Path),
+			"these blocks are read from other copies or shards; if there are none, "+
+				"reads fail with MEDIUM ERROR until the blocks are rewritten. Start the node, "+
+				"then run `petal scrub now --wait` to repair them and list what is lost")
+	}
+	return err
 }

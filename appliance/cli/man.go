@@ -4,6 +4,7 @@ import (
 	_ "embed"
 	"fmt"
 	"io"
+	"runtime"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -82,4 +83,14 @@ func roff(text string) string {
 		}
 	}
 	return strings.Join(lines, "\n")
+}
+
+var versionCommand = spec{name: "version", usage: "print the version", flags: []cli.Flag{jsonFlag}, run: runVersion}
+
+func runVersion(c *call) error {
+	v := struct {
+		Version string `json:"version"`
+		Go      string `json:"go"`
+	}{appliance.Version, runtime.Version()}
+	return c.line(v, nil, "petal %s (%s)", v.Version, v.Go)
 }
