@@ -34,7 +34,6 @@ func (t handlerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: w.status, Status: http.StatusText(w.status), Header: w.header, Body: io.NopCloser(&w.Buffer), Request: r}, nil
 }
 
-// bufferedResponse is an http.ResponseWriter that stores the response.
 type bufferedResponse struct {
 	bytes.Buffer
 	header http.Header

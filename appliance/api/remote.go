@@ -73,7 +73,6 @@ func pinnedTLS(authority [32]byte) *tls.Config {
 		}}
 }
 
-// remoteError explains why a connection failed.
 func remoteError(address string, err error) error {
 	var (
 		invalid x509.CertificateInvalidError

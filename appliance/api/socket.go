@@ -11,7 +11,6 @@ import (
 	"petal/appliance/api/internal/protocol"
 )
 
-// dial connects to the socket at path.
 func dial(ctx context.Context, path string) (net.Conn, error) {
 	short, release, err := protocol.ShortPath(path)
 	if err == nil {
@@ -31,8 +30,7 @@ func dial(ctx context.Context, path string) (net.Conn, error) {
 }
 
 func rootCause(err error) error {
-	var errno syscall.Errno
-	if errors.As(err, &errno) {
+	if errno, ok := errors.AsType[syscall.Errno](err); ok {
 		return errno
 	}
 	return err

@@ -200,7 +200,6 @@ func newUUID() string {
 	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:])
 }
 
-// startParent starts the shell that is the parent of the daemons.
 func (c *ceph) startParent() error {
 	r, w, err := os.Pipe()
 	if err != nil {

@@ -41,7 +41,6 @@ func findGroups(mounts string, controllers func(root string) string) (cpuGroups,
 	return cpuGroups{}, errNoGroups
 }
 
-// groups returns this machine's hierarchy.
 func groups() (cpuGroups, error) {
 	mounts, err := os.ReadFile("/proc/mounts")
 	if err != nil {

@@ -42,6 +42,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -132,13 +133,7 @@ func pairs(o *options) []*pair {
 			{Name: "write-through: cluster-dead / cluster", Subject: "cluster-dead", Peer: "cluster", Held: true},
 		}
 	}
-	var out []*pair
-	for _, p := range all {
-		if strings.Contains(p.Name, o.only) && p.Peer != p.Subject {
-			out = append(out, p)
-		}
-	}
-	return out
+	return slices.DeleteFunc(all, func(p *pair) bool { return !strings.Contains(p.Name, o.only) || p.Peer == p.Subject })
 }
 
 func main() {

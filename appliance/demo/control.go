@@ -15,7 +15,6 @@ import (
 	"petal/appliance/config"
 )
 
-// killTimeout is how long a killed process may take to end.
 const killTimeout = 10 * time.Second
 
 // NodeIn returns the node with a name such as "3" or "n3" of the demo in dir, or nil if there is none.
@@ -71,7 +70,6 @@ func locked(path string) bool {
 	return syscall.Flock(int(f.Fd()), syscall.LOCK_SH|syscall.LOCK_NB) != nil
 }
 
-// open returns a handle of the node's process.
 func (n *Node) open() (process, error) {
 	p, err := process{}, os.ErrProcessDone
 	if pid := n.successor(); pid != 0 {

@@ -147,7 +147,6 @@ func (d *Demo) report(dead *Node, incarnation uint64) {
 // expires.
 const reportTimeout = 10 * time.Second
 
-// URL returns the iSCSI URL of the disk.
 func (d *Demo) URL() string {
 	return fmt.Sprintf("iscsi://%s/%s/0", d.Nodes[0].Portal, Target)
 }
@@ -277,8 +276,7 @@ func (d *Demo) CreateDisk(ctx context.Context, bytes uint64, scheme string) (exi
 func (d *Demo) waitTarget(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
-	poll := time.NewTicker(20 * time.Millisecond)
-	defer poll.Stop()
+	poll := time.Tick(20 * time.Millisecond)
 	for _, n := range d.Nodes {
 		for {
 			s, err := initiator.Dial(ctx, initiator.URL{Host: n.Portal, Target: Target}, initiator.Options{})
@@ -287,7 +285,7 @@ func (d *Demo) waitTarget(ctx context.Context) error {
 				break
 			}
 			select {
-			case <-poll.C:
+			case <-poll:
 			case <-ctx.Done():
 				return config.WithHint(fmt.Errorf("node %d does not serve %s: %w", n.index, Target, err), "see "+n.log())
 			}
@@ -296,7 +294,6 @@ func (d *Demo) waitTarget(ctx context.Context) error {
 	return nil
 }
 
-// Portals returns the address of each node's portal.
 func (d *Demo) Portals() (portals []string) {
 	for _, n := range d.Nodes {
 		portals = append(portals, n.Portal)

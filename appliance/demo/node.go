@@ -60,7 +60,6 @@ func (n *Node) file() string   { return filepath.Join(n.dir, "petal.toml") }
 func (n *Node) Socket() string { return filepath.Join(n.dir, "admin.sock") }
 func (n *Node) log() string    { return filepath.Join(n.dir, "log") }
 
-// write writes the node's configuration.
 func (n *Node) write() error {
 	if err := os.MkdirAll(n.dir, 0o700); err != nil {
 		return err
@@ -289,11 +288,10 @@ func (n *Node) successor() int {
 // awaitSuccessorEnd waits until a successor has started and ended. It returns the successor's incarnation, or 0 if
 // it ended before it reported one.
 func (n *Node) awaitSuccessorEnd(ctx context.Context) (incarnation uint64) {
-	poll := time.NewTicker(successorPoll)
-	defer poll.Stop()
+	poll := time.Tick(successorPoll)
 	for {
 		select {
-		case <-poll.C:
+		case <-poll:
 		case <-ctx.Done():
 			return 0
 		}

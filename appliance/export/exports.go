@@ -221,7 +221,6 @@ func (e *Exporter) setGroups(groups []lun.Group) {
 	}
 }
 
-// setOwn replaces the portals of this node.
 func (e *Exporter) setOwn(own []config.Portal) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -401,7 +400,6 @@ func (e *Exporter) watchSpace() {
 	}
 }
 
-// space implements lun.UnitConfig.Space.
 func (e *Exporter) space(id meta.ID, done func(lun.Space)) {
 	d := e.node.State().DiskByID(id)
 	if d == nil {

@@ -9,7 +9,6 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/phrase"
 	"petal/cluster/query"
-	"petal/placement"
 	"petal/target"
 )
 
@@ -20,7 +19,7 @@ func (e *Exporter) Start(listeners []net.Listener) {
 	e.server.Suspend()
 	e.suspended = true
 	query.Target.Handle(e.node.Queries(), func(question []byte, reply query.Reply[[]byte]) {
-		if answer := func(from placement.NodeID, question []byte) []byte { return e.server.Answer(uint32(from), question) }(reply.To, question); answer != nil {
+		if answer := e.server.Answer(uint32(reply.To), question); answer != nil {
 			reply.Send(answer)
 		}
 	})
@@ -95,7 +94,6 @@ func (e *Exporter) applyState() {
 // serves reports whether a node should accept hosts: it has a lease, and reaches all nodes that others reach.
 func serves(leased bool, isolatedFrom []string) bool { return leased && len(isolatedFrom) == 0 }
 
-// portalsMissing reports whether a portal that should be open is not.
 func (e *Exporter) portalsMissing() bool {
 	return serves(e.node.Leased(), e.node.Isolation.From()) && slices.ContainsFunc(e.server.Portals(), func(p target.PortalInfo) bool { return !p.Listening })
 }

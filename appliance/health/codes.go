@@ -106,7 +106,6 @@ func Codes() []Code {
 // Severity returns the severity of the conditions with this code.
 func (c Code) Severity() string { return declared[c].severity }
 
-// of returns a condition with this code.
 func (c Code) of(subject api.Subject, message string, fixes ...api.Fix) api.Condition {
 	return api.Condition{Code: string(c), Severity: c.Severity(), Subject: subject, Message: message, Fixes: fixes}
 }

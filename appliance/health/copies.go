@@ -102,7 +102,6 @@ func (l *linkView) hasSource() bool {
 	return slices.ContainsFunc(l.members, func(m memberView) bool { return m.inSync && m.up() && !m.coming })
 }
 
-// viewLinks returns the links that hold a disk.
 func viewLinks(s *meta.State, gmap uint32) []linkView {
 	g := s.GMap(gmap)
 	if g == nil {

@@ -76,7 +76,6 @@ const checkMemory = 64 << 20 // bytes of buffers
 // file, so it need not be durable.
 const disksFile = "disks.json"
 
-// diskNote describes a disk in disksFile.
 type diskNote struct {
 	Disk      string           `json:"disk"`
 	Family    placement.Family `json:"family"`

@@ -31,8 +31,7 @@ func JoinCluster(ctx context.Context, conf *config.Config, token string, logTo i
 		return err
 	}
 	err = cluster.Join(ctx, opt, token)
-	var unreachable *net.OpError
-	if errors.Is(err, context.DeadlineExceeded) || errors.As(err, &unreachable) {
+	if _, unreachable := errors.AsType[*net.OpError](err); unreachable || errors.Is(err, context.DeadlineExceeded) {
 		err = config.WithHint(fmt.Errorf("no node of the cluster has answered: %w", err),
 			"check that the cluster's nodes are up, and that this machine can reach their cluster.listen addresses")
 	}

@@ -73,7 +73,6 @@ func (d *device) String() string {
 	return fmt.Sprintf("%s (%s)", d.Path, strings.Join(append([]string{phrase.CompactSize(d.bytes())}, words...), " "))
 }
 
-// contents describes the signatures on the device.
 func (d *device) contents() string {
 	var words []string
 	for _, s := range d.signatures {

@@ -194,7 +194,6 @@ func (m *Machine) exists(path string) bool {
 	return err == nil
 }
 
-// onSystemDisk reports whether a directory is in the root file system.
 func (m *Machine) onSystemDisk(dir string) bool {
 	var root, st syscall.Stat_t
 	return syscall.Stat(m.root+"/", &root) == nil && syscall.Stat(m.root+dir, &st) == nil && st.Dev == root.Dev
@@ -218,8 +217,7 @@ func newUUID() string {
 
 // awaitServing waits until hosts can reach the node.
 func awaitServing(ctx context.Context, node *api.Client) error {
-	poll := time.NewTicker(100 * time.Millisecond)
-	defer poll.Stop()
+	poll := time.Tick(100 * time.Millisecond)
 	for {
 		st, err := node.Status(ctx)
 		closed := slices.IndexFunc(st.Portals, func(p api.Portal) bool { return p.State != "listening" })
@@ -232,7 +230,7 @@ func awaitServing(ctx context.Context, node *api.Client) error {
 				"run `petal setup` again with another --hosts")
 		}
 		select {
-		case <-poll.C:
+		case <-poll:
 		case <-ctx.Done():
 			return config.WithHint(errors.Join(errors.New("the node is not serving yet"), err),
 				"`petal status` or `journalctl -u petal` shows the reason; then run `petal setup` again")

@@ -114,7 +114,7 @@ func (o *Options) askPlace(f *facts, ask Asker) error {
 	}
 	for _, d := range f.devices {
 		if d.Type == "disk" && d.bytes() > 0 {
-			question += fmt.Sprintf("\n  %s: %s", &d, cmp.Or(cmp.Or(d.user(), d.contents()), "empty"))
+			question += fmt.Sprintf("\n  %s: %s", &d, cmp.Or(d.user(), d.contents(), "empty"))
 		}
 	}
 	answer, err := ask(question+"\n", cmp.Or(strings.Join(fallback, " "), DefaultBrick))

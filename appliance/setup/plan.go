@@ -223,7 +223,6 @@ func writtenBySetup(text string) bool {
 	return first+"\n" == fmt.Sprintf(headerLine, crc32.ChecksumIEEE([]byte(rest)))
 }
 
-// toml returns the node's petal.toml.
 func (o *Options) toml(f *facts, bricks []config.Brick) string {
 	var b strings.Builder
 	table := func(name, key, value string) {

@@ -24,7 +24,6 @@ type Source struct {
 	Notified func() []api.Notified // the last outcome for each receiver of notifications
 }
 
-// nodeCollector converts the figures of a Source into metrics.
 type nodeCollector struct{ Source }
 
 func desc(name, help string, labels ...string) *prometheus.Desc {
@@ -79,6 +78,9 @@ var (
 	descNotifyFails     = desc("petal_notify_failing", "1 while notifications are not delivered to a receiver of this node.", "receiver")
 	descProblems        = desc("petal_problems", "Number of problems that `petal status` lists.")
 	descCondition       = desc("petal_condition", "Number of subjects that have a condition, as this node sees it.", "code", "severity")
+	descDiskLimit       = desc("petal_disk_limit", "A limit that a disk has over all nodes: iops, bytes_per_second, burst_seconds.", "disk", "kind")
+	descHeld            = desc("petal_disk_held_answers", "Responses that this node is delaying to enforce limits or fairness.", "disk")
+	descHeldFor         = desc("petal_disk_held_seconds_total", "Total time by which this node has delayed responses.", "disk")
 )
 
 // Describe sends nothing. That makes the collector unchecked, which lets disks appear and disappear.
@@ -206,12 +208,6 @@ func one(b bool) float64 {
 	}
 	return 0
 }
-
-var (
-	descDiskLimit = desc("petal_disk_limit", "A limit that a disk has over all nodes: iops, bytes_per_second, burst_seconds.", "disk", "kind")
-	descHeld      = desc("petal_disk_held_answers", "Responses that this node is delaying to enforce limits or fairness.", "disk")
-	descHeldFor   = desc("petal_disk_held_seconds_total", "Total time by which this node has delayed responses.", "disk")
-)
 
 // collectLimits reports the disks that have limits or have been delayed in favor of other disks.
 func (c nodeCollector) collectLimits(ch chan<- prometheus.Metric) {

@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"iter"
@@ -50,8 +51,5 @@ func inOrder[T, R any](ctx context.Context, ahead int, in iter.Seq2[T, error], d
 			}
 		}
 	}
-	if first == nil {
-		first = ctx.Err()
-	}
-	return first
+	return cmp.Or(first, ctx.Err())
 }

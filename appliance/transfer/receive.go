@@ -113,11 +113,9 @@ func (r *Receiver) DropParts(ctx context.Context, disk, but string) error {
 	return nil
 }
 
-// badStream converts an error from reading a stream into an error of the API.
 func badStream(err error) error {
-	var damage *stream.Damage
-	switch {
-	case errors.As(err, &damage):
+	switch damage, damaged := errors.AsType[*stream.Damage](err); {
+	case damaged:
 		return &api.Error{Kind: api.Invalid, Message: damage.Error(), Advice: damage.Hint()}
 	case errors.Is(err, stream.ErrNewer), errors.Is(err, stream.ErrNoStream):
 		return &api.Error{Kind: api.Invalid, Message: err.Error(), Advice: "`petal disk import` reads images in other formats"}
@@ -240,8 +238,7 @@ func (in *receiving) finish(ctx context.Context) error {
 	if in.base == nil && in.Node.State().Disk(in.name) == nil {
 		_, err := in.Node.CreateDisk(ctx,
 			cluster.DiskSpec{Name: in.name, FromDisk: in.part, FromSnapshot: snapshot, WriteBack: in.ask.WriteBack,
-				ReadOnly: in.ask.ReadOnly, Replica: in.ask.Replica,
-				Guard: in.guard})
+				ReadOnly: in.ask.ReadOnly, Replica: in.ask.Replica, Guard: in.guard})
 		if err := in.Publish(ctx, err); err != nil {
 			return err
 		}

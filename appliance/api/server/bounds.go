@@ -28,7 +28,6 @@ const (
 	maxFaults   = 5                   // validation errors that one response lists
 )
 
-// overLimit returns the error for a request that exceeds a limit.
 func overLimit(what string, limit int) *api.Error {
 	return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("the request has %s; the limit is %d", what, limit),
 		Advice: "correct the request; docs/api.md lists the limits"}

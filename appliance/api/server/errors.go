@@ -22,7 +22,6 @@ func bounded(e *api.Error) *api.Error {
 	return &api.Error{Kind: e.Kind, Message: api.Excerpt(e.Message, maxMessage), Advice: api.Excerpt(e.Advice, maxMessage)}
 }
 
-// asError converts any error that is not nil to an *Error.
 func asError(err error) *api.Error {
 	if e, ok := errors.AsType[*api.Error](err); ok {
 		return e

@@ -11,13 +11,11 @@ import (
 // method, and are named after the method's arguments. An "action" returns only an error.
 type handler func(*router, route)
 
-// response is a response with a body.
 type response[T any] struct {
 	Warnings []string `header:"Petal-Warning" doc:"a warning about the result, as a quoted string"`
 	Body     T
 }
 
-// emptyResponse is a response without a body.
 type emptyResponse struct {
 	Warnings []string `header:"Petal-Warning" doc:"a warning about the result, as a quoted string"`
 }
