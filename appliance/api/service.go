@@ -1,6 +1,11 @@
 package api
 
-import "context"
+import (
+	"context"
+	"strconv"
+
+	"petal/appliance/api/internal/protocol"
+)
 
 // Service is the set of operations that every node offers. A node implements it, and so does Client.
 // All methods may be called concurrently. A change is durable when its method returns nil. If a
@@ -89,4 +94,25 @@ type AccessService interface {
 	AccessTokens(ctx context.Context) ([]Access, error)
 	CreateAccess(ctx context.Context, a NewAccess) (Access, error)
 	RemoveAccess(ctx context.Context, name string) error
+}
+
+// SyncService is for programs that act on what they read and switch to another node when one fails. Without it, a
+// node responds from the cluster state that it has received so far.
+type SyncService interface {
+	Sync(ctx context.Context) error
+}
+
+// Sync returns when the node has applied every change that was completed at any node before the call. It fails if
+// the node has no quorum.
+func (c *Client) Sync(ctx context.Context) error {
+	return c.call(ctx, "GET", "/v1/sync", nil, nil)
+}
+
+// Warn adds a warning to the response of the Service method that was called with ctx. A warning
+// means that the request succeeded, but that the caller should know something about the result.
+// Warn must not be called concurrently for one request.
+func Warn(ctx context.Context, text string) {
+	if list, ok := ctx.Value(protocol.WarningsKey{}).(*[]string); ok {
+		*list = append(*list, strconv.QuoteToASCII(Excerpt(text, protocol.MaxMessage)))
+	}
 }

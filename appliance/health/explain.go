@@ -179,6 +179,7 @@ func (l *linkView) forceCommand(node string) string {
 	return command + " --node " + node + " --accept-loss"
 }
 
+// explainShards adds what is wrong with the shard places of a link.
 func (all *findings) explainShards(l *linkView) {
 	v := &l.shards
 	if !v.lacks() {

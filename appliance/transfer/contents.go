@@ -3,6 +3,7 @@ package transfer
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"slices"
@@ -222,4 +223,51 @@ func Exceeds(ctx context.Context, node *cluster.Node, disk, snapshot string, lim
 		}
 	}
 	return false, nil
+}
+
+// errStopped stops inOrder early.
+var errStopped = errors.New("stopped early")
+
+// inOrder calls do concurrently for up to ahead elements, and passes the results to then in the order of the
+// elements. It returns the first error, after all started calls have returned.
+func inOrder[T, R any](ctx context.Context, ahead int, in iter.Seq2[T, error], do func(T) (R, error), then func(R) error) error {
+	type result struct {
+		r   R
+		err error
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	queue := make(chan chan result, ahead-1)
+	go func() {
+		defer close(queue)
+		for x, err := range in {
+			done := make(chan result, 1)
+			select {
+			case queue <- done:
+			case <-ctx.Done():
+				return
+			}
+			if err != nil {
+				done <- result{err: err}
+				return
+			}
+			go func() {
+				r, err := do(x)
+				done <- result{r, err}
+			}()
+		}
+	}()
+	var first error
+	for done := range queue {
+		x := <-done
+		if first == nil {
+			if first = x.err; first == nil {
+				first = then(x.r)
+			}
+			if first != nil {
+				cancel()
+			}
+		}
+	}
+	return cmp.Or(first, ctx.Err())
 }
