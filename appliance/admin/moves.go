@@ -141,8 +141,8 @@ func (a moves) checkDrain(ctx context.Context, s *meta.State, member *meta.Node)
 	return nil
 }
 
-// spaceObstacle explains that the other nodes lack the space for a node's data. It returns "" if they have
-// enough, or if some node has not reported its space.
+// spaceObstacle returns a message if the other nodes lack the space for a node's data. It returns "" if they
+// have enough, or if some node has not reported its space.
 func spaceObstacle(member *meta.Node, homes []*meta.Node, space map[placement.NodeID]query.CopyProgress) string {
 	own, known := space[member.ID]
 	var free uint64

@@ -211,7 +211,7 @@ func describeJob(node string, s job.Status) api.Job {
 			if it.Err != nil {
 				x.Error = api.Excerpt(it.Err.Error(), maxJobText)
 			}
-			// The items of one brick share a name, and one of them stands for all.
+			// The items of one brick share a name, so only the first is listed.
 			if !slices.ContainsFunc(j.Items, func(other api.JobItem) bool { return other.Name == x.Name }) {
 				j.Items = append(j.Items, x)
 			}

@@ -184,13 +184,12 @@ func (s *importSource) openFile(ctx context.Context) (err error) {
 	return err
 }
 
-// lunReader reads a LUN of any target.
+// lunReader is an io.ReaderAt for whole blocks of an iSCSI LUN.
 type lunReader struct {
 	ctx context.Context
 	d   *initiator.Disk
 }
 
-// ReadAt reads whole blocks.
 func (r lunReader) ReadAt(b []byte, offset int64) (int, error) {
 	if err := r.d.Read(r.ctx, uint64(offset)/uint64(r.d.Capacity.BlockLength), b); err != nil {
 		return 0, err

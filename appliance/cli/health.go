@@ -30,8 +30,8 @@ func healthWord(h api.Health) string {
 	return h.State
 }
 
-// showHealth prints the conditions of disks with their fixes, and what further failures would do. It prints once what
-// holds for several disks.
+// showHealth prints the conditions of disks with their fixes, and what further failures would do. A line that applies
+// to several disks is printed only once.
 func showHealth(w io.Writer, disks []api.Unwell) {
 	var states, conditions, risks health.Groups
 	now := time.Now()

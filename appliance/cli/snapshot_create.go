@@ -62,7 +62,7 @@ func runSnapshotCreate(c *call) error {
 	}))
 }
 
-// hookFlags returns the flags for commands that quiesce and resume an application around a snapshot.
+// hookFlags returns the flags that withHooks reads.
 func hookFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "before", Usage: "run the shell `COMMAND` first; if it fails, no snapshot is created"},

@@ -292,8 +292,7 @@ func (e *Exporter) reset(u *unit, id meta.ID, hard bool, done func(error)) {
 		ctx, cancel := context.WithTimeout(context.Background(), resetLimit)
 		defer cancel()
 		err := e.node.Reset(ctx, id, hard)
-		// Apply the state with the reset while resets is still raised, so that it is not taken for another
-		// node's.
+		// Apply the new state before decrementing u.resets, or applyDisk would treat this reset as another node's.
 		e.Apply(e.node.State())
 		u.resets.Add(-1)
 		if err == nil { // inform the other nodes before the initiator gets its answer
