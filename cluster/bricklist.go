@@ -6,8 +6,10 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"petal/cluster/meta"
+	"petal/placement"
 )
 
 // configuredBrick is a brick that the configuration names.
@@ -86,6 +88,7 @@ func (l *brickList) update(list []BrickOptions, env func(*BrickOptions) BrickEnv
 		}
 	}
 	l.mu.Lock()
+	defer l.mu.Unlock()
 	used := slices.DeleteFunc(slices.Clone(l.list), func(c *configuredBrick) bool { return !l.isUsed(c) })
 	for _, c := range used {
 		c.successor = nil
@@ -98,7 +101,6 @@ func (l *brickList) update(list []BrickOptions, env func(*BrickOptions) BrickEnv
 		}
 	}
 	l.list = append(used, fresh...)
-	l.mu.Unlock()
 	return fresh
 }
 
@@ -163,7 +165,6 @@ func (l *brickList) removeClosed(c *configuredBrick) (successor []*configuredBri
 	return successor
 }
 
-// status returns the status of each configured brick.
 func (l *brickList) status(s *storage) (out []BrickStatus) {
 	for _, c := range l.all() {
 		l.mu.Lock()
@@ -171,7 +172,11 @@ func (l *brickList) status(s *storage) (out []BrickStatus) {
 		l.mu.Unlock()
 		for _, b := range s.bricks {
 			if b.conf == c {
-				b.describe(&x)
+				journal, capacity := b.JournalFill()
+				x.Number, x.Failed, x.ChecksumErrors = b.number, b.Failed(), b.Stats().BadBlocks
+				x.Used, x.Available, x.Total = b.Space()
+				x.StateCopyStale = b.StateCopyStale()
+				x.JournalUsed, x.JournalCapacity = uint64(journal), uint64(capacity)
 				x.DamageOver = scrubbedSince(l.State(), b.Damage())
 				x.Kept = x.Total - min(x.Total, b.space(l.State()).Total)
 			}
@@ -181,13 +186,32 @@ func (l *brickList) status(s *storage) (out []BrickStatus) {
 	return out
 }
 
-func (b *openBrick) describe(x *BrickStatus) {
-	journal, capacity := b.JournalFill()
-	x.Number, x.Failed, x.ChecksumErrors = b.number, b.Failed(), b.Stats().BadBlocks
-	x.Used, x.Available, x.Total = b.Space()
-	x.StateCopyStale = b.StateCopyStale()
-	x.JournalUsed, x.JournalCapacity = uint64(journal), uint64(capacity)
-}
-
 // ErrOpening is the state of a brick that is being opened.
 var ErrOpening = errors.New("it is being opened")
+
+// scrubbedSince reports whether every damaged chunk (see brick.Damage) has been deleted, or its link has been
+// scrubbed since the damage was last seen. A scrub that finds the damage updates that time.
+func scrubbedSince(s *meta.State, damage map[placement.Key]time.Time) bool {
+	for k, seen := range damage {
+		var links []placement.LinkID
+		if k.Family == 0 {
+			links = s.Links()
+		} else {
+			f := s.Family(k.Family.Disks())
+			if f == nil || f.Dropped {
+				continue
+			}
+			link := s.GMap(f.GMap).LinkOf(placement.BucketOf(k.Family, k.Chunk))
+			if k.Family.IsShards() {
+				link.Position, _, _ = k.Shard()
+			}
+			links = []placement.LinkID{link}
+		}
+		for _, id := range links {
+			if last := s.Scrubbed(id); last.Partial || !last.Began.After(seen) {
+				return false
+			}
+		}
+	}
+	return true
+}

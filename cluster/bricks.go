@@ -74,7 +74,7 @@ func (l localBricks) Missing(link placement.LinkID) error {
 		return nil
 	}
 	on := node.Brick(s.BrickOf(link, l.n.self))
-	if on.Number == 0 || !l.needs(link, on.Number) || slices.ContainsFunc(l.n.storage.Load().bricks, func(b openBrick) bool { return b.number == on.Number }) {
+	if on.Number == 0 || !l.needs(link, on.Number) || l.n.brickAt(on.Number) != nil {
 		return nil
 	}
 	return l.n.bricks.whyNotOpen(&on)
@@ -263,7 +263,7 @@ func (x *furtherBrick) fail(err error) {
 		n.proposeUntilDecided(meta.Command(&metapb.RemoveBrick{Node: s.NameOf(n.self), Brick: b.Number}), func(*meta.State, error) {}) // it has never served
 		break
 	}
-	n.logEvent(meta.BrickNotOpened, fmt.Sprintf("brick %s of node %s could not be opened: %v", x.Path, s.NameOf(n.self), err), func() {})
+	n.logEvent(meta.BrickNotOpened, fmt.Sprintf("brick %s of node %s could not be opened: %v", x.Path, s.NameOf(n.self), err), nil)
 }
 
 // openingLate is how long a brick may take to open before the delay is logged.
@@ -290,7 +290,6 @@ func (n *Node) openAndRecordStart(o brick.Options, incarnation uint64) (*brick.B
 	return b, rec, nil
 }
 
-// foreignBrickError returns the error for a brick of another cluster or node.
 func foreignBrickError(super *brick.Super, own brick.Identity) error {
 	why := fmt.Sprintf("it belongs to node %d, but this is node %d", super.Server, own.Server)
 	if super.Cluster != own.Cluster {

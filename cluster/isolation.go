@@ -52,11 +52,9 @@ func (x *Isolation) leasesChanged(ids []placement.NodeID, better bool) {
 	if x.from = nil; better {
 		x.from = lost
 	}
-	same := slices.Equal(was, x.from)
-	watchers := x.watchers
-	is := x.from
+	is, watchers := x.from, x.watchers
 	x.mu.Unlock()
-	if same {
+	if slices.Equal(was, is) {
 		return
 	}
 	at := x.env.Wall().UTC().Format(time.TimeOnly) // the event log drops identical texts, which would hide a second outage

@@ -49,7 +49,6 @@ func (n *Node) proposeIfAny(cmd *metapb.Command) {
 // jobReports implements job.Reports. It records each lasting failure as a meta.Trouble whose kind is the job's name.
 type jobReports struct{ n *Node }
 
-// Subjects implements job.Reports.
 func (r jobReports) Subjects(name string) (all []string) {
 	for _, t := range r.n.State().Troubles(name) {
 		all = append(all, t.Subject)
@@ -57,7 +56,6 @@ func (r jobReports) Subjects(name string) (all []string) {
 	return all
 }
 
-// Begin implements job.Reports.
 func (r jobReports) Begin(f job.Failure) {
 	hint := cmp.Or(f.Hint, "`petal cluster status` shows the nodes and disks that have a problem")
 	r.n.proposeIfAny(r.n.State().RecordTrouble(meta.Trouble{

@@ -48,7 +48,6 @@ func (k *keyring) set(now *keys) error {
 	return nil
 }
 
-// key returns the current key.
 func (k *keyring) key() secretKey { return k.now.Load().list[0] }
 
 func (k *keyring) encrypt(owner string, secret []byte) []byte {
@@ -103,8 +102,7 @@ func loadKey(fsys vfs.FS, random func([]byte)) (key [32]byte, err error) {
 			return key, &meta.Error{Kind: meta.ErrInvalid, Thing: keyFile, Why: fmt.Sprintf("it has %d bytes instead of %d", len(b), len(key)),
 				Advice: adviceKey}
 		}
-		copy(key[:], b)
-		return key, nil
+		return secretKey(b), nil
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
 		return key, err

@@ -24,10 +24,12 @@ const linkChangesMax = 1000
 
 // propose queues a change. The replica repeats the call until the change appears in the cluster state.
 func (c *linkChanges) propose(p replica.Proposal) {
-	switch p.Kind {
-	case replica.Complain, replica.Slow:
-		// The caller may be running in a callback of the group.
-		c.later(func() { c.complain(p) })
+	switch p.Kind { // the caller may be running in a callback of the group, so complaints are made later
+	case replica.Complain:
+		c.later(func() { c.group.Complain(p.Link, p.Ver, p.By, p.Member) })
+		return
+	case replica.Slow:
+		c.later(func() { c.group.ComplainSlow(p.Link, p.Ver, p.By, p.Member) })
 		return
 	}
 	c.mu.Lock()
@@ -38,14 +40,6 @@ func (c *linkChanges) propose(p replica.Proposal) {
 	}
 	if !inFlight {
 		c.later(func() { c.proposeBatch(p.Kind) })
-	}
-}
-
-func (c *linkChanges) complain(p replica.Proposal) {
-	if p.Kind == replica.Slow {
-		c.group.ComplainSlow(p.Link, p.Ver, p.By, p.Member)
-	} else {
-		c.group.Complain(p.Link, p.Ver, p.By, p.Member)
 	}
 }
 

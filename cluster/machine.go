@@ -25,9 +25,6 @@ var ErrNoCluster = errors.New("cluster: this node belongs to no cluster yet")
 // A standalone node serves when Open returns. A node with peers starts when it reaches a majority: see
 // Started and Ready. Failed reports errors that are found only then.
 func Open(opt Options) (*Node, error) {
-	if err := opt.check(); err != nil {
-		return nil, err
-	}
 	env, id, err := realEnv(&opt)
 	if err != nil {
 		return nil, err
@@ -44,8 +41,11 @@ func Open(opt Options) (*Node, error) {
 	return OpenWith(opt, env)
 }
 
-// realEnv returns the Env of the real machine. id is nil if the node is standalone.
+// realEnv checks and completes opt, and returns the Env of the real machine. id is nil if the node is standalone.
 func realEnv(opt *Options) (env Env, id *identity, err error) {
+	if err := opt.check(); err != nil {
+		return env, nil, err
+	}
 	if err := os.MkdirAll(opt.Dir, 0o700); err != nil {
 		return env, nil, err
 	}
@@ -55,12 +55,11 @@ func realEnv(opt *Options) (env Env, id *identity, err error) {
 	}
 	env = Env{FS: dir, Clock: times.Real{}, Wall: time.Now, Rand: func(b []byte) { rand.Read(b) }}
 	for i := range opt.Bricks {
-		b, err := BrickEnv{}, error(nil)
-		if i == 0 {
-			b, err = realBrickEnv(&opt.Bricks[0], opt.Log)
-		} else {
-			b = furtherBrickEnv(&opt.Bricks[i], opt.Log)
+		if i > 0 {
+			env.Bricks = append(env.Bricks, furtherBrickEnv(&opt.Bricks[i], opt.Log))
+			continue
 		}
+		b, err := realBrickEnv(&opt.Bricks[0], opt.Log)
 		if err != nil {
 			return env, nil, err
 		}

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"net"
@@ -105,8 +106,7 @@ func (o *Options) mapCacheBytes(bricks int) int64 {
 	return max(8<<20, (o.mapBytes()-mapTablesBytes)*4/5/int64(bricks))
 }
 
-// memoryBytes is the default of Options.MemoryBytes.
-const memoryBytes = 256 << 20
+const defaultMemoryBytes = 256 << 20
 
 func (o *Options) check() error {
 	if len(o.Bricks) == 0 && !o.Witness {
@@ -119,12 +119,8 @@ func (o *Options) check() error {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
-	if o.MemoryBytes == 0 {
-		o.MemoryBytes = memoryBytes
-	}
-	if o.Times == (times.Times{}) {
-		o.Times = times.Default()
-	}
+	o.MemoryBytes = cmp.Or(o.MemoryBytes, defaultMemoryBytes)
+	o.Times = cmp.Or(o.Times, times.Default())
 	return o.Times.Check()
 }
 

@@ -90,10 +90,9 @@ func (r *reclaimer) free(st *storage, what placement.Key, freed []placement.Node
 	if !begin {
 		return
 	}
-	all := st.bricks
 	var left atomic.Int32
-	left.Store(int32(len(all)))
-	for _, b := range all {
+	left.Store(int32(len(st.bricks)))
+	for _, b := range st.bricks {
 		b.drop(what, func(err error) {
 			if err != nil {
 				r.opt.Log.Error("could not free the space of a deleted disk or snapshot",
@@ -122,8 +121,8 @@ func (r *reclaimer) reportFreed(what placement.Key) {
 		r.mu.Lock()
 		delete(r.freeing, what)
 		r.mu.Unlock()
-		// gone: the whole family was deleted
-		if gone := what.Node != 0 && errors.Is(err, meta.ErrNotFound); err != nil && !gone && r.ctx.Err() == nil {
+		familyDeleted := what.Node != 0 && errors.Is(err, meta.ErrNotFound)
+		if err != nil && !familyDeleted && r.ctx.Err() == nil {
 			r.opt.Log.Error("could not free the space of a deleted disk or snapshot", "family", what.Family, "node", what.Node, "error", err)
 		}
 	})

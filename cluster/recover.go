@@ -85,17 +85,9 @@ const (
 	WholeCopy
 )
 
-func errHasMajority(name string) error {
-	return &meta.Error{Kind: meta.ErrInvalid, Thing: "the cluster of node " + name, Why: "it has a majority without the lost nodes",
-		Advice: "start the remaining nodes, which continue by themselves, and check `petal cluster status`"}
-}
-
 // OpenRecovery reads the directory of a stopped node, and determines what would remain if all other nodes
 // except those in keep were lost permanently.
 func OpenRecovery(ctx context.Context, opt Options, keep []string) (*Recovery, error) {
-	if err := opt.check(); err != nil {
-		return nil, err
-	}
 	env, id, err := realEnv(&opt)
 	if err != nil {
 		return nil, err
@@ -176,7 +168,8 @@ func (r *Recovery) inspect(opt *Options, self placement.NodeID, keep []string, b
 	r.compareBricks(s, node, bricks)
 	left := append([]placement.NodeID{self}, r.change.Keep...)
 	if s.Majority(left) && !r.Restored && r.Expelled == "" {
-		return errHasMajority(r.Server)
+		return &meta.Error{Kind: meta.ErrInvalid, Thing: "the cluster of node " + r.Server, Why: "it has a majority without the lost nodes",
+			Advice: "start the remaining nodes, which continue by themselves, and check `petal cluster status`"}
 	}
 	r.Term, r.Entry = s.Term(), s.Index()
 	if e := s.Events(); len(e) > 0 {
@@ -251,10 +244,8 @@ func (r *Recovery) probeLost(ctx context.Context, own *pki.Identity, timeout tim
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	s := r.survivor.State()
-	var (
-		wg sync.WaitGroup
-		mu sync.Mutex
-	)
+	var wg sync.WaitGroup
+	var mu sync.Mutex
 	for _, name := range r.Lost {
 		node := s.NodeByName(name)
 		for _, addr := range node.Addresses {

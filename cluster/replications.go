@@ -7,10 +7,8 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// ReplicaRule states whether a disk must be a replica before a cut, and whether it is one afterwards.
-type ReplicaRule = metapb.ReplicaRule
-
-// A cut is refused if the disk does not meet its rule when the command is applied.
+// These rules state whether a disk must be a replica before a cut, and whether it is one afterwards. A cut is
+// refused if the disk does not meet its rule when the command is applied.
 const (
 	NextOfReplica = metapb.ReplicaRule_NEXT      // a replica advances to its next snapshot
 	TakeOver      = metapb.ReplicaRule_TAKE_OVER // a replica becomes an ordinary disk

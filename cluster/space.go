@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"math"
+	"time"
 
 	"petal/cluster/meta"
 	"petal/cluster/query"
@@ -27,7 +28,6 @@ func (n *Node) SpaceAsync(f placement.Family, done func(Space)) {
 	}, func([]placement.NodeID) { done(spaceOf(n.State(), f, answers)) })
 }
 
-// spaceOf combines the answers of the nodes.
 func spaceOf(s *meta.State, f placement.Family, answers map[placement.NodeID]query.NodeSpace) Space {
 	family := s.Family(f)
 	if family == nil {
@@ -90,4 +90,101 @@ func (n *Node) ownSpace(f placement.Family) (answer query.NodeSpace) {
 		}
 	}
 	return answer
+}
+
+// ParitySpace is the number of bytes that a family with parity takes in the whole cluster.
+type ParitySpace struct {
+	Hot, Sealed uint64 // data, each block counted once
+	Stored      uint64 // all copies and shards
+	Estimated   bool   // some nodes did not answer, and their parts were extrapolated
+}
+
+// ParitySpace asks all nodes, until ctx ends, how much they hold of the family only, or of all families with
+// parity if only is 0. Families without data are left out.
+func (n *Node) ParitySpace(ctx context.Context, only placement.Family) map[placement.Family]ParitySpace {
+	answers := query.ParitySpace.AskAll(ctx, n.queries, only)
+	answers[n.self] = n.parityUsage(only)
+	sums := map[placement.Family]query.FamilyUsage{}
+	for _, list := range answers {
+		for _, u := range list {
+			sum := sums[u.Family]
+			sums[u.Family] = query.FamilyUsage{Copies: sum.Copies + u.Copies, Named: sum.Named + u.Named, Shards: sum.Shards + u.Shards}
+		}
+	}
+	s, out := n.State(), map[placement.Family]ParitySpace{}
+	for _, g := range s.GMaps() {
+		if !g.Scheme.Seals() {
+			continue
+		}
+		copies, places := coverage(s, g, answers)
+		for id, sum := range sums {
+			if f := s.Family(id); f == nil || f.GMap != g.ID {
+				continue
+			}
+			x := ParitySpace{Hot: uint64(float64(sum.Copies) / copies), Sealed: uint64(float64(sum.Named) / copies)}
+			x.Stored = x.Hot*uint64(g.Copies) + uint64(float64(sum.Shards)*float64(g.Scheme.Width())/places)
+			x.Estimated = copies != float64(g.Copies) || places != float64(g.Scheme.Width())
+			out[id] = x
+		}
+	}
+	return out
+}
+
+// coverage returns the average number of copies and places per link that the answers cover. Both are
+// positive. A copy or place that is being filled counts as half.
+func coverage[T any](s *meta.State, g *placement.GMap, answers map[placement.NodeID]T) (copies, places float64) {
+	weight := func(b placement.Brick, filling bool) float64 {
+		switch _, answered := answers[b.Server]; {
+		case !answered || !s.Serves(b):
+			return 0
+		case filling:
+			return 0.5
+		}
+		return 1
+	}
+	for _, id := range s.LinksIn(g.ID) {
+		l := s.LinkInfo(id)
+		for m, b := range s.LinkBricks(id) {
+			copies += weight(b, (l.Blank | l.Coming).Has(placement.Member(m)))
+		}
+		if !g.Scheme.Seals() {
+			continue
+		}
+		for _, p := range s.Shards(id).Places {
+			places += weight(p.At, p.Lacks) + weight(p.To, true)
+		}
+	}
+	return max(copies, 1) / float64(g.NumLinks), max(places, 1) / float64(g.NumLinks)
+}
+
+// parityUsage returns this node's answer to query.ParitySpace. A message holds 37,000 families, and omits the
+// rest.
+func (n *Node) parityUsage(only placement.Family) (list []query.FamilyUsage) {
+	if n.storage.Load() == nil {
+		return nil
+	}
+	s := n.State()
+	families := []*meta.Family{s.Family(only)}
+	if only == 0 {
+		families = s.Families()
+	}
+	usage := func(f placement.Family) uint64 { return uint64(localBricks{n}.Usage(f, 0)) }
+	for _, f := range families {
+		if f == nil || f.Dropped || !s.GMap(f.GMap).Scheme.Seals() {
+			continue
+		}
+		u := query.FamilyUsage{Family: f.ID, Copies: usage(f.ID), Named: usage(f.ID.Seals()), Shards: usage(f.ID.DataShards()) + usage(f.ID.ParityShards())}
+		if u != (query.FamilyUsage{Family: f.ID}) {
+			list = append(list, u)
+		}
+	}
+	return list
+}
+
+// AllSealedLinks returns the sum of SealedLinks over the nodes that answer before ctx ends.
+func (n *Node) AllSealedLinks(ctx context.Context, f placement.Family, frozen time.Time) (links int) {
+	for _, count := range query.Sealed.AskAll(ctx, n.queries, query.Freeze{Family: f, UnixMilli: frozen.UnixMilli()}) {
+		links += int(count)
+	}
+	return links + n.SealedLinks(f, time.UnixMilli(frozen.UnixMilli()))
 }

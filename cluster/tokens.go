@@ -35,8 +35,7 @@ func (x *Trust) CreateAccess(ctx context.Context, name, role string, ttl time.Du
 	if ttl != 0 {
 		cmd.ExpiresMs = x.env.Wall().Add(ttl).UnixMilli()
 	}
-	_, err = x.Propose(ctx, meta.Command(cmd))
-	return secret, authority, err
+	return secret, authority, x.Submit(ctx, cmd)
 }
 
 // Authority returns the fingerprint of the cluster's authority, or zero if there is none.
@@ -54,10 +53,8 @@ func (x *Trust) Authority() (fingerprint [32]byte) {
 // reissues the certificate when that is about to expire or the authority has changed. Without an authority,
 // every client is refused.
 func (x *Trust) AdminTLS() *tls.Config {
-	var (
-		mu  sync.Mutex
-		own *pki.Identity
-	)
+	var mu sync.Mutex
+	var own *pki.Identity
 	return &tls.Config{MinVersion: tls.VersionTLS13, NextProtos: []string{"http/1.1"}, SessionTicketsDisabled: true,
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 			mu.Lock()
@@ -90,7 +87,7 @@ func (x *Trust) CreateToken(ctx context.Context, ttl time.Duration, uses int) (t
 	}
 	t.Addrs = t.Addrs[:min(len(t.Addrs), tokenAddrs)]
 	hash := sha256.Sum256(t.Secret[:])
-	_, err = x.Propose(ctx, meta.Command(&metapb.CreateToken{Hash: hash[:], ExpiresMs: expires.UnixMilli(), Uses: uint32(min(max(uses, 0), 1<<20))}))
+	err = x.Submit(ctx, &metapb.CreateToken{Hash: hash[:], ExpiresMs: expires.UnixMilli(), Uses: uint32(min(max(uses, 0), 1<<20))})
 	return t.String(), expires, err
 }
 

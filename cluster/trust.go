@@ -61,13 +61,12 @@ func (x *Trust) ensureAuthority(ctx context.Context) (*pki.Authority, error) {
 	if err != nil {
 		return nil, err
 	}
-	_, err = x.Propose(ctx, meta.Command(&metapb.SetCA{Certificate: a.CertPEM(), EncryptedKey: x.ring.encrypt(caOwner, key)}))
-	return a, err
+	return a, x.Submit(ctx, &metapb.SetCA{Certificate: a.CertPEM(), EncryptedKey: x.ring.encrypt(caOwner, key)})
 }
 
 // makeAuthority gives a standalone node an authority, a certificate and an identity file.
 func (x *Trust) makeAuthority(ctx context.Context) error {
-	if _, err := x.Propose(ctx, meta.Command(&metapb.UpdateNode{Node: uint32(x.self), Addresses: x.opt.addresses(), Portals: x.opt.Portals})); err != nil {
+	if err := x.Submit(ctx, &metapb.UpdateNode{Node: uint32(x.self), Addresses: x.opt.addresses(), Portals: x.opt.Portals}); err != nil {
 		return err
 	}
 	id := &identity{Cluster: hexID(x.State().ClusterID()), Node: x.self}

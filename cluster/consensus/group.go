@@ -155,8 +155,7 @@ func (g *Group) begin() {
 	g.armElection()
 	g.election.led = g.now()
 	g.lease.offset = g.wallOffset()
-	conf := g.view.Conf()
-	if len(conf.Voters) == 1 && conf.Voters[0] == g.cfg.Self && !conf.Joint() {
+	if conf := g.view.Conf(); len(conf.Voters) == 1 && conf.Voters[0] == g.cfg.Self && !conf.Joint() {
 		g.raft(func() error { return g.rn.Campaign() })
 	}
 	g.timer = g.cfg.Clock.AfterFunc(g.cfg.Times.Tick, g.tick)
@@ -236,11 +235,8 @@ func await(ctx context.Context, begin func(done func(*meta.State, error))) (*met
 
 // Receive handles a message from another node's group. It keeps body.
 func (g *Group) Receive(from placement.NodeID, body []byte) {
-	if len(body) > MaxMessage {
-		return
-	}
 	var m metapb.Message
-	if proto.Unmarshal(body, &m) != nil {
+	if len(body) > MaxMessage || proto.Unmarshal(body, &m) != nil {
 		return
 	}
 	g.enter(func() { g.receive(from, &m) })
@@ -267,8 +263,7 @@ func (g *Group) Close() error {
 	g.timer.Stop()
 	g.fail(errClosed)
 	g.runAndUnlock()
-	err := g.log.Close()
-	return errors.Join(err, g.lock.Close())
+	return errors.Join(g.log.Close(), g.lock.Close())
 }
 
 var errClosed = errors.New("the cluster log is closed")
@@ -349,7 +344,6 @@ func (g *Group) deliver(to placement.NodeID, m *metapb.Message) {
 
 func (g *Group) now() time.Duration { return g.cfg.Clock.Now() }
 
-// unixMs returns the wall clock time for commands.
 func (g *Group) unixMs() int64 {
 	if g.cfg.Wall == nil {
 		return 0
@@ -357,7 +351,6 @@ func (g *Group) unixMs() int64 {
 	return g.cfg.Wall().UnixMilli()
 }
 
-// tick runs every Times.Tick.
 func (g *Group) tick() {
 	g.enter(func() {
 		g.tickRaft()

@@ -168,8 +168,7 @@ func (g *Group) live(id placement.NodeID) bool {
 
 // liveNodes returns the nodes that have a lease. It returns nil just after an election, until all nodes have
 // had time to renew.
-func (g *Group) liveNodes() []uint32 {
-	var out []uint32
+func (g *Group) liveNodes() (out []uint32) {
 	if g.now() < g.leader.elected+g.cfg.Times.Lease {
 		return nil
 	}
@@ -315,8 +314,7 @@ func (g *Group) dropUnleased(c *metapb.Rejoined) (*metapb.Rejoined, error) {
 	return all[0], nil
 }
 
-func (g *Group) expiredNodes() []placement.NodeID {
-	var out []placement.NodeID
+func (g *Group) expiredNodes() (out []placement.NodeID) {
 	if g.view.Term() != g.leader.term {
 		return nil // entries of an earlier leader have not been applied yet
 	}

@@ -212,7 +212,6 @@ func (g *Group) reopen() {
 	})
 }
 
-// dropLease ends the lease immediately.
 func (g *Group) dropLease() {
 	l := &g.lease
 	l.granted = 0

@@ -99,7 +99,6 @@ func (g *Group) proposable(cmd *metapb.Command) error {
 // maxCommand is the maximum size of a command in bytes. It must fit into a message and a log record.
 const maxCommand = meta.MaxReservation + 64<<10
 
-// marshal returns the log entry of a proposal.
 func (g *Group) marshal(p *proposal) []byte {
 	b, err := proto.Marshal(&metapb.Proposal{
 		Origin: uint32(g.cfg.Self), Session: g.wal.session, Number: p.number, Floor: g.proposals.waiting[0].number, Command: p.cmd})
@@ -156,9 +155,7 @@ func (g *Group) receivePropose(from placement.NodeID, m *metapb.Propose) {
 	if proto.Unmarshal(m.Proposal, &p) != nil || placement.NodeID(p.Origin) != from || !g.isLeader() || g.view.Node(from) == nil {
 		return // a removed node may not propose
 	}
-	err := g.offer(m.Proposal)
-	var e *meta.Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*meta.Error](g.offer(m.Proposal)); ok {
 		g.send(from, &metapb.Message{Kind: &metapb.Message_Refused{Refused: &metapb.Refused{Session: p.Session, Number: p.Number,
 			Kind: string(e.Kind), Thing: e.Thing, Why: e.Why, Advice: e.Advice}}})
 	}
@@ -261,8 +258,7 @@ type read struct {
 func (g *Group) ReadIndexAsync(done func(*meta.State, error)) {
 	g.mu.Lock()
 	defer g.runAndUnlock()
-	if g.failed != nil {
-		err := g.failed
+	if err := g.failed; err != nil {
 		g.later(func() { done(nil, err) })
 		return
 	}

@@ -25,7 +25,6 @@ type election struct {
 	led     time.Duration // when a leader was last known, or when this process started
 }
 
-// armElection restarts the election timer.
 func (g *Group) armElection() {
 	e := g.cfg.Times.Election
 	g.election.heard, g.election.forgot = g.now(), false
@@ -307,9 +306,7 @@ func (g *Group) notifyWatchers() {
 		g.leaseApplied()
 		g.readsApplied()
 	}
-	for _, f := range g.answers {
-		g.later(f)
-	}
+	g.out = append(g.out, g.answers...)
 	g.answers = nil
 }
 

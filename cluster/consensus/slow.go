@@ -46,14 +46,8 @@ func (s *slowness) addComplaint(c meta.Complaint) {
 // slowNode returns the node that at least two nodes report as slow, or 0 if there is none or another node is
 // also reported.
 func (s *slowness) slowNode() placement.NodeID {
-	voices := 0
-	for _, c := range s.complaints {
-		if c.On != s.complaints[0].On {
-			return 0
-		}
-		voices++ // addComplaint keeps one complaint for each pair of nodes
-	}
-	if voices < 2 {
+	// addComplaint keeps one complaint for each pair of nodes, so two complaints come from two nodes.
+	if len(s.complaints) < 2 || slices.ContainsFunc(s.complaints, func(c meta.Complaint) bool { return c.On != s.complaints[0].On }) {
 		return 0
 	}
 	return s.complaints[0].On

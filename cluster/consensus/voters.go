@@ -156,8 +156,7 @@ func (e *electorate) staying() int {
 }
 
 // candidates returns the learners that are live and have nearly the whole log.
-func (e *electorate) candidates(voters []placement.NodeID) []placement.NodeID {
-	var out []placement.NodeID
+func (e *electorate) candidates(voters []placement.NodeID) (out []placement.NodeID) {
 	for _, id := range e.state.Conf().Learners {
 		if !e.leaving(id) && e.live(id) && e.ready(id) && !slices.Contains(voters, id) {
 			out = append(out, id)

@@ -66,10 +66,9 @@ const (
 	walRecordBytes = 256 << 10 // limit for the entries of one record, unless a single entry is larger
 )
 
-var walUUID = func() (u [16]byte) {
+var walUUID = func() [16]byte {
 	sum := sha256.Sum256([]byte("petal raft log"))
-	copy(u[:], sum[:])
-	return u
+	return [16]byte(sum[:])
 }()
 
 // load opens or creates the directory, and restores raft's state from it.

@@ -64,7 +64,6 @@ func (g *Group) writeFile(f func() error, done func()) {
 	})
 }
 
-// replaceFile writes s to the state file.
 func (g *Group) replaceFile(s *meta.State, done func()) {
 	format := g.wal.format
 	g.writeFile(func() error { return writeStateFile(g.cfg.FS, g.cfg.Dir, s, format) }, func() {

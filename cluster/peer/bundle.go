@@ -248,6 +248,14 @@ func (b *bundle) becomeIdle() {
 	b.wakeAll()
 }
 
+// awaitChange releases mu, which the caller holds, until the next wakeAll.
+func (b *bundle) awaitChange() {
+	changed := b.changed
+	b.mu.Unlock()
+	<-changed
+	b.mu.Lock()
+}
+
 func (b *bundle) wakeAll() {
 	close(b.changed)
 	b.changed = make(chan struct{})
@@ -340,10 +348,7 @@ func (b *bundle) stop() {
 	b.end(errors.New("no longer a peer"))
 	b.wakeAll()
 	for b.state != idle {
-		changed := b.changed
-		b.mu.Unlock()
-		<-changed
-		b.mu.Lock()
+		b.awaitChange()
 	}
 	b.mu.Unlock()
 }

@@ -67,7 +67,6 @@ func (c *conn) ReturnRoom(bytes int) {
 	c.queue.setControl(func(x *control) { x.credit, x.handled = true, max(x.handled, handled) })
 }
 
-// onControl handles a connection control message.
 func (c *conn) onControl(m *wire.Message, now time.Duration) error {
 	switch m.Kind {
 	case wire.Ping:

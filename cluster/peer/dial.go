@@ -61,10 +61,7 @@ func (b *bundle) beginDial() (session, bool) {
 			b.begin(s)
 			return s, true
 		}
-		changed := b.changed
-		b.mu.Unlock()
-		<-changed
-		b.mu.Lock()
+		b.awaitChange()
 	}
 	return session{}, false
 }
@@ -75,10 +72,7 @@ func (b *bundle) waitIdle() (wasUp bool) {
 	defer b.mu.Unlock()
 	for b.state != idle {
 		wasUp = wasUp || b.state == up || b.state == closing
-		changed := b.changed
-		b.mu.Unlock()
-		<-changed
-		b.mu.Lock()
+		b.awaitChange()
 	}
 	return wasUp
 }

@@ -2,10 +2,15 @@ package peer
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
+	"strconv"
+	"strings"
+	"sync"
 
+	"petal/cluster/peer/pki"
 	"petal/cluster/wire"
 	"petal/placement"
 )
@@ -47,8 +52,8 @@ func (b *bundle) inquire(addr string) {
 	defer raw.Close()
 	defer context.AfterFunc(ctx, func() { raw.Close() })()
 	_, err = b.greet(ctx, raw, session{number: b.peer.all.sessions.Add(1)}, wire.ClassRaft)
-	var why refusal
-	if !errors.As(err, &why) {
+	why, refused := errors.AsType[refusal](err)
+	if !refused {
 		return
 	}
 	b.mu.Lock()
@@ -74,12 +79,10 @@ func (p *Peers) reportRefused(from net.Conn, err error) {
 		return
 	}
 	host, _, _ := net.SplitHostPort(from.RemoteAddr().String())
-	var t refusedPeer
-	switch errors.As(err, &t); {
+	switch t, _ := errors.AsType[refusedPeer](err); {
 	case t.why == otherCluster:
 		p.opt.Refused(fmt.Sprintf("a node of another cluster at %s was refused: correct the addresses in its configuration", host))
-	// the peer has just joined, and this node's cluster state is behind
-	case t.why == unknownNode && p.opt.WasRemoved != nil && !p.opt.WasRemoved(t.node):
+	case t.why == unknownNode && p.opt.WasRemoved != nil && !p.opt.WasRemoved(t.node): // it has just joined, and this node's state is behind
 	case t.why == unknownNode:
 		p.opt.Refused(fmt.Sprintf("node %d at %s was refused: it is no longer a member of this cluster; "+
 			"stop it, or let it join again with an empty directory", t.node, host))
@@ -110,4 +113,68 @@ func (p *Peers) duplicatePersists(id placement.NodeID) bool {
 	}
 	peer.duplicateLast = now
 	return now-peer.duplicateSince >= long
+}
+
+// Alive reports whether a node answers at an address. The node must present its certificate, unless own is
+// nil because the cluster uses no certificates; then any listener counts.
+func Alive(ctx context.Context, own *pki.Identity, node pki.Name, addr string) bool {
+	raw, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+	if err != nil {
+		return false
+	}
+	defer raw.Close()
+	defer context.AfterFunc(ctx, func() { raw.Close() })()
+	return own == nil || tls.Client(raw, own.ClientConfig(protocolPeer, node)).HandshakeContext(ctx) == nil
+}
+
+// releaseCertainRefusal is the first meta.Release (petal 0.2) that sends unknownNode on a raft connection
+// only to nodes that were definitely removed. Petal 0.1 also sends it while shutting down.
+const releaseCertainRefusal = 3
+
+// handleRefusal calls Options.Expelled if a peer states definitely that this node is not a member.
+func (p *Peers) handleRefusal(by placement.NodeID, class wire.Class, g *greeting) {
+	number, _, _ := strings.Cut(g.Release, " ")
+	release, err := strconv.Atoi(number)
+	if g.Refusal == unknownNode && class == wire.ClassRaft && err == nil && release >= releaseCertainRefusal && p.opt.Expelled != nil {
+		p.opt.Expelled(by)
+	}
+}
+
+// Introduce contacts all members. It returns when each has connected, refused or proved unreachable, or when
+// ctx is done. A node that was removed while it was down thus finds out (Options.Expelled) before it serves
+// any host.
+func (p *Peers) Introduce(ctx context.Context) {
+	var wg sync.WaitGroup
+	for id, peer := range *p.table.Load() {
+		wg.Go(func() { peer.bundle[bundleRaft].introduce(ctx, p.opt.Self < id) })
+	}
+	wg.Wait()
+}
+
+// introduce contacts one member; dials is set if that member dials this node. It normally does so soon after
+// this node starts. If it does not, it may not regard this node as a member, so this node inquires.
+func (b *bundle) introduce(ctx context.Context, dials bool) {
+	opt := b.opt()
+	limit := opt.Clock.Now() + 2*opt.Times.Election
+	for ctx.Err() == nil {
+		b.mu.Lock()
+		done := b.stopped || b.state == up || !dials && b.reason != nil
+		b.mu.Unlock()
+		switch {
+		case done:
+			return
+		case dials && opt.Clock.Now() >= limit:
+			for _, addr := range b.peer.all.addrs(b.peer.id) {
+				b.inquire(addr)
+			}
+			return
+		}
+		tick := make(chan struct{})
+		timer := opt.Clock.AfterFunc(opt.Times.Tick/5, func() { close(tick) })
+		select {
+		case <-tick:
+		case <-ctx.Done():
+			timer.Stop()
+		}
+	}
 }

@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/binary"
@@ -9,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"time"
 
 	"petal/cluster/peer/pki"
@@ -120,12 +122,7 @@ func Join(ctx context.Context, token Token, request *JoinRequest) (*JoinAnswer, 
 
 // answered reports whether the other addresses would give the same answer.
 func answered(err error) bool {
-	for _, e := range []error{ErrTokenUnknown, ErrTokenUsed, ErrTokenExpired, ErrRefused} {
-		if errors.Is(err, e) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc([]error{ErrTokenUnknown, ErrTokenUsed, ErrTokenExpired, ErrRefused}, func(e error) bool { return errors.Is(err, e) })
 }
 
 func joinAt(ctx context.Context, addr string, token Token, request *JoinRequest) (*JoinAnswer, error) {
@@ -149,10 +146,7 @@ func joinAt(ctx context.Context, addr string, token Token, request *JoinRequest)
 	}
 	var m joinMessage
 	if err := readJoin(t, &m, joinAnswerMax); err != nil {
-		if ctx.Err() != nil {
-			err = ctx.Err()
-		}
-		return nil, err
+		return nil, cmp.Or(ctx.Err(), err)
 	}
 	if m.Error != "" {
 		return nil, m.err()

@@ -119,9 +119,7 @@ func (o *Options) defaults() error {
 	if o.Clock == nil {
 		o.Clock = times.Real{}
 	}
-	if o.Times == (times.Times{}) {
-		o.Times = times.Default()
-	}
+	o.Times = cmp.Or(o.Times, times.Default())
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}

@@ -255,3 +255,11 @@ func eventually(t testing.TB, f func() bool) {
 		}
 	}
 }
+
+// Addrs returns the addresses that the node listens on.
+func (p *Peers) Addrs() (addrs []net.Addr) {
+	for _, l := range p.listeners {
+		addrs = append(addrs, l.Addr())
+	}
+	return addrs
+}

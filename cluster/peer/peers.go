@@ -71,14 +71,6 @@ func New(opt Options) (*Peers, error) {
 	return p, nil
 }
 
-// Addrs returns the addresses that the node listens on.
-func (p *Peers) Addrs() (addrs []net.Addr) {
-	for _, l := range p.listeners {
-		addrs = append(addrs, l.Addr())
-	}
-	return addrs
-}
-
 // Start sets the incarnation that raft has assigned to this process. Until then only the raft class connects,
 // because the incarnation is obtained through it. Later calls do nothing.
 func (p *Peers) Start(incarnation uint64) {

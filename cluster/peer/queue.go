@@ -37,7 +37,6 @@ type sendBatch struct {
 	doneHeads, doneRefs, doneItems int
 }
 
-// item is one message of a batch.
 type item struct {
 	head  int // bytes in heads
 	refs  int // number of refs
@@ -131,7 +130,6 @@ func (q *queue) signal() {
 	}
 }
 
-// setControl updates the pending control messages.
 func (q *queue) setControl(f func(c *control)) {
 	q.mu.Lock()
 	f(&q.control)

@@ -37,7 +37,6 @@ func (c *conn) read() error {
 	}
 }
 
-// next reads one message and handles it.
 func (r *reader) next() error {
 	if err := r.fill(wire.HeaderSize); err != nil {
 		return err

@@ -3,8 +3,8 @@ package peer
 import (
 	"crypto/rand"
 	"encoding/base64"
+	"encoding/binary"
 	"errors"
-	"fmt"
 	"hash/crc32"
 	"strings"
 )
@@ -68,8 +68,7 @@ func (t Token) String() string {
 }
 
 func appendSum(b []byte) []byte {
-	sum := crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli))
-	return append(b, byte(sum>>24), byte(sum>>16), byte(sum>>8), byte(sum))
+	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)))
 }
 
 // ParseToken parses the text of a token. It ignores white space around and inside the text, which
@@ -105,6 +104,3 @@ func ParseToken(text string) (t Token, err error) {
 	}
 	return t, nil
 }
-
-// Redacted describes the token for logs, without its secret.
-func (t Token) Redacted() string { return fmt.Sprintf("token of cluster %x at %v", t.Cluster, t.Addrs) }

@@ -108,9 +108,6 @@ func (id *Identity) Name() Name { return id.name }
 // AuthorityPEM returns Authority as PEM.
 func (id *Identity) AuthorityPEM() []byte { return certPEM(id.authority.Load()) }
 
-// Authority returns the certificate of the authority that the node trusts.
-func (id *Identity) Authority() *x509.Certificate { return id.authority.Load() }
-
 // NotAfter returns when the certificate expires.
 func (id *Identity) NotAfter() time.Time { return id.current.Load().Leaf.NotAfter }
 

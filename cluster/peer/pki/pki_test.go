@@ -145,7 +145,7 @@ func signedBy(t *testing.T, id *Identity, node placement.NodeID) *Identity {
 	if err != nil {
 		t.Fatal(err)
 	}
-	forged := identityOf(id.Authority(), leaf, key.key)
+	forged := identityOf(id.authority.Load(), leaf, key.key)
 	chain := *forged.current.Load()
 	chain.Certificate = append(chain.Certificate, c.Certificate...)
 	forged.current.Store(&chain)
