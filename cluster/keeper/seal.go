@@ -32,15 +32,12 @@ func (w *work) seal(f *meta.Family, cut bool) error {
 	if len(epochs) == 0 {
 		return nil
 	}
-	seen := w.state
 	return w.walk(f.ID, func(g group) bool { return epochs[g[0].Key.Node] && w.selects(g) }, func(run []group) error {
-		if s := w.c.Replica.State(); s != seen {
-			if seen = s; w.task.Outranked() {
-				return job.ErrInterrupted
-			}
-		}
 		stored, err := w.sealRun(f.ID, run)
-		return cmp.Or(err, w.rest(stored, restUsual))
+		if err = cmp.Or(err, w.rest(stored, restUsual)); err == nil && w.task.Outranked() { // a link lacks shards
+			return job.ErrInterrupted
+		}
+		return err
 	})
 }
 
