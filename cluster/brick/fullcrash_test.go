@@ -70,3 +70,75 @@ func TestFullFileSystemAfterCrash(t *testing.T) {
 	}
 	g.b.Kill() // and let go of the memory
 }
+
+// TestOpenKeepsReservedSpace restarts a brick while another program takes every byte that becomes free in the
+// file system. The records in the journal must keep the space that was reserved for them.
+func TestOpenKeepsReservedSpace(t *testing.T) {
+	const chunks = 20
+	plain := func(o *Options) { o.CapacityBytes = 0 }
+	g := newRig(14, plain)
+	g.mem = vfs.NewMemory(112 << 20)
+	g.options(plain)
+	if err := g.start(); err != nil {
+		t.Fatal(err)
+	}
+	for c := range placement.Chunk(chunks) {
+		if err := g.append(&modelRecord{r: &Record{Key: placement.Key{Family: 1, Node: 1, Chunk: c}}, mask: placement.Full &^ 1}); err != nil {
+			t.Fatal(err)
+		}
+		for g.b.Step() {
+		}
+	}
+	g.crash()
+	drive := g.remains().mem
+	other, err := drive.Create("other", 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	fill := func() {
+		if err := other.Allocate(0, 1<<30, false); !vfs.Full(err) {
+			t.Errorf("the file system is not full: %v", err)
+		}
+	}
+	fill()
+	err = g.restart(func(o *Options) {
+		plain(o)
+		o.FS = greedyFS{o.FS, fill}
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer g.b.Kill()
+	if err := g.destageAll(); err != nil {
+		t.Fatalf("acknowledged records cannot be destaged: %v", err)
+	}
+	for c := range placement.Chunk(chunks) {
+		if err := g.verify(1, c); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// greedyFS calls fill whenever a file has given space back.
+type greedyFS struct {
+	vfs.FS
+	fill func()
+}
+
+func (g greedyFS) Open(name string, how vfs.Mode) (vfs.File, error) {
+	f, err := g.FS.Open(name, how)
+	if err != nil {
+		return nil, err
+	}
+	return &greedyFile{f, g.fill}, nil
+}
+
+type greedyFile struct {
+	vfs.File
+	fill func()
+}
+
+func (f *greedyFile) Punch(off, n int64) error {
+	defer f.fill()
+	return f.File.Punch(off, n)
+}

@@ -96,6 +96,11 @@ func (a *allocator) backReserved(canWait bool) error {
 	if err != nil {
 		return err
 	}
+	if deficit := -a.slack(); deficit > 0 && spare < deficit*extentSize {
+		if err := a.keepAllocated(); err != nil {
+			return fmt.Errorf("brick: keep reserved space: %w", err)
+		}
+	}
 	if canWait && spare >= punchNowBelow {
 		a.punchLater = true
 	} else if err := a.punchUnused(func() bool { return false }); err != nil {
@@ -107,6 +112,39 @@ func (a *allocator) backReserved(canWait bool) error {
 		}
 	}
 	return a.growAhead()
+}
+
+// keepAllocated backs reservations with unused extents that are still allocated from before a restart. If they
+// were punched first, another program on a full file system could take their space. It finds such extents by
+// writing to them, because a full XFS refuses to allocate even a range that is allocated already.
+func (a *allocator) keepAllocated() error {
+	a.growMu.Lock() // no extent becomes backed meanwhile, and no file is added
+	defer a.growMu.Unlock()
+	zeros := vfs.AlignedBuffer(extentSize)
+	for _, d := range a.files {
+		f, err := a.open.get(d.index, vfs.Direct)
+		if err != nil {
+			return err
+		}
+		size, err := f.Size()
+		for e := 0; err == nil && e < int(size/extentSize) && a.slack() < 0; e++ {
+			a.mu.Lock()
+			backed := d.isBacked(e)
+			a.mu.Unlock()
+			if backed {
+				continue
+			}
+			if _, err = f.WriteAt(zeros, int64(e)*extentSize); err == nil {
+				a.markBacked(d, e, e+1)
+			} else if vfs.Full(err) {
+				err = nil
+			}
+		}
+		if a.open.put(f); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // punchInBackground runs punchUnused while the brick serves, if Open postponed it.
