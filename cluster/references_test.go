@@ -27,14 +27,14 @@ func (d *modelled) byMap(disk string) { d.propose(&metapb.UpdateDisk{Name: disk,
 func (d *modelled) source(n *memMachine, disk string, off, length int) meta.Source {
 	id := d.nodes[0].State().Disk(disk).ID
 	name, _ := job.Wait(d.t.Context(), func(done func(string, error)) {
-		n.Snapshots().SourceAsync(id, []Range{{uint64(off), uint64(length)}}, func(name string) { done(name, nil) })
+		n.Snapshots().SourceAsync(id, []Range{{Off: uint64(off), N: uint64(length)}}, func(name string) { done(name, nil) })
 	})
 	return meta.Source{Disk: id, Snapshot: name}
 }
 
 func (d *modelled) refer(n *memMachine, from meta.Source, off int, disk string, to, length int) (bool, error) {
 	return job.Wait(d.t.Context(), func(done func(bool, error)) {
-		n.Snapshots().ReferAsync(d.nodes[0].State().Disk(disk).ID, Range{uint64(to), uint64(length)}, from, uint64(off), done)
+		n.Snapshots().ReferAsync(d.nodes[0].State().Disk(disk).ID, Range{Off: uint64(to), N: uint64(length)}, from, uint64(off), done)
 	})
 }
 

@@ -13,7 +13,7 @@ import (
 //	barriers          again
 //	Cut, become       the disk takes over the family and the epoch of the copy
 //
-// The old family remains for the disk's snapshots. See docs/internals/protocol.md, Cuts.
+// The old family remains for the disk's snapshots. See docs/internals/protocol.md, Disk copies.
 
 // CheckSwitch checks that the disk d can switch to the data of the disk to.
 func (n *State) CheckSwitch(d, to *Disk) error {

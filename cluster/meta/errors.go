@@ -39,6 +39,7 @@ type Error struct {
 	Advice string
 }
 
+// Error returns the message without the advice.
 func (e *Error) Error() string {
 	if e.Thing == "" {
 		return e.Why
