@@ -4,7 +4,9 @@ import (
 	"go/ast"
 	"maps"
 	"slices"
+	"strings"
 	"testing"
+	"unicode/utf8"
 )
 
 // maxMethods is the number of methods that a type may declare unless methodLimits lists it.
@@ -130,5 +132,26 @@ func TestTimers(t *testing.T) {
 	}
 	for name := range unused {
 		t.Errorf("%s sets no timer: remove it from timerUsers", name)
+	}
+}
+
+// The widths that no line of Go may exceed. A tab counts as four columns.
+const (
+	maxColumns    = 160
+	maxTagColumns = 200 // for a field with a JSON tag, which cannot be broken
+)
+
+// TestLineLengths checks that code can be read without scrolling sideways.
+func TestLineLengths(t *testing.T) {
+	for _, s := range sources(t) {
+		for i, line := range strings.Split(string(s.text), "\n") {
+			limit := maxColumns
+			if strings.Contains(line, "`json:") {
+				limit = maxTagColumns
+			}
+			if width := utf8.RuneCountInString(line) + 3*strings.Count(line, "\t"); width > limit {
+				t.Errorf("%s:%d has %d columns, and the limit is %d: break the line, or name an intermediate value", s.path, i+1, width, limit)
+			}
+		}
 	}
 }
