@@ -1,6 +1,8 @@
 package explore
 
 import (
+	"slices"
+
 	"petal/cluster/link"
 	"petal/placement"
 )
@@ -114,6 +116,14 @@ func (d *brick) remove(i int) {
 	d.recs[d.nrecs] = rec{}
 }
 
+// forget removes a record, if it exists, from the journal and the index.
+func (d *brick) forget(bucket uint8, s stamp) {
+	if i := slices.IndexFunc(d.recs[:d.nrecs], func(r rec) bool { return r.stamp == s && r.bucket == bucket }); i >= 0 {
+		d.index[d.recs[i].write] = indexed{}
+		d.remove(i)
+	}
+}
+
 func (d *brick) later(t todo) { d.todo[d.ntodo] = t; d.ntodo++ }
 
 func (d *brick) room() bool { return d.nrecs < maxRecs && d.ntodo+4 <= maxTodo }
@@ -139,12 +149,7 @@ func (k todoKind) class() class {
 
 // next returns the index of the first pending update of a class, or -1.
 func (d *brick) next(c class) int {
-	for i := range d.todo[:d.ntodo] {
-		if d.todo[i].kind.class() == c {
-			return i
-		}
-	}
-	return -1
+	return slices.IndexFunc(d.todo[:d.ntodo], func(t todo) bool { return t.kind.class() == c })
 }
 
 func (d *brick) did(i int) {
@@ -187,12 +192,7 @@ func (d *brick) commit(bucket uint8, s stamp) bool {
 
 // inDoubt reports whether a block has an uncommitted record (R4).
 func (d *brick) inDoubt(block uint8) bool {
-	for _, r := range d.recs[:d.nrecs] {
-		if r.block == block && !r.committed {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(d.recs[:d.nrecs], func(r rec) bool { return r.block == block && !r.committed })
 }
 
 // value returns the result of reading a block that is not missing.
@@ -231,12 +231,8 @@ func (d *brick) destage() bool {
 			d.destaged[r.block] = r.val
 			d.missed &^= 1 << r.block
 		}
-		if d.last[r.bucket].before(r.stamp) {
-			d.last[r.bucket] = r.stamp
-		}
-		if d.gone[r.bucket].before(r.stamp) {
-			d.gone[r.bucket] = r.stamp
-		}
+		d.last[r.bucket].advance(r.stamp)
+		d.gone[r.bucket].advance(r.stamp)
 		d.past[r.bucket].add(r.stamp)
 		for m := range d.marks {
 			if r.excluded.Has(placement.Member(m)) {
@@ -260,12 +256,7 @@ func (d *brick) fill(block, val uint8) {
 
 // dropping reports whether an EffectDropMarks is still pending.
 func (d *brick) dropping(e *link.Effect) bool {
-	for _, t := range d.todo[:d.ntodo] {
-		if t.kind == todoDrop && t.members.Has(e.Member) && t.stamp.ver == uint8(e.Ver) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(d.todo[:d.ntodo], func(t todo) bool { return t.kind == todoDrop && t.members.Has(e.Member) && t.stamp.ver == uint8(e.Ver) })
 }
 
 // lacking returns the blocks that would be missing after a crash.

@@ -1,6 +1,8 @@
 package explore
 
 import (
+	"cmp"
+
 	"petal/cluster/link"
 )
 
@@ -97,9 +99,4 @@ func (k *Case) trusts() bool { return k.copies() < 3 || k.Trust }
 // moves reports whether the link's membership may change.
 func (k *Case) moves() bool { return k.Copies != 0 || k.Leaves != nil }
 
-func (k *Case) copies() int {
-	if k.Copies != 0 {
-		return k.Copies
-	}
-	return k.Members
-}
+func (k *Case) copies() int { return cmp.Or(k.Copies, k.Members) }

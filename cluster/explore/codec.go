@@ -24,9 +24,7 @@ func (c *codec) u8(ps ...*uint8) {
 
 func (c *codec) set(ps ...*placement.Members) {
 	for _, p := range ps {
-		v := uint8(*p)
-		c.u8(&v)
-		*p = placement.Members(v)
+		c.u8((*uint8)(p))
 	}
 }
 
@@ -80,9 +78,7 @@ func (c *codec) world(w *world, k *Case) {
 		}
 	}
 	for i := range w.net {
-		v := uint8(w.net[i])
-		c.u8(&v)
-		w.net[i] = netState(v)
+		c.u8((*uint8)(&w.net[i]))
 	}
 }
 

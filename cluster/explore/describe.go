@@ -2,6 +2,7 @@ package explore
 
 import (
 	"fmt"
+	"strings"
 
 	"petal/cluster/link"
 	"petal/placement"
@@ -23,13 +24,7 @@ var moveFormats = [...]string{
 
 // describe returns a description of a move that is about to be made in s.
 func (s *state) describe(mv move) string {
-	text := fmt.Sprintf(moveFormats[mv.kind]+"\x00", mv.a+1, nodeName(mv.a), nodeName(mv.b), mv.c+1, mv.b, mv.c)
-	for i := range text {
-		if text[i] == 0 {
-			text = text[:i]
-			break
-		}
-	}
+	text, _, _ := strings.Cut(fmt.Sprintf(moveFormats[mv.kind]+"\x00", mv.a+1, nodeName(mv.a), nodeName(mv.b), mv.c+1, mv.b, mv.c), "\x00")
 	w := &s.w
 	switch mv.kind {
 	case mvDeliver:

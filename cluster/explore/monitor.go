@@ -1,5 +1,7 @@
 package explore
 
+import "slices"
+
 // The monitor checks linearizability. For each block it tracks every state that a linearizable register could
 // be in after giving the same answers as the cluster. A state is a pair (value, writes that have taken
 // effect), and the states are kept in a bit set. If the set becomes empty, no register explains the answers.
@@ -53,11 +55,4 @@ func (w *world) keep(block uint8, f func(v, e uint8) bool) {
 }
 
 // explained reports whether some register explains all answers so far.
-func (w *world) explained(k *Case) bool {
-	for b := range k.Blocks {
-		if w.mon[b] == 0 {
-			return false
-		}
-	}
-	return true
-}
+func (w *world) explained(k *Case) bool { return !slices.Contains(w.mon[:len(k.Blocks)], 0) }

@@ -160,14 +160,8 @@ func (s *state) eachConfig(x int, f func(move)) {
 
 // fencing reports whether any member is fenced under the current ver.
 func (s *state) fencing() bool {
-	w := &s.w
-	c := w.current()
-	for _, e := range w.log[:w.nlog] {
-		if e.kind == entryFence && e.ver == c.ver {
-			return true
-		}
-	}
-	return false
+	c := s.w.current()
+	return slices.ContainsFunc(s.w.log[:s.w.nlog], func(e entry) bool { return e.kind == entryFence && e.ver == c.ver })
 }
 
 // survivor reports whether the link can continue without x. Another member must be in sync and alive, and
@@ -256,10 +250,7 @@ func (s *state) mayCorrupt(x int) bool {
 func (s *state) barrierDone() bool {
 	w := &s.w
 	c := w.current()
-	leased := false
-	for x := range s.k.Members {
-		leased = leased || w.nodes[x].leased
-	}
+	leased := s.anyLeased()
 	for x := range s.k.Members {
 		v := &w.nodes[x]
 		_, in := c.member(x)
@@ -280,6 +271,10 @@ func (s *state) barrierDone() bool {
 		}
 	}
 	return true
+}
+
+func (s *state) anyLeased() bool {
+	return slices.ContainsFunc(s.w.nodes[:s.k.Members], func(v node) bool { return v.leased })
 }
 
 // do makes a move. It returns false if the move has no effect or exceeds the model's bounds.
@@ -446,12 +441,7 @@ func (s *state) answerBarrier() {
 	w := &s.w
 	w.closure(s.k, s.k.Writes[0])
 	w.bar = barAnswered
-	for x := range s.k.Members {
-		if w.nodes[x].leased {
-			return
-		}
-	}
-	if c := w.current(); s.k.Broken&BarrierNoBump == 0 {
+	if c := w.current(); !s.anyLeased() && s.k.Broken&BarrierNoBump == 0 {
 		s.full = s.full || !w.reconfigure(c.insync, int(c.head), s.k)
 	}
 }

@@ -188,12 +188,6 @@ func (s *state) restore(x int, b uint8) {
 		}
 	}
 	for _, r := range prepared[s.m[x].Restore(placement.Bucket(b), d.last[b].wide(), prepared):] {
-		for i := range d.recs[:d.nrecs] {
-			if d.recs[i].stamp == small(r.Stamp) && d.recs[i].bucket == b {
-				d.index[d.recs[i].write] = indexed{}
-				d.remove(i)
-				break
-			}
-		}
+		d.forget(b, small(r.Stamp))
 	}
 }

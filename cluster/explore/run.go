@@ -1,6 +1,7 @@
 package explore
 
 import (
+	"slices"
 	"time"
 
 	"petal/cluster/link"
@@ -99,9 +100,7 @@ func (s *state) effect(x int, e *link.Effect) {
 		d.later(todo{kind: todoMiss, bucket: uint8(e.Bucket), blocks: s.inHand.marks})
 	case link.EffectFinishSyncPoint:
 		b := uint8(e.Bucket)
-		if d.floor[b].before(small(e.Stamp)) {
-			d.floor[b] = small(e.Stamp)
-		}
+		d.floor[b].advance(small(e.Stamp))
 		d.later(todo{kind: todoFinish, stamp: small(e.Stamp), bucket: b})
 	case link.EffectDropMarks:
 		s.drop(x, e)
@@ -152,11 +151,8 @@ func (s *state) commit(x int, r link.Record) {
 func (s *state) discard(x int, r link.Record) {
 	d := &s.w.nodes[x].brick
 	if s.m[x].State() == link.Open { // FaultDropInDoubt
-		for i := range d.recs[:d.nrecs] {
-			if d.recs[i].stamp == small(r.Stamp) {
-				d.remove(i)
-				return
-			}
+		if i := slices.IndexFunc(d.recs[:d.nrecs], func(o rec) bool { return o.stamp == small(r.Stamp) }); i >= 0 {
+			d.remove(i)
 		}
 		return
 	}
@@ -319,21 +315,11 @@ func (s *state) sync(x int, c class) {
 		}
 		ev.Kind = link.EventDropped
 	case todoDiscard:
-		for i := range d.recs[:d.nrecs] {
-			if d.recs[i].stamp == t.stamp && d.recs[i].bucket == t.bucket {
-				d.index[d.recs[i].write] = indexed{}
-				d.remove(i)
-				break
-			}
-		}
+		d.forget(t.bucket, t.stamp)
 		ev.Kind = link.EventDiscarded
 	case todoFinish:
-		if d.last[t.bucket].before(t.stamp) {
-			d.last[t.bucket] = t.stamp
-		}
-		if d.gone[t.bucket].before(t.stamp) {
-			d.gone[t.bucket] = t.stamp
-		}
+		d.last[t.bucket].advance(t.stamp)
+		d.gone[t.bucket].advance(t.stamp)
 		ev.Kind = link.EventSyncPointStored
 		if slot, in := s.w.current().member(x); in && d.missing != 0 {
 			s.w.filling = s.w.filling.With(slot)

@@ -1,8 +1,10 @@
 package explore
 
 import (
+	"encoding/binary"
 	"fmt"
 	"hash/maphash"
+	"slices"
 	"strings"
 
 	"petal/cluster/link"
@@ -48,10 +50,10 @@ func Search(k *Case, maxStates int) *Result {
 	res := &Result{}
 	q.buf = first.encode(q.buf[:0])
 	q.add(-1, move{})
-	now := newFrontier()
+	now := &frontier{}
 	now.push(q.buf, 0)
 	for ; now.n > 0; res.Depth++ {
-		next := newFrontier()
+		next := &frontier{}
 		stop := false
 		now.each(func(b []byte, id int32) bool {
 			stop = q.expand(b, id, next, res, maxStates)
@@ -125,9 +127,9 @@ func (q *searcher) trace(id int32, last move) []string {
 	s := newState(q.k)
 	s.begin()
 	var t []string
-	for i := len(how) - 1; i >= 0; i-- {
-		t = append(t, s.describe(how[i]))
-		s.do(how[i])
+	for _, mv := range slices.Backward(how) {
+		t = append(t, s.describe(mv))
+		s.do(mv)
 		s.doUnobservable()
 	}
 	return t
@@ -227,5 +229,70 @@ func (s *state) decode(b []byte) {
 		}
 		s.m[x] = *m
 		b = s.m[x].LoadState(b)
+	}
+}
+
+// hashSet is a set of 64-bit hashes. It uses open addressing and is at most two thirds full.
+type hashSet struct {
+	slots []uint64
+	n     int
+}
+
+func newHashSet() *hashSet { return &hashSet{slots: make([]uint64, 1<<16)} }
+
+// add reports whether h is new.
+func (t *hashSet) add(h uint64) bool {
+	h = max(h, 1) // 0 marks an empty slot
+	if 3*t.n >= 2*len(t.slots) {
+		old := t.slots
+		t.slots, t.n = make([]uint64, 2*len(old)), 0
+		for _, h := range old {
+			if h != 0 {
+				t.add(h)
+			}
+		}
+	}
+	for i := h & uint64(len(t.slots)-1); ; i = (i + 1) & uint64(len(t.slots)-1) {
+		switch t.slots[i] {
+		case h:
+			return false
+		case 0:
+			t.slots[i] = h
+			t.n++
+			return true
+		}
+	}
+}
+
+// frontier holds the encoded states of one depth, in large buffers that are released as they are read.
+type frontier struct {
+	pieces [][]byte
+	n      int
+}
+
+const pieceSize = 1 << 20
+
+func (f *frontier) push(b []byte, id int32) {
+	need := len(b) + 8
+	if len(f.pieces) == 0 || cap(f.pieces[len(f.pieces)-1])-len(f.pieces[len(f.pieces)-1]) < need {
+		f.pieces = append(f.pieces, make([]byte, 0, pieceSize))
+	}
+	p := &f.pieces[len(f.pieces)-1]
+	*p = binary.LittleEndian.AppendUint32(*p, uint32(len(b)))
+	*p = binary.LittleEndian.AppendUint32(*p, uint32(id))
+	*p = append(*p, b...)
+	f.n++
+}
+
+func (f *frontier) each(g func(b []byte, id int32) bool) {
+	for i, p := range f.pieces {
+		for len(p) > 0 {
+			n, id := binary.LittleEndian.Uint32(p), int32(binary.LittleEndian.Uint32(p[4:]))
+			if !g(p[8:8+n], id) {
+				return
+			}
+			p = p[8+n:]
+		}
+		f.pieces[i] = nil
 	}
 }

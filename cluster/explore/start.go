@@ -28,8 +28,7 @@ func (s *state) begin() {
 	case Joined, SourceDown:
 		s.degrade()
 		s.quiesce()
-		s.do(move{kind: mvRejoined, a: uint8(s.k.copies() - 1)})
-		s.quiesce()
+		s.all(move{kind: mvRejoined, a: uint8(s.k.copies() - 1)})
 		if s.k.Start == SourceDown {
 			s.excludeSource()
 		}
@@ -105,14 +104,12 @@ func (s *state) excludeOthers() {
 	for x := uint8(2); x > 0; x-- {
 		for _, mv := range []move{{kind: mvCrash, a: x}, {kind: mvDisconnect, a: 0, b: x}, {kind: mvDisconnect, a: 1, b: 2}, {kind: mvExclude, a: x}} {
 			if mv.kind != mvDisconnect || s.w.net[pairOf(int(mv.a), int(mv.b))] != netDown {
-				s.do(mv)
-				s.quiesce()
+				s.all(mv)
 			}
 		}
 	}
 	for i := range len(s.k.Writes) - 1 {
-		s.do(move{mvAdmit, 0, 0, uint8(i)})
-		s.quiesce()
+		s.all(move{mvAdmit, 0, 0, uint8(i)})
 	}
 }
 
@@ -124,10 +121,7 @@ func (s *state) comeBack(x uint8) {
 // excludeSourceOfThree lets member 1 rejoin and excludes the head, the only member that
 // has what the others miss.
 func (s *state) excludeSourceOfThree() {
-	for _, mv := range []move{{kind: mvRejoined, a: 1}, {kind: mvCrash, a: 0}, {kind: mvDisconnect, a: 0, b: 1}, {kind: mvExclude, a: 0}} {
-		s.do(mv)
-		s.quiesce()
-	}
+	s.all(move{kind: mvRejoined, a: 1}, move{kind: mvCrash, a: 0}, move{kind: mvDisconnect, a: 0, b: 1}, move{kind: mvExclude, a: 0})
 	if s.w.current().insync != placement.Members(0).With(1) {
 		panic("explore: member 1 is not alone")
 	}
@@ -135,11 +129,8 @@ func (s *state) excludeSourceOfThree() {
 
 // excludeSource excludes the only member that has what the other misses.
 func (s *state) excludeSource() {
-	for _, mv := range []move{{kind: mvCrash, a: 0}, {kind: mvDisconnect, a: 0, b: 1}, {kind: mvExclude, a: 0}, {kind: mvApply, a: 1},
-		{kind: mvAdmit, a: 1, c: 1}} {
-		s.do(mv)
-		s.quiesce()
-	}
+	s.all(move{kind: mvCrash, a: 0}, move{kind: mvDisconnect, a: 0, b: 1}, move{kind: mvExclude, a: 0}, move{kind: mvApply, a: 1},
+		move{kind: mvAdmit, a: 1, c: 1})
 }
 
 // excludeHeadWithTail excludes the head while one of its records is durable on it
@@ -161,13 +152,11 @@ func (s *state) degrade() {
 		if mv.kind == mvDisconnect && (mv.a == mv.b || s.w.net[pairOf(int(mv.a), int(mv.b))] == netDown) {
 			continue
 		}
-		s.do(mv)
-		s.quiesce()
+		s.all(mv)
 	}
 	for i := range len(s.k.Writes) - 1 {
 		if s.w.wst[i] == wNew {
-			s.do(move{mvAdmit, 0, 0, uint8(i)})
-			s.quiesce()
+			s.all(move{mvAdmit, 0, 0, uint8(i)})
 		}
 	}
 	s.comeBack(x)
@@ -202,16 +191,21 @@ func (s *state) marked() {
 // it was committed. The rest is as in SourceDownOfThree.
 func (s *state) commitUnheard() {
 	s.all(move{kind: mvCrash, a: 1}, move{kind: mvDisconnect, a: 0, b: 1}, move{kind: mvDisconnect, a: 1, b: 2}, move{kind: mvExclude, a: 1})
-	for _, mv := range []move{
-		{kind: mvAdmit, a: 0}, {kind: mvDeliver, a: 0, b: 2}, {kind: mvSync, a: 0}, {kind: mvSync, a: 2}, {kind: mvDeliver, a: 2, b: 0}, {kind: mvCrash, a: 2},
-	} {
-		s.do(mv)
-	}
+	s.crashBeforeCommitIsHeard()
 	s.all(move{kind: mvDisconnect, a: 0, b: 2}, move{kind: mvExclude, a: 2}, move{kind: mvAdmit, c: 1})
 	s.comeBack(1)
 	s.quiesce()
 	s.excludeSourceOfThree()
 	s.comeBack(2)
+}
+
+// crashBeforeCommitIsHeard lets member 2 store and acknowledge write 0, and crash before it learns of the commit.
+func (s *state) crashBeforeCommitIsHeard() {
+	for _, mv := range []move{
+		{kind: mvAdmit, a: 0}, {kind: mvDeliver, a: 0, b: 2}, {kind: mvSync, a: 0}, {kind: mvSync, a: 2}, {kind: mvDeliver, a: 2, b: 0}, {kind: mvCrash, a: 2},
+	} {
+		s.do(mv)
+	}
 }
 
 // remembered builds the start state Remembered. Member 1 sees member 2 excluded without data, and is then
@@ -221,14 +215,8 @@ func (s *state) remembered() {
 	s.all(move{kind: mvCrash, a: 2}, move{kind: mvDisconnect, a: 0, b: 2}, move{kind: mvDisconnect, a: 1, b: 2}, move{kind: mvExclude, a: 2},
 		move{kind: mvFence, a: 1}, move{kind: mvDisconnect, a: 0, b: 1}, move{kind: mvExclude, a: 1})
 	s.comeBack(2)
-	s.do(move{kind: mvDisconnect, a: 1, b: 2})
-	s.quiesce()
-	s.all(move{kind: mvRejoined, a: 2})
-	for _, mv := range []move{
-		{kind: mvAdmit, a: 0}, {kind: mvDeliver, a: 0, b: 2}, {kind: mvSync, a: 0}, {kind: mvSync, a: 2}, {kind: mvDeliver, a: 2, b: 0}, {kind: mvCrash, a: 2},
-	} {
-		s.do(mv)
-	}
+	s.all(move{kind: mvDisconnect, a: 1, b: 2}, move{kind: mvRejoined, a: 2})
+	s.crashBeforeCommitIsHeard()
 	s.all(move{kind: mvDisconnect, a: 0, b: 2}, move{kind: mvExclude, a: 2}, move{kind: mvAdmit, c: 1}, move{kind: mvConnect, a: 0, b: 1})
 	s.excludeSourceOfThree()
 	s.comeBack(2)

@@ -63,7 +63,6 @@ func (e entry) member(x int) (m placement.Member, in bool) {
 	return m, ok && e.insync.Has(m)
 }
 
-// slots returns the occupied slots.
 func (e *entry) slots() (s placement.Members) {
 	for i, who := range e.who {
 		if who != 0 {
@@ -131,9 +130,7 @@ const (
 )
 
 func pairOf(a, b int) int {
-	if a > b {
-		a, b = b, a
-	}
+	a, b = min(a, b), max(a, b)
 	return b*(b-1)/2 + a
 }
 
@@ -175,6 +172,12 @@ func (s stamp) wide() placement.Stamp {
 func small(s placement.Stamp) stamp { return stamp{uint8(s.Ver), uint8(s.Seq)} }
 func (s stamp) before(t stamp) bool { return s.ver < t.ver || s.ver == t.ver && s.seq < t.seq }
 func (s stamp) atMost(t stamp) bool { return !t.before(s) }
+
+func (s *stamp) advance(to stamp) {
+	if s.before(to) {
+		*s = to
+	}
+}
 
 // current returns the latest committed configuration.
 func (w *world) current() entry {

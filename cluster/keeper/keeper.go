@@ -75,7 +75,6 @@ func New(c Config) *Keeper {
 	return k
 }
 
-// Stats returns the counters.
 func (k *Keeper) Stats() Stats {
 	return Stats{k.sealed.Load(), k.rebuilt.Load(), k.collected.Load(), k.scrubbed.Load(), k.c.Shards.DegradedReads()}
 }

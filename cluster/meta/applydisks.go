@@ -168,7 +168,6 @@ func (n *State) renameDisk(d *Disk, name string) error {
 	return nil
 }
 
-// NoDisk returns the error for a disk name that does not exist.
 func NoDisk(name string) error {
 	return refuse(ErrNotFound, diskThing(name), "", "see `petal disk list`")
 }

@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -106,9 +107,7 @@ func (n *State) reconfigure(c *metapb.Reconfigure) error {
 		n.vacate(l, leaving)
 		n.newVersion(l)
 		changed, emptied = changed+1, emptied|leaving
-		if why == "" {
-			why = ch.Reason
-		}
+		why = cmp.Or(why, ch.Reason)
 	}
 	if changed == 0 && len(c.Links) > 0 && len(c.Down)+len(c.Up) == 0 {
 		return refuse(ErrStale, "links", "all of them", "")
@@ -132,7 +131,6 @@ func (n *State) reconfigure(c *metapb.Reconfigure) error {
 	return nil
 }
 
-// recordDown stores which nodes went down and which came up.
 func (n *State) recordDown(down, up []uint32) {
 	for _, id := range down {
 		if node, err := n.nodeForChange(id); err == nil && node.Down.IsZero() {

@@ -3,6 +3,7 @@ package meta
 import (
 	"bytes"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -207,15 +208,10 @@ func (n *State) leave(c *metapb.Leave) error {
 
 // checkRemovable refuses to remove a node if data or the cluster state would be lost with it.
 func (n *State) checkRemovable(v *Node, thing string) error {
-	staying := 0
-	for _, o := range n.nodes {
-		if o.ID != v.ID && !o.Leaving {
-			staying++
-		}
-	}
+	othersStay := slices.ContainsFunc(n.Nodes(), func(o *Node) bool { return o.ID != v.ID && !o.Leaving })
 	voters := slices.DeleteFunc(slices.Clone(n.conf.Voters), func(id placement.NodeID) bool { return id == v.ID })
 	switch {
-	case staying == 0:
+	case !othersStay:
 		return refuse(ErrInUse, thing, "it is the last node: the cluster and all its disks would be lost", "stop it instead")
 	case n.conf.Voter(v.ID) && len(voters) == 0:
 		return refuse(ErrInUse, thing, "it is the only voter: the cluster state would be lost",
@@ -376,11 +372,7 @@ func (n *State) nodeForChange(id uint32) (*Node, error) {
 }
 
 func (n *State) createToken(c *metapb.CreateToken) error {
-	for k, t := range n.tokens {
-		if n.now >= t.Expires.UnixMilli() {
-			delete(n.tokens, k)
-		}
-	}
+	maps.DeleteFunc(n.tokens, func(_ string, t Token) bool { return n.now >= t.Expires.UnixMilli() })
 	switch {
 	case len(c.Hash) != 32:
 		return refuse(ErrInvalid, "join token", fmt.Sprintf("hash of %d bytes", len(c.Hash)), "")
@@ -394,9 +386,7 @@ func (n *State) createToken(c *metapb.CreateToken) error {
 	if _, had := n.tokens[string(c.Hash)]; had {
 		return refuse(ErrExists, "join token", "", "")
 	}
-	t := Token{Created: unixMs(n.now), Expires: unixMs(c.ExpiresMs), UsesLeft: c.Uses}
-	copy(t.Hash[:], c.Hash)
-	n.tokens[string(c.Hash)] = t
+	n.tokens[string(c.Hash)] = Token{Hash: [32]byte(c.Hash), Created: unixMs(n.now), Expires: unixMs(c.ExpiresMs), UsesLeft: c.Uses}
 	return nil
 }
 

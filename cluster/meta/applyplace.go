@@ -44,10 +44,7 @@ func (n *State) placementFor(scheme string, links int) (*placement.GMap, error) 
 	if g, err := n.existingPlacement(kind, links); g != nil || err != nil {
 		return g, err
 	}
-	var places []placement.Place
-	for _, v := range nodes {
-		places = append(places, placement.Place{Server: v.ID, Site: v.Site})
-	}
+	places := mapAll(nodes, func(v *Node) placement.Place { return placement.Place{Server: v.ID, Site: v.Site} })
 	var g *placement.GMap
 	if links == 0 {
 		g, err = placement.New(n.nextGMap, kind, places)

@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -55,9 +56,7 @@ func (n *State) start(c *metapb.Start) error {
 	if err := checkNode(node.Name, node.Site, node.Addresses, node.Portals); err != nil {
 		return err
 	}
-	if n.times == 0 {
-		n.times = c.TimesPermille
-	}
+	n.times = cmp.Or(n.times, c.TimesPermille)
 	n.reopenLinks(node.ID, n.LinksOf(node.ID), true)
 	n.recheckShards(n.PlacesOf(node.ID))
 	n.event(NodeStarted, AboutNode(node.ID), "node %s starts (process %d)", n.NameOf(node.ID), node.Incarnation)

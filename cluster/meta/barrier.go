@@ -44,8 +44,7 @@ type Answer struct {
 //
 // An outstanding link needs further answers, the exclusion of a member without a lease (M13) or, if no member
 // has a lease, CompleteBarrier (M17). s must be at least as new as the state that introduced the vver.
-func (s *State) Outstanding(disk ID, answers []Answer) []placement.LinkID {
-	var out []placement.LinkID
+func (s *State) Outstanding(disk ID, answers []Answer) (out []placement.LinkID) {
 	d := s.disks.get(disk)
 	if d == nil {
 		return nil
@@ -59,8 +58,7 @@ func (s *State) Outstanding(disk ID, answers []Answer) []placement.LinkID {
 	return out
 }
 
-func answered(id placement.LinkID, ver uint64, answers []Answer) placement.Members {
-	var have placement.Members
+func answered(id placement.LinkID, ver uint64, answers []Answer) (have placement.Members) {
 	for _, a := range answers {
 		if a.Link == id && a.Ver == ver && a.Member < placement.MaxSlots {
 			have = have.With(a.Member)

@@ -52,7 +52,6 @@ func (n *State) setCHAPUser(c *metapb.SetChapUser) error {
 	return nil
 }
 
-// checkUser checks that the account u can be added to a target.
 func (n *State) checkUser(t *Target, u CHAPUser) error {
 	if len(t.Users) >= MaxUsers {
 		return refuse(ErrInUse, targetThing(t.Name), fmt.Sprintf("it has %d CHAP accounts", MaxUsers), "give a group one account, or use another target")
@@ -154,7 +153,6 @@ func (n *State) setCHAP(c *metapb.SetChap) error {
 	return nil
 }
 
-// chapText returns the event text for a change of a CHAP account.
 func chapText(where string, c CHAP) string {
 	if !c.Enabled() {
 		return "turned CHAP off for " + where

@@ -57,7 +57,6 @@ type Complaint struct {
 	At          time.Duration
 }
 
-// next returns the next command, or nil if nothing needs to change.
 func (v *Situation) next() *metapb.Command {
 	if r := v.reconfigure(); r != nil {
 		return Command(r)

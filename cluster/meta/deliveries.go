@@ -27,9 +27,7 @@ func (s *State) Delivery(receiver string) Delivery { return s.deliveries.get(rec
 
 // Command returns the command that stores d. It is refused with ErrStale unless d.Turn follows the stored
 // turn.
-func (d Delivery) Command() *metapb.Command {
-	return Command(d.encode())
-}
+func (d Delivery) Command() *metapb.Command { return Command(d.encode()) }
 
 func (d Delivery) encode() *metapb.Delivery {
 	return &metapb.Delivery{Receiver: d.Receiver, Turn: d.Turn, Through: d.Through, Node: uint32(d.Node),

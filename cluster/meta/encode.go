@@ -48,9 +48,13 @@ func (s *State) encode() *metapb.State {
 		p.Remembered = append(p.Remembered, &metapb.Retired{Target: r.Target, Number: uint32(r.LUN), Disk: bytes.Clone(r.disk[:])})
 	}
 	s.encodeSnapshots(p)
-	s.encodeGroups(p)
-	s.encodeGuards(p)
-	s.encodeTroubles(p)
+	for _, g := range s.groups.all() {
+		p.InitiatorGroups = append(p.InitiatorGroups, &metapb.InitiatorGroup{Name: g.Name, Initiators: g.Initiators})
+	}
+	for id, g := range s.guards.all() {
+		p.Guards = append(p.Guards, g.Encode(id[:]))
+	}
+	p.Troubles = mapAll(s.AllTroubles(), (*Trouble).encode)
 	return p
 }
 
@@ -90,7 +94,9 @@ func decode(p *metapb.State) (*State, error) {
 	if err := s.decodeDisks(p); err != nil {
 		return nil, err
 	}
-	s.decodeTroubles(p)
+	for _, x := range p.Troubles {
+		s.troubles.set(troubleKey(x.Kind, x.Subject), troubleOf(x, x.SinceMs))
+	}
 	return s, errors.Join(s.decodeTargets(p), s.decodeGuards(p))
 }
 
@@ -127,7 +133,9 @@ func (s *State) decodeDisks(p *metapb.State) error {
 }
 
 func (s *State) decodeTargets(p *metapb.State) error {
-	s.decodeGroups(p)
+	for _, g := range p.InitiatorGroups {
+		s.groups.set(g.Name, &InitiatorGroup{g.Name, g.Initiators})
+	}
 	for _, t := range p.Targets {
 		tgt := &Target{Name: t.Name, ACL: t.Acl, CHAP: chapOf(t.Chap), WithDisk: t.WithDisk}
 		for _, l := range t.Luns {

@@ -16,7 +16,12 @@ func (s *State) encodeCluster(p *metapb.State) {
 	p.Name, p.TimesPermille, p.NextNode, p.NextGmap, p.NextEvent = s.name, s.times, uint32(s.nextNode), s.nextGMap, s.nextEvent
 	p.CaCertificate, p.EncryptedCaKey = s.caCert, s.caKey
 	p.Conf, p.Trust, p.NoRebalance, p.Rebalancing = s.conf.encode(), s.trust.encode(), s.noRebalance, s.rebalancing
-	s.encodeRecovered(p)
+	for _, r := range s.recovered {
+		p.Recovered = append(p.Recovered, &metapb.Recovered{Term: r.Term, Index: r.Index, UnixMs: toMs(r.Time)})
+	}
+	for _, id := range slices.Sorted(maps.Keys(s.former)) {
+		p.Former = append(p.Former, &metapb.Former{Id: uint32(id), Name: s.former[id]})
+	}
 	for _, v := range s.Nodes() {
 		node := &metapb.Node{Id: uint32(v.ID), Name: v.Name, Incarnation: v.Incarnation, Site: v.Site, Kind: metapb.NodeKind(v.Kind),
 			Addresses: v.Addresses, Portals: v.Portals, Confirmed: v.Confirmed, Release: v.Release, DownSinceMs: toMs(v.Down),
@@ -67,28 +72,15 @@ func (s *State) encodeCluster(p *metapb.State) {
 	}
 }
 
-func (s *State) encodeRecovered(p *metapb.State) {
-	for _, r := range s.recovered {
-		p.Recovered = append(p.Recovered, &metapb.Recovered{Term: r.Term, Index: r.Index, UnixMs: toMs(r.Time)})
-	}
-	for _, id := range slices.Sorted(maps.Keys(s.former)) {
-		p.Former = append(p.Former, &metapb.Former{Id: uint32(id), Name: s.former[id]})
-	}
-}
-
-func (s *State) decodeRecovered(p *metapb.State) {
+func (s *State) decodeCluster(p *metapb.State) error {
+	s.name, s.times, s.nextNode, s.nextGMap, s.nextEvent = p.Name, p.TimesPermille, placement.NodeID(p.NextNode), p.NextGmap, p.NextEvent
+	s.caCert, s.caKey, s.conf = p.CaCertificate, p.EncryptedCaKey, confOf(p.Conf)
 	for _, r := range p.Recovered {
 		s.recovered = append(s.recovered, Recovered{Term: r.Term, Index: r.Index, Time: unixMs(r.UnixMs)})
 	}
 	for _, f := range p.Former {
 		s.former[placement.NodeID(f.Id)] = f.Name
 	}
-}
-
-func (s *State) decodeCluster(p *metapb.State) error {
-	s.name, s.times, s.nextNode, s.nextGMap, s.nextEvent = p.Name, p.TimesPermille, placement.NodeID(p.NextNode), p.NextGmap, p.NextEvent
-	s.caCert, s.caKey, s.conf = p.CaCertificate, p.EncryptedCaKey, confOf(p.Conf)
-	s.decodeRecovered(p)
 	s.trust, s.noRebalance, s.rebalancing = trustOf(p.Trust), p.NoRebalance, p.Rebalancing
 	for _, v := range p.Nodes {
 		node := &Node{ID: placement.NodeID(v.Id), Name: v.Name, Incarnation: v.Incarnation, Site: v.Site, Kind: kindOf(v.Kind),
@@ -122,9 +114,8 @@ func (s *State) decodeCluster(p *metapb.State) error {
 		if len(t.Hash) != 32 {
 			return fmt.Errorf("meta: token with a hash of %d bytes", len(t.Hash))
 		}
-		k := Token{Created: unixMs(t.CreatedMs), Expires: unixMs(t.ExpiresMs), UsesLeft: t.UsesLeft, UsedBy: t.UsedBy}
-		copy(k.Hash[:], t.Hash)
-		s.tokens[string(t.Hash)] = k
+		s.tokens[string(t.Hash)] = Token{Hash: [32]byte(t.Hash), Created: unixMs(t.CreatedMs), Expires: unixMs(t.ExpiresMs),
+			UsesLeft: t.UsesLeft, UsedBy: t.UsedBy}
 	}
 	for _, a := range p.Access {
 		k, err := accessOf(a)

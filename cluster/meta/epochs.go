@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sort"
 
+	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
 
@@ -59,3 +60,84 @@ func (f *Family) at(epoch placement.Epoch) int {
 
 // Has reports whether an epoch is in the family, even if it is dropped.
 func (f *Family) Has(epoch placement.Epoch) bool { return f.at(epoch) >= 0 }
+
+// familyFreed records that a node has freed its part of a dropped family or epoch.
+func (n *State) familyFreed(c *metapb.FamilyFreed) error {
+	old := n.families.get(placement.Family(c.Family))
+	if old == nil || !old.Dropped && c.Epoch == 0 {
+		return refuse(ErrNotFound, fmt.Sprintf("dropped family %d", c.Family), "", "")
+	}
+	holders := n.Holders(old.GMap)
+	who := placement.NodeID(c.Holder)
+	if who == 0 && len(holders) == 1 {
+		who = holders[0]
+	}
+	if !slices.Contains(holders, who) {
+		return refuse(ErrInvalid, nodeThing(who), fmt.Sprintf("it has no part of family %d", c.Family), "")
+	}
+	if c.Epoch != 0 {
+		return n.epochFreed(old, placement.Epoch(c.Epoch), who)
+	}
+	f := *old
+	f.Freed = withNode(f.Freed, who)
+	n.setFamily(&f)
+	n.dropFreed(&f)
+	return nil
+}
+
+func (n *State) epochFreed(f *Family, epoch placement.Epoch, who placement.NodeID) error {
+	at := f.at(epoch)
+	if at < 0 || !f.Epochs[at].Dropped {
+		return refuse(ErrNotFound, fmt.Sprintf("dropped epoch %d of family %d", epoch, f.ID), "", "")
+	}
+	f = f.clone()
+	f.Epochs[at].Freed = withNode(f.Epochs[at].Freed, who)
+	n.setFamily(f)
+	n.dropFreed(f)
+	return nil
+}
+
+// withNode returns an ascending list of nodes with id added. It does not modify ids.
+func withNode(ids []placement.NodeID, id placement.NodeID) []placement.NodeID {
+	if at, had := slices.BinarySearch(ids, id); !had {
+		return slices.Insert(slices.Clone(ids), at, id)
+	}
+	return ids
+}
+
+// dropFreed deletes the dropped epochs of a family that all nodes have freed. If the whole family is dropped
+// and freed, it deletes the family, and also its placement unless another family uses it. With LazyEpochs,
+// dropped epochs do not wait for a node that is down, because they would pile up. That node finds them on its
+// bricks when it returns.
+func (n *State) dropFreed(f *Family) {
+	if !f.Dropped {
+		c := f.clone()
+		c.Epochs = slices.DeleteFunc(c.Epochs, func(x Epoch) bool { return x.Dropped && n.allFreed(f.GMap, x.Freed, n.Supports(LazyEpochs)) })
+		if len(c.Epochs) < len(f.Epochs) {
+			n.setFamily(c)
+		}
+		return
+	}
+	if !n.allFreed(f.GMap, f.Freed, false) {
+		return
+	}
+	n.families.remove(f.ID)
+	n.dropped.remove(f.ID)
+	n.dropGMap(f.GMap)
+}
+
+// allFreed reports whether all holders of a placement are in freed. With onlyUp, it ignores nodes that are
+// down.
+func (n *State) allFreed(gmap uint32, freed []placement.NodeID, onlyUp bool) bool {
+	return !slices.ContainsFunc(n.Holders(gmap), func(id placement.NodeID) bool {
+		v := n.nodes[id]
+		return v != nil && !slices.Contains(freed, id) && (!onlyUp || v.Down.IsZero())
+	})
+}
+
+// dropAllFreed calls dropFreed for all families. It is needed whenever a placement loses a holder.
+func (n *State) dropAllFreed() {
+	for _, f := range n.dropped.all() {
+		n.dropFreed(f)
+	}
+}

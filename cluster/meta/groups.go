@@ -16,7 +16,6 @@ type InitiatorGroup struct {
 	Initiators []string // sorted, at most MaxACL
 }
 
-// MaxGroups limits the number of initiator groups.
 const MaxGroups = 1024
 
 // IsGroupName reports whether a name in a list refers to a group rather than an initiator. "all" is not a
@@ -63,7 +62,6 @@ func (s *State) CheckGroups(names []string) error {
 	return nil
 }
 
-// checkHosts checks a list of initiators and groups.
 func (n *State) checkHosts(names []string) error {
 	if err := checkACL(names, true); err != nil {
 		return err
@@ -121,16 +119,4 @@ func (n *State) deleteGroup(name string) error {
 	n.groups.remove(name)
 	n.event("target.group-deleted", AboutName("group", name), "deleted initiator group %s", name)
 	return nil
-}
-
-func (s *State) encodeGroups(p *metapb.State) {
-	for _, g := range s.groups.all() {
-		p.InitiatorGroups = append(p.InitiatorGroups, &metapb.InitiatorGroup{Name: g.Name, Initiators: g.Initiators})
-	}
-}
-
-func (s *State) decodeGroups(p *metapb.State) {
-	for _, g := range p.InitiatorGroups {
-		s.groups.set(g.Name, &InitiatorGroup{g.Name, g.Initiators})
-	}
 }

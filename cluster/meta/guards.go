@@ -168,12 +168,6 @@ func (g *Guard) Encode(disk []byte) *metapb.Guard {
 	return &metapb.Guard{Disk: bytes.Clone(disk), Target: t, Closed: g.Closed}
 }
 
-func (s *State) encodeGuards(p *metapb.State) {
-	for id, g := range s.guards.all() {
-		p.Guards = append(p.Guards, g.Encode(id[:]))
-	}
-}
-
 func (s *State) decodeGuards(p *metapb.State) error {
 	for _, g := range p.Guards {
 		if err := s.storeGuard(g.Disk, g); err != nil {

@@ -142,8 +142,7 @@ func (s *State) LinkNodes(id placement.LinkID) []placement.NodeID {
 }
 
 // Links returns the ids of all links, sorted by gmap and position.
-func (s *State) Links() []placement.LinkID {
-	var out []placement.LinkID
+func (s *State) Links() (out []placement.LinkID) {
 	for _, g := range s.GMaps() {
 		out = append(out, s.LinksIn(g.ID)...)
 	}
@@ -170,8 +169,7 @@ func (s *State) LinksIn(gmap uint32) []placement.LinkID {
 }
 
 // LinksOf returns the ids of the links that a node is a member of, sorted by gmap and position.
-func (s *State) LinksOf(id placement.NodeID) []placement.LinkID {
-	var out []placement.LinkID
+func (s *State) LinksOf(id placement.NodeID) (out []placement.LinkID) {
 	for _, g := range s.gmaps {
 		for _, l := range g.Links(nil, id) {
 			if s.links.get(l) == nil { // it still has its initial members
@@ -189,8 +187,7 @@ func (s *State) LinksOf(id placement.NodeID) []placement.LinkID {
 }
 
 // Holders returns the nodes that are members of a placement's links, in ascending order.
-func (s *State) Holders(gmap uint32) []placement.NodeID {
-	var out []placement.NodeID
+func (s *State) Holders(gmap uint32) (out []placement.NodeID) {
 	for _, id := range s.LinksIn(gmap) {
 		for _, node := range s.LinkNodes(id) {
 			if at, had := slices.BinarySearch(out, node); !had && node != 0 {

@@ -224,11 +224,9 @@ func (s *State) addCommand(adds []add) *metapb.Command {
 	if shards {
 		return s.moveShardsCommand(adds)
 	}
-	var all []*metapb.AddMember
-	for _, a := range adds {
-		all = append(all, &metapb.AddMember{Gmap: a.link.GMap, Position: a.link.Position, Ver: s.Link(a.link).Ver,
-			Node: uint32(a.to.Server), Brick: &a.to.Number})
-	}
+	all := mapAll(adds, func(a add) *metapb.AddMember {
+		return &metapb.AddMember{Gmap: a.link.GMap, Position: a.link.Position, Ver: s.Link(a.link).Ver, Node: uint32(a.to.Server), Brick: &a.to.Number}
+	})
 	all[0].More = all[1:]
 	return Command(all[0])
 }

@@ -142,9 +142,7 @@ func (s *State) moveShardsCommand(adds []add) *metapb.Command {
 		if byLink[a.link] == nil {
 			x := s.shards.get(a.link)
 			c := &metapb.MoveShards{Gmap: a.link.GMap, Position: a.link.Position, Ver: x.Ver}
-			for _, p := range x.Places {
-				c.To = append(c.To, encodeBrick(p.To))
-			}
+			c.To = mapAll(x.Places, func(p ShardPlace) *metapb.LinkMember { return encodeBrick(p.To) })
 			byLink[a.link], all = c, append(all, c)
 		}
 		byLink[a.link].To[a.place] = encodeBrick(a.to)

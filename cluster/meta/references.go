@@ -266,7 +266,6 @@ func (n *State) setByMap(d *Disk, byMap bool) {
 	d.ByMap = byMap
 }
 
-// Encode converts the reference to protobuf.
 func (r Reference) Encode() *metapb.Reference {
 	return &metapb.Reference{At: uint64(r.At), End: uint64(r.End), Disk: r.Disk[:], Snapshot: r.Snapshot, Off: r.Off, Depth: uint32(r.Depth), Ending: r.Ending}
 }

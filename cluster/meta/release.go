@@ -114,20 +114,7 @@ func (n *State) needsRelease3() bool {
 		slices.ContainsFunc(n.Disks(), func(d *Disk) bool { return d.Limits != Limits{} || d.ByMap || !d.LostSince.IsZero() }) {
 		return true
 	}
-	for _, g := range n.gmaps {
-		if g.Uniform {
-			return true
-		}
-	}
-	for _, v := range n.nodes {
-		if len(v.Further)+len(v.Hosts) > 0 || v.FirstDraining {
-			return true
-		}
-	}
-	for _, l := range n.links.all() {
-		if !n.hasInitialMembers(l) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(n.GMaps(), func(g *placement.GMap) bool { return g.Uniform }) ||
+		slices.ContainsFunc(n.Nodes(), func(v *Node) bool { return len(v.Further)+len(v.Hosts) > 0 || v.FirstDraining }) ||
+		slices.ContainsFunc(n.links.values(), func(l *Link) bool { return !n.hasInitialMembers(l) })
 }

@@ -61,16 +61,10 @@ func (s *State) Scrubbed(id placement.LinkID) LinkScrub {
 	if last := s.scrubs.get(id); last != nil {
 		return *last
 	}
-	var oldest *Node // an older release created the link, and did not record the time
-	for _, v := range s.nodes {
-		if oldest == nil || v.ID < oldest.ID {
-			oldest = v
-		}
+	if all := s.Nodes(); len(all) > 0 { // an older release created the link, and did not record the time
+		return LinkScrub{Began: all[0].Joined}
 	}
-	if oldest == nil {
-		return LinkScrub{}
-	}
-	return LinkScrub{Began: oldest.Joined}
+	return LinkScrub{}
 }
 
 // ScrubDue reports whether a link should be scrubbed, because a scrub was requested or its interval has

@@ -67,7 +67,6 @@ func (bySnapshot) compare(a, b snapshotKey) int {
 	return cmp.Or(byID{}.compare(a.disk, b.disk), strings.Compare(a.name, b.name))
 }
 
-// CheckSnapshotName checks that name is a valid name for a snapshot.
 func CheckSnapshotName(name string) error {
 	if !validSnapshot.MatchString(name) {
 		return refuse(ErrInvalid, fmt.Sprintf("snapshot name %q", name), "",
@@ -109,8 +108,7 @@ func (s *State) namedSnapshot(disk, name string) (*Disk, *Snapshot, error) {
 
 // Snapshots returns a disk's snapshots, oldest first. Its cost does not depend on the snapshots of other
 // disks.
-func (s *State) Snapshots(disk ID) []*Snapshot {
-	var out []*Snapshot
+func (s *State) Snapshots(disk ID) (out []*Snapshot) {
 	for _, snap := range s.snapshots.from(snapshotKey{disk: disk}) {
 		if snap.Disk != disk {
 			break
@@ -288,10 +286,7 @@ func (n *State) reportCut(disks []*Disk, c *metapb.Cut) {
 		return
 	}
 	first := c.Disks[0]
-	var names []string
-	for _, d := range disks {
-		names = append(names, d.Name)
-	}
+	names := mapAll(disks, func(d *Disk) string { return d.Name })
 	which := "disk " + names[0]
 	if len(disks) > 1 {
 		which = "disks " + someOf(names)
@@ -571,11 +566,7 @@ func (n *State) renameSnapshot(c *metapb.RenameSnapshot) error {
 // UnusedSnapshotName returns name, with a number appended if one of the disks has such a snapshot.
 func (s *State) UnusedSnapshotName(name string, disks ...ID) string {
 	for i, try := 2, name; ; i++ {
-		used := false
-		for _, id := range disks {
-			used = used || s.Snapshot(id, try) != nil
-		}
-		if !used {
+		if !slices.ContainsFunc(disks, func(id ID) bool { return s.Snapshot(id, try) != nil }) {
 			return try
 		}
 		try = fmt.Sprintf("%s-%d", name, i)

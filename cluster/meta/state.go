@@ -111,8 +111,7 @@ type Epoch struct {
 }
 
 // Lineage returns an epoch and its ancestors, newest first. A read of the epoch searches them in that order.
-func (f *Family) Lineage(epoch placement.Epoch) []placement.Epoch {
-	var out []placement.Epoch
+func (f *Family) Lineage(epoch placement.Epoch) (out []placement.Epoch) {
 	for epoch != 0 {
 		i := slices.IndexFunc(f.Epochs, func(n Epoch) bool { return n.ID == epoch })
 		if i < 0 || len(out) > len(f.Epochs) {

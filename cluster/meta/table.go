@@ -155,7 +155,6 @@ func (t *table[K, V, O]) from(k K) iter.Seq2[K, V] {
 	}
 }
 
-// values returns the values in key order.
 func (t *table[K, V, O]) values() []V {
 	out := make([]V, 0, t.size)
 	for _, v := range t.all() {

@@ -103,15 +103,3 @@ func troubleOf(p *metapb.Trouble, sinceMs int64) *Trouble {
 	}
 	return t
 }
-
-func (s *State) encodeTroubles(p *metapb.State) {
-	for _, x := range s.troubles.all() {
-		p.Troubles = append(p.Troubles, x.encode())
-	}
-}
-
-func (s *State) decodeTroubles(p *metapb.State) {
-	for _, x := range p.Troubles {
-		s.troubles.set(troubleKey(x.Kind, x.Subject), troubleOf(x, x.SinceMs))
-	}
-}

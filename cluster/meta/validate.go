@@ -39,7 +39,6 @@ var (
 	naaName  = regexp.MustCompile(`^naa\.([0-9a-f]{16}|[0-9a-f]{32})$`)
 )
 
-// CheckDiskName checks that name is a valid name for a disk.
 func CheckDiskName(name string) error {
 	if !diskName.MatchString(name) {
 		return refuse(ErrInvalid, diskThing(name), "not a disk name", defaultHintDisk)

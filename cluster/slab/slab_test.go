@@ -277,3 +277,8 @@ func BenchmarkGetRelease(b *testing.B) {
 		}
 	})
 }
+
+// Trim gives all free memory back to the system.
+func (p *Pool) Trim() {
+	p.cool(1 << 62)
+}

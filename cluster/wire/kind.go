@@ -212,9 +212,6 @@ func (k Kind) String() string {
 	return fmt.Sprintf("kind %d", uint8(k))
 }
 
-// Known reports whether the table has a row for k.
-func (k Kind) Known() bool { return kinds[k].name != "" }
-
 // Class returns which connection messages of kind k travel on.
 func (k Kind) Class() Class { return kinds[k].class }
 

@@ -16,11 +16,10 @@ type Mark struct {
 	Mask placement.Mask
 }
 
-// Element sizes in bytes, and the maximum length of a Progress list.
+// Element sizes in bytes.
 const (
 	ProgressSize = 2 + 4*8
 	MarkSize     = 8 + 8 + 2
-	ProgressMax  = MaxList / ProgressSize
 )
 
 // AppendProgress appends p to the list b.

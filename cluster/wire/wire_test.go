@@ -379,3 +379,12 @@ func BenchmarkCodec(b *testing.B) {
 		m.Data.Release()
 	}
 }
+
+// Known reports whether the table has a row for k.
+func (k Kind) Known() bool { return kinds[k].name != "" }
+
+// Limits that follow from those of the encoding.
+const (
+	MaxData     = placement.ChunkSize
+	ProgressMax = MaxList / ProgressSize
+)

@@ -121,7 +121,6 @@ func (a *Authority) CertPEM() []byte { return certPEM(a.Cert) }
 // KeyPEM returns the authority's private key, with which any node can be impersonated.
 func (a *Authority) KeyPEM() ([]byte, error) { return keyPEM(a.key) }
 
-// Cluster returns the cluster that the authority belongs to.
 func (a *Authority) Cluster() [16]byte {
 	n, _ := nameOf(a.Cert) // validated when the authority was created
 	return n.Cluster

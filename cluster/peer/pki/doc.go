@@ -40,13 +40,7 @@ type Name struct {
 
 const scheme = "petal"
 
-func (n Name) String() string {
-	s := scheme + "://" + hex.EncodeToString(n.Cluster[:])
-	if n.Node != 0 {
-		s += "/server/" + strconv.FormatUint(uint64(n.Node), 10)
-	}
-	return s
-}
+func (n Name) String() string { return n.url().String() }
 
 func (n Name) url() *url.URL {
 	u := &url.URL{Scheme: scheme, Host: hex.EncodeToString(n.Cluster[:])}
@@ -64,7 +58,6 @@ var (
 	ErrOther = errors.New("pki: the certificate belongs to another node or cluster")
 )
 
-// nameOf returns the Name in a certificate.
 func nameOf(c *x509.Certificate) (n Name, err error) {
 	if len(c.URIs) != 1 || c.URIs[0].Scheme != scheme {
 		return n, ErrName

@@ -2,6 +2,7 @@ package pki
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/ecdsa"
 	"crypto/tls"
 	"crypto/x509"
@@ -45,7 +46,7 @@ func NewIdentity(key Key, cert, authority []byte) (*Identity, error) {
 		return nil, err
 	}
 	// Validity dates are checked only by the peer, so that an expired certificate can be loaded and renewed.
-	// a certificate from an older authority is allowed; see Store
+	// A certificate from an older authority is allowed; see Store.
 	if err := leaf.CheckSignatureFrom(ca); err != nil && generation(leaf.Issuer) >= Generation(ca) {
 		return nil, fmt.Errorf("pki: the certificate was signed by another authority: %w", err)
 	}
@@ -102,13 +103,11 @@ func (a *Authority) Reissue(id *Identity, now time.Time) error {
 	return nil
 }
 
-// Name returns the node that the identity belongs to.
 func (id *Identity) Name() Name { return id.name }
 
-// AuthorityPEM returns Authority as PEM.
+// AuthorityPEM returns the certificate of the authority that the node trusts.
 func (id *Identity) AuthorityPEM() []byte { return certPEM(id.authority.Load()) }
 
-// NotAfter returns when the certificate expires.
 func (id *Identity) NotAfter() time.Time { return id.current.Load().Leaf.NotAfter }
 
 // Due returns the time until the certificate should be renewed, which is when a third of its lifetime
@@ -193,18 +192,12 @@ func (id *Identity) verify(s tls.ConnectionState, protocol string, want Name) er
 			return nil
 		}
 	}
-	if later := id.shown.Load(); later != nil {
-		return verifyChain(leaf, later)
-	}
-	return verifyChain(leaf, id.authority.Load())
+	return verifyChain(leaf, cmp.Or(id.shown.Load(), id.authority.Load()))
 }
 
 // learn remembers the authority that a known node presents, if it is the newest so far.
 func (id *Identity) learn(chain []*x509.Certificate) {
-	latest := id.authority.Load()
-	if later := id.shown.Load(); later != nil {
-		latest = later
-	}
+	latest := cmp.Or(id.shown.Load(), id.authority.Load())
 	if len(chain) != 2 || Generation(chain[1]) <= Generation(latest) || verifyChain(chain[0], chain[1]) != nil {
 		return
 	}

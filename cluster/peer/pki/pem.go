@@ -65,7 +65,6 @@ func parseKey(b []byte) (*ecdsa.PrivateKey, error) {
 // Key is a node's private key before it has a certificate.
 type Key struct{ key *ecdsa.PrivateKey }
 
-// NewKey creates a key.
 func NewKey() (Key, error) {
 	k, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	return Key{k}, err

@@ -1,6 +1,7 @@
 package pki
 
 import (
+	"cmp"
 	"crypto/ecdsa"
 	"encoding/pem"
 	"fmt"
@@ -76,13 +77,10 @@ func replace(name string, content []byte, mode fs.FileMode) error {
 	if err == nil {
 		err = f.Sync()
 	}
-	if e := f.Close(); err == nil {
-		err = e
+	if err := cmp.Or(err, f.Close()); err != nil {
+		return err
 	}
-	if err == nil {
-		err = os.Rename(name+".new", name)
-	}
-	if err != nil {
+	if err := os.Rename(name+".new", name); err != nil {
 		return err
 	}
 	return syncDir(filepath.Dir(name))
