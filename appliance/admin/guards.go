@@ -189,7 +189,7 @@ func warnOpen(ctx context.Context, s *meta.State, target, disk string) {
 		}
 	}
 	if len(open) > 0 {
-		api.Warn(ctx, fmt.Sprintf("%s open to every initiator: `petal target acl` and `petal target chap` restrict target %s",
+		api.Warn(ctx, fmt.Sprintf("%s open to every initiator: to restrict access, run `petal target acl` or `petal target chap` on target %s",
 			phrase.Named("disk", open)+" "+phrase.Pick(len(open), "is", "are"), target))
 	}
 }

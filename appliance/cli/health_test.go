@@ -27,7 +27,7 @@ func TestHealthOfSeveralDisks(t *testing.T) {
 disk b: unknown
   why   [node-down] n3 is down
   fix   start n3
-  why   [disk-unavailable] 5% of disk "a1" is unavailable (likewise disk a2)
+  why   [disk-unavailable] 5% of disk "a1" is unavailable (the same applies to disk a2)
   fix   force 1.1 (can lose data)
   why   [node-down] n4 is down (affects disk a2)
   fix   start n4

@@ -44,7 +44,7 @@ func union(a, b []api.Fix) []api.Fix {
 }
 
 var (
-	addNode = fix("add a node, because no present node can take what is missing", "petal cluster token")
+	addNode = fix("add a node, because no other node can store the missing copies or shards", "petal cluster token")
 	restore = fix("restore the disk from a backup into a new disk, and delete this one", "")
 )
 

@@ -94,7 +94,7 @@ func (c *checker) checkMembership() {
 		c.add(noLease, c.self, "this node serves no disks, because its drive responds too slowly",
 			fix("check what else uses the drive, and read the kernel's log", "journalctl --dmesg"))
 	} else {
-		c.add(noLease, c.self, "this node serves no disks until the cluster permits it")
+		c.add(noLease, c.self, "this node serves no disks until a majority of the voters confirms that it is in service")
 	}
 	if len(c.Superseded) > 0 {
 		c.add(nodeDuplicate, c.self, "another process runs with this node's identity, according to "+phrase.And(c.Superseded),

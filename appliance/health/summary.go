@@ -81,7 +81,7 @@ func (g *Group) Text(total int) string {
 	switch {
 	case g.Disks[0] == "":
 	case g.Subject.Kind == "disk" && len(g.Disks) > 1:
-		return fmt.Sprintf("%s (likewise %s)", g.Message, phrase.Named("disk", g.Disks[1:]))
+		return fmt.Sprintf("%s (the same applies to %s)", g.Message, phrase.Named("disk", g.Disks[1:]))
 	case g.Subject.Kind != "disk" && len(g.Disks) < total:
 		return fmt.Sprintf("%s (affects %s)", g.Message, phrase.Named("disk", g.Disks))
 	}

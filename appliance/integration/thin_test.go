@@ -59,7 +59,7 @@ func TestKernelThin(t *testing.T) {
 		{g, "await below 16 && told /dev/n3", 0, "Info fld=0x20"},
 	})
 	for node := 1; node <= 3; node++ {
-		eventually(t, healLimit, "each node logs the warning", func() bool { return strings.Contains(d.logOf(node), "a brick fills up") })
+		eventually(t, healLimit, "each node logs the warning", func() bool { return strings.Contains(d.logOf(node), "a brick is running out of space") })
 	}
 	sgSteps(t, []sgStep{
 		{g, "tur /dev/n3", 0, ""}, // the condition is reported only once

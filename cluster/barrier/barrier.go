@@ -31,7 +31,7 @@ import (
 )
 
 // ErrTimeout means that a barrier did not complete in time. The new vver stays in the cluster state.
-var ErrTimeout = errors.New("cluster: not all nodes that hold the disk have answered in time")
+var ErrTimeout = errors.New("a node that stores a part of the disk is down or did not answer in time")
 
 // Raiser raises the barriers of one node. It is safe for concurrent use.
 type Raiser struct {

@@ -121,7 +121,7 @@ func (n *State) reconfigure(c *metapb.Reconfigure) error {
 			n.event("link.excluded", AboutNode(v.ID), "other nodes have taken over the data of node %s: %s", n.NameOf(v.ID), why)
 		}
 	}
-	const rebalanced = "spread the coordination of writes evenly over the nodes"
+	const rebalanced = "rebalanced the work of coordinating writes among the nodes"
 	if heads > 0 {
 		n.event("link.heads-moved", About{}, rebalanced)
 	}

@@ -59,7 +59,7 @@ func (n *State) start(c *metapb.Start) error {
 	n.times = cmp.Or(n.times, c.TimesPermille)
 	n.reopenLinks(node.ID, n.LinksOf(node.ID), true)
 	n.recheckShards(n.PlacesOf(node.ID))
-	n.event(NodeStarted, AboutNode(node.ID), "node %s starts (process %d)", n.NameOf(node.ID), node.Incarnation)
+	n.event(NodeStarted, AboutNode(node.ID), "node %s starts (start number %d)", n.NameOf(node.ID), node.Incarnation)
 	return nil
 }
 
@@ -282,7 +282,7 @@ func (n *State) reopen(c *metapb.Reopen) error {
 		return n.reopenLink(node.ID, c)
 	}
 	n.reopenLinks(node.ID, n.LinksOf(node.ID), false)
-	n.event("lease.regained", AboutNode(node.ID), "node %s serves disks again after it lost contact with the cluster", n.NameOf(node.ID))
+	n.event("lease.regained", AboutNode(node.ID), "node %s has regained contact with the cluster, and serves disks again", n.NameOf(node.ID))
 	return nil
 }
 
