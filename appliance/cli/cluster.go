@@ -71,7 +71,7 @@ func (r *clusterReport) well() bool {
 }
 
 func showCluster(w io.Writer, r clusterReport) {
-	about := append([]string{"cluster", clusterName(r.Cluster)}, agreement(r.Cluster)...)
+	about := append([]string{"cluster", clusterName(r.Cluster)}, quorumFacts(r.Cluster)...)
 	if r.Upgrade != nil {
 		about = append(about, "upgrade", r.Upgrade.String())
 	}
@@ -123,10 +123,10 @@ func clusterName(c api.Cluster) string {
 	return fmt.Sprintf("%s (%s)", c.Name, c.ID)
 }
 
-// agreement returns the facts about the votes in the cluster.
-func agreement(c api.Cluster) []string {
+// quorumFacts returns the facts about the votes in the cluster.
+func quorumFacts(c api.Cluster) []string {
 	if c.Alone {
-		return []string{"agreement", "this node alone"}
+		return []string{"quorum", "not needed, because this is a standalone node"}
 	}
 	state := "yes"
 	if !c.Quorum {
@@ -135,7 +135,7 @@ func agreement(c api.Cluster) []string {
 	lines := []string{
 		"quorum", state,
 		"voters", fmt.Sprintf("%s; leader %s", strings.Join(c.Voters, " "), orDash(c.Leader)),
-		"nodes", fmt.Sprintf("%d, %d up", c.Nodes, c.Up),
+		"nodes", fmt.Sprintf("%d of %d up", c.Up, c.Nodes),
 	}
 	if c.Plain {
 		lines = append(lines, "TLS", "NONE between nodes (cluster.plain): anyone on their network can read all data and pose as a node")

@@ -55,10 +55,10 @@ func showDisk(w io.Writer, d api.Disk) {
 		lines = append(lines, "from", d.From)
 	}
 	if d.Snapshots > 0 || d.Clone {
-		lines = append(lines, "own", size(d.Own))
+		lines = append(lines, "own", size(d.Own)+" written since the last snapshot")
 	}
 	if d.Snapshots > 0 {
-		lines = append(lines, "snapshots", fmt.Sprintf("%d, and %d more possible", d.Snapshots, d.SnapshotsLeft))
+		lines = append(lines, "snapshots", fmt.Sprintf("%d (you can create %d more)", d.Snapshots, d.SnapshotsLeft))
 	}
 	if d.WWID != "" { // petal 0.1 does not report it
 		lines = append(lines, "at hosts", "/dev/disk/by-id/wwn-0x"+d.WWID, "", "/dev/disk/by-id/scsi-3"+d.WWID)

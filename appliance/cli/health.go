@@ -94,7 +94,7 @@ func riskText(r api.Risk) string {
 		text = fmt.Sprintf("if %s fails too, the cluster loses its quorum and serves nothing", r.Node)
 	}
 	if r.Lost {
-		text += "; data is lost if it never returns"
+		text += "; data is lost if " + r.Node + " then never returns"
 	}
 	return text
 }

@@ -89,9 +89,9 @@ func showMaintenance(w io.Writer, m api.Maintenance) {
 	case !m.On:
 		return
 	case m.Needed:
-		fmt.Fprintf(w, "%s is in maintenance, but the cluster needs its vote: all disks stop while it is off\n", m.Node)
+		fmt.Fprintf(w, "%s is in maintenance, but the cluster needs its vote: all disks will be unavailable while it is off\n", m.Node)
 	case len(m.Stops) > 0:
-		fmt.Fprintf(w, "%s is in maintenance; these disks stop while it is off: %s\n", m.Node, strings.Join(m.Stops, ", "))
+		fmt.Fprintf(w, "%s is in maintenance; these disks will be unavailable while it is off: %s\n", m.Node, strings.Join(m.Stops, ", "))
 	default:
 		fmt.Fprintf(w, "%s is in maintenance: all disks stay available while it is off\n", m.Node)
 	}

@@ -47,7 +47,7 @@ func showStatus(w io.Writer, st statusReport) {
 			st.Started.Local().Format(time.RFC3339), ago(st.Started), st.Incarnation, st.RecoveryMS),
 		"cluster", clusterName(st.Cluster),
 	}
-	lines = append(lines, agreement(st.Cluster)...)
+	lines = append(lines, quorumFacts(st.Cluster)...)
 	disks := phrase.Count(st.Disks, "disk")
 	if st.Snapshots > 0 {
 		disks += " with " + phrase.Count(st.Snapshots, "snapshot")
