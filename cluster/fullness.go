@@ -115,9 +115,9 @@ func (n *Node) logSpace(old, now *meta.State) {
 			switch {
 			case i >= len(before) || before[i].Full == b.Full:
 			case b.Full > before[i].Full:
-				n.opt.Log.Warn("a brick is running out of space", "node", srv.Name, "brick", b.Number, "beyond_percent", b.Full)
+				n.opt.Log.Warn("a brick is running out of space", "server", srv.Name, "brick", b.Number, "beyond_percent", b.Full)
 			default:
-				n.opt.Log.Info("a brick has space again", "node", srv.Name, "brick", b.Number, "below_percent", before[i].Full)
+				n.opt.Log.Info("a brick has space again", "server", srv.Name, "brick", b.Number, "below_percent", before[i].Full)
 			}
 		}
 	}

@@ -68,7 +68,7 @@ type NewDisk struct {
 	BlockSize int     `json:"block_size,omitempty" doc:"512 (default) or 4096"`
 	WriteBack bool    `json:"write_back,omitempty"`
 	ReadOnly  bool    `json:"read_only,omitempty"`
-	Scheme    string  `json:"scheme,omitempty" enum:"stripe,mirror,mirror3,parity,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"default: mirror (stripe on one node), or the source's"`
+	Scheme    string  `json:"scheme,omitempty" enum:"stripe,mirror,mirror3,parity,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"default: the source's, mirror or stripe"`
 	Target    string  `json:"target,omitempty" doc:"target for the disk, created if necessary; default: IQN_BASE:NAME"`
 	LUN       *uint16 `json:"lun,omitempty" doc:"0 to 255; default: the lowest free number, preferring one that no other disk has had"`
 	NoExport  bool    `json:"no_export,omitempty" doc:"do not map it to any target"`

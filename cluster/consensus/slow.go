@@ -136,5 +136,5 @@ func (g *Group) beginRest() {
 	rest := t.Replace / 2 << min(s.times[id], 4)
 	s.times[id]++
 	s.resting, s.until, s.next, s.complaints = id, now+rest, now+rest+2*t.Replace, nil
-	g.cfg.Log.Warn("a node is far slower than the others, so it is temporarily taken out of service", "node", id, "for", rest)
+	g.cfg.Log.Warn("a node is far slower than the others, so it is temporarily taken out of service", "server", id, "for", rest)
 }

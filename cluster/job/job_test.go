@@ -107,7 +107,7 @@ func (w *world) start(node string, j Job) (r *Runner, stop func()) {
 }
 
 // run makes one attempt, and returns its result and duration.
-func (w *world) run(f func(*Task) error) (err error, took time.Duration) {
+func (w *world) run(f func(*Task) error) (took time.Duration, err error) {
 	idle, began := false, w.now
 	w.start("1", Job{Items: func() []Item {
 		return []Item{{Idle: idle, Run: func(t *Task) error {
@@ -117,7 +117,7 @@ func (w *world) run(f func(*Task) error) (err error, took time.Duration) {
 		}}}
 	}})
 	w.pass(time.Hour)
-	return err, took
+	return took, err
 }
 
 func list(items ...*Item) func() []Item {
@@ -275,7 +275,7 @@ func TestInterruptions(t *testing.T) {
 
 func TestEach(t *testing.T) {
 	var begun []int
-	err, took := newWorld(t).run(func(t *Task) error {
+	took, err := newWorld(t).run(func(t *Task) error {
 		return t.Each(100, 3, func(t *Task, i int) error {
 			if begun = append(begun, i); i == 7 {
 				return io.EOF
@@ -293,7 +293,7 @@ func TestRetry(t *testing.T) {
 		nil: 0, syscall.ENOSPC: 0, context.Canceled: 0, ErrInterrupted: 0,
 		io.EOF: time.Second + retryPause, context.DeadlineExceeded: time.Second + retryPause,
 	} {
-		err, took := newWorld(t).run(func(t *Task) error { return t.Retry(time.Second, func() error { return cause }) })
+		took, err := newWorld(t).run(func(t *Task) error { return t.Retry(time.Second, func() error { return cause }) })
 		if !errors.Is(err, cause) || took != want {
 			t.Errorf("%v: got %v after %v, want %v", cause, err, took, want)
 		}

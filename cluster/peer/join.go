@@ -189,7 +189,7 @@ func (p *Peers) serveJoin(s *unauthenticatedConn, t *tls.Conn) error {
 		p.opt.Log.Warn("join failed", "from", s.RemoteAddr(), "err", err)
 		return writeJoin(t, errorMessage(err), joinAnswerMax)
 	}
-	p.opt.Log.Info("joined", "from", s.RemoteAddr(), "node", answer.Node)
+	p.opt.Log.Info("joined", "from", s.RemoteAddr(), "server", answer.Node)
 	return writeJoin(t, &joinMessage{Answer: answer}, joinAnswerMax)
 }
 
