@@ -22,8 +22,8 @@ var ErrNoCluster = errors.New("cluster: this node belongs to no cluster yet")
 // becomes a cluster by itself. Open fails if a brick belongs to another cluster or is newer than the cluster
 // state, if the state is damaged, or if another process uses the directories.
 //
-// A standalone node serves when Open returns. A node with peers starts when it reaches a majority: see
-// Started and Ready. Failed reports errors that are found only then.
+// A standalone node is already serving when Open returns. A node with peers begins to serve later, when it can
+// reach a majority of the voters (see Started and Ready). Failed reports an error in that later part of the start.
 func Open(opt Options) (*Node, error) {
 	env, id, err := realEnv(&opt)
 	if err != nil {

@@ -6,9 +6,9 @@ import (
 	"petal/placement"
 )
 
-// stateSource implements brick.StateSource, from which a brick keeps a copy of the cluster state. applyState
-// stores a state before any part of the node acts on it, so the copy is never older than the writes that
-// depend on the state.
+// stateSource implements brick.StateSource, which gives a brick the cluster state to keep a copy of.
+// applyState makes each new state available here before any part of the node acts on it. The brick's copy is
+// therefore never older than the state on which the brick's writes depend.
 type stateSource struct {
 	n    *Node
 	path string // of the brick
@@ -77,7 +77,7 @@ func (b *closedBrick) current() bool {
 }
 
 // checkNotOlder refuses a brick whose data depends on a later state than s (R14). s must be up to
-// date. If the brick has no current copy of the state, its data is compared with s instead.
+// date. If the brick has no current copy of the state, checkNotOlder looks for data that s does not list.
 func checkNotOlder(s *meta.State, o brick.Options, super *brick.Super) error {
 	b := readClosedBrick(o, super)
 	if b.state != nil {

@@ -88,7 +88,7 @@ func deletePart(c *call, part string) {
 	}
 }
 
-// importError gives the errors of package image their exit status and hint.
+// importError converts an error of package image to one with the right exit status and a hint for the user.
 func importError(err error) error {
 	refused, ok := errors.AsType[*image.Refusal](err)
 	switch {

@@ -118,7 +118,7 @@ type checker struct {
 	blocks     atomic.Int64                     // blocks verified by the readers
 	mapDamaged bool                             // a problem was found in the map
 	inJournal  map[placement.Key]placement.Mask // blocks whose latest content is in the journal
-	gone       erased                           // data that the journal's control records erase but that is still in the map
+	gone       erased                           // data that is still in the map, although control records in the journal have erased it
 }
 
 func (c *checker) super() error {
@@ -237,8 +237,8 @@ func (c *checker) entry(k placement.Key, e *entry) {
 	}
 }
 
-// inventory compares the map's inventory with its entries. It skips a damaged map, and also an invalid
-// inventory, which is never used and may contain anything.
+// inventory compares the map's inventory with its entries. It does nothing if the map is damaged. It also
+// skips an inventory that is not valid, because the brick never uses such an inventory.
 func (c *checker) inventory() error {
 	c.b.alloc.useMapped()
 	c.sum.Extents = c.b.alloc.used

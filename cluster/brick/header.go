@@ -11,7 +11,7 @@ import (
 // The brick stores a record header in the opaque Head field of each journal record. The format is
 // little-endian and frozen.
 //
-//	 0  version   u8   4 for typeErase, 3 from typeFillExtent on, otherwise 2; a reader rejects unknown versions
+//	 0  version   u8   4 for typeErase, 3 for typeFillExtent to typeFillSeal, otherwise 2; a reader rejects unknown versions
 //	 1  type      u8   recordType
 //	 2  mask      u16  affected blocks of the chunk; typeAbort: the void blocks of a typeFillExtent, or 0 for all
 //	 4  family    u32
@@ -34,8 +34,8 @@ import (
 //	    seals          typeSeal and typeFillSeal only: see placement.Seals
 //	    origin    u64  relocated only: LSN of the record that this copy replaces
 //
-// Version 1 ends at offset 88 and has only the types write, extent, zero, abort, drop and marker. Standalone
-// nodes wrote it, so its link is position 0 of gmap 1 and every durable record is committed.
+// Version 1 ends at offset 88 and has only the types write, extent, zero, abort, drop and marker. Only
+// standalone nodes wrote version 1. Such a record therefore belongs to the link at position 0 of gmap 1, and is committed once durable.
 const (
 	headerVersion = 4 // the newest version
 	headerSize    = 96
@@ -60,7 +60,7 @@ const (
 	typeConfig     recordType = 6 // reserved: a link's configuration
 	typeMarks      recordType = 7 // the excluded members lack the blocks of mask (R8); no data changes
 	typeCheckpoint recordType = 8 // reserved: what a peer has checkpointed
-	typeMarker     recordType = 9 // carries only the watermarks
+	typeMarker     recordType = 9 // carries only the fields committed and settled
 
 	typeMissing    recordType = 10 // this copy lacks the blocks of mask, and another has them (R9)
 	typeFill       recordType = 11 // like typeWrite, but only for blocks that are missing at this point
@@ -73,7 +73,7 @@ const (
 	typeHistory    recordType = 18 // (ver, seq) is the bucket's last stamp in ver; versions below target are unknown
 
 	typeFillExtent recordType = 19 // like typeExtent, but internal: the whole chunk was missing at this point
-	typeDropEpoch  recordType = 20 // drop the epoch, and erase its entries from chunk to target
+	typeDropEpoch  recordType = 20 // drop the epoch, and erase its map entries for the chunks from chunk to target
 	typeSeal       recordType = 21 // the blocks of mask are read from shards
 	typeFillSeal   recordType = 22 // like typeSeal, but only for blocks that are missing at this point
 

@@ -99,7 +99,7 @@ func (s *state) quiesce() {
 	}
 }
 
-// excludeOthers excludes all members but the head, which makes all writes but the last.
+// excludeOthers excludes all members except the head. The head then makes every write except the last.
 func (s *state) excludeOthers() {
 	for x := uint8(2); x > 0; x-- {
 		for _, mv := range []move{{kind: mvCrash, a: x}, {kind: mvDisconnect, a: 0, b: x}, {kind: mvDisconnect, a: 1, b: 2}, {kind: mvExclude, a: x}} {
@@ -118,8 +118,8 @@ func (s *state) comeBack(x uint8) {
 	s.do(move{kind: mvGrant, a: x})
 }
 
-// excludeSourceOfThree lets member 1 rejoin and excludes the head, the only member that
-// has what the others miss.
+// excludeSourceOfThree lets member 1 rejoin and excludes the head, which is the only member that
+// has the blocks that the others lack.
 func (s *state) excludeSourceOfThree() {
 	s.all(move{kind: mvRejoined, a: 1}, move{kind: mvCrash, a: 0}, move{kind: mvDisconnect, a: 0, b: 1}, move{kind: mvExclude, a: 0})
 	if s.w.current().insync != placement.Members(0).With(1) {
@@ -127,14 +127,14 @@ func (s *state) excludeSourceOfThree() {
 	}
 }
 
-// excludeSource excludes the only member that has what the other misses.
+// excludeSource excludes member 0, which has the only copy of the blocks that member 1 lacks.
 func (s *state) excludeSource() {
 	s.all(move{kind: mvCrash, a: 0}, move{kind: mvDisconnect, a: 0, b: 1}, move{kind: mvExclude, a: 0}, move{kind: mvApply, a: 1},
 		move{kind: mvAdmit, a: 1, c: 1})
 }
 
-// excludeHeadWithTail excludes the head while one of its records is durable on it
-// alone.
+// excludeHeadWithTail excludes the head while it has a durable record that no other member
+// has received.
 func (s *state) excludeHeadWithTail() {
 	for _, mv := range []move{
 		{kind: mvAdmit, a: 0, c: 0}, {kind: mvSync, a: 0}, {kind: mvCrash, a: 0}, {kind: mvDisconnect, a: 0, b: 1}, {kind: mvExclude, a: 0},
@@ -162,8 +162,8 @@ func (s *state) degrade() {
 	s.comeBack(x)
 }
 
-// marked builds the start state Marked. Member 1 copies a block that member 0 had marked for it, and rewrites
-// it while 0 is out of sync. So 0 is missing a block that it once had marked. Then 1 is excluded again.
+// marked builds the start state Marked. Member 1 misses a write, so member 0 marks the block for it. Member 1 rejoins, copies the block,
+// and overwrites it while member 0 is excluded. Member 0 then rejoins, lacking a block that it once marked. Finally member 1 is excluded again.
 func (s *state) marked() {
 	out := func(x uint8) {
 		s.all(move{kind: mvCrash, a: x}, move{kind: mvDisconnect, b: 1}, move{kind: mvExclude, a: x})
@@ -208,8 +208,8 @@ func (s *state) crashBeforeCommitIsHeard() {
 	}
 }
 
-// remembered builds the start state Remembered. Member 1 sees member 2 excluded without data, and is then
-// excluded itself. Member 2 rejoins, stores write 0, and is excluded again before it learns of the commit.
+// remembered builds the start state Remembered. Member 2 is excluded before it has any data. Member 1 learns
+// of that and is then excluded too. Member 2 rejoins, stores write 0, and is excluded again before it learns of the commit.
 // The rest is as in SourceDownOfThree.
 func (s *state) remembered() {
 	s.all(move{kind: mvCrash, a: 2}, move{kind: mvDisconnect, a: 0, b: 2}, move{kind: mvDisconnect, a: 1, b: 2}, move{kind: mvExclude, a: 2},
@@ -245,8 +245,8 @@ func (s *state) all(moves ...move) {
 	}
 }
 
-// recordLostInMove makes the third member lose a record from the time when the link had three members, and
-// makes the head forget which records that member had.
+// recordLostInMove adds a third member and corrupts a record that the new member has received. The head then
+// crashes and restarts, so it no longer knows which records that member had.
 func (s *state) recordLostInMove() {
 	s.addLastNode()
 	s.all(move{kind: mvAdmit, c: 1}, move{kind: mvDestage}, move{kind: mvCorrupt, a: 2}, move{kind: mvDisconnect, b: 2},

@@ -6,7 +6,7 @@ import "time"
 type lease struct {
 	until   time.Duration // expiry time; 0 if there is no lease
 	applied uint64        // last applied raft index
-	live    bool          // the lease has taken effect, so its expiry is a lapse
+	live    bool          // the lease has taken effect, and leaseEnded has not handled its end yet
 	next    struct {      // a grant whose index is not applied yet
 		until time.Duration
 		index uint64
@@ -18,9 +18,9 @@ func (m *Machine) leased(now time.Duration) bool {
 	return now < m.grant.until || m.broken(FaultNoLease) || m.broken(FaultSoloNoLease) && m.alone()
 }
 
-// granted handles a lease grant. If the previous lease has expired, Step has already handled the lapse. If
-// several grants wait for their index, the first is kept, so that slow application of the raft log delays the
-// lease but cannot starve it.
+// granted handles a lease grant. If the previous lease has expired, Step has already handled that. A grant
+// takes effect only when the node has applied the raft log up to index. A newer grant does not replace an unexpired
+// one that is still waiting. Otherwise a node that applies the log slowly might never get a lease.
 func (m *Machine) granted(until time.Duration, index uint64, now time.Duration) {
 	g := &m.grant
 	switch {
@@ -46,8 +46,8 @@ func (m *Machine) applied(index uint64, now time.Duration) {
 	m.checkLeaseStart(now)
 }
 
-// checkLeaseStart handles a lease that has just taken effect: a member alone in sync may open, a member whose
-// lease had lapsed proposes a new ver, and a member out of sync asks to rejoin.
+// checkLeaseStart handles a lease that has just taken effect. If this member is the only one in sync, it may open
+// the link. If its previous lease had expired, it proposes a new link version. If it is out of sync, it asks to rejoin.
 func (m *Machine) checkLeaseStart(now time.Duration) {
 	if m.grant.live || !m.leased(now) {
 		return
@@ -67,8 +67,8 @@ func (m *Machine) checkLapse(now time.Duration) {
 	}
 }
 
-// leaseEnded treats the end of a lease as a restart (R5). Opening the next ver (R10) decides the outcome of
-// records that are not yet durable on every member.
+// leaseEnded treats the end of a lease as a restart (R5). Records that are not yet durable on every member
+// are committed or discarded when the link opens with its next version (R10).
 func (m *Machine) leaseEnded() {
 	if !m.grant.live {
 		return
@@ -79,7 +79,7 @@ func (m *Machine) leaseEnded() {
 	}
 }
 
-// reopen proposes a new ver after a lapse.
+// reopen proposes a new link version if the machine closed because its lease expired.
 func (m *Machine) reopen() {
 	if m.state == Closed && m.cause == CauseLapsed && m.grant.live {
 		m.propose(ProposeReopen, m.o.Self)

@@ -12,8 +12,8 @@ import (
 )
 
 // logSender sends a member the records of a bucket that it lacks, in order and with their original stamps
-// (R10). Records in doubt come from the journal. Committed records are sent with the current contents of
-// their blocks, which is safe because all later records are sent too.
+// (R10). A record that is not known to be committed is sent with its data from the journal. A committed record
+// is sent with the current contents of its blocks, which is safe because all later records are sent too.
 type logSender struct {
 	l    *linkMember
 	e    link.Effect
@@ -40,8 +40,8 @@ type rangeRecord struct {
 // one bucket receives a list of blocks to fetch instead.
 const rangeMax = 256
 
-// sendRange handles link.EffectSendRange. The machine is opening, so no record in the range is committed or
-// admitted meanwhile.
+// sendRange handles link.EffectSendRange. The link's state machine is in the state link.Opening, so it neither
+// commits nor admits records in the range while they are being sent.
 func (l *linkMember) sendRange(e link.Effect) {
 	x := &logSender{l: l, e: e}
 	known := l.store.history.since(l.id.GMap, e.Bucket, e.Prev, e.Stamp, func(p *committedRecord) {
@@ -70,8 +70,8 @@ func (l *linkMember) sendRange(e link.Effect) {
 	l.afterUnlock = append(l.afterUnlock, x.next)
 }
 
-// current reports whether the link is still opening under the version of the request. As long as it is, no
-// record in the range is committed or discarded.
+// current reports whether the link is still opening and still has the version for which the records were
+// requested. While both are true, no record in the range is committed or discarded.
 func (x *logSender) current() bool {
 	x.l.lock()
 	defer x.l.unlockAndRun()

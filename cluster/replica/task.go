@@ -22,8 +22,8 @@ import (
 //	          |                  |                |  \-> discarded -> done
 //	          '------------------'----------------'--> refused
 //
-// An admitted task has two users. The machine uses it until EffectCommit or EffectDiscard, and the brick
-// until it calls the record's Done.
+// An admitted task has two users. The link's state machine uses it until EffectCommit or EffectDiscard. The
+// brick uses it until the brick calls the record's Done function.
 type task struct {
 	s       *Server
 	l       *linkMember
@@ -31,7 +31,7 @@ type task struct {
 	op      *Op // the operation to answer, or nil
 	result  wire.Status
 	bucket  placement.Bucket
-	ver     uint64        // link version on arrival; the op is admitted under no other
+	ver     uint64        // link version on arrival; the op is refused if the version changes
 	arrived time.Duration // arrival time of the op; 0 if its coordinator is in this process
 
 	lock blocklock.Lock
@@ -48,7 +48,7 @@ type task struct {
 
 	reader blockReader
 
-	next        *task // link in a taskList
+	next        *task // next task in a taskList
 	retry       func(*task)
 	parkedSince time.Duration // time at which the task began to wait
 	vver        uint64        // the op's VVer
@@ -187,8 +187,8 @@ func (t *task) submit(kind brick.Kind, buf *slab.Buf) {
 	t.admit()
 }
 
-// admit gets a stamp for the record from the machine and appends the record to the brick. If it fails, no
-// earlier step has to be undone.
+// admit gets a stamp for the record from the link's state machine and appends the record to the brick. The
+// steps before admit change no data, so nothing has to be undone if admit fails.
 func (t *task) admit() {
 	l, s := t.l, t.s
 	now := s.now()

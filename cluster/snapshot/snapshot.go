@@ -1,17 +1,17 @@
-// Package snapshot takes snapshots of disks, and does the work that is built on them.
+// Package snapshot takes snapshots of disks, and implements the operations that use snapshots.
 //
 //	cut.go         takes snapshots and rolls disks back
-//	switch.go      makes a disk continue with the data of its copy
+//	switch.go      switches a disk over to a copy of its data, for example one with another scheme
 //	references.go  copies ranges by reference, for hosts' offloaded copies
 //	schedules.go   job "schedule": takes the snapshots that are due and deletes expired ones (retention.go)
-//	merge.go       job "merge": frees the space of deleted snapshots that other data is built on
+//	merge.go       job "merge": frees the space of deleted snapshots whose blocks later snapshots or disks may share
 //	copy.go        job "copy": copies disks, also to change their scheme
 //	cleanup.go     job "cleanup": deletes the snapshots that petal took for its own use
 //
 // All progress is in the cluster state or on the bricks. The first node that is up runs the jobs, and when it fails
 // the next one continues. Two nodes may both run a job for a moment; each job explains why that is safe.
 //
-// Cuts and references use callbacks instead of a job.Task, because they serve requests that are not jobs.
+// The code in cut.go and references.go uses callbacks instead of a job.Task, because it also serves requests from outside jobs.
 package snapshot
 
 import (
@@ -28,9 +28,9 @@ import (
 	"petal/placement"
 )
 
-// The names of the jobs.
+// The names of the jobs. The comment on each name describes the subject that identifies an item of that job.
 const (
-	ScheduleJob = meta.ScheduleTrouble // the subject of an item is meta.State.ScheduleSubject
+	ScheduleJob = meta.ScheduleTrouble // the result of meta.State.ScheduleSubject
 	MergeJob    = meta.MergeTrouble    // the number of the family
 	CopyJob     = "copy"               // the ID of the new disk, in hexadecimal
 	CleanupJob  = "cleanup"            // the ID of the snapshot's disk, in hexadecimal
@@ -58,7 +58,7 @@ type Config struct {
 	Throttle func(bytes int) time.Duration
 }
 
-// Manager is this package's part of one node. Its methods are safe for concurrent use.
+// Manager takes snapshots and runs this package's jobs on one node. Its methods are safe for concurrent use.
 type Manager struct {
 	c Config
 
@@ -66,7 +66,7 @@ type Manager struct {
 	merged   mergePosition // belongs to the merge that is running
 
 	mu         sync.Mutex
-	sourceCuts map[meta.ID][]func() // by disk, the callers that wait for a new source
+	sourceCuts map[meta.ID][]func() // for each disk, the offloaded copies that wait for a new snapshot to read from
 }
 
 // New returns a Manager whose jobs have not started.

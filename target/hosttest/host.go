@@ -11,7 +11,7 @@ import (
 	"petal/target/scsi"
 )
 
-// If the target answered, a Host's error wraps one of these and an *initiator.StatusError.
+// When the target fails a command, the Host returns an error that wraps one of these errors and an *initiator.StatusError.
 var (
 	ErrIO       = errors.New("I/O error")
 	ErrNoSpace  = errors.New("no space")
@@ -41,7 +41,7 @@ type Host struct {
 	slab, unmapMax, writeSameMax, tokenMax uint64 // in blocks, from the VPD pages
 }
 
-// Open probes the disk of a session as the system does when it finds one.
+// Open probes the session's disk with the commands that the operating system of p sends to a new disk.
 func Open(ctx context.Context, p *Profile, s *initiator.Session) (*Host, error) {
 	h := &Host{profile: p, session: s, Seen: map[scsi.Code]int{}}
 	pages := map[uint8][]byte{}
@@ -168,8 +168,8 @@ func (h *Host) Discard(ctx context.Context, off, n uint64) error {
 	return err
 }
 
-// Slabs returns the unmap granularity, and for each slab of that length in the first n bytes whether it holds data. It
-// reads GET LBA STATUS as Windows does, which rounds each descriptor up to whole slabs.
+// Slabs returns the length of a slab (the unmap granularity), and reports which slabs in the first n bytes hold data.
+// Like Windows, it uses GET LBA STATUS and rounds each descriptor up to whole slabs.
 func (h *Host) Slabs(ctx context.Context, n uint64) (length uint64, mapped []bool, err error) {
 	for length = h.slab * h.block; uint64(len(mapped))*length < n; {
 		t, err := h.send(ctx, request{cdb: initiator.GetLBAStatus(uint64(len(mapped))*h.slab, 4096), in: 4096})
