@@ -11,8 +11,8 @@ import (
 
 // User is a CHAP account that is limited to some initiators.
 type User struct {
-	// Name identifies the account within its target. If it is the name of an initiator, that initiator can
-	// log in only with this account. Other initiators may use any account that lists them.
+	// Name identifies the account within its target. If Name is the name of an initiator in Initiators, that
+	// initiator can log in only with this account. Other initiators may use any account that lists them.
 	Name       string
 	Initiators []string
 	CHAP       CHAP
@@ -30,7 +30,7 @@ const (
 type served struct {
 	Target
 	acl   map[string]bool          // nil allows every initiator
-	chap  []*login.CHAP            // for the initiators that are not in users
+	chap  []*login.CHAP            // the target's own account, for initiators that are not in users
 	users map[string][]*login.CHAP // by initiator
 }
 

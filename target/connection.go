@@ -179,7 +179,7 @@ func (x *connection) session(r *login.Result, last login.Output) {
 	s := x.server
 	e := x.entry(r)
 	attached := func() {}
-	if e.device != nil { // keep the reservations of a session that this one reinstates
+	if e.device != nil { // keep the reservations of the old session that this login reinstates
 		attached = e.device.Reinstate(x.nexusConfig(e, r))
 	}
 	if !s.sessions.add(e) {
@@ -196,7 +196,7 @@ func (x *connection) session(r *login.Result, last login.Output) {
 	defer s.depart(e)
 	defer s.sessions.remove(e)
 	portal, err := "", errAccessLost
-	if x.stillAllowed(e) { // a forbidden login must not recall a guest session
+	if x.stillAllowed(e) { // a forbidden login must not make route end the host's session on another node
 		portal, err = s.route(e)
 	}
 	if portal != "" || err != nil {
@@ -246,7 +246,7 @@ func (x *connection) run(e *entry, r *login.Result, last login.Output, attached 
 }
 
 // stillAllowed repeats the access check after the session has been registered. A change of the access rules
-// ends only registered sessions, so it could have missed this one.
+// ends only registered sessions, so a change during the login could have missed this session.
 func (x *connection) stillAllowed(e *entry) bool {
 	if x.auth.differs(x.auth.decide(x.auth.initiator, x.auth.target)) {
 		return false // the rules changed during the login
@@ -292,7 +292,7 @@ func (x *connection) entry(r *login.Result) *entry {
 	return e
 }
 
-// prepare gives the session what it needs for the full-feature phase.
+// prepare sets the session's observer and attaches the session to its device.
 func (x *connection) prepare(e *entry, r *login.Result, o SessionObserver) {
 	if o != nil {
 		e.session.SetObserver(o)

@@ -22,8 +22,8 @@ type question struct {
 	Port   uint16 `json:",omitempty"` // relative target port of that portal
 	Via    uint16 `json:",omitempty"` // tag of the portal to which the host is redirected
 
-	// Arrived makes askThere strict: the answer is no for an overdue guest, and there is no answer while a
-	// guest is still expected or is closing. Older versions ignore this field.
+	// Arrived changes askThere: the answer is no if the guest's login is overdue, and there is no answer
+	// while the login is still expected or the guest is closing. Older versions ignore this field.
 	Arrived bool `json:",omitempty"`
 }
 
@@ -54,13 +54,13 @@ const (
 // isOver reports whether the answer means that the guest's commands can no longer take effect.
 func (a answer) isOver() bool { return a == answerGone || a == answerNeverCame }
 
-// guest is a session that another node has redirected to this node. It exists from the announcement on,
-// before the host logs in.
+// guest is a session that another node has redirected to this node. The record is created when that node
+// announces the session (askExpect), before the host logs in.
 type guest struct {
 	question           // the announcement
 	origin   uint32    // the node that redirected the session
-	due      time.Time // when the guest becomes overdue
-	until    time.Time // when the guest is no longer expected
+	due      time.Time // when the host's login becomes overdue
+	until    time.Time // when the host's login is no longer accepted as a guest; zero after a recall
 	forget   time.Time // when the record is deleted, unless the guest has arrived
 	entry    *entry    // nil until the guest has arrived; guarded by moves.mu
 }
@@ -82,7 +82,6 @@ func (s *Server) ask(ctx context.Context, node uint32, q question) answer {
 	return answer(got[0])
 }
 
-// askAll asks several nodes concurrently and returns their answers in the order of nodes.
 func (s *Server) askAll(ctx context.Context, nodes []uint32, q question) []answer {
 	answers := make([]answer, len(nodes))
 	var all sync.WaitGroup
@@ -130,7 +129,8 @@ func (s *Server) answerWelcome(q question) answer {
 	if !s.acceptsGuests(q.Nexus.Target, func(*portal) bool { return true }) {
 		return answerNo
 	}
-	// A guest does not count as a path, because several single-path programs may share one initiator name.
+	// A guest does not count as another path of the host, because several single-path programs may share one
+	// initiator name.
 	if len(s.sessions.all(func(e *entry) bool {
 		return e.guest == nil && e.initiator == q.Nexus.Initiator && e.target == q.Nexus.Target
 	})) > 0 {
@@ -228,7 +228,7 @@ func (m *moves) arrive(e *entry) bool {
 }
 
 // depart deletes the guest record, if any, of a session that has ended, and notifies the origin. The origin
-// then needs no recall when the host logs in again, by which time this node may have stopped.
+// then need not recall the guest at the host's next login, when this node may already have stopped.
 func (s *Server) depart(e *entry) {
 	m, g := &s.moves, e.guest
 	m.mu.Lock()

@@ -25,11 +25,11 @@ const (
 	drainGrace = 2 * time.Second
 	// guestTimeout is how long a host that another node redirects here may take to log in.
 	guestTimeout = 30 * time.Second
-	// guestDelay is how long that login normally takes if the host can reach this node.
+	// guestDelay is how long a redirected host normally takes to log in if it can reach this node.
 	guestDelay = time.Second
 	// guestMemory is how long a node remembers that a redirected host never logged in.
 	guestMemory = 10 * time.Minute
-	// asksPerTimeout is the number of unanswered questions that can time out within Moving.Patience.
+	// asksPerTimeout divides Moving.Patience to give the timeout of one question to another node.
 	asksPerTimeout = 5
 
 	// The server answers at most one refused login per refusalPause for each initiator and target, and delays

@@ -69,7 +69,7 @@ type moves struct {
 	mode    moveMode
 	guests  map[login.Nexus]*guest
 	due     map[nexus]*entry // sessions whose hosts were asked to log in again and have not done so yet
-	settled time.Time        // until this time, commands of sessions that ended here may take effect
+	settled time.Time        // until this time, abandoned commands of this node may still take effect
 }
 
 var (
@@ -121,8 +121,9 @@ func (s *Server) StepBack(on bool) {
 	}
 }
 
-// requestMoves asks the hosts that another node would accept to log in again. It postpones the request while
-// commands are in doubt, so that the new logins can be redirected without delay.
+// requestMoves sends a logout request to each host whose session another node would accept. It postpones the
+// requests while abandoned commands may still take effect, so that the new logins can be redirected without
+// delay.
 func (s *Server) requestMoves() {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -151,7 +152,6 @@ func (m *moves) expectBack(e *entry) {
 	m.due[e.nexus] = e
 }
 
-// expectNoMore undoes expectBack.
 func (m *moves) expectNoMore(e *entry) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -214,8 +214,8 @@ func (s *Server) route(e *entry) (portal string, err error) {
 		// A host that could not reach the other node must not be redirected there again and again.
 		mayMove = came && othersCame
 	}
-	// A node that is only stepping back serves the host itself while commands are in doubt, instead of making
-	// it wait.
+	// While abandoned commands may still take effect, a redirection has to wait. A node that is stepping back
+	// but not yet stopping therefore keeps the session.
 	mode := s.moves.currentMode()
 	if mayMove && (mode == stopping || mode == steppingBack && time.Now().After(s.moves.settledAt())) {
 		if portal, err = s.place(e); !errors.Is(err, errNoDestination) {
@@ -228,9 +228,9 @@ func (s *Server) route(e *entry) (portal string, err error) {
 	return "", nil
 }
 
-// recall makes sure that the session of a nexus has ended if it was redirected to another node. came is false
-// if that node reports that the host never logged in there. If the node does not answer, reconcile repeats
-// the recall later.
+// recall ends the session of nexus n on the node to which it was redirected, if any. came is false if that
+// node reports that the host never logged in there. If the node does not answer, reconcile repeats the recall
+// later.
 func (s *Server) recall(n nexus) (came bool, err error) {
 	sent, ok := s.moves.redirections.comeBack(n)
 	if !ok {
@@ -244,9 +244,9 @@ func (s *Server) recall(n nexus) (came bool, err error) {
 	return got != answerNeverCame, err
 }
 
-// askUntilSafe returns nil if ask reports that the guest has no old commands in flight, or if Moving.Patience
-// has passed since the host came back at time back. It returns errTooEarly if neither happens within
-// reinstateTimeout.
+// askUntilSafe returns nil once the guest's commands can no longer take effect: either ask returns true, or
+// Moving.Patience has passed since back, the time of the host's new login. It returns errTooEarly if neither
+// happens within reinstateTimeout.
 func (s *Server) askUntilSafe(back time.Time, ask func(context.Context) bool) error {
 	safe := back.Add(s.cfg.Moving.Patience)
 	ctx, cancel := context.WithTimeout(context.Background(), min(time.Until(safe), reinstateTimeout))
@@ -350,8 +350,8 @@ func (s *Server) candidates(e *entry) (peers []uint32, dests []destination) {
 	return peers, dests
 }
 
-// mayHangWithoutRoute reports whether the session's host must not be redirected outside network, the network
-// of its portal. A host inside that network may have no route to any other, and libiscsi never retries after
+// mayHangWithoutRoute reports whether the session's host could hang if it were redirected outside the network
+// of its portal. A host in that network may have no route to other networks, and libiscsi never retries after
 // a connect that fails immediately. libiscsi is recognized by its ISIDs, which have the random format (RFC
 // 7143, section 11.12.5), unlike those of Linux, Windows and ESXi.
 func mayHangWithoutRoute(e *entry, network netip.Prefix) bool {
@@ -359,7 +359,6 @@ func mayHangWithoutRoute(e *entry, network netip.Prefix) bool {
 	return e.nexus.ISID[0]>>6 == formatRandom && network.Contains(e.source)
 }
 
-// isUp reports whether a node is a peer that is not down.
 func (s *Server) isUp(node uint32) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

@@ -63,8 +63,7 @@ func (a *authority) addresses(initiator, target string) []login.Portal {
 	return interleave(nodes, maxAddresses)
 }
 
-// interleave takes the first element of each list, then the second of each, and so on. The result is limited
-// to most elements.
+// interleave takes the first element of each list, then the second of each, and so on, up to the limit most.
 func interleave(lists [][]login.Portal, most int) (out []login.Portal) {
 	for i, more := 0, true; more && len(out) < most; i++ {
 		more = false
@@ -84,8 +83,7 @@ func weight(initiator, target string, node uint32) uint64 {
 	return h.Sum64()
 }
 
-// ownFirst returns this node's portals, beginning with the one that the initiator has connected
-// to.
+// ownFirst returns this node's portals, beginning with the one that the initiator has connected to.
 func (a *authority) ownFirst() []*portal {
 	own := slices.Clone(a.server.portals)
 	slices.SortStableFunc(own, func(x, y *portal) int {

@@ -29,7 +29,7 @@ func (s *Server) reconcile(ctx context.Context, now time.Time) {
 	s.moves.mu.Lock()
 	maps.DeleteFunc(s.moves.guests, func(_ login.Nexus, g *guest) bool { return g.entry == nil && now.After(g.forget) })
 	s.moves.mu.Unlock()
-	if s.isSuspended() { // its list of peers may be out of date
+	if s.isSuspended() { // a suspended node's list of peers may be out of date
 		return
 	}
 	rs, peers, silent := &s.moves.redirections, s.peerNumbers(), map[uint32]bool{}

@@ -26,8 +26,8 @@ type redirection struct {
 	back     time.Time // when the host first logged in here again; zero if it has not
 	orphaned time.Time // when Node was first found to have left the cluster; zero if it is a member
 
-	unanswered time.Time // since when questions from the host's logins with other ISIDs are unanswered, or zero
-	missed     bool      // such a login was kept here because this session had not arrived at Node
+	unanswered time.Time // when a login of this host with another ISID first asked Node about the session; zero once answered
+	missed     bool      // such a login has already been kept on this node because the session never arrived at Node
 }
 
 func (n *redirection) nexus() nexus { return nexus{Nexus: n.Nexus, TPGT: n.TPGT} }
@@ -143,8 +143,8 @@ func (rs *redirections) drop(id nexus, ticket uint64) {
 	}
 }
 
-// orphan records that the node of a redirection has left the cluster, so that its guest has ended. It drops
-// the redirection once timeout has passed since the first such call.
+// orphan records that the node of a redirection has left the cluster, which means that the guest there has
+// ended. It drops the redirection once timeout has passed since the first such call.
 func (rs *redirections) orphan(of redirection, now time.Time, timeout time.Duration) {
 	if !of.orphaned.IsZero() && now.Sub(of.orphaned) > timeout {
 		rs.drop(of.nexus(), of.Ticket)

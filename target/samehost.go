@@ -38,8 +38,8 @@ func (s *Server) awaitClosing(e *entry) error {
 }
 
 // awaitGuests is like awaitClosing for the host's sessions that were redirected to other nodes under other
-// ISIDs. came is false if one of them never arrived there. Each such session is reported to only one login,
-// so that a single failure does not keep the host on this node permanently.
+// ISIDs. came is false if one of those sessions never arrived at its node. Only one login gets this result
+// for each such session, so that a single failure does not keep the host on this node permanently.
 func (s *Server) awaitGuests(e *entry) (came bool, err error) {
 	rs, came := &s.moves.redirections, true
 	for _, sent := range rs.others(e) {
@@ -66,7 +66,7 @@ func (s *Server) awaitGuests(e *entry) (came bool, err error) {
 }
 
 // others returns the redirections of e's host that have other ISIDs, and marks them as unanswered. The caller
-// must then ask about them.
+// must then ask their nodes whether the sessions still exist.
 func (rs *redirections) others(e *entry) (out []redirection) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
@@ -81,8 +81,9 @@ func (rs *redirections) others(e *entry) (out []redirection) {
 	return out
 }
 
-// hostReturned records that a login has been accepted or redirected, so that Drain need not wait for it. If
-// the login's nexus is not expected back, the login is taken to replace one closing session of the same host.
+// hostReturned records that a login has been accepted or redirected, so that Drain stops waiting for the
+// host. If Drain is not waiting for this nexus, the login is assumed to replace a closing session of the host
+// with another ISID.
 func (m *moves) hostReturned(e *entry) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

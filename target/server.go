@@ -63,8 +63,8 @@ type Portal struct {
 	Advertise string
 	// TPGT is the target portal group tag.
 	TPGT uint16
-	// Port is the relative target port identifier of the SCSI port that the portal group forms for
-	// each target. Zero selects TPGT.
+	// Port is the SCSI relative target port identifier of this portal group, in every target. Zero selects
+	// TPGT.
 	Port uint16
 }
 

@@ -164,7 +164,8 @@ func (s *Server) ensureCurrent() error {
 // returns true if the node cannot bring its configuration up to date.
 func (a *authority) outdated() bool { return a.differs(a.decideAgain()) }
 
-// differs reports whether the decision now differs from the one that the login has used.
+// differs reports whether now, a fresh decision, differs from the decision that Authorize made for this
+// login.
 func (a *authority) differs(now login.Authorization) bool {
 	return now.Status != a.admitted.Status || !reflect.DeepEqual(now.CHAP, a.admitted.CHAP)
 }

@@ -41,7 +41,7 @@ func (a *authenticator) required() bool { return len(a.accounts) > 0 }
 // securityKeys lists the keys that the authenticator handles.
 var securityKeys = []string{"AuthMethod", "CHAP_A", "CHAP_I", "CHAP_C", "CHAP_N", "CHAP_R"}
 
-// step answers the security keys in pairs and returns the other keys as rest. transit means that the
+// step answers the security keys among pairs and returns the other keys as rest. transit means that the
 // initiator wants to leave the stage.
 func (a *authenticator) step(pairs []iscsi.Pair, transit bool, random io.Reader) (answers, rest []iscsi.Pair, no *refusal) {
 	var mine []iscsi.Pair
@@ -94,8 +94,8 @@ func (a *authenticator) choose(mine []iscsi.Pair) ([]iscsi.Pair, *refusal) {
 	return []iscsi.Pair{{Key: "AuthMethod", Value: want}}, nil
 }
 
-// expect checks that mine consists of exactly the given keys, in any order, and sorts it into the order of
-// keys.
+// expect checks that mine, the security keys of a request, consists of exactly the given keys. It sorts mine
+// into the order of keys.
 func expect(mine []iscsi.Pair, keys ...string) *refusal {
 	for i, k := range keys {
 		at := slices.IndexFunc(mine, func(p iscsi.Pair) bool { return p.Key == k })

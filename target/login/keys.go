@@ -49,11 +49,11 @@ const (
 type row struct {
 	name      string
 	when      when
-	discovery bool // the key applies to discovery sessions; otherwise they get the answer Irrelevant
+	discovery bool // the key applies to discovery sessions too; if false, they get the answer Irrelevant
 	def       string
 	kind      kind
 	lo, hi    uint64   // range of a number
-	ours      string   // the target's value for the computation; for fixed, the answer
+	ours      string   // the value that the target offers; for the kind fixed, the answer
 	choices   []string // the values of a list that the target supports
 	set       func(p *Params, value string)
 }

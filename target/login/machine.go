@@ -87,8 +87,7 @@ var stateNames = [...]string{"leading", "security", "operational", "done", "fail
 
 func (s state) String() string { return stateNames[s] }
 
-// Machine is the login phase of one connection. It is not safe for concurrent
-// use.
+// Machine is the state machine for the login phase of one connection. It is not safe for concurrent use.
 type Machine struct {
 	cfg   Config
 	state state

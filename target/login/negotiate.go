@@ -137,8 +137,8 @@ func (r *row) result(value string) (string, bool) {
 		if value != "Yes" && value != "No" {
 			return "", false
 		}
-		// If the target's value is neutral (Yes for and, No for or), the initiator's value is the result.
-		// Otherwise the target's value is.
+		// Yes for an AND key and No for an OR key leave the result to the initiator. With the opposite value,
+		// the target decides the result.
 		if (r.kind == and) == (r.ours == "Yes") {
 			return value, true
 		}

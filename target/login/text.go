@@ -40,8 +40,8 @@ func NewText(a Authority, r *Result) *Text {
 	return t
 }
 
-// MaxSend returns the longest data segment that the initiator accepts. The value applies from the most recent
-// response of Step on.
+// MaxSend returns the longest data segment that the initiator accepts. If Step changes the value, the new
+// value already applies to the response of that Step.
 func (t *Text) MaxSend() int { return t.keys.p.MaxSend }
 
 // Step processes a text request and does not retain data. It returns the response header, without StatSN and

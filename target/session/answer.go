@@ -9,8 +9,8 @@ import (
 	"petal/target/serial"
 )
 
-// answer sends the result of a task: the data in Data-In PDUs, and the status either in the last of them or
-// in a SCSI Response.
+// answer sends the result of a task. Data goes in Data-In PDUs, and the status in the last Data-In PDU or in
+// a SCSI Response.
 func (s *Session) answer(t *task) {
 	s.forget(t)
 	n := 0

@@ -138,8 +138,8 @@ func (s *Session) start(t *task, refused []byte) {
 	s.begin(t)
 }
 
-// affords reports whether t may borrow its memory now. A task always may if nothing is borrowed, so that no
-// task starves.
+// affords reports whether t may borrow its memory now. Held tasks go first. The budgets do not apply while
+// the session has borrowed nothing, so no task starves.
 func (s *Session) affords(t *task) bool {
 	return len(s.heldTasks) == 0 && s.fits(t.charge)
 }
@@ -287,7 +287,7 @@ func (s *Session) stamp(r iscsi.Response, status bool) {
 	s.window.announced = s.window.Last
 }
 
-// openWindow admits as many commands as there are free slots, unless the memory budget is exhausted.
+// openWindow raises MaxCmdSN to admit one command for each free slot, unless the memory budget is exhausted.
 func (s *Session) openWindow() {
 	if s.lent < s.cfg.Budget && len(s.heldTasks) == 0 && s.leave < quiescing {
 		s.window.open(s.tasks.count - s.immediate)

@@ -92,7 +92,7 @@ func (s *Session) abortTask(r iscsi.TaskRequest, reply func(lun.Response)) {
 }
 
 // abort ends a task. If notify is set, the task is answered with TASK ABORTED; otherwise it gets no response.
-// w is counted down when the task can no longer take effect.
+// The count of w includes the task until the task can no longer take effect.
 func (s *Session) abort(t *task, notify bool, w *waiter) {
 	w.tasks++
 	t.waiters = append(t.waiters, w)

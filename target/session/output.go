@@ -19,7 +19,8 @@ type output struct {
 	sending bool
 	try     *iscsi.TryFlusher // nil if the connection has no descriptor (net.Pipe)
 	header  iscsi.BHS
-	// last is set when the session's final PDUs are queued, and limited once their write deadline is set.
+	// last is set when the session's final PDUs are queued. limited is set when their write deadline has been
+	// set.
 	last, limited bool
 }
 
@@ -156,8 +157,8 @@ func (o *output) backlogged() bool {
 	return o.sending && o.filling.Pending() > backlogMax
 }
 
-// deadline limits how long the final PDUs may take to send. The timeout starts only when the connection
-// blocks, so that a process that was paused briefly still sends them.
+// deadline marks the queued PDUs as the session's last, so that sendTimeout applies. The timeout starts only
+// when the connection blocks, so that a process that was paused briefly still sends them.
 func (o *output) deadline() {
 	o.last = true
 	if o.sending {

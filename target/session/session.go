@@ -83,8 +83,8 @@ type Session struct {
 
 	completed completions
 	calls     calls
-	// busy means that the holder of the session lock will check completed and calls again before it unlocks,
-	// so no goroutine needs to be woken.
+	// busy means that the holder of the session lock will check the two queues above before it unlocks, so no
+	// goroutine needs to be woken.
 	busy     atomic.Bool
 	inFlight atomic.Int32
 	woken    atomic.Bool
@@ -92,8 +92,8 @@ type Session struct {
 	commands atomic.Uint64
 	bytesIn  atomic.Uint64
 	bytesOut atomic.Uint64
-	bursts   atomic.Uint32 // bursts received
-	taken    atomic.Uint32 // incremented whenever a full connection accepts more data
+	bursts   atomic.Uint32 // counts the batches of PDUs received, for keepalive
+	taken    atomic.Uint32 // incremented whenever a socket that was full accepts more data
 	broken   atomic.Bool   // after a panic the state can't be trusted
 	inDoubt  atomic.Bool   // see InDoubt
 	closing  atomic.Bool   // see Closing
@@ -112,7 +112,7 @@ type Session struct {
 	share     share // this session's share of Shared
 	sets      []*taskSet
 	idle      []*task
-	enabled   []*task    // scratch space for leave
+	enabled   []*task    // scratch space for taskSet.leave
 	vec       [][]byte   // scatter list of the PDU being built
 	placing   [][]byte   // destination of the data being received; the reader uses it without the session lock
 	oneBuffer [1][]byte  // like placing, for a single buffer
@@ -200,7 +200,6 @@ func (s *Session) Done() <-chan struct{} { return s.ended }
 // can happen however the session ended, even by a logout. It is safe for concurrent use.
 func (s *Session) InDoubt() bool { return s.inDoubt.Load() || s.broken.Load() }
 
-// Stats returns the counters.
 func (s *Session) Stats() Stats {
 	return Stats{
 		Commands: s.commands.Load(), BytesIn: s.bytesIn.Load(), BytesOut: s.bytesOut.Load(),
@@ -261,7 +260,7 @@ var (
 	errLoggedOut   = errors.New("session: logged out")
 )
 
-// post makes the holder of the session lock run f. It returns false if the session has ended.
+// post queues f to be run with the session lock held. It returns false if the session has ended.
 func (s *Session) post(f func()) bool {
 	if !s.calls.add(f) {
 		return false
@@ -270,7 +269,8 @@ func (s *Session) post(f func()) bool {
 	return true
 }
 
-// poke makes sure that a holder of the session lock will check completed and calls.
+// poke wakes the pump, unless the holder of the session lock is about to check s.completed and s.calls
+// anyway.
 func (s *Session) poke() {
 	if !s.busy.Load() && s.woken.CompareAndSwap(false, true) {
 		s.wake <- struct{}{} // never blocks: woken was false, so the channel is empty

@@ -23,19 +23,19 @@ type task struct {
 	session *Session
 	itt     uint32
 	phase   phase
-	// immediate tasks take no slot of the command window.
+	// An immediate task takes no slot of the command window.
 	immediate bool
 	begun     bool // Begin was called, so Finish must be called too
 	decided   bool // Begin has already decided the result
 	dataLost  bool // data was lost: the task fails when all requested data has arrived
 	aborted   bool // ends without a response
-	notify    bool // if aborted: responds with TASK ABORTED after all
+	notify    bool // the aborted task gets the status TASK ABORTED instead of no response
 	filling   bool // the reader is writing to the task's buffers without the session lock
 
 	flagged  direction // the direction according to the initiator's flags
 	expected int       // ExpectedDataTransferLength
 	began    int64     // when the command arrived, in nanoseconds of the session's clock
-	since    int64     // when it began to wait for data
+	since    int64     // when the task began to wait for data
 	cdb      [16]byte
 	charge   int    // bytes of the session's budget that it uses
 	kept     []byte // data received while the task is held
