@@ -10,12 +10,13 @@ import (
 	"petal/placement"
 )
 
-// applyState applies a new cluster state to all parts of the node. The order matters. Reservations come
-// first: once their watchers have returned, no volume receives a command that only the old value allows. The
-// volumes then learn the vver of the new value, so no command of the old value is sent under the new vver.
+// applyState applies a new cluster state to all parts of the node. Reservations must come before volumes.
+// Once the reservation watchers have returned, no volume receives a command that only the old reservation
+// allows. Only then do the volumes learn the new disk version (vver), so no such command is sent under that
+// version.
 func (n *Node) applyState(s *meta.State) {
 	n.applying.Lock()
-	if s.Index() < n.State().Index() { // openGroup passes the first state itself, and may be overtaken
+	if s.Index() < n.State().Index() { // openGroup passes the first state directly, and a newer one may have arrived already
 		n.applying.Unlock()
 		return
 	}
@@ -75,7 +76,8 @@ func (n *Node) setPeers(list []Peer) {
 	}
 }
 
-// leaseChanged is called by the group, after the watchers have seen the state that the lease is based on.
+// leaseChanged is called by the raft group, after the watchers have seen the state that the lease is based
+// on.
 func (n *Node) leaseChanged(until time.Duration, index uint64) {
 	n.applying.Lock()
 	n.mu.Lock()
@@ -110,8 +112,8 @@ func (n *Node) isLeased() bool {
 	return n.Started() && n.failure == nil && !n.closed.Load() && n.lease.until > n.env.Clock.Now()
 }
 
-// OnLease registers f to be called, in order, whenever Leased changes. f runs after the watchers and must not
-// block.
+// OnLease registers f to be called, in order, whenever Leased changes. f runs after the functions registered
+// with Watch, and must not block.
 func (n *Node) OnLease(f func(leased bool)) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

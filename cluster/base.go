@@ -17,13 +17,13 @@ import (
 	"petal/placement"
 )
 
-// base holds what all parts of a node share: the machine, the cluster state and the means to change it, and
-// the connections to other nodes. A part embeds *base and keeps its own state under its own lock. It does
-// not receive the Node, so that it cannot reach into other parts.
+// base holds what all parts of a node share: the Env, the cluster state and the means to change it, and the
+// connections to other nodes. A part embeds *base and keeps its own state under its own lock. It does not
+// receive the Node, so that it cannot reach into other parts.
 type base struct {
 	opt Options
 	env Env
-	ctx context.Context // ends with Close
+	ctx context.Context // canceled by Close
 
 	// These fields are set while the node opens.
 	self    placement.NodeID
@@ -31,7 +31,7 @@ type base struct {
 	queries *query.Service
 	group   *consensus.Group
 
-	readyGroup  atomic.Pointer[consensus.Group] // group, for callbacks of the transport, which starts earlier
+	readyGroup  atomic.Pointer[consensus.Group] // equals group once that is open; for the transport's callbacks, which may come earlier
 	state       atomic.Pointer[meta.State]
 	storage     atomic.Pointer[storage] // nil until the first brick is open, and on a witness
 	incarnation atomic.Uint64           // 0 until the node serves
@@ -77,7 +77,7 @@ func (b *base) proposeUntilDecided(cmd *metapb.Command, done func(*meta.State, e
 	})
 }
 
-// retry repeats, after startRetry, a step that needs other nodes.
+// retry logs why a step that needs other nodes has failed, and repeats the step after startRetry.
 func (b *base) retry(why error, step func()) {
 	b.opt.Log.Info("waiting for other nodes", "reason", why)
 	b.env.Clock.AfterFunc(startRetry, func() {
@@ -125,7 +125,7 @@ func (b *base) run(f func()) {
 	}
 }
 
-// later calls f soon, outside the callback and the locks that the caller is in.
+// later calls f soon from a timer, so that f runs outside the caller's callback and locks.
 func (b *base) later(f func()) { b.env.Clock.AfterFunc(0, f) }
 
 // markClosed stops run from starting goroutines. It reports whether the node was open.
@@ -141,7 +141,6 @@ func await(ctx context.Context, begin func(done func(error))) error {
 	return err
 }
 
-// send sends a message to another node, as Transport.Send does.
 func (b *base) send(to placement.NodeID, m *wire.Message) bool {
 	return b.net != nil && b.net.Send(to, m)
 }

@@ -79,7 +79,8 @@ func (l *brickList) claimID(c *configuredBrick, id meta.ID) error {
 	return nil
 }
 
-// update replaces the unused bricks by those of list, and returns the bricks that the caller must open.
+// update removes the bricks that are neither open nor opening, and adds those of list. It returns the bricks
+// that the caller must open.
 func (l *brickList) update(list []BrickOptions, env func(*BrickOptions) BrickEnv) []*configuredBrick {
 	var wanted, fresh []*configuredBrick
 	for i := range list {
@@ -104,8 +105,8 @@ func (l *brickList) update(list []BrickOptions, env func(*BrickOptions) BrickEnv
 	return fresh
 }
 
-// whyNotOpen returns why a further brick is not in service, or nil if it may open soon. Its path may by now
-// hold a different brick of this node.
+// whyNotOpen returns why a brick other than the first is not in service, or nil if it may open soon. It
+// ignores a configured path that now holds a different brick of this node.
 func (l *brickList) whyNotOpen(b *meta.Brick) error {
 	node := l.State().Node(l.self)
 	l.mu.Lock()
@@ -186,7 +187,7 @@ func (l *brickList) status(s *storage) (out []BrickStatus) {
 	return out
 }
 
-// ErrOpening is the state of a brick that is being opened.
+// ErrOpening is the value of BrickStatus.Failed while the brick is being opened.
 var ErrOpening = errors.New("it is being opened")
 
 // scrubbedSince reports whether every damaged chunk (see brick.Damage) has been deleted, or its link has been

@@ -40,7 +40,7 @@ func (b *openBrick) stalled(now, limit time.Duration) bool {
 		return now-time.Duration(at) >= limit
 	}
 	b.probed.Store(int64(now))
-	b.Probe(func(error) { b.probed.Store(0) }) // the links of a failed brick exclude it themselves
+	b.Probe(func(error) { b.probed.Store(0) }) // a failed brick needs no handling here: its links exclude it
 	return false
 }
 
@@ -119,7 +119,7 @@ func (n *Node) openFurtherBricks(incarnation uint64) {
 			empty = append(empty, x)
 		}
 	}
-	n.registerBricks(incarnation, append(known, empty...)) // an empty brick may be at the former path of a known one
+	n.registerBricks(incarnation, append(known, empty...)) // known bricks first: an empty brick may be at the former path of a known one
 	if n.env.Manual {
 		return
 	}
@@ -222,7 +222,7 @@ func (x *furtherBrick) open(number uint32) {
 		x.fail(err)
 		return
 	}
-	n.applying.Lock() // once it is in storage, the brick is closed with the others
+	n.applying.Lock() // once the brick is in n.storage, Close closes it with the others
 	st := *n.storage.Load()
 	st.bricks = append(slices.Clone(st.bricks), openBrick{b, x.configuredBrick, number, new(atomic.Int64)})
 	n.storage.Store(&st)
@@ -326,7 +326,7 @@ func (n *Node) reportBrickFailed(incarnation uint64, number uint32, why error) {
 	})
 }
 
-// has reports whether all bricks on which the node has links of a placement are open.
+// has reports whether this node has opened all its bricks that hold links of the gmap.
 func (s *storage) has(state *meta.State, self placement.NodeID, gmap uint32) bool {
 	for _, b := range state.Node(self).Further {
 		open := slices.ContainsFunc(s.bricks, func(o openBrick) bool { return o.number == b.Number })
@@ -381,7 +381,8 @@ func (n *Node) closeRemoved(b openBrick) {
 	// Callers that have just loaded the previous storage may still use the brick.
 	n.env.Clock.AfterFunc(n.opt.Times.Admission, func() {
 		n.run(func() {
-			// Without link versions, the brick counts as new if it is added again. A failed brick keeps them.
+			// Clear the link versions, so that the brick counts as new if it is added again. This fails on a
+			// failed brick.
 			marks := b.UpdateSuper(func(s *brick.Super) error { clear(s.Links); return nil })
 			err := errors.Join(marks, b.Close())
 			n.opt.Log.Info("brick closed", "path", b.conf.Path, "error", err)

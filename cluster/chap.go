@@ -68,7 +68,7 @@ func chapOwner(target, who string, mutual bool) string {
 	return "chap/in/" + target
 }
 
-// reencrypt encrypts a secret of a target again, with the current key and for the target name to.
+// reencrypt decrypts a secret of target, and encrypts it with the current key for the target named to.
 func (k *keyring) reencrypt(target, to string, x meta.Secret) (*metapb.Reencrypted, error) {
 	secret, err := k.decrypt(chapOwner(target, x.Who, x.Mutual), x.Encrypted)
 	if err != nil {

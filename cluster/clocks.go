@@ -36,9 +36,9 @@ func (n *Node) clockOffsets() map[placement.NodeID]time.Duration {
 	return offsets
 }
 
-// reportClocks begins and ends the troubles of clocks. A clock is wrong if it agrees with at most half of the
-// clocks, including itself, so in a cluster of two both are reported. A node that has not answered keeps its
-// trouble.
+// reportClocks records a trouble for each wrong clock, and ends the trouble once the clock is right. A clock
+// is wrong if it agrees with at most half of the clocks, including itself, so in a cluster of two both are
+// reported. The trouble of a node that has not answered is left unchanged.
 func (n *Node) reportClocks(offsets map[placement.NodeID]time.Duration) {
 	s := n.State()
 	for _, id := range slices.Sorted(maps.Keys(offsets)) {

@@ -35,8 +35,8 @@ type DiskSpec struct {
 	Replica bool // the disk is the replica of a disk in another cluster, and changes only through NextOfReplica
 
 	// Copy creates an independent copy instead of a clone. FromSnapshot may then be empty, and Scheme
-	// applies. The data is copied in the background; see meta.DiskCopy. With Replaces, FromDisk switches to
-	// the copy when it is complete, and the new disk disappears.
+	// applies. The data is copied in the background; see meta.DiskCopy. With Replaces, the disk FromDisk
+	// switches to the copy when that is complete, and the new disk disappears.
 	Copy, Replaces bool
 }
 
@@ -116,8 +116,8 @@ func (n *Node) trim(ctx context.Context, d *meta.Disk) error {
 }
 
 // DeleteDisk removes a disk from all targets and frees its space in the background. inUse means that hosts
-// may be logged in, so other disks avoid its LUNs. A disk with snapshots is deleted only if snapshots is
-// true.
+// may be logged in, so the disk's LUN numbers should not be given to other disks. A disk with snapshots is
+// deleted only if snapshots is true.
 func (n *Node) DeleteDisk(ctx context.Context, name string, inUse, snapshots bool) error {
 	return n.Submit(ctx, &metapb.DeleteDisk{Name: name, InUse: inUse && n.State().Supports(meta.LUNReuse), Snapshots: snapshots})
 }
@@ -138,7 +138,7 @@ func (n *Node) resumeTrims() {
 	s := n.State()
 	for _, d := range s.Disks() {
 		if s.Holders(s.Family(d.Family).GMap)[0] != n.self {
-			continue // the first holder of the disk trims it
+			continue // only the first of the nodes that hold the disk trims it
 		}
 		v, err := n.Volume(d.ID)
 		if err != nil {
@@ -152,7 +152,7 @@ func (n *Node) resumeTrims() {
 	}
 }
 
-// The arguments of snapshots, for callers that do not import package snapshot.
+// These aliases spare the callers of Snapshots from importing package snapshot.
 type (
 	CutDisk = snapshot.CutDisk
 	Range   = snapshot.Range

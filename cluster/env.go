@@ -14,7 +14,8 @@ import (
 	"petal/placement"
 )
 
-// Env is a node's access to its machine. Open uses the real machine, and a simulator passes its own Env.
+// Env is a node's access to files, time, randomness and the network. Open uses the real ones; a simulator has
+// its own.
 type Env struct {
 	FS     vfs.FS     // the node's own directory
 	Bricks []BrickEnv // one for each of Options.Bricks

@@ -33,7 +33,7 @@ func fullness(used, total uint64, was int) int {
 	return now
 }
 
-// space returns the used and the total space of the brick, as far as hosts can fill it.
+// space returns the brick's used space, and the total space that is available for the data of hosts.
 func (b openBrick) space(s *meta.State) query.BrickSpace {
 	used, _, total := b.Space()
 	if len(s.DataNodes()) > 1 {
@@ -42,8 +42,8 @@ func (b openBrick) space(s *meta.State) query.BrickSpace {
 	return query.BrickSpace{Number: b.number, Used: used, Total: total}
 }
 
-// Fullest returns for each placement the threshold, in percent, that its fullest brick has passed. It leaves
-// out placements whose bricks are below all thresholds.
+// Fullest returns, by gmap, the highest threshold in percent that any of the gmap's bricks has passed. It
+// leaves out gmaps whose bricks are below all thresholds.
 func Fullest(s *meta.State) map[uint32]int {
 	out := map[uint32]int{}
 	for _, srv := range s.Nodes() {
@@ -67,8 +67,8 @@ func spaceJob(n *Node) job.Job {
 	return job.Job{Name: "capacity", Local: true, Items: items, Every: every, Pause: every / 2, ReportAfter: 60 * every}
 }
 
-// spaceItems lists the bricks whose space differs from the cluster state. It also measures the node's data,
-// and closes the bricks that have been removed.
+// spaceItems returns a job item for each brick whose fullness, capacity or path differs from the cluster
+// state. It also updates dataBytes, and closes the bricks that have been removed.
 func spaceItems(n *Node) (items []job.Item) {
 	st, s := n.storage.Load(), n.State()
 	self := s.Node(n.self)
@@ -86,7 +86,7 @@ func spaceItems(n *Node) (items []job.Item) {
 		}
 		known, path, total := all[at], b.conf.Path, space.Total
 		full := fullness(space.Used, total, known.Full)
-		resized := max(total, known.Capacity)-min(total, known.Capacity) > total/20 // other users of its file system can cause that
+		resized := max(total, known.Capacity)-min(total, known.Capacity) > total/20 // other users of the file system can change the capacity
 		if b.Failed() != nil || full == known.Full && !resized && path == known.Path {
 			continue
 		}

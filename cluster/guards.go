@@ -15,23 +15,23 @@ import (
 // Guard holds the access rules that a new disk inherits. It is meta.Guard with decrypted secrets.
 type Guard struct {
 	Initiators   []string           // initiators and groups; empty means all
-	Accounts     map[string]Account // by initiator or group; "" is the account of all others
+	Accounts     map[string]Account // by initiator or group; the key "" holds the account for all other initiators
 	Subnets      []netip.Prefix     // empty means all
 	Nodes        []placement.NodeID // nodes that offer the disk; empty means all
 	PortalGroups []uint16           // portal groups that offer the disk; empty means all
-	Closed       bool               // no initiator has access, or the rules are unknown; the disk cannot be exported with it
+	Closed       bool               // no initiator has access, or the rules are unknown; an export under this guard is refused
 }
 
 // storedOwner takes the place of the target name when the secrets of a disk without a target are encrypted.
 const storedOwner = "guard"
 
-// GuardOf returns the access rules of a disk, or nil if it has none. A replica without rules is Closed. So is
-// a disk that is being received from a stream, because it gets the rules of its source only when it is
-// complete.
+// GuardOf returns the access rules of a disk, or nil if it has none. For a replica without rules the result
+// is Closed. The same holds for a disk that is being received from a stream, which gets the rules of its
+// source only when it is complete.
 //
-// If the disk is in several targets, those without rules are ignored. The initiators of the others are
-// combined if their accounts, subnets and portals equal those of the first, and skipped names the rest. The
-// result therefore never admits more than the disk's own targets do.
+// If the disk is in several targets, targets without rules are ignored. GuardOf combines the initiators of
+// all targets whose accounts, subnets and portals equal those of the first, and lists the remaining targets
+// in skipped. The result therefore never admits more initiators than the disk's own targets do.
 func (x *Targets) GuardOf(s *meta.State, d *meta.Disk) (g *Guard, skipped []string, err error) {
 	for _, stored := range s.Guards(d.ID) {
 		next, err := x.decryptGuard(stored)
@@ -187,7 +187,7 @@ func (x *Targets) guardedExport(target string, g *Guard) (*metapb.MapLun, error)
 	case !s.Supports(meta.Guards) && t == nil && !g.sameLogin(&Guard{}):
 		return nil, &meta.Error{Kind: meta.ErrInvalid, Why: "a disk can inherit CHAP accounts, subnets and portals only when all nodes are upgraded",
 			Advice: "finish the upgrade (`petal cluster status` shows how far it is), or give --to or --no-export"}
-	case !s.Supports(meta.Guards) && t == nil: // older nodes can set an access list
+	case !s.Supports(meta.Guards) && t == nil: // older nodes support no guards, but an access list is enough here
 		cmd.Make, cmd.Acl = true, g.Initiators
 		return cmd, nil
 	case t == nil:

@@ -81,8 +81,8 @@ func (id *identity) write(fsys vfs.FS) error {
 }
 
 // refuseWithoutState refuses to start a member that has no cluster state, unless it has never served and can
-// get the state from another node. Raft relies on the promises that the member had recorded in the lost
-// state.
+// get the state from another node. A member that has served has lost its raft votes and log entries, on which
+// the other nodes rely.
 func (n *Node) refuseWithoutState(id *identity) error {
 	served := len(id.Peers) == 0
 	for _, b := range n.env.Bricks {

@@ -15,11 +15,11 @@ import (
 // Isolation detects that this node cannot reach another node although both hold a lease. A command that needs
 // the unreachable node cannot run here, but it can at any node that reaches both. Therefore:
 //
-//  1. The command ends its session, so that the initiator tries another node. After ErrBusy it would retry
-//     here.
+//  1. The command fails and closes its session, so that the initiator tries another node. With ErrBusy the
+//     initiator would retry here.
 //  2. With its next lease renewal, this node reports to the leader which nodes it cannot reach.
-//  3. The leader answers whether another node reaches more. If so, this node closes its portals until it
-//     reaches all.
+//  3. The leader answers whether another node reaches more nodes. If so, this node closes its portals until
+//     it reaches all nodes again.
 type Isolation struct {
 	*base
 	coord *volume.Coordinator
@@ -42,8 +42,8 @@ func (x *Isolation) unreached() (out []placement.NodeID) {
 	return out
 }
 
-// leasesChanged is called at each lease renewal. ids hold a lease, and better means that another node reaches
-// more of them.
+// leasesChanged is called at each lease renewal. ids lists the nodes that hold a lease, and better means that
+// another node reaches more of them than this one does.
 func (x *Isolation) leasesChanged(ids []placement.NodeID, better bool) {
 	x.coord.SetLive(ids)
 	lost := x.unreached()

@@ -32,8 +32,9 @@ func upNodes(s *meta.State) []*meta.Node {
 	return slices.DeleteFunc(s.DataNodes(), func(v *meta.Node) bool { return !v.Down.IsZero() })
 }
 
-// isFirstUp reports whether this node is the first one that holds data and is up. That node runs the jobs of the whole
-// cluster. Two nodes may both believe so for a moment, and every such job tolerates that.
+// isFirstUp reports whether this node has a lease and is the first of upNodes. That node runs the
+// cluster-wide jobs. Two nodes may both consider themselves first for a moment, and every such job tolerates
+// that.
 func (n *Node) isFirstUp(s *meta.State) bool {
 	up := upNodes(s)
 	return len(up) > 0 && up[0].ID == n.self && n.Leased()
@@ -64,7 +65,8 @@ func (r jobReports) Begin(f job.Failure) {
 	}))
 }
 
-// End implements job.Reports. It repeats the trouble's name, since the subject may have been deleted.
+// End implements job.Reports. It takes the name from the recorded trouble, since the subject may have been
+// deleted.
 func (r jobReports) End(name, subject, outcome string) {
 	s := r.n.State()
 	if t := s.Trouble(name, subject); t != nil {

@@ -167,8 +167,8 @@ func Join(ctx context.Context, opt Options, token string) error {
 	return SaveMembership(env, a)
 }
 
-// askToJoin repeats ask until the cluster is ready or ctx ends. A cluster that has just started has no leader
-// yet.
+// askToJoin repeats ask until the cluster is ready or ctx ends. A cluster that has just started has no
+// leader.
 func askToJoin(ctx context.Context, log *slog.Logger, ask func(context.Context) (*peer.JoinAnswer, error)) (*peer.JoinAnswer, error) {
 	waits := false
 	for {

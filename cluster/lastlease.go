@@ -10,7 +10,7 @@ import (
 	"petal/journal/vfs"
 )
 
-// lastLeaseName is a file with the last time (RFC 3339) at which this node held a lease. Until then, the
+// lastLeaseName names the file that records when this node last held a lease (RFC 3339). Up to that time, the
 // cluster cannot have continued without the node. `petal cluster recover` uses the time to report which
 // writes may be lost.
 const lastLeaseName = "leased"

@@ -10,8 +10,8 @@ import (
 )
 
 // linkChanges batches the changes that this node proposes for its links. A disk has about a hundred links,
-// and the failure of a node affects them all. For each kind of change one command is in flight, and the next
-// carries all that queued meanwhile.
+// and the failure of a node affects them all. For each kind of change, at most one command is in flight. The
+// next command carries all changes that were queued meanwhile.
 type linkChanges struct {
 	*base
 
@@ -24,7 +24,7 @@ const linkChangesMax = 1000
 
 // propose queues a change. The replica repeats the call until the change appears in the cluster state.
 func (c *linkChanges) propose(p replica.Proposal) {
-	switch p.Kind { // the caller may be running in a callback of the group, so complaints are made later
+	switch p.Kind { // the caller may be in a callback of the raft group, so complaints are deferred
 	case replica.Complain:
 		c.later(func() { c.group.Complain(p.Link, p.Ver, p.By, p.Member) })
 		return

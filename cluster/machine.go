@@ -86,8 +86,8 @@ func realBrickEnv(b *BrickOptions, log *slog.Logger) (BrickEnv, error) {
 	return BrickEnv{FS: bfs, Path: b.Path}, nil
 }
 
-// furtherBrickEnv is realBrickEnv for a brick that the node can start without. An error surfaces when the
-// brick is used.
+// furtherBrickEnv is realBrickEnv for a brick that the node can start without. If the directory cannot be
+// opened, each use of the brick returns that error.
 func furtherBrickEnv(b *BrickOptions, log *slog.Logger) BrickEnv {
 	env, err := realBrickEnv(b, log)
 	if err != nil {

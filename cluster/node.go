@@ -51,18 +51,18 @@ type Node struct {
 	reservations *reservationTable
 	linkChanges  *linkChanges
 	lastLease    *lastLease
-	refusals     *refusalLog // of other nodes
+	refusals     *refusalLog // logs refused nodes; Sessions logs refused logins
 
 	began      time.Duration
 	cancel     context.CancelFunc
-	dataBytes  atomic.Uint64 // recent amount of data on the bricks
-	introduced chan struct{} // closed when the other nodes have had time to object to this start
+	dataBytes  atomic.Uint64 // bytes used on the bricks, as last measured
+	introduced chan struct{} // closed when greetPeers has finished
 	ready      chan struct{} // closed when the node serves or has failed
 
 	// The locks are taken in this order, and before those of the parts.
 	resizing sync.Mutex // serializes UpdateDisk
 	applying sync.Mutex // orders all notifications of the replica
-	up       []peerUp   // the connected peers, for a replica that opens later; under applying
+	up       []peerUp   // the connected peers, for a replica that opens later; protected by applying
 	mu       sync.Mutex // protects the fields below
 
 	recovery time.Duration
@@ -75,7 +75,7 @@ type Node struct {
 	members  []Peer // the list last passed to the transport
 }
 
-// lease is the latest lease that the group has reported.
+// lease is the latest lease that the raft group has reported.
 type lease struct {
 	until time.Duration
 	index uint64

@@ -16,8 +16,7 @@ import (
 type Options struct {
 	// Dir holds the cluster state, the key for secrets and the certificate. It is created if it is missing.
 	Dir string
-	// Name is the name, of at most 63 bytes, under which the node becomes a member. Introduce changes it
-	// later.
+	// Name is the node's name when it becomes a member, at most 63 bytes. Introduce can change it later.
 	Name string
 	// ClusterName is the name of the cluster that a new node creates.
 	ClusterName string
@@ -31,8 +30,8 @@ type Options struct {
 	// it can.
 	Bricks []BrickOptions
 	// AcceptLoss opens a brick even if its journal has lost acknowledged writes, or if it is older than the
-	// cluster remembers and holds the only copy of some data. Unknown blocks then hold older data. It applies
-	// to all bricks.
+	// cluster state records and holds the only copy of some data. Some blocks then hold older data, and it is
+	// not known which. AcceptLoss applies to all bricks.
 	AcceptLoss bool
 	// CacheBytes is the budget of the block and map caches. MemoryBytes (default 256 MiB) is the budget of
 	// all other data buffers: commands in flight, messages and the journal.
@@ -41,11 +40,11 @@ type Options struct {
 	// them.
 	Portals []string
 
-	// Listen is the host:port for other nodes; empty means standalone. They dial Advertise, which defaults to
-	// Listen.
+	// Listen is the host:port for connections from other nodes; empty means standalone. Advertise is the
+	// address that other nodes dial, and defaults to Listen.
 	Listen, Advertise string
-	// Peers lists more addresses to try, for when so many nodes have moved that no majority can record their
-	// addresses.
+	// Peers lists more addresses to try. They are needed if so many nodes have changed their addresses that
+	// no majority can form to record the new ones.
 	Peers []string
 	// Plain disables encryption and authentication between nodes. It is safe only on a private network.
 	Plain bool
@@ -124,8 +123,8 @@ func (o *Options) check() error {
 	return o.Times.Check()
 }
 
-// timesPermille returns the scale of the intervals. The state records it, because leases are safe only if all
-// members agree.
+// timesPermille returns the intervals in permille of their defaults. The cluster state records this scale,
+// because leases are safe only if all members use the same one.
 func (o *Options) timesPermille() uint32 {
 	return uint32(1000 * float64(o.Times.Lease) / float64(times.Default().Lease))
 }

@@ -62,7 +62,7 @@ func (t *Pacers) apply(s, old *meta.State) {
 	})
 }
 
-// budget is this node's access to the budget of a disk. The budgets are distributed over the nodes that are
+// budget is this node's access to the I/O budget of a disk. Each budget is kept by one of the nodes that are
 // up.
 type budget struct {
 	*base
@@ -71,14 +71,15 @@ type budget struct {
 	silent atomic.Pointer[silentKeeper]
 }
 
-// silentKeeper is a node that has not answered for a budget, and is not asked again before until.
+// silentKeeper is a node that keeps a budget but has not answered. It is not asked again before the time
+// until.
 type silentKeeper struct {
 	node  placement.NodeID
 	until time.Duration
 }
 
-// take charges an amount to the budget. If the node that keeps the budget does not answer, this node uses an
-// equal part of the limits, so that hosts never wait for the cluster to choose another one.
+// take charges an amount to the budget. If the node that keeps the budget does not answer, this node allows
+// itself 1/n of the limits, with n nodes up. Hosts thus never wait for the cluster to choose another keeper.
 func (b *budget) take(amount qos.Cost, done func(wait time.Duration)) {
 	up := upNodes(b.State())
 	parts := time.Duration(len(up))

@@ -16,7 +16,7 @@ var ErrBarrier = barrier.ErrTimeout
 // Queries returns the service through which this node asks and answers other nodes.
 func (n *Node) Queries() *query.Service { return n.queries }
 
-// openQueries sets up the questions to other nodes, and the answers that need nothing from the layers above.
+// openQueries creates the query service, and registers the handlers that need nothing from the layers above.
 func (n *Node) openQueries() {
 	q := query.New(query.Config{
 		Self: n.self, Clock: n.env.Clock, Times: n.opt.Times, State: n.State, Silent: n.Silent, Lapsed: n.coord.Lapsed,
@@ -32,7 +32,7 @@ func (n *Node) openQueries() {
 	query.Budget.Answer(q, func(c query.Charge) time.Duration { return n.Pacers.Of(c.Disk).Take(c.Amount) })
 	query.Clock.Answer(q, func(query.None) int64 { return n.env.Wall().UnixMilli() })
 	barrier.Handle(q, func(id replica.BarrierID, disks []replica.DiskVer, done func([]replica.LinkVer)) {
-		if st := n.storage.Load(); st != nil { // otherwise the request is repeated
+		if st := n.storage.Load(); st != nil { // without storage there is no answer, and the sender repeats the request
 			st.replica.Barrier(id, disks, done)
 		}
 	})

@@ -78,8 +78,7 @@ func (r *reclaimer) resume() {
 }
 
 // free frees this node's part of a family, or of one epoch if the key names one, and records that in the
-// cluster state. It does nothing if this node is listed in freed. If it is interrupted, the next start
-// repeats it.
+// cluster state. It does nothing if freed lists this node. Interrupted work is repeated at the next start.
 func (r *reclaimer) free(st *storage, what placement.Key, freed []placement.NodeID) {
 	r.mu.Lock()
 	begin := !r.closed.Load() && !r.freeing[what] && !slices.Contains(freed, r.self)

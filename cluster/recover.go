@@ -19,8 +19,8 @@ import (
 )
 
 // Recovery restarts a cluster from one stopped node, after the majority has been lost permanently or after
-// the node's state has been lost or set back. OpenRecovery fills in the fields, and nothing changes before
-// Do. The node's directory is locked until Close.
+// the node's state has been lost or replaced by an older one. OpenRecovery fills in the fields, and nothing
+// changes before Do. The node's directory is locked until Close.
 type Recovery struct {
 	Server string   // name of the node from which the cluster continues
 	Lost   []string // members that are given up
@@ -35,14 +35,14 @@ type Recovery struct {
 	// Source is the path of the brick whose copy of the state is used, or empty if the directory's state is
 	// used.
 	Source string
-	// Stale means that even the state that is used is older than the bricks. Later changes are unknown, and
-	// Salvage describes what happens to the data that depends on them.
+	// Stale means that even the newest available state is older than the data on the bricks. Later changes
+	// are unknown, and Salvage describes what happens to the data that depends on them.
 	Stale   bool
 	Salvage meta.Salvage
 	// Unread holds an error for each brick that could not be examined completely.
 	Unread []error
-	// Absent lists the paths of the node's bricks that are empty, not mounted or not configured. If the state
-	// is Restored, Do gives up the data on them that the state does not describe.
+	// Absent lists the paths of the node's bricks that are empty, not mounted or not configured. If Restored
+	// is set, Do gives up any data on these bricks that the state does not describe.
 	Absent []string
 	// Secrets lists the secrets that are lost with the node's keys.
 	Secrets LostSecrets
@@ -61,7 +61,7 @@ type Recovery struct {
 type Outlook struct {
 	Disk  string
 	Parts []OutlookPart // worst first; a complete disk has a single part
-	// SealedLost counts the buckets whose links have too few shards left, regardless of their copies.
+	// SealedLost counts the buckets whose links have too few shards left, whatever remains of their copies.
 	SealedLost int
 }
 
@@ -287,7 +287,7 @@ func (r *Recovery) Do(who string) error {
 	return nil
 }
 
-// errAnswers returns the error that refuses to give up nodes that answer.
+// errAnswers returns the error with which Do refuses to give up nodes that still answer.
 func (r *Recovery) errAnswers() error {
 	s := r.survivor.State()
 	var running []placement.NodeID

@@ -38,8 +38,8 @@ func (r *Recovery) readBricks(opt *Options) (bricks []closedBrick, err error) {
 	return bricks, nil
 }
 
-// chooseState selects the newest copy on a brick if the directory's state is older. It refuses bricks of
-// other nodes.
+// chooseState uses the newest copy of the cluster state on the bricks, if that is newer than the directory's
+// state. It refuses bricks of other nodes.
 func (r *Recovery) chooseState(self placement.NodeID, bricks []closedBrick) error {
 	if len(bricks) == 0 {
 		return nil
@@ -84,7 +84,7 @@ func (r *Recovery) findAbsent(node *meta.Node, bricks []closedBrick) (absent []p
 		at := placement.Brick{Server: node.ID, Number: known.Number}
 		all = append(all, at)
 		if known.Number == 0 || slices.ContainsFunc(bricks, func(b closedBrick) bool { return b.super.Brick == known.ID }) {
-			continue // readBricks has refused if the first brick is absent
+			continue // the first brick is present, or readBricks would have failed
 		}
 		absent = append(absent, at)
 		if !slices.Contains(r.Absent, known.Path) {
@@ -118,7 +118,7 @@ func (r *Recovery) compareBricks(s *meta.State, node *meta.Node, bricks []closed
 				continue
 			}
 			r.Restored = true
-			if b.current() { // the superblock is ahead of the copy, but no data is
+			if b.current() { // the superblock is newer than the brick's copy of the state, but the data is not
 				continue
 			}
 			c.Stale = true

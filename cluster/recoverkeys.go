@@ -16,9 +16,9 @@ import (
 
 // LostSecrets lists the secrets in the cluster state that the node's key cannot decrypt.
 type LostSecrets struct {
-	Targets      []string // refuse all logins until their CHAP secrets are set again
+	Targets      []string // targets that refuse all logins until their CHAP secrets are set again
 	Discovery    bool     // discovery refuses logins until its CHAP secret is set again
-	Replications []string // fail until they get a token again; named by their first disks
+	Replications []string // replications that fail until they get a new token, each named by its first disk
 	Authority    bool     // the certificate authority is replaced, which invalidates all tokens
 }
 

@@ -33,8 +33,8 @@ func (r *Reservations) Load() ([]byte, uint64) {
 }
 
 // Sync calls done once Load reflects every change that was committed before the call, and no command that
-// only an older value allowed can take effect. Sync repeats the barrier for the latter, because the node that
-// revoked the rights may have failed to complete it.
+// only an older value allowed can take effect. To ensure the latter, Sync repeats the barrier, because the
+// node that revoked the rights may have failed to complete it.
 func (r *Reservations) Sync(done func(error)) {
 	r.table.SyncAsync(func(err error) {
 		if err != nil || r.isBarrierDone() {
@@ -56,7 +56,7 @@ func (r *Reservations) isBarrierDone() bool {
 	return d == nil || r.barrierDone.Load() >= d.Revoked
 }
 
-// awaitBarrier waits for the barrier of the disk's vver in s, and records its completion.
+// awaitBarrier waits for the barrier of the disk's version in s, and records its completion.
 func (r *Reservations) awaitBarrier(s *meta.State, done func(error)) {
 	r.table.barriers.Raise(s, []meta.ID{r.disk}, r.table.opt.Times.Barrier, func(_ *barrier.Barrier, err error) {
 		if d := s.DiskByID(r.disk); err == nil && d != nil {
@@ -67,11 +67,12 @@ func (r *Reservations) awaitBarrier(s *meta.State, done func(error)) {
 	})
 }
 
-// Store replaces the value if its version is still version. On return the new value is durable and visible to
-// Load. With revokes, no command that any node admitted under an older value can take effect afterwards: the
-// members of the disk's links have committed the commands that they admitted, and refuse those with an older
-// vver. Without revokes, this holds for the latest value that did revoke rights. If this cannot be confirmed
-// in time, the error is ErrBarrier. The value has been replaced even then, and a later Sync confirms it.
+// Store replaces the value, provided that version is still current. On return the new value is durable and
+// visible to Load. With revokes, no command that any node admitted under an older value can take effect
+// afterwards: the members of the disk's links have committed the commands that they admitted, and refuse
+// those with an older disk version. Without revokes, the same guarantee holds for the latest value that did
+// revoke rights. If it cannot be confirmed in time, the error is ErrBarrier. The value is replaced even then,
+// and a later Sync confirms it.
 func (r *Reservations) Store(ctx context.Context, value []byte, version uint64, revokes bool) error {
 	return await(ctx, func(done func(error)) { r.StoreAsync(value, version, revokes, done) })
 }
@@ -96,7 +97,7 @@ func (r *Reservations) Announce(ctx context.Context) {
 // Upgraded reports whether all nodes can read every format of a reservation, which requires petal 0.2.
 func (r *Reservations) Upgraded() bool { return r.table.State().Supports(meta.SharedReservations) }
 
-// Watch registers f to be called after every change.
+// Watch registers f to be called after every change. It replaces any earlier f.
 func (r *Reservations) Watch(f func()) {
 	if f == nil {
 		r.watcher.Store(nil)
@@ -115,9 +116,9 @@ func (r *Reservations) notify(now uint64) {
 	}
 }
 
-// Reset implements LOGICAL UNIT RESET. It returns once no unfinished command that any node admitted to the
+// Reset implements LOGICAL UNIT RESET. When it returns, no unfinished command that any node admitted to the
 // disk before the call can take effect. With hard, the other nodes learn that the whole target was reset,
-// provided that all support it.
+// provided that all nodes support this.
 func (n *Node) Reset(ctx context.Context, disk meta.ID, hard bool) error {
 	return await(ctx, func(done func(error)) { n.ResetAsync(disk, hard, done) })
 }
@@ -158,8 +159,8 @@ func (t *reservationTable) of(disk meta.ID) *Reservations {
 	return r
 }
 
-// changed shows the watcher every value, even if one state brings several. Initiators must be notified of
-// the effect of each change, which cannot be derived from a later value.
+// changed passes each committed value to the watcher, even if one new state covers several changes.
+// Initiators must be notified of the effect of each change, which cannot be derived from a later value.
 func (t *reservationTable) changed(disk meta.ID, v meta.Reservation) {
 	t.mu.Lock()
 	r := t.byDisk[disk]

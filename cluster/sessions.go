@@ -95,7 +95,7 @@ func askTargets[Q, A any](ctx context.Context, x *Sessions, q *query.Question[Q,
 	return at, silent, nil
 }
 
-// movedName is the file in the node's directory in which the target records where it has sent sessions.
+// movedName names the file in which the target records the nodes to which it has redirected sessions.
 const movedName = "moved-sessions.json"
 
 // maxMoved is the maximum size of that file, in bytes.
@@ -114,8 +114,8 @@ func (x *Sessions) Moved() ([]byte, error) {
 }
 
 // servedIndex is the index of the latest cluster state that this node's target serves. Targets lag behind the
-// state, so an admin operation waits until all serve its change. Hosts then find the change at whichever node
-// they log in.
+// state, so an admin operation waits until all targets serve its change. Hosts then see the change at any
+// node.
 type servedIndex struct {
 	mu      sync.Mutex
 	index   uint64
@@ -127,7 +127,7 @@ type servedQuestion struct {
 	reply query.Reply[query.None]
 }
 
-// maxServedQuestions limits servedIndex.waiting. Questions beyond it are dropped, and their senders repeat
+// maxServedQuestions limits servedIndex.waiting. Further questions are dropped, and their senders repeat
 // them.
 const maxServedQuestions = 256
 

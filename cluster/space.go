@@ -52,9 +52,9 @@ func spaceOf(s *meta.State, f placement.Family, answers map[placement.NodeID]que
 	return Space{Used: uint64(float64(held) / copies), Available: uint64(available), Percent: uint8(percent)}
 }
 
-// sharesOf returns the fraction of the bytes written to a placement that each brick receives. With parity,
-// this is the fraction after sealing. A brick with only hot copies retains nothing, but writes need it, so it
-// gets a minimal share.
+// sharesOf returns the fraction of the bytes written to a gmap's disks that each brick receives. With parity,
+// this is the fraction after sealing. A brick that has copies but no shards retains nothing after sealing,
+// but writes need space on it, so it gets a minimal share.
 func sharesOf(s *meta.State, g *placement.GMap) map[placement.Brick]float64 {
 	buckets := make([]float64, g.NumLinks)
 	for _, position := range g.Table {
@@ -99,8 +99,8 @@ type ParitySpace struct {
 	Estimated   bool   // some nodes did not answer, and their parts were extrapolated
 }
 
-// ParitySpace asks all nodes, until ctx ends, how much they hold of the family only, or of all families with
-// parity if only is 0. Families without data are left out.
+// ParitySpace returns the space that each family with parity takes, asking all nodes until ctx ends. If only
+// is not 0, the result is limited to that family. Families without data are left out.
 func (n *Node) ParitySpace(ctx context.Context, only placement.Family) map[placement.Family]ParitySpace {
 	answers := query.ParitySpace.AskAll(ctx, n.queries, only)
 	answers[n.self] = n.parityUsage(only)
@@ -130,8 +130,8 @@ func (n *Node) ParitySpace(ctx context.Context, only placement.Family) map[place
 	return out
 }
 
-// coverage returns the average number of copies and places per link that the answers cover. Both are
-// positive. A copy or place that is being filled counts as half.
+// coverage returns the average number of copies and of shard places per link that are on the nodes in
+// answers. Both are positive. A copy or place that is being filled counts as half.
 func coverage[T any](s *meta.State, g *placement.GMap, answers map[placement.NodeID]T) (copies, places float64) {
 	weight := func(b placement.Brick, filling bool) float64 {
 		switch _, answered := answers[b.Server]; {
@@ -157,8 +157,7 @@ func coverage[T any](s *meta.State, g *placement.GMap, answers map[placement.Nod
 	return max(copies, 1) / float64(g.NumLinks), max(places, 1) / float64(g.NumLinks)
 }
 
-// parityUsage returns this node's answer to query.ParitySpace. A message holds 37,000 families, and omits the
-// rest.
+// parityUsage returns this node's answer to query.ParitySpace. Only 37,000 families fit in the message.
 func (n *Node) parityUsage(only placement.Family) (list []query.FamilyUsage) {
 	if n.storage.Load() == nil {
 		return nil

@@ -93,13 +93,13 @@ func checkBricks(opt *Options, env Env, own meta.ID) error {
 	return nil
 }
 
-// reset returns the node to its condition before the first start. A crash leaves it either standalone and
-// empty, or new.
+// reset returns the node to its condition before the first start. After a crash the node is either still an
+// empty standalone cluster, or new.
 func (a *standalone) reset() error {
 	if a.group == nil {
 		return nil
 	}
-	for _, b := range a.env.Bricks { // first, while the state still shows that the bricks hold nothing
+	for _, b := range a.env.Bricks { // clear the bricks first, while the state still shows that they hold nothing
 		if _, err := brick.Peek(b.FS); errors.Is(err, brick.ErrNoBrick) {
 			continue
 		}

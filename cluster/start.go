@@ -93,7 +93,7 @@ func (n *Node) identify(s *meta.State, cmd *metapb.Start) (id brick.Identity, er
 	switch {
 	case super != nil && (super.Cluster != id.Cluster || super.Server != id.Server):
 		return id, foreignBrickError(super, id)
-	case super != nil && numberOf(node, super.Brick) != 0: // as the first brick, its data would be discarded
+	case super != nil && numberOf(node, super.Brick) != 0: // a further brick is listed first; opening it as the first would discard its data
 		return id, &meta.Error{Kind: meta.ErrInUse, Thing: fmt.Sprintf("brick %x", super.Brick),
 			Why: fmt.Sprintf("it is one of this node's further bricks, and the first is %x", node.Bricks[0][:]),
 			Advice: "list the bricks in the configuration in their previous order; if the first is permanently lost, " +
@@ -151,7 +151,7 @@ func (n *Node) serve(incarnation uint64, id brick.Identity) {
 		n.openFurtherBricks(incarnation)
 	}
 	<-n.introduced
-	if n.net != nil { // only now: peers send data as soon as they see the incarnation, so storage must be open
+	if n.net != nil { // not earlier: peers send data as soon as they see the incarnation, so storage must be open
 		n.net.SetIncarnation(incarnation)
 	}
 	n.mu.Lock()
@@ -241,7 +241,8 @@ func (n *Node) checkJournalLoss(b *configuredBrick, number uint32, rec *brick.Re
 		Advice: brick.HintLoss}
 }
 
-// recordJournalLoss records in the cluster state which links have lost writes, before the brick forgets that.
+// recordJournalLoss records in the cluster state which links have lost writes, before recovery erases the
+// evidence.
 func (n *Node) recordJournalLoss(rec *brick.Recovery) error {
 	var lost []*metapb.SeenLink
 	for _, x := range rec.GivenUp {
@@ -280,7 +281,7 @@ func (n *Node) soleCopies(number uint32) (links []brick.GivenUp) {
 // half full.
 const destageEvery = 500 * time.Millisecond
 
-// destage does, in a Manual node, the work of the brick's goroutine.
+// destage periodically destages a brick of a Manual node, which has no goroutine to do so.
 func (n *Node) destage(b *brick.Brick) {
 	if !n.env.Manual {
 		return
@@ -312,9 +313,9 @@ func (n *Node) confirmStart(incarnation uint64) {
 	})
 }
 
-// healthy reports whether this node may renew its lease. It may not while all its drives are stalled, that
-// is, take two leases for a flush or a lookup in the map. If only some are stalled, the node gives up just
-// their links.
+// healthy reports whether this node may renew its lease, which it may not while all its drives are stalled. A
+// drive is stalled if a flush or a lookup in the map takes 2 Times.Lease. If only some drives are stalled,
+// the node gives up just their links.
 func (n *Node) healthy() bool {
 	st, still := n.storage.Load(), 0
 	if st == nil {

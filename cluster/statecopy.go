@@ -66,8 +66,9 @@ func readClosedBrick(o brick.Options, super *brick.Super) closedBrick {
 	return b
 }
 
-// current reports whether the brick's copy of the state appears to describe all its data. An older version of
-// petal that keeps no copy may have used the brick since the copy was written.
+// current reports whether the brick's copy of the state appears to describe all its data. The copy is
+// outdated if, for example, an older version of petal that keeps no copy has used the brick since it was
+// written.
 func (b *closedBrick) current() bool {
 	if b.state == nil || b.damage != nil || b.reached > b.state.Index() {
 		return false

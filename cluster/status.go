@@ -92,5 +92,6 @@ func (n *Node) ForceLink(ctx context.Context, id placement.LinkID, node placemen
 	return n.Submit(ctx, &metapb.ForceLink{Gmap: id.GMap, Position: id.Position, Member: uint32(m), AcceptLoss: acceptLoss, Who: who})
 }
 
-// RestsSoon reports whether this node is so slow that it will lose its lease in a few seconds.
+// RestsSoon reports whether the leader will withhold this node's lease in a few seconds, because the node is
+// too slow.
 func (n *Node) RestsSoon() bool { return n.group.RestsSoon() }

@@ -10,9 +10,9 @@ import (
 )
 
 // Close stops the node. It finishes the commands in flight, gives up the lease and the leadership, flushes
-// the journal and closes all files. Close spares the other nodes the wait for the lease to end, and the next
-// start a recovery. Once the sessions have ended, a node that exits without Close loses no acknowledged
-// write.
+// the journal and closes all files. The other nodes then need not wait for the lease to end, and the next
+// start needs no recovery. Once the sessions have ended, a node that exits without Close loses no
+// acknowledged write.
 func (n *Node) Close(ctx context.Context) error {
 	if !n.markClosed() {
 		return nil

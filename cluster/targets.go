@@ -10,8 +10,8 @@ import (
 	"petal/placement"
 )
 
-// Targets changes the iSCSI targets, their LUNs and their access rules, where that takes more than proposing
-// a command. Changes are durable on return. It is safe for concurrent use.
+// Targets makes those changes to iSCSI targets, their LUNs and their access rules that need more than a plain
+// proposal. Changes are durable on return. It is safe for concurrent use.
 type Targets struct {
 	*base
 	ring     *keyring
@@ -91,8 +91,8 @@ func (x *Targets) DeleteTarget(ctx context.Context, name string) error {
 	return x.Submit(ctx, &metapb.DeleteTarget{Name: name, Forget: x.State().Supports(meta.LUNReuse)})
 }
 
-// TargetLimits replaces lists of a meta.Target. A nil field is left unchanged, and an empty list means no
-// limit.
+// TargetLimits holds new values for the lists that restrict a meta.Target. A nil field is left unchanged, and
+// an empty list means no limit.
 type TargetLimits struct {
 	Subnets      *[]netip.Prefix
 	Nodes        *[]placement.NodeID

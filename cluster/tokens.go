@@ -103,14 +103,14 @@ func (x *Trust) tokenError(hash [32]byte) error {
 		case x.env.Wall().After(t.Expires):
 			return peer.ErrTokenExpired
 		default:
-			return nil // a node that has used the token may present it again
+			return nil // uses are not checked here: a node that has used the token may present it again
 		}
 	}
 	return peer.ErrTokenUnknown
 }
 
-// awaitAuthority waits briefly for a pending replacement of the authority, because a token contains its
-// fingerprint.
+// awaitAuthority waits briefly for a pending replacement of the authority to finish, because a token contains
+// the authority's fingerprint.
 func (x *Trust) awaitAuthority(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 2*x.opt.Times.Lease)
 	defer cancel()

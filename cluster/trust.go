@@ -27,7 +27,7 @@ type Trust struct {
 	ring *keyring
 
 	renewing                            sync.Mutex
-	replacing, publishing, reencrypting atomic.Bool // set while the command is being proposed
+	replacing, publishing, reencrypting atomic.Bool // each is set while its command is being proposed
 }
 
 // authority returns the cluster's certificate authority, with its decrypted key.
@@ -156,8 +156,8 @@ func (x *Trust) publicKey(s *meta.State) []byte {
 	return own.Public()
 }
 
-// maintainKeys publishes this node's public key, replaces the authority and encrypts secrets again, if any of
-// this is due.
+// maintainKeys does whichever of these is due: publishing this node's public key, replacing the authority,
+// and encrypting secrets with the current key.
 func (x *Trust) maintainKeys() {
 	s := x.State()
 	if node := s.Node(x.self); node == nil || node.Incarnation == 0 {
@@ -241,9 +241,9 @@ func (x *Trust) nextAuthority(s *meta.State) (*metapb.SetCA, error) {
 // any time.
 const renewEvery = time.Minute
 
-// renew periodically renews this node's certificate, which takes effect for new connections. A node that can
-// decrypt the authority's key needs no other node for this, so it can replace an expired certificate before
-// it connects.
+// renew periodically renews this node's certificate, which takes effect for new connections. A node signs its
+// own certificate with the authority's key, so it can replace an expired one before it connects to any other
+// node.
 func (x *Trust) renew() {
 	_, own := x.identity()
 	if own == nil || x.ctx.Err() != nil {
@@ -315,8 +315,8 @@ func (x *Trust) reencrypt() {
 	})
 }
 
-// checkKey logs an error if the key is damaged or was recreated, and so cannot decrypt the secrets. The node
-// still serves data.
+// checkKey logs an error if the node's key cannot decrypt the secrets, because keyFile is damaged or was
+// recreated. The node still serves data.
 func (x *Trust) checkKey() {
 	_, err := x.authority()
 	if lost := lostSecrets(x.State(), x.ring); errors.Is(err, meta.ErrDecrypt) || lost.Discovery || len(lost.Targets) > 0 {

@@ -43,7 +43,7 @@ type chunkOp struct {
 	wasInDoubt bool // value of inDoubt before the last attempt
 	cancelling bool
 	relocated  bool          // the disk has switched to its copy; after the cancellation, send the op to the new location
-	orphan     bool          // the command has already failed; see lapse.go
+	orphan     bool          // the command has failed, but the write may still take effect; see lapse.go
 	cancelErr  error         // the command's error if the cancellation succeeds
 	due        time.Duration // time of the next attempt, while waiting
 	next, prev *chunkOp
@@ -134,8 +134,9 @@ func (p *chunkOp) startUnlocked(st *volumeState, lazy bool) {
 	p.v.c.send(p)
 }
 
-// prepare assigns the op its ID and the volume's current state, and starts counting its age. The ticks keep
-// running while the op waits for a lock, because the lock's holder is in one of the coordinator's lists.
+// prepare assigns the op its ID and the volume's current state, and starts counting its age. The op also ages
+// while it waits for a lock, because the lock's holder is in a coordinator's list and so keeps the ticks
+// running.
 func (p *chunkOp) prepare(st *volumeState, lazy bool) {
 	p.began = p.v.c.tick.Load()
 	p.VVer, p.Key, p.Lazy = st.vver, st.key(p.span.chunk), lazy
@@ -147,7 +148,7 @@ func (p *chunkOp) refresh(st *volumeState) error {
 	if st.vver == p.VVer {
 		return nil
 	}
-	if st.revoked > p.VVer { // a host may have lost the right to this op; only the device server can tell which
+	if st.revoked > p.VVer { // some host's rights were revoked; only the SCSI layer can tell whether this op is affected
 		return ErrBusy
 	}
 	end := p.span.offset() + uint64(p.span.bytes()-1)
@@ -164,7 +165,7 @@ func (p *chunkOp) refresh(st *volumeState) error {
 	p.VVer = st.vver
 	switch key := st.key(p.span.chunk); {
 	case key == p.Key:
-	case p.inDoubt: // if the op took effect at the old location, the copy includes it; it must not be performed twice
+	case p.inDoubt: // if the op took effect at the old location, the disk's copy includes it, so cancel before resending
 		p.cancelling, p.relocated, p.hint = true, true, 0
 	default:
 		p.Key, p.hint = key, 0
@@ -233,7 +234,7 @@ func (p *chunkOp) unlock() {
 	}
 }
 
-// unref drops one of a detached op's two references, and frees it with the last.
+// unref drops one of a detached op's two references, and frees the op when both are dropped.
 func (p *chunkOp) unref() {
 	if p.refsDropped.Add(1) == 2 {
 		p.refsDropped.Store(0)
@@ -241,8 +242,7 @@ func (p *chunkOp) unref() {
 	}
 }
 
-// checksum computes the checksums of a write's blocks, each over the bytes that lie
-// within the span.
+// checksum computes the checksum of each block of a write, over the bytes that lie within the span.
 func (p *chunkOp) checksum() {
 	mem := p.Buf.Bytes()
 	from := p.span.from % placement.BlockSize

@@ -26,7 +26,7 @@ type Replica interface {
 type Brick interface {
 	// Failed returns the error of the brick that stores a link, or nil if that brick has not failed.
 	Failed(placement.LinkID) error
-	// Missing returns the reason why that brick could not be opened, or nil if it is open or opening.
+	// Missing returns why the brick that stores a link could not be opened, or nil if it is open or opening.
 	Missing(placement.LinkID) error
 	Usage(placement.Family, placement.Epoch) int64 // of the whole family if the epoch is 0
 }
@@ -341,7 +341,7 @@ func (c *Coordinator) untrack(s *flightShard, p *chunkOp) {
 	c.outstanding.Add(-1)
 }
 
-// count counts an op that is being added to a list, and starts the ticks if necessary.
+// count increments outstanding for an op that is being added to a list, and starts the ticks if necessary.
 func (c *Coordinator) count(p *chunkOp) {
 	c.outstanding.Add(1)
 	if p.began == 0 {
@@ -352,8 +352,8 @@ func (c *Coordinator) count(p *chunkOp) {
 	}
 }
 
-// A command's age is counted in ticks, which is cheaper than reading the clock for each op. An op of ageMax
-// ticks is between 14/16 of Times.Command and Times.Command old.
+// A command's age is counted in ticks, which is cheaper than reading the clock for each op. After ageMax
+// ticks, between 14/16 and all of Times.Command has passed.
 const (
 	ageTicks = 16
 	ageMax   = ageTicks - 1
@@ -516,6 +516,5 @@ func (c *Coordinator) missing(p *chunkOp) bool {
 	return p.node == c.self && h != nil && r.singleCopy() && h.Missing(r.link) != nil
 }
 
-// redirectsMax is the number of redirects that an op follows immediately. After that it waits briefly before
-// each attempt.
+// redirectsMax is the number of redirects that an op follows immediately. Later attempts wait briefly.
 const redirectsMax = 3

@@ -9,10 +9,10 @@ import (
 	"petal/placement"
 )
 
-// This file implements hedged reads. A read that takes longer than nearly all reads of another copy is sent
-// to that copy too, and the command uses the first good reply. Both nodes obey R4 and R5, so neither reply is
-// stale. Hedges are limited to one per hedgeCost reads, with a small burst allowance, so that they add little
-// load when all copies are slow.
+// This file implements hedged reads. If a read has been waiting for longer than another copy needs for nearly
+// all reads, it is sent to that copy too, and the command uses the first good reply. Both nodes obey R4 and
+// R5, so neither reply is stale. Hedges are limited to one per hedgeCost reads, with a small burst allowance,
+// so that they add little load when all copies are slow.
 //
 //	first  ----------- sent ------------------ late ......... reply, ignored
 //	second                    '--- sent ------------ reply, used

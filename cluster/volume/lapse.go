@@ -66,8 +66,8 @@ func (o *orphans) blocks(p *chunkOp) bool {
 	return o.by[orphanKey{p.Key.Family, p.Key.Chunk}] > 0
 }
 
-// SetLapsed sets whether the lease has ended. While it has, new commands fail. Call AbortAll to fail the
-// commands in flight.
+// SetLapsed records whether this node has lost its lease. Without a lease, new commands fail. Call AbortAll
+// to fail the commands in flight.
 func (c *Coordinator) SetLapsed(lapsed bool) { c.lapsed.Store(lapsed) }
 
 // Lapsed returns the value last passed to SetLapsed.

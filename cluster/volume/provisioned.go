@@ -62,7 +62,7 @@ type mapQuery struct {
 	after      placement.Epoch                                                    // list only blocks written after this epoch; 0 lists all
 	list       func(found []replica.MappedChunk, next placement.Chunk, err error) // if set, called instead of done with all chunks found
 
-	any bool // list only needs to know whether any chunk exists
+	any bool // the caller only needs to know whether any chunk is found
 
 	step   int  // index in querySteps
 	mapped bool // the previous step found an allocated run
@@ -220,10 +220,10 @@ func distance(off uint64, c placement.Chunk, block int) uint64 {
 // errMoved is the error of a query for changes since a snapshot that the disk has stopped reading from.
 var errMoved = errors.New("the disk has switched to its copy, which has no record of the changes since the snapshot")
 
-// Changed returns the chunks and blocks that hold data, in order, starting at chunk from. If since is an
-// epoch that the disk reads, it instead returns the blocks written or zeroed after that epoch. The result is
-// complete up to next, where the following call should start; the listing is finished when next is beyond the
-// disk's end. Changed blocks while it asks other nodes.
+// Changed returns the chunks and blocks that hold data, in order, starting at chunk from. If since is one of
+// the epochs that the disk reads from, it instead returns the blocks written or zeroed after that epoch. The
+// result is complete up to next, where the following call should start; the listing is finished when next is
+// beyond the disk's end. The call waits for the answers of other nodes.
 func (v *Volume) Changed(since placement.Epoch, from placement.Chunk) (found []replica.MappedChunk, next placement.Chunk, err error) {
 	end := make(chan struct{})
 	v.ChangedAsync(since, from, func(f []replica.MappedChunk, n placement.Chunk, e error) {
@@ -254,8 +254,8 @@ func (v *Volume) ChangedAsync(since placement.Epoch, from placement.Chunk, done 
 }
 
 // Untouched calls done with true if it is certain that none of the n > 0 bytes at off was written or zeroed
-// after the epoch since, which the disk must read. It checks whole chunks, and sees all writes acknowledged
-// before the call. References count as writes unless since includes the flag replica.Written.
+// after since, which must be an epoch that the disk reads from. It checks whole chunks, and sees all writes
+// acknowledged before the call. References count as writes unless since includes the flag replica.Written.
 func (v *Volume) Untouched(since placement.Epoch, off, n uint64, done func(bool)) {
 	st := v.state.Load()
 	if v.check(st, off, n) != nil || !v.commands.begin() {

@@ -211,7 +211,7 @@ func (c *Coordinator) choose(p *chunkOp, r *route) placement.NodeID {
 		e := s.estimate()
 		if id != c.self {
 			e += int64(remoteCost)
-			// most of a parity disk is sealed, so that node would have to ask the shard's holder
+			// most of a parity disk is sealed, so this candidate would have to ask the shard's holder
 			if h := t.of(holder); holder != 0 && holder != id && h != nil {
 				e += h.estimate() + int64(remoteCost)
 			}

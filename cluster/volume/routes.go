@@ -104,8 +104,8 @@ type headLinks struct {
 	one   placement.LinkID // any one of the links
 }
 
-// heads groups the links by their head. For a gmap that is not uniform it returns each link separately,
-// because its heads may run petal 0.1, which answers for one link per request.
+// heads groups the links by their head. If the gmap is not Uniform, it returns each link separately, because
+// the heads may then run petal 0.1, which answers for one link per request.
 func (r *routes) heads() (all []headLinks) {
 	for p := range r.links {
 		by := r.links[p].head()

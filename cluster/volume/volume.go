@@ -17,7 +17,7 @@ import (
 //
 //	Reserve  lends slab memory, split at chunk boundaries
 //	Write    checksum per block -> block locks, in the order of the calls
-//	         -> the head of each chunk's link -> done when all ops are
+//	         -> the head of each chunk's link -> done after the last op
 //	Read     from a copy in sync: this node's, or the one expected to answer first
 //
 // Volume implements lun.Disk, which documents the guarantees on order, durability and errors. All methods may
@@ -55,7 +55,7 @@ type volumeState struct {
 	readOnly  bool
 	writeBack bool
 	vver      uint64
-	revoked   uint64        // the last vver that revoked a host's access
+	revoked   uint64        // the last disk version that revoked a host's access
 	slowed    time.Duration // delay added to each write
 }
 
@@ -90,7 +90,7 @@ func (v *Volume) WriteCache() bool { return v.state.Load().writeBack }
 // ReadOnly reports whether writes are refused with syscall.EROFS.
 func (v *Volume) ReadOnly() bool { return v.state.Load().readOnly }
 
-// Flush makes all writes durable that were acknowledged before the call.
+// Flush makes durable all writes that were acknowledged before the call.
 func (v *Volume) Flush(done func(error)) {
 	if !v.commands.begin() {
 		done(ErrClosed)

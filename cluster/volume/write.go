@@ -133,7 +133,7 @@ func (op *writeOp) start(st *volumeState, lazy bool) {
 
 func (op *writeOp) opDone(p *chunkOp, err error, detached bool) {
 	if err != nil {
-		first := err // the copy keeps err off the heap
+		first := err // taking the address of a copy keeps err off the heap
 		op.err.CompareAndSwap(nil, &first)
 	}
 	if detached {

@@ -83,7 +83,7 @@ type longZero struct {
 
 	mu       sync.Mutex
 	running  bool // a call of step is running
-	steps    int  // calls of step since the running one last checked
+	steps    int  // calls of step that the running call has not handled yet
 	inFlight int
 	queue    []span // spans to be zeroed
 	asking   bool
