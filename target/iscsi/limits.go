@@ -9,8 +9,8 @@ const (
 	// MaxCDB is the longest CDB with an Extended CDB AHS (SAM-5: 260).
 	MaxCDB = 260
 
-	// DefaultRecvDataSegment is the MaxRecvDataSegmentLength if none was negotiated: in the login
-	// phase, discovery sessions and text (section 13.12).
+	// DefaultRecvDataSegment is the MaxRecvDataSegmentLength that applies if none was declared, as in the
+	// login phase and in discovery sessions (section 13.12).
 	DefaultRecvDataSegment = 8192
 	// RecvDataSegment is the MaxRecvDataSegmentLength that the target declares.
 	RecvDataSegment = 256 << 10

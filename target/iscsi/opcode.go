@@ -60,7 +60,7 @@ func (o Opcode) Known() bool { return int(o) < len(opcodeNames) && opcodeNames[o
 // FromInitiator reports whether initiators send PDUs with this opcode.
 func (o Opcode) FromInitiator() bool { return o < 0x20 }
 
-// name returns names[v] or, if there is no such name, the label what followed by the number.
+// name returns names[v]. If v has no name, it returns a label with the number, such as "opcode 0x07".
 func name(names []string, v uint8, what string) string {
 	if int(v) < len(names) && names[v] != "" {
 		return names[v]

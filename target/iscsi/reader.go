@@ -144,7 +144,7 @@ func (r *Reader) Data() ([]byte, error) {
 // checked at the end of the segment, so after an error the contents of dst are invalid.
 func (r *Reader) ReadData(dst [][]byte) (int, error) {
 	if r.data == 0 {
-		return 0, nil // this also avoids a second check of a segment whose end was reported
+		return 0, nil // this also avoids checking the digest of a finished segment twice
 	}
 	v, total := r.trim(dst)
 	defer clear(v)
@@ -198,8 +198,8 @@ func (r *Reader) readSome(v [][]byte, want int) (int, error) {
 	return n, nil
 }
 
-// readPast reads directly into v, which is want bytes long. The buffer must be empty. With a VectorReader it
-// also reads ahead into the buffer.
+// readPast bypasses the buffer, which must be empty, and reads into v, which is want bytes long. With a
+// VectorReader it also reads ahead into the buffer.
 func (r *Reader) readPast(v [][]byte, want int) (int, error) {
 	r.bulk = true
 	src, ok := r.src.(VectorReader)

@@ -35,7 +35,6 @@ func NewSocketReader[C interface {
 	return s, nil
 }
 
-// Read reads into one buffer.
 func (s *SocketReader) Read(b []byte) (int, error) { return s.conn.Read(b) }
 
 // ReadVector reads into several buffers, in order. It waits for at least one byte. See

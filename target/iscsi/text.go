@@ -66,7 +66,7 @@ func keyCharacter(c byte) bool {
 	return c == '#' || c == '.' || c == '-' || c == '+' || c == '@' || c == '_'
 }
 
-// Lookup finds a key's value.
+// Lookup returns the value of a key, and whether the key is present.
 func Lookup(pairs []Pair, key string) (string, bool) {
 	for _, p := range pairs {
 		if p.Key == key {

@@ -8,7 +8,7 @@ import (
 )
 
 // Writer collects PDUs and sends them with as few system calls as possible. It copies headers but
-// not data. So data must not change until it has been sent: see Appended and Sent.
+// not data, so data must not change until it has been sent: see Appended and Sent.
 //
 //	vectors   [hdr|ahs|hdgst][data 0][data 1][pad|ddgst|hdr][data]...
 //	             arena          caller's         arena       caller's

@@ -67,9 +67,10 @@ func (a *attentions) clear(k attention) { a.bits.And(^uint32(1 << k)) }
 
 func (a *attentions) pending() bool { return a.bits.Load() != 0 }
 
-// mayDefer reports whether a command may run although conditions are pending. It may if the previous command
-// reported a condition and only notices remain. Windows retries READ CAPACITY and MODE SENSE once and a write
-// four times, so an unbroken series of unit attentions would reach its applications as an error.
+// mayDefer reports whether a command may run although conditions are pending. That is allowed if the previous
+// command reported a condition and all remaining ones are in notices. Windows retries READ CAPACITY and MODE
+// SENSE once and a write four times, so an unbroken series of unit attentions would reach its applications as
+// an error.
 func (a *attentions) mayDefer() bool { return a.more.Swap(false) && a.bits.Load()&^notices == 0 }
 
 // take removes the condition of highest precedence and returns its sense data.

@@ -17,9 +17,9 @@ type commandState struct {
 	moved     int    // bytes reported to the Pacer
 	loan      any    // buffers borrowed from the disk, or nil
 	fua       bool
-	writes    bool              // the command has yet to write, so SWP must be checked again
-	seen      *reservationState // the reservation state that allowed the command; nil if the local state shows a conflict
-	confirmed bool              // the local state was confirmed to be current
+	writes    bool              // the command's write is still to be issued, so SWP must be checked again
+	seen      *reservationState // the reservation state that allowed the command; nil if this node's state shows a conflict
+	confirmed bool              // this node's reservation state was confirmed to be current
 
 	aborted atomic.Bool
 	job     atomic.Pointer[copyJob] // the job of a copy command, unless it continues in the background
@@ -228,7 +228,6 @@ func (c *Command) check(s scsi.Sense) {
 	c.status(scsi.StatusCheckCondition)
 }
 
-// illegal sets ILLEGAL REQUEST with a code.
 func (c *Command) illegal(code scsi.Code) {
 	c.check(scsi.Sense{Key: scsi.KeyIllegalRequest, Code: code})
 }

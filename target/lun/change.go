@@ -10,15 +10,15 @@ import (
 // for a lease to expire.
 const storeTimeout = 10 * time.Second
 
-// change applies f to the unit's state and commits the result on all nodes, retrying if another node has
-// changed the state in between. It blocks, and returns the last argument and the last result of f.
+// change applies f to the unit's state and commits the result on all nodes. If another node has changed the
+// state in between, it calls f again. It blocks, and returns the states before and after the last call of f.
 //
-// If there is nothing to change, f returns its argument. change accepts that only after confirming that the
-// state includes everything committed before the call.
+// If there is nothing to change, f returns its argument. That result is accepted only after change has
+// confirmed that the state includes everything committed before the call.
 //
-// After an error the outcome is unknown: the new state may have been committed, and earlier commands may
-// still take effect. If the change is then retried on any node, f finds nothing to change, and change returns
-// only when the store guarantees that those commands can no longer take effect.
+// After an error the outcome is unknown: the new state may have been committed, while commands that it
+// forbids may still take effect. If the initiator then retries on any node, f finds nothing to change, and
+// the confirmation waits until those commands can no longer take effect.
 func (r *reservations) change(f func(*reservationState) *reservationState) (old, next *reservationState, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), storeTimeout)
 	defer cancel()
@@ -85,7 +85,7 @@ func (c *Command) whenCurrent(f func()) {
 			c.path.unit.cfg.AfterFunc(dropPause, c.drop)
 			return
 		}
-		go func() { // refresh waits for commands, and one of them may be the caller
+		go func() { // refresh waits for the commands inside Unit.gate, and one of them may have called this callback
 			r.refresh()
 			if c.path.unit.release() != nil {
 				c.drop()

@@ -41,8 +41,8 @@ const (
 	underReserve
 )
 
-// reservationAllows reports whether the reservations allow the command, and records in c.seen the state that
-// does.
+// reservationAllows reports whether the reservations allow the command. It sets c.seen to the state that
+// allowed the command, or to nil.
 func (c *Command) reservationAllows() bool {
 	s := c.path.unit.reservations.state.Load()
 	if !c.allowedBy(s) {

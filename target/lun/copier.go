@@ -41,9 +41,9 @@ type CopierConfig struct {
 	// key. Changing it invalidates older tokens. Key must not block. The default is a random key.
 	Key func() [32]byte
 
-	// Window is how long a copy may start reads and writes after the initiator's last command for it. Later
-	// than that, the initiator may have abandoned this path without the node noticing. The default is 3 s, so
-	// that a command ends within the 4 s that Windows allows.
+	// Window is how long a copy may start reads and writes after the initiator last sent a command for that
+	// copy. After that, the initiator may have abandoned this path without the node noticing. The default is
+	// 3 s, so that a command ends within the 4 s that Windows allows.
 	Window time.Duration
 
 	// Mapper copies by reference. If it is nil, all data is read and written.
@@ -75,9 +75,9 @@ type Origin struct {
 	Credentials [32]byte // a hash of the CHAP user and secret; zero without CHAP
 }
 
-// mayActFor reports whether n may use the units that other sees. It may if both have the same name and
-// address, and n used the same credentials that other needed, if any. The name alone proves nothing, because
-// any host can claim it at a target without CHAP.
+// mayActFor reports whether n may use the units that the nexus other sees. Both must have the same initiator
+// name and address, and if other used CHAP, n must have used the same credentials. The name alone proves
+// nothing, because any host can claim it at a target without CHAP.
 func (n *Nexus) mayActFor(other *Nexus) bool {
 	own, its := n.cfg.Host, other.cfg.Host
 	return n.id.Initiator == other.id.Initiator && own.Address.IsValid() && own.Address == its.Address &&
@@ -85,8 +85,8 @@ func (n *Nexus) mayActFor(other *Nexus) bool {
 }
 
 // reach returns the path through which a command received on p may use the unit with the given NAA
-// identifier, or nil. If p's nexus sees the unit, that is its own path. Otherwise it is a path of another
-// session of the same host on this node, preferably one to which the reservations allow the access.
+// identifier, or nil. It prefers a path of p's own nexus. Otherwise it chooses a path of another session of
+// the same host on this node, if possible one whose access the reservations allow.
 func (p *path) reach(naa [16]byte, class scsi.Conflict) (found *path) {
 	if naa == p.unit.naa {
 		return p

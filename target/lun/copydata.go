@@ -50,7 +50,7 @@ func (s stream) length() (n uint64) {
 	return n
 }
 
-// part returns the substream that covers the bytes of s given by of.
+// part returns the substream for the span of, whose offset is relative to the start of s.
 func (s stream) part(of span) stream {
 	part, at := stream{path: s.path}, uint64(0)
 	for _, r := range s.spans {
@@ -87,9 +87,9 @@ func (s stream) overlapsItself() bool {
 	return false
 }
 
-// inPieces splits whole at multiples of copyPiece and calls do for the pieces, several concurrently. It
-// starts no piece after a failure, and returns when all calls have returned. It adds the length of the
-// contiguous completed prefix to j.bytes.
+// inPieces splits whole at multiples of copyPiece and calls do for each piece, up to copyWidth at a time. It
+// starts no piece after a failure, and returns when all calls have returned. It adds to j.bytes the length of
+// the pieces before the first one that failed.
 func (j *copyJob) inPieces(whole span, do func(piece span) *failure) (f *failure) {
 	type flight struct {
 		n     uint64
@@ -144,8 +144,8 @@ type debt struct {
 	bytes int
 }
 
-// pay waits for the pacers as READ and WRITE responses do, so that the limits of both disks also apply to
-// copies. The caller must not hold a slot, which would delay other copies.
+// pay charges the job's I/O to the pacers and waits for them, as READ and WRITE responses do, so that the
+// rate limits of both disks apply to copies. The caller must not hold a slot, which would delay other copies.
 func (j *copyJob) pay() {
 	var debts []debt
 	j.update(func() { debts, j.debts = j.debts, nil })

@@ -31,7 +31,7 @@ type copyJob struct {
 	mu       sync.Mutex // guards the fields below
 	until    time.Time  // the end of the window
 	state    scsi.CopyState
-	bytes    uint64 // length of the contiguous completed prefix
+	bytes    uint64 // bytes completed from the start of the copy, without a gap
 	segments uint16 // number of completed segments
 	debts    []debt
 	failure  *failure
@@ -39,8 +39,8 @@ type copyJob struct {
 	waiters  []func() // called at the end
 }
 
-// failure is the reason, as reported to the initiator, why a copy ends early. Status BUSY means that the
-// problem is temporary. A nil failure is success.
+// failure is the reason why a copy ends early, in the form that the initiator receives. Status BUSY means
+// that the problem is temporary. A nil failure is success.
 type failure struct {
 	outcome
 	inDoubt bool // a write may still take effect, so the initiator must not get a status

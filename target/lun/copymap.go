@@ -6,8 +6,8 @@ import "petal/target/scsi"
 // no data moves. Units are identified by UnitConfig.UUID. Offsets and lengths are in bytes. No method blocks,
 // and each done is called once, from any goroutine.
 type Mapper interface {
-	// Maps reports whether it is worth creating an image of from for a copy to the unit to, which may be the
-	// same unit.
+	// Maps reports whether a copy between the two units, which may be the same, is worth creating an image of
+	// the source.
 	Maps(from, to [16]byte) bool
 
 	// Freeze creates an image with the current contents of the ranges, and calls done with its name, or with
@@ -17,10 +17,10 @@ type Mapper interface {
 	// Image returns an image for reading, or nil if it no longer exists.
 	Image(unit [16]byte, image string) Disk
 
-	// Refer makes the range at, which consists of whole chunks, read as the image does from off on. For
-	// reservations it is equivalent to a write issued to the Disk. After done(true, nil) the change is
-	// durable. After done(false, nil) the caller must copy the data instead. After an error the outcome is
-	// unknown.
+	// Refer makes the range at of the unit to refer to the image's data, starting at offset off. The range
+	// consists of whole chunks. For reservations, Refer is equivalent to a write issued to the Disk. After
+	// done(true, nil) the change is durable. After done(false, nil) the caller must copy the data instead.
+	// After an error the outcome is unknown.
 	Refer(to [16]byte, at Range, from [16]byte, image string, off uint64, done func(ok bool, err error))
 }
 
@@ -71,8 +71,8 @@ func (j *copyJob) freeze(from stream, to *Unit) string {
 	}
 }
 
-// transfer copies the span whole of from to all of to. If from has an image, transfer copies by reference
-// where possible. It calls byData for each remaining piece of from.
+// transfer copies a part of the source stream, given by whole, to the entire destination stream. If image is
+// not empty, it copies by reference where possible. It calls byData for each remaining piece of the source.
 func (j *copyJob) transfer(from stream, image string, whole span, to stream, byData func(piece span) *failure) *failure {
 	at := whole.off
 	if image != "" {

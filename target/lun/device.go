@@ -30,7 +30,6 @@ func NewDevice(name string) *Device {
 	return d
 }
 
-// Name returns the iSCSI name of the target.
 func (d *Device) Name() string { return d.name }
 
 // SetUnit makes u the logical unit of lun, which is at most scsi.LUNMax, and replaces any other

@@ -63,7 +63,7 @@ func beginReserve(c *Command) {
 
 func runReserve(c *Command) {
 	if _, down := c.path.unit.cfg.Ports(c.nexus.local.Port); down {
-		// The other nodes do not know yet that this node is back, and would release the reservation.
+		// The other nodes still consider this node down, and would release the reservation.
 		c.finish(scsi.StatusBusy)
 		return
 	}
@@ -85,7 +85,7 @@ func (c *Command) changeReservations(f func(*reservationState, NexusID) (*reserv
 	var out outcome
 	_, _, err := c.path.unit.reservations.change(func(s *reservationState) (next *reservationState) {
 		id := c.nexus.local
-		if len(s.registrations) > 0 { // registrations identify a nexus by id, not by local
+		if len(s.registrations) > 0 { // registrations identify a nexus by Nexus.id, not by Nexus.local
 			id = c.nexus.id
 		}
 		next, out = f(s, id)
@@ -173,9 +173,9 @@ func (u *Unit) hasSession(id NexusID) bool {
 	return u.returning[id] > 0
 }
 
-// Reinstate announces that a new session of the nexus is about to replace its current one, if any, so that
-// the nexus keeps its RESERVE reservations. The caller then ends the old session, and calls done when the new
-// one is attached or has failed.
+// Reinstate announces that a new session of the nexus is about to replace the current session, if any, so
+// that the nexus keeps its RESERVE reservations. The caller then ends the old session, and calls done when
+// the new one is attached or has failed.
 func (d *Device) Reinstate(cfg NexusConfig) (done func()) {
 	units, id := *d.units.Load(), cfg.holder()
 	for _, u := range units {

@@ -73,9 +73,10 @@ func (n *Nexus) path(lunField uint64) *path {
 	return (*n.paths.Load())[lun]
 }
 
-// reset performs a hard reset of every logical unit that the nexus by can see (SAM-5 6.3.2). A cold reset
-// also ends all sessions of the target: on other nodes through the stored state, and on this node through the
-// server. It is therefore refused if a mask hides a unit from the nexus (RFC 7143 11.5.1).
+// reset performs a hard reset of every logical unit that the requesting nexus sees (SAM-5 6.3.2). A cold
+// reset also ends all sessions of the target: on other nodes through the stored state, and on this node
+// through the server. A cold reset is therefore refused if a mask hides a unit from the nexus (RFC 7143
+// 11.5.1).
 func (d *Device) reset(by *Nexus, f Function, done func(Response)) {
 	units := by.units()
 	if f == TargetColdReset && d.hidesFrom(by) {
@@ -110,8 +111,8 @@ func outcomeOf(err error) Response {
 	return FunctionComplete
 }
 
-// ResetElsewhere reports that another node has reset the logical unit. It aborts this node's commands and
-// establishes the unit attention for its nexuses. hard means that the whole target was reset.
+// ResetElsewhere notifies the unit that it was reset through another node. It aborts this node's commands and
+// establishes the unit attention for this node's nexuses. hard means that the whole target was reset.
 func (u *Unit) ResetElsewhere(hard bool) { u.resetHere(nil, hard, func() {}) }
 
 // reset aborts all commands of the unit and resets its mode pages, RESERVE and PREVENT (SAM-5 6.3.3).
@@ -123,8 +124,8 @@ func (u *Unit) reset(by *Nexus, f Function, done func(error)) {
 		u.resetHere(by, hard, agreed)
 		return
 	}
-	// Both parts run concurrently, because a command that is waiting for data may end only after the other
-	// nodes have been asked to refuse it.
+	// The local and remote resets run concurrently, because a local command that is waiting for data may end
+	// only after the other nodes have been asked to refuse it.
 	var elsewhere error
 	whenAll(2, func() {
 		if elsewhere != nil {
@@ -160,7 +161,7 @@ func (u *Unit) resetState(by *Nexus, f Function, done func(error)) {
 
 var resetActions = [...]uint8{LogicalUnitReset: actionReset, TargetWarmReset: actionWarmReset, TargetColdReset: actionColdReset}
 
-// resetAttention returns the unit attention of the reset that led to the state, if one did.
+// resetAttention reports whether the last change of the state was a reset, and returns its unit attention.
 func (s *reservationState) resetAttention() (k attention, reset bool) {
 	if s.action == actionReset {
 		return attentionLUReset, true
@@ -218,8 +219,8 @@ func (p *path) abortAll(notify bool, done func()) {
 	p.nexus.cfg.AbortAll(p.lun, notify, tasksEnded)
 }
 
-// whenAll calls start with a function that must be called n times, and calls done from the last of those
-// calls. If n is 0, it calls done immediately.
+// whenAll calls start with a callback that must be called n times. The last call of the callback calls done.
+// If n is 0, whenAll calls done immediately.
 func whenAll(n int, done func(), start func(one func())) {
 	if n == 0 {
 		done()

@@ -53,11 +53,10 @@ func (d *MemoryDisk) SetWriteCache(on bool) { d.set(func() { d.wce = on }) }
 // SetSpace limits the mapped space of the disk to n bytes. 0 means no limit.
 func (d *MemoryDisk) SetSpace(n uint64) { d.set(func() { d.limit = int(n / memoryPage) }) }
 
-// SetSize changes the size of the disk.
 func (d *MemoryDisk) SetSize(n uint64) { d.set(func() { d.size = n }) }
 
-// SetFail sets a function that is called before every operation ("read", "reserve", "write",
-// "zero", "flush", "compare"). Its result is the operation's error. nil removes the function.
+// SetFail sets a function that is called before every operation ("read", "reserve", "write", "zero", "flush",
+// "compare", "provisioned"). Its result is the operation's error. nil removes the function.
 func (d *MemoryDisk) SetFail(f func(op string, off uint64, n int) error) {
 	d.set(func() { d.fail = f })
 }

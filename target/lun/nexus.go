@@ -54,10 +54,10 @@ type NexusConfig struct {
 	Ending func() bool
 }
 
-// holder returns the identity under which the nexus holds a unit by RESERVE. The port is always one of this
-// node's, because the node that owns the port detects the loss of the holder. A moved nexus must remain
-// distinct from a nexus that really uses that port, so its initiator name gets a suffix that no real name can
-// have.
+// holder returns the identity under which the nexus holds a unit by RESERVE. Its port always belongs to this
+// node, because the node that owns the port detects the loss of the holder. A nexus that was moved here must
+// remain distinct from one that logged in at that port directly, so its initiator name gets a suffix that no
+// real name can have.
 func (c *NexusConfig) holder() NexusID {
 	if c.LocalPort == 0 {
 		return NexusID{Initiator: c.Initiator, ISID: c.ISID, Port: c.TargetPort}
@@ -125,7 +125,6 @@ func (n *Nexus) knowsLUNs() {
 	}
 }
 
-// ID returns the identity of the nexus.
 func (n *Nexus) ID() NexusID { return n.id }
 
 // EndCopies stops the copies that use the nexus, whichever session began them, and allows no more.

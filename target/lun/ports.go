@@ -8,8 +8,8 @@ import (
 	"petal/target/scsi"
 )
 
-// Ports describes the target ports of all nodes. The states reported to an initiator depend only on its name,
-// because nothing else is the same on all its paths. A Ports is never modified.
+// Ports describes the target ports of all nodes. The access states reported to an initiator depend only on
+// its name, because nothing else is the same on all its paths. A Ports is never modified.
 type Ports struct {
 	Local      uint16        // the group of this node
 	Groups     []Group       // the groups of all nodes, in ascending order
@@ -21,7 +21,7 @@ type Group struct {
 	ID        uint16
 	Ports     []uint16 // relative target port identifiers
 	Down      bool     // the node is unavailable
-	StepsBack bool     // other groups should be used if there are any
+	StepsBack bool     // hosts should use other groups if there are any
 	// Hosts lists the names of the initiators that are near the node. A name that ends with * matches every
 	// name with that prefix.
 	Hosts []string
@@ -64,7 +64,7 @@ func (g *Group) rank(initiator string) int {
 // seenBy returns the groups as they are reported to a nexus. The groups with the best rank are
 // active/optimized, and the other groups that are up are active/non-optimized.
 //
-// A nexus that was moved here sees the group of its original port in the state of this node's group.
+// For a nexus that was moved here, the group of its original port gets the state of this node's group.
 // Initiators remember the group of a path, and fail all commands on the path while that group is unavailable.
 func (p *Ports) seenBy(n *NexusConfig) []scsi.PortGroup {
 	if p == nil {
@@ -92,7 +92,7 @@ func (p *Ports) seenBy(n *NexusConfig) []scsi.PortGroup {
 		return out
 	}
 	at, there := slices.BinarySearchFunc(out, n.Origin, func(g scsi.PortGroup, id uint16) int { return int(g.Group) - int(id) })
-	if !there { // its node has left the cluster
+	if !there { // the original node has left the cluster
 		return slices.Insert(out, at, origin)
 	}
 	out[at].State = origin.State

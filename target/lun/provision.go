@@ -192,8 +192,8 @@ func runGetLBAStatus(c *Command) {
 	}()
 }
 
-// lbaStatus describes the disk starting at off, with the number of descriptors limited to most. It merges
-// adjacent ranges of the same status, but the last range may continue beyond its descriptor.
+// lbaStatus returns descriptors for the disk from off on, up to the limit most. It merges adjacent ranges of
+// the same status, but the last range may continue beyond its descriptor.
 func (u *Unit) lbaStatus(off uint64, most int) (list []scsi.LBAStatus, err error) {
 	walked := uint64(0)
 	for size := u.disk.Size(); len(list) < most && off < size && walked < lbaStatusWalk; {

@@ -28,8 +28,8 @@ import (
 // relative target port identifier (2). An empty value is the empty state.
 
 // These are the versions of the format. A value is written in the lowest version that can express it. A node
-// that knows only version 1 refuses all access to a unit whose value has version 2, which is what RESERVE
-// requires for every nexus but the holder. Such a node does not read the mode parameters in that value.
+// that knows only version 1 cannot read a value of version 2, including its mode parameters, and refuses all
+// access to the unit. That is safe, because RESERVE excludes every nexus but the holder.
 //
 //	1  the original format
 //	2  adds RESERVE

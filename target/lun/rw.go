@@ -117,10 +117,10 @@ func beginWrite(c *Command) {
 	c.lend(length)
 }
 
-// lend borrows the disk's memory for length bytes of data-out. If the initiator intends to send
-// fewer bytes (ExpectedDataTransferLength is below the CDB's length), only those are written, and
-// the session reports the overflow. The number must still be a multiple of the block length,
-// because a part of a block can't be written (RFC 7143 11.4.5.2).
+// lend borrows the disk's memory for length bytes of data-out. If the initiator intends to send fewer bytes
+// (ExpectedDataTransferLength is below the CDB's length), only those are written, and the session reports the
+// overflow. The shorter length must still be a multiple of the block length, because a partial block cannot
+// be written (RFC 7143 11.4.5.2).
 func (c *Command) lend(length int) {
 	c.n = min(length, c.Expected)
 	if c.n%int(c.path.unit.block) != 0 {

@@ -71,8 +71,8 @@ func (u *Unit) WatchSpace(full int) {
 	})
 }
 
-// levelOf returns the level of a threshold that is left threshold sets away. A threshold clears only at some
-// distance, so that usage which oscillates around it causes only one unit attention.
+// levelOf returns the level of t. left is the distance to t in threshold sets (1 MiB each). A threshold
+// clears only at some distance, so that usage which oscillates around it causes only one unit attention.
 func levelOf(left int64, t scsi.Threshold) level {
 	switch {
 	case left <= 0:

@@ -68,7 +68,7 @@ func (c *Copier) issue(r *rod, expiry time.Time) *scsi.Token {
 	return t
 }
 
-// redeem returns the data that a token represents, and adds the path to its source to the job. A token grants
+// redeem returns the data that a token represents, and adds the source unit's path to the job. A token grants
 // no access: the initiator must be allowed to read the source itself.
 func (j *copyJob) redeem(t *scsi.Token) (*rod, *failure) {
 	be := binary.BigEndian
@@ -239,7 +239,8 @@ func (j *copyJob) readToken(r *rod, piece span) (contents, *failure) {
 		// Round to physical blocks, because the source may have larger blocks than the destination.
 		first, end := piece.off/physical*physical, (piece.end()+physical-1)/physical*physical
 		if image := j.copier.cfg.Mapper.Image(r.path.unit.cfg.UUID, r.image); image != nil {
-			if data, f := j.read(r.stream, image, span{first, end - first}); f != failedInDoubt { // otherwise the image has just been deleted
+			// failedInDoubt here means that the image has just been deleted
+			if data, f := j.read(r.stream, image, span{first, end - first}); f != failedInDoubt {
 				return data, f
 			}
 		}

@@ -25,8 +25,8 @@ type UnitConfig struct {
 	Revision string // product revision level, at most 4 bytes; default "1"
 
 	// Reset is called when the unit is reset, which affects the nexuses of all nodes. After done(nil), no
-	// command that any node issued to the disk before the call can take effect. The other nodes call
-	// ResetElsewhere with hard. Reset must not block. It may be nil if this is the only node.
+	// command that any node issued to the disk before the call can take effect. Reset makes the other nodes
+	// call ResetElsewhere(hard), and must not block. It may be nil if this is the only node.
 	Reset func(hard bool, done func(error))
 
 	// Ports reports whether a target port belongs to this node, and whether all nodes agree that the
@@ -65,7 +65,7 @@ type Unit struct {
 	reservations reservations
 	gate         commandGate // counts the commands that have been checked but not yet issued to the disk
 	closed       atomic.Bool
-	measuring    atomic.Bool // WatchSpace waits for UnitConfig.Space
+	measuring    atomic.Bool // set while WatchSpace waits for UnitConfig.Space
 
 	mu        sync.Mutex // guards the fields below
 	paths     map[*path]struct{}

@@ -50,9 +50,9 @@ func runVerify(c *Command) {
 	go func() { c.endCompare(c.compare(c.param)) }()
 }
 
-// compare reads the command's range and compares it with want. want is as long as the range, or
-// is one block with which all blocks are compared, or is empty. differs is the offset in the
-// range of the first byte that differs, or -1.
+// compare reads the command's range and compares it with want, which holds the whole range, or one block to
+// compare with every block, or nothing. differs is the offset in the range of the first byte that differs, or
+// -1.
 func (c *Command) compare(want []byte) (differs int64, err error) {
 	differs = -1
 	err = pieces(c.off, uint64(c.n), pieceMax, func(off uint64, n int, at uint64) error {

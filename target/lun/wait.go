@@ -42,7 +42,7 @@ func (c *Command) once(op func(done func(error))) error {
 	return <-ended
 }
 
-// read reads n bytes at off and passes the vectors to use.
+// read reads n bytes at off and calls the function use with the data.
 func (c *Command) read(off uint64, n int, use func(vec [][]byte)) error {
 	disk := c.path.unit.disk
 	c.moved += n

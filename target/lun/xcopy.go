@@ -13,8 +13,8 @@ type segment struct {
 	count    uint16 // number of segments of the parameter list that were merged into this one
 }
 
-// joined merges each segment that continues the previous one. This pays off because a reference costs the
-// same whatever its length.
+// joined merges each segment with the previous one if their ranges are adjacent. This saves work, because a
+// copy by reference costs the same whatever its length.
 func joined(all []segment) (out []segment) {
 	for _, s := range all {
 		if last := len(out) - 1; last >= 0 && out[last].from.leadsTo(s.from) && out[last].to.leadsTo(s.to) && !s.from.overlaps(out[last].to) {

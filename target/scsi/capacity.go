@@ -65,8 +65,7 @@ type LBAStatus struct {
 	Status Provisioning
 }
 
-// LBAStatusLen is the length in bytes of one LBA status descriptor, and LBAStatusHeaderLen that
-// of the header before the descriptors.
+// These are the lengths in bytes of one LBA status descriptor and of the header before the descriptors.
 const (
 	LBAStatusLen       = 16
 	LBAStatusHeaderLen = 8

@@ -78,7 +78,7 @@ func (o Opcode) String() string {
 const (
 	SAReadCapacity16   uint8 = 0x10 // of SERVICE ACTION IN (16)
 	SAGetLBAStatus     uint8 = 0x12
-	SAReportTPG        uint8 = 0x0A // of MAINTENANCE IN, and SET of MAINTENANCE OUT
+	SAReportTPG        uint8 = 0x0A // of MAINTENANCE IN; under MAINTENANCE OUT it is SET TARGET PORT GROUPS
 	SAReportOpcodes    uint8 = 0x0C
 	SAReportTMFs       uint8 = 0x0D
 	SAReadKeys         uint8 = 0x00 // of PERSISTENT RESERVE IN

@@ -90,7 +90,7 @@ func ascii(field []byte, s string) {
 	}
 }
 
-// vpd opens a VPD page of a disk; closePage writes its length.
+// vpd appends the header of a VPD page of a disk. closePage fills in the page length.
 func vpd(b []byte, page uint8) []byte { return append(b, PeripheralDisk, page, 0, 0) }
 
 func closePage(b []byte, start int) []byte {
@@ -173,9 +173,9 @@ func (id Identity) appendPort(b []byte) []byte {
 	return b[:at+int(b[at-1])]
 }
 
-// AppendVPDExtended appends page 86h. It sets HEADSUP, SIMPSUP and ORDSUP, and reports no
-// protection information. It sets LUICLR, because unit attentions are cleared for one I_T nexus
-// at a time.
+// AppendVPDExtended appends page 86h. It sets HEADSUP, SIMPSUP and ORDSUP, and reports no protection
+// information. It sets LUICLR, because REPORTED LUNS DATA HAS CHANGED is reported only once for all LUNs of
+// an I_T nexus.
 func AppendVPDExtended(b []byte, writeCache bool) []byte {
 	start := len(b)
 	b = append(vpd(b, VPDExtended), make([]byte, 60)...)

@@ -84,9 +84,9 @@ func AppendOneCommand(b []byte, options uint8, op Opcode, sa uint16, rctd bool) 
 	return b, true
 }
 
-// AppendTMFs appends the parameter data of REPORT SUPPORTED TASK MANAGEMENT
-// FUNCTIONS: ABORT TASK, ABORT TASK SET, CLEAR TASK SET, LOGICAL UNIT RESET,
-// TARGET RESET; with the extended data if repd (SPC-4 6.36).
+// AppendTMFs appends the parameter data of REPORT SUPPORTED TASK MANAGEMENT FUNCTIONS (SPC-4 6.36). It lists
+// ABORT TASK, ABORT TASK SET, CLEAR TASK SET, LOGICAL UNIT RESET and TARGET RESET. If repd is set, it uses
+// the extended format.
 func AppendTMFs(b []byte, repd bool) []byte {
 	b = append(b, 0x80|0x40|0x10|0x08|0x02, 0)
 	if !repd {

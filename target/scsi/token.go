@@ -153,7 +153,7 @@ type TokenInfo struct {
 	PollMillis uint32 // suggested delay before the next poll
 	Status     Status // of a copy that has ended
 	Sense      []byte // at most 252 bytes
-	Blocks     uint64 // length of the contiguous prefix that was transferred
+	Blocks     uint64 // blocks transferred from the start of the copy, without a gap
 	Token      *Token // made by POPULATE TOKEN, or nil
 }
 

@@ -23,8 +23,8 @@ const (
 
 	isidSeparator = ",i,0x"
 
-	// nameMax is the greatest length of an iSCSI name (RFC 7143 4.2.7.1), and
-	// transportMax of a TransportID with it.
+	// nameMax is the greatest length of an iSCSI name (RFC 7143 4.2.7.1), and transportMax is the length of a
+	// TransportID with such a name.
 	nameMax      = 223
 	transportMax = 4 + (nameMax+len(isidSeparator)+12+1+3)/4*4
 )
@@ -76,7 +76,7 @@ func ParseTransportID(b []byte) (t TransportID, n int, e *ParamError) {
 	switch b[0] & 0xC0 {
 	case formatDevice:
 	case formatPort:
-		at := strings.LastIndex(t.Name, isidSeparator) // the name may contain it, too
+		at := strings.LastIndex(t.Name, isidSeparator) // the name itself may contain the separator
 		if at < 0 {
 			return t, 0, &ParamError{Byte: 4, Bit: -1}
 		}

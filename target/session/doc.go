@@ -36,5 +36,5 @@
 // except that a running task must first reach Done. A task management function is answered only when none of
 // its tasks can take effect any more.
 //
-// A RejectError rejects one PDU. Any other error closes the connection.
+// A RejectError rejects one PDU. Some rejects (see handleOrReject) and all other errors close the connection.
 package session
