@@ -48,7 +48,7 @@ func cutOffNodes(t *testing.T) {
 		}
 	}
 	c.net.cut(2, 4, true)
-	if err := <-volumetest.Write(v, at, volumetest.Pattern(2, 4096), false); err == nil || !strings.Contains(err.Error(), "are in service") {
+	if err := <-volumetest.Write(v, at, volumetest.Pattern(2, 4096), false); err == nil || !strings.Contains(err.Error(), "this node cannot connect to them") {
 		t.Errorf("n2 can't reach n4, which is up: %v", err)
 	}
 	for _, i := range []int{0, 2, 3} {

@@ -172,7 +172,7 @@ func scrubOfShards(t *testing.T) {
 	for _, shard := range []int{1, 4, 5} {
 		flip(shard, 12)
 	}
-	d.scrub(0, "UNMENDED chunk 0 blocks [12]", "LOST chunk 1 blocks [12]", "UNMENDED chunk 2 blocks [12]", "UNMENDED chunk 3 blocks [12]")
+	d.scrub(0, "UNREPAIRED chunk 0 blocks [12]", "LOST chunk 1 blocks [12]", "UNREPAIRED chunk 2 blocks [12]", "UNREPAIRED chunk 3 blocks [12]")
 	for i, s := range d.nodes {
 		s.cache.Clear()
 		defer func() {

@@ -67,7 +67,7 @@ problem.
 If the node's directory is available, damaged blocks are reported by disk and LBA, and
 damaged shards by disk.`,
 	flags: []cli.Flag{jsonFlag,
-		&cli.StringFlag{Name: "node-dir", Usage: "`DIR` of the brick's node (node.dir), where the names of disks are stored",
+		&cli.StringFlag{Name: "node-dir", Usage: "the node's own directory (node.dir), `DIR`, from which the names of disks are read",
 			DefaultText: "the brick's parent directory"}},
 	run: runBrickCheck,
 }

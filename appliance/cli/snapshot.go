@@ -65,7 +65,7 @@ func clonesOf(s api.Snapshot) string {
 	words := slices.Clone(s.Clones)
 	switch {
 	case s.Deleting:
-		words = append(words, "(being deleted; "+size(s.Referenced)+" of offloaded copies is being written out)")
+		words = append(words, "(being deleted; first "+size(s.Referenced)+" is copied to the disks that share it)")
 	case s.Referenced > 0:
 		words = append(words, "("+size(s.Referenced)+" of copies by map)")
 	}
