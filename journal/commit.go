@@ -8,8 +8,8 @@ import (
 	"petal/journal/vfs"
 )
 
-// committer is the private state of the goroutine that calls commitOne: run, or the owner of a Manual
-// journal.
+// committer is the private state of the goroutine that calls commitOne. That goroutine is run, or the caller
+// of Commit if the journal is Manual.
 type committer struct {
 	head, tail *Record  // taken from the queue, in order
 	active     *segment // receives the groups; nil before the first segment
@@ -66,8 +66,8 @@ func (j *Journal) Commit() bool {
 	return j.commitOne(true) == wrote
 }
 
-// commitOne takes the queued records and writes one group. Unless all is set, it does so only if a record is
-// due.
+// commitOne takes the queued records and writes one group. Unless all is set, it leaves the queue alone while
+// the queue holds only Lazy records that may still wait.
 //
 // This is the journal's commit point: once WriteVec succeeds, the group is durable and needs no further I/O.
 func (j *Journal) commitOne(all bool) outcome {
@@ -146,7 +146,7 @@ func (j *Journal) fitting() int {
 // written is a group that is being written.
 type written struct {
 	first, last *Record
-	waited      int64 // bytes as counted by Append
+	waited      int64 // bytes that Append added to Journal.waiting for these records
 	size        int64 // bytes on disk
 }
 

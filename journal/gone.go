@@ -79,8 +79,8 @@ func (j *Journal) accept(scans []*scan, a *analysis) error {
 	return nil
 }
 
-// rebuildBroken schedules the segments that are missing or have no header to be recreated. The first Trim
-// calls it. Until then they are left untouched, so that every Open reports them.
+// rebuildBroken schedules the recreation of the segments that are missing or have no header. Trim calls it.
+// Until the first Trim these segments are left untouched, so that every Open reports them.
 func (j *Journal) rebuildBroken() (did bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -83,8 +83,8 @@ const (
 
 // Position locates a record's data, for ReadBlocks. It is valid until the record is trimmed.
 type Position struct {
-	Segment uint32 // slot of the segment's file
-	Block   uint32 // first data block within it, in 4 KiB
+	Segment uint32 // slot of the segment, which is the number in its file name
+	Block   uint32 // first data block within the segment, in units of 4 KiB
 }
 
 // Record is an entry to be written to the journal. The caller owns the struct, may embed it, and may reuse it
@@ -120,7 +120,7 @@ func (r *Record) diskBytes() int64 {
 type Options struct {
 	FS   vfs.FS
 	Dir  string   // directory of the segments; nothing else may be in it
-	UUID [16]byte // seeds every checksum: another journal's bytes never match
+	UUID [16]byte // seeds the header checksums, so that another journal's headers are never valid
 
 	Segment  int64 // bytes of a segment, default 64 MiB, at least 64 KiB, at most 4 GiB, a multiple of 4096
 	Capacity int64 // bytes of all segments, default 1 GiB, at least four segments; each is created shortly before it is needed
@@ -164,23 +164,23 @@ type Journal struct {
 	opts  Options
 	slots []atomic.Pointer[segment] // by slot; nil: no file yet
 
-	opening uint64      // number of this opening
+	opening uint64      // number of this opening; every Open of the journal increments it
 	opened  atomic.Bool // the number of this opening is durable
 	base    LSN         // first LSN of this opening
 	groups  []group
 	corrupt []Range
 
-	durable atomic.Uint64 // LSN
+	durable atomic.Uint64 // highest durable LSN
 	waiting atomic.Int64  // bytes appended and not yet written
 
 	mu         sync.Mutex
 	head, tail *Record // appended, not yet taken by the committer
-	next       LSN     // of the next Append
+	next       LSN     // LSN that the next Append assigns
 	want       LSN     // the committer must write the records up to this LSN
 	lazyBytes  int64   // bytes of Lazy records above want
 	lazyArmed  bool    // lazyTimer is running
 	lazyTimer  *time.Timer
-	flushes    []flush // ascending
+	flushes    []flush // pending Flush calls, by ascending LSN
 	trim       LSN     // records below it are not needed
 	failed     error   // permanent failure, if any
 	closing    bool
@@ -205,7 +205,6 @@ type Journal struct {
 	committing, preparers sync.WaitGroup // the goroutines run and prepare
 }
 
-// flush is a pending call of Flush.
 type flush struct {
 	lsn  LSN
 	done func(error)
@@ -324,9 +323,9 @@ func (j *Journal) Flush(done func(error)) {
 // Durable returns the highest LSN that is durable.
 func (j *Journal) Durable() LSN { return LSN(j.durable.Load()) }
 
-// Opening returns the number of this opening, which is one more than the previous number and is never reused.
-// It returns 0 until the number is durable. That is usually the case when Open returns, and always before the
-// first record is written.
+// Opening returns a number that identifies this Open of the journal. It is one more than the previous number
+// and is never reused. Opening returns 0 until the number is durable, which is usually the case when Open
+// returns, and always before the first record is written.
 func (j *Journal) Opening() uint64 {
 	if !j.opened.Load() {
 		return 0
@@ -376,9 +375,9 @@ func (j *Journal) check(r *Record) {
 	}
 }
 
-// ReadBlocks reads a record's data into dst, starting at the record's block first. dst must be aligned and a
-// whole number of blocks long. The record must be durable and not trimmed; a position outside the journal is
-// an error. ReadBlocks does not verify the data, because the caller has the CRCs.
+// ReadBlocks reads a record's data into dst; first is the index of the record's first block to read. dst must
+// be aligned and a whole number of blocks long. The record must be durable and not trimmed; a position
+// outside the journal is an error. ReadBlocks does not verify the data, because the caller has the CRCs.
 func (j *Journal) ReadBlocks(p Position, first int, dst []byte) error {
 	if first < 0 || uint64(p.Segment) >= uint64(len(j.slots)) {
 		return fmt.Errorf("journal: no such position %v", p)

@@ -18,13 +18,14 @@ type Range struct{ From, To LSN }
 
 // Recovery describes what Open found.
 type Recovery struct {
-	// First and Last bound the records that Replay returns, apart from those in Rotten. First is the recorded
-	// trim, and at least 1. If there are no records, Last is First-1. The next record gets Last+1.
+	// First and Last bound the records that Replay returns; Rotten lists the lost ones among them. First is
+	// the recorded trim, and at least 1. If there are no records, Last is First-1. The next record gets
+	// Last+1.
 	First, Last LSN
 	// Rotten lists, in ascending order, the records that were durable but are corrupt or missing. The owner
 	// must recover their effects from elsewhere or report the loss.
 	Rotten []Range
-	// Where names the segments that lost these records.
+	// Where names the segment files that held the records in Rotten.
 	Where []string
 	// Gone describes the lost parts of segments, which may have held durable records after Last. It is set
 	// only with Options.AcceptLoss.
@@ -192,8 +193,8 @@ func (j *Journal) recover(found []uint32) (*Recovery, error) {
 }
 
 // Shrink releases the space of one unused segment, so that the owner can write something else to a full file
-// system. The journal must not be open. Shrink reports whether it found an unused segment; it always leaves
-// two others. The journal recreates the segment when it next grows.
+// system. The journal must not be open. Shrink reports whether it released a segment; it always leaves at
+// least two intact. The journal recreates the segment when it next grows.
 func Shrink(opts Options) (bool, error) {
 	opts.Manual, opts.Create, opts.AcceptLoss = true, false, false
 	j, _, err := Open(opts) // Open copies the trim and the discard point to the end of the log, so the segment's header is not needed.
@@ -223,7 +224,7 @@ func (j *Journal) openSlot(slot uint32) error {
 	}
 	s := &segment{slot: slot, file: file}
 	j.slots[slot].Store(s)
-	// Recovery must draw conclusions only from data that is durable.
+	// Sync first, because recovery must draw conclusions only from durable data.
 	if err := file.Sync(); err != nil {
 		return err
 	}

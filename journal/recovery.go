@@ -13,18 +13,18 @@ type analysis struct {
 	Recovery
 	groups        []group // groups with records that are kept and not trimmed, in order
 	tail          *scan   // the segment in which the log continues, at seg.end; nil: a new segment
-	opening       uint64  // highest in any header
-	generation    uint64  // highest in any header
+	opening       uint64  // highest opening number in any header
+	generation    uint64  // highest generation in any header
 	known         LSN     // the highest LSN that is known to have been durable
 	last          *scan   // the segment with the last group kept; nil if there is none
 	endsBefore    LSN     // if not 0, the log ends before this LSN, although its owner knows of later records
 	files         int     // number of segments according to the headers
-	headerOpening uint64  // highest opening of a segment's header
-	groupOpening  uint64  // highest opening of a group
+	headerOpening uint64  // highest opening number in a segment header
+	groupOpening  uint64  // highest opening number in a group header
 }
 
-// analyze applies the table in the package comment to the scans, and sets end and last of each segment. known
-// is Options.Known.
+// analyze applies the table in the package comment to the scans, and sets the fields end and last of each
+// segment. known is Options.Known.
 func analyze(scans []*scan, known LSN) (*analysis, error) {
 	a := &analysis{}
 	a.readHeaders(scans, markDiscarded(scans))
@@ -41,8 +41,8 @@ func analyze(scans []*scan, known LSN) (*analysis, error) {
 	return a, err
 }
 
-// markDiscarded marks the records that a later opening has discarded, which are those at or above its base.
-// It returns the first discarded LSN of each opening.
+// markDiscarded marks the records that a later opening has discarded: those at or above the later opening's
+// base. It returns the first discarded LSN of each opening.
 func markDiscarded(scans []*scan) map[uint64]LSN {
 	bases := map[uint64]LSN{}
 	for _, sc := range scans {
@@ -119,7 +119,7 @@ func (a *analysis) findDiscardPoint(scans []*scan) (discardFrom LSN, err error) 
 			before = sc
 			g.from = max(g.from, next)
 			for _, x := range g.badIn(g.from, g.to) {
-				if x.first <= a.known { // x is atomic with a durable record, so it was durable too
+				if x.first <= a.known { // an earlier record of x's AppendAll was durable, so all of its records were
 					a.known = max(a.known, x.last)
 				}
 				if a.reportMissing(x.lsn, x.lsn) {

@@ -17,8 +17,8 @@ import (
 type group struct {
 	seg     *segment
 	block   uint32
-	header  uint32 // blocks
-	data    uint32 // blocks
+	header  uint32 // number of header blocks
+	data    uint32 // number of data blocks
 	first   LSN
 	end     LSN  // the LSN after the last record
 	empty   bool // has no records
@@ -36,8 +36,8 @@ type group struct {
 	discarded bool
 }
 
-// badRecord is a record with damaged data. first and last bound its AppendAll, or equal lsn for a single
-// record.
+// badRecord is a record with damaged data. first and last are the first and last LSN of its AppendAll call.
+// For a record from Append, both equal lsn.
 type badRecord struct{ lsn, first, last LSN }
 
 func (g *group) size() int64 { return int64(g.header+g.data) * BlockSize }
@@ -53,7 +53,7 @@ type scan struct {
 	damagedHeaders []uint32        // blocks that look like a group header but are damaged
 }
 
-// scanReaders is the number of segments read concurrently. Each needs its own window.
+// scanReaders is the number of segments read concurrently. Each reader has its own buffer, a window.
 const scanReaders = 4
 
 // scanAll scans all segments and returns them by ascending generation.
@@ -225,7 +225,7 @@ func badData(w *window, at int64, view record.View, size int64) (bad []badRecord
 	}
 	whole := w.at(at, int(view.Size()))
 	view = record.View(whole[:len(view)]) // the window may have moved
-	first, open := LSN(0), 0              // first record of the current chain; index of the chain's first entry in bad
+	first, open := LSN(0), 0              // first LSN of the current AppendAll; index in bad of its first damaged record
 	view.Frames(func(lsn uint64, block int, f record.Frame) bool {
 		if first == 0 {
 			first, open = LSN(lsn), len(bad)

@@ -102,8 +102,8 @@ func (j *Journal) prepareOne() bool {
 	return err == nil
 }
 
-// pick takes a free segment, or a slot without a file, and assigns a generation. It returns nil if enough
-// segments are ready or none is available.
+// pick chooses the next segment to make ready, either a free one or a new one, and assigns its generation. It
+// returns nil if enough segments are ready or none is available.
 func (j *Journal) pick(enough int) (*segment, uint64) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -151,7 +151,7 @@ func (j *Journal) expectsSegment() bool {
 }
 
 // makeReady zero-fills s if necessary and writes its header. This invalidates the segment's previous contents
-// and makes the journal's trim durable. The returned segment replaces s.
+// and makes the journal's trim durable. The caller must use the returned segment in place of s.
 func (j *Journal) makeReady(s *segment, generation uint64) (*segment, error) {
 	var err error
 	if s.file == nil {

@@ -50,14 +50,13 @@ type Group struct {
 	Generation uint64
 	Block      uint32 // where in the segment the group begins
 	First      uint64 // LSN of the first record
-	Durable    uint64 // LSN
+	Durable    uint64 // highest LSN known to be durable when the group was issued
 	Opening    uint64
-	Base       uint64 // LSN
-	Trim       uint64 // LSN
+	Base       uint64 // first LSN that this opening may write
+	Trim       uint64 // records below this LSN are not needed
 	Files      uint16 // number of segments in the journal
 }
 
-// Flags of a frame.
 const (
 	// WithNext marks a record that is atomic with the next one, see the package comment.
 	WithNext = 1 << 0

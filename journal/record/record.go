@@ -174,8 +174,8 @@ type Segment struct {
 	Generation uint64
 	Size       uint64 // bytes
 	Opening    uint64
-	Base       uint64 // LSN
-	Trim       uint64 // LSN
+	Base       uint64 // first LSN that this opening may write
+	Trim       uint64 // records below this LSN are not needed
 	Files      uint16
 }
 
@@ -195,8 +195,8 @@ func (s *Segment) Encode(block []byte) {
 	binary.LittleEndian.PutUint32(block[offCRC:], sum(block))
 }
 
-// ParseSegment reads the segment header of journal uuid in block, BlockSize
-// bytes. Errors: ErrNone, ErrForeign (another uuid), ErrCorrupt, ErrVersion.
+// ParseSegment decodes the segment header in block, which must hold BlockSize bytes. The errors are ErrShort,
+// ErrNone, ErrCorrupt, ErrVersion, and ErrForeign if the header has another uuid.
 func ParseSegment(block []byte, uuid [16]byte) (Segment, error) {
 	if len(block) < BlockSize {
 		return Segment{}, ErrShort

@@ -11,16 +11,16 @@ import (
 
 func newRand(seed uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, 0x9e3779b97f4a7c15)) }
 
-// page is immutable once it is part of a content, so contents can share it.
+// page is 4 KiB of a file. It never changes once it is stored, so several content values can share it.
 type page [BlockSize]byte
 
 const (
-	sectors    = BlockSize / SectorSize // of a page
+	sectors    = BlockSize / SectorSize // sectors in a page
 	allSectors = 1<<sectors - 1
 	chunkPages = 256
 )
 
-// chunk is 1 MiB of a content.
+// chunk is 1 MiB of a file's data. It is unrelated to the chunks of a disk.
 type chunk struct {
 	pages     [chunkPages]*page
 	allocated [chunkPages / 64]uint64 // bitmap of the pages that take space; the others are holes
@@ -145,10 +145,10 @@ func (c *content) punch(off, n int64) {
 
 // change is a modification of a file that is not yet durable.
 type change struct {
-	parts []part // of a write
-	end   int64  // of a write: the minimum file size after it
+	parts []part // the data, if the change is a write
+	end   int64  // minimum file size after the write
 
-	do func(*content) // any other operation, which is atomic
+	do func(*content) // set for any operation other than a write; a crash cannot tear it
 }
 
 // part is the piece of a write that falls in one page. It changes only the sectors in mask.

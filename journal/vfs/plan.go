@@ -21,12 +21,12 @@ type rule struct {
 
 	nth       int     // if not zero, affect only the nth matching operation
 	from      int     // if not zero, the first matching operation to affect
-	off, span int64   // bytes that the operation must touch; any if off < 0
-	chance    float64 // zero: always
+	off, span int64   // byte range that the operation must touch; off < 0 means no such condition
+	chance    float64 // probability that the rule takes effect; 0 means always
 
 	effect effect
-	err    error // of fail and tear
-	n      int64 // of misdirect and tear, in bytes; of flip, in bits
+	err    error // error that the effects fail and tear return
+	n      int64 // argument of the effect: bytes for misdirect and tear, a bit number for flip
 
 	seen int // operations that matched so far
 }

@@ -45,7 +45,8 @@ type FS interface {
 	// SyncDir of its directory.
 	Create(name string, how Mode) (File, error)
 	Remove(name string) error
-	// Rename replaces to if it exists. The change is durable after SyncDir.
+	// Rename renames a file, and replaces any file that has the new name. The change is durable after
+	// SyncDir.
 	Rename(from, to string) error
 	MkdirAll(name string) error
 	// List returns the names in a directory, sorted.
@@ -70,7 +71,7 @@ const (
 	// Direct bypasses the page cache: offsets, lengths and memory must be
 	// multiples of 4096.
 	Direct Mode = 1 << iota
-	// DSync makes every write durable when it returns.
+	// DSync makes every write durable before the call returns.
 	DSync
 )
 

@@ -10,8 +10,8 @@ import (
 // and syncs block, other goroutines can use the processor. path is used in errors.
 func Borrow(fd uintptr, path string) File { return &osFile{fd: int(fd), path: path} }
 
-// waitingAllocate is fallocate(2). Each 32-bit architecture passes the arguments differently, so there it
-// uses the ordinary call, which keeps its processor.
+// waitingAllocate is fallocate(2) through waitingCall. Each 32-bit architecture passes the arguments
+// differently, so on those it uses the ordinary call, which keeps its Go processor (P).
 func waitingAllocate(fd int, mode uint32, off, n int64) error {
 	if bits.UintSize < 64 {
 		return syscall.Fallocate(fd, mode, off, n)
