@@ -1,13 +1,13 @@
 // Package keeper does the background work on the links of which this node is the head. It has three jobs:
 //
-//	seal      erasure-codes the data that a cut or a snapshot has frozen (seal.go)
+//	seal      erasure-codes the data that is cold or belongs to a snapshot (seal.go)
 //	rebuild   compares the shards in a link's places with the link's seals, rebuilds or moves the shards that are
-//	          missing, and deletes those that no seal names (tally.go)
+//	          missing, and deletes those that no seal refers to (tally.go)
 //	scrub     reads and compares all copies and shards, and repairs those that are corrupt (scrub.go)
 //
 // The keeper stores nothing durably. Its work follows from the cluster state and from the contents of the bricks, so
 // any step may be interrupted, and the next head starts over. The rules are under "Parity" in the description of the
 // protocol.
 //
-// Sealing and tallying must not overlap in a link. On each brick they share one lane, and scrubs have another one.
+// Sealing and tallying must not overlap in a link. On each brick they share one job lane; scrubs use another.
 package keeper

@@ -13,7 +13,8 @@ import (
 	"petal/placement"
 )
 
-// situation describes the circumstances under which a tally of a whole link is valid.
+// situation is the state of a link at the time of a complete tally. If it changes, the tally must be
+// repeated.
 type situation struct {
 	ver, places uint64 // versions of the link and of its places
 	up          shard.Holders
@@ -50,8 +51,8 @@ func (w *work) maySeal() bool {
 	return safe == w.K+w.M && all.To() == 0 && w.situation().whole
 }
 
-// knowsSeals reports whether the link has parity and its head knows all seals. A head that is still copying blocks
-// does not.
+// knowsSeals reports whether the link has parity and its head has all seals. A head that is still copying its
+// missing blocks may lack some seals.
 func (w *work) knowsSeals() bool {
 	l := w.state.LinkInfo(w.ID)
 	return w.Shards != nil && !l.Filling.Has(l.Head)
@@ -81,7 +82,7 @@ func (w *work) rebuildItem() job.Item {
 	return x
 }
 
-// tallyLink is an attempt of RebuildJob.
+// tallyLink runs RebuildJob once for the link.
 func (w *work) tallyLink() error {
 	if !w.knowsSeals() || !w.tallyDue() {
 		return nil
@@ -115,7 +116,7 @@ func (w *work) sealItem() job.Item {
 	return job.Item{Idle: !due, Version: w.situation()}
 }
 
-// sealLink is an attempt of SealJob. A family that fails does not hold up the others.
+// sealLink runs SealJob once for the link. A family that fails does not hold up the others.
 func (w *work) sealLink() (first error) {
 	if !w.knowsSeals() || w.tallyDue() {
 		return job.ErrInterrupted
@@ -138,14 +139,15 @@ func (w *work) setTallied(s situation) {
 	w.notes.tallied = s
 }
 
-// When a brick is more than crowdedPercent full, internal cuts come crowdedCuts times as often.
+// When a brick is more than crowdedPercent full, freezes (see lastCut) occur crowdedCuts times as often.
 const (
 	crowdedPercent = 80
 	crowdedCuts    = 16
 )
 
-// lastCut returns the time of the last internal cut. The times are multiples of the interval on the wall
-// clock, so nodes need not agree on them, and a restart does not postpone the next cut.
+// lastCut returns the time of the last periodic freeze, at which existing data became due for sealing.
+// Freezes occur at multiples of the interval on the wall clock, so they need no agreement and a restart
+// postpones none.
 func (w *work) lastCut() time.Time {
 	every := w.c.ColdAfter
 	if used, _, total := w.store.Space(); used > replica.Shared(total)/100*crowdedPercent {
@@ -164,35 +166,36 @@ type version struct {
 type pass struct {
 	family *meta.Family
 	zeros  uint64
-	sealed bool          // sealing was possible
+	sealed bool          // sealing was possible during the pass
 	quiet  time.Duration // until this time, unmapping does not cause another pass
 
-	// These describe the last pass that followed a cut, and so included the epochs to which disks write.
+	// These describe the last pass that followed a freeze. Only such a pass seals the epochs to which disks
+	// write.
 	cut, frozen time.Time
 	at          version
 }
 
-// plan is what is due in one family of a link.
+// plan describes the work that is due in one family of a link.
 type plan struct {
 	last    pass
 	at      version
-	isCut   bool // there has been a cut since the last pass
+	isCut   bool // there has been a freeze since the last pass
 	written bool // isCut is true, and the family has been written since that pass
-	walks   bool // the family must be sealed, if that is possible, and tallied
+	walks   bool // the family needs a pass: it must be sealed, if that is possible, and tallied
 }
 
-// plan returns what is due in a family. The family is walked if it was written before a cut, its epochs have changed,
-// or parts of it were unmapped. cut is the time of the last internal cut, and seals is the result of maySeal.
+// plan returns the work that is due in a family. A pass is due if the family was written before a freeze, its
+// epochs have changed, or parts were unmapped. cut is the result of lastCut, and seals that of maySeal.
 func (w *work) plan(f *meta.Family, cut time.Time, seals bool) plan {
 	at, wall := version{w.head.Ver, w.head.Changes(f.ID)}, w.c.Wall()
 	w.mu.Lock()
 	last, known := w.notes.families[f.ID]
-	if !known { // existing data waits for the next cut
+	if !known { // existing data waits for the next freeze
 		last.cut = cut
 		w.notes.families[f.ID] = last
 	}
 	w.mu.Unlock()
-	asked := f.Frozen.After(last.frozen) && wall.Sub(f.Frozen) < w.c.ColdAfter // otherwise a regular cut has followed
+	asked := f.Frozen.After(last.frozen) && wall.Sub(f.Frozen) < w.c.ColdAfter // a periodic freeze supersedes an older request
 	p := plan{last: last, at: at, isCut: asked || cut.After(last.cut) || last.cut.After(wall)}
 	p.written = p.isCut && at != last.at
 	unmapped := at.Zeros != last.zeros && w.c.Clock.Now() >= last.quiet
@@ -200,7 +203,7 @@ func (w *work) plan(f *meta.Family, cut time.Time, seals bool) plan {
 	return p
 }
 
-// keepFamily does what is due in a family.
+// keepFamily seals and tallies a family if that is due, and records the pass.
 func (w *work) keepFamily(f *meta.Family, cut time.Time, seals bool) (err error) {
 	due, began := w.plan(f, cut, seals), w.task.Now()
 	p := due.last

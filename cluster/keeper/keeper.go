@@ -36,10 +36,10 @@ type Config struct {
 	Times   times.Times
 	Wall    func() time.Time
 
-	// ColdAfter is the time from one internal cut to the next.
+	// ColdAfter is the interval between freezes, the moments at which existing data becomes due for sealing.
 	ColdAfter time.Duration
 
-	// Brick returns the open brick with a number, or nil.
+	// Brick returns the open brick with the given number, or nil.
 	Brick func(number uint32) *brick.Brick
 	// Propose proposes a command, and calls done when this node has applied it or the proposal has failed.
 	Propose func(cmd *metapb.Command, done func(*meta.State, error))
@@ -57,12 +57,12 @@ type Keeper struct {
 	families map[uint32][]*meta.Family // by gmap
 }
 
-// Stats counts what a node has done since its start.
+// Stats counts a node's work since its start.
 type Stats struct {
 	Sealed        uint64 // bytes of data that were erasure-coded
 	Rebuilt       uint64 // bytes of shards that were rebuilt or moved
-	Collected     uint64 // bytes of shards that were deleted because no seal named them
-	Scrubbed      uint64 // bytes that its scrubs have read, on all nodes
+	Collected     uint64 // bytes of shards that were deleted because no seal referred to them
+	Scrubbed      uint64 // bytes that this node's scrubs have read, on all nodes
 	DegradedReads uint64 // reads by hosts that needed parity
 }
 
@@ -79,14 +79,14 @@ func (k *Keeper) Stats() Stats {
 	return Stats{k.sealed.Load(), k.rebuilt.Load(), k.collected.Load(), k.scrubbed.Load(), k.c.Shards.DegradedReads()}
 }
 
-// lane names one of the two lanes of a brick.
+// lane identifies one of a brick's two job lanes. The items of a lane run one at a time.
 type lane struct {
 	brick uint32
 	scrub bool
 }
 
-// addJob adds a job that has one item for each link of which this node is the head. describe decides whether the item
-// is idle, and sets its priority. run makes an attempt.
+// addJob adds a job that has one item for each link of which this node is the head. describe decides whether
+// the item is idle, and sets its priority. run processes the item once.
 func (k *Keeper) addJob(name, title string, describe func(*work) job.Item, run func(*work) error) {
 	items := func() (all []job.Item) {
 		k.forgetDeletedLinks()
@@ -114,13 +114,14 @@ func (k *Keeper) addJob(name, title string, describe func(*work) job.Item, run f
 	k.c.Jobs.Add(job.Job{Name: name, Local: true, Items: items, Every: lease / 2, Pause: lease / 4, MaxPause: 32 * lease, ReportAfter: 32 * lease})
 }
 
-// notes is what this process remembers about a link. Keeper.mu guards it. Except for lastSeal, it only saves work.
+// notes is what this process remembers about a link. Keeper.mu guards it. Only lastSeal is needed for
+// correctness.
 type notes struct {
 	lastSeal placement.Seal
 	families map[placement.Family]pass
 
-	tallied   situation     // of the last complete tally
-	tried     situation     // of the last attempt at one
+	tallied   situation     // situation at the last complete tally
+	tried     situation     // situation at the last attempt to tally
 	lostSince time.Duration // every tally since then has found stripes that cannot be rebuilt; 0 if the last one did not
 
 	scrubWanted bool // damage was seen, and a scrub must find out which blocks it affects

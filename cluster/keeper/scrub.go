@@ -97,7 +97,7 @@ func (w *work) scrub() error {
 	return nil
 }
 
-// pace ends a step. It keeps to the scrub's rate and hours, and gives way to hosts.
+// pace ends a step. It sleeps to keep the scrub within its configured rate and hours, and to yield to hosts.
 func (x *scrub) pace() error {
 	bytes, began := x.result.Bytes-x.paid, x.began
 	x.paid = x.result.Bytes
@@ -151,9 +151,9 @@ func (all *findings) add(kind metapb.ScrubFindingKind, k placement.Key, m placem
 	*all = append(*all, f)
 }
 
-// step checks a run of chunks. A finding counts only if it still exists a lease later, because a drive may
-// fail for a moment, and another node may have dropped an epoch before this node has heard of that. Blocks
-// that were written meanwhile do not count.
+// step checks a run of chunks. It records a finding only if a second check, one lease period later, confirms
+// it: a drive may fail briefly, and another node may drop an epoch before this node learns of the drop.
+// Blocks that were written meanwhile are ignored.
 func (x *scrub) step(f placement.Family, look func() (findings, error)) error {
 	found, err := x.watched(f, look)
 	if err == nil && len(found) > 0 && len(x.result.Findings) < findingsMax {
@@ -178,7 +178,8 @@ func (x *scrub) step(f placement.Family, look func() (findings, error)) error {
 	return x.pace()
 }
 
-// watched returns the findings of look, without the blocks that were written meanwhile or are no longer read.
+// watched returns the findings of look, except for blocks that were written meanwhile or whose epoch is
+// dropped.
 func (x *scrub) watched(f placement.Family, look func() (findings, error)) (findings, error) {
 	watch := x.head.Watch(f)
 	defer watch.Stop()
@@ -248,7 +249,7 @@ func (x *scrub) lookAtCopies(at []placement.Brick, run []wire.Mark) (left findin
 				differ |= difference(c, &other[n])
 			}
 		}
-		if l := x.state.Link(x.ID); l.Slots&^(l.InSync|l.Blank) != 0 { // a member that is away may have good copies
+		if l := x.state.Link(x.ID); l.Slots&^(l.InSync|l.Blank) != 0 { // a member out of sync may have good copies
 			good = placement.Full
 		}
 		left.add(metapb.ScrubFindingKind_LOST, m.Key, ^good, at...)

@@ -10,7 +10,7 @@ import (
 	"petal/placement"
 )
 
-// shards scrubs every shard of the stripes that a family names.
+// shards scrubs every shard of the stripes to which a family's seals refer.
 func (x *scrub) shards(f placement.Family) error {
 	_, up := x.Holders()
 	holders := slices.Collect(x.All(shard.HoldersOf(up.At(), 0)))

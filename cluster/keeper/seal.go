@@ -14,8 +14,8 @@ import (
 	"petal/placement"
 )
 
-// seal seals the groups for which that saves space: in the frozen epochs of a family, and after a cut in all
-// epochs. It leaves out epochs that are being merged.
+// seal seals the groups for which that saves space. It considers the frozen epochs of a family or, if cut is
+// true because a freeze has occurred, all epochs. It leaves out epochs that are being merged.
 func (w *work) seal(f *meta.Family, cut bool) error {
 	epochs := map[placement.Epoch]bool{}
 	for _, n := range f.Epochs {
@@ -34,23 +34,23 @@ func (w *work) seal(f *meta.Family, cut bool) error {
 	}
 	return w.walk(f.ID, func(g group) bool { return epochs[g[0].Key.Node] && w.selects(g) }, func(run []group) error {
 		stored, err := w.sealRun(f.ID, run)
-		if err = cmp.Or(err, w.rest(stored, restUsual)); err == nil && w.task.Outranked() { // a link lacks shards
+		if err = cmp.Or(err, w.rest(stored, restUsual)); err == nil && w.task.Outranked() { // another link needs a rebuild
 			return job.ErrInterrupted
 		}
 		return err
 	})
 }
 
-// selects reports whether a group is sealed now. Before a few blocks are destaged, it is unknown whether they
-// will take slots or a whole extent, so such a group counts as skipped.
+// selects reports whether to seal a group now. Until a sparsely written chunk is destaged, it is unknown
+// whether the chunk will take slots or a whole extent, so a group with such a chunk sets w.skipped.
 func (w *work) selects(g group) bool {
 	worth := g.worthSealing(w.K, w.M)
 	w.skipped = w.skipped || slices.ContainsFunc(g, func(c brick.Listed) bool { return c.Pending && c.Valid != 0 && (!worth || isThin(c)) })
 	return worth
 }
 
-// isThin reports whether a chunk stays mirrored, because all copies of its few slots take less space than a
-// shard.
+// isThin reports whether a chunk is so sparsely written that it stays mirrored, because all copies of its
+// slots take less space than a shard.
 func isThin(c brick.Listed) bool {
 	return c.Seals.Mask == c.Seals.Lost() && c.Takes < placement.BlocksPerChunk
 }
@@ -130,7 +130,7 @@ func (w *work) readCopies(run []group, stripes []*shard.Stripe) error {
 	})
 }
 
-// readSealed adds the blocks that are already sealed.
+// readSealed reads the groups' blocks that are already sealed from their old stripes into the new ones.
 func (w *work) readSealed(f placement.Family, run []group, stripes []*shard.Stripe) error {
 	old, of := w.stripesOf(run)
 	defer release(old)
@@ -149,8 +149,8 @@ func (w *work) readSealed(f placement.Family, run []group, stripes []*shard.Stri
 	return nil
 }
 
-// stripesOf returns the stripes that the groups name, set up to read the blocks that are in use. of has the
-// index of the group of each stripe.
+// stripesOf returns the stripes to which the groups refer, set up to read the blocks that are in use. of[i]
+// is the index of the group that refers to stripe i.
 func (w *work) stripesOf(run []group) (stripes []*shard.Stripe, of []int) {
 	for n, g := range run {
 		for _, seal := range g.seals() {

@@ -25,9 +25,9 @@ var (
 // tally compares the shards in the places of a link with the seals that its head has.
 type tally struct {
 	*work
-	rebuilds bool          // it rebuilds the missing shards
+	rebuilds bool          // the tally also rebuilds the missing shards
 	lacked   shard.Holders // holders that were found to lack shards
-	failed   shard.Holders // holders that may still lack some
+	failed   shard.Holders // holders that may still lack shards
 	lost     shard.Holders // holders that lack shards which cannot be rebuilt
 	waits    shard.Holders // holders that lack shards which can be rebuilt only when other holders answer
 	failure  error         // the first reason why a holder has failed
@@ -37,7 +37,7 @@ type tally struct {
 	lack  []shard.Holders // for each stripe in named, the holders that lack its shard
 }
 
-// named is a stripe that the head's seals name. A shard is complete if it has the rows that are still read.
+// named is a stripe to which the head's seals refer. A shard is complete if it has the rows that are in use.
 type named struct {
 	placement.Seal
 	rows placement.Mask
@@ -73,8 +73,8 @@ func (w *work) tallyAll() error {
 }
 
 // acceptsLoss reports whether places count as complete without the stripes that cannot be rebuilt. Waiting
-// for those stripes would keep the link degraded forever. But a drive that is unreachable for a moment looks
-// the same, so the stripes must have been lost for some time.
+// for those stripes would keep the link degraded forever. But a drive that is briefly unreachable also makes
+// stripes appear lost, so the loss must have persisted for some time.
 func (t *tally) acceptsLoss() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -151,8 +151,8 @@ func (t *tally) family(f placement.Family) error {
 	return t.rebuild(f)
 }
 
-// addMoved adds the seals that a merge has moved during the walk, and sorts the stripes. A stripe that both
-// epochs of a merge name is listed once.
+// addMoved adds the seals that a merge has moved during the walk, and sorts the stripes. A stripe to which
+// both epochs of a merge refer is listed once.
 func (t *tally) addMoved(moved []*placement.Seals) {
 	for _, seals := range moved {
 		for seal, rows := range seals.All() {
@@ -173,8 +173,8 @@ func (t *tally) addMoved(moved []*placement.Seals) {
 	t.named = once
 }
 
-// holder finds the shards that a holder lacks. If collects is true, it also deletes the holder's shards that
-// no seal names, except those of later versions, which belong to another head.
+// holder finds the shards that a holder lacks. If collects is true, it also deletes the holder's shards to
+// which no seal refers, except those of later link versions, which belong to another head.
 func (t *tally) holder(f placement.Family, h shard.Holder, collects bool) error {
 	for n, seal := range t.named {
 		if seal.Shards(t.K, t.M).Has(h.Place) {
@@ -235,8 +235,8 @@ func (t *tally) rebuild(f placement.Family) error {
 	return nil
 }
 
-// spareFull stops filling the new places that are nearly full and still lack shards of the stripes that begin
-// at the index from. The rest of their space is for hosts.
+// spareFull stops moving shards to destination bricks that are nearly full and still lack shards of the
+// stripes in t.named[from:]. The remaining space on those bricks is kept for hosts.
 func (t *tally) spareFull(from int) {
 	all, _ := t.Holders()
 	for h := range t.All(shard.HoldersOf(0, all.To()) &^ t.failed) {

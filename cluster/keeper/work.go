@@ -17,7 +17,7 @@ import (
 	"petal/placement"
 )
 
-// work is an attempt at one link, under one version of the link and of its places.
+// work is one run of a job on one link. It is valid for one version of the link and of its places.
 type work struct {
 	*Keeper
 	shard.Link
@@ -28,7 +28,7 @@ type work struct {
 	notes *notes
 	began time.Duration // when the current step began
 
-	// skipped means that sealing has left out chunks, which the next cut must consider again.
+	// skipped means that sealing has left out chunks, which must be considered again after the next freeze.
 	skipped bool
 }
 
@@ -69,7 +69,7 @@ func (w *work) all(n int, begin func(i int, done func(wire.Status))) error {
 	})
 }
 
-// one is all for a single request.
+// one sends a single request to a brick, and waits for the answer.
 func (w *work) one(begin func(done func(wire.Status))) error {
 	return w.all(1, func(_ int, done func(wire.Status)) { begin(done) })
 }
@@ -82,13 +82,13 @@ func (w *work) current() error {
 	return nil
 }
 
-// While hosts use this node, each step is followed by a rest that is this many times as long as the step.
+// While hosts use this node, each step is followed by a pause. These are the ratios of the pause to the step.
 const (
 	restUrgent = 1
 	restUsual  = 4
 )
 
-// rest ends a step that has written some chunks, which are charged to the node's rate of copying.
+// rest pauses after a step, to yield to hosts and to charge the written chunks to the node's copy rate limit.
 func (w *work) rest(chunks int, times time.Duration) (err error) {
 	if w.c.Replica.HostsActive() {
 		err = w.task.Sleep(min(times*(w.task.Now()-w.began), w.c.Times.Lease))
@@ -134,8 +134,8 @@ func (g group) seals() (all []placement.Seal) {
 	return all
 }
 
-// walk calls f with runs of the groups of a family for which the function which returns true. It leaves out
-// dropped epochs. If it returns nil, this node has been the head of the link throughout.
+// walk calls f with batches of the family's groups that the function which selects. It leaves out dropped
+// epochs. If walk returns nil, this node has been the head of the link throughout.
 func (w *work) walk(family placement.Family, which func(group) bool, f func([]group) error) error {
 	next, k := w.state.GMap(w.ID.GMap).Chunks(family, w.ID.Position), placement.Chunk(w.K)
 	var after placement.Key
@@ -174,8 +174,8 @@ func (w *work) walk(family placement.Family, which func(group) bool, f func([]gr
 	return w.current()
 }
 
-// lookUp brings groups up to date. A watch reports only later writes, so a listing from before it began is
-// not enough.
+// lookUp reads the current state of the groups' chunks again. A watch reports only writes after its start, so
+// an earlier listing may be out of date.
 func (w *work) lookUp(run []group) error {
 	for _, g := range run {
 		for i := range g {

@@ -9,8 +9,8 @@ import "petal/placement"
 type bucket struct {
 	last      placement.Stamp // last record accepted
 	committed placement.Stamp // last record committed
-	// last record known to be durable at each member; for a member out of sync, later records list it as
-	// excluded
+	// last record known to be durable at each member; the records after it list a member that is out of sync
+	// as excluded
 	have           [placement.MaxSlots]placement.Stamp
 	first          int32           // first record of the list, as index in Machine.pending + 1
 	tail           int32           // last record of the list

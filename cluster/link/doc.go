@@ -4,7 +4,7 @@
 // A Machine is the deterministic state machine of one member of one link. It takes events (writes,
 // acknowledgements, configurations, leases, reconnections) and returns effects. It uses no goroutines,
 // clocks, drives, sockets or randomness, and never depends on map order. The code that performs the effects
-// is called the shell. Package replica is the shell that ships; package explore runs the same machine through
+// is called the shell. Package replica is the shell that ships; package explore runs the same Machine through
 // every order of events in small cases.
 //
 // A link has one, two or three members, plus one while its data moves to another node. Its configuration
@@ -21,12 +21,12 @@
 //	   |<-------------| Commit: visible, answered (R2, R4)  |
 //	   |              |- Committed, or on the next Replicate>| Commit: visible
 //
-// "Ver" is the version of the configuration. A record is "in doubt" at a member that has stored it but does
+// "Ver" is the configuration's version. A record is "in doubt" at a member that has stored it but does
 // not know whether it is committed. A "mark" notes that a member out of sync lacks a block.
 //
 // The rules of docs/internals/protocol.md are implemented here:
 //
-//	R1  stamps      receive drops messages of any other ver              message.go
+//	R1  stamps      receive drops messages of any other version          message.go
 //	R2  ack         ackSet, mayCommit                                    questions.go
 //	R3  order       Accept takes only the next record; resend            questions.go, replicate.go
 //	R4  visibility  MayRead                                              questions.go
@@ -36,7 +36,7 @@
 //	R9  rejoin      bucket by bucket, starting at a sync point           join.go, leave.go
 //	R10 opening     commit the union of all durable records              open.go
 //	R11 index       EffectSendRange makes the shell read the index       open.go
-//	R14 versions    the brick stores a ver before that ver opens         machine.go
+//	R14 versions    the brick stores a version before it opens           machine.go
 //
 // A new member joins in the same way as a member that was out of sync (R9), except that it is blank: it
 // copies everything, regardless of what the head remembers about its slot. A Machine represents one member in

@@ -7,9 +7,9 @@ import (
 	"petal/placement"
 )
 
-// AppendState appends a canonical encoding of the machine's state to b, for package explore. Two machines
+// AppendState appends a canonical encoding of the Machine's state to b, for package explore. Two Machines
 // that will behave identically have the same encoding. Progress times are omitted, so the two may still
-// differ in when they complain.
+// differ in when they report a member that does not answer.
 func (m *Machine) AppendState(b []byte) []byte {
 	u := func(vs ...uint64) {
 		for _, v := range vs {
@@ -53,7 +53,7 @@ func (m *Machine) AppendState(b []byte) []byte {
 	return b
 }
 
-// LoadState restores the state that AppendState encoded and returns the rest of b. The machine must have been
+// LoadState restores the state that AppendState encoded and returns the rest of b. The Machine must have been
 // created with the same Options. LoadState panics on invalid input.
 func (m *Machine) LoadState(b []byte) []byte {
 	u := func() uint64 {

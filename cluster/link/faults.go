@@ -8,7 +8,7 @@ type Fault uint32
 
 const (
 	FaultNoLease           Fault = 1 << iota // reads need no lease (M1)
-	FaultAnyVer                              // records and acknowledgements of any ver are accepted (M3)
+	FaultAnyVer                              // records and acknowledgements of any link version are accepted (M3)
 	FaultReadInDoubt                         // a member other than the head serves blocks that are in doubt (M4, M5)
 	FaultDropInDoubt                         // a member alone in sync drops the records in doubt (M7)
 	FaultHeadWins                            // opening (R10) uses only the head's records (M8)
@@ -16,8 +16,8 @@ const (
 	FaultKeepTail                            // a rejoining member commits its tail (M10)
 	FaultNoOrder                             // records are resent at any time and accepted in any order (M11)
 	FaultSoloNoLease                         // a member alone in sync needs no lease (M14)
-	FaultLeaseEarly                          // a grant takes effect before its index is applied (M15)
-	FaultLapseNoRestart                      // the machine stays open when its lease lapses (M16)
+	FaultLeaseEarly                          // a lease takes effect before its raft index is applied (M15)
+	FaultLapseNoRestart                      // the member keeps the link open when its lease expires (M16)
 	FaultNoTakeoverMarks                     // records in doubt are committed without marks
 	FaultNoHold                              // a bucket admits writes while its sync point is being prepared
 	FaultDropMarksEarly                      // marks are dropped when the sync point is sent, before the member is in sync

@@ -33,7 +33,7 @@ func (m *Machine) check() {
 	}
 }
 
-// counts are the sums that the machine keeps over its buckets.
+// counts are the sums that the Machine keeps over its buckets.
 type counts struct{ used, undurable, marking, discarding, storing, pipeline int }
 
 func (m *Machine) checkBucket(b placement.Bucket, k *bucket, n *counts, assert func(bool, string, ...any)) {

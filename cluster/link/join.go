@@ -18,11 +18,11 @@ import (
 //	member -> head    Ack, once that is durable; it then receives the bucket's records
 //	head   -> member  Opened: every bucket without a sync point is empty
 //	head              proposes Rejoined
-//	all in sync       under the ver that includes the member: drop its marks, then open
+//	all in sync       under the version that includes the member: drop its marks, then open
 //
 // With three copies, a second member may be out of sync at the same time. Each sync point then also carries
 // the marks for that member and the bucket's history, which shows how much of that member's tail was
-// committed. The joiner dropped this information when it fell out of sync. It stores the head's version
+// committed. The joiner dropped this information when it fell out of sync. It stores the head's copy
 // before it acknowledges, so that it can let the second member rejoin if it becomes the next head. A marked
 // block that the joiner is missing also stays missing on the second member, until a member that has the block
 // returns.
@@ -54,7 +54,7 @@ func (m *Machine) followers(b *bucket) placement.Members {
 	return b.following
 }
 
-// revisit makes startSyncPoints return to a bucket that was empty when it passed.
+// revisit makes startSyncPoints return to a bucket that it skipped because the bucket was empty at the time.
 func (m *Machine) revisit(n placement.Bucket, b *bucket) {
 	j := &m.join
 	if j.active && !j.proposed && int(n) < j.next && !b.held && b.following == 0 {
@@ -129,14 +129,14 @@ func (m *Machine) sendSyncPoint(n placement.Bucket, b *bucket) {
 	m.emit(sp)
 }
 
-// common returns the last record of a bucket that both the joiner and the head have. The joiner reports its
-// last record. The head knows has, the last of its own records that was durable at the joiner, because the
-// records up to has do not list the joiner as excluded. The lower of the two stamps is the common one. If the
-// joiner reports less than has, its drive has lost the end of its journal, and it needs the records up to has
-// again.
+// common returns the last record of a bucket that both the joiner and the head have. That is the lower of two
+// stamps: the last record that the joiner reports, and the stamp "has", which is the last of the head's
+// records that was durable at the joiner; the head knows it because no record up to it lists the joiner as
+// excluded. If the joiner reports a lower stamp, its drive has lost the end of its journal, and it needs the
+// records between the two stamps again.
 //
-// After a restart, the head knows has only for buckets that it has not written since the joiner's last
-// record. For the other buckets, known is false.
+// After a restart, the head can determine "has" only for buckets that it has not written since the
+// joiner's last record. For the other buckets, known is false.
 func (m *Machine) common(b *bucket) (common, has placement.Stamp, known bool) {
 	x := m.join.member
 	switch {

@@ -2,7 +2,7 @@ package link
 
 import "time"
 
-// lease is the machine's view of the node's lease.
+// lease is this member's view of the node's lease.
 type lease struct {
 	until   time.Duration // expiry time; 0 if there is no lease
 	applied uint64        // last applied raft index
@@ -60,7 +60,7 @@ func (m *Machine) checkLeaseStart(now time.Duration) {
 	}
 }
 
-// checkLapse closes the machine if its lease has expired.
+// checkLapse stops this member from serving if its lease has expired.
 func (m *Machine) checkLapse(now time.Duration) {
 	if m.grant.live && now >= m.grant.until {
 		m.leaseEnded()
@@ -79,7 +79,8 @@ func (m *Machine) leaseEnded() {
 	}
 }
 
-// reopen proposes a new link version if the machine closed because its lease expired.
+// reopen proposes a new link version if this member is Closed because its lease expired, and has a lease
+// again.
 func (m *Machine) reopen() {
 	if m.state == Closed && m.cause == CauseLapsed && m.grant.live {
 		m.propose(ProposeReopen, m.o.Self)

@@ -44,7 +44,7 @@ func (m *Machine) rejoin() {
 
 // repaired handles the recovery of a failed brick. A member out of sync asks to rejoin, possibly for the
 // second time; the sync points will list the blocks that it missed. A member that has not been excluded yet
-// reopens under a new ver, as it does after a lapsed lease.
+// reopens the link under a new version, as it does after its lease has expired.
 func (m *Machine) repaired() {
 	switch {
 	case m.state == Out:

@@ -20,15 +20,15 @@ import (
 //	                     Open
 //
 // Settling, Opening and Open change to Closed when the lease ends, the member is fenced or the brick fails.
-// Only a new ver ends Closed.
+// A member stays Closed until the link has a new version ("ver" in the diagram).
 type State uint8
 
 const (
 	Idle     State = iota // no configuration yet
-	Settling              // in sync under a new ver; waits for its brick to finish the work of the old ver
+	Settling              // in sync under a new link version; waits for its brick to finish the work of the old one
 	Opening               // exchanges records with the other members (R10)
 	Open                  // admits writes and serves reads, under a lease
-	Closed                // waits for a new ver
+	Closed                // waits for a new link version
 	Leaving               // out of sync; waits for its brick to finish outstanding work
 	Out                   // out of sync; asks to rejoin
 )
@@ -72,7 +72,7 @@ type Machine struct {
 	cause Cause             // reason for the state Closed
 	up    placement.Members // members whose ordered connection is up
 
-	recordedVer uint64 // ver that the brick has stored (R14)
+	recordedVer uint64 // link version that the brick has stored (R14)
 	undurable   int    // records accepted but not yet durable
 	marking     int    // EffectMark in flight
 	discarding  int    // EffectDiscard in flight
@@ -82,7 +82,7 @@ type Machine struct {
 
 	open           opening
 	join           joining           // head: the member that is rejoining
-	lastInSync     placement.Members // members that were in sync when the machine last opened
+	lastInSync     placement.Members // members that were in sync when this member last opened the link
 	knownAbsent    placement.Members // members out of sync for which bucket.have is valid
 	session        uint64            // out of sync: number of the current attempt to rejoin
 	syncPointsDone bool              // out of sync: every bucket that was ever written has a sync point from this attempt
@@ -105,8 +105,8 @@ type waiting struct {
 	since   time.Duration // time of the last progress
 }
 
-// New returns the machine of a member that has no configuration yet. The caller
-// restores the buckets with Restore, and then passes events to Step.
+// New returns the Machine of a member that has no configuration yet. The caller restores the buckets with
+// Restore, and then passes events to Step.
 func New(o Options) *Machine {
 	if o.Copies < 1 || o.Copies > placement.MaxSlots || o.Self >= placement.MaxSlots {
 		panic(fmt.Sprintf("link: invalid options: member %d, %d copies", o.Self, o.Copies))
@@ -139,7 +139,7 @@ func (m *Machine) Restore(b placement.Bucket, committed placement.Stamp, prepare
 }
 
 // follows reports whether stamp t may directly follow s, that is, whether t has the next number in the same
-// ver or is the first stamp of a later ver.
+// link version or is the first stamp of a later version.
 func follows(s, t placement.Stamp) bool {
 	if s.Ver == t.Ver {
 		return t.Seq == s.Seq+1
@@ -254,7 +254,7 @@ func (m *Machine) apply(c placement.Config, index uint64, now time.Duration) {
 	m.settle(now)
 }
 
-// dropVoidMarks drops the marks that a new configuration makes obsolete (R9). The machine neither opens nor
+// dropVoidMarks drops the marks that a new configuration makes obsolete (R9). This member neither opens nor
 // asks to rejoin until they are durably dropped. There are three kinds:
 //
 //   - Marks for members in sync, which keep their own list of missing blocks. If these marks were kept, such
@@ -284,14 +284,14 @@ func (m *Machine) dropMarks(of placement.Member, ver uint64) {
 	m.emit(Effect{Kind: EffectDropMarks, Member: of, Ver: ver})
 }
 
-// emitClosed notifies the shell that the machine has stopped serving, if it was open.
+// emitClosed notifies the shell that this member has stopped serving, if it was Open.
 func (m *Machine) emitClosed(c Cause) {
 	if m.state == Open {
 		m.emit(Effect{Kind: EffectClosed, Ver: m.cfg.Ver, Cause: c})
 	}
 }
 
-// closeFor stops a machine that is in sync until the next ver.
+// closeFor stops a member in sync from serving until the link has a new version.
 func (m *Machine) closeFor(c Cause) {
 	switch m.state {
 	case Settling, Opening, Open:

@@ -7,8 +7,8 @@ import (
 )
 
 // receive handles a message. It drops messages that do not apply to the current state, and messages of
-// another ver (R1). An older ver is obsolete. A message of a newer ver is sent again after this member has
-// applied that ver and reported so.
+// another link version (R1). A message of an older version is obsolete. A message of a newer version is sent
+// again after this member has reported that it has applied that version.
 func (m *Machine) receive(from placement.Member, msg *Msg, now time.Duration) {
 	if from == m.o.Self || from >= placement.MaxSlots || int(msg.Bucket) >= placement.Buckets {
 		return
@@ -117,7 +117,7 @@ func (m *Machine) peerDown(p placement.Member, now time.Duration) {
 	}
 }
 
-// TickIn returns how soon the machine needs an EventTick. Commits must be announced within a millisecond
+// TickIn returns how soon the Machine needs an EventTick. Commits must be announced within a millisecond
 // (R4); complaints and repeated proposals are less urgent.
 func (m *Machine) TickIn() time.Duration {
 	if len(m.committedQueue) > 0 || m.broken(FaultNoOrder) && m.used > 0 {
@@ -131,7 +131,7 @@ func (m *Machine) TickIn() time.Duration {
 func (m *Machine) tick(now time.Duration) {
 	m.sendCommitted()
 	switch {
-	case m.failed && !m.alone(): // a member that reports its own failure must stop serving under this ver (R6)
+	case m.failed && !m.alone(): // a member that reports its own failure must stop serving under this link version (R6)
 		m.closeFor(CauseFailed)
 		m.propose(ProposeComplain, m.o.Self)
 	case m.state == Closed && m.cause == CauseFenced:

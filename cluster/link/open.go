@@ -15,7 +15,7 @@ import (
 //	all    -> head    Ack
 //	head   -> all     Opened, once behind is 0; all members commit everything and serve
 //
-// Each ver has one head, which never reuses a number, so records with equal stamps are identical. Each member
+// Each version has one head, which never reuses a number, so records with equal stamps are identical. Each member
 // has a prefix of a bucket's records (R3). The union of the durable records of a bucket is therefore held by
 // the member with the highest last stamp. A member alone in sync follows the same steps without sending
 // messages.
@@ -74,7 +74,6 @@ func (m *Machine) mark(s *pendingRecord) {
 	m.emit(Effect{Kind: EffectMark, Members: lack, Rec: s.rec})
 }
 
-// marked handles EventMarked.
 func (m *Machine) marked(r Record, now time.Duration) {
 	b := m.look(r.Bucket)
 	if b == nil {

@@ -6,7 +6,7 @@ import (
 	"petal/placement"
 )
 
-// The methods in this file do not modify the machine. If one returns Take, the shell must append the record
+// The methods in this file do not modify the Machine. If one returns Take, the shell must append the record
 // to the brick and pass EventAppended to Step before it releases the link's mutex.
 
 // Admit reports whether this member may admit a write to b as the head. It also returns the write's stamp and
@@ -15,7 +15,7 @@ import (
 //	Take       append the write with this stamp
 //	GoToHead   this member is in sync but is not the head
 //	OutOfDate  this member is out of sync; ask the head
-//	NotOpen    the machine is opening, or closed until a new ver
+//	NotOpen    this member is opening the link, or is Closed until the next version
 //	NoLease    less than Options.Admission remains of the lease (R5)
 //	Held       the bucket waits for a sync point, or the window is full; retry shortly
 func (m *Machine) Admit(b placement.Bucket, now time.Duration) (placement.Stamp, placement.Members, Verdict) {
@@ -56,7 +56,7 @@ func (m *Machine) ackSet(bk *bucket) placement.Members { return m.cfg.InSync | b
 // mayCommit reports whether the bucket's first record in doubt may be committed (R2). The record must be
 // durable on every member of the ackSet, and its marks must be durable (R8). A member alone in sync also
 // needs a lease at this moment (R5). With a second member no lease is needed, because that member rejects
-// records of an old ver.
+// records of an old link version.
 func (m *Machine) mayCommit(b *bucket, now time.Duration) bool {
 	if b.first == 0 {
 		return false
@@ -166,13 +166,13 @@ func (m *Machine) MayRead(b placement.Bucket, conflict bool, now time.Duration) 
 	return Serve
 }
 
-// StillMayRead reports whether the result of a read may be used, given that MayRead returned Serve for it
-// under ver (R5).
+// StillMayRead reports whether the result of a read may be used, given that MayRead returned Serve for the
+// read under link version ver (R5).
 func (m *Machine) StillMayRead(ver uint64, now time.Duration) bool {
 	return ver == m.cfg.Ver && m.serves(now) == Serve
 }
 
-// serves returns Serve if the machine is open and its lease lasts beyond now. Otherwise it returns the reason
+// serves returns Serve if this member is Open and its lease lasts beyond now. Otherwise it returns the reason
 // for refusing.
 func (m *Machine) serves(now time.Duration) Verdict {
 	switch {

@@ -6,7 +6,6 @@ import (
 	"petal/placement"
 )
 
-// appended handles EventAppended.
 func (m *Machine) appended(r Record, committed placement.Stamp, now time.Duration) {
 	b := m.touch(r.Bucket)
 	if m.o.Fault != 0 && !b.last.Before(r.Stamp) {
@@ -59,7 +58,7 @@ func (m *Machine) sendRecord(to placement.Member, r Record, b *bucket) {
 }
 
 // resend sends a member the records that it has not acknowledged (R3), and the last commit of each bucket
-// written under this ver.
+// written under this link version.
 func (m *Machine) resend(to placement.Member) {
 	at := len(m.entries)
 	m.each(func(n placement.Bucket, b *bucket) {
@@ -91,7 +90,6 @@ func (m *Machine) sendList(to placement.Member, msg Msg, list []Entry) {
 	}
 }
 
-// durable handles EventDurable.
 func (m *Machine) durable(r Record, failed bool, now time.Duration) {
 	if failed {
 		m.failed = true

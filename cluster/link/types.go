@@ -12,7 +12,7 @@ type Record struct {
 	Bucket   placement.Bucket
 	Stamp    placement.Stamp
 	Excluded placement.Members // members that lack the write, as stored in its journal record (R8)
-	Ref      uint64            // the shell's identifier for the record; opaque to the machine
+	Ref      uint64            // the shell's identifier for the record; opaque to the Machine
 }
 
 // Entry is an element of Msg.List.
@@ -36,7 +36,7 @@ const (
 	MsgAsk                          // from the head: a request for a Summary or Rejoin
 	MsgSummary                      // from a member in sync: List is the last durable stamp of each bucket
 	MsgWant                         // from the head: a request for Bucket's records after Prev up to Stamp
-	MsgRecover                      // a record of an earlier ver, with its original stamp; Prev is its predecessor
+	MsgRecover                      // a record of an earlier link version, with its original stamp; Prev is its predecessor
 	MsgSyncPoint                    // the blocks of Bucket that the receiver lacks, up to Stamp; the shell adds the marks
 	MsgOpened                       // from the head: every record is durable on every member; commit and serve
 	MsgRejoin                       // from a member out of sync: a request to rejoin; List as in Summary
@@ -76,7 +76,7 @@ const (
 	// applied. If Until is zero, the node has given up its lease.
 	EventLease
 	// EventFence reports that configuration Ver is being replaced by one that may exclude this member. The
-	// machine stops serving and confirms that it has stopped.
+	// member stops serving and confirms that it has stopped.
 	EventFence
 	EventUp   // the ordered connection to Member is up, with nothing sent on it
 	EventDown // the connection to Member is down, and messages in flight are lost
@@ -166,7 +166,7 @@ const (
 	// If Blank is set, Member's data is invalid. The SyncPoint lists every block of the bucket that this
 	// member has or is missing, regardless of marks and index.
 	//
-	// If All is set, the machine does not know the last common record. The shell looks it up in the bucket's
+	// If All is set, the Machine does not know the last common record. The shell looks it up in the bucket's
 	// history: it is the highest committed stamp not after Prev. If the history does not reach back that far,
 	// the shell uses the zero Stamp, unless this member is missing blocks of the bucket. In that case it
 	// sends no SyncPoint, because Member might discard a committed tail that is the last copy of those
@@ -185,9 +185,9 @@ const (
 	// EffectDropMarks asks the shell to delete all marks for Member that were made before Ver, and then to
 	// pass EventDropped. Usually there are none. See Machine.dropVoidMarks for the reasons.
 	EffectDropMarks
-	EffectOpened // the machine has started serving under Ver; waiting operations may retry
-	EffectClosed // the machine has stopped serving because of Cause
-	// EffectPropose asks the shell to propose What to package meta. The machine repeats the proposal until
+	EffectOpened // this member has started serving under Ver; waiting operations may retry
+	EffectClosed // this member has stopped serving because of Cause
+	// EffectPropose asks the shell to propose What to package meta. The Machine repeats the proposal until
 	// the configuration changes.
 	EffectPropose
 )
@@ -201,14 +201,14 @@ var effectNames = [...]string{
 
 func (k EffectKind) String() string { return name(effectNames[:], uint8(k), "effect") }
 
-// Proposal is a change of the configuration that the machine requests from package meta. A proposal is
+// Proposal is a change of the configuration that the Machine requests from package meta. A proposal is
 // ignored if the link's Ver has changed in the meantime.
 type Proposal uint8
 
 const (
 	ProposeRejoined Proposal = iota + 1 // Member is in sync: it has all blocks except those it knows to be missing; refused only for an old Ver
 	ProposeComplain                     // the head cannot replicate to Member or, if Member is the proposer, its brick has failed
-	ProposeReopen                       // request for a new ver with the same members, after a lapsed lease was replaced (R5)
+	ProposeReopen                       // request for a new version with the same members, after an expired lease was replaced (R5)
 	ProposeFenced                       // this member has stopped, as EventFence requested
 )
 
@@ -216,7 +216,7 @@ var proposalNames = [...]string{ProposeRejoined: "rejoined", ProposeComplain: "c
 
 func (p Proposal) String() string { return name(proposalNames[:], uint8(p), "proposal") }
 
-// Cause is the reason why a machine closed.
+// Cause is the reason why a member stopped serving.
 type Cause uint8
 
 const (
@@ -260,7 +260,7 @@ const (
 	Duplicate                    // Accept: the record is already here; pass the message to Step
 	GoToHead                     // only the head can admit this write or serve this read (R4)
 	OutOfDate                    // this member is out of sync
-	NotOpen                      // the machine has no configuration, or is opening or closed; it may open soon
+	NotOpen                      // this member has no configuration, or is opening or closed; it may open soon
 	NoLease                      // there is no lease, or it expires too soon
 	Held                         // the bucket is waiting for its sync point (R9), or too many records are in flight
 	OldVer                       // the message belongs to an older configuration; drop it (R1)

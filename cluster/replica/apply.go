@@ -102,7 +102,7 @@ func viewOf(st *meta.State, old *view, self placement.NodeID) *view {
 	return v
 }
 
-// descend computes the epochs that the disk reads.
+// descend computes the lineage of epochs that the disk reads, and the references along it.
 func (d *diskView) descend(f *meta.Family, epoch, first placement.Epoch) {
 	d.lineage = f.Lineage(epoch)
 	d.layers = layersOf(f, d.lineage)
@@ -285,14 +285,13 @@ func (l *linkMember) begin(up map[placement.NodeID]uint64, lease leaseGrant) {
 	l.unlockAndRun()
 }
 
-// member is routed for callers that do not hold s.mu.
+// member returns the member that receives a link's operations, or nil. s.mu is not held.
 func (s *Server) member(id placement.LinkID) *linkMember {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.routed(id)
 }
 
-// membersOf returns all members of a link on this node.
 func (s *Server) membersOf(id placement.LinkID) []*linkMember {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -322,8 +321,8 @@ func (s *Server) SetLease(until time.Duration, index uint64) {
 	}
 }
 
-// configure passes the link's configuration to the machine even if it is unchanged, because a lease may be
-// waiting for the index.
+// configure passes the link's configuration to the state machine even if it is unchanged, because a lease may
+// be waiting for the raft index.
 func (l *linkMember) configure(v *linkView, index uint64, up map[placement.NodeID]uint64) {
 	l.lock()
 	if l.linkView.same(v) {

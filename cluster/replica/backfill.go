@@ -14,7 +14,7 @@ import (
 // on chunks in flight and bytes per second. It proposes Filled when no block is missing, or when no member
 // has any of the blocks that are still missing.
 //
-// Blocks can be missing although the cluster state does not say so. That happens if this member has lost
+// Blocks can be missing although the cluster state does not record it. That happens if this member has lost
 // records that the other members have already dropped from their history when the link opens (R10, R11).
 type backfill struct {
 	l             *linkMember
@@ -36,7 +36,7 @@ type backfill struct {
 	backoff       time.Duration // delay after a pass that copied nothing
 	pausedUntil   time.Duration // no fetch is sent before this time
 
-	syncPoints  []placement.Bucket // durable sync points not yet reported to the machine
+	syncPoints  []placement.Bucket // durable sync points not yet reported to the state machine
 	reportTimer bool               // a timer will call reportSyncPoints again
 }
 
@@ -188,10 +188,10 @@ func (p *backfill) endPass() {
 	p.wake()
 }
 
-// proposeDespiteLoss proposes Filled although blocks are missing, provided that no member can supply them.
-// The caller has asked all other members in sync. If there are any, one of them must be complete, and every
-// member out of sync must be blank. The blocks stay missing, read as medium errors, and are requested again
-// periodically. Waiting for them would block the removal of members forever. The mutex is held.
+// proposeDespiteLoss proposes Filled although blocks are missing, because waiting for them would block the
+// removal of members forever. The caller has asked all other members in sync. If there are any, one of them
+// must be complete. Every member out of sync must be blank. The blocks stay missing, read as medium errors,
+// and are requested again periodically. The mutex is held.
 func (p *backfill) proposeDespiteLoss() {
 	l := p.l
 	others := l.m.Config().InSync.Without(l.self)

@@ -37,7 +37,7 @@ func (t *task) background() {
 }
 
 // findSeals adds to the record the seals that the child epoch of a merge has and its parent lacks. It sets
-// op.Bad to the blocks whose seals the parent already has, which holds whether or not the record commits.
+// op.Bad to the blocks whose seals the parent already has; that result is valid even if the record fails.
 func (t *task) findSeals() error {
 	l, r := t.l, t.rec
 	l.lock()

@@ -53,13 +53,13 @@ type answer struct {
 	by placement.Member
 }
 
-// barriersMax limits the open requests to two for each node of the largest possible cluster. A node whose
-// request is dropped repeats it.
+// barriersMax limits the open requests to two for each node of the largest possible cluster. A dropped
+// request is repeated by its sender.
 const barriersMax = 1024
 
 // Barrier calls done when no operation on the disks that was admitted under a lower VVer can still take
 // effect through this node. The node refuses such operations once it has applied the new VVer. When done is
-// called, the operations that it admitted earlier are committed, and so are those of earlier heads (R10).
+// called, the operations admitted here earlier are committed, and so are those of earlier heads (R10).
 // There must be at least one disk, and all disks must have the same gmap.
 //
 // done receives this node's links of that gmap, each with the Ver under which the guarantee holds. It is
@@ -121,8 +121,8 @@ func (s *Server) startBarrier(q *barrierRequest) {
 	s.barrierAnswered(q, nil)
 }
 
-// begin returns the disks' gmap the first time that v has all their versions, and nil otherwise. Server.mu is
-// held.
+// begin returns the disks' gmap on the first call at which v has the required version of every disk, and nil
+// on all other calls. Server.mu is held.
 func (q *barrierRequest) begin(v *view) (gmap *placement.GMap) {
 	if q.vvers != nil {
 		return nil

@@ -28,7 +28,7 @@ type blockReader struct {
 	onShards func(*shard.Blocks, bool) // takeShards, bound once
 	spare    cache.Refs                // memory for merge
 
-	gate       *readGate         // gate through which the read started; nil if the machine was asked
+	gate       *readGate         // gate through which the read started; nil if the state machine allowed the read
 	ver        uint64            // version under which the read was allowed
 	head       bool              // this member was the head at that time
 	lacking    placement.Mask    // blocks still to be fetched from other members
@@ -132,7 +132,6 @@ func (x *blockReader) allowed(now time.Duration) wire.Status {
 	}
 }
 
-// read handles the result of the brick's read.
 func (x *blockReader) read() {
 	t := x.t
 	t.s.meter.end()
@@ -295,9 +294,9 @@ func (x *blockReader) dropFetched() {
 	x.lacking, x.toAsk, x.unanswered = 0, 0, false
 }
 
-// stillValid reports whether the data that was read may be used. If the read gate is open under the same
-// version as at the start, it has been open throughout: after any closure, even by a lapsed lease, only a new
-// version reopens it.
+// stillValid reports whether the data that was read may be used. If the read gate is open under the same link
+// version as at the start, it has been open throughout: once the gate closes, even because the lease expired,
+// only a new version reopens it.
 func (x *blockReader) stillValid(now time.Duration) bool {
 	l := x.t.l
 	if g := x.gate; g != nil {

@@ -49,8 +49,8 @@ func (s *Server) memberOf(key placement.Key) (l *linkMember, known bool) {
 	return s.routesOf(g)[g.Table[placement.BucketOf(key.Family, key.Chunk)]].Load(), true
 }
 
-// cancel returns the outcome, or arranges for done to be called later. The mutex is held, so the operation
-// cannot be admitted meanwhile.
+// cancel returns the operation's outcome or, if wait is true, arranges for done to be called later. The mutex
+// is held, so the operation cannot be admitted meanwhile.
 func (l *linkMember) cancel(id placement.OpID, done func(wire.Status, placement.NodeID)) (st wire.Status, wait bool) {
 	now := l.s.now()
 	if st := l.mayServe(now, true); st != wire.OK {
@@ -76,7 +76,6 @@ func (l *linkMember) cancel(id placement.OpID, done func(wire.Status, placement.
 // canceled reports whether the operation was canceled before it was admitted.
 func (s *Server) canceled(id placement.OpID) bool { return s.tombstones.has(id) }
 
-// cancelFor handles a Cancel message from another node.
 func (s *Server) cancelFor(from placement.NodeID, m *wire.Message) {
 	reply := wire.Message{Kind: wire.CancelReply, Op: m.Op, Key: m.Key, Link: m.Link}
 	if m.Op.Coordinator != uint32(from) {

@@ -35,7 +35,7 @@ func (l *linkMember) quit(then func()) {
 		l.afterUnlock = append(l.afterUnlock, func() { l.s.barrierAnswered(b.q, nil) })
 	}
 	l.barriers = nil
-	l.answerInFlight(wire.NotReady) // the other members may still commit them
+	l.answerInFlight(wire.NotReady) // the other members may still commit these writes
 	l.onQuit = then
 	l.abandonAll()
 	l.unlockAndRun()

@@ -25,7 +25,7 @@ type Server struct {
 
 	mu            sync.Mutex                         // guards the fields below; locked before a member's mutex
 	stores        []*store                           // the bricks, starting with brick 0; copy-on-write
-	members       map[placement.LinkID][]*linkMember // two while a link moves between bricks, of which the first gets the operations; copy-on-write
+	members       map[placement.LinkID][]*linkMember // the first gets the operations; a link has two while it moves between bricks; copy-on-write
 	order         []*linkMember                      // all members, sorted by LinkID
 	routes        map[uint32]routeTable              // by gmap
 	up            map[placement.NodeID]uint64        // incarnations of the nodes that are up, including this one
@@ -152,7 +152,7 @@ func (s *Server) awaitState(t *task) {
 	s.mu.Unlock()
 }
 
-// maxWait is how long an operation waits for an imminent change before it is answered.
+// maxWait is how long an operation may wait for a new cluster state or an opening link before it fails.
 func (s *Server) maxWait() time.Duration { return s.c.Times.Admission / 2 }
 
 // retryAwaiting routes the tasks in awaitingState again.
@@ -198,9 +198,9 @@ func (s *Server) retryWaiting() {
 	}
 }
 
-// park makes a task wait until the machine opens or a short time has passed. It returns admitted if the task
-// is parked, and otherwise the status with which to fail it. A task waits at most maxWait in total. The mutex
-// is held.
+// park makes a task wait until the link opens or a short time has passed. It returns the status admitted if
+// the task is parked, and otherwise the status with which to fail the task. A task waits at most maxWait in
+// total. The mutex is held.
 func (l *linkMember) park(t *task, retry func(*task), now time.Duration) wire.Status {
 	switch {
 	case l.closed:
@@ -228,7 +228,7 @@ func (l *linkMember) retryParked() {
 	}
 }
 
-// mayServe returns OK if the machine is serving and, if asHead is set, is the head.
+// mayServe returns OK if this member is serving the link and, if asHead is set, is the head.
 func (l *linkMember) mayServe(now time.Duration, asHead bool) wire.Status {
 	switch v := l.m.MayRead(0, false, now); {
 	case l.closed:
@@ -241,7 +241,7 @@ func (l *linkMember) mayServe(now time.Duration, asHead bool) wire.Status {
 	return wire.OK
 }
 
-// refusal converts the machine's refusal to a status.
+// refusal converts a negative verdict of the state machine to a status.
 func (l *linkMember) refusal(v link.Verdict) wire.Status {
 	switch v {
 	case link.GoToHead, link.OutOfDate:

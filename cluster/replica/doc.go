@@ -15,7 +15,7 @@
 //	        v                              |
 //	              a brick of this node
 //
-// A link.Machine ("the machine") makes the protocol's decisions, but never sees data or disks. This package
+// A link.Machine ("the state machine") makes the protocol's decisions, but never sees data. This package
 // is its shell and handles the data: it does the read-modify-write for partial blocks and for COMPARE AND
 // WRITE, appends records to the journal in stamp order, copies the blocks that a member lacks (R9), and sends
 // the replies. The cluster state and the lease come from package meta, through Apply and SetLease.

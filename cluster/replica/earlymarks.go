@@ -20,7 +20,7 @@ import (
 //	member -> head    Rejoin
 //	head   -> member  for each bucket, a list of all its blocks; the head notes the
 //	                  last record that the list covers
-//	head              passes the Rejoin to the machine; each sync point then lists only
+//	head              passes the Rejoin to the state machine; each sync point then lists only
 //	                  the blocks of later records
 //
 // Extra blocks in a list are harmless, because the member has no data. If the member disconnects or the
@@ -93,15 +93,15 @@ func (q *earlyMarksQueue) next() {
 	}
 }
 
-// sendNext sends the next part of the lists, or passes the Rejoin to the machine after the last part. It
-// returns the delay before the next call, or over if the link should leave the queue. The mutex is not held,
-// because the brick's map has to be read.
+// sendNext sends the next part of the lists, or passes the Rejoin to the state machine after the last part.
+// It returns the delay before the next call; over is true if the link should leave the queue. The mutex is
+// not held, because the brick's map has to be read.
 func (x *earlyMarks) sendNext() (pause time.Duration, over bool) {
 	l, s := x.l, x.l.s
 	l.lock()
 	over = l.closed
 	l.unlockAndRun()
-	if over { // its brick may be closed, too
+	if over { // the member's brick may be closed, too
 		return 0, true
 	}
 	if !x.begun && len(x.marks) == 0 && !x.list() {
@@ -139,8 +139,7 @@ func (x *earlyMarks) sendNext() (pause time.Duration, over bool) {
 	return pause, over
 }
 
-// list finds the next bucket with any data, and lists its blocks. It returns false if there is
-// none.
+// list lists the blocks of the next bucket that has any data. It returns false if there is none.
 func (x *earlyMarks) list() bool {
 	l := x.l
 	for mine := l.s.bucketsOf(l.id); x.bucket < placement.Buckets; x.bucket++ {

@@ -6,11 +6,11 @@ import (
 )
 
 // A failed brick accepts no more records, and its contents are unknown. Its links continue with the other
-// copies: the machine closes permanently and complains about itself until it is excluded (R6). Operations in
-// flight are answered immediately and release their locks, because the other members decide their outcome
-// (R12). Operations that were waiting for those locks, and all later ones, are refused by admit.
+// copies: each member on the brick stops serving and proposes its own exclusion (R6). Operations in flight
+// are answered immediately and release their locks, because the other members decide their outcome (R12).
+// Operations that were waiting for those locks, and all later ones, are refused by admit.
 
-// fail reports a drive failure to the machine and answers the operations in flight. The mutex is held.
+// fail reports a drive failure to the state machine and answers the operations in flight. The mutex is held.
 func (l *linkMember) fail(err error) {
 	if !l.broken {
 		l.broken = true

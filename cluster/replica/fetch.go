@@ -34,7 +34,7 @@ type fetch struct {
 	refs   cache.Refs // the whole blocks in data, in order
 }
 
-// codeRaw in a Fetch requests a single epoch. The VVer field of a Fetch carries the floor.
+// codeRaw in a Fetch message requests a single epoch. The message's VVer field carries fetch.floor.
 const codeRaw = 1
 
 // fetch asks a member for blocks. f.done is called once, without the mutex, and f.refs is released when it
@@ -119,7 +119,6 @@ func (f *fetch) takeBlocks(got *shard.Blocks, seals *placement.Seals) placement.
 	return f.mask &^ f.bad
 }
 
-// receiveFetched handles the reply to a fetch.
 func (l *linkMember) receiveFetched(from placement.Member, m *wire.Message) {
 	if m.Mask|m.Zeros|m.Bad != 0 && m.Status == wire.OK && !m.Verify() || m.Mask != 0 && m.Flags&wire.FlagZero != 0 {
 		l.s.damaged.Add(1)

@@ -15,7 +15,7 @@ import (
 // receiver can let those members rejoin if it becomes the head. The receiver writes all of this to one
 // journal in order of arrival, so it is durable when the sync point is.
 //
-//	LinkControl, codeHistory   from u64, then ver u64 and seq u64 of the last record of each ver
+//	LinkControl, codeHistory   from u64, then ver u64 and seq u64 of each version's last record
 //	LinkControl, codeMarks     members u8, then marks as in Missing
 //	LinkControl, codeKeep      marks as in Missing: the blocks that the receiver keeps although
 //	                           the sync point marks all its blocks as missing
@@ -188,8 +188,8 @@ func parseMarks(m *wire.Message, skip int) (marks []brick.Mark, ok bool) {
 const resendAfter = 50 * time.Millisecond
 
 // askResend asks the head to resend unacknowledged records (R3) after one arrived damaged. It sends a
-// Summary, which an open head answers as if the member had missed the opening. Otherwise the head would time
-// out and get this member excluded.
+// Summary, to which the head of an open link responds by resending them. Otherwise the head would time out
+// and have this member excluded.
 func (l *linkMember) askResend(from placement.Member) {
 	l.lock()
 	defer l.unlockAndRun()

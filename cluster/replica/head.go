@@ -83,7 +83,7 @@ func (l *linkMember) countChange(r *brick.Record) {
 }
 
 // Watch records which blocks of a family are written at one member, including writes in flight when the watch
-// starts. For all other blocks, data read after the start is current. Comparing checksums is no substitute:
+// starts. For all other blocks, data read after the start is current. Checksums cannot detect such writes:
 // all blocks that end with their own CRC32C, as in some file systems, have the same checksum.
 type Watch struct {
 	l       *linkMember
@@ -104,8 +104,8 @@ func (l *linkMember) watch(f placement.Family) *Watch {
 	return l.startWatch(&Watch{l: l, family: f, written: map[placement.Key]placement.Mask{}})
 }
 
-// WatchSeals starts a watch that records only seals. A merge moves seals between epochs, so a slow listing
-// may find them in neither.
+// WatchSeals starts a watch that records only seals. A merge moves seals from one epoch to another, so a slow
+// listing may miss them in both epochs.
 func (h Head) WatchSeals(f placement.Family) *Watch {
 	h.l.lock()
 	defer h.l.unlockAndRun()

@@ -57,8 +57,8 @@ type committedRecord struct {
 
 // historyMax is the most records that a journal of 1 GiB can hold. So every record that one member can lose
 // from its journal is still in the history of the others (R11), as are the operations of the last seconds
-// (R12). An entry takes 72 bytes. If the history is too short after all, the floor shows that, and more
-// blocks are copied.
+// (R12). An entry takes 72 bytes. If a needed record has been dropped anyway, the bucket's floor reveals the
+// gap, and more blocks are copied.
 const (
 	historyPage = 1 << 12
 	historyMax  = 1 << 18
@@ -75,7 +75,7 @@ const (
 )
 
 func (h *history) init(t times.Times) {
-	h.minKeep = 4 * t.Lease // coordinators send no command older than two leases, and heads admit none later than one more
+	h.minKeep = 4 * t.Lease // coordinators send no command older than two leases, and heads admit it within one more lease
 	h.gmaps = map[uint32]*bucketHistories{}
 }
 

@@ -10,8 +10,8 @@ import (
 )
 
 // latencyMonitor measures how long a node takes to make records durable: the drive's latency for this node,
-// and the drive's plus the network's for another node. It times one record at a time. The link's machine
-// detects a node that has stopped answering; this type detects one that answers far too slowly
+// and the drive's plus the network's for another node. It times one record at a time. The link's state
+// machine detects a node that has stopped answering; this type detects one that answers far too slowly
 // (docs/internals/protocol.md, Exclusion).
 type latencyMonitor struct {
 	timing atomic.Bool

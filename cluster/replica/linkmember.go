@@ -12,12 +12,13 @@ import (
 	"petal/placement"
 )
 
-// linkMember is one member of a link on this node. It holds the link's machine and the records in flight.
+// linkMember is one member of a link on this node. It holds the link's state machine and the records in
+// flight.
 //
-// One mutex guards the whole struct. The machine's effects are passed to the brick while the mutex is held,
-// which preserves their order. unlockAndRun releases the mutex and then answers the completed operations. The
-// brick may call the completion function of a long operation (Abandon, AddMarks, ...) from within a call made
-// under the mutex. Such completions go through the inbox, which unlockAndRun drains.
+// One mutex guards the whole struct. The state machine's effects are passed to the brick while the mutex is
+// held, which preserves their order. unlockAndRun releases the mutex and then answers the completed
+// operations. The brick may call the completion function of a long operation (Abandon, AddMarks, ...) from
+// within a call made under the mutex. Such completions go through the inbox, which unlockAndRun drains.
 type linkMember struct {
 	s        *Server
 	store    *store // the brick that stores this member's copy
@@ -32,7 +33,7 @@ type linkMember struct {
 
 	mu             sync.Mutex
 	m              *link.Machine
-	linkView       linkView          // the configuration last passed to the machine
+	linkView       linkView          // the configuration last passed to the state machine
 	ver            uint64            // version of that configuration
 	verSince       time.Duration     // time at which ver was applied
 	filling        placement.Members // members in sync that have missing blocks
@@ -44,7 +45,7 @@ type linkMember struct {
 	tasks          []*task                             // tasks in flight, indexed by ref-1; nil entries are free
 	free           []uint64                            // unused refs
 	used           int
-	parked         taskList // waiting for the machine to open, or for a sync point
+	parked         taskList // waiting for the link to open, or for a sync point
 	retryDue       bool     // the parked tasks should be retried
 	finished       taskList // to be answered by unlockAndRun
 	retrying       taskList // to be retried by unlockAndRun
@@ -66,7 +67,7 @@ type linkMember struct {
 	keepBlocks     map[placement.Bucket][]brick.Mark // blocks that the next sync point must not mark as missing
 
 	now          time.Duration // time of the current step
-	closed       bool          // the machine gets no more events
+	closed       bool          // the state machine gets no more events
 	broken       bool          // the drive has failed
 	full         bool          // left the link for lack of space
 	unresponsive bool          // left the link because the drive is not responding
@@ -211,8 +212,8 @@ func (l *linkMember) drain() {
 	}
 }
 
-// postEvent passes an event to the machine, either immediately or when the current holder releases the mutex.
-// It may be called with the mutex held.
+// postEvent passes an event to the state machine, either immediately or when the current holder releases the
+// mutex. It may be called with the mutex held.
 func (l *linkMember) postEvent(ev link.Event) {
 	l.inbox.Lock()
 	l.inbox.events = append(l.inbox.events, ev)
@@ -234,7 +235,7 @@ func (l *linkMember) runLocked(f func()) {
 	}
 }
 
-// step passes an event to the machine and performs the effects. The mutex is held.
+// step passes an event to the state machine and performs the effects. The mutex is held.
 func (l *linkMember) step(ev *link.Event) { l.stepAt(ev, l.s.now()) }
 
 func (l *linkMember) stepAt(ev *link.Event, now time.Duration) {
@@ -254,15 +255,15 @@ func (l *linkMember) stepAt(ev *link.Event, now time.Duration) {
 	l.armTick(now)
 }
 
-// readGate admits reads without the mutex (R4, R5). While linkMember.readGate is not nil, the machine would
-// allow every read under ver before the time until.
+// readGate admits reads without the mutex (R4, R5). While linkMember.readGate is not nil, the state machine
+// would allow every read under the gate's link version until the lease expires.
 type readGate struct {
 	ver   uint64
 	until time.Duration // expiry of the lease
 	head  bool
 }
 
-// updateReadGate opens or closes the read gate to match the machine's state. The mutex is held.
+// updateReadGate opens or closes the read gate to match the state machine. The mutex is held.
 func (l *linkMember) updateReadGate(ev *link.Event) {
 	g := l.readGate.Load()
 	if l.closed || l.m.State() != link.Open {
@@ -351,7 +352,7 @@ func (l *linkMember) armTick(now time.Duration) {
 	})
 }
 
-// propose requests a change of the cluster state. The machine repeats the request until the change is
+// propose requests a change of the cluster state. The state machine repeats the request until the change is
 // applied.
 func (l *linkMember) propose(e *link.Effect) {
 	p := Proposal{Link: l.id, Member: e.Member, By: l.self, Ver: e.Ver}

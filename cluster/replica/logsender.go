@@ -107,7 +107,6 @@ func (x *logSender) next() {
 	x.send()
 }
 
-// read handles the result of reading a record's data.
 func (x *logSender) read() {
 	r := &x.recs[x.at]
 	if !x.current() {

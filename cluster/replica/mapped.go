@@ -11,8 +11,9 @@ import (
 )
 
 // Mapped lists the chunks from key.Chunk to last that hold data of the disk identified by key, or that have
-// missing blocks. It includes only chunks of the given links (positions in the disk's gmap). done receives at
-// most most chunks in ascending order; more is true if there may be others.
+// missing blocks. It includes only chunks of the given links (positions in the disk's gmap). The argument
+// most limits the number of chunks. done receives them in ascending order; more is true if there may be
+// others.
 //
 // If since is an epoch in the disk's lineage, Mapped lists the blocks that were written, zeroed or given a
 // reference after that epoch. For a merge that keeps the child epochs, it lists the covered blocks of the
@@ -42,8 +43,8 @@ func (s *Server) Mapped(links *placement.Positions, key placement.Key, since pla
 		done(nil, false, wire.NotReady)
 		return
 	}
-	// Every brick that has further chunks has listed its full quota, so the sorted list has no gaps within
-	// that quota.
+	// Each brick with further chunks has listed the maximum number, so the sorted list has no gaps up to that
+	// length.
 	slices.SortFunc(list, func(a, b MappedChunk) int { return cmp.Compare(a.Chunk, b.Chunk) })
 	done(list[:min(most, len(list))], more || len(list) > most, wire.OK)
 }
@@ -138,7 +139,7 @@ func (st *store) maskOf(d *diskView, f placement.Family, q mappedQuery, c placem
 	return data | ^written, err
 }
 
-// Written is a flag for Mapped's since argument that omits references.
+// Written is a flag in Mapped's argument since. It makes Mapped omit references.
 const Written placement.Epoch = 1 << 31
 
 // mappedQuery selects the blocks that Mapped lists.

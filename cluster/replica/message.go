@@ -9,7 +9,7 @@ import (
 	"petal/placement"
 )
 
-// The machine's messages are encoded as follows. A message's list becomes Progress elements. A value that has
+// The messages of package link are encoded as follows. A message's list becomes Progress elements. A value that has
 // no field in wire.Message is stored in a field that its kind does not use.
 //
 //	Replicate            Replicate, with the record's data
@@ -19,7 +19,7 @@ import (
 //	Ack, Summary, Opened, Rejoin: the wire kind of the same name; Index holds Session
 //	Committed, Ask       LinkControl with codeCommitted or codeAsk
 //
-// First and Last are bits of Code. This package also sends LinkControl messages that the machine does not
+// First and Last are bits of Code. This package also sends LinkControl messages that the state machine does not
 // see: before a SyncPoint, the bucket's recent operations (R12), history and marks for other members (R9);
 // and before a blank member rejoins, the blocks that it must copy.
 const (
@@ -144,8 +144,8 @@ func (l *linkMember) sendRecord(to placement.Member, msg *link.Msg, op placement
 	m.Data = m.Data[:0]
 }
 
-// parse converts a wire message to a message for the machine, whose list is stored in l.entries. It returns
-// false if the message is not for the machine or its list is invalid.
+// parse converts a wire message to a link.Msg, whose list is stored in l.entries. It returns false if the
+// message is not for the state machine or its list is invalid.
 func (l *linkMember) parse(m *wire.Message, msg *link.Msg) bool {
 	*msg = link.Msg{Ver: m.Ver, Bucket: m.Bucket, Stamp: m.Stamp, Committed: m.Committed, Excluded: m.Excluded, Session: m.Index}
 	msg.First, msg.Last = m.Code&codeFirst != 0, m.Code&codeLast != 0

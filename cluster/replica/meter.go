@@ -103,7 +103,7 @@ func (x *tombstones) has(id placement.OpID) bool {
 // members can have in flight to it, so a member never runs out of space in the middle of a record.
 const lowSpaceBytes = 64 << 20
 
-// lowMergeBytes is lowSpaceBytes for the records of a merge. It is twice what a merge has in flight.
+// lowMergeBytes replaces lowSpaceBytes for the records of a merge. It is twice what a merge has in flight.
 const lowMergeBytes = 2 << 20
 
 // Shared returns how many bytes of a brick of size total are usable by replicated writes.
@@ -112,10 +112,10 @@ func Shared(total uint64) uint64 { return max(total, lowSpaceBytes) - lowSpaceBy
 // rejoinSpaceBytes is the space that a member needs to rejoin after it has left for lack of space.
 const rejoinSpaceBytes = 2 * lowSpaceBytes
 
-// meterSpace measures the free space of all bricks. Heads normally learn it from acknowledgements, but a head
-// that believes space is low sends no records to acknowledge. So members report their free space unprompted
-// while it is low, and for some time afterwards. Every link's tick calls meterSpace, which runs at most once
-// per spaceCheckEvery.
+// meterSpace measures the free space of all bricks. Heads normally learn a member's free space from its
+// acknowledgements, but a head that believes space is low sends no records to acknowledge. So members report
+// their free space unprompted while it is low, and for some time afterwards. Every link's tick calls
+// meterSpace, which runs at most once per spaceCheckEvery.
 func (s *Server) meterSpace() {
 	now, m := s.now(), &s.meter
 	if last := m.spaceChecked.Load(); now-time.Duration(last) < spaceCheckEvery && last != 0 || !m.spaceChecked.CompareAndSwap(last, int64(now)) {

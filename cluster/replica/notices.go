@@ -14,11 +14,11 @@ const noticeDelay = time.Millisecond
 // announce each, so they share a timer and their messages are sent together.
 type notices struct {
 	mu      sync.Mutex
-	members []*linkMember // not empty: the timer runs
+	members []*linkMember // if not empty, the timer is running
 	spare   []*linkMember
 }
 
-// queueNotice schedules a tick of the member's machine within noticeDelay. The mutex is held.
+// queueNotice schedules a tick of the member's state machine within noticeDelay. The mutex is held.
 func (l *linkMember) queueNotice() {
 	if l.noticeQueued {
 		return

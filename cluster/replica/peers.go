@@ -43,7 +43,7 @@ func (s *Server) peer(peer placement.NodeID, up bool) {
 	}
 }
 
-// peer notifies the machine that a member's connection is up or down. The mutex is held.
+// peer notifies the state machine that a member's connection is up or down. The mutex is held.
 func (l *linkMember) peer(m placement.Member, up bool) {
 	ev := link.Event{Kind: link.EventDown, Member: m}
 	l.peers = l.peers.Without(m)
@@ -55,7 +55,7 @@ func (l *linkMember) peer(m placement.Member, up bool) {
 	l.step(&ev)
 	if !up {
 		if l.earlyMarks != nil && l.earlyMarks.member == m {
-			l.earlyMarks = nil // it may not have received all lists
+			l.earlyMarks = nil // the member may not have received all lists
 		}
 		l.failFetches(m)
 		l.resyncBound.endAttempt()
@@ -75,8 +75,8 @@ func (l *linkMember) sources() placement.Members {
 	return l.m.Config().InSync.Without(l.self) & l.peers
 }
 
-// memberUnreachable reports whether any member in sync is disconnected. Its blocks must not be considered
-// lost.
+// memberUnreachable reports whether any member in sync is disconnected. If so, blocks that it may hold must
+// not be considered lost.
 func (l *linkMember) memberUnreachable() bool {
 	l.lock()
 	defer l.unlockAndRun()
@@ -91,7 +91,7 @@ func (l *linkMember) mayReturn() bool {
 	return l.awaited() != 0
 }
 
-// awaited returns the members for which mayReturn holds. The mutex is held.
+// awaited returns the members out of sync that are not blank (see mayReturn). The mutex is held.
 func (l *linkMember) awaited() placement.Members {
 	return l.slots() &^ l.m.Config().InSync &^ l.m.Config().Blank
 }
@@ -149,7 +149,7 @@ func (l *linkMember) receive(who placement.Member, m *wire.Message) {
 	}
 }
 
-// toMachine handles the control messages of this package, and passes other messages to the machine.
+// toMachine handles the control messages of this package, and passes all others to the state machine.
 func (l *linkMember) toMachine(from placement.Member, m *wire.Message) {
 	if m.Kind == wire.LinkControl {
 		switch m.Code {

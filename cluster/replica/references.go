@@ -36,7 +36,8 @@ func layersOf(f *meta.Family, lineage []placement.Epoch) (all []layer) {
 	return all
 }
 
-// referenceAt returns a chunk's youngest reference and the epochs above it, or nil and the whole lineage.
+// referenceAt returns a chunk's youngest reference and the epochs read before it, or nil and the whole
+// lineage.
 func (d *diskView) referenceAt(c placement.Chunk) (*meta.Reference, []placement.Epoch) {
 	for _, l := range d.layers {
 		if rest := l.From(c); len(rest) > 0 && rest[0].At <= c {
@@ -88,8 +89,8 @@ func (x *blockReader) readSource() {
 	x.readAbsent(absent, 0)
 }
 
-// readAbsent reads the blocks in absent from the source with a single request that spans any gaps, and then
-// reads the blocks in later. If the source has lost a block in a gap, the request is split around it.
+// readAbsent reads the blocks in the mask absent from the source, with one request that spans any gaps, and
+// then those in the mask later. If the source has lost a block in a gap, the request is split around it.
 func (x *blockReader) readAbsent(absent, later placement.Mask) {
 	t, first := x.t, firstBlock(absent)
 	buf, off := t.s.c.Pool.Get((lastBlock(absent)-first+1)*bs), x.reference.OffsetOf(t.op.Key.Chunk)

@@ -18,8 +18,8 @@ type rejoinProbe struct {
 	passedAt   time.Duration // time at which passed was set
 }
 
-// allows reports whether a part of a Rejoin may be sent. If not, the machine receives EventRepaired once the
-// drive passes the probe, and then starts a new Rejoin. The mutex is held.
+// allows reports whether a part of a Rejoin may be sent. If not, the state machine receives EventRepaired
+// once the drive passes the probe, and then starts a new Rejoin. The mutex is held.
 func (x *rejoinProbe) allows(msg *link.Msg) bool {
 	now := x.l.s.now()
 	if msg.First {

@@ -123,7 +123,6 @@ func (r *request) data(m *wire.Message) {
 	m.SetSums()
 }
 
-// flushFor handles a Flush message from another node.
 func (s *Server) flushFor(from placement.NodeID, m *wire.Message) {
 	reply := wire.Message{Kind: wire.FlushReply, Op: m.Op, Key: m.Key, Link: m.Link, Index: m.Index}
 	s.Flush(func(err error) {
@@ -135,7 +134,6 @@ func (s *Server) flushFor(from placement.NodeID, m *wire.Message) {
 // mappedMax is the maximum number of chunks in a MappedReply.
 const mappedMax = 4096
 
-// mappedFor handles a Mapped message from another node.
 func (s *Server) mappedFor(from placement.NodeID, m *wire.Message) {
 	reply := wire.Message{Kind: wire.MappedReply, Op: m.Op, Key: m.Key, Link: m.Link, Index: m.Index}
 	most := mappedMax

@@ -25,7 +25,7 @@ func (s *Server) takeRecovery(st *store, rec *brick.Recovery) {
 	}
 }
 
-// restore loads the last committed stamp and the records in doubt of each bucket into a new machine.
+// restore loads the last committed stamp and the records in doubt of each bucket into a new state machine.
 func (l *linkMember) restore(inDoubt []*brick.Record) {
 	prepared := map[placement.Bucket][]*brick.Record{}
 	buckets := map[placement.Bucket]placement.Stamp{}
@@ -51,7 +51,7 @@ func sortedKeys(m map[placement.Bucket]placement.Stamp) []placement.Bucket {
 	return keys
 }
 
-// restoreBucket loads one bucket into the machine. Records after a gap were never acknowledged, and are
+// restoreBucket loads one bucket into the state machine. Records after a gap were never acknowledged, and are
 // abandoned.
 func (l *linkMember) restoreBucket(b placement.Bucket, committed placement.Stamp, prepared []*brick.Record) {
 	slices.SortFunc(prepared, func(a, b *brick.Record) int {

@@ -30,7 +30,7 @@ func markOf(r *brick.Record) brick.Mark {
 }
 
 // discardTail abandons the records in doubt of a member that was excluded (R9), newest first, and passes
-// EventDiscarded to the machine for each. The mutex is held.
+// EventDiscarded to the state machine for each. The mutex is held.
 func (l *linkMember) discardTail(tail []link.Record) {
 	for i := len(tail) - 1; i >= 0; i-- {
 		r := tail[i]
@@ -50,7 +50,7 @@ func (l *linkMember) discardTail(tail []link.Record) {
 // sendSyncPoint handles link.EffectSendSyncPoint (R9). The sync point normally lists the blocks that are
 // marked for the member, and those of records that the member once had but has lost. It lists the whole
 // bucket if the member is blank, or if its state is unknown and the marks may be incomplete. The bucket has
-// no records in flight and admits none until the machine receives EventSyncPointSent.
+// no records in flight and admits none until the state machine receives EventSyncPointSent.
 func (l *linkMember) sendSyncPoint(e link.Effect) {
 	var marks []brick.Mark
 	known := !e.All
@@ -135,9 +135,9 @@ func (l *linkMember) marksOf(to placement.Member, bucket placement.Bucket, marks
 	}
 }
 
-// allBlocks appends to marks all blocks of every chunk of the bucket that exists on this brick. If missing is
-// false, it omits the blocks that are missing here and returns them in keep, unless marks already lists them.
-// The receiving member must keep its own data for the blocks in keep.
+// allBlocks appends to marks all blocks of every chunk of the bucket that exists on this brick. If the
+// argument missing is false, blocks that are missing here are returned in keep instead, unless marks already
+// lists them. The receiving member must keep its own data for the blocks in keep.
 func (l *linkMember) allBlocks(bucket placement.Bucket, missing bool, marks []brick.Mark) (all, keep []brick.Mark, err error) {
 	marked := map[placement.Key]placement.Mask{}
 	for _, m := range marks {
@@ -317,10 +317,11 @@ func (l *linkMember) commitSyncPoint(e *link.Effect) {
 	})
 }
 
-// reportSyncPoints notifies the machine of stored sync points. During opening, they may have left a member in
-// sync with missing blocks (R10, R11). The cluster state must record that first; otherwise this member could
-// be kept in preference to the one that has the blocks, and they would be lost. So the member proposes
-// Rejoined for itself, and no member serves the link until raft commits the proposal. The mutex is held.
+// reportSyncPoints notifies the state machine of stored sync points. While the link opens, a sync point may
+// leave a member in sync with missing blocks (R10, R11). The cluster state must record that first; otherwise
+// the member that has the blocks could be excluded in favor of this one, and the blocks would be lost. So
+// this member proposes Rejoined for itself, and no member serves the link until raft commits the proposal.
+// The mutex is held.
 func (l *linkMember) reportSyncPoints() {
 	if len(l.backfill.syncPoints) == 0 {
 		return
@@ -347,7 +348,6 @@ func (l *linkMember) reportSyncPoints() {
 	}
 }
 
-// dropMarks handles link.EffectDropMarks.
 func (l *linkMember) dropMarks(e *link.Effect) {
 	done := func(err error) {
 		if err == nil { // else the brick has failed

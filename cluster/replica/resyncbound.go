@@ -9,7 +9,7 @@ import (
 )
 
 // resyncBound is the last version of a link under which other members were in sync or rejoining. Records up
-// to that version may omit a member that is now out of sync, but all later records list it as excluded (R8).
+// to that version may fail to list a member that is now out of sync as excluded, but all later records list it (R8).
 // After a restart, the head does not know which records the other member has. If that member turns out to
 // have every record up to the bound, the head can still rely on its marks, and the member copies only the
 // blocks that it missed instead of whole buckets.
@@ -35,8 +35,8 @@ func (x *resyncBound) init(l *linkMember) {
 // records that it received during the attempt.
 func (x *resyncBound) endAttempt() { x.bound, x.session = x.durable, 0 }
 
-// lastUnmarked returns the last record of a bucket that may omit the absent member; all later records list it
-// as excluded. It returns false if that record is unknown. The mutex is held.
+// lastUnmarked returns the last record of a bucket that may fail to list the rejoining member as excluded. It
+// returns false if that record is unknown. The mutex is held.
 func (l *linkMember) lastUnmarked(e *link.Effect) (till placement.Stamp, ok bool) {
 	x := &l.resyncBound
 	if x.session != e.Session {

@@ -118,7 +118,8 @@ const (
 	// Complain reports that the head has been unable to replicate to Member for Times.Complain
 	// (docs/internals/protocol.md, Exclusion). If Member is the proposer, its drive has failed.
 	Complain
-	// Reopen requests a new Ver, because this node has a lease again after a lapse (R5).
+	// Reopen requests a new link version, for example because this node's lease expired and was replaced
+	// (R5).
 	Reopen
 	// Fenced confirms that this node has stopped serving the link, as requested.
 	Fenced

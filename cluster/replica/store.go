@@ -58,8 +58,8 @@ func (s *Server) Add(number uint32, b Store, rec *brick.Recovery) {
 	s.updateMembers(s.view.Load())
 }
 
-// Silent reports that a brick's drive has stopped or resumed responding. Meanwhile its links are left to
-// their other copies, if any.
+// Silent reports that a brick's drive has stopped or resumed responding. While the drive does not respond,
+// its links continue with their other copies, if any.
 func (s *Server) Silent(number uint32, silent bool) {
 	for _, st := range s.bricks() {
 		if st.number == number {

@@ -36,16 +36,17 @@ type part struct {
 type familyView struct {
 	gmap uint32
 	next placement.Epoch
-	// seen is the highest epoch of any received record. If it is not below next, this node's cluster state is
-	// out of date.
+	// seen is the highest epoch of any received record. If seen >= next, this node's cluster state is out of
+	// date.
 	seen *atomic.Uint32
 }
 
 // in reports whether the family exists and uses the gmap.
 func (f *familyView) in(gmap uint32) bool { return f != nil && f.gmap == gmap }
 
-// behind reports whether this node has a record of an epoch that its cluster state does not contain yet. It
-// must serve no reads of the family until it has caught up, because the record may have been acknowledged.
+// behind reports whether this node has a record of an epoch that its cluster state does not contain yet. The
+// node must serve no reads of the family until it has caught up, because the record may have been
+// acknowledged.
 func (f *familyView) behind() bool { return f.seen.Load() >= uint32(f.next) }
 
 func (p *part) clone() part {

@@ -46,7 +46,7 @@ func (b *Blocks) AddZeros(m placement.Mask, pool *slab.Pool) {
 	}
 }
 
-// Take adds the blocks in m that from has, without removing them from it.
+// Take adds the blocks in m that are present in from. It leaves from unchanged.
 func (b *Blocks) Take(from *Blocks, m placement.Mask) {
 	for i := range (m & from.Have).All() {
 		b.set(i, from.buf[i], int(from.at[i]), from.Sum[i])

@@ -10,7 +10,8 @@ import (
 	"petal/placement"
 )
 
-// The Code of a Call selects the operation. The numbers are part of the wire protocol.
+// The Code of a Call selects the operation. The numbers are part of the wire protocol. A "mark" is here a
+// wire.Mark, which names some blocks of one chunk.
 const (
 	codeRead    = 1 // read the blocks of one mark through the cache; answered by a Got
 	codeReadRun = 2 // read a run of marks from the drive; each is answered by a Got
@@ -24,7 +25,8 @@ const (
 const ListMax = 1024
 
 // Link is a link as of one cluster state. Its methods call the bricks that hold its copies or shards. They
-// report NotReady if the brick does not answer within Times.Barrier or uses a different state.
+// report NotReady if the brick does not answer within Times.Barrier or its node has a different cluster
+// state.
 type Link struct {
 	ID     placement.LinkID
 	K, M   int          // 0 for a mirrored link
@@ -119,8 +121,8 @@ func statusTo(done func(wire.Status)) func(wire.Status, []byte) {
 	return func(st wire.Status, _ []byte) { done(st) }
 }
 
-// ReadRun reads blocks of 1 to brick.RunChunks chunks from a brick's drive, each from its own epoch only. got
-// holds the intact data blocks and is valid until done returns.
+// ReadRun reads blocks of 1 to brick.RunChunks chunks from a brick's drive, without falling back to older
+// epochs. got holds the intact data blocks and is valid until done returns.
 func (l Link) ReadRun(at placement.Brick, marks []wire.Mark, done func(got []Blocks, st wire.Status)) {
 	c := &call{got: make([]Blocks, len(marks))}
 	c.done = func(st wire.Status, _ []byte) {
@@ -158,10 +160,10 @@ func (l Link) Drop(at placement.Brick, marks []wire.Mark, done func(wire.Status)
 	l.call(at, codeDrop, placement.Key{}, marks, &call{done: statusTo(done)})
 }
 
-// List returns a brick's next chunks in the key's family, with the blocks that it knows: the link's chunks
-// or, for a shard key, those of its place. The list starts after the key, or at the beginning if the key's
-// epoch is 0. A list of ListMax entries may have a continuation. A list of shards includes the effect of
-// every earlier Put.
+// List returns the next chunks that a brick has in the family of the key after, each with a mask of its
+// blocks. It lists the link's chunks or, for a shard key, the shards of that key's place. The list starts
+// after the key, or at the beginning if the key's epoch is 0. More entries may follow a list of ListMax
+// entries. A list of shards includes the effect of every earlier Put.
 func (l Link) List(at placement.Brick, after placement.Key, done func([]wire.Mark, wire.Status)) {
 	l.call(at, codeList, after, nil, &call{done: func(st wire.Status, body []byte) {
 		marks, ok := parseMarks(nil, body)
@@ -172,8 +174,8 @@ func (l Link) List(at placement.Brick, after placement.Key, done func([]wire.Mar
 	}})
 }
 
-// Repair asks a member to replace unreadable blocks with copies from other members. OK means only that it has
-// tried.
+// Repair asks a member to replace unreadable blocks with copies from other members. OK means only that the
+// member has tried.
 func (l Link) Repair(at placement.Brick, bad wire.Mark, done func(wire.Status)) {
 	l.call(at, codeRepair, placement.Key{}, []wire.Mark{bad}, &call{done: statusTo(done)})
 }

@@ -18,7 +18,8 @@ type Stripe struct {
 	Want  placement.ShardSet
 	Shard [placement.MaxShards]Blocks
 
-	// Sure is set by Gather if all holders answered, so that no holder has the blocks still lacking.
+	// Sure is set by Gather if every holder that it asked has answered, so a block that is still absent is
+	// lost.
 	Sure bool
 
 	asked, waiting, answered Holders
@@ -85,8 +86,8 @@ func (l Link) Compute(x *Stripe) {
 	}
 }
 
-// gather requests the wanted shards of some stripes. If a holder is down or late or its shard is damaged, it
-// asks enough others to get k blocks in each row.
+// gather requests the wanted shards of some stripes. If a holder is down or late or its shard is damaged,
+// gather asks enough other holders to get k blocks in each row.
 type gather struct {
 	Link
 	family  placement.Family
@@ -207,7 +208,6 @@ func (c *gatherCall) askOthers() {
 	c.g.step()
 }
 
-// take handles the holder's reply.
 func (c *gatherCall) take(st wire.Status, _ []byte) {
 	c.g.mu.Lock()
 	for n, x := range c.stripes {

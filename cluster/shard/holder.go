@@ -60,7 +60,7 @@ type request struct {
 	op    *brick.ReadOp // used by read
 }
 
-// requests is a pool to which only host reads return their request.
+// requests is a pool of request structs. Only reads for hosts return theirs to the pool.
 var requests = sync.Pool{New: func() any { return new(request) }}
 
 func (r *request) init(h *holder, from placement.NodeID, m *wire.Message, key placement.Key) {
@@ -84,8 +84,8 @@ func (r *request) end(err error) {
 	}
 }
 
-// enter counts blocks as queued for the brick until leave. It refuses the request if too many are queued,
-// because callers time out and retry, while a hung drive keeps every request that it was given.
+// enter counts blocks as queued for the brick until leave is called. It refuses the request if too many are
+// queued. Otherwise the retries of callers that time out would pile up behind a hung drive.
 func (r *request) enter(blocks int) bool {
 	r.h.mu.Lock()
 	room := r.h.busy[r.brick]+blocks <= busyMax
@@ -126,7 +126,6 @@ func (r *request) ofPlace(k placement.Key) bool {
 	return k.Family.IsShards() && k.Family == r.key.Family && position == r.link.Position && i == r.i
 }
 
-// call handles a Call message.
 func (h *holder) call(from placement.NodeID, m *wire.Message) {
 	r := requests.Get().(*request)
 	marks, ok := parseMarks(r.marks[:0], m.Body)
@@ -157,7 +156,6 @@ func (h *holder) call(from placement.NodeID, m *wire.Message) {
 	}
 }
 
-// read handles codeRead.
 func (r *request) read() {
 	if r.op == nil {
 		r.op = &brick.ReadOp{Lineage: make([]placement.Epoch, 1), Done: r.sendRead}
@@ -201,8 +199,8 @@ func (r *request) sendRun(ops []brick.ReadOp) {
 	}
 }
 
-// send sends the result for mark n. It omits blocks for which the brick has no data; those are read as the
-// pool's zero buffer.
+// send sends the result for mark n. It omits blocks for which the brick has no data, which the brick returns
+// as the pool's zero buffer.
 func (r *request) send(n int, op *brick.ReadOp) {
 	bad, err := op.Bad()
 	if err != nil {
@@ -289,7 +287,7 @@ func (r *request) list() {
 	r.reply(wire.OK, appendMarks(nil, marks))
 }
 
-// shardsOf returns the set of all shards in the same place as the shard one, in the form that brick.List
+// shardsOf returns the set of all shards in the same place as the given shard, in the form that brick.List
 // takes.
 func shardsOf(one placement.Chunk) func(placement.Chunk) placement.Chunk {
 	return func(c placement.Chunk) placement.Chunk {

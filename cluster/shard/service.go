@@ -86,7 +86,7 @@ func (s *Service) begin(c *call, m *wire.Message) bool {
 	return true
 }
 
-// request sends a message of a call, and fails the call if it cannot be sent.
+// request sends one message of a call, and fails the call if the message cannot be sent.
 func (s *Service) request(to placement.NodeID, m *wire.Message) bool {
 	sent := s.send(to, m)
 	if !sent {

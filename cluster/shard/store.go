@@ -87,9 +87,9 @@ func (r *request) write(m *wire.Message, records []*brick.Record) {
 	}
 }
 
-// write appends records to a place if may returns true, and releases their data in either case. The place
-// refuses listings until the records are durable. So any listing under a later cluster state than the one
-// that may checked includes them.
+// write appends records to a place if the function may returns true, and releases their data in either case.
+// List requests for the place are refused until the records are durable. The records are therefore included
+// in every listing made under a later cluster state than the one that allowed the write.
 func (h *holder) write(b *brick.Brick, p place, records []*brick.Record, may func() bool, done func(error)) (began bool) {
 	defer release(records)
 	h.mu.Lock()
