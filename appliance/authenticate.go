@@ -53,7 +53,7 @@ func callerOf(t meta.Access, known bool, authority [32]byte, now time.Time) (api
 		why = "the cluster does not know this token: it has been removed, or it belongs to another cluster"
 	case t.Expired(now):
 		why = fmt.Sprintf("token %s expired at %s", t.Name, t.Expires.Format(time.RFC3339))
-	case t.Authority != authority: // the token's holder still trusts the removed node, which could steal it
+	case t.Authority != authority: // the token still makes its client trust a removed node, which could steal it
 		why = fmt.Sprintf("token %s was created before a node was removed", t.Name)
 	default:
 		return api.Caller{Name: "token " + t.Name, Role: api.Role(t.Role)}, nil
@@ -70,7 +70,7 @@ const trustLeases = 15
 // current. A node that has just started has confirmed nothing. A tokenTrust is safe for concurrent use.
 type tokenTrust struct {
 	sync   func(context.Context) error // returns nil when the node's state is current
-	quorum func() bool                 // false if sync would only wait and fail
+	quorum func() bool                 // reports whether the node has a quorum; without one, sync would only time out
 	lease  time.Duration
 
 	confirmed atomic.Pointer[time.Time] // start of the last successful sync, by the monotonic clock
@@ -116,8 +116,9 @@ func (t *tokenTrust) check(ctx context.Context) error {
 }
 
 // Anybody who reaches the port can send requests without a valid token, and must not be able to flood the
-// log. Refusals are logged individually up to a burst and a rate per second. The rest are counted for
-// summaryAfter, and then logged as one line for each of the first addresses and one for all others.
+// log. Refusals are logged one by one within refusalBurst and refusalRate (per second). The rest are counted
+// for summaryAfter, and then logged as one line for each of the first summaryAddresses addresses and one for
+// all others.
 const (
 	refusalBurst     = 100
 	refusalRate      = 1

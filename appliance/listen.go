@@ -78,7 +78,7 @@ type adminListeners struct {
 // tcpListener is a listener that other machines can reach.
 type tcpListener struct {
 	key       string // the key of petal.toml that sets it
-	at        string // empty if it should be closed
+	at        string // the address; empty if the listener should be closed
 	l         net.Listener
 	server    *http.Server
 	newServer func(net.Listener) (*http.Server, net.Listener) // nil until adminListeners.serve
@@ -111,7 +111,7 @@ func (d *adminListeners) openSocket(path string) error {
 
 type adminHandlers struct {
 	admin, metrics, remote http.Handler
-	tls                    *tls.Config // of remote
+	tls                    *tls.Config // TLS configuration for the remote handler
 }
 
 func (d *adminListeners) serve(b adminHandlers, log *slog.Logger) {
@@ -214,8 +214,9 @@ func (d *adminListeners) close() {
 	}
 }
 
-// These limits apply to connections over TCP. scrapeLimit bounds reading a request and idle time, changeLimit
-// bounds an operation, maxScrapes and maxRemote count connections, and maxHeader is in bytes.
+// Limits for TCP connections. scrapeLimit is the timeout for idle connections and for reading a request, and
+// changeLimit for an API operation. maxScrapes and maxRemote are numbers of connections. maxHeader is in
+// bytes.
 const (
 	scrapeLimit = 10 * time.Second
 	changeLimit = 5 * time.Minute
@@ -257,7 +258,7 @@ func (c *countedConn) Close() error {
 
 // withCertificate returns a configuration that presents admin.certificate, if set, to browsers, and the
 // cluster's certificate to other clients. Petal's clients of every version trust only the cluster's
-// authority. They are recognized by not offering HTTP/2.
+// authority. Unlike browsers, they do not offer HTTP/2.
 func (d *adminListeners) withCertificate(cluster *tls.Config) *tls.Config {
 	c := cluster.Clone()
 	c.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {

@@ -141,7 +141,7 @@ func (a *appliance) applyConfig(next *config.Config) error {
 	a.admin.certificate.Store(certificate)
 	a.logFormat.Set(next.Log)
 	a.server.SetTimers(next.ISCSI.NopInterval, next.ISCSI.NopTimeout, next.ISCSI.LoginTimeout)
-	if next.Cluster.ResyncRate != now.Cluster.ResyncRate { // otherwise the rate set by `petal node throttle` stays
+	if next.Cluster.ResyncRate != now.Cluster.ResyncRate { // an unchanged key must not undo `petal node throttle`
 		a.node.SetResyncRate(next.Cluster.ResyncRate)
 	}
 	a.applyBricks(next.Bricks)

@@ -87,7 +87,7 @@ func (a *appliance) wait(ctx context.Context) error {
 
 // appliance is a running node.
 type appliance struct {
-	conf      *config.Config // as at the start; live includes later reloads
+	conf      *config.Config // the configuration at startup; see live for the current one
 	log       *slog.Logger
 	logFormat *logging.Format
 	recent    logging.Tail
@@ -225,7 +225,7 @@ func (a *appliance) open(ctx context.Context) (err error) {
 		defer close(opened)
 		node, err = cluster.Open(opt)
 	}()
-	if late := awaitStart(ctx, opened, startExtension/6); late != nil { // the next start recovers as after a crash
+	if late := awaitStart(ctx, opened, startExtension/6); late != nil { // the next start recovers as it would after a crash
 		return late
 	}
 	a.node = node

@@ -18,8 +18,8 @@ func notifySystemd(state string) { daemon.SdNotify(false, state) }
 // startExtension is the extra time that a starting node requests from the service manager.
 const startExtension = time.Minute
 
-// awaitStart waits until over is closed, and asks the service manager for more time at the interval each. If
-// ctx ends first, it returns the error of ctx.
+// awaitStart waits until the channel is closed, and periodically asks the service manager for more time. It
+// returns ctx.Err() if ctx ends first.
 func awaitStart(ctx context.Context, over <-chan struct{}, each time.Duration) error {
 	tick := time.NewTicker(each)
 	defer tick.Stop()

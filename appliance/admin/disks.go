@@ -47,7 +47,7 @@ func (a disks) Disk(ctx context.Context, name string) (api.Disk, error) {
 	return withParity(d, a.describeDisk(state, d, a.exports.SessionCounts(), family, health.NewDisks(state, a.hasQuorum()))), nil
 }
 
-// describeDisk calls tree, which is expensive, only for a clone.
+// describeDisk describes a disk. Calling tree is expensive, so it does that only for a clone.
 func (a disks) describeDisk(state *meta.State, d *meta.Disk, sessions map[string]int, tree func() tree, disks health.Disks) api.Disk {
 	snapshots := slices.DeleteFunc(state.Snapshots(d.ID), (*meta.Snapshot).ForCopy)
 	out := api.Disk{ID: meta.UUID(d.ID), Name: d.Name, WWID: fmt.Sprintf("%x", lun.NAA(d.ID)), Size: d.Size, Used: a.usage(d),
@@ -333,7 +333,7 @@ func (a disks) checkCopySpace(ctx context.Context, from, scheme string) error {
 		copies = kind.Copies()
 	}
 	free := a.freeSpace(ctx, s)
-	if a.usage(d)*uint64(copies) <= free { // an upper bound, which includes snapshots and clones
+	if a.usage(d)*uint64(copies) <= free { // usage is an upper bound, because it includes snapshots and clones
 		return nil
 	}
 	if tooLarge, err := transfer.Exceeds(ctx, a.node, disk, snapshot, free/uint64(copies)); !tooLarge {

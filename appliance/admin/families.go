@@ -17,7 +17,7 @@ import (
 type familyIndex struct {
 	mu    sync.Mutex
 	state *meta.State                          // the state that parts describes
-	parts map[placement.Family]map[meta.ID]int // how many of a disk and its snapshots are in the family
+	parts map[placement.Family]map[meta.ID]int // per family and disk: the number of its snapshots there, plus 1 for the disk itself
 }
 
 // disksIn returns the disks of some families, sorted by name. s may be older than in an earlier call.
@@ -81,10 +81,11 @@ type tree struct {
 // base describes the ancestors of an epoch.
 type base struct {
 	snapshot string // the nearest snapshot among them, as DISK@NAME
-	bytes    uint64 // stored in all of them
+	bytes    uint64 // total bytes stored in the ancestors
 }
 
-// baseOf computes the bases of a whole family in one pass, and caches them in t.
+// baseOf returns the base of an epoch. It computes those of the whole family in one pass, and caches them in
+// t.
 func (a snapshots) baseOf(t tree, at epoch) base {
 	if _, known := t.bases[at]; !known {
 		for _, x := range t.state.Family(at.family).Epochs { // parents come first

@@ -12,7 +12,6 @@ import (
 	"petal/target"
 )
 
-// groups manages groups of initiators.
 type groups struct{ *core }
 
 func (a groups) Groups(context.Context) ([]api.Group, error) {

@@ -15,8 +15,8 @@ import (
 	"petal/cluster/phrase"
 )
 
-// exportRequest says how to export a new disk. Without initiators and open, the disk inherits the access
-// rules of its source.
+// exportRequest specifies how to export a new disk. If neither initiators nor open is set, the disk inherits
+// the access rules of its source.
 type exportRequest struct {
 	target     string  // empty for the disk's default target
 	lun        *uint16 // nil for the lowest free LUN
@@ -45,8 +45,8 @@ func (w exportRequest) inherits(ctx context.Context, disk string, g *cluster.Gua
 	return nil
 }
 
-// inheritGuard gives a clone or a copy the access rules of its source. If these are Closed, it removes
-// the default target from spec.
+// inheritGuard gives a clone or a copy the access rules of its source. If the rules admit nobody
+// (Guard.Closed), it removes the default target from spec, so that the disk is not exported.
 func inheritGuard(ctx context.Context, node *cluster.Node, spec *cluster.DiskSpec, d api.NewDisk) error {
 	if err := checkOpen(d.Open, d.NoExport, d.Initiators); err != nil || spec.FromDisk == "" {
 		return err
@@ -75,7 +75,8 @@ func inheritGuard(ctx context.Context, node *cluster.Node, spec *cluster.DiskSpe
 }
 
 // exportDisk maps a disk that was received or taken over, unless it is in a target already. g holds the
-// access rules of its source, and may be nil. If they are Closed and apply, the disk stays unexported.
+// access rules of its source, and may be nil. If the disk inherits rules that admit nobody, it is mapped only
+// if w names a target.
 func (a *core) exportDisk(ctx context.Context, name string, w exportRequest, g *cluster.Guard) (err error) {
 	state := a.node.State()
 	d := state.Disk(name)
@@ -149,8 +150,8 @@ func storedRules(node *cluster.Node, s *meta.State, d *meta.Disk) string {
 	return describeGuard(g)
 }
 
-// warnNotApplied warns if a disk had stored access rules before it was mapped, and its target lacks one of
-// their kinds.
+// warnNotApplied warns if a newly mapped disk had stored access rules of a kind that its target lacks: a list
+// of initiators, CHAP accounts or subnets.
 func warnNotApplied(ctx context.Context, before, after *meta.State, target, disk string) {
 	d, t := before.Disk(disk), after.Target(target)
 	if d == nil || t == nil || len(before.Exports(d.ID)) > 0 {

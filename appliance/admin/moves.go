@@ -184,14 +184,13 @@ func (a moves) RemoveBrick(ctx context.Context, node string, brick uint32) error
 	return a.commit(ctx, a.node.Submit(ctx, &metapb.RemoveBrick{Node: member.Name, Brick: brick}), "brick removed", "node", member.Name, "brick", brick)
 }
 
-// links lists and forces links, and throttles their resync.
+// links lists links, forces a link to use one of its copies, and throttles resyncs.
 type links struct{ *core }
 
 func (a links) Links(context.Context) ([]api.Link, error) {
 	return health.Links(a.node.State()), nil
 }
 
-// parseLink parses the text that LinkID.String returns.
 func parseLink(s string) (placement.LinkID, bool) {
 	gmap, position, ok := strings.Cut(s, ".")
 	g, err1 := strconv.ParseUint(gmap, 10, 32)

@@ -22,7 +22,7 @@ import (
 type parity struct{ *core }
 
 // queryTimeout limits how long other nodes may take to report their space. Without a quorum no node is marked
-// down, so every query would time out; in that case it does not wait at all.
+// down, so every query would time out; the context then expires immediately.
 func (a *core) queryTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	if !a.hasQuorum() {
 		return context.WithTimeout(ctx, 0)
@@ -32,8 +32,8 @@ func (a *core) queryTimeout(ctx context.Context) (context.Context, context.Cance
 
 func gmapOf(s *meta.State, d *meta.Disk) *placement.GMap { return s.GMap(s.Family(d.Family).GMap) }
 
-// parities returns a function that adds the space figures to the description of a disk with parity. It
-// queries the nodes at most once, about the family only, or about all families if only is 0.
+// parities returns a function that adds the space figures to the description of a disk with parity. The
+// function queries the nodes at most once, about the given family, or about all families if that is 0.
 func (a *core) parities(ctx context.Context, s *meta.State, only placement.Family) func(*meta.Disk, api.Disk) api.Disk {
 	spaces := sync.OnceValue(func() map[placement.Family]cluster.ParitySpace {
 		ctx, cancel := a.queryTimeout(ctx)

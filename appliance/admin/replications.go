@@ -222,8 +222,8 @@ func (a replications) exportTakenOver(ctx context.Context, d *meta.Disk, t api.T
 	if err != nil || t.NoExport {
 		return apierr.From(err)
 	}
-	// The disk's default target may be left from a yield, or an administrator may have prepared it. If its
-	// rules contradict those of the source, the target's rules apply.
+	// The disk's default target may already exist, left over from a yield or prepared by an administrator. If
+	// its rules contradict those of the source, the target's rules apply.
 	request := exportRequest{initiators: t.Initiators, open: t.Open}
 	own := s.Target(a.defaultTarget(d.Name))
 	if own != nil && !own.OpenToAll(meta.LUN{}) && len(own.LUNs) == 0 && !t.Open && len(t.Initiators) == 0 && a.node.Targets.CheckGuarded(own.Name, g) != nil {

@@ -66,8 +66,8 @@ func parseWindow(text string) (*[2]uint32, error) {
 	return &[2]uint32{seconds(from), seconds(until)}, nil
 }
 
-// describeScrub sums up the scrubs of all links. For a link that was never scrubbed, the delay counts from
-// the start of this node, so that a cluster is not overdue right after an upgrade.
+// describeScrub summarizes the scrubs of all links. A link that was never scrubbed is overdue only after this
+// node has run for one interval, so that a cluster is not overdue right after an upgrade.
 func describeScrub(s *meta.State, started, now time.Time) api.Scrub {
 	x := s.Scrub()
 	out := api.Scrub{Every: uint32(x.Every / time.Second), Rate: x.Rate, Between: wholeDay}
@@ -141,8 +141,8 @@ func addFindings(out *api.Scrub, s *meta.State, findings []meta.Finding) {
 	slices.SortStableFunc(out.Findings, func(a, b api.Finding) int { return cmp.Or(cmp.Compare(a.Disk, b.Disk), cmp.Compare(a.LBA, b.LBA)) })
 }
 
-// readers returns a function that names the users of an epoch's data: first the nearest disk or snapshot,
-// then all other disks.
+// readers returns a function that names the disks and snapshots that can read an epoch's data: first the disk
+// or snapshot nearest to the epoch, then all other disks that descend from it.
 func readers(s *meta.State) func(epoch) []string {
 	snapshots, disks, children, known := treeOf(s).snapshots, map[epoch]string{}, map[epoch][]epoch{}, map[epoch][]string{}
 	for _, d := range s.Disks() {

@@ -45,7 +45,7 @@ type Process struct {
 	Stopping <-chan struct{} // closed when the node begins to stop
 
 	Config         func() *config.Config           // returns the configuration that is in effect
-	ConfigProblems func() (reload, cluster string) // returns why the last reload and the cluster rejected the configuration, or ""
+	ConfigProblems func() (reload, cluster string) // returns why the last reload failed, and why the cluster rejects a setting; "" if not
 	Certificate    func() *keypair.Certificate     // returns admin.certificate as it was last read
 	RecentLog      func() string
 	Reload         func(context.Context) error
@@ -115,12 +115,13 @@ type core struct {
 	log      *slog.Logger
 	auditLog *slog.Logger
 	process  Process
-	conf     *config.Config // as at the start; process.Config includes later reloads
+	conf     *config.Config // the configuration at startup; process.Config returns the current one
 	families familyIndex
 }
 
 // publish completes a request that has tried to change the state; err is the result of that attempt. On
-// success all nodes serve the new state to hosts, except those that a warning names.
+// success it waits until all nodes serve the new state to hosts, and warns about nodes that do not confirm
+// this in time.
 func (a *core) publish(ctx context.Context, err error) error {
 	s := a.node.State()
 	a.exports.Apply(s)

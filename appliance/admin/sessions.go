@@ -63,10 +63,11 @@ const (
 	harmOfRollback = "a host that has it mounted then damages its file system"
 )
 
-// checkUnused returns an error if initiators at any node are logged in to the targets of a disk or target,
-// which thing names. It calls targets with the state as it is after the nodes have answered. An initiator
-// that logs in after the check is treated as with --force. cutOff reports that a host has lost its session
-// without logging out; such a host may return with pending writes.
+// checkUnused returns an error if initiators are logged in, at any node, to one of the given targets. thing
+// names the disk or target in that error. The function targets is called after the nodes have answered, with
+// the state of that moment. An initiator that logs in after the check is treated as if --force had been
+// given. cutOff reports that a host has lost its session without logging out; such a host may return with
+// pending writes.
 func (a *core) checkUnused(ctx context.Context, thing, harm string, targets func(*meta.State) []string) (cutOff bool, err error) {
 	count, err := a.node.Sessions.Count(ctx)
 	if err != nil {

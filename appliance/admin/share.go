@@ -24,7 +24,7 @@ func (a shares) ShareDisk(ctx context.Context, name string, initiators []string)
 	if err != nil {
 		return api.Share{}, err
 	}
-	if err := a.node.Sync(ctx); err != nil { // an export that this node does not know yet would stay open
+	if err := a.node.Sync(ctx); err != nil { // otherwise an export just made through another node would stay unrestricted
 		return api.Share{}, apierr.From(err)
 	}
 	state := a.node.State()

@@ -189,7 +189,6 @@ func checkNoExport(s *meta.State, d *meta.Disk) error {
 	return nil
 }
 
-// schedules manages snapshot schedules.
 type schedules struct{ *core }
 
 func (a schedules) Schedules(context.Context) ([]api.Schedule, error) {

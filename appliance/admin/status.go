@@ -152,7 +152,7 @@ func (a status) resync() []api.Resync {
 	return out
 }
 
-// The limits of one job in the list: its items, and the bytes of each text.
+// The job list shows at most maxJobItems items per job, and maxJobText bytes per text.
 const maxJobItems, maxJobText = 8, 512
 
 // Jobs lists the background jobs of all nodes that answer.

@@ -156,7 +156,8 @@ func storeGuard(ctx context.Context, node *cluster.Node, disk string, g *cluster
 	if g == nil || d == nil || len(s.Exports(d.ID)) > 0 {
 		return nil
 	}
-	// Keep equivalent rules: those of a disk that has yielded still name its groups and portals.
+	// Keep the old rules if they are equivalent: on a disk that has yielded they name groups and portals,
+	// which a stream cannot.
 	if old, _, err := node.Targets.GuardOf(s, d); err == nil && len(s.Guards(d.ID)) > 0 && (old.Equal(g) || old.Portable(s).Equal(g)) {
 		return nil
 	}

@@ -15,8 +15,8 @@ import (
 //	33 32  secret
 //	65  4  the first 4 bytes of the SHA-256 of everything before
 type AccessToken struct {
-	Authority [32]byte // the holder uses it to verify the cluster's nodes
-	Secret    [32]byte // the nodes use it to verify the holder
+	Authority [32]byte // lets the client verify the cluster's nodes
+	Secret    [32]byte // lets the nodes verify the client
 }
 
 const (

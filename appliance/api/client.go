@@ -134,7 +134,7 @@ func (c *Client) send(ctx context.Context, method, path string, body io.Reader) 
 func (c *Client) connectionError(ctx context.Context, err error) error {
 	var e *Error
 	switch {
-	case context.Cause(ctx) == errTimeout: // also if connecting took that long
+	case context.Cause(ctx) == errTimeout: // includes a timeout while connecting
 		return &Error{Kind: Unreachable, Message: fmt.Sprintf("the node has not answered for %v", c.timeout),
 			Advice: "its process is stopped or hung; check the process and its log, or use another node"}
 	case errors.As(err, &e), errors.As(context.Cause(ctx), &e):
@@ -337,7 +337,7 @@ func (c *Client) Rebalance(ctx context.Context, on bool) error {
 	return c.call(ctx, "PUT", "/v1/rebalance", protocol.OnBody{On: on}, nil)
 }
 
-// RebalanceNow starts to rebalance once. It does not wait for the data to move.
+// RebalanceNow starts a single rebalance. It does not wait for the data to move.
 func (c *Client) RebalanceNow(ctx context.Context) error {
 	return c.call(ctx, "POST", "/v1/rebalance", nil, nil)
 }

@@ -96,8 +96,8 @@ type AccessService interface {
 	RemoveAccess(ctx context.Context, name string) error
 }
 
-// SyncService is for programs that act on what they read and switch to another node when one fails. Without it, a
-// node responds from the cluster state that it has received so far.
+// SyncService lets a program that switches between nodes avoid reading outdated state. Without a call of
+// Sync, a node responds from the cluster state that it has received so far.
 type SyncService interface {
 	Sync(ctx context.Context) error
 }

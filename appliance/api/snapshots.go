@@ -103,8 +103,9 @@ type Schedule struct {
 	Error string `json:"error,omitempty" doc:"why the schedule is failing or late, and what to do; ignored in requests"`
 }
 
-// Keep is the retention of a schedule. It keeps the newest Last snapshots, and the newest snapshot of each of the
-// last Hourly hours that have one, and likewise for days, weeks and months.
+// Keep is the retention policy of a schedule. The schedule keeps its Last newest snapshots, and one snapshot
+// (the newest) for each of the Hourly most recent hours that have any. Daily, Weekly and Monthly work like
+// Hourly.
 type Keep struct {
 	Last    int `json:"last" minimum:"0"`
 	Hourly  int `json:"hourly" minimum:"0"`

@@ -27,7 +27,6 @@ var (
 	_ lun.Shared       = reservations{}
 )
 
-// reservations adapts cluster.Reservations to lun.Reservations.
 type reservations struct{ *cluster.Reservations }
 
 func (r reservations) Store(ctx context.Context, value []byte, version uint64, revokes bool) error {
@@ -77,7 +76,7 @@ type unit struct {
 	*lun.Unit
 	volume *volume.Volume
 	disk   *meta.Disk
-	resets atomic.Int64 // resets of this node that are in progress
+	resets atomic.Int64 // number of resets in progress that were requested at this node
 }
 
 type exportedTarget struct {
@@ -156,7 +155,7 @@ func (e *Exporter) applyChanges(state, old *meta.State) {
 		if then != nil && then.Name != now.Name {
 			renamed = append(renamed, then)
 		}
-		if now.Copy != nil { // a disk is not served while it is being copied
+		if now.Copy != nil { // a copy is not served until it is complete
 			return
 		}
 		disks = append(disks, now)
@@ -216,7 +215,7 @@ func (e *Exporter) setGroups(groups []lun.Group) {
 	for _, x := range e.targets {
 		x.device.SetPorts(x.offered(e.groups))
 	}
-	for _, u := range e.units { // the nexuses of a node that is down are lost
+	for _, u := range e.units { // each unit checks for I_T nexuses that were lost with a node that is down
 		u.PortsChanged()
 	}
 }
@@ -408,7 +407,8 @@ func (e *Exporter) space(id meta.ID, done func(lun.Space)) {
 	e.node.SpaceAsync(d.Family, func(s cluster.Space) { done(lun.Space(s)) })
 }
 
-// mapper is the lun.Mapper of a node. Its images are the snapshots that the cluster calls sources.
+// mapper implements lun.Mapper, which offloads a copy by referring to a snapshot instead of moving data. What
+// package lun calls an image is such a snapshot; package cluster calls it a source.
 type mapper struct{ node *cluster.Node }
 
 func (m mapper) Maps(from, to [16]byte) bool {

@@ -63,7 +63,6 @@ func (e *Exporter) Follow(stop <-chan struct{}, observe func(*meta.State)) {
 	}
 }
 
-// retryPortals is how often the node tries again to open a portal.
 const retryPortals = time.Second
 
 // applyState makes the node serve what the cluster state and the lease allow. Only one goroutine at a time

@@ -91,7 +91,6 @@ func AddressProblem(portals []config.Portal) string {
 	return ""
 }
 
-// parseAnnounced parses an element of the result of Announce.
 func parseAnnounced(s string) (address string, group uint16, ok bool) {
 	address, tail, found := strings.Cut(s, ",")
 	n, err := strconv.ParseUint(tail, 10, 16)

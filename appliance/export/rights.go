@@ -40,16 +40,16 @@ func masks(s *meta.State, t *meta.Target) lun.Masks {
 	return out
 }
 
-// offeredAt reports whether the portal group with a tag offers a target.
+// offeredAt reports whether hosts can log in to a target at the portal group with the given tag.
 func offeredAt(t *meta.Target, tag uint16) bool {
 	return t.Offered(placement.NodeID(tag&maxNodeID), GroupOf(tag))
 }
 
-// offered returns all without the ports that do not offer the target, and without empty groups. It does not
-// modify all.
+// offered returns the target's view of the ports: only those that offer it, and no empty groups. It does not
+// modify its argument.
 func (x *exportedTarget) offered(all *lun.Ports) *lun.Ports {
 	if len(x.target.Nodes)+len(x.target.PortalGroups) == 0 {
-		return all // most targets share them
+		return all // an unrestricted target needs no copy
 	}
 	out := *all
 	out.Groups = nil

@@ -13,7 +13,7 @@ import (
 )
 
 // LostHostsPrefix marks the entries of SessionCounts that count hosts which lost their session without a
-// logout. No target name begins with it, so older nodes ignore these entries.
+// logout. No target name begins with this prefix, so older nodes ignore these entries.
 const LostHostsPrefix = "!"
 
 // SessionCounts counts this node's sessions by target. Discovery sessions have the empty name.
@@ -51,7 +51,7 @@ func (e *Exporter) moving(t times.Times) target.Moving {
 }
 
 // watchRest redirects hosts if this node is so slow that it will soon lose its lease. The cluster state does
-// not show that, so it is polled.
+// not show that, so Follow calls watchRest periodically.
 func (e *Exporter) watchRest() {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -12,17 +12,17 @@ import (
 	"petal/cluster/phrase"
 )
 
-// lateAfter is the shortest time by which a snapshot may be late without being reported.
+// lateAfter is the minimum grace period before a snapshot is reported as late.
 const lateAfter = time.Minute
 
-// isLate reports whether the newest snapshot is older than an interval promises. Creating and sending
-// it may take half of the interval. A time as far in the future says nothing about its age, so that
-// counts as late too.
+// isLate reports whether a snapshot is overdue, given when the newest one was made and the interval between
+// them. Creating and sending a snapshot may take another half interval. A creation time equally far in the
+// future also counts as late, because the real age is then unknown.
 func isLate(made, now time.Time, every time.Duration) bool {
 	return now.Sub(made).Abs() > every+max(every/2, lateAfter)
 }
 
-// troubleCode returns the code of the conditions that troubles of a kind stand for. A job needs no entry here.
+// troubleCode returns the condition code for a kind of trouble. Kinds without a specific code get jobFailing.
 func troubleCode(kind string) Code {
 	if _, ok := declared[Code(kind)]; ok {
 		return Code(kind)
@@ -48,7 +48,7 @@ func advice(hint string) []api.Fix {
 func (c *checker) checkJobs() {
 	s := c.s
 	for _, t := range s.AllTroubles() {
-		_, recorded := declared[Code(t.Kind)] // a Recorder made it from a condition that is still being checked
+		_, recorded := declared[Code(t.Kind)] // a Recorder copied it from a condition that another check reports
 		ofReplication := t.Kind == meta.ScheduleTrouble && strings.HasPrefix(t.Subject, meta.ReplicationSchedule+"/")
 		if !recorded && !ofReplication {
 			c.found = append(c.found, troubleCondition(s, t))
@@ -59,7 +59,8 @@ func (c *checker) checkJobs() {
 			c.found = append(c.found, late)
 		}
 	}
-	// The cluster state has no troubles while petal 0.2 runs, so these two do not rely on them.
+	// The cluster state has no troubles while any node runs petal 0.2, so the next two checks do not rely on
+	// them.
 	waits := func(f *meta.Family) bool { return slices.ContainsFunc(s.Merges(f), s.MergeAwaitsSpace) }
 	if !s.Supports(meta.MovingMerges) && slices.ContainsFunc(s.Families(), waits) {
 		c.add(mergeFailing, wholeCluster, "deleted snapshots keep their space: a brick is too full to merge them before all nodes are upgraded",
@@ -108,10 +109,10 @@ func (c *checker) checkReplications() {
 	}
 }
 
-// promisedInterval returns how often the other cluster should get a snapshot: the shortest interval of
-// the schedules that include all disks of the replication. Schedules that include only some of the disks
-// never produce a snapshot that can be sent; if there are no others, the longest of them counts. The
-// result is 0 if only administrators make snapshots.
+// promisedInterval returns how often the other cluster should get a snapshot: the shortest interval of the
+// schedules that include all disks of the replication. A schedule that includes only some of them never
+// produces a snapshot that can be sent. If there are only such schedules, their longest interval is used. The
+// result is 0 if no schedule applies.
 func promisedInterval(s *meta.State, x *meta.Replication) time.Duration {
 	if x.Every > 0 {
 		return x.Every
@@ -174,7 +175,7 @@ func Replication(s *meta.State, x *meta.Replication, now time.Time) api.Replicat
 	return out
 }
 
-// DiskNames returns the names of disks that exist.
+// DiskNames returns the names of the given disks, all of which must exist.
 func DiskNames(s *meta.State, ids []meta.ID) (out []string) {
 	for _, id := range ids {
 		out = append(out, s.DiskByID(id).Name)

@@ -17,7 +17,7 @@ var (
 	NoQuorum      = declare("no-quorum", critical, byNotifier)
 	noLease       = declare("no-lease", critical, noAlert) // a node without a lease must not record anything
 	noWitness     = declare("no-witness", warning, noAlert)
-	quorumAtRisk  = declare("quorum-at-risk", warning, noAlert) // node-down alerts, except during maintenance
+	quorumAtRisk  = declare("quorum-at-risk", warning, noAlert) // node-down already alerts, except during maintenance
 	healthUnknown = declare("health-unknown", warning, noAlert)
 
 	NodeDown          = declare("node-down", warning, byEvent)
@@ -34,7 +34,7 @@ var (
 	clockJumped       = declare("clock-jumped", warning, onlyEvent)
 
 	BrickFailed      = declare("brick-failed", critical, byEvent)
-	BrickMissing     = declare("brick-missing", warning, noAlert) // every start passes through it
+	BrickMissing     = declare("brick-missing", warning, noAlert) // occurs briefly at every start of a node
 	brickFilling     = declare("brick-filling", warning, byEvent)
 	brickFull        = declare("brick-full", critical, recordedByNode)
 	brickChecksums   = declare("brick-checksum-errors", warning, recordedByNode)
@@ -42,7 +42,7 @@ var (
 	resyncLacksSpace = declare("resync-no-space", warning, recordedByNode)
 	drainBlocked     = declare("drain-blocked", warning, recorded)
 
-	diskLacksCopies = declare("disk-missing-copies", warning, noAlert) // its cause alerts
+	diskLacksCopies = declare("disk-missing-copies", warning, noAlert) // the failure that caused it already alerts
 	diskLacksShards = declare("disk-missing-shards", warning, noAlert)
 	diskUnavailable = declare("disk-unavailable", critical, recorded)
 	diskPartLost    = declare("disk-part-lost", critical, recorded)
@@ -80,9 +80,9 @@ type alerting int
 const (
 	noAlert        alerting = iota
 	byEvent                 // the change that causes the condition writes an event; see alerts
-	onlyEvent               // like byEvent, but nothing lasts that the status could show
+	onlyEvent               // like byEvent, but the status never shows it, because it does not last
 	byNotifier              // package notify sends it without an event
-	recorded                // all nodes see the condition, and the Recorder of the first one records it
+	recorded                // all nodes see the condition; the first data node that is up records it
 	recordedByNode          // only one node sees it, and records it; the subject is that node or one of its bricks
 )
 
@@ -115,7 +115,6 @@ func fix(description, command string) api.Fix {
 	return api.Fix{Description: description, Command: command}
 }
 
-// lossyFix returns a fix that can lose data.
 func lossyFix(description, command string) api.Fix {
 	return api.Fix{Description: description, Command: command, LosesData: true}
 }

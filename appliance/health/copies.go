@@ -10,12 +10,12 @@ import (
 	"petal/placement"
 )
 
-// linkView is a link, as far as the health of a disk depends on it.
+// linkView holds the facts about a link that determine the health of a disk.
 type linkView struct {
 	id       placement.LinkID
 	similar  []placement.LinkID // other links of the disk with the same members: see merged
-	buckets  int                // its share of the placement.Buckets
-	copies   int                // the number of copies that its scheme requires
+	buckets  int                // number of buckets that the link holds, out of placement.Buckets
+	copies   int                // number of copies that the scheme requires
 	degraded time.Time
 	spare    bool // a node is up that could take over a lost copy
 	members  []memberView
@@ -31,8 +31,8 @@ func (l *linkView) holders() []memberView {
 	return all
 }
 
-// lacksCopies reports whether the link has fewer copies than it should. While data moves, the
-// link has an extra member, which does not count as missing. Two bricks of one node count as one copy.
+// lacksCopies reports whether the link has fewer copies than it should. The extra member that a link has
+// while data moves is not a missing copy. Two bricks of one node count as one copy.
 func (l *linkView) lacksCopies() bool {
 	return len(l.names(memberView.serves)) < l.copies
 }
@@ -65,8 +65,8 @@ func merged(links []linkView) (out []linkView) {
 	return out
 }
 
-// isServed reports whether the whole link is served if the node called without fails. If without
-// is empty, no node fails.
+// isServed reports whether all data of the link would still be served if the named node failed. With an empty
+// name it reports on the present state.
 func (l *linkView) isServed(without string) bool {
 	if slices.ContainsFunc(l.members, func(m memberView) bool { return m.up() && m.name != without && m.isComplete() }) {
 		return true
@@ -78,8 +78,9 @@ func (l *linkView) isServed(without string) bool {
 	return slices.ContainsFunc(l.members, func(m memberView) bool { return m.up() && m.inSync && !m.coming })
 }
 
-// onlyPartial returns the only member in sync, if it lacks blocks, and the members out of sync
-// that may have those blocks. The blocks cannot be served until one of these members is back.
+// onlyPartial checks whether the only member in sync lacks blocks. If so, it returns that member's node, and
+// the nodes out of sync that may have the blocks. The blocks cannot be served until one of those nodes is
+// back.
 func (l *linkView) onlyPartial() (who string, gone []string) {
 	for _, m := range l.members {
 		switch {
@@ -143,8 +144,8 @@ func Percent(buckets int) int {
 	return max(1, (buckets*100+placement.Buckets/2)/placement.Buckets)
 }
 
-// risks returns the nodes whose failure would interrupt a part that is served at present. A disk
-// with one copy always has such nodes.
+// risks returns the nodes whose failure would interrupt data that is being served. A disk with one copy
+// always has such nodes.
 func risks(links []linkView) (out []api.Risk) {
 	names := map[string]bool{}
 	for i := range links {

@@ -30,7 +30,8 @@ type Disks struct {
 	seen   map[uint32]assessment // by gmap
 }
 
-// assessment is the health of a placement, without the fields that health derives from the findings.
+// assessment is the health of a placement (a gmap). The method health fills in the fields that depend on the
+// findings.
 type assessment struct {
 	api.Health
 	findings findings
@@ -46,7 +47,8 @@ func (j Disks) Of(d *meta.Disk) api.Health {
 	return j.placed(j.gmapOf(d.Family)).withLoss(j.s, d).health(subjectOf(j.s, meta.AboutDisk(d)), j.quorum)
 }
 
-// Earlier returns the health of the snapshots from before a change of the disk's scheme, once for each placement.
+// Earlier returns the health of the snapshots that predate a change of the disk's scheme, with one entry per
+// placement.
 func (j Disks) Earlier(d *meta.Disk, snapshots []*meta.Snapshot) (out []api.Health) {
 	gmaps := []uint32{j.gmapOf(d.Family)}
 	for _, x := range snapshots {
@@ -151,7 +153,7 @@ func (a assessment) health(disk api.Subject, quorum bool) api.Health {
 			f.Subject, f.Message = disk, fmt.Sprintf("%d%% of disk %q %s", Percent(f.buckets), disk.Name, f.Message)
 		}
 		if !quorum {
-			f.Fixes = nil // they may be harmful by now
+			f.Fixes = nil // fixes based on an outdated state may do harm
 		}
 		h.Conditions = append(h.Conditions, f.Condition)
 	}

@@ -42,12 +42,12 @@ func BrickDrainObstacle(s *meta.State, node *meta.Node, brick uint32, now time.T
 	return DrainObstacle(s, node, HomesWithout(s, node, now))
 }
 
-// HomesWithout returns the nodes that can take the data of another one.
+// HomesWithout returns the nodes, other than the given one, that can accept new data.
 func HomesWithout(s *meta.State, but *meta.Node, now time.Time) []*meta.Node {
 	return slices.DeleteFunc(s.Homes(now), func(v *meta.Node) bool { return v.ID == but.ID })
 }
 
-// DrainObstacle returns why the data of a node does not fit on homes, or "" if there are enough of them.
+// DrainObstacle returns why the nodes in homes are too few to take a node's data, or "" if there are enough.
 func DrainObstacle(s *meta.State, node *meta.Node, homes []*meta.Node) string {
 	if len(homes) == 0 {
 		return "no other node could take its data"
@@ -70,7 +70,7 @@ func DrainObstacle(s *meta.State, node *meta.Node, homes []*meta.Node) string {
 	for _, d := range s.Disks() {
 		needsMore(d.Name, d.Family)
 		for _, x := range s.Snapshots(d.ID) {
-			if x.Family != d.Family { // it keeps the scheme that the disk had
+			if x.Family != d.Family { // the snapshot keeps the disk's earlier scheme
 				needsMore(d.Name+"@"+x.Name, x.Family)
 			}
 		}

@@ -19,8 +19,8 @@ type effect int
 
 const (
 	raises     effect = iota + 1
-	resolves          // happens only after an alert, whose event may have left the log
-	mayResolve        // also happens when there is no alert
+	resolves          // always resolves an alert, even if the event that raised it has left the log
+	mayResolve        // resolves an alert only if one is open
 )
 
 // alert describes an event that notifies administrators.
@@ -55,8 +55,8 @@ var alerts = map[meta.EventCode]alert{
 	meta.CopyLoss:            {raises, CopyDamaged, ""},
 }
 
-// alertOf returns the alert of an event, or the zero value. Every loss and every trouble alerts, even without a row
-// in alerts.
+// alertOf returns the alert of an event, or the zero value. Events about lost data and about troubles alert
+// even if the table alerts does not list them.
 func alertOf(e *meta.Event) alert {
 	if a, ok := alerts[e.Code]; ok {
 		return a
@@ -114,7 +114,7 @@ type tracker struct {
 	excused    map[placement.NodeID]bool // went down during its maintenance, and is still down
 }
 
-// newTracker works out what held before the oldest event.
+// newTracker reconstructs the state before the oldest event, by undoing the events on the present state.
 func newTracker(s *meta.State, all []*meta.Event) *tracker {
 	t := &tracker{map[string]bool{}, map[string]string{}, map[placement.NodeID]bool{}, map[placement.NodeID]bool{}}
 	for _, node := range s.Nodes() {
@@ -134,7 +134,7 @@ func newTracker(s *meta.State, all []*meta.Event) *tracker {
 	return t
 }
 
-// mark sets the fields of x that tell whether e raises or resolves an alert.
+// mark sets the fields of x that show whether e raises or resolves an alert.
 func (t *tracker) mark(e *meta.Event, x *api.Event) {
 	a := alertOf(e)
 	if e.Code == meta.MaintenanceBegan || e.Code == meta.MaintenanceEnded {
@@ -167,8 +167,9 @@ func (t *tracker) mark(e *meta.Event, x *api.Event) {
 	x.Subject, x.Condition, x.Severity = subject, string(a.condition), a.condition.Severity()
 }
 
-// alertSubject returns api.Event.Subject, such as "down 2", "space 3 /srv/disk2" or "replication data". For the topics
-// of petal 0.2 it is what that version sends, so that an alert from before an upgrade is resolved after it.
+// alertSubject returns api.Event.Subject, such as "down 2", "space 3 /srv/disk2" or "replication data".
+// Topics that petal 0.2 knows keep that version's format, so that an alert raised before an upgrade can be
+// resolved after it.
 func alertSubject(topic string, about meta.About) string {
 	node := fmt.Sprint(uint32(about.Node))
 	switch {

@@ -10,8 +10,8 @@ import (
 // textRule recognizes an event of petal 0.1 or 0.2. These versions write no codes, and drop the codes of other
 // versions when they store the state. No other code may depend on the text of an event.
 type textRule struct {
-	code meta.EventCode // its kind is the kind of the event
-	text *regexp.Regexp // its group, if it has one, is the name of the subject
+	code meta.EventCode // the rule applies only to events of this code's kind
+	text *regexp.Regexp // its capture group, if any, matches the name of the subject
 }
 
 func rule(code meta.EventCode, opening string) textRule {

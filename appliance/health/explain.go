@@ -8,8 +8,8 @@ import (
 	"petal/cluster/phrase"
 )
 
-// finding is a condition of a placement, which applies to every disk that uses the placement. If buckets is not 0,
-// the subject is the disk, and the message continues the words `25% of disk "data"`.
+// finding is a condition of a placement, and applies to every disk that uses the placement. If buckets is not
+// 0, the subject is the disk, and the message completes a sentence that begins like `25% of disk "data"`.
 type finding struct {
 	api.Condition
 	buckets int
@@ -160,13 +160,13 @@ func (all *findings) explainLost(l *linkView) bool {
 	return true
 }
 
-// keepOlder returns the fix that serves a copy that has missed writes. The description begins with when.
+// keepOlder returns the fix that serves a copy that has missed writes. when is a prefix for its description.
 func (l *linkView) keepOlder(when, node string) api.Fix {
 	return lossyFix(fmt.Sprintf("%sserve the older copy on %s, without the writes since %s and without any blocks that it had not copied by then",
 		when, node, localTime(l.degraded)), l.forceCommand(node))
 }
 
-// keepPartial returns the fix that serves a copy that lacks blocks. The description begins with when.
+// keepPartial returns the fix that serves a copy that lacks blocks. when is a prefix for its description.
 func (l *linkView) keepPartial(when, node string) api.Fix {
 	return lossyFix(fmt.Sprintf("%sgive up the blocks that %s has not copied", when, node), l.forceCommand(node))
 }

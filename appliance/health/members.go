@@ -12,8 +12,8 @@ import (
 	"petal/placement"
 )
 
-// Members returns the conditions of nodes and bricks that are out of service. They do not make the reporting node's
-// status degraded. Its own failed bricks do, so Problems returns those.
+// Members returns the conditions of nodes and bricks that are out of service. These conditions do not make
+// the reporting node's status degraded. That node's own failed bricks do, so Problems returns them instead.
 func Members(s *meta.State, f Facts) (out []api.Condition) {
 	for _, node := range s.Nodes() {
 		switch {
@@ -46,8 +46,8 @@ type memberView struct {
 	replaced  time.Time   // when other nodes will get its copies if it stays down; zero if it is up or in maintenance
 	lost      bool        // the node is no longer a member of the cluster
 	failed    time.Time   // when the brick failed; zero if it works
-	brick     api.Subject // the brick, only if it has failed, so that views of working bricks are equal
-	brickName string      // likewise
+	brick     api.Subject // set only if the brick has failed, so that views of working bricks are equal
+	brickName string      // also set only if the brick has failed
 
 	inSync  bool
 	filling bool // in sync, but blocks are missing

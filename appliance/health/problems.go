@@ -64,7 +64,6 @@ func Problems(s *meta.State, f Facts) []api.Condition {
 	return c.found
 }
 
-// checker collects the problems of one node.
 type checker struct {
 	Facts
 	s     *meta.State

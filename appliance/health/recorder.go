@@ -12,14 +12,17 @@ import (
 )
 
 const (
-	// recordAfter is how long a condition must last before it alerts. Many pass sooner: a replication is late for a
-	// moment after the cluster has been off, and a disk with one copy is unavailable while its node restarts.
+	// recordAfter is how long a condition must last before it alerts. Many end sooner: a replication is
+	// briefly late after the cluster has been off, and a disk with one copy is unavailable while its node
+	// restarts.
 	recordAfter = 30 * time.Second
-	// maxRecorded limits the troubles of one code. When many subjects have the same condition, they have one cause.
+	// maxRecorded limits the troubles of one code. A condition that many subjects share usually has a single
+	// cause.
 	maxRecorded = 32
 )
 
-// worsensTo lists conditions that disappear when a worse one takes their place. That does not resolve their alert.
+// worsensTo maps a condition to the worse one that can replace it. Such a replacement does not resolve the
+// alert.
 var worsensTo = map[Code]Code{replicationLate: replicationFailing, diskUnavailable: diskPartLost}
 
 // Recorder turns lasting conditions that have no event of their own into troubles, so that they alert. Each node has
@@ -28,8 +31,8 @@ type Recorder struct {
 	since map[conditionKey]time.Time // when this node first saw each present condition
 }
 
-// Commands returns the commands that bring the troubles of s up to date with the status of node self. The caller
-// calls it periodically, so a command that fails is returned again.
+// Commands returns the commands that bring the troubles of s up to date with the status of node self. It is
+// meant to be called periodically: if a command fails, the next call returns it again.
 func (r *Recorder) Commands(s *meta.State, self placement.NodeID, st api.Status, now time.Time) (out []*metapb.Command) {
 	before := r.since
 	r.since = map[conditionKey]time.Time{}
@@ -61,7 +64,7 @@ func (r *Recorder) Commands(s *meta.State, self placement.NodeID, st api.Status,
 		mine := a == recorded && first || a == recordedByNode && (t.About.Node == self || first && s.Node(t.About.Node) == nil)
 		_, present := r.since[conditionKey{t.Kind, t.Subject}]
 		_, worse := r.since[conditionKey{string(worsensTo[Code(t.Kind)]), t.Subject}]
-		// A node that has just started has not yet seen all conditions that it saw before.
+		// A node that has just started may not have detected all conditions yet, so it ends no troubles.
 		if mine && !present && !worse && now.Sub(st.Started) > lateAfter {
 			out = append(out, s.EndTrouble(t.Kind, t.Subject, "no longer true: "+t.Text))
 		}

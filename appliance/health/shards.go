@@ -16,13 +16,13 @@ type shardsView struct {
 	spare  bool // a node is up that could take over a lost place
 }
 
-// placeView describes a place like a member that is in sync, and filling if it lacks shards.
+// placeView describes a place as if it were a member: always in sync, and filling while it lacks shards.
 type placeView struct {
 	memberView
 	to string // the node that is getting its shards
 }
 
-// viewShards returns the places of a link. homes are the nodes that could take one.
+// viewShards describes the places of a link. homes lists the nodes that could take over a place.
 func viewShards(s *meta.State, id placement.LinkID, homes []*meta.Node) (v shardsView) {
 	x := s.Shards(id)
 	if x == nil {
@@ -46,7 +46,7 @@ func viewShards(s *meta.State, id placement.LinkID, homes []*meta.Node) (v shard
 	return v
 }
 
-// count counts the places that match, except the one on the node named without.
+// count returns the number of places that match, ignoring any on the named node.
 func (v *shardsView) count(without string, matches func(memberView) bool) (n int) {
 	for _, p := range v.places {
 		if p.name != without && matches(p.memberView) {
@@ -59,12 +59,12 @@ func (v *shardsView) count(without string, matches func(memberView) bool) (n int
 // lacks reports whether a place is out of service or lacks shards.
 func (v *shardsView) lacks() bool { return v.count("", memberView.serves) < len(v.places) }
 
-// isServed reports whether all sealed data can be read if the node called without fails.
+// isServed reports whether all sealed data could still be read if the named node failed.
 func (v *shardsView) isServed(without string) bool {
 	return v.count(without, memberView.serves) >= v.data
 }
 
-// survives reports whether all sealed data still exists if the node called without is lost.
+// survives reports whether all sealed data would still exist if the named node were lost.
 func (v *shardsView) survives(without string) bool {
 	return v.count(without, memberView.isComplete) >= v.data
 }

@@ -51,7 +51,7 @@ func (g *Groups) Add(disk string, conditions ...api.Condition) {
 	}
 	for _, c := range conditions {
 		key := c.Code + c.Message
-		if c.Subject.Kind == "disk" { // only the name may differ: a fix for one disk can destroy data of another
+		if c.Subject.Kind == "disk" { // merge only if nothing but the name differs: one disk's fix can destroy another's data
 			key = c.Code + strings.Replace(c.String(), strconv.Quote(disk), "", 1)
 		}
 		group := g.index[key]

@@ -30,8 +30,8 @@ func viewVotes(s *meta.State) []voteView {
 	return out
 }
 
-// pivotal returns the voters that are up if they are the smallest possible majority. Without a majority no node gets
-// a lease, so nothing is served regardless of the copies.
+// pivotal returns the voters that are up if losing any one of them would lose the majority, and nil
+// otherwise. Without a majority no node gets a lease, so nothing is served, however many copies exist.
 func pivotal(votes []voteView) []string {
 	var up []string
 	for _, v := range votes {

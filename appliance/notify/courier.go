@@ -18,20 +18,21 @@ import (
 // The intervals of a courier. Those without a unit are multiples of notify.gather.
 const (
 	lookEvery     = time.Second
-	betweenSends  = 6               // minimum, so that a long burst of events does not become many messages
+	betweenSends  = 6               // minimum pause, so that a long burst of events does not become many messages
 	longestRetry  = 30              // limit of the pause, which doubles after each failure
 	turnLimit     = 3 * sendLimit   // how long a node that is up may keep the turn
-	quorumStagger = 5 * time.Minute // extra wait of a node without quorum for each node that should send first
+	quorumStagger = 5 * time.Minute // without a quorum, the extra wait per connected node with a lower number
 )
 
 // The limits of a courier, in events.
 const (
 	maxPending = 1000
 	maxOwn     = 10
-	skipAfter  = 200 // progress is recorded after this many events without an alert, before they leave the log
+	skipAfter  = 200 // record progress after this many events without an alert, before they leave the log
 )
 
-// courier sends to one receiver. Goroutines other than that of look use only ownFailure and works.
+// courier sends to one receiver. Only the goroutine that runs look may use its mutable fields, except for
+// ownFailure and works.
 type courier struct {
 	receiver
 	node   Node
@@ -39,16 +40,16 @@ type courier struct {
 	log    *slog.Logger
 
 	ownFailure atomic.Pointer[string] // why the events in own could not be delivered; nil if they were
-	works      atomic.Bool            // a test message was delivered since the last look
+	works      atomic.Bool            // a test message was delivered since look last ran
 
-	conf config.Notify // as of the last look
+	conf config.Notify // the configuration when look last ran
 	backlog
 	quorumWatch
 }
 
 // backlog is a courier's position in the cluster's event log.
 type backlog struct {
-	turn    uint64    // of the latest Progress
+	turn    uint64    // Turn of the latest Progress
 	changed time.Time // when this node first saw that Progress; zero if there is no reason to pause
 
 	seen     uint64      // number of the last event that was examined
@@ -62,7 +63,7 @@ type backlog struct {
 // quorumWatch tracks the node's quorum. Its loss cannot be logged as an event of the cluster.
 type quorumWatch struct {
 	lost     time.Time   // when the quorum was lost; zero while the node has one
-	reported bool        // the loss is in own, or was delivered
+	reported bool        // an event about the loss is queued in own, or was delivered
 	own      []api.Event // unsent events about the quorum
 	failures uint32
 	tried    time.Time
@@ -99,7 +100,7 @@ func (c *courier) retryAfter(failures uint32) time.Duration {
 	return min(c.conf.Gather<<min(failures, 16)/2, longestRetry*c.conf.Gather)
 }
 
-// watchQuorum adds the loss of the quorum, and its return, to own.
+// watchQuorum queues an event in c.own when the quorum is lost, and when it returns.
 func (c *courier) watchQuorum(v View) {
 	add := func(at time.Time, code, text string) {
 		name := c.node.Status().Node
@@ -148,8 +149,8 @@ func (c *courier) deliver(ctx context.Context, events []api.Event, missed uint64
 	return err
 }
 
-// sendEvents takes the next step for the cluster's events. If the cluster refuses the step, the next look
-// starts over.
+// sendEvents takes the next step in delivering the cluster's events. If the cluster refuses the new Progress,
+// the next call starts over.
 func (c *courier) sendEvents(ctx context.Context, v View) error {
 	p := v.Progress
 	next := func(to Progress) bool {
@@ -202,7 +203,7 @@ func (c *courier) pause(v View) time.Duration {
 	}
 }
 
-// collect updates pending. The events up to through need no further sending.
+// collect updates c.pending. Events up to the number through are done; last is the newest event in the log.
 func (c *courier) collect(through, last uint64) {
 	c.pending = slices.DeleteFunc(c.pending, func(e api.Event) bool { return e.Number <= through })
 	if through >= c.missedTo {

@@ -65,7 +65,6 @@ func (x mailer) send(ctx context.Context, conf config.Notify, m *Message) error 
 
 const stepLogin = "the login"
 
-// lackError describes a feature that the server lacks.
 type lackError string
 
 func (e lackError) Error() string { return string(e) }
@@ -155,7 +154,6 @@ func submit(c *smtp.Client, conf config.Notify, letter []byte) (step string, err
 	return "", nil
 }
 
-// boundedConn limits how much can be read from a connection.
 type boundedConn struct {
 	net.Conn
 	in io.Reader

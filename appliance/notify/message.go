@@ -28,7 +28,7 @@ type Message struct {
 	Events    []api.Event `json:"events"`           // the latest events, oldest first
 	More      int         `json:"more,omitempty"`   // number of earlier events that are not listed
 	Missed    uint64      `json:"missed,omitempty"` // number of events of any kind that were dropped unsent
-	Problems  []string    `json:"problems"`         // Conditions, each as one line
+	Problems  []string    `json:"problems"`         // the Conditions as text, one line each
 
 	Conditions []api.Condition `json:"conditions"` // what is wrong when the message is sent
 }

@@ -42,7 +42,7 @@ type View struct {
 	Self      uint32
 	Quorum    bool
 	Removed   bool // other nodes report that this node is not a member
-	Agrees    bool // all nodes support Progress
+	Agrees    bool // all nodes run a version that can store Progress
 	Before    int  // number of connected nodes with lower numbers
 	LastEvent uint64
 	Progress  Progress
@@ -51,7 +51,7 @@ type View struct {
 
 // Progress records which events a receiver has accepted. The zero value describes a new receiver.
 type Progress struct {
-	Turn     uint64 // counts the changes
+	Turn     uint64 // incremented by each change, for compare-and-swap
 	Through  uint64 // the events up to this number need no further sending
 	Sender   uint32 // the node that is sending, or that sent or tried last; 0 if this turn had no message
 	Sending  bool
@@ -96,8 +96,9 @@ func New(node Node, outage time.Duration, log *slog.Logger) *Notifier {
 	return n
 }
 
-// Job returns the job that sends the messages. It has no pause, because the nodes take turns and so share their
-// pauses through Progress. The runner never reports it: the report would be one more event that cannot be delivered.
+// Job returns the job that sends the messages. The job has no pause after a failure, because the couriers
+// derive their pauses from the shared Progress. The runner never reports its failures, because a report would
+// be one more event that cannot be delivered.
 func (n *Notifier) Job() job.Job {
 	var items []job.Item
 	for _, c := range n.couriers {

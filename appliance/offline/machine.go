@@ -66,7 +66,8 @@ func CheckMachine(conf *config.Config) (warnings config.Errors, err error) {
 	return warnings, nil
 }
 
-// ownerOf returns the user that a node runs as. known is false if the node has never run.
+// ownerOf returns the owner of dir, who is the user that runs the node. known is false if dir cannot be
+// examined, as before the first start.
 func ownerOf(dir string) (owner *syscall.Stat_t, known bool) {
 	info, err := os.Stat(dir)
 	if err != nil {
@@ -120,7 +121,6 @@ func checkAccess(dir string, owner *syscall.Stat_t, known bool) (problem, advice
 		"if a drive belongs there, mount it first", owner.Uid, owner.Gid, dir)
 }
 
-// mayWrite reports whether a user may create files in a directory.
 func mayWrite(dir string, user *syscall.Stat_t) bool {
 	return mayAccess(dir, user, unix.W_OK|unix.X_OK)
 }
@@ -155,8 +155,8 @@ func freeForBrick(dir string) (uint64, bool) {
 	return s.Bavail * uint64(s.Bsize), true
 }
 
-// checkFiles reads the files that a configuration names as the node would. It returns warnings for files that
-// the caller can read, but the owner of node.dir perhaps cannot.
+// checkFiles reads the files that a configuration names, as the node would. It returns warnings for files
+// that the owner of node.dir may be unable to read.
 func checkFiles(conf *config.Config) (warnings, errs config.Errors) {
 	if err := keypair.Load(conf.Admin).Check(time.Now()); err != nil {
 		errs = append(errs, conf.Source.Blame("admin.certificate", conf.Admin.Certificate, err.Error(), meta.HintOf(err)))

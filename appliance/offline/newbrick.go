@@ -39,7 +39,7 @@ func PrepareBrick(conf *config.Config, b config.Brick, force bool) error {
 	if err != nil {
 		return refuse(err.Error(), "run the command as root, or as the user that runs the node")
 	}
-	// the node itself checks an existing brick
+	// A directory with a superblock is an existing brick, which the node checks itself.
 	if len(names) > 0 && !slices.ContainsFunc(names, func(e fs.DirEntry) bool { return e.Name() == "super" }) {
 		return refuse(fmt.Sprintf("the directory is not empty: %s", names[0].Name()), "name an empty directory, or one that petal can create")
 	}
@@ -59,7 +59,6 @@ func PrepareBrick(conf *config.Config, b config.Brick, force bool) error {
 	return nil
 }
 
-// createOwned creates a directory if it is missing, and makes a user its owner.
 func createOwned(dir string, owner *syscall.Stat_t) error {
 	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
 		return err

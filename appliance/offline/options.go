@@ -88,7 +88,7 @@ func Times(c config.Time) times.Times {
 	return t
 }
 
-// defaultHostTimeout is export.HostTimeout for the default times, and the default of many initiators.
+// defaultHostTimeout is export.HostTimeout for the default times. Many initiators use it as their default.
 const defaultHostTimeout = 5 * time.Second
 
 // TimeoutNote describes the initiator settings that a configuration's times require, or returns "".

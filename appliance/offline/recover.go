@@ -35,9 +35,9 @@ type RecoverPlan struct {
 	recovery *cluster.Recovery
 }
 
-// RecoverDisk describes what is left of a disk. Left applies to its worst part, and is one of whole, absent
-// (needs an absent brick), partial (blocks are missing), older (writes are lost), gone, and found (built from
-// data that the state does not describe).
+// RecoverDisk describes what is left of a disk. Left describes its worst part, and is "whole", "absent"
+// (needs an absent brick), "partial" (blocks are missing), "older" (writes are lost), "gone", or "found"
+// (built from data that the state does not describe).
 type RecoverDisk struct {
 	Name string `json:"name"`
 	Left string `json:"left"`

@@ -232,7 +232,8 @@ func (c nodeCollector) collectLimits(ch chan<- prometheus.Metric) {
 	}
 }
 
-// collectConditions reports every code, so that a series does not appear only when its condition does.
+// collectConditions reports every code, with 0 if nothing has that condition, so that each series always
+// exists.
 func collectConditions(gauge func(*prometheus.Desc, float64, ...string), st api.Status) {
 	gauge(descProblems, float64(len(st.Problems)))
 	subjects := map[string]float64{}

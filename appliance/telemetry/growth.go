@@ -21,15 +21,14 @@ import (
 const growthFile = "growth.json"
 
 const (
-	growthEvery      = 30 * time.Second   // between samples; after an hour, one sample per hour is kept
+	growthEvery      = 30 * time.Second   // interval between samples; those older than an hour are thinned to one per hour
 	growthKept       = 7 * 24 * time.Hour // maximum age of a sample
-	growthStored     = 10 * time.Minute   // between writes of growthFile
+	growthStored     = 10 * time.Minute   // interval between writes of growthFile
 	growthMinSamples = 6                  // samples that a forecast needs
 	maxGrowthFile    = 4 << 20            // bytes
 	farFuture        = 10 * 365 * 24 * time.Hour
 )
 
-// useSample records the used bytes of a brick at one time.
 type useSample struct {
 	Unix int64  `json:"t"`
 	Used uint64 `json:"used"`
@@ -76,8 +75,8 @@ func (h useHistory) growth() (rate, watched float64) {
 	return rate, watched
 }
 
-// forecast returns the growth over the whole history. It returns the growth of the last hour instead if that
-// is faster and would fill the brick within a day, so that a quiet week does not hide it.
+// forecast returns the growth over the whole history. If the growth of the last hour is faster and would fill
+// the brick within a day, it returns that instead, so that a quiet week cannot hide a surge.
 func (h useHistory) forecast(available uint64, now time.Time) (rate, watched float64) {
 	rate, watched = h.growth()
 	first := slices.IndexFunc(h, func(s useSample) bool { return s.Unix >= now.Add(-time.Hour).Unix() })

@@ -88,8 +88,8 @@ func newPeriod(span time.Duration) *period {
 }
 
 const (
-	shortestPeriod = 200 * time.Millisecond  // a shorter sample is too noisy; a first call waits this long
-	loadWindow     = 900 * time.Millisecond  // periods are added until they are this long
+	shortestPeriod = 200 * time.Millisecond  // a shorter sample is too noisy; the first call of current waits this long
+	loadWindow     = 900 * time.Millisecond  // current sums recent periods until they cover this much time
 	longestPeriod  = 2500 * time.Millisecond // an older sample is not current
 )
 

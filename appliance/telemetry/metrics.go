@@ -38,7 +38,6 @@ const (
 
 var operationNames = [operations]string{"read", "write", "unmap", "sync", "copy", "other"}
 
-// operationOf returns the class of a command by its operation code.
 func operationOf(opcode byte) operation {
 	switch scsi.Opcode(opcode) {
 	case scsi.OpRead6, scsi.OpRead10, scsi.OpRead12, scsi.OpRead16:
@@ -252,7 +251,6 @@ var (
 	descIOErrors  = desc("petal_io_errors_total", "Commands that ended with a status other than GOOD.", "disk", "initiator", "op")
 )
 
-// ioCollector gives Prometheus the counters of commands.
 type ioCollector struct{ m *Metrics }
 
 func (ioCollector) Describe(ch chan<- *prometheus.Desc) {

@@ -27,7 +27,7 @@ const (
 
 	maxReportRows = 8192                  // of one list
 	maxReportText = 4096                  // bytes
-	maxLoadList   = query.MaxReport / 3   // bytes of the disks, and of the hosts
+	maxLoadList   = query.MaxReport / 3   // bytes of the list of disks, and of the list of hosts
 	maxBrickList  = query.MaxReport / 4   // bytes
 	maxLoginList  = query.MaxReport - 100 // bytes
 )
@@ -151,7 +151,6 @@ func (r *reportReader) text() string {
 	return strings.ToValidUTF8(s, "?")
 }
 
-// list calls row for each row of a list.
 func (r *reportReader) list(most uint64, row func()) {
 	for n := r.number(most); n > 0 && !r.bad; n-- {
 		row()

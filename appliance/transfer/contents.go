@@ -53,8 +53,8 @@ func openContents(node *cluster.Node, disk string, of api.Contents) (*contents, 
 	return c, apierr.From(err)
 }
 
-// sinceEpoch returns the epoch after which changes count, or 0. It looks the snapshot up again, because a
-// merge can move it to another epoch.
+// sinceEpoch returns the epoch of the base snapshot, or 0 if there is none. It looks the snapshot up on every
+// call, because a merge can move the snapshot to another epoch.
 func (c *contents) sinceEpoch() (placement.Epoch, error) {
 	if c.since == nil {
 		return 0, nil
@@ -225,11 +225,11 @@ func Exceeds(ctx context.Context, node *cluster.Node, disk, snapshot string, lim
 	return false, nil
 }
 
-// errStopped stops inOrder early.
 var errStopped = errors.New("stopped early")
 
-// inOrder calls do concurrently for up to ahead elements, and passes the results to then in the order of the
-// elements. It returns the first error, after all started calls have returned.
+// inOrder calls do concurrently on the elements of a sequence, with a limit on the calls in flight, and hands
+// the results to the last argument in the order of the elements. It returns the first error, after all
+// started calls have returned.
 func inOrder[T, R any](ctx context.Context, ahead int, in iter.Seq2[T, error], do func(T) (R, error), then func(R) error) error {
 	type result struct {
 		r   R

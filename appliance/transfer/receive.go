@@ -52,7 +52,7 @@ type receiving struct {
 	guard *cluster.Guard // access rules of the source, or nil
 }
 
-// completeName is the name of the complete part's snapshot if the stream does not name one.
+// completeName names the snapshot that marks a part as complete, if the stream supplies no snapshot name.
 const completeName = "whole"
 
 var validID = regexp.MustCompile(`^[0-9A-Za-z-]{1,64}$`)
@@ -101,7 +101,8 @@ func partsOf(disk string) string {
 	return fmt.Sprintf("%s.part-%x", disk[:min(len(disk), 40)], id[:2])
 }
 
-// DropParts deletes the parts of a disk that earlier attempts have left, except the one named but.
+// DropParts deletes the parts of a disk that earlier attempts have left, except the part named by the last
+// argument.
 func (r *Receiver) DropParts(ctx context.Context, disk, but string) error {
 	for _, d := range r.Node.State().Disks() {
 		if d.Name != but && meta.IsPart(d.Name) && strings.HasPrefix(d.Name, partsOf(disk)) {
@@ -188,7 +189,6 @@ func (in *receiving) checkDisk(ctx context.Context) error {
 	return in.checkUnchanged(ctx, d)
 }
 
-// findBase returns the disk's snapshot on which the stream is based, or nil.
 func (in *receiving) findBase(state *meta.State, d *meta.Disk) *meta.Snapshot {
 	for _, x := range state.Snapshots(d.ID) {
 		if ContentsID(x) == in.h.SinceID {
@@ -268,7 +268,7 @@ func (in *receiving) finish(ctx context.Context) error {
 			return err
 		}
 	}
-	if in.base == nil { // other streams cannot create the disk any more
+	if in.base == nil { // the disk exists, so the parts of other full streams are useless
 		if err := in.DropParts(ctx, in.name, in.part); err != nil {
 			return err
 		}
@@ -276,8 +276,8 @@ func (in *receiving) finish(ctx context.Context) error {
 	return in.DeleteDisk(ctx, in.part, api.DeleteDisk{Snapshots: true})
 }
 
-// rollBackReplica rolls a replica back to the stream's snapshot, which it has received earlier, unless that
-// is current.
+// rollBackReplica handles a stream whose snapshot the replica already has. It rolls the replica back to that
+// snapshot, unless the replica is already there.
 func (in *receiving) rollBackReplica(ctx context.Context) error {
 	state := in.Node.State()
 	d := state.Disk(in.name)

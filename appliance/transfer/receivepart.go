@@ -22,8 +22,8 @@ import (
 	"petal/placement"
 )
 
-// chunksAhead is how many chunks a stream may be ahead of its oldest incomplete write. After a crash, all
-// chunks of a part except the last chunksAhead are therefore complete.
+// chunksAhead is how many chunks a stream may be ahead of its oldest incomplete write. After a crash, only
+// the last chunksAhead chunks written to a part can therefore be incomplete.
 const chunksAhead = 512
 
 // writePart writes the stream to its part and takes a snapshot of the part, unless that snapshot exists.
@@ -83,7 +83,6 @@ func (in *receiving) resizePart(ctx context.Context, size uint64) error {
 	return apierr.From(err)
 }
 
-// partGone returns the error for a part that was deleted while the stream was arriving.
 func (in *receiving) partGone() error {
 	return &api.Error{Kind: api.Unavailable, Message: fmt.Sprintf("disk %q was deleted while it was receiving the stream", in.part),
 		Advice: "if no other command is creating the same disk, try again"}
@@ -114,7 +113,7 @@ func (in *receiving) reached(ctx context.Context, part *meta.Disk) (uint64, erro
 		return 0, err
 	}
 	c := &contents{node: in.Node, disk: part, since: in.base, volume: v}
-	var last []api.Range // the shortest suffix that covers chunksAhead chunks
+	var last []api.Range // the fewest trailing ranges that cover chunksAhead chunks
 	chunks := uint64(0)
 	for r, err := range c.changed(ctx, 0) {
 		if err != nil {
@@ -136,8 +135,8 @@ func chunksOf(offset, length uint64) uint64 {
 	return (offset+length-1)/placement.ChunkSize - offset/placement.ChunkSize + 1
 }
 
-// writeStream writes a stream to a part. earlier selects the data of an earlier attempt, or is nil for a new
-// part.
+// writeStream writes a stream to a part. The last argument selects the data that an earlier attempt wrote,
+// and is nil for a new part.
 func writeStream(ctx context.Context, v *volume.Volume, s *stream.Reader, earlier *contents) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
@@ -321,8 +320,8 @@ type verifier struct {
 	stop func()                          // ends that listing
 
 	at      uint64        // everything below this offset is done
-	held    api.Range     // the last range that next has returned
-	heldEnd atomic.Uint64 // its end, for the goroutines of w
+	held    api.Range     // the last range that v.next has returned
+	heldEnd atomic.Uint64 // end of v.held, for the writer's goroutines
 }
 
 // newVerifier returns a verifier that starts at offset from. It makes w compare data before writing it.

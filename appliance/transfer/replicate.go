@@ -30,8 +30,8 @@ type replicator struct {
 	log  *slog.Logger
 }
 
-// ReplicationJob returns the job that sends snapshots to other clusters. It records failures with the replication,
-// where nodes of petal 0.2 also find them, so the runner must not report them again.
+// ReplicationJob returns the job that sends snapshots to other clusters. The job stores its failures in the
+// meta.Replication, where nodes of petal 0.2 also find them, so the runner must not report them again.
 func ReplicationJob(node *cluster.Node, log *slog.Logger) job.Job {
 	return job.Job{Name: "replication", Items: replicator{node, log}.items, Every: time.Second,
 		Pause: 5 * time.Second, MaxPause: 10 * time.Minute, ReportAfter: job.Never}
@@ -67,8 +67,8 @@ func unsentCut(s *meta.State, x *meta.Replication) []*meta.Snapshot {
 	return nil
 }
 
-// canResume reports whether the attempt after err should send the same cut, because the other cluster has not
-// refused it.
+// canResume reports whether the next attempt should send the same cut again, which it should unless err is a
+// refusal by the other cluster.
 func canResume(err error) bool {
 	kind := errorKind(err)
 	return kind == "" || kind == api.Unreachable || kind == api.Unavailable
@@ -132,7 +132,7 @@ func (r replicator) send(t *job.Task, x *meta.Replication, cut []*meta.Snapshot)
 		return err
 	}
 	for i, snapshot := range cut {
-		// Each disk is an equal part of the whole.
+		// Each disk counts as an equal share of the progress.
 		progress := func(offset uint64) { t.Progress(uint64(i)*snapshot.Size+offset, uint64(len(cut))*snapshot.Size) }
 		if err := sendSnapshot(ctx, r.node, remote, snapshot, x.Names[i], x.Scheme, progress); err != nil {
 			return err
@@ -224,8 +224,9 @@ func hasContents(list []api.Snapshot, x *meta.Snapshot) bool {
 	return slices.ContainsFunc(list, func(s api.Snapshot) bool { return s.Contents == id })
 }
 
-// cannotFollow reports whether a replica without a common base cannot receive x. It can if it already has x,
-// or if it has no snapshots because its first stream was interrupted in the last step.
+// cannotFollow reports whether a replica that shares no base snapshot with x is unable to receive x. A
+// replica is able to if it already has x, or if it has no snapshots because its first stream was interrupted
+// in the last step.
 func cannotFollow(has []api.Snapshot, x *meta.Snapshot) bool {
 	return len(has) > 0 && !hasContents(has, x)
 }
@@ -269,7 +270,6 @@ func pipe(ctx context.Context, remote *api.Client, name, scheme string, send fun
 	return err
 }
 
-// watchdogReader restarts a timer on each read.
 type watchdogReader struct {
 	r     io.Reader
 	timer *time.Timer

@@ -121,7 +121,8 @@ func batches(in iter.Seq2[api.Range, error]) iter.Seq2[[]api.Range, error] {
 	}
 }
 
-// pack reads and packs ranges. It returns nil if nothing is left to send, because a full stream omits zeros.
+// pack reads and packs ranges. A full stream omits zeros, so nothing may be left to send; pack then returns
+// nil.
 func (c *contents) pack(ctx context.Context, batch []api.Range) (*stream.Packed, error) {
 	var data []byte
 	err := retry(ctx, streamTimeout, func() (err error) {
@@ -197,8 +198,8 @@ func retry(ctx context.Context, timeout time.Duration, do func() error) error {
 	}
 }
 
-// accessOf returns the access rules of a disk for the header of a stream, or nil if it has none. Without
-// secrets, the rules of a disk that requires CHAP are Closed.
+// accessOf returns the access rules of a disk for the header of a stream, or nil if it has none. If the disk
+// requires CHAP but secrets is false, the rules admit nobody (Closed).
 func accessOf(node *cluster.Node, d *meta.Disk, secrets bool) *stream.Access {
 	s := node.State()
 	g, _, err := node.Targets.GuardOf(s, d)

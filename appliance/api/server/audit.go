@@ -35,7 +35,6 @@ const (
 	maxRefusedValue = 256
 )
 
-// auditorOf returns the method Audited of a Service, or a function that does nothing.
 func auditorOf(s api.Service) func(Change) {
 	if a, ok := s.(interface{ Audited(Change) }); ok {
 		return a.Audited

@@ -149,7 +149,6 @@ type Attributor interface {
 	Attribute(ctx context.Context, who string, from netip.Addr) context.Context
 }
 
-// origin identifies the sender of a request.
 type origin struct {
 	api.Caller
 	from    string     // for the audit log
@@ -163,7 +162,7 @@ type (
 	credentialsKey struct{}
 )
 
-// originOf returns the origin of a request. Without one, the caller has no role.
+// originOf returns the origin of a request, or the zero origin, which has no role.
 func originOf(ctx context.Context) origin {
 	o, _ := ctx.Value(originKey{}).(origin)
 	return o

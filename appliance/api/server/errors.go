@@ -19,7 +19,7 @@ import (
 	"petal/appliance/api/internal/protocol"
 )
 
-// bounded returns a copy of e that is safe to send and to log. See api.Excerpt.
+// bounded returns a copy of e that is safe to send and to log: shortened, and without tokens.
 func bounded(e *api.Error) *api.Error {
 	return &api.Error{Kind: e.Kind, Message: api.Excerpt(e.Message, maxMessage), Advice: api.Excerpt(e.Advice, maxMessage)}
 }
@@ -121,8 +121,8 @@ func lingering(next http.Handler) http.Handler {
 	})
 }
 
-// minBare is the shortest value that is recognized in a message without quotes around it. A shorter value could be
-// a word of the message itself, and no valid secret is that short.
+// minBare is the minimum length at which redact replaces a value that is not in quotes. A shorter value could
+// be a word of the message itself, and no valid secret is that short.
 const minBare = 8
 
 // redact replaces the values of a request's body in a message with placeholders such as <user>. It does this for

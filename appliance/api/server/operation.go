@@ -26,13 +26,13 @@ import (
 type router struct {
 	huma.API
 	audited   func(Change)
-	settled   func(context.Context)                                     // is called before each change
+	settled   func(context.Context)                                     // called before each change; waits until a new node has the cluster state
 	attribute func(context.Context, string, netip.Addr) context.Context // attaches the caller to the context
 }
 
 const (
 	tokenScheme = "token"
-	// statusPath is the only operation that accepts tokens however old the node's state is.
+	// statusPath is the only operation that accepts tokens even if the node's state is outdated.
 	statusPath = "/v1/status"
 )
 
@@ -45,7 +45,7 @@ type operation struct {
 	hasBody  bool // it takes a JSON body
 	secret   bool // it takes a secret, so refusals must not quote its body
 	transfer bool // it is a download or an upload, which may take any time
-	audited  bool // all its requests are audited; otherwise only those refused before the Service
+	audited  bool // audit all requests; if false, only those refused before they reach the Service
 }
 
 // register returns the handler that registers f as the operation of a route.
@@ -98,7 +98,6 @@ type call struct {
 
 type callKey struct{}
 
-// callOf returns the call that a context belongs to, or nil.
 func callOf(ctx context.Context) *call {
 	c, _ := ctx.Value(callKey{}).(*call)
 	return c
@@ -187,7 +186,7 @@ func (c *call) watch(control *http.ResponseController) (stop func()) {
 			if deadline.IsZero() && c.checkToken() != nil {
 				deadline = time.Now().Add(watchGrace)
 			}
-			if !deadline.IsZero() { // at each tick, because the transfer sets deadlines too
+			if !deadline.IsZero() { // set them at every tick, because the transfer overwrites the deadlines
 				control.SetReadDeadline(deadline)
 				control.SetWriteDeadline(deadline)
 			}
@@ -201,7 +200,7 @@ func (c *call) begin(in any) {
 	if c.reached = true; c.audited || c.secret {
 		c.request = protocol.TreeOf(in)
 	}
-	if c.transfer { // this record remains if the node ends during the transfer
+	if c.transfer { // log the start, in case the node stops during the transfer
 		started := c.record
 		started.Request, started.Started, started.Err = c.described(nil), true, nil
 		c.router.audited(started)

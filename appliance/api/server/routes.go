@@ -10,7 +10,6 @@ import (
 	"petal/appliance/api/internal/protocol"
 )
 
-// route is one operation of the API.
 type route struct {
 	role    api.Role // the lowest role that may use the operation
 	pattern string   // method and path
@@ -20,7 +19,6 @@ type route struct {
 
 const viewer, operator, admin = api.Viewer, api.Operator, api.Admin
 
-// routes returns all operations that s offers.
 func routes(s api.Service) []route {
 	return slices.Concat(diskRoutes(s), snapshotRoutes(s), targetRoutes(s), hostRoutes(s), nodeRoutes(s), clusterRoutes(s),
 		optional(s, contentsRoutes), optional(s, replicationRoutes), optional(s, monitorRoutes), optional(s, syncRoutes),

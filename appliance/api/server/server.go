@@ -44,7 +44,7 @@ func RemoteHandler(s api.Service, version string, metrics http.Handler, g *Authe
 	return lingering(g.wrap(boundBodies(withQuorum(s, auditOthers(s, newMux(s, version, metrics, api.Admin))))))
 }
 
-// newMux returns a mux with the operations that the role most may use.
+// newMux returns a mux with the operations that the given role may use.
 func newMux(s api.Service, version string, metrics http.Handler, most api.Role) *http.ServeMux {
 	replaceErrors()
 	mux := http.NewServeMux()
@@ -106,8 +106,8 @@ func Listen(path string) (net.Listener, error) {
 			return nil, err
 		}
 	}
-	// The socket file gets the mode that the socket has when it is bound. Setting the mode first leaves no window
-	// before a chmod, and needs no change of the umask.
+	// The socket file inherits the socket's mode at bind time. Setting the mode first means that the file is
+	// never open to other users, and needs no change of the umask.
 	private := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
 		var err error
 		return errors.Join(c.Control(func(fd uintptr) { err = syscall.Fchmod(int(fd), 0o600) }), err)
