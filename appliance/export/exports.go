@@ -215,7 +215,7 @@ func (e *Exporter) setGroups(groups []lun.Group) {
 	for _, x := range e.targets {
 		x.device.SetPorts(x.offered(e.groups))
 	}
-	for _, u := range e.units { // each unit checks for I_T nexuses that were lost with a node that is down
+	for _, u := range e.units { // a unit releases a reservation whose holder was lost with its node
 		u.PortsChanged()
 	}
 }
