@@ -1,9 +1,10 @@
 // Package barrier waits until commands that were admitted under an older version of a disk (vver) can no
-// longer take effect. Snapshots, resets and reservations first commit a new vver to the cluster state, and
-// then raise a barrier:
+// longer take effect. Snapshots, resets and reservations first commit a new disk version to the cluster
+// state, and then raise a barrier:
 //
-//  1. The node asks every member in sync whether it has applied the new vver and committed all that it
-//     admitted before. A member answers with the versions of its links for which that is true.
+//  1. The node asks every member in sync whether it has applied the new disk version and committed all
+//     commands that it admitted before. A member answers with the versions of its links for which that is
+//     true.
 //  2. A link is complete when all its members in sync have answered for its current version.
 //  3. If a member loses its lease, the cluster excludes it. That changes the version of the link, so the
 //     other members are asked again (M13).
@@ -11,7 +12,7 @@
 //     must open again (R10) before it serves (M17).
 //
 // The end of a member's lease is not enough by itself, because a record that is durable only on that member
-// would be committed by a later union. The rules are in docs/internals/protocol.md.
+// could still be committed when the link next opens. The rules are in docs/internals/protocol.md.
 package barrier
 
 import (
@@ -30,7 +31,7 @@ import (
 	"petal/placement"
 )
 
-// ErrTimeout means that a barrier did not complete in time. The new vver stays in the cluster state.
+// ErrTimeout means that a barrier did not complete in time. The new disk version stays in the cluster state.
 var ErrTimeout = errors.New("a node that stores a part of the disk is down or did not answer in time")
 
 // Raiser raises the barriers of one node. It is safe for concurrent use.
@@ -40,8 +41,8 @@ type Raiser struct {
 	Propose func(*metapb.Command, func(*meta.State, error))
 }
 
-// Barrier is the barrier of one or more disks with the same placement. The same members answer for all
-// the disks, so the first one represents the others.
+// Barrier is the barrier of one or more disks with the same gmap. The same members answer for all the disks,
+// so the first disk represents the others.
 type Barrier struct {
 	Disk meta.ID // the first disk
 
@@ -52,13 +53,13 @@ type Barrier struct {
 
 	mu      sync.Mutex
 	answers []meta.Answer
-	have    map[replica.LinkVer]placement.Members // index of answers
+	have    map[replica.LinkVer]placement.Members // the contents of answers, indexed by link and version
 }
 
-// Raise calls done once no command that was admitted to the disks under an older vver than the one in s can
-// newly take effect. If there are several disks, they must have the same placement and be held. The error is
-// ErrTimeout if the timeout expires, the node loses its lease or the node closes. done may be called before
-// Raise returns, and its Barrier is never nil.
+// Raise calls done once no command that was admitted to the disks under an older disk version than the one in
+// s can still take effect. Several disks must have the same gmap, and their writes must be on hold. The error
+// is ErrTimeout if the timeout expires, the node loses its lease or the node closes. done may be called
+// before Raise returns, and its Barrier is never nil.
 func (r *Raiser) Raise(s *meta.State, disks []meta.ID, timeout time.Duration, done func(*Barrier, error)) {
 	b := &Barrier{Disk: disks[0], raiser: r, have: map[replica.LinkVer]placement.Members{}}
 	d := s.DiskByID(b.Disk)
@@ -91,7 +92,7 @@ func keyOf(d *meta.Disk) placement.Key { return placement.Key{Family: d.Family, 
 func (b *Barrier) missing() []placement.NodeID {
 	s := b.raiser.State()
 	if d := s.DiskByID(b.Disk); d != nil && keyOf(d) != b.request.Message.Key {
-		return nil // the disk has switched to other data, and a barrier completed before that
+		return nil // the disk has switched to other data, which happens only after a barrier has completed
 	}
 	if slices.ContainsFunc(b.others, func(id meta.ID) bool { return s.DiskByID(id) == nil }) {
 		return nil // no member answers for a deleted disk; the caller checks Missing and raises another barrier
@@ -120,7 +121,7 @@ func (b *Barrier) Missing(s *meta.State) (out []placement.NodeID) {
 	return out
 }
 
-// accept records the answer of a node, which holds for all its members.
+// accept records the answer of a node, which applies to all link members on that node.
 func (b *Barrier) accept(from placement.NodeID, body []byte) bool {
 	links, ok := parseLinkVers(body)
 	s := b.raiser.State()
@@ -178,7 +179,7 @@ func Handle(q *query.Service, await func(replica.BarrierID, []replica.DiskVer, f
 // an answer lists links: gmap u32, position u32, ver u64. All are little-endian.
 const (
 	verBytes = 16
-	versMax  = 2 * placement.MaxRing * placement.MaxCopies // exceeds the links of a placement and the disks of a cut
+	versMax  = 2 * placement.MaxRing * placement.MaxCopies // exceeds both the number of links in a gmap and the number of disks in a cut
 )
 
 func appendVer(b []byte, x, y uint32, ver uint64) []byte {

@@ -112,7 +112,7 @@ func (p *Peers) claimsRemoved(state tls.ConnectionState) bool {
 	return err == nil && state.NegotiatedProtocol == protocolPeer && name.Cluster == p.opt.Cluster && p.opt.WasRemoved != nil && p.opt.WasRemoved(name.Node)
 }
 
-// refuseRemoved answers such a peer's Hello with the refusal unknownNode.
+// refuseRemoved answers the Hello of a removed node with the refusal unknownNode.
 func (p *Peers) refuseRemoved(t *tls.Conn) error {
 	var m wire.Message
 	g, err := readHandshake(t, &m, wire.Hello)
@@ -127,8 +127,7 @@ func (p *Peers) refuseRemoved(t *tls.Conn) error {
 	return fmt.Errorf("node %d was removed, and its certificate is from a replaced authority", g.From)
 }
 
-// welcome reads a Hello from r and answers it. node is the ID in the peer's certificate, or 0 if it has no
-// certificate.
+// welcome reads a Hello from r and answers it. node is the ID in the peer's certificate, or 0 without one.
 func (p *Peers) welcome(ctx context.Context, s *unauthenticatedConn, c *conn, r io.Reader, node placement.NodeID) error {
 	var m wire.Message
 	g, err := readHandshake(r, &m, wire.Hello)
@@ -159,8 +158,7 @@ func (p *Peers) welcome(ctx context.Context, s *unauthenticatedConn, c *conn, r 
 	return nil
 }
 
-// hello decides whether to accept a Hello, and reserves the connection's place in its bundle
-// (R1, R13).
+// hello decides whether to accept a Hello, and reserves the connection's place in its bundle (R1, R13).
 func (p *Peers) hello(ctx context.Context, g *greeting, node placement.NodeID) (*bundle, refusal) {
 	if node != 0 && node != g.From {
 		return nil, otherNode

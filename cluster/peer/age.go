@@ -2,7 +2,7 @@ package peer
 
 import "time"
 
-// drift bounds how far two clocks may diverge, as a divisor of the elapsed time: 1 % in each direction
+// drift is a divisor: two clocks diverge by at most 1/drift of the elapsed time, since each may be off by 1 %
 // (docs/internals/protocol.md, Leases).
 const drift = 50
 
@@ -28,8 +28,8 @@ func (o *offsets) sample(t0, r, now time.Duration) {
 	*o = offsets{true, low, now}
 }
 
-// age returns an upper bound on the time since the peer's clock read sent. Without a sample it returns the
-// maximum age.
+// age returns an upper bound on the time since the peer's clock showed the value sent. Without a sample it
+// returns the maximum age.
 func (o *offsets) age(sent, now time.Duration) time.Duration {
 	if !o.known {
 		return micros48
@@ -38,7 +38,7 @@ func (o *offsets) age(sent, now time.Duration) time.Duration {
 	return max(0, wrap(now-sent-low))
 }
 
-// wrap converts a difference of two times to the range around zero.
+// wrap reduces a difference of two times modulo micros48, to the range around zero.
 func wrap(d time.Duration) time.Duration {
 	d %= micros48
 	switch {

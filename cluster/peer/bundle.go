@@ -58,8 +58,8 @@ type session struct {
 
 // bundle is a set of connections that are either all up or all down.
 //
-// Invariant: alive counts the goroutines of conns; state is idle only if alive is zero, no callback is
-// running and conns is empty.
+// Invariant: alive counts the reader and writer goroutines of conns. The state is idle only if alive is zero,
+// no callback is running and conns is empty.
 type bundle struct {
 	peer    *peer
 	which   int
@@ -95,9 +95,9 @@ func (b *bundle) opt() *Options { return &b.peer.all.opt }
 
 // later reports whether session s supersedes session t.
 func (b *bundle) later(s, t session) bool {
-	// Raft must work before a node has an incarnation, so it compares only session numbers. These start from
-	// the time of day and normally increase across restarts. If they do not, the peer must wait until the old
-	// session times out.
+	// Raft must work before a node has an incarnation, so the raft bundle compares only session numbers.
+	// These start from the time of day and normally increase across restarts. If they do not, the peer must
+	// wait until the old session times out.
 	if b.which == bundleData && s.incarnation != t.incarnation {
 		return s.incarnation > t.incarnation
 	}
@@ -131,7 +131,7 @@ func (b *bundle) acceptSession(ctx context.Context, s session, class wire.Class)
 		}
 		changed := b.changed
 		b.end(errLater)
-		if b.state == idle { // it was only forming
+		if b.state == idle { // the old session was still forming, so there is nothing to wait for
 			b.mu.Unlock()
 			continue
 		}

@@ -107,7 +107,7 @@ func (g *greeting) append(b []byte) []byte {
 	return append(b, addr...)
 }
 
-// parseGreeting decodes the output of append, and rejects anything else.
+// parseGreeting decodes the output of greeting.append, and rejects anything else.
 func parseGreeting(b []byte) (g greeting, err error) {
 	if len(b) <= greetingSize || b[48] > releaseMax || len(b) <= greetingSize+int(b[48]) {
 		return g, fmt.Errorf("%w: greeting of %d bytes", wire.ErrCorrupt, len(b))

@@ -82,7 +82,7 @@ func (p *Peers) reportRefused(from net.Conn, err error) {
 	switch t, _ := errors.AsType[refusedPeer](err); {
 	case t.why == otherCluster:
 		p.opt.Refused(fmt.Sprintf("a node of another cluster at %s was refused: correct the addresses in its configuration", host))
-	case t.why == unknownNode && p.opt.WasRemoved != nil && !p.opt.WasRemoved(t.node): // it has just joined, and this node's state is behind
+	case t.why == unknownNode && p.opt.WasRemoved != nil && !p.opt.WasRemoved(t.node): // the peer has just joined, and this node's state is behind
 	case t.why == unknownNode:
 		p.opt.Refused(fmt.Sprintf("node %d at %s was refused: it is no longer a member of this cluster; "+
 			"stop it, or let it join again with an empty directory", t.node, host))
@@ -151,8 +151,9 @@ func (p *Peers) Introduce(ctx context.Context) {
 	wg.Wait()
 }
 
-// introduce contacts one member; dials is set if that member dials this node. It normally does so soon after
-// this node starts. If it does not, it may not regard this node as a member, so this node inquires.
+// introduce contacts one member; dials is set if that member dials this node. The member normally does so
+// soon after this node starts. Otherwise it may regard this node as removed, so this node sends a Hello to
+// find out.
 func (b *bundle) introduce(ctx context.Context, dials bool) {
 	opt := b.opt()
 	limit := opt.Clock.Now() + 2*opt.Times.Election

@@ -27,9 +27,9 @@ type JoinRequest struct {
 	Name    string   `json:"name"`
 	Site    string   `json:"site,omitempty"`
 	Kind    string   `json:"kind"`            // "data" or "witness"
-	Addrs   []string `json:"addrs"`           // where its peers reach it
-	Portals []string `json:"portals"`         // where initiators reach it
-	Release string   `json:"release"`         // of its program
+	Addrs   []string `json:"addrs"`           // addresses at which other nodes reach the node
+	Portals []string `json:"portals"`         // addresses at which initiators reach the node
+	Release string   `json:"release"`         // release of the node's program
 	Extra   []byte   `json:"extra,omitempty"` // for the caller's own use
 }
 
@@ -44,8 +44,8 @@ type JoinAnswer struct {
 }
 
 // Joiner admits new members; package cluster implements it. Join is called once for each request, from any
-// goroutine. It may block until ctx is done, which is when the new node gives up. The errors below reach the
-// new node with their identity intact; any other error arrives only as text.
+// goroutine, and may block until ctx is done, which is when the new node gives up. The new node can match the
+// errors below with errors.Is; any other error arrives only as text.
 type Joiner interface {
 	Join(ctx context.Context, secret [16]byte, request *JoinRequest) (*JoinAnswer, error)
 }
@@ -120,7 +120,7 @@ func Join(ctx context.Context, token Token, request *JoinRequest) (*JoinAnswer, 
 	return nil, errors.Join(errs...)
 }
 
-// answered reports whether the other addresses would give the same answer.
+// answered reports whether err is a definite refusal, which the other addresses would only repeat.
 func answered(err error) bool {
 	return slices.ContainsFunc([]error{ErrTokenUnknown, ErrTokenUsed, ErrTokenExpired, ErrRefused}, func(e error) bool { return errors.Is(err, e) })
 }
@@ -157,7 +157,6 @@ func joinAt(ctx context.Context, addr string, token Token, request *JoinRequest)
 	return m.Answer, nil
 }
 
-// err returns the error that the other side sent.
 func (m *joinMessage) err() error {
 	err := joinErrors[m.Error]
 	switch {
@@ -203,7 +202,6 @@ func (p *Peers) join(ctx context.Context, m *joinMessage) (*JoinAnswer, error) {
 	return p.opt.Joiner.Join(ctx, [16]byte(m.Secret), m.Request)
 }
 
-// errorMessage encodes an error for the wire.
 func errorMessage(err error) *joinMessage {
 	for name, known := range joinErrors {
 		if errors.Is(err, known) {

@@ -42,11 +42,10 @@ type Peer struct {
 type Options struct {
 	Cluster     [16]byte
 	Self        placement.NodeID
-	Incarnation uint64 // 0: only raft connects, until Start
+	Incarnation uint64 // if 0, only the raft class connects until Start is called
 	Release     string // of this program
 
-	// Listen lists the addresses to listen on, host:port. Listeners are used in addition. Close
-	// closes them.
+	// Listen lists the addresses to listen on, as host:port. Listeners are used too, and Close closes them.
 	Listen    []string
 	Listeners []net.Listener
 
@@ -60,8 +59,8 @@ type Options struct {
 	Handler Handler
 	Joiner  Joiner // nil: no node can join through this one
 
-	// Advertise is the host:port at which other nodes dial this node. It may be empty if they know the
-	// address.
+	// Advertise is the host:port at which other nodes dial this node. It may be empty if they already know
+	// it.
 	Advertise string
 	// WasRemoved reports whether a non-member used to be a member. If it is nil, only the nodes that SetPeers
 	// has dropped count as removed.

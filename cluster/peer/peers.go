@@ -161,9 +161,9 @@ func (p *Peers) newPeer(id placement.NodeID) *peer {
 }
 
 // lookup returns the peer that sent a Hello, or nil and the reason to refuse it. A node that has a
-// certificate of this cluster but is not a known member may use the raft class: it may have joined while this
-// node was down, and may be the only source of that news. In the raft class, therefore, only a node that was
-// definitely removed gets unknownNode.
+// certificate of this cluster but is not a known member may use the raft class. It may have joined while this
+// node was down, and may be the only node that can bring this one up to date. In the raft class, therefore,
+// only a node that was definitely removed gets unknownNode.
 func (p *Peers) lookup(id placement.NodeID, class wire.Class) (*peer, refusal) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -31,7 +31,7 @@ type queue struct {
 // and the progress of writing them.
 type sendBatch struct {
 	heads []byte
-	refs  []cache.Ref // each from doneRefs on holds one reference
+	refs  []cache.Ref // each element from index doneRefs on holds a reference to its buffer
 	items []item
 
 	doneHeads, doneRefs, doneItems int
@@ -151,7 +151,8 @@ func (q *queue) allow(total int64) bool {
 
 // take blocks until there is something to write. current is the writer's batch; once it is fully written,
 // take swaps it with the pending batch. bytes and messages are the amounts written since the last call. The
-// writer must next write c, then n messages of current. ok is false if the queue is closed.
+// writer must next write the control messages c, then n messages of current. ok is false if the queue is
+// closed.
 func (q *queue) take(current *sendBatch, bytes int64, messages int) (n int, c control, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -93,8 +93,7 @@ func (r *reader) readData(n int) error {
 	return nil
 }
 
-// readBody reads an n-byte body that follows head bytes of header and detail. The body stays in the buffer if
-// it fits.
+// readBody reads an n-byte body that follows head bytes of header and detail, within the buffer if it fits.
 func (r *reader) readBody(head, n int) error {
 	if head+n <= len(r.buf) {
 		if err := r.fill(head + n); err != nil {

@@ -31,7 +31,7 @@ type Status struct {
 	Name             string
 	Data, Raft       bool          // connected
 	Incarnation      uint64        // of the last data connection
-	Release          string        // of its program
+	Release          string        // release of the peer's program
 	Since            time.Duration // when the data classes were last connected, on the clock of Options
 	Resets           uint64        // how often the data classes lost their connections
 	Why              error         // why the data classes are not connected
@@ -86,7 +86,7 @@ func (p *Peers) Heard(id placement.NodeID) bool {
 	if peer == nil {
 		return false
 	}
-	// The data connections count only while the raft connection is being reopened, for example to renew keys.
+	// The data bundle is consulted only if the raft connection is down, for example to renew its keys.
 	for _, which := range []int{bundleRaft, bundleData} {
 		if quiet, connected := peer.bundle[which].quiet(); connected {
 			return quiet < p.opt.Times.Lease*9/20

@@ -45,7 +45,6 @@ var (
 	ErrTokenVersion  = errors.New("peer: this join token was made by a newer petal: upgrade this node first")
 )
 
-// NewSecret returns a random secret.
 func NewSecret() (s [16]byte) {
 	rand.Read(s[:]) // never fails: see package crypto/rand
 	return s

@@ -28,7 +28,7 @@ func (s *unauthenticatedConns) init() {
 	s.open, s.of = map[*unauthenticatedConn]struct{}{}, map[netip.Addr]int{}
 }
 
-// add returns nil if there are too many connections.
+// add registers a new connection. It returns nil if there are too many.
 func (s *unauthenticatedConns) add(raw net.Conn) *unauthenticatedConn {
 	x := &unauthenticatedConn{Conn: raw, left: unauthenticatedBytes}
 	if addr, err := netip.ParseAddrPort(raw.RemoteAddr().String()); err == nil {

@@ -105,10 +105,9 @@ func (w *writer) sendVector(n int) error {
 	return err
 }
 
-// Limits for TLS.
 const (
-	recordMax = 16 << 10  // maximum record payload; smaller parts are joined
-	gatherMax = 192 << 10 // flush threshold; one write may exceed it by a chunk
+	recordMax = 16 << 10  // maximum payload of a TLS record; smaller parts are joined
+	gatherMax = 192 << 10 // bytes of TLS output that trigger a write; one write may exceed this by a chunk
 )
 
 // sendRecords encrypts the messages into as few records as possible, and writes them in batches.

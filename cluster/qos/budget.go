@@ -9,8 +9,8 @@ type Limits struct {
 	Burst     time.Duration // unused budget accumulates for up to this long
 }
 
-// Cost is the time for which a command uses up each limit: first the limit on commands, then the limit on
-// bytes.
+// Cost expresses a command as time: Cost[0] is 1 s divided by the limit on commands, and Cost[1] is the
+// command's bytes divided by the limit on bandwidth.
 type Cost [2]time.Duration
 
 const (
@@ -64,7 +64,8 @@ func (p *Pacer) wanted() (amount Cost, ok bool) {
 	return amount, true
 }
 
-// ask requests an amount for the allowance. The grant is discarded if the limits change meanwhile.
+// ask requests an amount for the allowance. The grant is discarded if the limits are no longer those in
+// under.
 func (p *Pacer) ask(amount Cost, under *Limits) {
 	granted := func() {
 		p.mu.Lock()

@@ -29,7 +29,6 @@ type Node struct {
 	busy  atomic.Int64 // disks with commands in flight
 }
 
-// NewNode returns a node without disks.
 func NewNode(clock times.Clock) *Node { return &Node{clock: clock} }
 
 // Pacer decides when one node sends the answers for one disk. It is safe for concurrent use, and no method
@@ -47,7 +46,7 @@ type Pacer struct {
 	allowance Cost          // budget that this node may still spend; negative after a large command
 	asking    bool          // a request for more allowance is pending
 	wakeAt    time.Duration // when a timer next checks held; 0 if no timer is set
-	paidAt    Cost          // on the node that keeps the budget: the time at which each limit has covered all that was taken
+	paidAt    Cost          // on the node that keeps the budget: for each limit, the time by which all withdrawals are paid off
 	waited    time.Duration
 }
 
@@ -121,8 +120,7 @@ func (p *Pacer) Hold(bytes int, aborted *atomic.Bool, answer func()) {
 	}
 	p.held = append(p.held, heldAnswer{bytes, p.node.clock.Now(), aborted, answer})
 	p.waiting.Add(1)
-	// The commands that hosts send in response to earlier answers have not arrived yet, so not all of the
-	// room is free.
+	// Hosts answer earlier results with new commands, which have not arrived yet. Leave room for those.
 	p.release(min(room, 2*loadOf(bytes)))
 }
 
@@ -154,7 +152,7 @@ func (p *Pacer) Stats() (held int, waited time.Duration) {
 func (p *Pacer) room() int64 {
 	own := p.load.Load()
 	others := p.node.load.Load() - own
-	if others <= 0 { // no limit, but grow in steps, because another host may just be between two commands
+	if others <= 0 { // no other disk is busy, so there is no limit; grow in steps, as another host may just be between commands
 		return max(nodeLoad-own, 2)
 	}
 	return max(nodeLoad-others, nodeLoad/max(p.node.busy.Load(), 2), shareMin) - own

@@ -28,7 +28,7 @@ func fixed[T any]() codec[T] {
 	}}
 }
 
-// extensible is fixed, but ignores trailing bytes so that later releases can append fields.
+// extensible is like fixed, but ignores trailing bytes so that later releases can append fields.
 func extensible[T any]() codec[T] {
 	return codec[T]{
 		func(v T) ([]byte, bool) {
@@ -66,7 +66,6 @@ func raw[T string | []byte]() codec[T] {
 	}
 }
 
-// encodeSpace encodes Held and then the bricks.
 func encodeSpace(x NodeSpace) ([]byte, bool) {
 	bricks, ok := list[BrickSpace]().encode(x.Bricks)
 	return append(le.AppendUint64(nil, x.Held), bricks...), ok
@@ -114,7 +113,7 @@ func decodeSessions(b []byte) (map[string]int, bool) {
 	return out, true
 }
 
-// encodeNames encodes the names that have 1 to 255 bytes: length u8, name.
+// encodeNames encodes each name as its length (u8) and its bytes. It skips names that are empty or too long.
 func encodeNames(names []string) (b []byte, ok bool) {
 	for _, name := range names {
 		if len(name) > 0 && len(name) <= 255 {

@@ -31,8 +31,8 @@ type Question[Q, A any] struct {
 	code    uint8
 	feature meta.Feature // nodes without it are not asked
 	timeout func(times.Times) time.Duration
-	// inContact selects the nodes that AskAll and AskEach ask. If it is set, they ask the nodes that
-	// this node is in contact with, including witnesses. Otherwise they ask those that may have sessions.
+	// inContact selects the nodes that AskAll and AskEach ask: if set, all nodes that this node is in contact
+	// with, including witnesses; otherwise the nodes that may have sessions.
 	inContact bool
 	argument  codec[Q]
 	answer    codec[A]
@@ -74,9 +74,10 @@ func (q *Question[Q, A]) Answer(s *Service, answer func(Q) A) {
 	q.Handle(s, func(argument Q, r Reply[A]) { r.Send(answer(argument)) })
 }
 
-// AskEach asks the other nodes and does not wait. It calls each once for every node that answers; each must
-// neither block nor call the Service. It calls done last, with the nodes that had not answered when the
-// question timed out, in ascending order. After ctx has ended, no node is reported as silent.
+// AskEach asks the other nodes and does not wait. The callback each is called once for every node that
+// answers, and must neither block nor call the Service. done is called last, with the nodes that had not
+// answered when the question timed out, in ascending order. After ctx has ended, no node is reported as
+// silent.
 func (q *Question[Q, A]) AskEach(ctx context.Context, s *Service, argument Q, each func(placement.NodeID, A), done func(silent []placement.NodeID)) {
 	repeated := false
 	q.start(ctx, s, argument, each, done, func() (ids []placement.NodeID) {

@@ -19,13 +19,12 @@ func twoLeases(t times.Times) time.Duration { return 2 * t.Lease }
 // ClockTimeout is the timeout of Clock. It bounds the error of a measurement.
 func ClockTimeout(t times.Times) time.Duration { return min(t.Lease/4, MaxClockOffset/4) }
 
-// The questions.
 var (
 	// Sessions asks how many sessions each target has. It is older than wire.Ask and has its own kind of message.
 	Sessions = Question[None, map[string]int]{kind: wire.Sessions, timeout: twoLeases,
 		argument: extensible[None](), answer: codec[map[string]int]{encodeSessions, decodeSessions}}
 
-	// Served is answered once the node serves hosts the cluster state with the given index.
+	// Served is answered once the node's iSCSI target has applied the cluster state with the given index.
 	Served = Question[uint64, None]{kind: wire.Ask, code: 1, feature: meta.Questions, timeout: twoLeases,
 		argument: fixed[uint64](), answer: extensible[None]()}
 
@@ -37,11 +36,11 @@ var (
 	Copying = Question[None, CopyProgress]{kind: wire.Ask, code: 3, feature: meta.Questions, timeout: twoLeases,
 		argument: extensible[None](), answer: extensible[CopyProgress]()}
 
-	// ParitySpace asks what a node holds of a family with parity, or of all such families if the argument is 0.
+	// ParitySpace asks how much data a node holds of a family with parity, or of all such families for 0.
 	ParitySpace = Question[placement.Family, []FamilyUsage]{kind: wire.Ask, code: 4, feature: meta.Questions, timeout: twoLeases,
 		argument: fixed[placement.Family](), answer: list[FamilyUsage]()}
 
-	// Sealed asks in how many of the links that a node leads a family has been sealed since a freeze.
+	// Sealed asks a node in how many of the links that it heads a family has been sealed since a freeze.
 	Sealed = Question[Freeze, uint32]{kind: wire.Ask, code: 5, feature: meta.Questions, timeout: twoLeases,
 		argument: fixed[Freeze](), answer: extensible[uint32]()}
 
@@ -83,12 +82,11 @@ const MaxReport = wire.MaxBody
 // None is an empty argument or answer.
 type None struct{}
 
-// The fields of the following types are encoded in their order, so they must not be changed.
+// The fields of the following types are encoded in the order of declaration, and must not be changed.
 
-// CopyProgress describes how much a node has yet to copy, and how much space its bricks have.
-// Sizes are in bytes.
+// CopyProgress describes how much a node has yet to copy, and how much space its bricks have, in bytes.
 type CopyProgress struct {
-	Links                  uint64 // links of which the node misses blocks
+	Links                  uint64 // links in which the node has missing blocks
 	Left, Copied           uint64
 	Rate                   uint64 // recent bytes per second
 	Unrecoverable          uint64 // the part of Left that no node has
@@ -101,7 +99,7 @@ type CopyProgress struct {
 type FamilyUsage struct {
 	Family placement.Family
 	Copies uint64
-	Named  uint64 // sealed blocks that the copies refer to
+	Named  uint64 // sealed blocks, counted once for each copy that holds their seal
 	Shards uint64
 }
 

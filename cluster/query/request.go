@@ -55,7 +55,7 @@ func New(cfg Config) *Service {
 type Request struct {
 	Message wire.Message // Start sets Index to the number of the request
 	Timeout time.Duration
-	Urgent  bool // the request is also sent again by Wake, and fails when the lease lapses
+	Urgent  bool // the request is also resent by Wake, and fails when the node loses its lease
 
 	// Missing returns the nodes that have yet to answer. Accept receives the body of an answer, which
 	// it must not keep, and reports whether the answer is valid. The Service is locked during both.
@@ -123,7 +123,7 @@ func (s *Service) Finish(r *Request, silent []placement.NodeID) {
 	}
 }
 
-// Wake attempts the urgent requests again. The node calls it for each new state and when its lease lapses.
+// Wake resends the urgent requests. The node calls it for each new state and when it loses its lease.
 func (s *Service) Wake() {
 	s.mu.Lock()
 	pending := slices.Clone(s.pending)
@@ -160,7 +160,7 @@ func (s *Service) Receive(from placement.NodeID, m *wire.Message) {
 		return
 	}
 	i := slices.IndexFunc(s.pending, func(r *Request) bool {
-		q := &r.Message // numbers begin again after a restart, so the other fields must match too
+		q := &r.Message // request numbers start over after a restart, so the other fields must match too
 		return q.Index == m.Index && answerKinds[q.Kind] == m.Kind && q.Code == m.Code && q.Key == m.Key && q.VVer == m.VVer
 	})
 	if i < 0 || !s.pending[i].Accept(from, m.Body) {

@@ -21,8 +21,8 @@ var _ Clock = Real{}
 // leapMax is the largest jump of REALTIME against MONOTONIC that is ignored.
 const leapMax = time.Millisecond
 
-// ahead caches boot, which is BOOTTIME minus the time since base. skew is how far REALTIME had diverged from
-// MONOTONIC at that measurement. Invariant: boot never decreases.
+// ahead is a measurement of the clocks. boot is BOOTTIME minus the time since base, and never decreases. skew
+// is how far REALTIME had diverged from MONOTONIC at the time of the measurement.
 type ahead struct{ boot, skew time.Duration }
 
 var (

@@ -27,13 +27,13 @@ type Timer interface {
 // Times are the intervals of a cluster.
 type Times struct {
 	Lease     time.Duration // validity of a lease, from the time its request was sent
-	Renewal   time.Duration // between lease requests
+	Renewal   time.Duration // interval between lease requests
 	Guard     time.Duration // time after a grant at which the leader considers the lease expired
 	Collect   time.Duration // how long the leader gathers requests for one quorum round
-	Tick      time.Duration // of raft
-	Heartbeat time.Duration // of raft
-	Election  time.Duration // of raft: the minimum election timeout; the maximum is twice this
-	Admission time.Duration // a head rejects messages older than this (R13); a lease with less time left admits nothing
+	Tick      time.Duration // interval of raft's ticks
+	Heartbeat time.Duration // interval of raft's heartbeats
+	Election  time.Duration // raft's minimum election timeout; the maximum is twice this
+	Admission time.Duration // a head rejects messages older than this (R13), and admits no command if its lease ends sooner than this
 	Command   time.Duration // a coordinator does not resend commands older than this (R13)
 	Complain  time.Duration // a member reports another member that it has been unable to replicate to for this long
 	Barrier   time.Duration // timeout of a barrier

@@ -20,8 +20,8 @@
 //	 8  4  op: coordinator           the command that the message refers to (R12)
 //	12  4  op: incarnation
 //	16  8  op: number
-//	24  8  ver of the link (R1)
-//	32  8  vver of the virtual disk (R1)
+//	24  8  version of the link (R1)
+//	32  8  version of the disk, vver (R1)
 //	40  8  chunk
 //	48  4  payload, in bytes
 //	52  2  detail, in bytes

@@ -56,8 +56,8 @@ const (
 	CancelReply     Kind = 22 // Status OK: the command has taken effect; Canceled: it never will
 
 	// Mapped covers the chunks from Key.Chunk to Index in Link, or in the links in the body
-	// (placement.Positions). If an epoch (u32) follows in the body, only newer data counts. The reply lists
-	// at most 1<<Code chunks, or as many as fit if Code is 0.
+	// (placement.Positions). If an epoch (u32) follows in the body, only data written after it is listed. The
+	// reply lists at most 1<<Code chunks, or as many as fit if Code is 0.
 	Mapped      Kind = 23 // to the head: list the chunks that have data
 	MappedReply Kind = 24 // body: chunks and masks
 	Flush       Kind = 25 // to a member: make lazy writes durable
@@ -73,8 +73,8 @@ const (
 	// replica defines Code.
 	Replicate   Kind = 32 // the next record of a bucket; also carries Committed (R3, R4)
 	Ack         Kind = 33 // the bucket's records up to Stamp are durable here
-	Summary     Kind = 34 // opening: the last record of each bucket; body: Progress list (R10)
-	Want        Kind = 35 // opening: requests the bucket's records after Committed, up to Stamp
+	Summary     Kind = 34 // while a link opens: the last record of each bucket; body: Progress list (R10)
+	Want        Kind = 35 // while a link opens: requests the bucket's records after Committed, up to Stamp
 	Opened      Kind = 36 // the configuration Ver is open: commit and serve
 	Rejoin      Kind = 37 // an excluded member has returned; body: Progress list, including its tail (R9)
 	Missing     Kind = 38 // the blocks of the bucket that the receiver lacks, up to Stamp; body: Mark list (R9, R11)
@@ -82,13 +82,13 @@ const (
 
 	// Copying in the background.
 	Fetch   Kind = 48 // requests the blocks of Mask; Index identifies the request; VVer is the oldest epoch to read, or 0
-	Fetched Kind = 49 // data of Mask; Zeros read as zeros; Bad are unavailable
+	Fetched Kind = 49 // answers Fetch with the data of Mask; the blocks of Zeros read as zeros, and those of Bad are unavailable
 
 	// Calls to a brick, for shards and scrubs (package shard). Op identifies the call, Ver is the link's
 	// version, and VVer is the version of its shard places. They need petal 0.2 or later.
 	Call     Kind = 50 // Code selects the operation; body: Mark list
 	Put      Kind = 51 // blocks of a shard, number Index in its run; FlagMore: the run continues
-	Got      Kind = 52 // the stored blocks of chunk number Index of a reading Call; Bad exist but are unreadable
+	Got      Kind = 52 // the stored blocks of the Index-th chunk that a Call reads; the blocks of Bad exist but are unreadable
 	CallDone Kind = 53 // completes a Call or a run of Put; body: depends on Code
 
 	// Consensus. This package does not interpret these bodies.
@@ -139,8 +139,8 @@ const (
 // Maximum body sizes, in bytes.
 const (
 	maxGreeting = 1 << 10
-	MaxList     = 256 << 10 // of a link's message: 4096 Progress
-	MaxBody     = 1 << 20   // of Raft: a message, or a piece of a snapshot; of SessionsHere
+	MaxList     = 256 << 10 // for the messages of a link; enough for 4096 Progress elements
+	MaxBody     = 1 << 20   // for a raft message or a piece of a raft snapshot, and for SessionsHere and Answer
 )
 
 // row describes a kind to the codec.
@@ -212,7 +212,6 @@ func (k Kind) String() string {
 	return fmt.Sprintf("kind %d", uint8(k))
 }
 
-// Class returns which connection messages of kind k travel on.
 func (k Kind) Class() Class { return kinds[k].class }
 
 // detailSize is the length of the detail without sums and seals.

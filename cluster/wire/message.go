@@ -32,8 +32,8 @@ type Message struct {
 	Pair   Pair  // the sending and receiving members, if the nodes do not identify them
 
 	Op   placement.OpID // the command that the message refers to (R12)
-	Ver  uint64         // of the link (R1); from a coordinator only a hint
-	VVer uint64         // of the virtual disk (R1)
+	Ver  uint64         // version of the link (R1); only a hint if it comes from a coordinator
+	VVer uint64         // version of the disk (R1)
 	Link placement.LinkID
 	Key  placement.Key
 
@@ -77,7 +77,6 @@ type Message struct {
 // the only value that petal 0.1 understands.
 type Pair uint8
 
-// PairOf returns the pair of two members.
 func PairOf(from, to placement.Member) Pair { return 1<<7 | Pair(from)<<3 | Pair(to) }
 
 // Members returns the sending and the receiving member; named is false for the zero Pair.
@@ -194,8 +193,8 @@ func (m *Message) DataLength() int {
 	return 0
 }
 
-// Verify reports whether each piece of Data matches its Sum. A receiver calls it before it uses the
-// data: the codec checks only their length.
+// Verify reports whether each piece of Data matches its Sum. A receiver must call it before it uses the data,
+// because the codec checks only the data's length.
 func (m *Message) Verify() bool {
 	return m.eachSum(func(i int, sum uint32) bool { return m.Sum[i] == sum })
 }
@@ -234,7 +233,7 @@ const (
 	Invalid     Status = 3  // the request is not valid, and never will be
 	Medium      Status = 4  // the blocks of Bad are unavailable on every copy
 	Redirect    Status = 5  // ask Head, whose link is at Ver
-	OldVVer     Status = 6  // the sender's VVer is outdated; VVer is the receiver's: reread the cluster state and resend
+	OldVVer     Status = 6  // the sender's disk version is outdated, and VVer is the receiver's: reread the cluster state and resend
 	NotReady    Status = 7  // the link is opening or a member is unreachable: try again
 	NoLease     Status = 8  // the receiver may not serve (R5): try another node, or try again
 	TooOld      Status = 9  // the command was in transit for too long (R13): try again if time is left

@@ -38,7 +38,7 @@ const (
 // Authority signs the certificates of one cluster.
 type Authority struct {
 	Cert *x509.Certificate
-	Life time.Duration // of the certificates that it signs; 0: ServerLife
+	Life time.Duration // lifetime of the certificates that it signs; 0 means ServerLife
 	key  *ecdsa.PrivateKey
 }
 

@@ -126,7 +126,7 @@ func (id *Identity) Due(now time.Time) time.Duration {
 // refused.
 func (id *Identity) ServerConfig(protocol, open string) *tls.Config {
 	c := id.config(protocol)
-	c.ClientAuth = tls.RequireAnyClientCert // VerifyConnection verifies
+	c.ClientAuth = tls.RequireAnyClientCert // VerifyConnection checks the certificate
 	c.VerifyConnection = func(s tls.ConnectionState) error { return id.verify(s, protocol, Name{}) }
 	anyone := id.config(open)
 	anyone.VerifyConnection = func(s tls.ConnectionState) error { return negotiated(s, open) }
@@ -171,8 +171,8 @@ func negotiated(s tls.ConnectionState, protocol string) error {
 // verify accepts a certificate of this cluster if the authority signed it, or if it has the node's known key.
 // If want.Node is not 0, the certificate must belong to that node.
 //
-// A node that was down while the authority was replaced is therefore accepted. It learns the new authority
-// from a node that it knows, and can then accept nodes that it does not know. An unknown node with a
+// A node that was down while the authority was replaced is therefore accepted. That node learns the new
+// authority from a peer whose key it knows, and can then accept other peers too. An unknown node with a
 // certificate from a replaced authority is refused.
 func (id *Identity) verify(s tls.ConnectionState, protocol string, want Name) error {
 	if err := negotiated(s, protocol); err != nil {
@@ -224,7 +224,7 @@ func verifyChain(leaf, authority *x509.Certificate) error {
 func JoinConfig(protocol string, cluster [16]byte, fingerprint [32]byte) *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13, NextProtos: []string{protocol}, SessionTicketsDisabled: true,
-		InsecureSkipVerify: true, // VerifyConnection verifies
+		InsecureSkipVerify: true, // VerifyConnection checks the certificate
 		VerifyConnection: func(s tls.ConnectionState) error {
 			if err := negotiated(s, protocol); err != nil {
 				return err
