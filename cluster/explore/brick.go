@@ -22,12 +22,12 @@ type brick struct {
 	index       [maxWrites]indexed       // by write
 	missing     uint8                    // missing blocks, as seen by reads
 	missed      uint8                    // missing blocks, as stored durably
-	resyncBound uint8                    // durable; records up to this ver may omit members that are out of sync
+	resyncBound uint8                    // durable; records up to this link version may fail to name members that are out of sync
 	marks       [maxMembers]uint8        // durable marks for each member, not including those in recs
 	past        [maxBlocks]commitHistory // per bucket: committed records, not including those in recs
 }
 
-// commitHistory holds the number of the last committed record of a bucket for each ver.
+// commitHistory holds, for each link version, the sequence number of a bucket's last committed record.
 type commitHistory [maxVers]uint8
 
 func (p *commitHistory) add(s stamp) { p[s.ver] = max(p[s.ver], s.seq) }
@@ -128,7 +128,8 @@ func (d *brick) later(t todo) { d.todo[d.ntodo] = t; d.ntodo++ }
 
 func (d *brick) room() bool { return d.nrecs < maxRecs && d.ntodo+4 <= maxTodo }
 
-// class groups the updates that become durable in order. There is no order between classes.
+// class is a queue of pending updates. Updates of one class become durable in order; there is no order
+// between classes.
 type class uint8
 
 const (
@@ -217,7 +218,7 @@ func (d *brick) prepared(block uint8) uint8 {
 	return v
 }
 
-// destage destages all committed records and reports whether there were any.
+// destage moves all committed, durable records out of the journal, and reports whether there were any.
 func (d *brick) destage() bool {
 	some := false
 	for i := 0; i < int(d.nrecs); {
@@ -281,8 +282,8 @@ func (d *brick) lacks(m placement.Member) uint8 {
 	return b
 }
 
-// dropMarks deletes the marks for a member that were made before ver. The machine creates no new marks until
-// it is notified of the deletion.
+// dropMarks deletes the marks for member m that were made before link version ver. The state machine creates
+// no new marks until it is notified of the deletion.
 func (d *brick) dropMarks(m placement.Member, ver uint8) {
 	d.marks[m] = 0
 	for i := range d.recs[:d.nrecs] {

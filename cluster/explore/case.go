@@ -15,7 +15,7 @@ type Case struct {
 	Leaves  []uint8 // nodes that are to be dropped
 	Blocks  []uint8 // bucket of each block
 	Writes  []uint8 // block of each write
-	MaxVer  uint8   // maximum number of configurations
+	MaxVer  uint8   // highest link version, which limits the number of configurations
 	Max     Budget
 	Destage bool // committed records may be destaged, which affects corruption and crashes
 	Barrier bool // the I_T nexus of write 0 is preempted at some point
@@ -40,7 +40,8 @@ type Budget struct {
 	Deaths      uint8 // permanent losses of a member that was never complete
 }
 
-// Start selects the initial state of a search. Members are numbered from 0.
+// Start selects the initial state of a search. Numbers below are members, counted from 0, unless they follow
+// "write".
 type Start uint8
 
 const (
@@ -50,22 +51,23 @@ const (
 	Filled                           // as Arrived, but the node has copied them
 	DroppedWithoutLease              // as Replaced, but the last member lost raft and its lease, and does not know that it was dropped
 	DroppedWithLease                 // as Degraded; then the last member lost raft and was replaced, but still has its lease
-	RecordLostInMove                 // a third member lost its last record while replacing the second, which was dropped; it and the head restarted
+	RecordLostInMove                 // while replacing member 1, member 2 lost its last record; 1 was dropped; 0 and 2 restarted
 	Replaced                         // the head made all writes but the last; the last member was excluded and replaced while down
 	Degraded                         // the last member was excluded and is back; head 0 made all writes but the last
 	Joined                           // as Degraded, but the member has rejoined and is missing those writes
 	SourceDown                       // as Joined; then the head went down and was excluded, and the other member made the last write
 	HeadWithTail                     // the head was excluded with write 0 in its tail and is back; the other member made write 1
-	TwoOut                           // members 1 and 2 of three were excluded and are back; head 0 made all writes but the last
-	SourceDownOfThree                // 1 and 2 missed all writes but the last; 1 rejoined without them; 0 is excluded and down; 2 is back
+	TwoOut                           // members 1 and 2 of three were excluded and have restarted; head 0 made all writes but the last
+	SourceDownOfThree                // 1 and 2 missed all writes but the last; 1 rejoined without them; 0 is excluded and down; 2 has restarted
 	CommitUnheard                    // as SourceDownOfThree, but 2 has write 0 and does not know that it was committed
 	HeadWithTailOfThree              // as HeadWithTail; 2 was out meanwhile, rejoined, and is the only member in sync
-	Marked                           // 1 missed and copied write 0, then made write 1, which 0 misses; 1 was excluded and is back
+	Marked                           // 1 missed write 0, copied it, and made write 1, which 0 lacks; 1 was excluded and has restarted
 	JoinInterrupted                  // the last member received the last write while rejoining and lost it when both crashed; both are back
 	Remembered                       // as CommitUnheard, but 1 was excluded after 2, remembers 2 as empty, and did not see 2 receive write 0
 )
 
-// Broken is a set of rules outside the machine to break on purpose.
+// Broken is a set of rules to break on purpose. They are the rules that code outside the state machine
+// enforces.
 type Broken uint32
 
 const (
@@ -73,11 +75,11 @@ const (
 	ReadPrepared                              // reads return prepared records (M5)
 	ForgetExclusion                           // the first member to return serves without asking raft (M6)
 	BarrierLease                              // the end of a lease alone completes a barrier (M13)
-	BarrierNoBump                             // a barrier on a link without leases does not raise the ver (M17)
+	BarrierNoBump                             // a barrier on a link without leases does not raise the link version (M17)
 	ServeMissing                              // missing blocks are served
 	HideTail                                  // the blocks of a discarded record become missing
 	ExcludeUnfenced                           // exclusion does not wait for the fence to be confirmed
-	FillLate                                  // a fetched block is stored under a later ver
+	FillLate                                  // a fetched block is stored although the link version has changed
 	TrustTail                                 // a head that sends a sync point assumes that the member has all unmarked blocks
 	ForgetCommits                             // a head that sends a sync point does not first store its own commits durably
 	NoHandover                                // marks for other members are not sent with a sync point
@@ -87,10 +89,10 @@ const (
 	DropLeased                                // a member in sync is dropped before it has stopped
 	DropSource                                // a member is dropped although no other member has all data
 	KeepComing                                // a member that never had all data continues alone
-	SameVer                                   // membership changes do not raise the ver
+	SameVer                                   // membership changes do not raise the link version
 	KeepData                                  // a blank member keeps its old data
 	RecordVersionOfTwoOnly                    // the resync bound is stored only while the link has two members
-	BlankOnce                                 // a new ver clears a member's blank flag
+	BlankOnce                                 // a new link version clears a member's blank flag
 )
 
 // trusts reports whether a restarted head relies on its marks.

@@ -1,4 +1,4 @@
-// Package explore is a model checker for the replication protocol of one link. It runs the real machines of
+// Package explore is a model checker for the replication protocol of one link. It runs the real state machines of
 // package link, one for each member, in a small model of a cluster, through every possible order of events. It
 // checks that the answers to clients are those of a linearizable register. Only tests use it.
 //

@@ -5,9 +5,10 @@ import (
 	"petal/placement"
 )
 
-// place moves a node to its slot in a new configuration, and reports the new peers to its machine before the
-// machine receives that configuration. A node that has left, changed slots or become blank gets a new
-// machine, or none. A node that has left or become blank also discards its data.
+// place moves node x to its slot in the new configuration. It reports the new peers to the node's state
+// machine, which receives the configuration afterwards. A node that has changed slots or become blank gets a
+// new state machine, and a node that has left has none. A node that has left or become blank also discards
+// its data.
 func (s *state) place(x int, old, now *entry) {
 	v := &s.w.nodes[x]
 	slot, member := now.slot(x)
@@ -41,7 +42,7 @@ func (s *state) place(x int, old, now *entry) {
 	}
 }
 
-// startMachine creates a machine from the brick's contents.
+// startMachine creates a state machine from the brick's contents.
 func (s *state) startMachine(x int, slot placement.Member) {
 	s.w.nodes[x].slot = uint8(slot) + 1
 	s.m[x] = s.machine(int(slot))
@@ -73,7 +74,7 @@ func (s *state) begins(x int) bool {
 	return member
 }
 
-// knows reports whether x is a member and y is one too, according to the log that x has applied.
+// knows reports whether x and y are both members, according to the log that x has applied.
 func (s *state) knows(x, y int) bool {
 	_, member := s.w.view(x).slot(y)
 	return member && s.w.nodes[x].slot != 0

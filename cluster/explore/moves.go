@@ -158,7 +158,7 @@ func (s *state) eachConfig(x int, f func(move)) {
 	}
 }
 
-// fencing reports whether any member is fenced under the current ver.
+// fencing reports whether any member is fenced under the current link version.
 func (s *state) fencing() bool {
 	c := s.w.current()
 	return slices.ContainsFunc(s.w.log[:s.w.nlog], func(e entry) bool { return e.kind == entryFence && e.ver == c.ver })
@@ -212,7 +212,7 @@ func (s *state) eachPair(f func(move)) {
 	}
 }
 
-// mayRead reports whether the machine allows a read and the block is not missing.
+// mayRead reports whether the state machine allows a read and the block is not missing.
 func (s *state) mayRead(x, block int) bool {
 	d := &s.w.nodes[x].brick
 	if d.missing>>block&1 != 0 && s.k.Broken&ServeMissing == 0 {
@@ -246,7 +246,7 @@ func (s *state) mayCorrupt(x int) bool {
 }
 
 // barrierDone implements docs/internals/protocol.md, Barriers. Either every member with a lease has answered
-// under the current ver and all others are excluded, or no member has a lease.
+// under the current link version and all others are excluded, or no member has a lease.
 func (s *state) barrierDone() bool {
 	w := &s.w
 	c := w.current()
@@ -411,7 +411,7 @@ func (s *state) apply(x, n int) {
 	s.step(x, &link.Event{Kind: link.EventConfig, Config: config(now), Index: uint64(v.applied)}, 0)
 }
 
-// rejoined commits the pending proposal, unless the ver has changed.
+// rejoined commits the pending proposal to let a member rejoin, unless the link version has changed.
 func (s *state) rejoined() {
 	w := &s.w
 	c := w.current()

@@ -5,7 +5,7 @@ import (
 	"petal/placement"
 )
 
-// sendMsg sends a machine's message, with the data that the shell would add.
+// sendMsg sends a state machine's message, with the data that package replica would add.
 func (s *state) sendMsg(x int, e *link.Effect) {
 	m := &e.Msg
 	p := packet{
@@ -69,7 +69,7 @@ func (s *state) deliver(from, to int) {
 	s.inHand = nil
 }
 
-// take appends a record to the brick and notifies the machine.
+// take appends a record to the brick and notifies the state machine.
 func (s *state) take(x int, r link.Record, committed placement.Stamp, val uint8) {
 	d := &s.w.nodes[x].brick
 	if !d.room() {
@@ -81,7 +81,6 @@ func (s *state) take(x int, r link.Record, committed placement.Stamp, val uint8)
 	s.step(x, &link.Event{Kind: link.EventAppended, Rec: r, Committed: committed}, 0)
 }
 
-// connect connects two nodes if both are up.
 func (s *state) connect(a, b int) {
 	w := &s.w
 	if !w.nodes[a].up || !w.nodes[b].up || w.net[pairOf(a, b)] != netDown {
@@ -112,7 +111,7 @@ func (s *state) disconnect(a, b int) {
 	}
 }
 
-// endAttempt finishes another member's attempt to rejoin.
+// endAttempt forgets the current attempt of another member to rejoin through this node.
 func (v *node) endAttempt() { v.trust.bound, v.trust.session = v.brick.resyncBound, 0 }
 
 // crash discards a node's volatile state. Packets that it has sent may still arrive.
@@ -139,8 +138,8 @@ func (s *state) crash(x int, corrupt bool) {
 	}
 }
 
-// restart starts a crashed node. Raft commits its start, it restores its machine from its brick, and it uses
-// no configuration from before the start.
+// restart starts a crashed node. Raft commits the start, and the node restores its state machine from its
+// brick. The node uses no configuration from before the start.
 func (s *state) restart(x int) {
 	w := &s.w
 	v := &w.nodes[x]
@@ -173,7 +172,7 @@ func (s *state) anyUp(c entry) bool {
 	return false
 }
 
-// restore loads a bucket from the brick into the machine.
+// restore loads a bucket from the brick into the state machine.
 func (s *state) restore(x int, b uint8) {
 	d := &s.w.nodes[x].brick
 	var prepared []link.Record

@@ -8,14 +8,14 @@ import (
 	"petal/placement"
 )
 
-// state is one point of the search: a world and its machines.
+// state is one point of the search: a world and the state machines of its members.
 type state struct {
 	k *Case
 	w world
-	m [maxMembers]*link.Machine // idle for a node without a machine
+	m [maxMembers]*link.Machine // by node; the placeholder idle if the node has no state machine
 
 	idle   *link.Machine
-	made   [maxMembers][maxMembers]*link.Machine // machines for reuse, by node and slot
+	made   [maxMembers][maxMembers]*link.Machine // state machines for reuse, by node and slot
 	full   bool                                  // the move exceeded a bound of the model and is discarded
 	inHand *packet                               // the message being received
 	fx     [][]link.Effect                       // effect slices for reuse
@@ -39,8 +39,8 @@ func (s *state) machine(slot int) *link.Machine {
 	return link.New(link.Options{Self: placement.Member(slot), Copies: s.k.copies(), Complain: timeout, Window: 8, Fault: s.k.Fault})
 }
 
-// step passes an event to a machine and performs the effects. Effects that the brick completes immediately
-// are reported back after all effects have been performed.
+// step passes an event to the state machine of node x and performs the effects. Effects that the brick
+// completes immediately are reported back after all effects have been performed.
 func (s *state) step(x int, ev *link.Event, now time.Duration) {
 	if s.m[x] == s.idle {
 		return
@@ -164,7 +164,6 @@ func (s *state) discard(x int, r link.Record) {
 	d.later(todo{kind: todoDiscard, stamp: small(r.Stamp), bucket: uint8(r.Bucket)})
 }
 
-// inBucket returns the blocks of a bucket.
 func (k *Case) inBucket(b uint8) (blocks uint8) {
 	for i, n := range k.Blocks {
 		if n == b {
@@ -219,8 +218,9 @@ func (s *state) sendWhole(x int, e *link.Effect) {
 	})
 }
 
-// collectSyncPoint computes the blocks of a sync point: the marks, and the blocks that the member once had
-// but, judging by its last stamp, has lost. If those are unknown, it uses all blocks that the head has.
+// collectSyncPoint computes the blocks of a sync point: the marked blocks, and the blocks that the joining
+// member once had but, judging by its last stamp, has lost. If the lost blocks are unknown, it uses all
+// blocks that the head has.
 func (s *state) collectSyncPoint(x int, e *link.Effect) {
 	d := &s.w.nodes[x].brick
 	b, prev := uint8(e.Bucket), small(e.Prev)
@@ -257,7 +257,8 @@ func (s *state) collectSyncPoint(x int, e *link.Effect) {
 	}
 }
 
-// trusted returns the resync bound, up to which records may omit the joiner, or 0 if it is unknown.
+// trusted returns the resync bound, the link version up to which records may fail to name the joining member,
+// or 0 if the bound is unknown.
 func (s *state) trusted(x int, session uint8) uint8 {
 	v := &s.w.nodes[x]
 	if !s.k.trusts() {

@@ -140,7 +140,7 @@ func (q *searcher) trace(id int32, last move) []string {
 //
 //   - A node that is not a member neither serves nor sends. It applies all commands that do not make it a
 //     member, and its connections come up.
-//   - A message with an older ver than its receiver's is dropped whenever it arrives.
+//   - A message with an older link version than its receiver's is dropped whenever it arrives.
 //   - The moment at which a crashed node's connection closes matters only to a join.
 func (s *state) doUnobservable() {
 	w := &s.w

@@ -256,7 +256,7 @@ func (s *state) recordLostInMove() {
 	s.comeBack(2)
 }
 
-// write makes all writes but the last, or the only one.
+// write makes all writes of the case except the last. If the case has only one write, it makes that one.
 func (s *state) write() {
 	for i := range max(len(s.k.Writes)-1, 1) {
 		s.all(move{mvAdmit, 0, 0, uint8(i)})

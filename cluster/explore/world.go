@@ -5,8 +5,8 @@ import (
 	"petal/placement"
 )
 
-// These constants bound the model's arrays. A move that would exceed a bound is skipped, which makes the
-// search complete only within that bound, so they are generous.
+// These constants bound the model's arrays. The search skips any move that would exceed a bound, so the
+// bounds are generous.
 const (
 	maxMembers = placement.MaxSlots // nodes, and slots
 	maxPairs   = maxMembers * (maxMembers - 1) / 2
@@ -19,8 +19,8 @@ const (
 	maxVers    = 12
 )
 
-// world models a small cluster around one link, except for the machines, which are real. It contains no
-// pointers, so assignment makes a deep copy.
+// world models a small cluster around one link. It excludes the members' state machines, which are real. It
+// contains no pointers, so assignment makes a deep copy.
 type world struct {
 	log       [maxLog]entry // the committed raft log
 	nlog      uint8
@@ -30,21 +30,21 @@ type world struct {
 	nodes     [maxMembers]node
 	q         [maxMembers][maxMembers]queue // q[from][to]
 	net       [maxPairs]netState            // see pairOf
-	wst       [maxWrites]uint8              // wNew...
+	wst       [maxWrites]uint8              // state of each write: wNew, wTaken or wDone
 	mon       [maxBlocks]uint32             // the monitor's states, by block
-	bar       uint8                         // barUnasked...
+	bar       uint8                         // state of the barrier: barUnasked, barAgreed or barAnswered
 	corrupted uint8                         // 1 + the node whose lost record has not been restored yet, or 0
 	used      Budget                        // the budget spent so far
 }
 
 // entry is one command of the raft log.
 type entry struct {
-	kind   uint8 // entryConfig...
+	kind   uint8 // entryConfig, entryVVer or entryFence
 	ver    uint8
 	insync placement.Members
 	blank  placement.Members
 	head   uint8
-	who    [maxMembers]uint8 // the node in each slot, +1
+	who    [maxMembers]uint8 // 1 + the node in each slot, or 0 for an empty slot
 }
 
 // slot returns a node's slot, or false if it has none.
@@ -75,7 +75,7 @@ func (e *entry) slots() (s placement.Members) {
 const (
 	entryConfig = iota + 1
 	entryVVer   // the nexus of write 0 is preempted
-	entryFence  // the member in head must stop serving under ver
+	entryFence  // the member whose slot is in the field head must stop serving under version ver
 )
 
 const (
@@ -90,11 +90,11 @@ const (
 	barAnswered
 )
 
-// node holds a node's brick and its volatile state other than the machine.
+// node holds a node's brick and its volatile state, except for the link's state machine.
 type node struct {
 	up         bool
 	dead       bool  // permanently lost
-	slot       uint8 // 1 + the slot of its machine, or 0 if it has none
+	slot       uint8 // 1 + the slot of its state machine, or 0 if it has none
 	leased     bool  // has a lease, whose end the leader must wait for
 	raft       bool  // connected to raft
 	vv         bool  // has applied entryVVer
@@ -140,7 +140,7 @@ type queue struct {
 	m [maxQueue]packet
 }
 
-// packet is a link.Msg with the data that the shell adds.
+// packet is a link.Msg with the data that package replica would add.
 type packet struct {
 	kind        link.MsgKind
 	ver, bucket uint8

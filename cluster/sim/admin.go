@@ -13,8 +13,8 @@ import (
 // This file has the administrative operations that run while clients use the disk. None of them may disturb
 // the clients.
 
-// revokeAlways calls revoke frequently, because only commands in flight at that moment can violate its
-// guarantee.
+// revokeAlways calls revoke frequently, because a revocation tests only the commands that are in flight at
+// that moment.
 func (s *Sim) revokeAlways(rng *rand.Rand, until time.Duration) {
 	if s.e.now >= until || s.failed() {
 		return
@@ -35,7 +35,7 @@ func (s *Sim) revoke(rng *rand.Rand) {
 	if !ok || d == nil {
 		return
 	}
-	vver := d.VVer // the barrier has a greater vver
+	vver := d.VVer // the barrier raises the disk's version above this one
 	s.tracef("revoke: through %d, commands of vver %d", m.id, vver)
 	done := func(err error) {
 		if w.life.over {

@@ -272,7 +272,7 @@ func (s *Sim) checkBlank(m *machine, b *store, st *meta.State) {
 	for _, id := range st.LinksOn(m.id, number) {
 		l := st.LinkInfo(id)
 		self, _ := st.MemberOn(id, placement.Brick{Server: m.id, Number: number})
-		if id.GMap != s.firstGMap { // its disk may be newer than the drive
+		if id.GMap != s.firstGMap { // the link's disk may have been created after the drive was replaced
 			continue
 		}
 		if l.InSync.Has(self) && l.InSync.Len() > 1 || !l.InSync.Has(self) && !l.Blank.Has(self) {

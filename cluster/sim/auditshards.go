@@ -141,9 +141,9 @@ func (a *shardAudit) take(x stripe, k, m int) *erasure.Row {
 	return &row
 }
 
-// checkSpace checks that no k adjacent chunks use over 5 % more space than they would as one stripe. It
-// measures the head's copy, because members differ in how many blocks they keep in slots. Chunks that use
-// only slots are exempt.
+// checkSpace checks that every group of K adjacent chunks uses at most 5 % more space than it would as one
+// stripe. It measures the head's copy, because members differ in how many blocks they keep in the slots of
+// shared extents. Chunks that use only such slots are exempt.
 func (a *shardAudit) checkSpace(b opened, chunks []brick.Listed) {
 	takes, needs, counted := map[placement.Key]int{}, map[placement.Key]int{}, map[stripe]bool{}
 	var groups []placement.Key

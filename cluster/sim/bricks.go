@@ -18,9 +18,9 @@ type store struct {
 	*disk
 	path     string
 	maps     *pebblefs.MemFS
-	mapFault *mapFault // of the process's map
+	mapFault *mapFault // fault injected into the map of the current process
 	blank    bool      // it is an empty replacement, so the next process starts with AcceptLoss
-	away     *store    // while it is missing, the empty store that the process finds instead
+	away     *store    // if set, the brick is missing, and the process finds this empty store in its place
 	removed  bool      // its removal has been requested
 
 	busyUntil time.Duration    // it does no work until then
@@ -117,7 +117,7 @@ func (n *nemesis) atBegin(m *machine) {
 	}
 }
 
-// mostBricks limits the further bricks of a machine.
+// mostBricks limits the bricks of a machine, not counting its first one.
 const mostBricks = 4
 
 // brickFault injects a fault into a single brick.
@@ -148,7 +148,7 @@ func (n *nemesis) brickFault() {
 		n.failMap(m, b)
 	case 5:
 		st := m.proc.state()
-		number, _ := b.number(m, st) // a brick without data would be replaced by the empty directory for ever
+		number, _ := b.number(m, st) // spare a brick without data, which the empty directory would replace permanently
 		m.kill("for a brick to be missing")
 		if number != 0 && len(st.PartsOn(m.id, number)) > 0 && !slices.ContainsFunc(m.bricks(), func(b *store) bool { return b.blank }) {
 			b.away = newStore(m, b.path, rng)
@@ -198,8 +198,8 @@ func (n *membership) unplug(m *machine, st *meta.State) {
 	})
 }
 
-// loseBrick removes a further brick of the victim, or replaces it by an empty one, once all its data exists
-// elsewhere.
+// loseBrick removes one of the victim's bricks other than the first, or replaces it by an empty one. It waits
+// until all of the victim's data exists elsewhere.
 func (n *nemesis) loseBrick() {
 	m, rng := n.s.machine(n.victim), n.bricks
 	if !m.alive() || len(m.more) == 0 || !n.spare() {

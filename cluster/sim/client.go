@@ -19,7 +19,8 @@ type servedDisk interface {
 	compareAndWrite(off uint64, compare, p []byte, done func(miscompare int, err error))
 }
 
-// errBusy means that the node is healthy, and that any part of the command that was not done never will be.
+// errBusy means that the node is healthy, and that the unfinished parts of the command will never be
+// executed.
 var errBusy = errors.New("sim: busy")
 
 // client is a program on a host: it has one command in flight at a time, and
@@ -46,8 +47,8 @@ type command struct {
 	kind   kind
 	off    uint64
 	n      int
-	expect []byte     // of a COMPARE AND WRITE
-	tries  []*attempt // of the current try, by block
+	expect []byte     // data that a COMPARE AND WRITE expects
+	tries  []*attempt // attempts of the current try, one for each block
 	first  time.Duration
 	count  int
 }

@@ -230,7 +230,6 @@ func (b *coreNode) command(cmd *metapb.Command) {
 	})
 }
 
-// forwardProposal passes a proposal of the replica to the raft group.
 func (b *coreNode) forwardProposal(p replica.Proposal) {
 	b.s.tracef("machine %d proposes: %v link %v member %d ver %d", b.m.id, p.Kind, p.Link, p.Member, p.Ver)
 	switch p.Kind {
@@ -290,7 +289,6 @@ func (b *coreNode) Down(peer placement.NodeID) {
 	}
 }
 
-// groupTransport carries the messages of the raft group.
 type groupTransport struct{ b *coreNode }
 
 func (t groupTransport) Send(to placement.NodeID, body []byte) bool {

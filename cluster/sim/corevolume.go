@@ -81,7 +81,6 @@ func (op *coreOp) end(p []byte, at int, err error) {
 	op.done(p, at, err)
 }
 
-// retry resends the command after a short delay.
 func (op *coreOp) retry() {
 	op.at = 0
 	op.tries++
@@ -197,7 +196,6 @@ func (op *coreOp) remote(to placement.NodeID, d *meta.Disk, l placement.LinkID, 
 	}
 }
 
-// reply handles an answer from another node.
 func (b *coreNode) reply(from placement.NodeID, m *wire.Message) {
 	i := slices.IndexFunc(b.ops, func(o *coreOp) bool { return o.id == m.Op })
 	if i < 0 || b.ops[i].at != from {
@@ -242,7 +240,6 @@ func (op *coreOp) assemble(m *wire.Message) []byte {
 	return p
 }
 
-// answer handles the result of a try.
 func (op *coreOp) answer(st wire.Status, p []byte, at int, head placement.NodeID, detail string) {
 	if op.ended {
 		return
@@ -295,8 +292,8 @@ func (op *coreOp) cancel() {
 	b.replica.Cancel(op.id, op.key, func(st wire.Status, _ placement.NodeID) { op.cancelled(st) })
 }
 
-// cancelled handles the answer to cancel. A COMPARE AND WRITE that is reported as done has succeeded, because
-// only successful ones are recorded as done.
+// cancelled handles the answer to cancel. OK means that the command had already succeeded. This holds for
+// COMPARE AND WRITE too, because a miscompare is not recorded as done.
 func (op *coreOp) cancelled(st wire.Status) {
 	switch st {
 	case wire.OK:

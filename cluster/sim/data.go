@@ -6,7 +6,7 @@ import (
 )
 
 // sectorBytes is the size of a self-describing sector. Every sector of a disk is either zero, or records
-// which attempt wrote it and where. The filling is derived from those two numbers:
+// which attempt wrote it and where. The filling is derived from these two numbers:
 //
 //	| value 8 | sector 8 | filling 496 |
 //

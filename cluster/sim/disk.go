@@ -26,10 +26,10 @@ type disk struct {
 	full bool
 	// dead makes every operation fail with EIO, also in later processes.
 	dead bool
-	// refuse makes the next write or sync of a file with the prefix only fail with EIO; with syncs, only a
-	// sync fails. The drive is then hurt, and the fate of its unsynced writes is unknown: a later sync of
-	// that file (lost) succeeds, although the kernel has discarded the data. The process must not rely on the
-	// drive afterwards.
+	// refuse makes the next write or sync fail with EIO, if the file's name begins with the field only. If
+	// syncs is set, only a sync fails. The failure sets hurt and stores the file's name in lost. Later syncs
+	// of that file report success although the kernel has discarded the data, so the process must not rely on
+	// the drive afterwards.
 	refuse, hurt bool
 	syncs        bool
 	only, lost   string

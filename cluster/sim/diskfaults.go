@@ -26,7 +26,7 @@ func (n *nemesis) refuseNext(m *machine, d *disk) {
 	wait := n.long()
 	if d != m.node && n.looks.IntN(4) > 0 { // otherwise it nearly always hits the journal
 		d.only, d.syncs = "data", n.looks.IntN(2) == 0
-		wait /= 4 // restart before the lost data is written again
+		wait /= 4 // restart before the lost data is overwritten, which would hide the loss
 	}
 	n.s.tracef("faults: the next write or sync of the %s disk of %d fails, of %q", d.name, m.id, d.only)
 	n.later(wait, func() {

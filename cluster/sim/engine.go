@@ -50,7 +50,6 @@ func (e *engine) after(d time.Duration, to *machine, l *life, do func()) {
 	e.push(event{at: e.now + max(0, d), seq: e.seq, to: to, life: l, do: do})
 }
 
-// run executes events up to the time until.
 func (e *engine) run(until time.Duration) {
 	for len(e.queue) > 0 && e.queue[0].at <= until {
 		ev := e.pop()
@@ -73,7 +72,6 @@ func (e *engine) run(until time.Duration) {
 	e.now = max(e.now, until)
 }
 
-// mixDigest mixes an observation into the digest of the run.
 func (e *engine) mixDigest(x uint64) { e.mark = (e.mark ^ x) * 0xff51afd7ed558ccd }
 
 // tracing reports whether there is a trace. Check it before composing an expensive line.

@@ -25,14 +25,14 @@ const (
 	CutData                       // a partition that lets raft messages pass
 	Isolate                       // a machine is partitioned from all others
 	SlowEdge                      // messages take tens of milliseconds or more
-	SlowDisk                      // so do the operations of drives
+	SlowDisk                      // drive operations take up to 100 ms
 	LossyRaft                     // some raft messages are lost, or all of one machine's
 	ClockJump                     // CLOCK_REALTIME jumps
 	Refuse                        // a write or sync fails with EIO, in a brick or in the node's directory
 	Revoke                        // PREEMPT and LOGICAL UNIT RESET while commands are in flight
 	Resize                        // the disk grows and shrinks, but never below the part in use
 	Churn                         // other disks are created and deleted
-	Rot                           // the victim's data suffers bit flips, lost and misdirected writes, and unreadable sectors
+	Rot                           // the victim (see nemesis) suffers bit flips, lost and misdirected writes, and unreadable sectors
 	DeadDisk                      // the victim's brick dies, and is replaced by an empty one
 	MapError                      // Pebble can't write or read the files of a brick's map
 	Members                       // machines join and are removed
@@ -41,11 +41,11 @@ const (
 	Balance                       // automatic rebalancing is turned off and on
 	Lost                          // a machine is down for so long that its data is rebuilt elsewhere
 	Bricks                        // machines have several bricks, which are individually slow, full, stalled, failing, missing or new
-	LoseBrick                     // one of the victim's further bricks is removed, or replaced by an empty one
+	LoseBrick                     // a brick of the victim other than its first is removed, or replaced by an empty one
 	Snapshots                     // snapshots of the disk are taken
 	Scrubs                        // all data is scrubbed repeatedly
 	Hosts                         // clustered hosts preempt each other's reservation, and write heartbeats
-	References                    // hosts copy by map
+	References                    // hosts copy by map, which creates references to a snapshot instead of copying data
 	Schedules                     // a schedule takes snapshots, while all wall clocks skip minutes
 
 	// Benign faults damage no durable data, so no number or combination of them may lose anything.
@@ -139,9 +139,9 @@ func (n *nemesis) choose(l *placement.LinkID) {
 	}
 }
 
-// protect exempts the victim's neighbours from faults, so that each of its links always has an available
-// member. With three copies, the third may still fail. If links move, any machine may become that member, so
-// target then picks only the victim.
+// protect exempts the victim's neighbours from faults, so that each of the victim's links always has an
+// available member. With three copies, the third may still fail. If links move, any machine may become a
+// member, so the method target then picks only the victim.
 func (n *nemesis) protect() {
 	ring := n.s.gmap().Ring
 	v := slices.Index(ring, n.victim)

@@ -20,7 +20,7 @@ import (
 // guarded is the part of the disk that the reservation protects.
 type guarded struct {
 	blocks []uint64       // offsets; each host writes one block, which keeps the histories easy to check
-	writes []guardedWrite // those that no takeover has ended yet
+	writes []guardedWrite // writes that no takeover has forbidden yet
 	taken  uint64         // highest version at which a host was notified that it holds the disk
 	holder int            // that host
 }
@@ -31,8 +31,8 @@ type guardedWrite struct {
 	version uint64
 }
 
-// takenOver records that a host has been notified that it holds the disk at a version. It returns the number
-// of open writes that the takeover ends.
+// takenOver records that a host has been notified that it holds the disk at a version. Older writes of other
+// hosts must not take effect from now on; takenOver returns how many of them are still unfinished.
 func (g *guarded) takenOver(h *history, holder int, version uint64) (open int) {
 	if version > g.taken {
 		g.taken, g.holder = version, holder

@@ -40,7 +40,7 @@ func (b *heartbeat) beat() {
 				b.escalate(a)
 			case a.until-a.at > timeout:
 				b.s.report.Counts.Aborts++
-				if a.outcome != never { // so a cancelled command that took effect fails the run
+				if a.outcome != never { // omit a cancelled command, so that the run fails if it took effect
 					b.aborted = append(b.aborted, a.v)
 				}
 				b.retry()

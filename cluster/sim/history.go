@@ -55,7 +55,7 @@ type attempt struct {
 	at, until time.Duration // the same in virtual time, for messages
 	lax       bool          // accept a miscompare whatever the block held
 
-	vver  uint64 // of the disk, as known to the node at the call
+	vver  uint64 // version of the disk that the node knew at the call
 	limit int64  // if not 0, a barrier forbids any effect after this time; see fence
 }
 
@@ -79,8 +79,8 @@ func (h *history) add(block uint64, a *attempt) {
 	h.blocks[block] = append(h.blocks[block], a)
 }
 
-// fence records that a barrier is complete: commands admitted under vver or earlier must not newly take
-// effect (docs/internals/protocol.md, Barriers).
+// fence records that a barrier is complete: commands admitted under disk version vver or earlier must not
+// newly take effect (docs/internals/protocol.md, Barriers).
 func (h *history) fence(vver uint64) {
 	now := h.now()
 	for _, all := range h.blocks {

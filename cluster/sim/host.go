@@ -19,8 +19,8 @@ type host struct {
 	until time.Duration // it starts no commands after this time
 }
 
-// hostsChunk returns a chunk for the hosts that clients do not use, if possible in the link that faults
-// prefer.
+// hostsChunk returns a chunk for the hosts, which no client uses. If possible, the chunk is in the link on
+// which the faults concentrate.
 func (s *Sim) hostsChunk() (chunk uint64) {
 	for c := range uint64(diskChunks) {
 		if !slices.Contains(s.work.hot, c) {
@@ -70,7 +70,6 @@ func (h *host) connected(f func(m *machine, w *fullNode)) {
 	}
 }
 
-// failOver switches the host to another node.
 func (h *host) failOver() { h.node = h.s.otherNode(h.node, h.rng) }
 
 var errSilent = errors.New("sim: no answer")

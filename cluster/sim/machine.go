@@ -35,7 +35,7 @@ type machine struct {
 	proc  process
 	ends  *endpoint // its transport
 	boots int
-	added int // number of further bricks ever added
+	added int // number of bricks ever added after the first
 
 	member        bool // a machine that joined late has been seen as a member
 	gone, leaving bool // it has been removed, or is being removed

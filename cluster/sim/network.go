@@ -28,7 +28,7 @@ type network struct {
 
 	see func(to *machine, m *wire.Message) // if set, called for each message that arrives
 
-	scale float64 // of timeouts
+	scale float64 // factor applied to timeouts
 	stats struct{ sent, delivered, lost, downs uint64 }
 }
 
@@ -58,7 +58,7 @@ type way struct {
 const (
 	queueBytes  = 8 << 20
 	dialEvery   = 20 * time.Millisecond
-	noticeLeast = 150 * time.Millisecond // noticeLeast and noticeMost bound the timeout of a silent connection
+	noticeLeast = 150 * time.Millisecond // minimum timeout of a silent connection; noticeMost is the maximum
 	noticeMost  = 2200 * time.Millisecond
 )
 
@@ -102,7 +102,6 @@ type handler interface {
 	Down(peer placement.NodeID)
 }
 
-// attach creates the transport of a process.
 func (n *network) attach(m *machine, l *life, self placement.NodeID, pool *slab.Pool, h handler) *endpoint {
 	p := &endpoint{n: n, m: m, life: l, self: self, pool: pool, handler: h,
 		queued: map[placement.NodeID]int64{}, raftLast: map[placement.NodeID]time.Duration{}}

@@ -67,7 +67,8 @@ func (u *upkeep) nextScheme() placement.Scheme {
 }
 
 // see inspects each message that arrives. Sealing takes only milliseconds, so random faults would seldom hit
-// it. Its messages therefore trigger extra faults, half of them at the receiver while its drive is stalled.
+// it. Messages that store shards therefore trigger extra faults; half of these hit the receiver while its
+// drive is stalled.
 func (u *upkeep) see(to *machine, m *wire.Message) {
 	s, n := u.s, u.s.faults
 	if m.Kind == wire.Replicate && m.Seals != nil && m.Seals.Mask&1 != 0 {
@@ -80,7 +81,7 @@ func (u *upkeep) see(to *machine, m *wire.Message) {
 		u.lastCall = s.e.now
 	}
 	if m.Kind == wire.Put && m.Index == 0 {
-		s.guests.look() // a place may lack shards only briefly
+		s.guests.look() // check now, because a place may lack shards only briefly
 	}
 	if m.Kind == wire.Put && len(s.clients) > 0 && s.e.now >= u.calm {
 		u.calm = s.e.now + between(u.rng, 0, s.times.Lease)

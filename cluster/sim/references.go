@@ -13,9 +13,10 @@ import (
 	"petal/placement"
 )
 
-// Hosts copy by map, within the disk and between it and a second disk. Copied sectors describe their original
-// location, so they cannot be part of the history. Instead, each host has its own areas, tracks their
-// content, and runs one operation at a time through a random node. At most one write races with each copy.
+// This file tests copying by map, which creates references to a snapshot instead of copying data. Hosts copy
+// within the disk, and to and from a second disk. A copied sector names its original location, so it cannot
+// be part of the history. Instead, each host tracks the content of its own areas, and runs one operation at a
+// time. At most one write races with each copy.
 
 // referencesFrom is the first seed that may enable References.
 const referencesFrom = 8_500_000
@@ -38,7 +39,7 @@ type area struct {
 type mapper struct {
 	host
 	areas []*area // one on each disk
-	kept  []*area // of snapshots
+	kept  []*area // areas in snapshots, to be checked later
 	cuts  int
 }
 
@@ -226,8 +227,8 @@ func (x *mapper) check(a *area, others [][]byte, then func()) {
 	})
 }
 
-// cut sometimes takes a snapshot, which is read later. Half of them are sources, because nodes create few by
-// themselves.
+// cut sometimes takes a snapshot, which is read later. Half of these snapshots are labelled as sources for
+// references, because the nodes seldom create sources themselves.
 func (x *mapper) cut(a *area, then func()) {
 	if x.cuts >= 16 || x.rng.IntN(2) == 0 {
 		then()
@@ -250,7 +251,8 @@ func (x *mapper) cut(a *area, then func()) {
 	})
 }
 
-// harmless returns errBusy in place of the error of a request that changes no data.
+// harmless replaces any error by errBusy. It is for requests that change no data, so the host need not wait
+// after an error.
 func harmless(err error) error {
 	if err != nil {
 		return errBusy
@@ -349,8 +351,8 @@ func (c *mapping) refer(then func()) {
 }
 
 // settle checks the result once the copy and the write have ended. A failed copy is abandoned, and must not
-// take effect later. That guarantee depends on the clocks, so in runs with ClockJump the data is written
-// instead.
+// take effect later. That guarantee depends on the clocks, so in runs with ClockJump the host repeats a
+// failed copy as a plain write.
 func (c *mapping) settle(made bool, err error, writtenLast []byte, then func()) {
 	c.s.tracef("mapper %d: the reference is made: %v, %v", c.id, made, err)
 	others := [][]byte{writtenLast}

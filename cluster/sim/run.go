@@ -156,8 +156,9 @@ func (s *Sim) chooseFaults(rng *rand.Rand, machinesToo bool) {
 	}
 }
 
-// The numbers of kinds that chooseFaults draws from the main stream. The later kinds use separate streams, so
-// that adding a kind leaves the runs of half of all seeds unchanged.
+// chooseFaults draws the first firstKinds kinds of faults from the main random stream; the first firstBenign
+// of them are benign. Later kinds use separate streams, so that adding a kind leaves the runs of half of all
+// seeds unchanged.
 const (
 	firstBenign = 17
 	firstKinds  = 19
@@ -178,7 +179,6 @@ func (s *Sim) moreFaults(machinesToo bool) {
 	}
 }
 
-// movingFaults picks the faults that move data.
 func (s *Sim) movingFaults() {
 	rng := s.e.rng("moving faults")
 	if rng.IntN(2) == 0 {
@@ -197,7 +197,6 @@ func (s *Sim) movingFaults() {
 // severalFrom is the first seed that may enable Bricks.
 const severalFrom = 5_000_000
 
-// brickFaults picks the faults of single bricks.
 func (s *Sim) brickFaults() {
 	rng := s.e.rng("brick faults")
 	if s.cfg.Seed < severalFrom || rng.IntN(2) == 0 {
@@ -221,8 +220,8 @@ func newWorkload(s *Sim) *workload {
 
 const diskChunks = 1024
 
-// links picks the number of links of a disk. Few links find more races between commands, and move sooner. 0
-// selects the ring placement of petal 0.1.
+// links picks the number of links of a disk. With few links, more commands race and data moves finish sooner.
+// 0 selects the ring placement of petal 0.1.
 func (s *Sim) links() uint32 {
 	if s.cfg.Links != 0 {
 		return s.cfg.Links
@@ -358,7 +357,7 @@ func (s *Sim) heal() {
 	if !s.until(healWithin, s.whole) && !s.failed() {
 		s.failf("the copies are not whole long after the faults:\n%s", s.status())
 	}
-	s.e.run(s.e.now + 3*time.Second) // commit notices, destage
+	s.e.run(s.e.now + 3*time.Second) // let members learn of the last commits, and destage
 }
 
 // readAll reads every block that was ever touched, through each machine in turn.

@@ -11,7 +11,7 @@ import (
 	"petal/placement"
 )
 
-// Config describes a run. The seed decides the numbers, the faults and the scheme that are left zero.
+// Config describes a run. The seed decides the numbers, the faults and the scheme if their fields are zero.
 type Config struct {
 	Seed     uint64
 	Machines int // 3 to 9
@@ -22,11 +22,11 @@ type Config struct {
 
 	Scheme placement.Scheme
 	Parity bool    // the seed chooses among the schemes with parity only
-	Links  uint32  // of a disk
+	Links  uint32  // number of links of a disk
 	Bare   bool    // run nodes without package cluster; see coreNode
 	Scale  float64 // factor for all intervals
 
-	ColdAfter time.Duration // interval between internal cuts
+	ColdAfter time.Duration // interval between freezes, which make parity data due for sealing
 
 	BrickBytes, JournalBytes int64 // sizes of a brick's drive and journal; the defaults are small
 }
@@ -90,7 +90,7 @@ type Sim struct {
 
 	observed   *meta.State // the newest state that any node has applied
 	scheduled  []*snapshot // snapshots that the schedule has taken, oldest first
-	lastUnheld int64       // the time in the history at which a state was last observed without a hold on the disk
+	lastUnheld int64       // logical time at which the disk's writes were last observed not to be paused for a snapshot
 	late       *machine    // see delayAnswers
 
 	scheme    placement.Scheme

@@ -22,7 +22,7 @@ import (
 type snapshot struct {
 	name      string
 	call, ret int64 // logical times, as in attempt
-	scheduled bool  // its name is not valid for a disk
+	scheduled bool  // taken by the schedule; its name is not a valid name for a clone
 }
 
 // snapshotsMost limits the snapshots of a run, because each is read at the end.
@@ -181,7 +181,7 @@ func (s *Sim) readSnapshots() {
 		for b, c := range seen {
 			s.history.add(b, &attempt{kind: opRead, client: len(s.clients), mask: 0xff, seen: c, outcome: done, call: snap.call, ret: snap.ret})
 		}
-		if before != nil && before.Family == x.Family && before.Epoch < x.Epoch { // otherwise it was requested later but taken earlier
+		if before != nil && before.Family == x.Family && before.Epoch < x.Epoch { // otherwise x was requested later but taken earlier
 			s.compareSnapshots(m, before, x, then, seen)
 		}
 		before, then = x, seen
@@ -271,8 +271,8 @@ func (s *Sim) readSnapshot(m *machine, snap *meta.Snapshot, block uint64) (c con
 	return c, ended
 }
 
-// atOneMoment returns an error if seen contains a write but lacks another that was acknowledged before the
-// first was sent.
+// atOneMoment returns an error if seen contains a write but lacks another write that was acknowledged before
+// that one was sent.
 func (h *history) atOneMoment(seen map[uint64]content) error {
 	var last, lacks *attempt // the last-sent write that is present, and the first-acknowledged one that is missing
 	for _, b := range slices.Sorted(maps.Keys(seen)) {

@@ -38,8 +38,8 @@ func (s *Sim) switchDisk(m *machine, rng *rand.Rand) {
 	}))
 }
 
-// observe is called with every state that a node applies. It follows the work of the cluster's jobs, in the states
-// that no node has applied before.
+// observe is called with every state that a node applies. It tracks the progress of disk copies and of the
+// schedule, and ignores states that are not newer than all it has seen.
 func (s *Sim) observe(now *meta.State) {
 	before := s.observed
 	if now.Disk(diskName) == nil || before != nil && now.Index() <= before.Index() {
@@ -71,7 +71,7 @@ func (s *Sim) observeCopy(before, now *meta.State) {
 	}
 }
 
-// delayAnswers makes the machine of one client get all answers late, until loseAnswers.
+// delayAnswers delays all messages to the machine of one client, until loseAnswers is called.
 func (n *nemesis) delayAnswers() {
 	s := n.s
 	if !n.has(Reset) || n.over || s.late != nil {
@@ -85,8 +85,9 @@ func (n *nemesis) delayAnswers() {
 	}
 }
 
-// loseAnswers resets all connections if answers are being delayed. After the switch, the machine that has missed them
-// has to ask in the old family which of its writes were carried out.
+// loseAnswers resets all connections if delayAnswers is in effect, so that the delayed answers are lost.
+// After the switch to the copy, the affected machine must ask the disk's old family which of its writes took
+// effect.
 func (n *nemesis) loseAnswers() {
 	s, late := n.s, n.s.late
 	if s.late = nil; late == nil || n.over {
