@@ -19,7 +19,8 @@ var (
 	ErrUnjudged = errors.New("the test host does not know how to react")
 )
 
-// requeueLimit is how long a command is retried without using up its retry count. Linux allows 180 s.
+// requeueLimit is how long a host repeats a command with the reaction requeue, which uses up no retries.
+// Linux allows 180 s.
 const requeueLimit = 3 * time.Minute
 
 // Host uses one disk as an operating system does. Offsets and lengths are bytes, in whole blocks. It is not safe for
@@ -35,7 +36,7 @@ type Host struct {
 	profile *Profile
 	session *initiator.Session
 	block   uint64
-	listID  uint32 // of the latest token command
+	listID  uint32 // list identifier of the latest token command
 
 	naa                                    [16]byte
 	slab, unmapMax, writeSameMax, tokenMax uint64 // in blocks, from the VPD pages

@@ -24,7 +24,7 @@ func (h *Host) Copy(ctx context.Context, from, to, n uint64) error {
 	})
 }
 
-// Zero makes n bytes read as zeros, like Copy.
+// Zero makes n bytes read as zeros. It offloads as much as the system would, and writes zeros to the rest.
 func (h *Host) Zero(ctx context.Context, off, n uint64) error {
 	done, err := h.profile.zero(h, ctx, off/h.block, n/h.block)
 	return h.finish(ctx, off, n, done*h.block, err, func([]byte, uint64) error { return nil })
@@ -89,8 +89,8 @@ func (h *Host) zeroByToken(ctx context.Context, lba, blocks uint64) (uint64, err
 	return h.writeToken(ctx, scsi.Token{0xFF, 0xFF, 0x00, 0x01, 6: 0x01, 0xF8}, lba, blocks)
 }
 
-// writeToken follows ClasspWriteUsingTokenTransferPacketDone: GOOD means that all blocks were written, and
-// the host asks for the count only after a failure that does not include one.
+// writeToken behaves like ClasspWriteUsingTokenTransferPacketDone in Windows. GOOD means that all blocks were
+// written. The host asks how many were written only after a failure whose sense data has no count.
 func (h *Host) writeToken(ctx context.Context, token scsi.Token, lba, blocks uint64) (done uint64, err error) {
 	for done < blocks && h.tokenMax > 0 {
 		n := min(blocks-done, h.tokenMax)

@@ -13,10 +13,10 @@ type Profile struct {
 
 	column  func(rule) reaction
 	retries func(initiator.CDB) int // maximum number of retries for the reaction retry
-	probe   []request               // other commands that the system sends; all must succeed
+	probe   []request               // commands that Open sends; all must succeed
 
-	// copy and zero return the number of leading blocks that the host considers done. It handles the rest
-	// with reads and writes. copy is nil if the system does not offload copies.
+	// copy and zero offload an operation, and return the number of leading blocks that the host considers
+	// done. The host reads and writes the rest. copy is nil if the system does not offload copies.
 	copy func(h *Host, ctx context.Context, from, to, blocks uint64) (done uint64, err error)
 	zero func(h *Host, ctx context.Context, lba, blocks uint64) (done uint64, err error)
 }
@@ -44,9 +44,9 @@ func modeSense(page, subpage uint8) request {
 	return request{cdb: initiator.CDB{byte(scsi.OpModeSense6), 0, page, subpage, 192}, in: 192}
 }
 
-// Windows is the class driver and the disk driver of Windows, with the commands of Microsoft's multipath module. Besides
-// these they send WRITE BUFFER for a firmware update, and SET TARGET PORT GROUPS to targets with explicit ALUA. Petal offers
-// neither. Reservations are passed on for applications.
+// Windows models the class driver, disk driver and multipath module of Windows. The real drivers also send
+// WRITE BUFFER for a firmware update, and SET TARGET PORT GROUPS to targets with explicit ALUA; petal
+// supports neither. They forward the reservation commands of applications.
 var Windows = &Profile{
 	Name:   "Windows",
 	column: func(r rule) reaction { return r.windows },
@@ -97,7 +97,7 @@ var Linux = &Profile{
 var ESXi = &Profile{
 	Name:    "ESXi",
 	column:  func(r rule) reaction { return r.esxi },
-	retries: func(initiator.CDB) int { return 4 }, // not documented: as few as Windows
+	retries: func(initiator.CDB) int { return 4 }, // not documented; assumed to be the same as on Windows
 	probe: append(inquiry(0x00, 0x80, 0x83, 0xB0, 0xB1, 0xB2),
 		modeSense(0x3F, 0),
 		request{cdb: initiator.ReportPortGroups(1024), in: 1024},

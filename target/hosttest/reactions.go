@@ -17,8 +17,8 @@ const (
 	resize                   // like retry, and the host reads the capacity again
 	noSpace                  // Windows takes the disk offline, Linux returns ENOSPC, ESXi pauses the virtual machine
 	lost                     // the disk is considered permanently lost
-	counted                  // success for the number of blocks in INFORMATION
-	upToLBA                  // a failure, but the blocks before the one in INFORMATION count as done if they were transferred
+	counted                  // success for as many blocks as the sense data's INFORMATION field gives
+	upToLBA                  // failure, but transferred blocks before the LBA in INFORMATION count as done
 )
 
 // answer is a status with its sense key and code.

@@ -106,7 +106,8 @@ func Prefetch16(lba uint64, blocks uint32) CDB       { return cdb16(scsi.OpPrefe
 func SyncCache10(lba uint32, blocks uint16) CDB      { return cdb10(scsi.OpSyncCache10, lba, blocks) }
 func SyncCache16(lba uint64, blocks uint32) CDB      { return cdb16(scsi.OpSyncCache16, lba, blocks) }
 
-// WriteSame16 writes one block to many, or zeros with WriteSameUnmap. Out is the block.
+// WriteSame16 writes the block in Task.Out to many blocks. With the flag WriteSameUnmap, the target may unmap
+// them instead.
 func WriteSame16(lba uint64, blocks uint32, flags uint8) CDB {
 	c := cdb16(scsi.OpWriteSame16, lba, blocks)
 	c[1] = flags
@@ -123,8 +124,8 @@ func medium6(op scsi.Opcode, lba uint32, blocks uint8) CDB {
 	return CDB{byte(op), byte(lba>>16) & 0x1f, byte(lba >> 8), byte(lba), blocks}
 }
 
-// CompareAndWrite compares and writes blocks. Out contains first the blocks to compare with and
-// then those to write.
+// CompareAndWrite compares and writes blocks. Task.Out holds first the blocks to compare with and then the
+// blocks to write.
 func CompareAndWrite(lba uint64, blocks uint8) CDB {
 	c := cdb16(scsi.OpCompareAndWrite, lba, 0)
 	c[13] = blocks
@@ -143,7 +144,7 @@ func GetLBAStatus(lba uint64, length int) CDB {
 	return service(cdb16(scsi.OpServiceActionIn16, lba, uint32(length)), 0x12)
 }
 
-// Unmap unmaps blocks. Out is the result of UnmapList.
+// Unmap unmaps blocks. Task.Out must hold the result of UnmapList.
 func Unmap(length uint16) CDB { return cdb10(scsi.OpUnmap, 0, length) }
 
 // CopyOut is a third-party copy command that sends a parameter list of length bytes: EXTENDED COPY,
@@ -178,13 +179,13 @@ func UnmapList(extents ...Extent) []byte {
 	return b
 }
 
-// These are the persistent reservation commands (SPC-4, 6.15 and 6.16). The service actions and
-// types are the standard's numbers.
+// PersistentIn is PERSISTENT RESERVE IN (SPC-4, 6.15). Here and in PersistentOut (6.16), service actions and
+// reservation types are the standard's numbers.
 func PersistentIn(action uint8, length uint16) CDB {
 	return service(cdb10(scsi.OpPersistentIn, 0, length), action)
 }
 
-// PersistentOut changes reservations. Out is the result of PersistentList.
+// PersistentOut changes reservations. Task.Out must hold the result of PersistentList.
 func PersistentOut(action, typ uint8, length int) CDB {
 	c := CDB{byte(scsi.OpPersistentOut), action & 0x1f, typ & 0x0f}
 	binary.BigEndian.PutUint32(c[5:], uint32(length))

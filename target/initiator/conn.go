@@ -147,7 +147,8 @@ func (c *Conn) Recv() (*PDU, error) {
 	return p, nil
 }
 
-// readChecked reads into b and, if digest is set, checks the digest of before and b.
+// readChecked fills b from the connection. If digest is set, it then reads a digest and checks it against the
+// bytes of before followed by b.
 func (c *Conn) readChecked(digest bool, before, b []byte) error {
 	if _, err := io.ReadFull(c.nc, b); err != nil {
 		return unexpected(err)

@@ -8,8 +8,8 @@ import (
 	"petal/target/scsi"
 )
 
-// Disk is one logical unit of a session. Its methods wait for the result. It retries commands
-// after unit attentions, but not otherwise.
+// Disk is one logical unit of a session. Its methods wait for the result, and retry a command only after a
+// unit attention.
 type Disk struct {
 	Session  *Session
 	LUN      uint64 // the LUN field

@@ -40,7 +40,7 @@ type Options struct {
 	Reconnect time.Duration
 	// Portals are additional portals of the same target (host:port), as in multipath. They are tried in order
 	// once the session has been disconnected for PathDelay. Trying them sooner is unsafe, because a command
-	// sent on the lost path may still take effect until then. PathDelay defaults to DefaultPathDelay.
+	// sent on the lost path may still take effect during that time. PathDelay defaults to DefaultPathDelay.
 	Portals   []string
 	PathDelay time.Duration
 	// OnEvent is called on the session's goroutine after each connection loss and reconnection. It must not
@@ -80,9 +80,9 @@ type Params struct {
 	MaxOutstandingR2T            int
 	DataPDUInOrder, DataSeqOrder bool
 	Keys                         map[string]string // everything that the target answered or declared
-	CmdSN                        serial.CmdSN      // of the first command
-	ExpStatSN                    serial.StatSN     // of the first response
-	Window                       serial.CmdWindow  // of the last login response
+	CmdSN                        serial.CmdSN      // CmdSN of the first command
+	ExpStatSN                    serial.StatSN     // StatSN expected in the first response
+	Window                       serial.CmdWindow  // command window in the last login response
 }
 
 // LoginError is a login response with a status other than success.

@@ -27,7 +27,7 @@ type DropError struct{ Event iscsi.AsyncEvent }
 
 func (e *DropError) Error() string { return "initiator: asynchronous message: " + e.Event.String() }
 
-// source sends pending PDUs before it waits for more data to read.
+// source reads from the session's connection. It sends the pending PDUs before each read, which may block.
 type source struct {
 	s  *Session
 	nc net.Conn
@@ -107,7 +107,6 @@ func (s *Session) notify(e Event) {
 	}
 }
 
-// retryEvery is the interval between reconnection attempts.
 const retryEvery = 50 * time.Millisecond
 
 // paths returns the portals to try, given the time since the connection was lost: only the current portal

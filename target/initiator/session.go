@@ -27,8 +27,8 @@ type Session struct {
 	idle     sync.Cond // signals that flushing became false
 	conn     *Conn
 	params   Params
-	batch    *iscsi.Writer // encoded, but not passed to the socket
-	sending  *iscsi.Writer // being passed to the socket while flushing is set
+	batch    *iscsi.Writer // PDUs that are encoded but not yet being sent
+	sending  *iscsi.Writer // PDUs that are being written to the socket while flushing is set
 	try      *iscsi.TryFlusher
 	flushing bool
 	up       bool
@@ -39,11 +39,11 @@ type Session struct {
 	salt    uint16 // high bits of the next ITT
 	waiting fifo   // tasks for which the command window has no room
 	orders  uint64
-	cmdSN   serial.CmdSN  // of the next command
+	cmdSN   serial.CmdSN  // CmdSN of the next command
 	statSN  serial.StatSN // expected in the next response
 	window  serial.CmdWindow
 
-	received atomic.Uint64 // PDUs
+	received atomic.Uint64 // number of PDUs received
 	ctx      context.Context
 	cancel   context.CancelFunc // Close calls it
 	ended    chan struct{}
@@ -52,9 +52,9 @@ type Session struct {
 }
 
 // Dial logs in at the URL's portal or, failing that, at the first of options.Portals that accepts the login.
-// It follows redirections and starts the session's goroutine. CHAP and digest settings in the URL override
-// those in options. Dial sends no command, so the first command to a logical unit usually returns a unit
-// attention.
+// It follows redirections and starts the session's goroutine. CHAP secrets in the URL override those in
+// options, and either can enable a digest. Dial sends no command, so the first command to a logical unit
+// usually returns a unit attention.
 func Dial(ctx context.Context, u URL, options Options) (*Session, error) {
 	if options.ISID == (iscsi.ISID{}) {
 		options.ISID = randomISID()
@@ -88,7 +88,6 @@ func withURL(o Options, u URL) Options {
 	return o
 }
 
-// maxRedirects limits how many redirections one login follows.
 const maxRedirects = 4
 
 // login connects to the portal and logs in. It follows redirections.
@@ -180,8 +179,8 @@ func (s *Session) Params() Params {
 // LUN returns the LUN field for the URL's logical unit.
 func (s *Session) LUN() uint64 { return WireLUN(s.url.LUN) }
 
-// Submit queues t. It is sent by the next Flush, or by the session's goroutine once that has handled all
-// input. If the session has ended, Submit returns the reason and Done is not called.
+// Submit queues t. The next Flush sends it, as does the session's goroutine after it has handled all received
+// PDUs. If the session has ended, Submit returns the reason and Done is not called.
 func (s *Session) Submit(t *Task) error {
 	t.kind = kindCommand
 	s.mu.Lock()
@@ -314,7 +313,6 @@ func (s *Session) Close() {
 // Ended returns a channel that is closed once the session has ended and all its tasks have completed.
 func (s *Session) Ended() <-chan struct{} { return s.ended }
 
-// fifo is a queue of tasks.
 type fifo struct {
 	tasks []*Task
 	head  int

@@ -16,8 +16,8 @@ type Task struct {
 	CDB       [16]byte
 	Attribute iscsi.TaskAttribute // Untagged is the zero value
 	Immediate bool
-	// Expected overrides the Expected Data Transfer Length, to test residuals. If it is nil, that
-	// length is the length of Out or, without Out, of In.
+	// Expected overrides the Expected Data Transfer Length, to test residuals. If Expected is nil, the length
+	// of Out or In is used.
 	Expected *uint32
 	Out      []byte // data to send; must not be set together with In
 	In       []byte // memory for the data that is received

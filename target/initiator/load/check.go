@@ -44,7 +44,7 @@ type region struct {
 	run         uint64
 	first       uint64 // its first sector
 	unitSectors int    // sectors per unit
-	atomic      int    // number of sectors that a write writes atomically; divides unitSectors, at most maxAtomicSectors
+	atomic      int    // number of sectors that the disk must write atomically; divides unitSectors, at most maxAtomicSectors
 	zero        bool   // sectors that were never written read as zeros
 }
 
@@ -96,7 +96,7 @@ func (m *model) checkUnit(r *region, l *list, floor, sector uint64, data []byte,
 	return op, same && len(*findings) == before
 }
 
-// checkSector returns the version that s belongs to, and what is wrong with it.
+// checkSector returns the number of the write that s comes from, and what is wrong with s, if anything.
 func (r *region) checkSector(l *list, floor, sector uint64, s []byte) (op uint64, bad Kind) {
 	c, op, at := readStamp(s, r.run)
 	switch {
@@ -135,8 +135,8 @@ func (r *region) checkSector(l *list, floor, sector uint64, s []byte) (op uint64
 	return op, Lost
 }
 
-// report appends one finding for an atomic part of a unit with bad sectors, or
-// with sectors of several writes.
+// report appends one finding for a part of a unit that must be written atomically, but has bad sectors or
+// sectors from several writes.
 func (m *model) report(r *region, l *list, floor, sector uint64, data []byte, bad []Kind, findings *[]Finding) {
 	f := Finding{Sector: sector, Count: len(bad), Kind: Torn, Allowed: describeVersions(l, floor), Time: time.Now()}
 	// Report a misplaced, corrupt or invented sector as such; that is more specific than "torn".

@@ -22,7 +22,7 @@ type Job struct {
 	Sessions int `json:"sessions"`
 	// ReadPercent is the percentage of commands that are reads, 0 to 100. The others are writes.
 	ReadPercent int `json:"read_percent"`
-	// UnmapPercent is the percentage of the other commands that are UNMAPs, 0 to 100. The disk must
+	// UnmapPercent is the percentage of the writes that are replaced by UNMAP, 0 to 100. The disk must
 	// support UNMAP.
 	UnmapPercent int `json:"unmap_percent,omitempty"`
 	// Sequential makes each session go through its share of the region in order. Otherwise every
@@ -51,8 +51,9 @@ type Config struct {
 	// Seed determines offsets, mix and content. The same seed sends the same commands. 0 selects a
 	// random one, which the Result contains.
 	Seed uint64
-	// Offset and Size select the region to use, in bytes. They are multiples of the largest block size. Size
-	// 0 means up to the end of the disk, in whole blocks.
+	// Offset and Size select the region to use, in bytes. Offset is a multiple of the disk's block length,
+	// and Size of the largest BlockSize. Size 0 means up to the end of the disk, but at most 16 GiB with
+	// Verify.
 	Offset, Size int64
 	// Fill writes the whole region sequentially before the first job, so that reads find data and writes find
 	// allocated space. A run that continues from a VerifyState first checks the existing data.

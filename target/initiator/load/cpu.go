@@ -57,7 +57,7 @@ func parseStat(data []byte) (parent int, ticks uint64, err error) {
 		return 0, 0, fmt.Errorf("load: %q is not a stat line", data)
 	}
 	fields := bytes.Fields(data[end+1:])
-	const first = 3 // the number of fields[0]
+	const first = 3 // field number of fields[0] in proc(5)
 	if len(fields) <= 17-first {
 		return 0, 0, fmt.Errorf("load: %q is not a stat line", data)
 	}

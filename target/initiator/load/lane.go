@@ -30,14 +30,14 @@ type plan interface {
 	next(l *lane, sl *slot) bool
 }
 
-// phase is one run of a plan by some lanes of a subject.
+// phase is one run of a plan on one disk, using one or more of the disk's sessions (lanes).
 type phase struct {
 	plan      plan
 	stop      atomic.Bool // no new operations begin
 	measuring atomic.Bool // latencies are counted
 	active    sync.WaitGroup
 	failed    chan struct{} // closed when a session has ended
-	failure   error         // the reason
+	failure   error         // why the session ended
 	once      sync.Once
 }
 
@@ -49,8 +49,8 @@ func (p *phase) fail(err error) {
 	})
 }
 
-// lane is one session and the slots that it keeps busy. Only start runs outside the session's goroutine, and
-// it is the reason for the lock.
+// lane is one session and the slots that it keeps busy. The lock is needed only because start runs outside
+// the session's goroutine.
 type lane struct {
 	subject *subject
 	session *initiator.Session
@@ -58,7 +58,7 @@ type lane struct {
 	mu          sync.Mutex
 	phase       *phase
 	rng         *rand.Rand
-	index, of   int // this lane among those of the phase
+	index, of   int // index of this lane, and number of lanes in the phase
 	position    uint64
 	sinceSync   int
 	read, write Histogram
@@ -88,7 +88,7 @@ type slot struct {
 	suspects []Finding // findings of a read that is being repeated
 }
 
-// start makes the lane run depth slots of a phase.
+// start creates depth slots for a phase and sends the first command of each.
 func (l *lane) start(p *phase, index, of, depth, blockSize int) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

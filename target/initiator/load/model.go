@@ -9,7 +9,7 @@ import (
 // inFlight is the end time of a write that has not ended.
 const inFlight = math.MaxUint64
 
-// zeroes marks the number of a write whose content is zeros (UNMAP).
+// zeroes is a flag in the number of a write. It marks an UNMAP, after which the content is zeros.
 const zeroes = 1 << 63
 
 // version is one possible content of a unit: the data of write op.
@@ -24,8 +24,8 @@ type version struct {
 
 // unit is an aligned part of the disk, the size of the smallest write.
 //
-// Invariant: if versions is 0, op is the unit's only possible content, and no operation on the unit is in
-// flight. Otherwise model.lists[versions] holds the possible contents, and op is unused.
+// Invariant: if the field versions is 0, write op is the unit's only possible content, and no operation on
+// the unit is in flight. Otherwise model.lists[versions] holds the possible contents, and op is unused.
 type unit struct {
 	op       uint64
 	versions uint32
@@ -37,8 +37,8 @@ type list struct {
 	users    int // number of reads and writes in progress on it
 }
 
-// crash is a moment at which a disk with a volatile cache may have lost writes that were
-// acknowledged after synced.
+// crash is a moment at which a disk with a volatile cache may have lost the writes that were acknowledged
+// between the times synced and at.
 type crash struct{ at, synced uint64 }
 
 // model tracks, for each unit of the region under test, every content that a read may return. It allows any
@@ -191,8 +191,8 @@ func (m *model) durable(v version) bool {
 	return m.certain(v) && (!m.volatile || v.ended < m.synced)
 }
 
-// floor returns the latest start time of a write that ok accepts. Versions that ended before that time have
-// been overwritten.
+// floor returns the latest start time among the versions for which ok returns true. Versions that ended
+// before that time have been overwritten.
 func (l *list) floor(ok func(version) bool) uint64 {
 	var floor uint64
 	for _, v := range l.versions {

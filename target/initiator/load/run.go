@@ -11,7 +11,6 @@ import (
 	"time"
 )
 
-// progressEvery is how often the progress line is updated.
 const progressEvery = 250 * time.Millisecond
 
 // Run generates the load that c describes. It returns an error if the Config is invalid, a login fails or a
@@ -48,7 +47,6 @@ func Run(ctx context.Context, c Config) (Result, error) {
 	return r.result, err
 }
 
-// runner is one Run.
 type runner struct {
 	config   *Config
 	subjects []*subject
@@ -282,8 +280,8 @@ func (r *runner) prepare(s *subject) (resumed bool, err error) {
 	return false, nil
 }
 
-// fits checks that a state and this run have the same region. If the run does not specify a
-// region, fits takes it from the state.
+// fits checks that the state file describes the same disk and region as this run. If the run does not specify
+// a region, fits takes it from the state file.
 func (r *runner) fits(s *subject, v *verifier) error {
 	unit := v.region.unitSectors * SectorBytes
 	first, size := v.region.first*SectorBytes, uint64(len(v.model.units)*unit)

@@ -22,8 +22,8 @@ func (e HoldsDataError) Error() string {
 // signature is a magic string at a fixed offset that shows what a disk is used for.
 type signature struct {
 	what string
-	// at is the offset of the magic in bytes. If it is negative, it counts from the end of the disk, rounded
-	// down to a multiple of align (0 means 1).
+	// at is the offset of the magic in bytes. A negative offset counts from the size of the disk, after that
+	// size is rounded down to a multiple of align (0 means 1).
 	at, align int64
 	magic     string
 }

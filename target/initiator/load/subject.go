@@ -27,7 +27,7 @@ type subject struct {
 	lun         uint64
 	blockLength uint64 // bytes
 	first, size uint64 // the region, in bytes
-	physical    int    // bytes
+	physical    int    // physical block length, in bytes
 	identity    [16]byte
 	lanes       []*lane
 	verifier    *verifier
@@ -79,8 +79,8 @@ func open(ctx context.Context, c *Config, index int) (*subject, error) {
 	return s, s.empty(ctx, d)
 }
 
-// identify derives a number from the disk's identity: vendor and product, and the unit serial
-// number (page 80h). A disk without a serial number has the number zero.
+// identify returns a hash of the disk's vendor, product and unit serial number (page 80h). It returns zero
+// for a disk without a serial number.
 func identify(ctx context.Context, d *initiator.Disk, product []byte) (id [16]byte, err error) {
 	const serialPage = 0x80
 	page := make([]byte, 255)
@@ -193,7 +193,7 @@ func milliseconds(d time.Duration) float64 { return float64(d) / float64(time.Mi
 // reconnections.
 const drainTime = 60 * time.Second
 
-// begin starts a phase on the first sessions lanes.
+// begin starts a phase on the given number of sessions, opening more if necessary.
 func (s *subject) begin(ctx context.Context, p plan, sessions, depth, blockSize int) (*phase, error) {
 	if err := s.grow(ctx, sessions); err != nil {
 		return nil, err
@@ -210,9 +210,9 @@ func (s *subject) begin(ctx context.Context, p plan, sessions, depth, blockSize 
 // cancelGrace is how long commands may take to complete once ctx is done.
 const cancelGrace = 5 * time.Second
 
-// drain waits until all operations of a phase have completed. After limit, or cancelGrace after ctx is done,
-// it closes the sessions to fail the remaining operations. There is no grace period if a session is
-// disconnected.
+// drain waits until all operations of a phase have completed. It closes the sessions, which fails the
+// remaining operations, when limit has passed or when ctx has been done for cancelGrace. It skips cancelGrace
+// if a session is disconnected.
 func (s *subject) drain(ctx context.Context, ph *phase, limit time.Duration) error {
 	done := make(chan struct{})
 	go func() {
@@ -242,7 +242,6 @@ func (s *subject) drain(ctx context.Context, ph *phase, limit time.Duration) err
 	}
 }
 
-// logoutLimit is how long a target may take to answer a logout.
 const logoutLimit = time.Second
 
 // close logs out of all sessions, closes those that get no answer, and waits for them to end.
