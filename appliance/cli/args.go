@@ -52,7 +52,7 @@ func reorder(app *cli.App, argv []string) ([]string, error) {
 			args = append(args, word)
 		}
 	}
-	for i := 0; i < len(flags); i++ { // the flags before the command may belong to another one
+	for i := 0; i < len(flags); i++ { // a flag that preceded the command may belong to a different command
 		taken, err := takeFlag(strings.Join(path, " "), known, flags[i], flags[i+1:], usage)
 		if err != nil {
 			return nil, err
@@ -70,7 +70,6 @@ func reorder(app *cli.App, argv []string) ([]string, error) {
 	return out, nil
 }
 
-// flagsOf returns the flags of all commands in the tree.
 func flagsOf(commands []*cli.Command) (all []cli.Flag) {
 	for _, c := range commands {
 		all = append(append(all, c.Flags...), flagsOf(c.Subcommands)...)

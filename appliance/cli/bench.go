@@ -191,7 +191,7 @@ func benchConfig(c *call) (conf load.Config, err error) {
 // considered lost.
 const pathPing = 5 * time.Second
 
-// benchNumbers refuses numbers with which the run would do nothing.
+// benchNumbers refuses counts and times that are out of range.
 func benchNumbers(c *call) error {
 	for _, flag := range []string{"sessions", "rounds"} {
 		if n := c.Int(flag); n < 1 {
@@ -242,7 +242,6 @@ func benchJobs(c *call) (jobs []load.Job, err error) {
 // spaceBeforeUnit matches the space in a size such as "4 KiB", which does not separate two sizes.
 var spaceBeforeUnit = regexp.MustCompile(` +([A-Za-z])`)
 
-// numbers parses a flag with a list of numbers.
 func numbers(c *call, flag string) (list []int, err error) {
 	if c.String(flag) == "" {
 		return nil, nil

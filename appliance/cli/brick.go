@@ -19,10 +19,9 @@ var brickCommand = group("brick", "manage bricks, the directories on drives wher
 type listedBrick struct {
 	Node string `json:"node"`
 	api.NodeBrick
-	own bool // it belongs to the node that the command talks to
+	own bool // the brick belongs to the node that the command talks to
 }
 
-// String returns the brick's name for messages.
 func (b listedBrick) String() string {
 	return fmt.Sprintf("brick %s of %s", cmp.Or(b.Path, fmt.Sprint(b.Number)), b.Node)
 }

@@ -83,14 +83,14 @@ func runBrickAdd(c *call) error {
 		if err := f.write(f.text); err != nil {
 			return err
 		}
-		node.Reload(context.Background()) // the node has loaded this file before
+		node.Reload(context.Background()) // the error is ignored, because the node has loaded this file successfully before
 	}
 	return c.line(map[string]string{"added": path}, err, "%s is in use; data moves there in the background, as `petal cluster status` shows", path)
 }
 
-// checkNewBrick refuses a new brick while some node runs a version that supports only one. It also refuses a path
-// where the node still has a removed brick open, because the node would mistake the old brick for the new one and
-// close it.
+// checkNewBrick refuses a new brick while any node runs a version that supports only one brick per node. It
+// also refuses the path of a removed brick that is still open, because the node would mistake that brick for
+// the new one and then close it.
 func checkNewBrick(ctx context.Context, node *api.Client, path string) error {
 	st, err := node.Status(ctx)
 	if err != nil {
@@ -150,7 +150,7 @@ func useBrick(ctx context.Context, node *api.Client, path string) error {
 // configFile is the petal.toml of a running node.
 type configFile struct {
 	name, text string
-	pid        int // of the node
+	pid        int // process ID of the node
 }
 
 // configOf reads the petal.toml of a node on this machine.
@@ -178,7 +178,7 @@ func configOf(ctx context.Context, node *api.Client) (*configFile, error) {
 	return &configFile{name, string(text), st.PID}, nil
 }
 
-// writable returns an error if the file cannot be replaced.
+// writable returns an error if the file cannot be opened for writing.
 func (f *configFile) writable() error {
 	w, err := os.OpenFile(f.name, os.O_WRONLY, 0)
 	if err != nil {

@@ -180,8 +180,8 @@ type spec struct {
 
 var jsonFlag = &cli.BoolFlag{Name: "json", Usage: "print the result as JSON, and an error as a line of JSON on standard error"}
 
-// nodeFlags returns more, followed by the flags of all commands that talk to a running node. If more has a
-// different flag named --node, PETAL_NODE is the only way to choose a remote node.
+// nodeFlags returns the given flags, followed by the flags of all commands that talk to a running node. If a
+// command has its own flag named --node, PETAL_NODE is the only way to choose a remote node.
 func nodeFlags(more ...cli.Flag) []cli.Flag {
 	if !slices.ContainsFunc(more, func(f cli.Flag) bool { return f.Names()[0] == remoteFlag.Name }) {
 		more = append(more, remoteFlag)
@@ -189,7 +189,8 @@ func nodeFlags(more ...cli.Flag) []cli.Flag {
 	return append(more, tokenFile, adminFlag, jsonFlag)
 }
 
-// build converts commands for package cli. Each command checks the number of its arguments against spec.args.
+// build converts specs to commands of urfave/cli. Each command checks the number of its arguments against
+// spec.args.
 func build(specs ...spec) (all []*cli.Command) {
 	for _, sp := range specs {
 		all = append(all, &cli.Command{
@@ -209,7 +210,6 @@ func build(specs ...spec) (all []*cli.Command) {
 	return all
 }
 
-// group describes a command that only has subcommands.
 func group(name, usage string, subs ...spec) spec { return spec{name: name, usage: usage, subs: subs} }
 
 func (sp spec) subNames() string {

@@ -123,7 +123,7 @@ func clusterName(c api.Cluster) string {
 	return fmt.Sprintf("%s (%s)", c.Name, c.ID)
 }
 
-// quorumFacts returns the facts about the votes in the cluster.
+// quorumFacts returns the state of the quorum as pairs of name and value, for the function facts.
 func quorumFacts(c api.Cluster) []string {
 	if c.Alone {
 		return []string{"quorum", "not needed, because this is a standalone node"}
@@ -144,7 +144,7 @@ func quorumFacts(c api.Cluster) []string {
 }
 
 type upgrade struct {
-	Release uint32   `json:"release"` // the newest among the nodes
+	Release uint32   `json:"release"` // the newest release that any node runs
 	Left    []string `json:"left"`    // the nodes that run an older release
 	nodes   int
 	restart bool // the remaining nodes run the new program, but skipped a version and need another restart
@@ -180,7 +180,8 @@ func (u *upgrade) String() string {
 	return fmt.Sprintf("%d of %d nodes run petal %s; %s: %s", u.nodes-len(u.Left), u.nodes, meta.Version(u.Release), step, strings.Join(u.Left, " "))
 }
 
-// brickNodes lists the nodes with their bricks.
+// brickNodes lists the nodes with their bricks. It returns api.ErrOlder if the node is too old to report
+// bricks.
 func brickNodes(ctx context.Context, node *api.Client) ([]api.Node, error) {
 	nodes, err := node.Nodes(ctx)
 	if err == nil && slices.ContainsFunc(nodes, func(n api.Node) bool { return n.Self && n.Bricks == nil }) {

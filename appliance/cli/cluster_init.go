@@ -10,7 +10,8 @@ import (
 	"petal/appliance/offline"
 )
 
-// offlineFlags returns more, followed by the flags that select the stopped node that a command works on.
+// offlineFlags returns the given flags, followed by the flags that select the stopped node that a command
+// works on.
 func offlineFlags(more ...cli.Flag) []cli.Flag {
 	return append(configFlags(more...), jsonFlag)
 }

@@ -23,8 +23,8 @@ The names of disks, targets and nodes are completed by asking the running node.`
 	run: runCompletion,
 }
 
-// The shells ask petal itself which words may come next. They pass all words before the current
-// one, and completionFlag. PETAL_CURRENT contains the beginning of the current word.
+// The completion scripts run petal to find the words that may come next. They pass all words before the
+// current one, followed by completionFlag. PETAL_CURRENT contains the beginning of the current word.
 const (
 	// bash splits words at the colon of an IQN and at the @ of a snapshot, so the script removes the part before
 	// them from each suggestion.
@@ -157,7 +157,7 @@ const completionTimeout = time.Second
 func valuesOf(path, name string, node endpoint) []string {
 	switch path + " " + name {
 	case "disk create NAME", "target create IQN", "access create NAME":
-		return nil // a new name
+		return nil // the argument is a new name, so there is nothing to suggest
 	case "scrub set every":
 		return []string{"7d", "14d", "30d", "off"}
 	case "scrub set between":
@@ -209,7 +209,7 @@ func valuesOf(path, name string, node endpoint) []string {
 	return nil
 }
 
-// namesOf returns the names in a list that it requests from the node, or nothing if the node does not respond.
+// namesOf requests a list from the node and returns the names in it, or nil if the node does not respond.
 func namesOf[T any](node endpoint, list func(*api.Client, context.Context) ([]T, error), name func(T) string) (out []string) {
 	ctx, cancel := context.WithTimeout(context.Background(), completionTimeout)
 	defer cancel()

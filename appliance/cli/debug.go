@@ -71,8 +71,8 @@ func runBundle(c *call) (err error) {
 	return c.line(bundleReport{path, slices.Sorted(maps.Keys(b.files)), b.missing}, nil, "%s", path)
 }
 
-// bundleSources returns the sources that the command line names. If it names no node, they are those of the
-// service.
+// bundleSources returns the sources that the command line names. If no node is named, it uses the node and
+// the configuration file of the systemd service.
 func (c *call) bundleSources() bundleSources {
 	from := bundleSources{node: c.client(), config: c.String("config"), log: c.String("log")}
 	switch named := c.IsSet("admin") || c.IsSet("node"); {
@@ -87,7 +87,6 @@ func (c *call) bundleSources() bundleSources {
 	return from
 }
 
-// writeBundle writes files as a .tar.gz, below one directory.
 func writeBundle(w io.Writer, dir string, files map[string][]byte) error {
 	zipped := gzip.NewWriter(w)
 	archive := tar.NewWriter(zipped)

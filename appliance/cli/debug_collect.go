@@ -46,7 +46,7 @@ var (
 	// anyToken matches join and access tokens. Petal logs none, but other programs write to the same
 	// logs.
 	anyToken = regexp.MustCompile(`petal-[A-Za-z0-9_-]{80,}`)
-	// arguments matches the words of memory that a stack trace shows.
+	// arguments matches the raw argument values in a stack trace, which are memory contents.
 	arguments = regexp.MustCompile(`(?m)\([{0_.][^()]*\)$`)
 )
 
@@ -67,8 +67,8 @@ func (b *bundle) add(name string, data []byte, err error) {
 	}
 }
 
-// collectBundle collects all parts that are available. It requests them concurrently, so that a node that hangs
-// delays it by one or two timeouts instead of one for each part.
+// collectBundle collects all parts that are available. It requests them concurrently, so that an unresponsive
+// node costs one or two timeouts in total instead of one for each part.
 func collectBundle(ctx context.Context, from bundleSources, cpu time.Duration) *bundle {
 	b := &bundle{files: map[string][]byte{}, missing: map[string]string{}}
 	var all sync.WaitGroup
@@ -94,8 +94,8 @@ func collectBundle(ctx context.Context, from bundleSources, cpu time.Duration) *
 	return b
 }
 
-// addState adds the result of every GET request that has no path parameter and is allowed for viewers, who see no
-// secrets. It finds these requests in the node's OpenAPI description.
+// addState adds the result of every GET request that has no path parameter and is allowed for the viewer
+// role, which cannot see secrets. It finds these requests in the node's OpenAPI description.
 func (b *bundle) addState(ctx context.Context, node *api.Client) {
 	var doc struct {
 		Paths map[string]struct {

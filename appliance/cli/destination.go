@@ -20,13 +20,13 @@ import (
 type destination struct {
 	io.Writer
 	name string   // for messages
-	file *os.File // set if it is an empty file or a block device, which may be written at any offset
+	file *os.File // set if the destination is an empty file or a block device, which allows writes at any offset
 	room uint64   // the size of a block device in bytes; otherwise 0
 }
 
-// writeTo calls write to produce the contents of path, or of standard output if path is "-". If it returns nil,
-// the contents are durable. If write fails or ctx ends, no new file remains, and a file on standard output is
-// truncated to its old length.
+// writeTo calls write to produce the contents of path, or of standard output if path is "-". If writeTo
+// returns nil, the contents are durable. If write fails or ctx ends, no new file remains, and a file on
+// standard output is truncated to its old length.
 func (c *call) writeTo(ctx context.Context, path string, write func(*destination) error) error {
 	if path == "-" {
 		if isTerminal(c.out) {
@@ -57,10 +57,10 @@ func (c *call) writeTo(ctx context.Context, path string, write func(*destination
 func (c *call) writeSpecial(ctx context.Context, path string, mode fs.FileMode, write func(*destination) error) error {
 	flags := os.O_WRONLY
 	if mode.Type() == fs.ModeDevice {
-		flags |= os.O_EXCL // fails if the device is mounted or part of another one
+		flags |= os.O_EXCL // the open fails if the device is mounted or is part of another device
 	}
 	var f *os.File
-	err := c.interruptible(ctx, func() (err error) { // a pipe waits for its reader
+	err := c.interruptible(ctx, func() (err error) { // opening a pipe blocks until it has a reader
 		f, err = os.OpenFile(path, flags, 0)
 		return err
 	})
@@ -73,7 +73,7 @@ func (c *call) writeSpecial(ctx context.Context, path string, mode fs.FileMode, 
 	return c.writeOpened(ctx, f, path, write)
 }
 
-// writeOpened is writeTo for a file that existed before.
+// writeOpened is writeTo for a file, device or pipe that is already open.
 func (c *call) writeOpened(ctx context.Context, f *os.File, name string, write func(*destination) error) error {
 	info, err := f.Stat()
 	if err != nil {
@@ -96,8 +96,8 @@ func (c *call) writeOpened(ctx context.Context, f *os.File, name string, write f
 		}
 		out.room = uint64(end)
 	}
-	// Call write directly, because it must not continue while the file is truncated. Writes to a file or device do
-	// not block, so it returns soon after ctx ends.
+	// Do not use interruptible here, because write must have returned before the file is truncated. Writes to
+	// a file or device do not block, so write returns soon after ctx ends.
 	if err = write(out); err == nil {
 		err = f.Sync()
 	} else if ctx.Err() != nil {
@@ -156,8 +156,9 @@ func directoryOf(path string) string {
 	return dir + "."
 }
 
-// createHidden is createFile for file systems that have no unnamed files, such as NFS and exFAT. A shell removes the
-// hidden name when its standard input ends, which also happens if this process is killed.
+// createHidden is createFile for file systems that have no unnamed files, such as NFS and exFAT. It starts a
+// shell that removes the temporary name when the shell's standard input is closed, so the name disappears
+// even if this process is killed.
 func createHidden(path string) (*newFile, error) {
 	file, err := os.CreateTemp(directoryOf(path), ".petal-incomplete-")
 	if failed, ok := errors.AsType[*fs.PathError](err); ok {

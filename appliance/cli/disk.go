@@ -181,7 +181,6 @@ func runDiskSeal(c *call) error {
 	return c.line(x, err, "%s: %s; `petal disk list` shows the space that it uses", name, sealProgress(x))
 }
 
-// sealProgress describes the progress of sealing, and why it is waiting.
 func sealProgress(x api.Sealing) string {
 	text := fmt.Sprintf("%d of %s sealed", x.Links-x.Left, phrase.Count(x.Links, "link"))
 	if x.Waits != "" {

@@ -47,7 +47,7 @@ func (c *call) awaitReplacement(d api.Disk) (api.Disk, error) {
 	if err == nil {
 		_, err = c.awaitCopy(to)
 	}
-	if !api.IsKind(err, api.NotFound) { // the temporary disk disappears when it has replaced the data
+	if !api.IsKind(err, api.NotFound) { // the temporary disk disappears once its data has replaced that of d
 		return d, err
 	}
 	if to.ID != "" {

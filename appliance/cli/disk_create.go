@@ -100,7 +100,6 @@ func (c *call) createDisk(req api.NewDisk) error {
 
 func showNewDisk(w io.Writer, d api.Disk) { fmt.Fprintln(w, d.Name, size(d.Size), exports(d.Exports)) }
 
-// applyExportFlags copies the values of exportFlags into a request.
 func (c *call) applyExportFlags(req *api.NewDisk) (err error) {
 	if req.LUN, err = lunFlag(c); err != nil {
 		return err

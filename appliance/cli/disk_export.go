@@ -37,7 +37,7 @@ type export struct {
 
 type exportSnapshot struct {
 	name   string
-	ofNode bool // the node created it, and the cluster deletes it even if this command cannot
+	ofNode bool // the node created the snapshot, so the cluster deletes it even if this command cannot
 }
 
 // cleanupTimeout is how long a failed or interrupted command tries to delete its temporary objects.
@@ -64,7 +64,7 @@ func runDiskExport(c *call) error {
 	})
 }
 
-// run writes a snapshot, or a temporary one if none is named.
+// run exports the named snapshot, or a temporary snapshot if the name is empty.
 func (x *export) run(ctx context.Context, snapshot string, out *destination) error {
 	err := x.c.receiveFrom(ctx, x.disk, api.Contents{Snapshot: snapshot}, func(p *checkedStream) error {
 		if snapshot == "" {
@@ -101,7 +101,6 @@ func (x *export) deleteSnapshot(ctx context.Context) {
 	}
 }
 
-// write writes the stream as an image.
 func (x *export) write(p *checkedStream, out *destination) error {
 	h := p.s.Header
 	w, err := x.newWriter(out, h.Size)
@@ -137,7 +136,6 @@ func (x *export) write(p *checkedStream, out *destination) error {
 	return nil
 }
 
-// newWriter returns the image writer for a disk of the given size.
 func (x *export) newWriter(out *destination, bytes uint64) (image.Writer, error) {
 	switch {
 	case x.qcow2:

@@ -71,7 +71,8 @@ func runDiskImport(c *call) error {
 	if _, bad := errors.AsType[*image.Refusal](err); bad || api.IsKind(err, api.NoSpace) {
 		deletePart(c, transfer.PartName(name, h)) // another attempt would fail in the same way
 	}
-	// petal 0.2 cannot receive a stream of unknown size. Only the text of its error shows that.
+	// petal 0.2 cannot receive a stream of unknown size. This refusal can be recognized only by the text of
+	// the error.
 	if api.IsKind(err, api.Invalid) && from.Size == 0 && strings.Contains(err.Error(), "there is no disk of 0 bytes") {
 		return config.WithHint(api.ErrOlder, "this node needs to know the size of a pipe in advance: add --size")
 	}
@@ -113,7 +114,7 @@ type importSource struct {
 
 func (s *importSource) parseFlags() (err error) {
 	c := s.c
-	if s.format = strings.ToLower(c.String("format")); s.format == "vpc" { // its name in QEMU
+	if s.format = strings.ToLower(c.String("format")); s.format == "vpc" { // QEMU's name for VHD
 		s.format = "vhd"
 	}
 	if s.format != "" && !slices.Contains(image.Formats(), s.format) {

@@ -32,7 +32,8 @@ func endpointFromEnv() endpoint {
 	return endpoint{admin: os.Getenv("PETAL_ADMIN"), node: os.Getenv("PETAL_NODE")}
 }
 
-// client returns a client for the node that the flags name, or else the environment.
+// client returns a client for the node that the flags name or, without such flags, that the environment
+// names.
 func (c *call) client() *api.Client {
 	w, socket := endpointFromEnv(), c.IsSet("admin")
 	network := c.IsSet("node") && slices.Contains(c.Command.Flags, cli.Flag(remoteFlag)) // the command may have a flag --node with another meaning

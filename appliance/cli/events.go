@@ -101,14 +101,16 @@ type follower struct {
 	ask func(ctx context.Context, after uint64) (events []api.Event, stale bool, err error)
 	say func(format string, args ...any)
 
-	last        api.Event // the last event returned; until then only its number is set
+	last        api.Event // the last event returned; before the first one, only Number is set (from --after)
 	answered    bool      // the node has answered at least once
-	away, stale bool      // the state of the node that was last reported to the user
+	away, stale bool      // whether the user was last told that the node is unreachable, or has no quorum
 }
 
-// next returns the new events. Once the node has answered, its being unreachable is not an error.
+// next returns the new events. After the node's first response, an unreachable node is reported but is not an
+// error.
 func (f *follower) next(ctx context.Context) ([]api.Event, error) {
-	// Request the last event again, as proof that the history is still the same.
+	// Request the last returned event again, to verify that the cluster's event history has not been
+	// replaced.
 	events, stale, err := f.ask(ctx, max(f.last.Number, 1)-1)
 	if err == nil && !f.last.Time.IsZero() && !f.continues(events) {
 		events, stale, err = f.ask(ctx, 0)
@@ -135,7 +137,7 @@ func (f *follower) next(ctx context.Context) ([]api.Event, error) {
 	return f.newOf(events), nil
 }
 
-// continues reports whether events contains the last event.
+// continues reports whether events contains f.last, which shows that they belong to the same history.
 func (f *follower) continues(events []api.Event) bool {
 	return slices.ContainsFunc(events, func(e api.Event) bool { return e.Number == f.last.Number && e.Time.Equal(f.last.Time) })
 }
@@ -143,8 +145,8 @@ func (f *follower) continues(events []api.Event) bool {
 // newOf returns the events that follow the last one, and reports gaps to the user.
 func (f *follower) newOf(events []api.Event) []api.Event {
 	first := slices.IndexFunc(events, func(e api.Event) bool { return e.Number > f.last.Number })
-	// A node that is still catching up has only older events. Newer events with old numbers belong to another
-	// history.
+	// If f.last is missing, a node that is still catching up returns only earlier events. Events with later
+	// times but numbers that were already seen belong to another history.
 	if n := len(events); n > 0 && !f.last.Time.IsZero() && !f.continues(events) && events[0].Number <= f.last.Number {
 		if first = slices.IndexFunc(events, func(e api.Event) bool { return e.Time.After(f.last.Time) }); first >= 0 {
 			f.say("petal: the numbers continue from %d: the cluster was recovered, or this is another cluster", events[first].Number)

@@ -35,11 +35,13 @@ func (v *durationValue) Set(text string) error {
 // list returns the words of a flag that may be repeated.
 func (c *call) list(flag string) []string { return c.split(c.StringSlice(flag), nil) }
 
-// split splits lists that the user has typed into words. An empty entry gives an empty word, so that the caller
-// can refuse an unset variable in a script. An entry that equals one of the names in whole is not split.
+// split splits lists that the user has typed into words. An empty entry gives an empty word, so that the
+// caller can refuse an unset variable in a script. An entry that equals one of the names in the argument
+// whole is not split.
 //
 // An initiator name may contain spaces, because QEMU appends the name of its virtual machine. So a word that
-// follows an iSCSI name after a space is a part of that name, unless it is an iSCSI name or a group itself.
+// follows an iSCSI name after a space is a part of that name, unless the word is itself an iSCSI name or a
+// group.
 func (c *call) split(entries, whole []string) (words []string) {
 	groups := sync.OnceValue(func() []api.Group {
 		groups, _ := c.client().Groups(c.ctx()) // the command's own request reports a failure
@@ -86,7 +88,8 @@ func (c *call) oneOf(flag string, allowed []string) error {
 	return nil
 }
 
-// seconds returns the value of a string flag that holds a duration of at least least.
+// seconds parses a string flag as a duration and returns it in seconds. It refuses a duration shorter than
+// least.
 func (c *call) seconds(flag string, least time.Duration, examples string) (uint64, error) {
 	d, err := config.ParseDuration(c.String(flag))
 	switch {
@@ -99,7 +102,7 @@ func (c *call) seconds(flag string, least time.Duration, examples string) (uint6
 	return uint64(d / time.Second), nil
 }
 
-// size parses a size. what names the flag or argument in an error.
+// size parses a size. Errors name the flag or argument given in what.
 func (c *call) size(what, text string) (uint64, error) {
 	n, err := config.ParseSize(text)
 	if err != nil {
@@ -121,8 +124,8 @@ func (c *call) diskSize(what, text string) (uint64, error) {
 	return n, err
 }
 
-// wholeBlocks rounds the size of a disk up to whole blocks, and reports that. It leaves an impossible size
-// for the node to refuse.
+// wholeBlocks rounds the size of a disk up to whole blocks, and notifies the user if it does. If the size or
+// the block size is invalid, it returns the size unchanged, and the node refuses the request.
 func (c *call) wholeBlocks(text string, bytes, block uint64) uint64 {
 	if block != 512 && block != 4096 || bytes%block == 0 || bytes > math.MaxUint64-block {
 		return bytes

@@ -73,7 +73,6 @@ func writeOption(b *strings.Builder, name string, f cli.DocGenerationFlag) {
 	fmt.Fprintf(b, "\n%s\n", roff(usage))
 }
 
-// roff escapes characters that groff would interpret.
 func roff(text string) string {
 	text = strings.NewReplacer(`\`, `\e`, "-", `\-`).Replace(text)
 	lines := strings.Split(text, "\n")

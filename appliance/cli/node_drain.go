@@ -52,7 +52,7 @@ func runNodeDrain(c *call) error {
 		case !n.Draining:
 			return "", false, drainStopped("node " + name)
 		}
-		moves, _ := node.Moves(ctx) // without them, the progress has no size and no rate
+		moves, _ := node.Moves(ctx) // on an error, the progress line lacks only the size and the rate
 		return drainProgress(n, moves), false, nil
 	})
 	next := ": safe to switch off permanently"

@@ -15,9 +15,9 @@ import (
 // joinTimeout limits a join, which needs a few round trips and one change of the cluster state.
 const joinTimeout = 30 * time.Second
 
-// startAdvice tells the user how to start the node that a command has prepared. It suggests the service first,
-// because that also starts the node at every boot. A node without a petal.toml must be started with the same flags
-// again.
+// startAdvice returns advice on how to start the node that a command has prepared. It suggests the systemd
+// service first, which also starts the node at every boot. A node without a petal.toml must be started with
+// the flags of that command.
 func startAdvice(c *call) string {
 	dir := c.String("dir")
 	if dir == "" {

@@ -31,7 +31,8 @@ func (c *call) result(v any, human func(w io.Writer)) error {
 	return e.Encode(v)
 }
 
-// done is like show for a change. It prints {what: thing} with --json, and nothing otherwise.
+// done is like show for a command that changes something. It prints {what: thing} with --json, and nothing
+// otherwise.
 func (c *call) done(what, thing string, err error) error {
 	return show(c, map[string]string{what: thing}, err, func(io.Writer, map[string]string) {})
 }
@@ -49,7 +50,7 @@ func (c *call) line(v any, err error, format string, args ...any) error {
 	return show(c, v, err, func(w io.Writer, _ any) { fmt.Fprintf(w, format+"\n", args...) })
 }
 
-// listing returns the function of a command that prints the result of one request without arguments.
+// listing returns the run function of a command that prints the result of one request without arguments.
 func listing[T any](fetch func(*api.Client, context.Context) (T, error), human func(io.Writer, T)) func(*call) error {
 	return func(c *call) error {
 		v, err := fetch(c.node(), c.ctx())
@@ -57,8 +58,8 @@ func listing[T any](fetch func(*api.Client, context.Context) (T, error), human f
 	}
 }
 
-// onName returns the function of a command that passes its only argument to one request, and reports
-// success like done.
+// onName returns the run function of a command that passes its only argument to one request, and reports
+// success with call.done.
 func onName(what string, request func(*api.Client, context.Context, string) error) func(*call) error {
 	return func(c *call) error {
 		return c.done(what, c.arg(0), request(c.node(), c.ctx(), c.arg(0)))
@@ -92,7 +93,6 @@ func columns(w io.Writer, headers []string, rows [][]string) {
 	w.Write(out)
 }
 
-// cellWidth returns the width of a text in terminal columns.
 func cellWidth(cell string) int {
 	for i := range len(cell) {
 		if cell[i] >= utf8.RuneSelf {
@@ -134,7 +134,6 @@ func exports(list []api.Export) string {
 
 func orDash(s string) string { return cmp.Or(s, "-") }
 
-// spaced joins words for a table cell.
 func spaced(words []string) string { return orDash(strings.Join(words, " ")) }
 
 // report prints an error and its hint, as text or as a line of JSON.

@@ -47,8 +47,8 @@ func (c *call) await(work, hint string, check func(context.Context) (progress st
 	return err
 }
 
-// progressLine is a line that is overwritten at a terminal. Elsewhere it is printed at intervals,
-// if it has changed.
+// progressLine shows progress. At a terminal, each text overwrites the previous one. Otherwise a text is
+// printed only if it has changed, and at most once in each printInterval.
 type progressLine struct {
 	c    *call
 	last string

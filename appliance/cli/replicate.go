@@ -161,7 +161,7 @@ func runReplicateNow(c *call) error {
 	if err != nil {
 		return err
 	}
-	earlier, err := c.node().Snapshots(c.ctx(), before.Disks[0]) // compared by name, because a clock may have been wrong
+	earlier, err := c.node().Snapshots(c.ctx(), before.Disks[0]) // new snapshots are recognized by name, because clocks may be wrong
 	if err != nil {
 		return err
 	}

@@ -134,7 +134,6 @@ func scrubSchedule(x api.Scrub) string {
 	return fmt.Sprintf("%s, at most %s/s for each brick", when, size(uint64(x.Rate)))
 }
 
-// scrubProgress describes the progress of the scrub, and why it is waiting.
 func scrubProgress(x api.Scrub) string {
 	switch {
 	case x.Due == 0 && x.Oldest == nil:

@@ -17,8 +17,9 @@ import (
 
 const maxSecretFile = 4096
 
-// readSecret reads the secret of a user from the file that a flag names. With "-" it reads one line of standard
-// input. At a terminal it prompts for the secret, twice if fresh is true.
+// readSecret reads the secret of a user from the file that a flag names. With "-" it reads one line of
+// standard input. At a terminal it prompts for the secret, and prompts again for confirmation if fresh is
+// true.
 func (c *call) readSecret(flag, user string, fresh bool) (string, error) {
 	path := c.String(flag)
 	if path != "-" {
@@ -35,7 +36,6 @@ func (c *call) readSecret(flag, user string, fresh bool) (string, error) {
 	return c.secretOf(flag, "standard input", oneLine{c.in})
 }
 
-// terminal returns standard input if it is a terminal, or nil.
 func (c *call) terminal() *os.File {
 	if isTerminal(c.in) {
 		return c.in.(*os.File)
@@ -43,8 +43,8 @@ func (c *call) terminal() *os.File {
 	return nil
 }
 
-// secretOf reads a secret from a file in any of the encodings that editors commonly use. It removes surrounding
-// white space, and refuses text that could never match.
+// secretOf reads a secret from a file in any of the encodings that editors commonly use. It removes
+// surrounding white space, and refuses text that cannot be a valid secret.
 func (c *call) secretOf(flag, name string, r io.Reader) (string, error) {
 	refuse := func(problem, hint string) (string, error) {
 		return "", c.misuse(fmt.Sprintf("--%s: %s %s", flag, name, problem), hint)

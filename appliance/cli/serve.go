@@ -73,7 +73,7 @@ func keepTwoProcessors() {
 	}
 }
 
-// configFlags returns more, followed by the flags that nodeConfig reads.
+// configFlags returns the given flags, followed by the flags that nodeConfig reads.
 func configFlags(more ...cli.Flag) []cli.Flag {
 	return append(more,
 		&cli.StringFlag{Name: "config", Usage: "the node's petal.toml `FILE`; see petal config example", DefaultText: config.DefaultFile},

@@ -18,7 +18,6 @@ var snapshotCommand = group("snapshot", "create, restore, clone and transfer sna
 	snapshotCloneCommand, snapshotExportCommand, snapshotScheduleCommand,
 	snapshotDiffCommand, snapshotSendCommand, snapshotReceiveCommand)
 
-// snapshotArg parses an argument of the form DISK@NAME.
 func snapshotArg(c *call, text string) (disk, name string, err error) {
 	disk, name, err = api.ParseSnapshot(text)
 	if err != nil {

@@ -62,7 +62,6 @@ func runSnapshotCreate(c *call) error {
 	}))
 }
 
-// hookFlags returns the flags that withHooks reads.
 func hookFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "before", Usage: "run the shell `COMMAND` first; if it fails, no snapshot is created"},
@@ -71,7 +70,8 @@ func hookFlags() []cli.Flag {
 	}
 }
 
-// withHooks runs the --before command, then do, and in every case the --after command.
+// withHooks runs the --before command and, if that succeeds, calls do. It runs the --after command in every
+// case.
 func (c *call) withHooks(do func(context.Context) error) error {
 	if c.String("before") == "" && c.String("after") == "" {
 		return do(c.ctx())

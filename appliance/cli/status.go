@@ -105,7 +105,7 @@ func (c *call) space(node *api.Client, st api.Status) *api.Space {
 	return &space
 }
 
-// paritySizes returns hot, sealed and overhead for a table. Estimates begin with a tilde.
+// paritySizes returns the cells of the table columns HOT, SEALED and OVERHEAD. Estimates begin with a tilde.
 func paritySizes(p *api.Parity) []string {
 	if p == nil {
 		return []string{"-", "-", "-"}
@@ -133,8 +133,8 @@ func parityFacts(p *api.Parity) []string {
 	return []string{"parity", text}
 }
 
-// spaceFacts returns the facts about a cluster's space. It returns nil for a single node, whose bricks already
-// show them.
+// spaceFacts returns the status lines about a cluster's space. It returns nil for a single node, because the
+// lines about its bricks have the same information.
 func spaceFacts(s *api.Space) []string {
 	if s == nil || len(s.Capacity) < 2 {
 		return nil

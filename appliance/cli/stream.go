@@ -27,7 +27,6 @@ type checkedStream struct {
 	bytes        uint64
 }
 
-// checkStream reads the header of a stream.
 func (c *call) checkStream(r io.Reader) (*checkedStream, error) {
 	s, err := stream.NewReader(r)
 	if err != nil {
@@ -80,8 +79,9 @@ func (p *checkedStream) show(offset uint64) {
 	p.line.say(fmt.Sprintf("%s: %s, %s sent, %s/s", p.s.Header, done, size(p.bytes), size(uint64(rate))))
 }
 
-// untilError turns the first error of a reader into io.EOF. When a node receives a truncated stream, it responds
-// after it has stopped processing it. It could not do that if the connection were closed.
+// untilError turns any error of a reader into io.EOF, so that an upload ends normally instead of closing the
+// connection. The node can then still respond, which it does only after it has stopped processing the
+// truncated stream.
 type untilError struct{ io.Reader }
 
 func (r untilError) Read(b []byte) (int, error) {
@@ -92,9 +92,9 @@ func (r untilError) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// untilSignalOrHangup is like untilSignal for commands that transfer data. The context also ends at SIGHUP, unless
-// nohup ignores that. Writes to a closed pipe fail instead of ending the process, so that the command can clean
-// up.
+// untilSignalOrHangup is like untilSignal for commands that transfer data. The context also ends at SIGHUP,
+// unless that signal is ignored, as under nohup. Writes to a closed pipe fail instead of ending the process,
+// so that the command can clean up.
 func (c *call) untilSignalOrHangup() (context.Context, context.CancelFunc) {
 	ctx, cancel := c.untilSignal()
 	stopHangups := func() {}
@@ -106,7 +106,8 @@ func (c *call) untilSignalOrHangup() (context.Context, context.CancelFunc) {
 	return ctx, func() { signal.Stop(pipes); stopHangups(); cancel() }
 }
 
-// interruptible returns the result of do, or an error as soon as ctx ends. do may then still be blocked on a pipe.
+// interruptible returns the result of do, or an error as soon as ctx ends. In that case do may still be
+// blocked on a pipe.
 func (c *call) interruptible(ctx context.Context, do func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- do() }()

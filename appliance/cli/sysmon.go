@@ -17,21 +17,21 @@ const (
 	// time. Reads and writes of data release their processors themselves (see package vfs), so they do not depend
 	// on the monitor. Less frequent calls do, so the slack must stay small.
 	monitorSlack  = time.Millisecond
-	defaultSlack  = 50 * time.Microsecond // the kernel's
+	defaultSlack  = 50 * time.Microsecond // the kernel's default timer slack
 	relaxedMarker = "PETAL_RELAXED"       // set in the environment of the re-executed process
 )
 
-// parentDeath is the signal that the process gets when its parent ends, or 0. Only the first thread
-// has it, and packages are initialized on that one.
+// parentDeath is the signal that the process gets when its parent ends, or 0. Linux keeps this setting for
+// each thread. Only the first thread has it, and package variables are initialized on that thread.
 var parentDeath = func() (signal int32) {
 	unix.Syscall(unix.SYS_PRCTL, unix.PR_GET_PDEATHSIG, uintptr(unsafe.Pointer(&signal)), 0)
 	return signal
 }()
 
-// relaxMonitor gives the monitor more slack. A thread inherits its slack from its creator, and
-// the monitor is the first thread that the runtime creates. So the process increases its slack
-// and executes itself again, with the same process id and arguments. After that, the other
-// threads restore their default. If any of this is not possible, nothing changes.
+// relaxMonitor raises the timer slack of the monitor thread to monitorSlack. A thread inherits its slack from
+// its creator, and the runtime creates the monitor before any Go code runs. So the process increases its
+// slack and executes itself again, with the same process ID and arguments. The other threads then restore the
+// default. If any step fails, nothing changes.
 func relaxMonitor() {
 	if os.Getenv(relaxedMarker) != "" {
 		os.Unsetenv(relaxedMarker)
@@ -53,7 +53,7 @@ func relaxMonitor() {
 	setSlack() // the exec has failed
 }
 
-// setSlack gives the calling thread the kernel's default.
+// setSlack gives the calling thread the kernel's default timer slack.
 func setSlack() { unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(defaultSlack), 0, 0, 0) }
 
 // tightenThreads restores the kernel's default slack for the threads that currently run goroutines, and so for the

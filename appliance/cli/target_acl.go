@@ -36,7 +36,7 @@ func runTargetACL(c *call) error {
 		return err
 	}
 	change := c.IsSet("add") || c.IsSet("remove") || c.Bool("clear")
-	if from != nil && change { // the state between the two changes could allow more than the old and the new one
+	if from != nil && change { // the state between the two requests could allow more than both the old and the new rules
 		return c.misuse("--from cannot be combined with --add, --remove or --clear", "use two commands, and run the more restrictive one first")
 	}
 	if from != nil {
@@ -88,8 +88,9 @@ func permits(initiator string, list []string, groups []api.Group) bool {
 	})
 }
 
-// confirmLostAccess warns about the initiators that are logged in to a target and are in the list before, but not
-// in the list after. At a terminal it asks for confirmation; a script continues without.
+// confirmLostAccess warns about logged-in initiators that would lose access when the list of a target or a
+// LUN changes from before to after. At a terminal it asks for confirmation; a script continues without
+// confirmation.
 func confirmLostAccess(c *call, node *api.Client, target string, before, after []string, what string) error {
 	if len(after) == 0 {
 		return nil

@@ -46,7 +46,6 @@ any node.`,
 	run:   runTargetUnmap,
 }
 
-// lunArg returns the LUN that is the second argument.
 func lunArg(c *call) (uint16, error) {
 	lun, err := strconv.ParseUint(c.arg(1), 10, 8)
 	if err != nil {

@@ -20,7 +20,6 @@ var (
 	topOrders = []string{"iops", "bytes", "latency", "errors", "name"}
 )
 
-// topSample is one response of the node.
 type topSample struct {
 	activity api.Activity
 	status   api.Status
@@ -139,7 +138,7 @@ func (v *topView) rows() []api.NamedLoad {
 
 // fitColumns returns the columns that fit beside the names, and the width that remains for the names.
 func fitColumns(width, names int) (columns []topColumn, left int) {
-	const enough = 20 // characters to distinguish a name from others
+	const enough = 20 // characters that suffice to distinguish a name from others
 	columns = slices.Clone(topColumns)
 	for need := 0; ; need++ {
 		left = width
@@ -201,7 +200,6 @@ func (v *topView) frame(width, height int) []string {
 	return frame
 }
 
-// cutLine returns as much of a line as fits.
 func cutLine(line string, width int) string {
 	for i, r := range line {
 		if width -= text.RuneWidth(r); width < 0 {

@@ -69,7 +69,6 @@ func hostOf(address string) (ip netip.Addr, port string, ok bool) {
 // ownDirs lists the directories below node.dir that the node uses itself.
 var ownDirs = []string{"meta", "tls"}
 
-// checkPaths refuses directories that conflict with each other.
 func (r *reader) checkPaths(c *Config) {
 	dir := filepath.Clean(c.Node.Dir)
 	for i, b := range c.Bricks {

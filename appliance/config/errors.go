@@ -52,7 +52,8 @@ func (e Errors) Error() string {
 	return strings.Join(parts, "\n")
 }
 
-// Hint returns the advice for the last error. Error contains the advice for the others.
+// Hint returns the advice for the last error. The text of the Error method includes the advice for the
+// others.
 func (e Errors) Hint() string { return e[len(e)-1].Advice }
 
 func (e Errors) sorted() Errors {

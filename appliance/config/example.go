@@ -13,5 +13,4 @@ var Example string
 
 var commentedKey = regexp.MustCompile(`(?m)^# ([a-z_]+ = )`)
 
-// Uncommented returns Example with every key uncommented.
 func Uncommented() string { return commentedKey.ReplaceAllString(Example, "$1") }

@@ -13,7 +13,7 @@ type hintedError struct {
 func (e hintedError) Hint() string  { return e.hint }
 func (e hintedError) Unwrap() error { return e.error }
 
-// HintOf returns the advice that err or an error that it wraps carries, or "".
+// HintOf returns the advice attached to err or to an error that it wraps, or "".
 func HintOf(err error) string {
 	var hinted interface{ Hint() string }
 	if errors.As(err, &hinted) {

@@ -8,7 +8,7 @@ const MaxHosts = 256
 // longestHostBytes is the longest name of an initiator (RFC 7143, section 4.2.7.1).
 const longestHostBytes = 223
 
-// hosts is the row for cluster.hosts. It converts the names to lower case, as login does.
+// hosts is the row for cluster.hosts. It converts the names to lower case, as the iSCSI login does.
 var hosts = row{"hosts", func(c *Config, value any) error {
 	const form = `write ["iqn.2026-11.com.example:host1", "iqn.2026-11.com.example:rack-1-*"]`
 	list, err := wordList(value, "initiator names", form)

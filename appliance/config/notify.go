@@ -168,7 +168,6 @@ func checkMailUser(s string) error {
 	return nil
 }
 
-// checkMail checks the combination of the keys for mail.
 func (r *reader) checkMail(n Notify) {
 	needs := func(key string, has bool, other string, hasOther bool) {
 		if has && !hasOther {

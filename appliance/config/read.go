@@ -112,7 +112,6 @@ func (r *reader) unknown(key, groupName string, value any) {
 	r.fail(key, nil, bad(hint, "unknown key"))
 }
 
-// checkCluster checks the combination of the values in [cluster].
 func (r *reader) checkCluster(c *Config) {
 	k := c.Cluster
 	if len(k.Hosts) > 0 && k.Site == "" {

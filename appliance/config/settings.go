@@ -123,8 +123,7 @@ func text(name string, field func(*Config) *string, check func(string) error) ro
 	}, func(c *Config) any { return *field(c) }}
 }
 
-// chosenName returns the row for the node's name, which also records that the name was
-// configured.
+// chosenName returns the row for the node's name. Setting the name also sets Node.Named.
 func chosenName() row {
 	r := text("name", func(c *Config) *string { return &c.Node.Name }, CheckNodeName)
 	set := r.set
@@ -163,8 +162,8 @@ func size(name string, field func(*Config) *int64, least, most int64) row {
 			if n, err = ParseSize(v); err != nil {
 				return bad(form, "%v", err)
 			}
-			// petal 0.1 read "65G" as 65 GB. Accept values that are within the limits only under that
-			// reading.
+			// petal 0.1 read "65G" as 65 GB, not 65 GiB. If only the decimal value is within the limit, use
+			// that value, so that the file stays valid.
 			if decimal, err := ParseSize(v + "B"); err == nil && n > uint64(most) && decimal <= uint64(most) {
 				n = decimal
 			}
@@ -348,6 +347,5 @@ func kindOf(value any) string {
 // CheckAddress checks an address that other nodes connect to.
 func CheckAddress(s string) error { return checkPeer(s) }
 
-// CheckPortal checks an address to listen on, "host:port" with a numeric or
-// empty host.
+// CheckPortal checks an address to listen on, "host:port" with a numeric or empty host.
 func CheckPortal(s string) error { return checkListen(s) }

@@ -47,10 +47,10 @@ func ParseSize(s string) (uint64, error) {
 	return bytes.Uint64(), nil
 }
 
-// longestNumber limits the length of numbers. 2^64 has 20 digits.
+// longestNumber limits the number of characters in a number. 2^64 has 20 digits.
 const longestNumber = 60
 
-// sizeFactor returns the number of bytes of a unit in lower case.
+// sizeFactor returns the number of bytes in a unit, whose name must be in lower case.
 func sizeFactor(unit string) (int64, bool) {
 	if unit == "" || unit == "b" {
 		return 1, true

@@ -5,8 +5,7 @@ import (
 	"unicode"
 )
 
-// Words splits lists as people type them: at commas, semicolons and white space. It returns no
-// empty words.
+// Words splits lists as people type them: at commas, semicolons and white space. It returns no empty words.
 func Words(lists ...string) (words []string) {
 	for _, list := range lists {
 		words = append(words, strings.FieldsFunc(list, func(r rune) bool { return r == ',' || r == ';' || invisible(r) })...)

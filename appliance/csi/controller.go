@@ -120,7 +120,7 @@ func (c *controller) deleteVolume(ctx context.Context, petal *api.Client, id str
 			d.Snapshots--
 		}
 	}
-	if d.Snapshots > 0 { // fail even if kept is set: nothing would delete the disk once only these snapshots remain
+	if d.Snapshots > 0 { // fail even if kept is set, because nothing would delete the disk once only foreign snapshots remain
 		return status.Errorf(codes.FailedPrecondition,
 			"volume %s has snapshots that Kubernetes did not create: delete them and their schedule first; see `petal snapshot list %[1]s`", id)
 	}
@@ -227,7 +227,7 @@ func (c *controller) ValidateVolumeCapabilities(
 	return &spec.ValidateVolumeCapabilitiesResponse{Confirmed: confirmed}, nil
 }
 
-// ListVolumes lists the volumes by ID, each with the nodes that it is published to.
+// ListVolumes lists the volumes in order of ID, each with the Kubernetes nodes that it is published to.
 func (c *controller) ListVolumes(ctx context.Context, r *spec.ListVolumesRequest) (*spec.ListVolumesResponse, error) {
 	return ask(ctx, c.cluster, func(petal *api.Client) (*spec.ListVolumesResponse, error) {
 		disks, err := petal.Disks(ctx)

@@ -21,7 +21,7 @@ type creation struct {
 	class   class
 }
 
-// CreateVolume creates a disk that no host may log in to yet, or completes an earlier attempt.
+// CreateVolume creates a disk that no host can access yet, or completes an earlier attempt to create it.
 func (c *controller) CreateVolume(ctx context.Context, r *spec.CreateVolumeRequest) (*spec.CreateVolumeResponse, error) {
 	want, err := parseClass(r.Parameters, r.MutableParameters)
 	if err := cmp.Or(require("name", r.Name), checkUses(r.VolumeCapabilities), err); err != nil {

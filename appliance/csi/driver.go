@@ -37,7 +37,7 @@ type Config struct {
 	Prefix    string   // prefix of disk names; each Kubernetes cluster needs a different one
 	Topology  bool     // the node services are configured with sites
 
-	StateDir string // holds a note for each attached volume; must survive restarts
+	StateDir string // directory with a file (note) for each attached volume; must survive restarts
 	HostRoot string // root directory of the machine, if the driver runs in a container
 	Site     string // site of this machine; may be empty
 }

@@ -39,7 +39,7 @@ func (c *controller) GetMetadataDelta(r *spec.GetMetadataDeltaRequest, stream sp
 }
 
 // ranges batches ranges into messages. It skips ranges that it has already seen, so the listing can be
-// restarted on another node.
+// restarted on another petal node.
 type ranges struct {
 	next int64 // ranges that end at or before this offset are skipped
 	most int32 // ranges per message; 0 means maxRanges

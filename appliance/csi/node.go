@@ -95,7 +95,7 @@ func (n *node) NodeStageVolume(ctx context.Context, r *spec.NodeStageVolumeReque
 	return &spec.NodeStageVolumeResponse{}, err
 }
 
-// noteStaging records a volume before any work is done for it.
+// noteStaging writes the note of a volume. It must be called before the volume is attached.
 func (n *node) noteStaging(r *spec.NodeStageVolumeRequest) (note, error) {
 	if !isVolumeID(r.VolumeId) {
 		return note{}, errNoVolume(r.VolumeId)
@@ -167,7 +167,7 @@ func (n *node) attached(volume string, code codes.Code) (note, host.Device, erro
 	return note, dev, nil
 }
 
-// NodePublishVolume gives a pod the staged file system, or the device.
+// NodePublishVolume bind-mounts the staged file system, or the device of a raw volume, into a pod.
 func (n *node) NodePublishVolume(ctx context.Context, r *spec.NodePublishVolumeRequest) (*spec.NodePublishVolumeResponse, error) {
 	u, err := parseUse(r.VolumeCapability)
 	if err := cmp.Or(require("volume ID", r.VolumeId, "target path", r.TargetPath), err); err != nil {
@@ -202,7 +202,6 @@ func (n *node) NodePublishVolume(ctx context.Context, r *spec.NodePublishVolumeR
 	return &spec.NodePublishVolumeResponse{}, n.bind(given, source, r.TargetPath, u.block, readOnly)
 }
 
-// bind bind-mounts source at target.
 func (n *node) bind(dev host.Device, source, target string, block, readOnly bool) error {
 	options := []string{"bind"}
 	readOnly = readOnly && !block

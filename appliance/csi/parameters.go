@@ -28,7 +28,7 @@ type class struct {
 	limits    api.LimitsChange
 	paths     int          // limit on sessions per host
 	network   netip.Prefix // subnet of the portals that hosts use; zero means any
-	site      string       // restricts both the hosts and the nodes that they log in to; empty means any
+	site      string       // site of both the hosts and the petal nodes that they log in to; empty means any
 }
 
 const (
@@ -180,7 +180,7 @@ func sizeFor(r *spec.CapacityRange, least uint64) (uint64, error) {
 // use is how a volume is used.
 type use struct {
 	block    bool
-	fsType   string // empty: what the volume has, or ext4
+	fsType   string // empty: the existing file system, or ext4 for a blank volume
 	shared   bool   // used by several hosts
 	readOnly bool
 	onePod   bool

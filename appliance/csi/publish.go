@@ -31,8 +31,8 @@ const (
 // target, because an empty list admits every initiator.
 func (c *controller) nobody() string { return c.prefix + "-nobody" }
 
-// makeNobody creates the empty group if it is missing. A new group needs a member, so it adds one and removes
-// it again.
+// makeNobody creates the empty group if it is missing. A new group needs a member, so makeNobody adds a
+// placeholder and then removes it.
 func (c *controller) makeNobody(ctx context.Context, petal *api.Client) error {
 	founder := []string{"iqn.2026-11.petal.csi:nobody"}
 	groups, err := petal.Groups(ctx)
@@ -46,7 +46,7 @@ func (c *controller) makeNobody(ctx context.Context, petal *api.Client) error {
 	if _, err = petal.ChangeGroup(ctx, c.nobody(), api.GroupChange{Add: founder}); err == nil {
 		_, err = petal.ChangeGroup(ctx, c.nobody(), api.GroupChange{Remove: founder})
 	}
-	return unlessMissing(err) // another call was faster
+	return unlessMissing(err) // NotFound means that a concurrent call has removed the placeholder
 }
 
 func isInitiator(name string) bool {
@@ -108,7 +108,7 @@ func (c *controller) admit(ctx context.Context, petal *api.Client, r *spec.Contr
 	if err != nil {
 		return none, err
 	}
-	if u.manyWriters && u.readOnly { // leave the disk as the other hosts need it; the node service rejects writes
+	if u.manyWriters && u.readOnly { // keep the disk's read-only flag for the other hosts; this host's node service rejects writes
 		u.readOnly = d.ReadOnly && len(hostsOf(t)) > 0
 	}
 	if err := checkAdmission(d, hostsOf(t), host, u); err != nil {
@@ -142,8 +142,8 @@ func ownTarget(ctx context.Context, petal *api.Client, d api.Disk) (t api.Target
 		"volume %s has to be the only disk of exactly one target: see `petal disk show %[1]s`, and `petal target map` and `unmap`", d.Name)
 }
 
-// checkAdmission returns an error if host may not use a disk alongside the current hosts. These are either
-// all readers or all writers, according to the disk's read-only flag.
+// checkAdmission returns an error if host may not use a disk alongside the current hosts. The current hosts
+// are either all readers or all writers, according to the disk's read-only flag.
 func checkAdmission(d api.Disk, hosts []string, host string, u use) error {
 	others := slices.DeleteFunc(slices.Clone(hosts), func(h string) bool { return h == host })
 	how := map[bool]string{true: "reading only", false: "writing"}[d.ReadOnly]

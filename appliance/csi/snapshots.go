@@ -28,15 +28,15 @@ const maxGroup = 256
 
 func snapshotID(s api.Snapshot) string { return volumeOf(s.Disk) + "@" + s.Name }
 
-// knows reports whether Kubernetes requested the snapshot.
+// knows reports whether this controller created the snapshot at the request of Kubernetes.
 func (c *controller) knows(s api.Snapshot) bool {
 	kind := s.Labels[kindLabel]
 	return c.owns(volumeOf(s.Disk)) && (kind == kindSingle || kind == kindGroup)
 }
 
-// atDisk calls f with the name of a volume's disk and, if that returns NotFound, with the name that the disk
-// has after the volume is deleted. Disks are only renamed in that direction, so a concurrent rename cannot
-// hide one.
+// atDisk calls f with the name of a volume's disk. If f returns NotFound, atDisk tries the name of the
+// deleted volume's disk (ID.gone). Disks are renamed only in that direction, so a concurrent rename cannot
+// hide a disk.
 func atDisk[T any](volume string, f func(disk string) (T, error)) (T, error) {
 	answer, err := f(volume)
 	if isKind(err, api.NotFound) {
@@ -152,7 +152,7 @@ func (c *controller) GetSnapshot(ctx context.Context, r *spec.GetSnapshotRequest
 	return &spec.GetSnapshotResponse{Snapshot: describeSnapshot(s)}, err
 }
 
-// ListSnapshots lists snapshots by ID, including those of deleted volumes.
+// ListSnapshots lists snapshots in order of ID, including those of deleted volumes.
 func (c *controller) ListSnapshots(ctx context.Context, r *spec.ListSnapshotsRequest) (*spec.ListSnapshotsResponse, error) {
 	list, err := ask(ctx, c.cluster, func(petal *api.Client) ([]api.Snapshot, error) {
 		return c.snapshots(ctx, petal, func(s api.Snapshot) bool {
@@ -201,7 +201,7 @@ func (c *controller) CreateVolumeGroupSnapshot(ctx context.Context, r *spec.Crea
 	return &spec.CreateVolumeGroupSnapshotResponse{GroupSnapshot: describeGroup(made)}, nil
 }
 
-// members returns the snapshots of a group. If listed is not empty, it must include all of them.
+// members returns the snapshots of a group. It fails if listed is not empty and omits one of them.
 func (c *controller) members(ctx context.Context, petal *api.Client, group string, listed []string) ([]api.Snapshot, error) {
 	members, err := c.snapshots(ctx, petal, named(kindGroup, group))
 	for _, s := range members {

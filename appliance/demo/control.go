@@ -28,8 +28,8 @@ func NodeIn(dir, name string) *Node {
 	return &Node{index: i, dir: nodeDir(dir, i)}
 }
 
-// Find returns the directory of a demo: the named one if named is not empty, else that of the node in PETAL_ADMIN,
-// else that of the only running demo.
+// Find returns the directory of a demo. It uses named if that is not empty. Otherwise it chooses the demo of
+// the node in PETAL_ADMIN or, failing that, the only running demo.
 func Find(named string) (string, error) {
 	if named != "" {
 		dir, err := filepath.Abs(named)

@@ -53,7 +53,6 @@ func newNode(d *Demo, index, port int) *Node {
 
 func nodeDir(dir string, index int) string { return filepath.Join(dir, "n"+strconv.Itoa(index)) }
 
-// Client returns a client for the node's admin socket.
 func (n *Node) Client() *api.Client { return api.NewClient(n.Socket()) }
 
 func (n *Node) file() string   { return filepath.Join(n.dir, "petal.toml") }
@@ -82,7 +81,6 @@ func (n *Node) runOffline(ctx context.Context, args ...string) error {
 	return nil
 }
 
-// start writes the node's configuration and starts it.
 func (n *Node) start() error {
 	if err := n.write(); err != nil {
 		return err
@@ -116,8 +114,8 @@ func (n *Node) launch(mode int, attr *syscall.SysProcAttr) error {
 	return <-started
 }
 
-// run starts the process and waits for it, on one thread. That is necessary because the
-// parent-death signal depends on the thread that forked.
+// run starts the process and waits for it, on one locked thread. That is necessary because Linux sends the
+// parent-death signal when the thread that forked exits.
 func (n *Node) run(started chan<- error) {
 	runtime.LockOSThread()
 	err := n.cmd.Start()
@@ -201,9 +199,9 @@ func withSetting(text, setting string) string {
 	return out
 }
 
-// waitServing waits until the node is ready and has a lease. If others is true, it also waits until the
-// node knows that all other nodes are up. Otherwise an initiator that logs in early would get a unit
-// attention when the node learns that.
+// waitServing waits until the node is ready and has a lease. If others is true, it also waits until the node
+// knows that all other nodes are up. Without that wait, an initiator that logs in early would get a unit
+// attention when the node learns of the other nodes.
 func (n *Node) waitServing(ctx context.Context, others bool) error {
 	ready, problem := n.ready, "is not ready"
 	timeout := time.After(startTimeout)
@@ -267,8 +265,9 @@ func (n *Node) stop() {
 	}
 }
 
-// successor returns the process ID in the node's pid file if that process is a petal that serves this directory
-// and is not a child of this process. Otherwise it returns 0.
+// successor returns the process ID of the node's successor, which is a process that `petal demo start` has
+// started. It reads the node's pid file, and returns 0 if that process does not serve this directory or is
+// the one that n has started.
 func (n *Node) successor() int {
 	text, err := os.ReadFile(filepath.Join(n.dir, "pid"))
 	if err != nil {
@@ -310,8 +309,8 @@ func (n *Node) awaitSuccessorEnd(ctx context.Context) (incarnation uint64) {
 	}
 }
 
-// successorPoll is how often the demo checks whether a dead node was restarted, and whether it should stop waiting
-// for that process.
+// successorPoll is how often the demo checks whether a dead node was restarted and, while the new process
+// runs, whether the demo is ending.
 const successorPoll = 100 * time.Millisecond
 
 // endProcess stops a process that is not a child of the demo. It sends SIGTERM, waits, and then

@@ -102,7 +102,6 @@ func (e ends) match(k kind) bool {
 	})
 }
 
-// find returns the first of the kinds that ok accepts, or nil.
 func find(kinds []kind, ok func(kind) bool) *kind {
 	if i := slices.IndexFunc(kinds, ok); i >= 0 {
 		return &kinds[i]

@@ -31,14 +31,13 @@ func (s *Source) WriteStream(ctx context.Context, to io.Writer, h stream.Header)
 	return p.w.EndAt(p.size())
 }
 
-// keepAlive is the longest time that a packer stays silent while it reads zeros, because a node disconnects
-// an idle sender.
+// keepAlive is how long a packer may skip zeros without sending a frame. A node disconnects an idle sender.
 const keepAlive = 10 * time.Second
 
-// packer turns ascending writes into a stream. It begins the stream when it has seen the start of the disk.
+// packer turns ascending writes into a stream. It delays the header until it has seen the start of the disk.
 type packer struct {
 	to io.Writer
-	h  stream.Header  // Size is not rounded, and 0 while it is unknown
+	h  stream.Header  // h.Size is not rounded to blocks, and is 0 while it is unknown
 	w  *stream.Writer // nil until the first flush
 
 	window []byte    // the part of the disk that is being written

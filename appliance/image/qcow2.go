@@ -87,7 +87,7 @@ func (q *qcow2) flush(tableToo bool) error {
 	return err
 }
 
-// addCounts appends the reference counts, which are 1 for every cluster including their own, and their table.
+// addCounts appends the reference counts and their table. Every cluster, including these, has a count of 1.
 func (q *qcow2) addCounts() (tableOffset, tableClusters uint64, err error) {
 	be := binary.BigEndian
 	blocks, total := uint64(0), q.end/clusterSize

@@ -91,7 +91,7 @@ const (
 	cannotCheck = 63 // the format has no check
 )
 
-// firstBytes keeps the start of what is written to it.
+// firstBytes is an io.Writer that keeps the first 1024 bytes.
 type firstBytes []byte
 
 func (f *firstBytes) Write(b []byte) (int, error) {

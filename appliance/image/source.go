@@ -220,7 +220,7 @@ func FromPipe(r io.Reader, name, format string, size uint64) (*Source, error) {
 	}}, nil
 }
 
-// lastSector keeps the last sector of what is written to it.
+// lastSector is an io.Writer that keeps the last 512 bytes.
 type lastSector []byte
 
 func (s *lastSector) Write(b []byte) (int, error) {

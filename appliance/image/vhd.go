@@ -31,7 +31,7 @@ func openVHD(ctx context.Context, f file) (*Source, error) {
 		return nil, differencingDisk(f)
 	case diskType != fixed:
 		f.size -= sectorSize
-		return openWithQemu(ctx, f, "driver=vpc,force_size_calc=current_size", true) // the size by geometry can be smaller
+		return openWithQemu(ctx, f, "driver=vpc,force_size_calc=current_size", true) // the size computed from the CHS geometry can be too small
 	case size == 0:
 		return nil, empty(f.name)
 	case size > f.size-sectorSize:
@@ -52,7 +52,7 @@ const (
 	vhdxDiskSize   = "\x24\x42\xa5\x2f\x1b\xcd\x76\x48\xb2\x11\x5d\xbe\xd8\x3b\xf4\xb8"
 )
 
-// vhdxEntry returns the 16 bytes that follow a GUID in the table of regions or of metadata at an offset.
+// vhdxEntry returns the 16 bytes that follow a GUID in the region or metadata table at the given file offset.
 func vhdxEntry(f file, table uint64, guid string) ([]byte, error) {
 	b, err := f.bytesAt(table, 64<<10)
 	for ; err == nil && len(b) >= 32; b = b[16:] {

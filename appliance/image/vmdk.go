@@ -109,7 +109,7 @@ func parseDescriptor(name, text string) (extents []vmdkExtent, err error) {
 				Advice: "if you trust the image, `qemu-img convert -O qcow2` makes one that is self-contained"}
 		}
 	}
-	if len(extents) == 0 || strings.Contains(text, "twoGbMaxExtent") && !strings.Contains(text, "ddb.") { // these settings follow the list
+	if len(extents) == 0 || strings.Contains(text, "twoGbMaxExtent") && !strings.Contains(text, "ddb.") { // the "ddb." settings follow the extents
 		return nil, damaged(name, "its list of extents is cut off")
 	}
 	return extents, nil
@@ -149,7 +149,7 @@ func checkSparseExtent(f file) error {
 	if !valid || capacity/grain/perTable > maxTables {
 		return damaged(f.name, "it lacks the header of a sparse extent")
 	}
-	if le.Uint32(header[8:])&compressed != 0 { // its grains have checksums
+	if le.Uint32(header[8:])&compressed != 0 { // compressed grains have checksums, which reveal truncation
 		return nil
 	}
 	directory, err := f.bytesAt(le.Uint64(header[56:])*sectorSize, 4*divideUp(capacity, grain*perTable))

@@ -18,7 +18,7 @@ const brickLabel = "petal-brick"
 // device is a block device as lsblk describes it.
 type device struct {
 	Path     string      `json:"name"`
-	Kernel   string      `json:"kname"` // the path that symbolic links lead to
+	Kernel   string      `json:"kname"` // the kernel's device path, to which symbolic links resolve
 	Type     string      `json:"type"`
 	Size     json.Number `json:"size"` // bytes
 	Serial   string      `json:"serial"`
@@ -46,7 +46,8 @@ func (d *device) brick() *signature {
 	return nil
 }
 
-// user describes what is using the device, or returns "". Unused partitions are not a use.
+// user describes what is using the device, or returns "". A device that has only unused partitions is not in
+// use.
 func (d *device) user() string {
 	if d.Mounted != "" {
 		return "mounted at " + d.Mounted
@@ -141,7 +142,7 @@ func planDrives(f *facts, names []string) (steps []step, places []string, err er
 				steps = append(steps, step{run: []string{"systemctl", "daemon-reload"}})
 			}
 		}
-		if d.Mounted == "" { // owned by root, so that the node cannot write there while the drive is not mounted
+		if d.Mounted == "" { // root owns the bare mount point, so that the node cannot write there while the drive is not mounted
 			steps = append(steps, step{run: []string{"install", "-d", "-m", "700", place}}, step{run: []string{"mount", place}})
 		}
 		steps = append(steps, step{run: []string{"install", "-d", "-o", f.user, "-g", f.user, "-m", "700", place}})
@@ -207,7 +208,6 @@ func freeMountPoint(table string) string {
 	}
 }
 
-// parseDevices parses the output of lsblk --json.
 func parseDevices(text string) ([]device, error) {
 	var out struct{ BlockDevices []device }
 	err := json.Unmarshal([]byte(text), &out)

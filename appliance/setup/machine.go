@@ -20,9 +20,9 @@ import (
 	"petal/appliance/offline"
 )
 
-// Machine is the computer to set up. It is changed only by running programs, which tests replace.
+// Machine is the computer to set up. Setup changes it only through the function run, which tests replace.
 type Machine struct {
-	root string // prefix of the files that it reads; empty except in tests
+	root string // prefix for the paths of files that setup reads; empty except in tests
 	run  func(ctx context.Context, input string, words ...string) (output string, err error)
 }
 
@@ -79,7 +79,7 @@ func (m *Machine) inspect(ctx context.Context, o *Options) (*facts, error) {
 	}
 	_, err := m.node(f.config).Status(ctx)
 	f.running = err == nil
-	if f.systemd && !f.running { // it may be about to start
+	if f.systemd && !f.running { // the service may be starting and not respond yet
 		state, _ := m.run(ctx, "", "systemctl", "show", "--property=ActiveState", "petal")
 		f.running = !slices.Contains([]string{"ActiveState=inactive", "ActiveState=failed"}, strings.TrimSpace(state))
 	}
@@ -105,7 +105,7 @@ func (m *Machine) inspect(ctx context.Context, o *Options) (*facts, error) {
 		for above != "/" && !m.exists(above) {
 			above = filepath.Dir(above)
 		}
-		if above != config.DefaultDir { // setup makes the user the owner of that directory
+		if above != config.DefaultDir { // skip DefaultDir, because setup makes the service's user its owner
 			if _, err := m.run(ctx, "", "runuser", "-u", f.user, "--", "test", "-x", above); err != nil {
 				f.inaccessible = above
 			}

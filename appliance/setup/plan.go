@@ -36,7 +36,7 @@ type facts struct {
 	devices      []device
 	addresses    []string       // addresses at which other machines can reach this one
 	bricks       []config.Brick // existing bricks; they are kept unless the node is unused
-	unused       bool           // the service created the node by itself, and it holds nothing
+	unused       bool           // the service created the node by itself, and the node holds nothing
 	onSystem     []string       // paths of the bricks in the root file system
 	inaccessible string         // an ancestor of the data directory that the user cannot enter
 	entries      []string       // names in the data directory
@@ -117,7 +117,8 @@ func planSetup(f *facts, o *Options) (steps []step, err error) {
 	}
 	steps = append(steps, disks...)
 	if o.Dir != "" {
-		if len(f.entries) > 0 && !slices.Contains(f.entries, "super") { // if it holds a brick, the node checks its owner
+		// a directory that holds a brick is allowed; the node checks which node owns the brick
+		if len(f.entries) > 0 && !slices.Contains(f.entries, "super") {
 			return nil, config.WithHint(fmt.Errorf("%s is not empty: %s is in it", o.Dir, f.entries[0]),
 				"name an empty directory, or one that does not exist yet")
 		}
@@ -204,7 +205,7 @@ func (f *facts) mayWrite(text string, replace bool) (bool, error) {
 		"edit it yourself (`petal config example` explains every key), or use --replace-config, which keeps a copy of the old file")
 }
 
-// sameNode reports whether a already has the settings that setup has chosen in b.
+// sameNode reports whether the existing configuration a already has the settings that setup has chosen in b.
 func sameNode(a, b *config.Config) bool {
 	return a.Node.Name == b.Node.Name && a.Cluster.Listen == b.Cluster.Listen && (b.Admin.Listen == "" || a.Admin.Listen == b.Admin.Listen) &&
 		slices.EqualFunc(a.Portals, b.Portals, func(a, b config.Portal) bool { return a.Listen == b.Listen }) &&

@@ -116,7 +116,7 @@ func (s sandbox) check(conf *config.Config) (errs config.Errors) {
 // path is an error if the service reads this file and is enabled or running. Otherwise it is only a warning,
 // because the node may be meant to run without the service.
 func (m *Machine) CheckService(ctx context.Context, conf *config.Config, file string) (warnings config.Errors, err error) {
-	abs, _ := filepath.Abs(file) // on failure it is not the service's file
+	abs, _ := filepath.Abs(file) // on an error, the file is treated as not being the service's
 	serviceFile := resolved(abs) == resolved(config.DefaultFile)
 	if !serviceFile && conf.Node.Dir != config.DefaultDir {
 		return nil, nil
@@ -185,11 +185,12 @@ func (m *Machine) PrepareBrick(ctx context.Context, conf *config.Config, b confi
 	if err := offline.PrepareBrick(conf, b, force); err != nil {
 		return err
 	}
-	// The drop-in takes effect at the service's next start. It is needed even for a drive that was mounted
-	// after the service started, which is writable without it only until then.
+	// The drop-in takes effect at the service's next start. A drive that was mounted after the service
+	// started is writable now, but also needs the drop-in to remain writable after a restart.
 	if s.obstacle(b.Path, true) != "" {
 		steps := planDropIn(append(slices.Clone(conf.Bricks), b))
-		// The sandbox can only open a directory that exists. If it is still missing, the node's user may create it.
+		// ReadWritePaths= applies only to a directory that exists, so create a missing one as the node's
+		// user.
 		if _, err := os.Stat(b.Path); err != nil {
 			steps = slices.Insert(steps, 0, step{run: []string{"runuser", "-u", "petal", "--", "mkdir", "-p", "-m", "700", b.Path}})
 		}

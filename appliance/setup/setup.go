@@ -51,7 +51,7 @@ type Result struct {
 	Bricks  []string   `json:"bricks"`
 	Done    []string   `json:"done"`
 	Serving bool       `json:"serving"`
-	Start   string     `json:"start,omitempty"` // command that starts the node, if setup cannot
+	Start   string     `json:"start,omitempty"` // command that starts the node, if setup cannot start it
 	Token   *api.Token `json:"token,omitempty"` // join token for further nodes
 	Next    string     `json:"next,omitempty"`  // command to run on further machines
 

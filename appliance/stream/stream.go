@@ -154,7 +154,6 @@ func (w *Writer) frame(k kind, offset uint64, body []byte) error {
 	return err
 }
 
-// Add appends a frame of extents.
 func (w *Writer) Add(p Packed) error { return w.frame(kindExtents, p.offset, p.body) }
 
 // End writes the end frame, which marks the stream as complete. It does not close the underlying writer.

@@ -10,7 +10,7 @@ import (
 	"petal/cluster/phrase"
 )
 
-// tone is how urgently something needs attention. Its value is a class of the style sheet.
+// tone is how urgently something needs attention. Its value is a CSS class.
 type tone string
 
 const (
@@ -69,11 +69,11 @@ type alarm struct {
 	Why, Fix []string
 }
 
-// maxAlarmLines limits the conditions and the fixes of an alarm.
+// maxAlarmLines limits the number of conditions, and of fixes, in an alarm.
 const maxAlarmLines = 12
 
-// nodeHeadlines lists the conditions of nodes and bricks that appear in the headline, with the words that follow the
-// names of one node and of several.
+// nodeHeadlines lists the conditions of nodes and bricks that appear in the headline, with the singular and
+// plural phrases that follow the node names.
 var nodeHeadlines = []struct {
 	code      health.Code
 	one, many string
@@ -145,8 +145,8 @@ func (a *alarm) addDisks(unwell []api.Unwell) {
 	}
 }
 
-// addAdvice lists the first conditions and their fixes. It leaves out the fixes that can lose data: an administrator
-// should read those together with everything that is known about the disk.
+// addAdvice lists the first conditions and their fixes. It omits fixes that can lose data, because an
+// administrator should read them only together with the full state of the disk.
 func (a *alarm) addAdvice(st api.Status) {
 	groups := health.Summary(st)
 	omitted := len(groups) > maxAlarmLines

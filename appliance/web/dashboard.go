@@ -39,8 +39,8 @@ type Config struct {
 	// API is the node's server.RemoteHandler. It receives all changes, and all requests outside the
 	// dashboard's paths.
 	API http.Handler
-	// Admit is server.Authenticator.Admit. It is called for each request, so that removing a token ends its
-	// logins.
+	// Admit is server.Authenticator.Admit. It is called for each request, so that revoking a token ends the
+	// logins that use it.
 	Admit func(r *http.Request, token string) (api.Caller, error)
 	// Current is server.Authenticator.Current, or nil. While it returns an error, pages show only that error
 	// and the node's status.
@@ -55,13 +55,13 @@ type dashboard struct {
 	Config
 	logins  logins
 	lists   *lists
-	streams chan struct{} // one element for each open stream
+	streams chan struct{} // semaphore that limits the number of open event streams
 }
 
 // root is the prefix of the dashboard's paths.
 const root = "/ui/"
 
-// policy lets a page load resources only from its own node, and forbids inline scripts and styles.
+// policy is the Content-Security-Policy: resources come only from this node, and nothing may be inline.
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
 	"form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 

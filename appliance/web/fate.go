@@ -9,7 +9,7 @@ import (
 
 // fate describes what would happen if one node failed.
 type fate struct {
-	Majority bool // the other nodes would have no majority
+	Majority bool // the other nodes would lose the majority
 	Lost     diskGroup
 	Stops    diskGroup
 	Runs     diskGroup
@@ -29,7 +29,7 @@ type diskGroup struct {
 	First []diskShare
 }
 
-// diskShare is a disk and the percentage of it that is affected, or 0 to show no percentage.
+// diskShare is a disk and the affected percentage of it. A Percent of 0 is not displayed.
 type diskShare struct {
 	Name    string
 	Percent int
@@ -77,7 +77,8 @@ func fateOf(n api.Node, disks []api.Disk, sessions []api.NodeSession) fate {
 	return f
 }
 
-// hostsAt divides the hosts with sessions on a node by whether they would lose access to a target without it.
+// hostsAt splits the hosts with sessions on a node into those that would lose a target without it, and the
+// rest.
 func hostsAt(node string, sessions []api.NodeSession) (cutOff, rerouted []string) {
 	type path struct{ host, target string }
 	elsewhere := map[path]bool{}

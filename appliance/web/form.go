@@ -83,7 +83,7 @@ func (a action) submit(v *view) {
 		return
 	}
 	in, result, next := entries(v.r.PostForm), &outcome{}, ""
-	reached := false // the API has received a change, and audits it itself
+	reached := false // a change has reached the API, which writes the audit record itself
 	if err = in.confirm(f.Confirm); err == nil {
 		audited := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			reached = reached || r.Method != http.MethodGet
@@ -125,7 +125,7 @@ func (e entries) size(name string, block int) (uint64, error) {
 	if err != nil {
 		return 0, &api.Error{Kind: api.Invalid, Message: "Size: " + err.Error(), Advice: "Write a size such as 100 GiB or 1.5 TB."}
 	}
-	// a bare number is surely a mistake, and shrinking a disk to that many bytes would destroy it
+	// A number without a unit is surely a mistake, and shrinking a disk to that many bytes would destroy it.
 	if strings.Trim(e.text(name), "0123456789.") == "" {
 		return 0, &api.Error{Kind: api.Invalid, Message: "Size: " + e.text(name) + " has no unit.", Advice: "Write a size such as 100 GiB or 1.5 TB."}
 	}

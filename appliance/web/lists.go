@@ -10,8 +10,8 @@ import (
 	"petal/appliance/api"
 )
 
-// lists caches the data that pages read. All browsers share it, so ten of them put no more load on the
-// cluster than one.
+// lists caches the data that pages read. All browsers share the cache, so the load on the cluster does not
+// grow with their number.
 type lists struct {
 	status       cached[api.Status]
 	nodes        cached[[]api.Node]
@@ -29,8 +29,8 @@ type lists struct {
 	addresses    sync.Map // dashboard addresses by node name, kept for when those nodes do not answer
 }
 
-// How long a cached list counts as fresh: lists that show failures, lists that change every second, and long
-// lists.
+// How long a cached list is used without fetching it again. freshHealth is for lists that show failures,
+// freshLoad for lists that change every second, and freshLong for long lists.
 const (
 	freshHealth = 100 * time.Millisecond
 	freshLoad   = 900 * time.Millisecond
@@ -79,9 +79,9 @@ func (l *lists) changed() {
 	}
 }
 
-// Some lists query all nodes, and are slow exactly when a node has failed. A page that has an older list
-// therefore waits only briefly (moment) for the new one. keptAtMost limits the age of a list, and fetchLimit
-// the time to fetch it.
+// Some lists query all nodes, and so are slow when a node has failed. If an older list is cached, a page
+// therefore waits for the new one only for the time moment. keptAtMost limits the age of a cached list, and
+// fetchLimit the duration of a fetch.
 const (
 	moment     = 100 * time.Millisecond
 	keptAtMost = 10 * time.Second
@@ -109,8 +109,8 @@ func (k *cached[T]) from(fetch func(context.Context) (T, error), fresh time.Dura
 	k.fetch, k.fresh = fetch, fresh
 }
 
-// renew returns the latest result, if any. If that is not fresh, it also returns a fetch in progress,
-// starting one if necessary.
+// renew returns the latest result, if any. Unless that result is fresh, renew also returns the fetch in
+// progress, starting one if necessary.
 func (k *cached[T]) renew() (last, next *answer[T]) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -138,7 +138,7 @@ func (k *cached[T]) fill(a *answer[T]) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	close(a.done)
-	if k.next != a { // the fetch started before a change
+	if k.next != a { // forget was called during the fetch, so the result may be out of date
 		return
 	}
 	k.last, k.next = a, nil
@@ -174,7 +174,8 @@ func (k *cached[T]) get(ctx context.Context) (value T, err error) {
 	}
 }
 
-// peek is like get, but returns the zero value instead of waiting for more than a moment.
+// peek is like get, but waits at most for the time moment. If nothing is cached by then, it returns the zero
+// value.
 func (k *cached[T]) peek() (T, error) {
 	last, next := k.renew()
 	if last == nil {
@@ -183,7 +184,8 @@ func (k *cached[T]) peek() (T, error) {
 	return soonest(last, next)
 }
 
-// soonest returns next if it completes within moment of its start, and otherwise last.
+// soonest returns the result of next if that fetch ends within the time moment of its start, and otherwise
+// last.
 func soonest[T any](last, next *answer[T]) (T, error) {
 	if next != nil {
 		select {

@@ -36,7 +36,7 @@ type login struct {
 	token    string
 	requests *rate.Limiter
 
-	// logins.mu guards these.
+	// logins.mu guards the fields below.
 	used   time.Time
 	result *outcome // result of the last form, until a page has shown it
 }
@@ -146,8 +146,8 @@ func (d *dashboard) loggedIn(f func(*view)) http.Handler {
 	})
 }
 
-// ifCurrent calls f, unless the node cannot verify that the token is still valid. In that case it shows the
-// error below the node's status.
+// ifCurrent calls f, unless the node cannot verify that the token is still valid. In that case the page shows
+// only the error and the node's status.
 func (v *view) ifCurrent(f func(*view)) {
 	if v.d.Current != nil {
 		if err := v.d.Current(v.r.Context()); err != nil {
@@ -185,7 +185,7 @@ func (d *dashboard) showLogin(w http.ResponseWriter, r *http.Request) {
 // ownPage matches the URLs that a login may redirect to.
 var ownPage = regexp.MustCompile(`^` + root + `[a-z/-]*(\.csv)?(\?[!-~]*)?$`)
 
-// nextOf returns next, or root if next is too long to carry through the login.
+// nextOf returns next, the URL to show after a login, or root if that URL is too long.
 func nextOf(next string) string {
 	if len(next) > maxNext {
 		return root

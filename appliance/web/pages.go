@@ -13,7 +13,7 @@ import (
 // fewRows is the length of the secondary lists on a page.
 const fewRows = 8
 
-// picture returns the ring of the whole cluster.
+// picture returns the input for drawing the ring of the whole cluster.
 func (v *view) picture(picked subject) picture {
 	l := v.d.lists
 	return picture{nodes: read(v, &l.nodes), links: read(v, &l.links), moves: read(v, &l.moves).Moves, activity: v.activity(), picked: picked}
@@ -252,7 +252,7 @@ type brickRow struct {
 	api.NodeBrick
 	Node  string
 	Space api.BrickSpace
-	Taken int // percent
+	Taken int // percentage of the space that is not available
 }
 
 func brickRows(nodes []api.Node, a api.Activity) (out []brickRow) {
@@ -281,7 +281,7 @@ func (b brickRow) Outlook() string {
 	return "in about " + span(time.Until(*b.Space.FullAt).Seconds())
 }
 
-// Trend describes the brick's growth.
+// Trend describes the brick's growth per day.
 func (b brickRow) Trend() string {
 	if b.Space.Watched == 0 {
 		return "–"

@@ -22,7 +22,7 @@ type ring struct {
 }
 
 type ringNode struct {
-	Name, Label string // the label is short
+	Name, Label string // Label is Name, shortened if necessary
 	Tooltip     string // tooltip and text for screen readers
 	Inside      string
 	State       nodeState
@@ -36,7 +36,7 @@ type ringNode struct {
 
 // ringBrick is a part of a node's rim.
 type ringBrick struct {
-	Track, Used string // paths
+	Track, Used string // SVG paths of the whole segment and of its filled part
 	Tone        tone
 	Tooltip     string
 }
@@ -49,7 +49,7 @@ type ringLine struct {
 	Tooltip string
 }
 
-// Rim is the width of the node's bricks.
+// Rim is the width of the rim that shows the node's bricks.
 func (n ringNode) Rim() float64 { return round(n.Radius / 6) }
 
 type xy struct{ X, Y float64 }
@@ -63,7 +63,7 @@ func round(x float64) float64 { return math.Round(x*10) / 10 }
 
 func (p xy) String() string { return fmt.Sprintf("%.1f %.1f", p.X, p.Y) }
 
-// toward returns the point at distance far from p in the direction of q.
+// toward returns the point that lies at the given distance from p in the direction of q.
 func (p xy) toward(q xy, far float64) xy {
 	f := far / math.Hypot(q.X-p.X, q.Y-p.Y)
 	return xy{p.X + (q.X-p.X)*f, p.Y + (q.Y-p.Y)*f}
@@ -126,7 +126,7 @@ func holders(l api.Link) []string {
 func sharesOf(links []api.Link) map[string]int {
 	shares, all := map[string]int{}, 0
 	for _, l := range links {
-		all += l.Percent // they are rounded, and need not add up to 100
+		all += l.Percent // the percentages are rounded, and need not add up to 100
 		for _, name := range holders(l) {
 			shares[name] += l.Percent
 		}
@@ -199,7 +199,7 @@ func (n *ringNode) place(turns float64, crowded bool) {
 	}
 }
 
-// usedOf sums the space of bricks. used is all space that is not available, which is more than the data.
+// usedOf sums the space of bricks. used counts all space that is not available, not only petal's data.
 func usedOf(bricks []api.BrickSpace) (used, total uint64) {
 	for _, b := range bricks {
 		used, total = used+b.Total-min(b.Available, b.Total), total+b.Total
@@ -207,8 +207,8 @@ func usedOf(bricks []api.BrickSpace) (used, total uint64) {
 	return used, total
 }
 
-// rimPart divides a node's rim into "of" segments. It returns the paths of segment i and of its filled part;
-// filled is from 0 to 1.
+// rimPart divides a node's rim into equal segments, whose number is the argument of. It returns the SVG paths
+// of segment i and of its filled part. filled is a fraction from 0 to 1.
 func rimPart(radius float64, i, of int, filled float64) (track, used string) {
 	radius *= 0.84
 	gap := min(0.03, 0.25/float64(of))

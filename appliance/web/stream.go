@@ -12,9 +12,9 @@ import (
 	"petal/appliance/api"
 )
 
-// A stream polls for changes and sends a heartbeat several times a second, so that a page shows the failure
-// of any node, including the one that serves it, within two seconds. maxStreams is below the port's
-// connection limit, so that streams cannot lock out API clients.
+// An event stream polls for changes and sends a heartbeat several times a second, so that a page shows the
+// failure of any node, including the one that serves the page, within two seconds. maxStreams is below the
+// port's connection limit, so that streams cannot lock out API clients.
 const (
 	beat       = 200 * time.Millisecond
 	writeLimit = 10 * time.Second
@@ -40,8 +40,8 @@ func (h *history) add(a api.Activity) {
 	})
 }
 
-// after returns the samples that follow the sample with time t, or all samples if there is none. It matches t
-// exactly, so that setting the clock back does not stop the charts.
+// after returns the samples that follow the sample with time t, or all samples if none has that time. It
+// compares times only for equality, so that setting the clock back does not stop the charts.
 func (h *history) after(t time.Time) []api.Activity {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -161,7 +161,7 @@ func (d *dashboard) news(of subject) func() (event, data string) {
 	}
 }
 
-// statesOf returns a text that changes when the state of a node or the alarm does.
+// statesOf returns a text that changes whenever the state of a node or the list of conditions changes.
 func statesOf(nodes []api.Node, status api.Status) string {
 	var b strings.Builder
 	for _, c := range status.Conditions {

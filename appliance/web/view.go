@@ -25,8 +25,8 @@ type view struct {
 	loadErrors []string // errors of lists that could not be loaded
 }
 
-// read returns a cached list. On an error it records a note for the page, because the rest is still worth
-// showing.
+// read returns a cached list. It records an error in v.loadErrors instead of failing, because the rest of the
+// page is still worth showing.
 func read[T any](v *view, k *cached[T]) T {
 	value, err := k.get(v.r.Context())
 	v.note(err)
@@ -53,7 +53,7 @@ type page struct {
 	Title    string
 	template string
 	status   int    // 0: OK
-	Section  string // of the navigation
+	Section  string // the highlighted entry of the navigation
 	Of       subject
 	Data     any
 	static   bool // the page is not refreshed
@@ -78,7 +78,7 @@ type frame struct {
 // May reports whether the login has the rights of role.
 func (f frame) May(role api.Role) bool { return f.role.May(role) }
 
-// With returns the frame with other data, for templates that need both.
+// With returns a copy of the frame with different Data, for templates that need both the frame and a value.
 func (f frame) With(data any) frame {
 	f.Data = data
 	return f

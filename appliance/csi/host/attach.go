@@ -107,8 +107,8 @@ const (
 	portalTimeout = 5 * time.Second  // wait for a portal to accept a connection
 )
 
-// probe classifies the portals by trying to connect to each. iscsiadm would take 15 s to give up even on a
-// portal that refuses the connection.
+// probe classifies the portals by trying to connect to each. It saves time, because iscsiadm takes 15 s to
+// give up even on a portal that refuses the connection.
 func (d Disk) probe() (answering, silent []string, refused error) {
 	errs := make([]error, len(d.Portals))
 	var wg sync.WaitGroup
@@ -157,8 +157,8 @@ func (d Disk) Answering() []string {
 	return answering
 }
 
-// prepare registers the disk with multipath, regardless of find_multipaths, and with open-iscsi. It
-// configures the sessions not to be restored at boot, and a silent portal to delay a login only once.
+// prepare registers the disk with multipath, regardless of find_multipaths, and with open-iscsi. Sessions are
+// not restored at boot, and a login to an unresponsive portal is not retried.
 func (h Host) prepare(d Disk, account Account) error {
 	if err := h.run("multipath", "-a", d.multipathID()); err != nil {
 		return err

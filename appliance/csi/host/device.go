@@ -16,7 +16,7 @@ import (
 )
 
 // Device is the multipath device of an attached disk, or a read-only view of it.
-type Device struct{ dir string } // in /sys
+type Device struct{ dir string } // dir is the device's directory in /sys
 
 // Device returns the disk's multipath device, if it has one.
 func (d Disk) Device() (dev Device, found bool) {
@@ -28,7 +28,6 @@ func (d Disk) Device() (dev Device, found bool) {
 	return Device{}, false
 }
 
-// Path returns the device's path in /dev.
 func (d Device) Path() string { return "/dev/" + filepath.Base(d.dir) }
 
 // Size returns the size in bytes.

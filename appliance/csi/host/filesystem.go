@@ -22,7 +22,8 @@ func NewFileSystems() FileSystems {
 	return FileSystems{mount.NewSafeFormatAndMount(mount.NewWithoutSystemd(""), utilexec.New())}
 }
 
-// formats has the arguments of mkfs. There is nothing to discard on a blank disk.
+// formats maps each supported file system to its mkfs arguments. Discards are skipped, because the disk is
+// blank.
 var formats = map[string][]string{
 	"ext4": {"-q", "-m0", "-E", "nodiscard"},
 	"xfs":  {"-q", "-K"},

@@ -12,9 +12,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ReadOnly returns a device with the same contents that refuses writes. A read-only mount of a device file
-// does not do that. Unless the disk refuses writes itself, the result is a loop device, which all readers
-// on the machine share and Detach removes. It has no cache, since other machines may write to the disk.
+// ReadOnly returns a device with the same contents that refuses writes, which a read-only mount of a device
+// file does not do. Unless the disk itself is read-only, the result is a loop device. All readers on the
+// machine share that device, and Detach removes it. It uses direct I/O, because other machines may write to
+// the disk.
 func (d Device) ReadOnly() (Device, error) {
 	if slices.ContainsFunc(glob(d.dir+"/slaves/*"), func(path string) bool { return attribute(path, "ro") == "1" }) {
 		return d, nil
@@ -59,7 +60,7 @@ func (d Device) views() (found []Device) {
 	return found
 }
 
-// changeViews runs losetup with an option for each of the views.
+// changeViews runs losetup with the given option on each loop device that ReadOnly has created.
 func (d Device) changeViews(option string) (err error) {
 	for _, view := range d.views() {
 		err = errors.Join(err, losetup(option, view.Path()))
