@@ -12,19 +12,18 @@ import (
 	"petal/placement"
 )
 
-// maxComplaints bounds how many complaints a leader remembers.
 const maxComplaints = 4096
 
-// Complain reports to the leader that this node has been unable to replicate to member about for
-// Times.Complain. This node is member from, the head of the link at version ver. If about equals from, this
-// node's drive has failed and the node has stopped serving the link. The caller repeats the complaint for as
-// long as it is true.
+// Complain reports to the leader that this node has been unable to replicate to a member for Times.Complain.
+// The argument about is that member, from is this node's member, which heads the link, and ver is the link's
+// version. If about equals from, this node's drive has failed and the node has stopped serving the link. The
+// caller repeats the complaint for as long as it is true.
 func (g *Group) Complain(link placement.LinkID, ver uint64, from, about placement.Member) {
 	g.complain(&metapb.Complaint{Gmap: link.GMap, Position: link.Position, Ver: ver, From: uint32(from), About: uint32(about)})
 }
 
-// ComplainSlow reports to the leader that member about, which may be on this node, commits records far too
-// slowly.
+// ComplainSlow reports to the leader that a member commits records far too slowly. The arguments are those of
+// Complain. The slow member may be on this node.
 func (g *Group) ComplainSlow(link placement.LinkID, ver uint64, from, about placement.Member) {
 	g.complain(&metapb.Complaint{Gmap: link.GMap, Position: link.Position, Ver: ver, From: uint32(from), About: uint32(about), Slow: true})
 }
@@ -91,8 +90,8 @@ func (g *Group) proposeConf(cc *raftpb.ConfChangeV2) {
 	g.raft(func() error { return g.rn.ProposeConfChange(cc) })
 }
 
-// endHold returns the command that releases the oldest hold if that hold has lasted too long, because hosts
-// are waiting.
+// endHold returns the command that releases the oldest meta.Hold if it has lasted too long, because the hold
+// makes hosts' writes wait.
 func (g *Group) endHold() *metapb.Command {
 	holds, l := g.view.Holds(), &g.leader
 	if len(holds) == 0 {
@@ -171,7 +170,7 @@ func (g *Group) electorate() *electorate {
 		},
 		silent: func(id placement.NodeID) time.Duration {
 			heard := g.lastHeard(id)
-			if s := &g.leader.slow; id == s.resting { // a node that had to rest was silent by order
+			if s := &g.leader.slow; id == s.resting { // time for which the leader has withheld a slow node's lease does not count
 				heard = max(heard, min(s.until, g.now()))
 			}
 			return g.now() - heard

@@ -29,9 +29,9 @@ func explain(err error) error {
 	return err
 }
 
-// confirmation tracks how far the log proves its own durability. Each record proves that the earlier ones
-// were durable, so nothing proves it for the last one. If that record were corrupted, recovery would take it
-// for a torn write and forget a committed change or a vote.
+// confirmation tracks up to which record the log proves that it was durable. Each record proves that the
+// earlier ones were durable, so the last record has no such proof. If that record were corrupted, recovery
+// would mistake it for a torn write and forget a committed change or a vote.
 type confirmation struct {
 	next  journal.LSN   // the log's next LSN when confirmLog last ran
 	since time.Duration // when next last changed

@@ -34,7 +34,7 @@ func (u upgrades) logged(s *meta.State, entries []*raftpb.Entry) {
 		switch k := p.Command.GetKind().(type) {
 		case *metapb.Command_Start:
 			u.raise(placement.NodeID(k.Start.Node), k.Start.Release)
-		case *metapb.Command_Join: // of a node that has joined before and never started
+		case *metapb.Command_Join: // a node that has joined but never started may join again with a newer release
 			if v := s.NodeByName(k.Join.Name); v != nil {
 				u.raise(v.ID, k.Join.Release)
 			}
@@ -48,7 +48,8 @@ func (u upgrades) logged(s *meta.State, entries []*raftpb.Entry) {
 
 func (u upgrades) raise(id placement.NodeID, release uint32) { u[id] = max(u[id], release) }
 
-// formatWith returns the format that the state file must have before entries are logged after the state s.
+// formatWith returns the format number that the state file needs before the entries, which follow the state
+// s, may be logged.
 func (g *Group) formatWith(s *meta.State, entries []*raftpb.Entry) uint32 {
 	if g.wal.format >= meta.Release || s.Index() == 0 { // at index 0 there is no file yet
 		return g.wal.format

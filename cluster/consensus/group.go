@@ -42,17 +42,18 @@ type Config struct {
 	Transport Transport
 	Rand      *rand.Rand       // for election timeouts
 	Wall      func() time.Time // the wall clock, for the times in commands and to detect clock jumps
-	// Manual starts no goroutine. The owner calls Step until it returns false whenever something may have
-	// happened.
+	// Manual, if set, means that the group starts no goroutine. After anything that may cause a log write,
+	// the owner calls Step until it returns false.
 	Manual bool
-	// Background runs f, which writes the state file, at some later time. By default the group's caller runs
-	// it.
+	// Background runs f, which writes the state file, at some later time. If it is nil, f runs on the
+	// goroutine that has called the group.
 	Background func(f func())
-	// Healthy is called before each renewal. A node whose drive or event loop is stalled must lose its lease.
+	// Healthy is called before each renewal of the lease, and prevents it by returning false. A node whose
+	// drive or event loop is stalled must lose its lease.
 	Healthy func() bool
-	// OnLease is called for each change of the lease, after the watchers have seen the state at index, from
-	// which the lease is valid (R5, M15). until is a time of Clock, or 0 if the lease has lapsed or was given
-	// back. After a lapse, the node's links get new versions before the next lease begins.
+	// OnLease is called for each change of the lease. The lease is valid from the state at index on, which
+	// the watchers have already seen (R5, M15). until is the lease's end by Clock, or 0 if it has expired or
+	// was given up. After an expiry, the node's links get new versions before the next lease begins.
 	OnLease func(until time.Duration, index uint64)
 	// Unreached returns, for each renewal, the live data nodes that this node has been unable to reach for a
 	// while.
@@ -60,8 +61,8 @@ type Config struct {
 	// Held returns, for each renewal, how many bytes of data this node stores. It must not block.
 	Held func() uint64
 	// OnLive is called for each grant, except the first ones of a new leader, with the nodes that have a
-	// lease. betterConnected reports that one of them has data and reaches all the others, while this node
-	// does not. Both are hints, because any node may have died since.
+	// lease. betterConnected reports that one of those nodes holds data and reaches all the others, while
+	// this node does not reach them all. Both are hints, because any node may have died since.
 	OnLive func(nodes []placement.NodeID, betterConnected bool)
 	// OnReservation is called in order for every new value of a disk's reservations, before the watchers see
 	// it. Watchers may skip intermediate states.
@@ -94,7 +95,7 @@ type Group struct {
 	mu           sync.Mutex
 	rn           *raft.RawNode
 	storage      *storage
-	view         *meta.State // the applied state; it becomes state when the watchers are called
+	view         *meta.State // the applied state; it is copied to the field state just before the watchers are called
 	failed       error
 	closed       bool
 	out          []func() // callbacks to run in order, without mu
@@ -199,7 +200,7 @@ func (g *Group) Watch(f func(*meta.State)) {
 
 // Propose commits a command and returns the state immediately after it. This node's watchers have seen that
 // state or a newer one. Any member may propose. The caller must not change cmd afterwards. The command's
-// events name the caller of ctx.
+// events name the requester in ctx (see meta.WithCaller).
 //
 // A *meta.Error means that the command was refused and changed nothing. The exception is meta.ErrNoQuorum,
 // which is returned after at most Times.Lease: the command may still take effect.
@@ -333,7 +334,8 @@ func (g *Group) send(to placement.NodeID, m *metapb.Message) {
 	g.later(func() { g.cfg.Transport.Send(to, body) })
 }
 
-// deliver handles a message that is for this node, and sends any other. It drops one for node 0, the unknown leader.
+// deliver handles m directly if to is this node, and otherwise sends it. It drops m if to is 0, which means
+// that no leader is known.
 func (g *Group) deliver(to placement.NodeID, m *metapb.Message) {
 	if to == g.cfg.Self {
 		g.receive(to, m)
@@ -364,7 +366,6 @@ func (g *Group) tick() {
 	})
 }
 
-// receive dispatches a message. The caller holds mu.
 func (g *Group) receive(from placement.NodeID, m *metapb.Message) {
 	switch k := m.Kind.(type) {
 	case *metapb.Message_Raft:

@@ -12,8 +12,8 @@ import (
 	"petal/placement"
 )
 
-// leadership is what a leader has learned since its election and is not in the log. The next leader starts
-// without it.
+// leadership holds the facts that a leader has learned since its election and that are not in the log. The
+// next leader starts without them.
 type leadership struct {
 	leading    bool
 	term       uint64
@@ -32,7 +32,7 @@ type leadership struct {
 	complaints []meta.Complaint
 	slow       slowness
 	since      map[placement.LinkID]versionSeen
-	processes  map[placement.NodeID]versionSeen // ver is the incarnation
+	processes  map[placement.NodeID]versionSeen // the incarnation of each node, and when this leader first saw it
 	controller meta.Controller
 	busy       bool          // a command of the controller is in flight
 	confNext   time.Duration // earliest time for the next change of raft's members
@@ -54,8 +54,8 @@ type round struct {
 	all   []renewal
 }
 
-// block withholds leases from some nodes while a proposal that assumes they have none is in flight. Otherwise
-// such a node could get a lease that is valid from a state before the proposal.
+// block withholds leases from some nodes while a proposal is in flight that assumes that they have no lease.
+// Otherwise such a node could get a lease and serve from a state before the proposal.
 type block struct {
 	origin          uint32
 	session, number uint64
@@ -230,9 +230,9 @@ func (g *Group) receiveDeath(m *metapb.Death) {
 	}
 }
 
-// leaderDied makes this follower stop waiting for the leader. The first live voter campaigns immediately, and
-// each further one a little later in case the earlier ones do not. If the leader is alive after all, no harm
-// is done, because an election is always safe.
+// leaderDied makes this follower stop waiting for the leader. The live voter with the lowest number campaigns
+// immediately, and each further voter a little later, in case the earlier ones do not. If the leader is alive
+// after all, no harm is done, because an election is always safe.
 func (g *Group) leaderDied(id placement.NodeID) {
 	g.armElection()
 	g.election.forgot = true
@@ -267,8 +267,8 @@ func (g *Group) handOver() {
 }
 
 // checkProposal checks a proposal before the leader appends it to the log. If the proposal assumes that some
-// nodes have no lease, the leader writes those nodes into it and grants them none until it is decided.
-// changed reports whether p was modified.
+// nodes have no lease, the leader writes those nodes into the proposal, and grants them no lease until it is
+// decided. changed reports whether p was modified.
 func (g *Group) checkProposal(p *metapb.Proposal) (changed bool, err error) {
 	switch k := p.Command.Kind.(type) {
 	case *metapb.Command_Reconfigure, *metapb.Command_Fence:

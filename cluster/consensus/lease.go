@@ -31,19 +31,20 @@ type ownLease struct {
 	released    bool   // the node requests no more leases
 	gaveUp      bool   // GiveUp has been called
 	renewed     time.Duration
-	asked       bool             // renewed is valid
+	asked       bool             // the field renewed has been set
 	lead        placement.NodeID // the leader when retryPending last ran
 	until       time.Duration    // end of the lease in effect; 0 if there is none
-	end         times.Timer      // fires at until, so that a lapse is reported before the next tick
+	end         times.Timer      // fires at until, so that the expiry is reported before the next tick
 	granted     time.Duration    // end of the latest grant, which takes effect when index is applied
 	index       uint64
-	lapsed      bool // the links need new versions before the next lease takes effect
+	lapsed      bool // the lease has expired, so the links need new versions before the next one takes effect
 	reopening   bool
 	offset      time.Duration // wall clock minus monotonic clock
 	jumped      time.Duration // when a clock jump was last reported; 0 if never
 }
 
-// Serve begins to request leases for this process. The Start command has assigned its incarnation.
+// Serve begins to request leases for this process. incarnation is the number that the Start command has
+// assigned to it.
 func (g *Group) Serve(incarnation uint64) {
 	g.enter(func() {
 		g.lease.incarnation, g.lease.released = incarnation, false
@@ -101,7 +102,6 @@ func (g *Group) reportClockJump(by time.Duration) {
 		g.view.NameOf(g.cfg.Self), by.Round(time.Millisecond)))
 }
 
-// endLease drops the lease if it has run out.
 func (g *Group) endLease() {
 	if l := &g.lease; l.until > 0 && g.now() >= l.until {
 		g.dropLease()
@@ -152,8 +152,8 @@ func (g *Group) receiveGrant(from placement.NodeID, m *metapb.Grant) {
 	g.leaseApplied()
 }
 
-// leaseApplied puts the latest grant into effect if its index is applied (M15). After a lapse, the node's
-// links must get new versions first (R5, M16).
+// leaseApplied puts the latest grant into effect if its index is applied (M15). If the previous lease has
+// expired, the node's links must get new versions first (R5, M16).
 func (g *Group) leaseApplied() {
 	l := &g.lease
 	if node := g.view.Node(g.cfg.Self); l.incarnation > 0 && (node == nil || node.Incarnation > l.incarnation) {
@@ -191,7 +191,7 @@ func (g *Group) superseded() {
 	g.dropLease()
 }
 
-// reopen proposes new versions for this node's links after its lease has lapsed.
+// reopen proposes new versions for this node's links after its lease has expired.
 func (g *Group) reopen() {
 	l := &g.lease
 	if l.reopening {

@@ -24,7 +24,7 @@ import (
 // lostLog is the state of a node that has lost a part of its log.
 type lostLog struct {
 	until uint64        // the node does not vote until its log reaches this index again
-	since time.Duration // since when the leader's heartbeats have been ahead of the log; 0 if they are not
+	since time.Duration // when the leader's heartbeats began to name entries beyond the log's end; 0 if they do not
 	asked time.Duration
 }
 
@@ -54,8 +54,7 @@ func (g *Group) logShorterThanKnown(leader placement.NodeID, had uint64) {
 // mayVote reports whether this node's log is at least as long as it has ever been.
 func (g *Group) mayVote() bool { return g.lastIndex() >= g.lostLog.until }
 
-// receiveForgot removes a node that has lost entries from raft. The electorate then adds it again as a
-// learner.
+// receiveForgot removes a node from raft because it has lost entries. electorate.learners then adds it again.
 func (g *Group) receiveForgot(from placement.NodeID, m *metapb.Forgot) {
 	l := &g.leader
 	if !g.leads() || g.view.Term() != l.term || g.now() < l.confNext || g.view.Conf().Joint() ||
@@ -70,8 +69,9 @@ func (g *Group) receiveForgot(from placement.NodeID, m *metapb.Forgot) {
 	g.proposeConf(jointly([]*raftpb.ConfChangeSingle{confChange(raftpb.ConfChangeRemoveNode, from)}))
 }
 
-// checkSession starts a new session if an earlier process has used the current one and the directory has lost
-// the record of that. Otherwise this process's proposals would be taken for duplicates.
+// checkSession starts a new meta.Session if an earlier process has used the current session number, which
+// happens when the directory was lost or restored. Otherwise this process's proposals would be mistaken for
+// duplicates.
 func (g *Group) checkSession() {
 	seen := g.view.Session(g.cfg.Self)
 	if g.failed != nil || g.wal.renewing != 0 || g.cfg.survivor || seen.ID < g.wal.session || seen.ID == g.wal.session && seen.Highest() <= g.proposals.next {

@@ -108,7 +108,6 @@ func (g *Group) marshal(p *proposal) []byte {
 	return b
 }
 
-// trySend sends a proposal to the leader, if there is one.
 func (g *Group) trySend(p *proposal) {
 	lead := g.leaderID()
 	if lead == 0 {
@@ -124,8 +123,8 @@ func (g *Group) trySend(p *proposal) {
 	}
 }
 
-// offer appends a proposal to the leader's log. An error is a final refusal. After nil, the proposal may
-// still have to be resent.
+// offer appends a proposal to the leader's log. An error is a final refusal. Even without an error, raft may
+// drop the proposal, so the proposer may have to resend it.
 func (g *Group) offer(data []byte) error {
 	var m metapb.Proposal
 	if err := proto.Unmarshal(data, &m); err != nil || m.Command == nil {
@@ -167,7 +166,6 @@ func (g *Group) receiveRefused(m *metapb.Refused) {
 	}
 }
 
-// answer completes a waiting proposal.
 func (g *Group) answer(number uint64, s *meta.State, err error) {
 	i := slices.IndexFunc(g.proposals.waiting, func(p *proposal) bool { return p.number == number })
 	if i < 0 {
@@ -176,7 +174,7 @@ func (g *Group) answer(number uint64, s *meta.State, err error) {
 	p := g.proposals.waiting[i]
 	g.proposals.waiting = slices.Delete(g.proposals.waiting, i, i+1)
 	switch {
-	case errors.Is(err, meta.ErrDuplicate): // it was first applied within a snapshot that this node received
+	case errors.Is(err, meta.ErrDuplicate): // the proposal took effect in entries that this node received only as a snapshot
 		s, err = nil, refuse(meta.ErrNoQuorum, "command", "it was decided while this node was disconnected, and the outcome is unknown",
 			"check whether the change has been made")
 	case err != nil:
@@ -185,7 +183,7 @@ func (g *Group) answer(number uint64, s *meta.State, err error) {
 	g.answers = append(g.answers, func() { p.done(s, err) })
 }
 
-// proposalsAfterState answers the proposals that were decided within a snapshot from the leader.
+// proposalsAfterState answers the waiting proposals that a snapshot from the leader already includes.
 func (g *Group) proposalsAfterState() {
 	seen := g.view.Session(g.cfg.Self)
 	for _, p := range slices.Clone(g.proposals.waiting) {
@@ -276,7 +274,6 @@ func (g *Group) readContext(kind byte, number uint64) []byte {
 	return binary.LittleEndian.AppendUint64(b, number)
 }
 
-// The kinds of ReadIndex requests.
 const (
 	readByCaller byte = 1 + iota
 	readForLeases
@@ -289,9 +286,9 @@ func (g *Group) askIndex(r *read) {
 	}
 }
 
-// leaderBehind reports whether this node is the leader but has not applied an entry of its term. Until then
-// it may not know everything that was committed. Raft does not guard against that if there is a single voter,
-// where it trusts the commit index on the drive.
+// leaderBehind reports whether this node is the leader but has not yet applied an entry of its term. Until it
+// has, it may not know all committed entries. Raft does not guard against that if there is a single voter,
+// because it then trusts the commit index on the drive.
 func (g *Group) leaderBehind() bool {
 	st := g.rn.BasicStatus()
 	return st.RaftState == raft.StateLeader && g.view.Term() != st.HardState.GetTerm()
@@ -338,7 +335,6 @@ func (g *Group) readState(rs raft.ReadState) {
 	g.readsApplied()
 }
 
-// readsApplied answers the reads whose index has been applied.
 func (g *Group) readsApplied() {
 	s := g.view
 	g.reads.waiting = slices.DeleteFunc(g.reads.waiting, func(r *read) bool {

@@ -10,9 +10,9 @@ import (
 
 // slowness is the leader's record of nodes that are far slower than the others (see Exclusion in the
 // protocol). A mirrored write takes as long as its slowest copy, so one slow drive delays all hosts. The
-// leader makes such a node rest: it gets no lease for a while, and so leaves its links in the usual way (R6).
-// Afterwards it rejoins and copies what it missed. Its grants announce the rest in advance, so that it can
-// redirect hosts that have no other path.
+// leader therefore withholds such a node's lease for a while, which is called a rest. The node is excluded
+// from its links in the usual way (R6), and afterwards rejoins and copies what it missed. The leader
+// announces the rest in its grants, so that the node can first redirect hosts that have no other path.
 //
 // A rest lowers redundancy, so all of these conditions must hold:
 //
@@ -22,7 +22,7 @@ import (
 //   - No node has rested recently.
 type slowness struct {
 	complaints []meta.Complaint
-	warned     placement.NodeID // the node whose rest begins at next
+	warned     placement.NodeID // the node whose rest has been announced, and begins at the time next
 	resting    placement.NodeID
 	until      time.Duration
 	next       time.Duration                // earliest time for the next rest
@@ -53,15 +53,14 @@ func (s *slowness) slowNode() placement.NodeID {
 	return s.complaints[0].On
 }
 
-// isCalledSlow reports whether node by has reported node on as slow.
 func (s *slowness) isCalledSlow(by, on placement.NodeID) bool {
 	return slices.ContainsFunc(s.complaints, func(c meta.Complaint) bool { return c.By == by && c.On == on })
 }
 
 // complainForSilentHeads adds the complaints that the heads of links cannot make. A very slow drive appears
 // stalled at times. Its node is then fenced and stays out of sync, and no other member can measure its speed.
-// So if a node reports itself as slow and has long been out of a link, the head of that link is taken to
-// report it too.
+// So if a node reports itself as slow and has long been out of sync in a link, the link's head is counted as
+// a second node that reports it.
 func (g *Group) complainForSilentHeads() {
 	s, now := &g.leader.slow, g.now()
 	out := map[linkMember]time.Duration{}
@@ -99,7 +98,8 @@ const slowWindow = 8
 // commands must complete, and a Linux host waits up to 3 s before it logs in again.
 const restNotice = 4
 
-// RestsSoon reports whether this node's latest grant announced that it has to rest. It does not block.
+// RestsSoon reports whether the leader has announced that it will withhold this node's lease, because the
+// node is slow. It does not block.
 func (g *Group) RestsSoon() bool { return g.restsSoon.Load() }
 
 // tickSlow announces a rest to a slow node, and later begins it. A new leader waits first, because it does

@@ -28,7 +28,7 @@ type stateSend struct {
 	sum      uint32 // checksum of data
 	sent     int
 	have     int           // bytes acknowledged
-	progress time.Duration // when have last grew
+	progress time.Duration // when the last new acknowledgement arrived
 	again    time.Duration // when to resend
 }
 

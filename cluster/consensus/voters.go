@@ -19,16 +19,16 @@ type electorate struct {
 		Nodes() []*meta.Node
 	}
 	self placement.NodeID // the leader
-	// live reports that a node has a lease, and ready that its log is nearly complete. silent returns how
-	// long it has had no lease.
+	// live reports whether a node has a lease, and ready whether its log is nearly complete. silent returns
+	// how long the node has had no lease.
 	live, ready func(placement.NodeID) bool
 	silent      func(placement.NodeID) time.Duration
 	replace     time.Duration // Times.Replace
 }
 
 // votersFor returns the number of voters for a cluster of n members. It is at most five, and odd, because an
-// even number tolerates no more failures than the odd number below it. Two members have one voter, so that
-// the other may fail.
+// even number tolerates no more failures than the odd number below it. A cluster of two has one voter, so
+// that it survives the failure of the other member.
 func votersFor(n int) int {
 	switch {
 	case n < 3:
@@ -99,7 +99,7 @@ func (e *electorate) swap() (in, out []placement.NodeID) {
 	keep, lost := e.incumbents()
 	want := votersFor(e.staying())
 	candidates := e.candidates(keep)
-	// Choose one at a time, so that each choice counts the earlier ones at its site.
+	// Choose one at a time, because best must count the new voters at each site too.
 	for len(keep)+len(in) < want && len(candidates) > 0 {
 		best := e.best(candidates, append(slices.Clone(keep), in...))
 		in = append(in, best)

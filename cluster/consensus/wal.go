@@ -24,7 +24,7 @@ import (
 //	raft/     ... | entries 5-7, hard | entries 8 | mark 8, hard | entries 9 | entries 9', 10' |
 //	snapshot      the state after entry 8
 //
-// A Record holds what raft wants to be durable together. No message that depends on a record is sent before
+// A Record holds changes that raft needs to become durable together. No message that depends on one is sent before
 // it is durable. An entry whose index is already in the log replaces that entry and all later ones. A
 // snapshot is stored by writing the state file, then a mark in the journal, and then trimming the journal.
 type wal struct {
@@ -58,8 +58,8 @@ type walWrite struct {
 	began   time.Duration
 }
 
-// Sizes of the log, in bytes. Raft limits the entries that are not applied yet. The others are trimmed when
-// the log is half full.
+// Sizes of the log, in bytes. Raft limits the size of the entries that are not applied yet. Applied entries
+// are trimmed when the log is half full.
 const (
 	walSegment     = 1 << 20
 	walCapacity    = 16 << 20
@@ -174,8 +174,8 @@ func (r *replayed) add(lsn journal.LSN, m *metapb.Record) error {
 		r.hard = m.Hard
 	}
 	r.session = max(r.session, m.Session)
-	// If a crash prevented the mark, the next process has recorded that the whole snapshot is committed and
-	// has continued after it.
+	// A crash may have prevented the snapshot's mark from being written. The next process has then recorded a
+	// commit index that covers the snapshot, and has continued the log after it.
 	if m.Snapshot.GetReset_() || m.Hard.GetCommit() >= r.index && r.disagrees() {
 		r.entries, r.records = nil, nil
 	}
@@ -210,8 +210,9 @@ func (r *replayed) older(next uint64) error {
 		meta.ErrCorrupt, next, stateFileName, r.index)
 }
 
-// fit reduces the log to the entries that follow the snapshot. If the snapshot came from the leader and a
-// crash prevented its mark, the log disagrees with it or ends before it, and is discarded.
+// fit reduces the log to the entries that follow the snapshot. If the snapshot came from the leader and the
+// node crashed before it wrote the mark, the log conflicts with the snapshot or ends before it, and is
+// discarded.
 func (r *replayed) fit() error {
 	if r.disagrees() {
 		r.entries, r.records = nil, nil
@@ -317,7 +318,6 @@ func confOfRaft(c *raftpb.ConfState) meta.Conf {
 		Outgoing: convert[placement.NodeID](c.GetVotersOutgoing()), LearnersNext: convert[placement.NodeID](c.GetLearnersNext()), AutoLeave: c.GetAutoLeave()}
 }
 
-// hardOf returns a copy for a record.
 func hardOf(h *metapb.Hard) *metapb.Hard {
 	return &metapb.Hard{Term: h.Term, Vote: h.Vote, Commit: h.Commit}
 }

@@ -14,8 +14,8 @@ import (
 	"petal/journal"
 )
 
-// persist makes a MsgStorageAppend durable, in order. If a message needs a change of the state file, it and
-// all later ones wait for that.
+// persist makes a MsgStorageAppend durable, in order. If a message requires a change of the state file, that
+// message and all later ones wait until the file is written.
 func (g *Group) persist(m *raftpb.Message) {
 	if len(g.wal.held) > 0 {
 		g.wal.held = append(g.wal.held, m)
@@ -36,7 +36,6 @@ func (g *Group) persist(m *raftpb.Message) {
 	}
 }
 
-// persistHeld continues with the messages that have waited for the state file.
 func (g *Group) persistHeld() {
 	held := g.wal.held
 	g.wal.held = nil
@@ -164,7 +163,7 @@ func (g *Group) recordsOf(w *walWrite, mark *metapb.Mark) []*metapb.Record {
 	}
 	rec := &metapb.Record{Hard: hardOf(h), Snapshot: mark}
 	if mark != nil {
-		rec.Session = max(g.wal.session, g.wal.renewing) // the trim may drop the records that hold them
+		rec.Session = max(g.wal.session, g.wal.renewing) // the trim may drop the earlier records that hold the session number
 	}
 	out, size := []*metapb.Record{rec}, 0
 	for _, e := range m.GetEntries() {

@@ -11,7 +11,7 @@
 // The runner stores nothing durably. A job derives its items from the cluster state or from the bricks, so an attempt
 // may stop at any point, and this node or another one continues later.
 //
-// An attempt runs as a coroutine (see Task) that is resumed only by timers of the Clock. So it reads from top to
+// An attempt runs as a coroutine (see Task) that is resumed only by timers of the Clock. So its code reads from top to
 // bottom, and a simulation with the same seed repeats exactly.
 package job
 
@@ -47,7 +47,8 @@ type Job struct {
 	// MaxReports limits the reports of this job in the cluster. 0 means 16: when many items fail, they usually have
 	// the same cause.
 	MaxReports int
-	// Gone completes the sentence that ends the report of an item that is no longer listed, such as "no longer exists".
+	// Gone is the outcome that is reported when a failing item is no longer listed, such as "no longer
+	// exists". See Reports.End.
 	Gone string
 }
 
@@ -64,8 +65,8 @@ type Item struct {
 
 	// Idle means that the item has no work now. Its failures are forgotten, but a running attempt continues.
 	Idle bool
-	// Version is a comparable value that describes the circumstances. When it changes, a failed item is tried again
-	// without a pause.
+	// Version is a comparable value that summarizes the state on which the item depends. When it changes, a
+	// failed item is tried again without a pause.
 	Version any
 
 	// Lane is a comparable value. Items with the same lane run one at a time, even if they belong to different jobs:

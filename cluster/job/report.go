@@ -28,11 +28,11 @@ type Failure struct {
 
 const defaultMaxReports = 16
 
-// report makes the record of a job's failures agree with its items. The record may come from another node, or from
-// before a restart. Such a failure stays until this node has tried the items itself.
+// report updates the cluster's record of a job's failures to match the job's items. A failure that was
+// recorded by another node, or before a restart, stays until this node has tried the items itself.
 func (r *Runner) report(e *entry) {
 	if e.Local && !r.c.Up(r.c.Node) {
-		return // the leading node would end the reports again
+		return // the leader ends the reports of a node that is down
 	}
 	recorded := r.c.Reports.Subjects(e.Name)
 	failures, healthy := r.failures(e)

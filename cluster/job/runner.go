@@ -39,10 +39,10 @@ type Runner struct {
 	closed     bool
 }
 
-// entry is a job that has been added. Runner.mu guards the fields below listing.
+// entry is a job that has been added. Runner.mu guards the fields from removed on.
 type entry struct {
 	Job
-	attempts sync.WaitGroup // those that are running
+	attempts sync.WaitGroup // the attempts that are running
 	listing  sync.Mutex     // held during refresh; taken before Runner.mu
 
 	removed     bool
@@ -66,7 +66,7 @@ type item struct {
 
 	healthy      bool          // it has succeeded, or been idle, since its last failure
 	err          error         // the last failure; nil if the item is healthy or has not been tried
-	pause        time.Duration // after that failure
+	pause        time.Duration // from that failure to the next attempt
 	failingSince time.Duration
 	lasting      bool // it has been failing for Job.ReportAfter
 }
@@ -81,7 +81,6 @@ type identity struct {
 // lane has the items that wait for their turn.
 type lane struct{ queue []*item }
 
-// New returns a Runner without jobs.
 func New(c Config) *Runner {
 	return &Runner{c: c, lanes: map[any]*lane{}, coroutines: map[*coroutine]bool{}}
 }

@@ -209,7 +209,7 @@ func (t *Task) Recovered() {
 	t.item.recover()
 }
 
-// Postpone sets the least time from the success of this attempt to the next attempt.
+// Postpone sets the minimum time from the success of this attempt to the next attempt.
 func (t *Task) Postpone(d time.Duration) { t.postponed = d }
 
 // Outranked reports whether an item with a higher priority is waiting in the same lane. The attempt may then return

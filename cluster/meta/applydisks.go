@@ -65,9 +65,9 @@ func (n *State) createDisk(c *metapb.CreateDisk) error {
 		Make: !c.TargetExists, Acl: c.Acl, Mask: c.Mask, Guard: c.Guard})
 }
 
-// blankDisk creates an empty disk in a new family.
+// blankDisk creates a new family, and returns an empty disk in it.
 func (n *State) blankDisk(size uint64, blockSize int, scheme string, links uint32) (*Disk, error) {
-	if !n.Supports(DataMoves) { // an older node ignores links, and all nodes must reach the same state
+	if !n.Supports(DataMoves) { // petal 0.1 ignores this field of the command, and all nodes must reach the same state
 		links = 0
 	}
 	g, err := n.placementFor(scheme, int(links))

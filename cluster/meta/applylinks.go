@@ -34,8 +34,8 @@ func (n *State) linkAt(gmap, position uint32, ver uint64) (*Link, error) {
 	return l, err
 }
 
-// newVersion increments the version of a link. No member serves the new version until R10 has run. Fences and
-// confirmations of the old version are canceled.
+// newVersion increments the version of a link, and cancels its fences. No member serves the new version until
+// the head has opened the link (R10).
 func (n *State) newVersion(l *Link) {
 	l.Ver++
 	l.Fenced, l.Confirmed, l.Leaving = 0, 0, 0
@@ -160,8 +160,9 @@ func (n *State) memberAt(gmap, position uint32, ver uint64, member uint32) (*Lin
 	return l, placement.Member(member), nil
 }
 
-// fence orders a member that still has a lease to stop serving, which is the first of the two steps that
-// exclude it. If the fence is lifted, all members continue under a new version.
+// fence orders a member that still has a lease to stop serving a link. The member is excluded later, once it
+// has confirmed that it stopped. With c.Lift, fence cancels the order, and all members continue under a new
+// version.
 func (n *State) fence(c *metapb.Fence) error {
 	l, m, err := n.memberAt(c.Gmap, c.Position, c.Ver, c.Member)
 	if err != nil {
@@ -188,7 +189,6 @@ func (n *State) fence(c *metapb.Fence) error {
 	return nil
 }
 
-// fenceMore fences members of further links, and returns how many it has fenced.
 func (n *State) fenceMore(more []*metapb.Fence) (fenced int) {
 	for _, c := range more {
 		l, m, err := n.memberAt(c.Gmap, c.Position, c.Ver, c.Member)
@@ -228,7 +228,7 @@ func (n *State) rejoined(c *metapb.Rejoined) error {
 		if !l.Filling.Has(m) {
 			l.Filling = l.Filling.With(m)
 			if n.needed(l, l.Leaving, l.whole()&^l.Leaving) != 0 {
-				n.newVersion(l) // keep the leaving member; a command to exclude it may be in flight
+				n.newVersion(l) // cancels the removal of the leaving member, whose exclusion may already be proposed
 			}
 			n.updateDegraded(l)
 			n.links.set(l.ID, l)
@@ -274,7 +274,7 @@ func (n *State) filled(c *metapb.Filled) error {
 	return nil
 }
 
-// hasAll reports whether a node is a complete member of all its links.
+// hasAll reports whether a node has a complete copy of every link that it is a member of.
 func (n *State) hasAll(node placement.NodeID) bool {
 	for _, l := range n.links.all() { // links that are not in the table are unchanged, and so complete
 		for m, id := range l.Members() {
@@ -336,7 +336,7 @@ const maxWho = 100
 // that data may still be available. The nodes in expired are known to hold no lease.
 func (n *State) checkForce(l *Link, m placement.Member, expired []uint32) (lost string, err error) {
 	name := n.NameOf(l.Nodes[m])
-	alone := l.Filling.Has(m) && (l.InSync == placement.Members(0).With(m) || l.Coming.Has(m)) // and its source is gone
+	alone := l.Filling.Has(m) && (l.InSync == placement.Members(0).With(m) || l.Coming.Has(m)) // m is incomplete, and has no member to copy from
 	var has []string
 	for i, id := range l.Members() {
 		if i == m || !alone && !l.InSync.Has(i) {

@@ -25,8 +25,9 @@ import (
 // copies returns the number of complete copies that the scheme of a link requires.
 func (n *State) copies(l placement.LinkID) int { return n.gmaps[l.GMap].Copies }
 
-// needed returns the members of some that must stay because the complete members in others are on fewer nodes
-// than the scheme requires. A member is not needed if its own node has another complete copy.
+// needed returns the members of the set some that a link cannot do without. It returns none if the set
+// others, whose members are complete, spans as many nodes as the scheme requires. A member is not needed if
+// its node has another member in others.
 func (n *State) needed(l *Link, some, others placement.Members) (needed placement.Members) {
 	if l.copies(others) >= n.copies(l.ID) {
 		return 0
@@ -39,8 +40,8 @@ func (n *State) needed(l *Link, some, others placement.Members) (needed placemen
 	return needed
 }
 
-// addMember gives a node the first empty slot of a link. A link has one slot more than copies, so members are
-// added one at a time.
+// addMember gives a node the first empty slot of a link. A link may have only one member more than its scheme
+// has copies, so members are added one at a time.
 func (n *State) addMember(c *metapb.AddMember) error {
 	l, err := n.linkAt(c.Gmap, c.Position, c.Ver)
 	if err != nil {
@@ -154,7 +155,6 @@ func (l *Link) trim() {
 	}
 }
 
-// drain starts or stops moving all data off a node.
 func (n *State) drain(c *metapb.Drain) error {
 	node, err := n.namedNodeForChange(c.Name)
 	switch {

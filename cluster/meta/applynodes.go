@@ -248,8 +248,8 @@ func (n *State) onlyOn(id placement.NodeID) (links []placement.LinkID) {
 	return links
 }
 
-// DisksOnlyOn names, for a message, the disks that would lose data if the bricks of a node were lost. It
-// returns "no disk" if there are none.
+// DisksOnlyOn returns a text for messages that lists the disks that would lose data if the bricks of a node
+// were lost, or "no disk".
 func (n *State) DisksOnlyOn(id placement.NodeID) string {
 	sealed := slices.DeleteFunc(n.PlacesOf(id), func(l placement.LinkID) bool {
 		return n.spareOf(l, func(b placement.Brick) bool { return b.Server != id }) >= 0
@@ -257,7 +257,7 @@ func (n *State) DisksOnlyOn(id placement.NodeID) string {
 	return n.disksText(unionOf(n.onlyOn(id), sealed))
 }
 
-// DisksOn names, for a message, the disks that have data on a node.
+// DisksOn returns a text for messages that lists the disks with data on a node.
 func (n *State) DisksOn(id placement.NodeID) string { return n.disksText(n.PartsOf(id)) }
 
 func (n *State) disksText(links []placement.LinkID) string {
@@ -283,7 +283,8 @@ func (n *State) disksOn(links []placement.LinkID) (names []string) {
 	return names
 }
 
-// someOf lists up to eight names. Stored events contain its output, so it does not follow package phrase.
+// someOf lists up to eight names. It does not use package phrase, because its output is stored in events and
+// must not change.
 func someOf(names []string) string {
 	const most = 8
 	if len(names) > most {
@@ -299,7 +300,7 @@ func (n *State) dropRemovedNodes() {
 			delete(n.nodes, v.ID)
 			delete(n.sessions, v.ID)
 			n.event(NodeRemoved, AboutNode(v.ID), "node %s is no longer a member", v.Name)
-			n.dropAllFreed() // reclaiming may have been waiting for this node alone
+			n.dropAllFreed() // a dropped family may have been waiting only for this node to free it
 		}
 	}
 }
@@ -338,7 +339,6 @@ func (n *State) updateNode(c *metapb.UpdateNode) error {
 	return nil
 }
 
-// renameNode does nothing if name is empty.
 func (n *State) renameNode(node *Node, name string) error {
 	if name == "" || name == node.Name {
 		return nil

@@ -10,8 +10,8 @@ import (
 	"petal/placement"
 )
 
-// NewLinks returns the number of links to request for a new disk. Many links let data move in small parts. In
-// a cluster with petal 0.1 it returns 0, which means one link for each node.
+// NewLinks returns the number of links to request for a new disk. Many links let data move in small parts.
+// While any node runs petal 0.1 it returns 0, which means one link for each node.
 func (s *State) NewLinks() uint32 {
 	if !s.Supports(DataMoves) {
 		return 0
@@ -65,8 +65,8 @@ func (n *State) placementFor(scheme string, links int) (*placement.GMap, error) 
 	return g, nil
 }
 
-// fits reports whether a new disk on these nodes can use the placement g. A uniform placement with enough
-// links also fits if it covers only some of the nodes, because rebalancing spreads it to the others.
+// fits reports whether a new disk on these nodes can use the placement g. A uniform placement (one with many
+// small links) also fits if it covers only some of the nodes, because rebalancing spreads it to the others.
 func (n *State) fits(g *placement.GMap, nodes []*Node, links int) bool {
 	holders := n.Holders(g.ID)
 	for _, id := range holders {
@@ -85,9 +85,10 @@ const (
 	enoughLinks = maxLinks - 3*placement.MaxLinks
 )
 
-// existingPlacement chooses a placement that does not fit when the cluster already has enoughLinks: the
-// newest one whose data is complete on nodes that are up. Otherwise, every outage during which disks are
-// created would add a placement. It returns nil if a new placement should be created.
+// existingPlacement reuses a placement that does not fit the present nodes, if a new one would exceed
+// enoughLinks. Otherwise, every outage during which disks are created would add a placement. It chooses the
+// newest one whose data is complete on nodes that are up, and returns nil if a new placement should be
+// created.
 func (n *State) existingPlacement(kind placement.Scheme, links int) (*placement.GMap, error) {
 	all := links
 	for _, g := range n.gmaps {
@@ -118,8 +119,9 @@ func (n *State) existingPlacement(kind placement.Scheme, links int) (*placement.
 	return nil, nil
 }
 
-// newFamily allocates a family number. In a uniform placement it skips numbers until the family's first chunk
-// starts a run of chunks in one link, so that an aligned command goes to a single head.
+// newFamily allocates a family number. In a uniform placement, consecutive chunks belong to one link in runs.
+// newFamily skips numbers until the family's first chunk begins such a run, so that an aligned command goes
+// to a single head.
 func (n *State) newFamily(g *placement.GMap) placement.Family {
 	for g.Uniform && g.NumLinks > 1 {
 		first := placement.BucketOf(n.nextFamily, 0)
@@ -168,8 +170,8 @@ func (n *State) scaled(d time.Duration) time.Duration {
 	return d * time.Duration(cmp.Or(n.times, 1000)) / 1000
 }
 
-// downForLong reports whether a node has been down for at least goneAfter. With ClockChecks, a time equally
-// far in the future also qualifies, because it comes from a wrong clock.
+// downForLong reports whether a node has been down for at least goneAfter. With ClockChecks, it also returns
+// true if Node.Down is that far in the future, which means that a clock was wrong.
 func (n *State) downForLong(v *Node, now int64) bool {
 	if v.Down.UnixMilli() > now && n.Supports(ClockChecks) {
 		return n.failedForLong(v.Down, now)

@@ -75,8 +75,8 @@ func (n *State) moveShards(c *metapb.MoveShards) error {
 	return nil
 }
 
-// shardsChecked records the result of a head's check of its places. The version does not change, because the
-// head need not check again. A move that was already reported is ignored.
+// shardsChecked records the result of a head's check of its link's places. Shards.Ver does not change,
+// because that would make the head check again. A move that was already reported is ignored.
 func (n *State) shardsChecked(c *metapb.ShardsChecked) error {
 	l, err := n.linkAt(c.Gmap, c.Position, c.LinkVer)
 	if err != nil {
@@ -121,8 +121,8 @@ func (n *State) recheckShards(links []placement.LinkID) {
 	}
 }
 
-// blankShards records that a brick lacks shards because it was replaced or set back. If too few other places
-// are complete to rebuild them, the administrator must accept the loss.
+// blankShards records that a brick lacks shards because it was replaced or restored to an older state. If too
+// few other places are complete to rebuild the shards, the administrator must accept the loss.
 func (n *State) blankShards(b placement.Brick, acceptLoss bool) error {
 	var lost []placement.LinkID
 	for _, id := range n.PlacesOn(b.Server, b.Number) {
@@ -180,8 +180,8 @@ func (n *State) awaitedPlaces(id placement.LinkID) (places placement.ShardSet) {
 	return places
 }
 
-// forceShards gives up the old bricks of the awaited places. The head then determines whether any data is
-// lost.
+// forceShards stops waiting for the old bricks of the places that awaitedPlaces returns. The head then
+// determines whether any data is lost.
 func (n *State) forceShards(id placement.LinkID, acceptLoss bool, who string) error {
 	x := n.shards.get(id).next()
 	var names []string

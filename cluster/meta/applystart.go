@@ -12,8 +12,8 @@ import (
 )
 
 // start gives a node's new process its incarnation, and gives the node's links new versions. A restart loses
-// whatever was not durable, so R10 must run before the links serve again. The history on the bricks is
-// checked against the state (R14).
+// all data that was not durable, so each link must be opened again (R10) before it serves. start also checks
+// the history that the bricks have recorded against the state (R14).
 func (n *State) start(c *metapb.Start) error {
 	node, err := n.nodeForChange(c.Node)
 	if err != nil {
@@ -73,7 +73,7 @@ const (
 )
 
 // compareHistory compares the history that the bricks have recorded with the state (R14). Bricks with a
-// shorter history were set back or replaced, so their data is invalid.
+// shorter history were replaced or restored to an older state, so their data is invalid.
 func (n *State) compareHistory(node *Node, c *metapb.Start, bricks []ID) (past brickHistory, err error) {
 	if err := n.checkNotOlderThanBrick(node, c.Witnessed, c.Links); err != nil {
 		return 0, err
@@ -107,10 +107,10 @@ func (n *State) checkNotOlderThanBrick(node *Node, witnessed uint64, links []*me
 	return nil
 }
 
-// blankBrick invalidates the data on a brick that was replaced or set back. The brick is excluded from every
-// link that has another complete member. In any other link, acknowledged writes are lost, and the
-// administrator must accept that. Even then, an empty brick never takes precedence over another node's copy,
-// however old that copy is.
+// blankBrick invalidates the data on a brick that was replaced or restored to an older state. The brick is
+// excluded from every link that has another complete member. In any other link, acknowledged writes are lost,
+// and the administrator must accept that. Even then, an empty brick never takes precedence over another
+// node's copy, however old that copy is.
 func (n *State) blankBrick(node *Node, brick uint32, past brickHistory, acceptLoss bool) error {
 	var only []placement.LinkID
 	old, others := 0, map[placement.NodeID][]placement.LinkID{} // links of which other nodes have an older copy
@@ -173,9 +173,9 @@ func (n *State) blankBrick(node *Node, brick uint32, past brickHistory, acceptLo
 	return n.blankShards(placement.Brick{Server: node.ID, Number: brick}, acceptLoss)
 }
 
-// reopenLinks gives new versions to the links in which a node is in sync, or to all the links. A starting
-// process needs all: a Rejoined that its predecessor proposed must not take effect, because the restart may
-// have lost data that the proposal relied on.
+// reopenLinks gives a new version to each of the links in which a node is in sync or, if all is set, to every
+// one of them. A starting process sets all, so that a Rejoined command from the node's previous process
+// cannot take effect: the restart may have lost data that the command relied on.
 func (n *State) reopenLinks(id placement.NodeID, links []placement.LinkID, all bool) {
 	for _, l := range links {
 		if info := n.LinkInfo(l); all || info.InSync&info.On(id) != 0 {
@@ -184,8 +184,8 @@ func (n *State) reopenLinks(id placement.NodeID, links []placement.LinkID, all b
 	}
 }
 
-// confirm records that the bricks have stored an incarnation. A brick that later lacks it must have been set
-// back (R14).
+// confirm records that a brick has stored its node's incarnation. If the brick later reports an older one, it
+// must have been restored to an older state (R14).
 func (n *State) confirm(c *metapb.Confirm) error {
 	node, err := n.processForChange(c.Node, c.Incarnation)
 	if err != nil {
@@ -286,8 +286,8 @@ func (n *State) reopen(c *metapb.Reopen) error {
 	return nil
 }
 
-// reopenLink gives one link a new version because a member cannot continue under the current one. R10 then
-// resolves the open records, whether the member is in sync or about to be.
+// reopenLink gives one link a new version because a member cannot continue under the current one. Opening the
+// link (R10) then resolves the records that are in doubt. The member may be in sync or about to rejoin.
 func (n *State) reopenLink(node placement.NodeID, c *metapb.Reopen) error {
 	l, err := n.linkAt(c.Gmap, c.Position, c.Ver)
 	if err != nil {

@@ -8,8 +8,8 @@ import (
 	"petal/placement"
 )
 
-// revoke makes the disk's operations in flight check their access again. Those that have lost it fail and are
-// not resent.
+// revoke makes the disk's operations in flight check their access rights again. An operation whose host has
+// lost its right fails, and is not resent.
 func (n *State) revoke(d *Disk) {
 	nd := *d
 	nd.VVer++
@@ -30,8 +30,8 @@ func (n *State) bumpVVer(c *metapb.BumpVVer) error {
 	return nil
 }
 
-// Answer is a member's confirmation, under link version Ver, that it has applied a vver and that all
-// operations which it admitted under an older vver are committed.
+// Answer is a member's confirmation, under link version Ver, that the member knows the new version of a disk
+// (Disk.VVer), and that all operations which it admitted under an older version are committed.
 type Answer struct {
 	Link   placement.LinkID
 	Ver    uint64
@@ -39,11 +39,11 @@ type Answer struct {
 }
 
 // Outstanding returns the links of a disk for which these answers do not complete a barrier. A link is
-// complete when every member in sync has answered under the current version (docs/internals/protocol.md,
-// Barriers).
+// complete when every member in sync has answered under the link's current version
+// (docs/internals/protocol.md, Barriers).
 //
 // An outstanding link needs further answers, the exclusion of a member without a lease (M13) or, if no member
-// has a lease, CompleteBarrier (M17). s must be at least as new as the state that introduced the vver.
+// has a lease, CompleteBarrier (M17). s must already contain the disk version that the barrier is for.
 func (s *State) Outstanding(disk ID, answers []Answer) (out []placement.LinkID) {
 	d := s.disks.get(disk)
 	if d == nil {
@@ -67,11 +67,11 @@ func answered(id placement.LinkID, ver uint64, answers []Answer) (have placement
 	return have
 }
 
-// completeBarrier completes a barrier. A link in which no member has a lease gets a new version, so nothing
-// of the old version is accepted later and R10 runs before it serves again (M17). Any other link needs
-// answers from all members in sync. A member without a lease must be excluded first, because a later union
-// would commit a record that is durable only there (M13). The leader grants no lease to the nodes in c.Over
-// until this command is decided.
+// completeBarrier completes a barrier. A link in which no member has a lease gets a new version, so no
+// message of the old version is accepted later, and the link is opened (R10) before it serves again (M17).
+// Any other link needs answers from all members in sync. A member without a lease must be excluded first,
+// because opening the link later would commit a record that is durable only on that member (M13). The leader
+// grants no lease to the nodes in c.Over until this command is decided.
 func (n *State) completeBarrier(c *metapb.CompleteBarrier) error {
 	d, err := n.diskWithID(c.Disk)
 	if err != nil {

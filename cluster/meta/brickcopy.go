@@ -15,7 +15,7 @@ import (
 //	the whole state   release u32, then a Snapshot message
 //	changes           release u32, then a Record message with consecutive entries of the log
 //
-// The release is little-endian, and is the lowest that may read the part. Secrets are encrypted in
+// The release is little-endian, and names the oldest release that can read the part. Secrets are encrypted in
 // both kinds, as they are everywhere in the state, and the key is in neither.
 
 // EncodeCopy returns the whole state for a brick's copy.
@@ -119,7 +119,8 @@ func (s *State) CheckNotOlder(copied *State) error {
 	return nil
 }
 
-// hasLaterChange reports whether f, a family of another state, lacks a change that s has made to it.
+// hasLaterChange reports whether s knows of a change to a family that is missing from f, the same family in
+// another state.
 func (s *State) hasLaterChange(f *Family) bool {
 	known := s.families.get(f.ID)
 	switch {

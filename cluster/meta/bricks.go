@@ -26,7 +26,7 @@ type Brick struct {
 const (
 	maxBricks      = 64        // per node
 	maxPath        = 4096      // bytes; the limit of Linux
-	maxBrickNumber = 1<<16 - 1 // the cache has 16 bits for it
+	maxBrickNumber = 1<<16 - 1 // the cache stores a brick's number in 16 bits
 )
 
 // AllBricks returns a node's bricks, sorted by number. A witness has none.
@@ -112,14 +112,14 @@ func (n *State) onFailedBrick(l *Link, m placement.Member, now int64) bool {
 	return node != nil && len(node.Further) > 0 && n.failedForLong(node.Brick(l.Bricks[m]).Failed, now)
 }
 
-// failedForLong reports whether a failure is so old that the cluster should stop waiting. A time equally far
-// in the future also qualifies, because it comes from a wrong clock.
+// failedForLong reports whether a failure is at least goneAfter old, so that the cluster should stop waiting.
+// It also returns true for a time that far in the future, which comes from a wrong clock.
 func (n *State) failedForLong(failed time.Time, now int64) bool {
 	return !failed.IsZero() && time.UnixMilli(now).Sub(failed).Abs() >= n.goneAfter()
 }
 
-// openBrick registers a further brick of a node's process. The brick is not served until it is confirmed. A
-// new brick gets a new number, or the number of a lost brick that had the same path.
+// openBrick registers one of a node's bricks other than the first. The brick is not served until it is
+// confirmed. A new brick gets a new number, or the number of a lost brick that had the same path.
 func (n *State) openBrick(c *metapb.OpenBrick) error {
 	node, err := n.processForChange(c.Node, c.Incarnation)
 	if err != nil {
@@ -195,8 +195,8 @@ func (n *State) numberBrick(node *Node, c *metapb.OpenBrick, thing string) (at i
 	return len(node.Further) - 1, asKnown, nil
 }
 
-// confirmBrick lets a node serve a further brick. The brick's links get new versions, because until this
-// moment the controller was free to exclude the brick from them.
+// confirmBrick lets a node serve a brick other than its first. The brick's links get new versions, because
+// until this moment the controller was free to exclude the brick from them.
 func (n *State) confirmBrick(node *Node, number uint32) error {
 	b, err := node.further(number)
 	if err != nil {
@@ -254,7 +254,6 @@ func (v *Node) unsuitability(b Brick) int {
 	return 0
 }
 
-// linksPerBrick counts the links of a placement on each brick.
 func (n *State) linksPerBrick(gmap uint32) map[placement.Brick]int {
 	out := map[placement.Brick]int{}
 	for _, id := range n.LinksIn(gmap) {
@@ -266,7 +265,6 @@ func (n *State) linksPerBrick(gmap uint32) map[placement.Brick]int {
 	return out
 }
 
-// hasFurther reports whether any node has more than one brick.
 func (s *State) hasFurther() bool {
 	return slices.ContainsFunc(s.Nodes(), func(v *Node) bool { return len(v.Further) > 0 })
 }
@@ -321,7 +319,6 @@ func (v *Situation) absent(l *Link, m placement.Member) bool {
 	return node != nil && v.Live(node.ID) && node.Absent(l.Bricks[m])
 }
 
-// drainBrick starts or stops moving all data off a brick.
 func (n *State) drainBrick(c *metapb.DrainBrick) error {
 	node, b, err := n.brickForChange(c.Node, c.Brick)
 	if err != nil || b.Draining != c.Off {
@@ -349,7 +346,7 @@ func (n *State) drainBrick(c *metapb.DrainBrick) error {
 	return nil
 }
 
-// removeBrick removes a further brick, which must hold no data.
+// removeBrick removes a brick that holds no data. A node's first brick cannot be removed.
 func (n *State) removeBrick(c *metapb.RemoveBrick) error {
 	node, b, err := n.brickForChange(c.Node, c.Brick)
 	if err != nil {

@@ -163,15 +163,16 @@ func Command(msg proto.Message) *metapb.Command {
 	panic(fmt.Sprintf("meta: %T is not a command", msg))
 }
 
-// CommandBy is Command for a request whose caller is known without a context. See WithCaller.
+// CommandBy is like Command, and also names the command's requester. Code that has a context uses WithCaller
+// instead.
 func CommandBy(caller string, msg proto.Message) *metapb.Command {
 	cmd := Command(msg)
 	cmd.Caller = caller
 	return cmd
 }
 
-// unwrap returns the message in cmd and its row, whose release takes the message's fields into account.
-// The message is nil if this program does not know the command.
+// unwrap returns the message in cmd and its row in the table of commands. The row's release is raised if the
+// message sets newer fields. The message is nil if this program does not know the command.
 func unwrap(cmd *metapb.Command) (proto.Message, commandRow) {
 	field := cmd.ProtoReflect().WhichOneof(commandKinds)
 	if field == nil {

@@ -10,8 +10,8 @@ import (
 )
 
 // Controller decides how the cluster state must change: which members leave their links, which member heads a
-// link, and which data moves. The raft leader proposes one of its commands at a time, and calls it again when that
-// command has been applied. It is not safe for concurrent use.
+// link, and which data moves. The raft leader proposes the command that Next returns, and calls Next again
+// when that command has been applied. A Controller is not safe for concurrent use.
 type Controller struct {
 	Clock func() time.Duration // monotonic; measures how long planning takes
 	plan  cachedPlan
@@ -33,7 +33,7 @@ type Situation struct {
 	CommandTimeout time.Duration // Times.Command
 	Complaints     []Complaint
 
-	// A node may be neither Live nor LeaseExpired.
+	// For some nodes, both Live and LeaseExpired may be false.
 	Live         func(placement.NodeID) bool          // the node certainly had a lease a moment ago
 	LeaseExpired func(placement.NodeID) bool          // the node certainly has no lease
 	Missed       func(placement.NodeID) bool          // its lease has expired, and it has had time to get a new one
@@ -42,8 +42,9 @@ type Situation struct {
 	StableSince  func(placement.LinkID) time.Duration // when the link got its current version
 
 	wants func() []want // the planned location of each link
-	// settled reports that the leader has run for as long as a node must be down before its copies are recreated.
-	// So if all nodes were off for a night, the last one to return is not treated as lost.
+	// settled reports that the leader has been running for goneAfter. Copies of nodes that are down are not
+	// rebuilt before then, so after a night with all nodes off, the last one to return is not treated as
+	// lost.
 	settled bool
 }
 
@@ -123,7 +124,7 @@ func (v *Situation) exclude(id placement.LinkID) *metapb.LinkChange {
 		}
 	}
 	if back := v.State.needed(&l, l.Leaving&reserve, alive&^l.Filling); back != 0 {
-		alive, stopped, reserve = alive|back, stopped&^back, reserve&^back // needed after all; it serves under the new version
+		alive, stopped, reserve = alive|back, stopped&^back, reserve&^back // the leaving member is needed, and stays
 		if gone|stopped == 0 {
 			return &metapb.LinkChange{Gmap: id.GMap, Position: id.Position, Ver: l.Ver, InSync: uint32(l.InSync), Head: uint32(l.headOf()),
 				Reason: "who was to leave is needed"}
@@ -161,7 +162,7 @@ func (v *Situation) failed(id placement.LinkID, ver uint64, m placement.Member) 
 	return slices.ContainsFunc(v.Complaints, func(c Complaint) bool { return c.Link == id && c.Ver == ver && c.From == m && c.About == m })
 }
 
-// fence starts the exclusion of a live member to which a live head cannot replicate
+// fence returns the command that starts the exclusion of a live member to which a live head cannot replicate
 // (docs/internals/protocol.md, Exclusion). The command includes all links that the node must leave for the
 // same reason.
 func (v *Situation) fence() *metapb.Fence {
@@ -209,7 +210,7 @@ func (v *Situation) victim(l *Link, c Complaint) (victim, placement.Member) {
 	return victim{c.On, c.By}, c.About
 }
 
-// blamed counts the nodes, other than but, that complain about a node.
+// blamed counts the nodes that complain about the node id. Complaints from the node called but are ignored.
 func (v *Situation) blamed(id, but placement.NodeID) int {
 	var out []placement.NodeID
 	for _, c := range v.Complaints {
@@ -220,8 +221,8 @@ func (v *Situation) blamed(id, but placement.NodeID) int {
 	return len(out)
 }
 
-// heads gives links the heads that the plan assigns, so that each node leads its share. A link changes its
-// head only when the new head is complete and the link has been stable for a while.
+// heads returns the command that gives links their planned heads, so that each node heads its share of links.
+// A link changes its head only when the new head is complete and the link has been stable for a while.
 func (v *Situation) heads() *metapb.Reconfigure {
 	r := &metapb.Reconfigure{}
 	for _, w := range v.wants() {

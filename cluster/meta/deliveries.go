@@ -22,7 +22,6 @@ type Delivery struct {
 	Failed   string // error of the last failed attempt
 }
 
-// Delivery returns the progress of a receiver.
 func (s *State) Delivery(receiver string) Delivery { return s.deliveries.get(receiver) }
 
 // Command returns the command that stores d. It is refused with ErrStale unless d.Turn follows the stored

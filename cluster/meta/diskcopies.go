@@ -99,8 +99,8 @@ func (s *State) readByCopy(x *Snapshot) bool {
 	return d != nil && d.reads(x.Name)
 }
 
-// TakenOver reports whether the run x must stop writing, because another node has taken over or the copy is
-// complete.
+// TakenOver reports whether the node that began to copy in state x must stop writing, because another node
+// has taken over or the copy is complete. now is the current state of the copy.
 func (x *DiskCopy) TakenOver(now *DiskCopy) bool { return x != nil && (now == nil || now.Run != x.Run) }
 
 // FullHolder returns a node that holds data of d and has a brick at FullPercent, or nil.
@@ -113,7 +113,7 @@ func (s *State) FullHolder(d *Disk) *Node {
 	return nil
 }
 
-// copyDisk creates the empty destination of a copy.
+// copyDisk returns a new, empty disk as the destination of a copy.
 func (n *State) copyDisk(c *metapb.CreateDisk) (*Disk, error) {
 	from := n.Disk(c.FromDisk)
 	if from == nil {
@@ -154,8 +154,8 @@ func beingCopied(thing string, to *Disk) error {
 	return refuse(ErrInUse, thing, fmt.Sprintf("it is being copied to disk %q", to.Name), "wait for the copy, or cancel it: `petal disk delete "+to.Name+"`")
 }
 
-// resizeReplacement resizes the replacement of d together with d. It refuses to shrink, because the data
-// beyond the new end would have to be erased from both disks.
+// resizeReplacement gives the new size to the unfinished copy that will replace d, if there is one. It
+// refuses to shrink, because the data beyond the new end would have to be erased from both disks.
 func (n *State) resizeReplacement(d *Disk, size uint64) error {
 	x := n.replacement(d.ID)
 	switch {
@@ -227,7 +227,6 @@ func slowedOf(us uint64) time.Duration {
 	return time.Duration(min(us, uint64(MaxSlowed.Microseconds()))) * time.Microsecond
 }
 
-// slowWrites sets the delay of each write to a disk.
 func (n *State) slowWrites(disk ID, wait time.Duration) {
 	old := n.disks.get(disk)
 	if old.Slowed == wait {
@@ -262,8 +261,7 @@ func (s *State) decodeCopy(d *Disk, p *metapb.DiskCopy) (err error) {
 }
 
 // A temporary snapshot belongs to a request that one node is working on, such as an export. Its label names
-// that node. The label is a copy label, so apply treats the snapshot as internal and records no events for
-// it.
+// that node. The label begins with copyLabel, so the snapshot counts as internal and causes no events.
 const temporaryLabel = copyLabel + "server-"
 
 // TemporaryLabel returns the label of a node's temporary snapshots.

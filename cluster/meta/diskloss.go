@@ -15,8 +15,8 @@ type Loss struct {
 }
 
 // recordLoss marks all disks and snapshots on links that have lost writes. A disk keeps the mark until an
-// administrator clears it or rolls the disk back to an unmarked snapshot. A snapshot keeps it permanently,
-// because it cannot be restored.
+// administrator clears it or rolls the disk back to an unmarked snapshot. A snapshot keeps the mark
+// permanently, because its data cannot be rewritten.
 func (n *State) recordLoss(links ...placement.LinkID) {
 	if !n.Supports(LossRecords) { // an older node would not record the loss
 		return

@@ -8,7 +8,7 @@
 //	log.go          the state machine as package consensus sees it; encode.go converts a State to protobuf
 //	controller.go   excludes members from links and chooses heads
 //	moves.go        plans where copies should be, and takes the next step; moveshards.go does so for shards
-//	recover.go      continues after the loss of the majority; brickcopy.go and salvage.go after the loss of the state
+//	recover.go      recovers from the loss of the majority; brickcopy.go and salvage.go recover from the loss of the state
 //
 // A State is immutable, so a reader may keep one for as long as it likes. Applying a command copies what it changes.
 // The result depends only on the old state and the command, so all nodes reach the same states. If a command depends

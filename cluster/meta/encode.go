@@ -170,7 +170,7 @@ func (s *State) decodeTargets(p *metapb.State) error {
 	return nil
 }
 
-// idOf converts an id from a message. The error names the id as what.
+// idOf converts an id from a message. what describes the id in the error.
 func idOf(b []byte, what string) (ID, error) {
 	if len(b) != len(ID{}) {
 		return ID{}, refuse(ErrInvalid, what, fmt.Sprintf("%d bytes", len(b)), "")

@@ -11,7 +11,6 @@ import (
 	"petal/placement"
 )
 
-// encodeCluster encodes nodes, placements, links, tokens and events into p.
 func (s *State) encodeCluster(p *metapb.State) {
 	p.Name, p.TimesPermille, p.NextNode, p.NextGmap, p.NextEvent = s.name, s.times, uint32(s.nextNode), s.nextGMap, s.nextEvent
 	p.CaCertificate, p.EncryptedCaKey = s.caCert, s.caKey

@@ -15,7 +15,7 @@ import (
 const maxUnmerged = 8 * MaxEpochs
 
 // SnapshotsLeft returns how many more snapshots and clones a family can have. Deleted ones count towards the
-// limit only until all nodes support LazyEpochs.
+// limit while any node lacks LazyEpochs.
 func (s *State) SnapshotsLeft(f *Family) int {
 	left, all := MaxEpochs, !s.Supports(LazyEpochs)
 	for i := range f.Epochs {
@@ -26,8 +26,8 @@ func (s *State) SnapshotsLeft(f *Family) int {
 	return left
 }
 
-// addEpoch returns a copy of a family with one more epoch. counts is set if the epoch adds a snapshot or a
-// disk to the family. disk names the disk in errors.
+// addEpoch returns a copy of a family with one more epoch. The caller sets counts if the family also gains a
+// snapshot or a clone, which MaxEpochs limits. disk names the disk in errors.
 func (n *State) addEpoch(family placement.Family, parent placement.Epoch, disk string, counts bool) (*Family, error) {
 	f := n.families.get(family).clone()
 	if (counts || !n.Supports(LazyEpochs)) && n.SnapshotsLeft(f) <= 0 {
@@ -106,9 +106,9 @@ func withNode(ids []placement.NodeID, id placement.NodeID) []placement.NodeID {
 }
 
 // dropFreed deletes the dropped epochs of a family that all nodes have freed. If the whole family is dropped
-// and freed, it deletes the family, and also its placement unless another family uses it. With LazyEpochs,
-// dropped epochs do not wait for a node that is down, because they would pile up. That node finds them on its
-// bricks when it returns.
+// and freed, it deletes the family, and also its placement unless another family uses it. With LazyEpochs, it
+// does not wait for a node that is down, because dropped epochs would pile up. That node finds their data on
+// its bricks when it returns.
 func (n *State) dropFreed(f *Family) {
 	if !f.Dropped {
 		c := f.clone()
@@ -126,8 +126,8 @@ func (n *State) dropFreed(f *Family) {
 	n.dropGMap(f.GMap)
 }
 
-// allFreed reports whether all holders of a placement are in freed. With onlyUp, it ignores nodes that are
-// down.
+// allFreed reports whether freed includes all nodes that hold data of a placement. With onlyUp, it ignores
+// nodes that are down.
 func (n *State) allFreed(gmap uint32, freed []placement.NodeID, onlyUp bool) bool {
 	return !slices.ContainsFunc(n.Holders(gmap), func(id placement.NodeID) bool {
 		v := n.nodes[id]
@@ -135,7 +135,8 @@ func (n *State) allFreed(gmap uint32, freed []placement.NodeID, onlyUp bool) boo
 	})
 }
 
-// dropAllFreed calls dropFreed for all families. It is needed whenever a placement loses a holder.
+// dropAllFreed calls dropFreed for all families. It is needed whenever a node stops holding data of a
+// placement.
 func (n *State) dropAllFreed() {
 	for _, f := range n.dropped.all() {
 		n.dropFreed(f)

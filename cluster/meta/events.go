@@ -31,7 +31,8 @@ type Event struct {
 // of an event may change.
 type EventCode string
 
-// The codes that other packages write or act on. The others are literals where their event is written.
+// The codes that other packages write or act on. All other codes appear as literals where their events are
+// created.
 const (
 	NodeStarted         EventCode = "member.started"
 	NodeDown            EventCode = "member.down"
@@ -73,7 +74,7 @@ func (c EventCode) Kind() string {
 type About struct {
 	Node placement.NodeID // the node that is affected; 0 if none is
 	Type string           // "disk", "brick", "target", "schedule", "job", ...
-	ID   string           // unique within Type; that of a disk or brick survives a rename
+	ID   string           // unique within Type; the ID of a disk or brick survives a rename
 	Name string           // the name at the time
 }
 
@@ -123,8 +124,8 @@ func (n *State) event(code EventCode, about About, format string, args ...any) {
 	n.addEvent(n.newEvent(code, about, format, args...))
 }
 
-// eventOnce adds an event unless an equal one was added within onceIn. Its text decides whether it is added, so a
-// change of the text needs an entry in formatsOf02.
+// eventOnce adds an event unless an equal one was added within onceIn. Events are compared by text, and all
+// nodes must reach the same result, so changing a text requires an entry in formatsOf02.
 func (n *State) eventOnce(code EventCode, about About, format string, args ...any) {
 	n.addEventOnce(n.newEvent(code, about, format, args...))
 }

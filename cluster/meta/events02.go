@@ -3,8 +3,9 @@ package meta
 import "strings"
 
 // formatsOf02 holds the wording that some events keep for as long as petal 0.2 runs on any node. That version
-// recognizes some events by their text. It also drops repeated events by comparing texts, and all nodes must drop
-// the same ones, because they share the progress of notifications as an event number.
+// recognizes some events by their text, and drops repeated events by comparing texts. All nodes must drop the
+// same events and so number them identically, because Delivery records the progress of notifications as an
+// event number.
 var formatsOf02 = map[EventCode]string{
 	NodeLost:            "node %s is lost for good, and no longer a member",
 	MaintenanceBegan:    "node %s is in maintenance: its copies are not made anew elsewhere while it is off",

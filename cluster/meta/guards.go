@@ -43,7 +43,6 @@ func (s *State) Guards(disk ID) (out []*Guard) {
 	return out
 }
 
-// StoredGuards calls f for each disk that has a stored guard.
 func (s *State) StoredGuards(f func(disk ID, g *Guard)) {
 	for id, g := range s.guards.all() {
 		f(id, g)
@@ -86,7 +85,8 @@ func (s *State) Admitted(t *Target, names []string) (out []string) {
 	return slices.Compact(out)
 }
 
-// keepGuard stores the rules of a disk that is about to lose these exports, if it has no others.
+// keepGuard stores the access rules of a disk that is about to lose the exports in leaving, unless the disk
+// keeps another export.
 func (n *State) keepGuard(disk ID, leaving ...Export) {
 	if !n.Supports(Guards) || len(leaving) < len(n.Exports(disk)) {
 		return

@@ -14,8 +14,8 @@ import (
 // in transition between in sync and out of sync.
 type Link struct {
 	ID placement.LinkID
-	// The Blank members of Config discard their data. They are new, their brick was set back or replaced (R14),
-	// or the link was forced to another copy.
+	// The Blank members of Config must discard their data, because they are new, their brick was replaced or
+	// restored to an older state (R14), or the link was forced to another copy.
 	placement.Config
 	// Nodes lists the members by slot (placement.Member), with 0 for an empty slot. The last slot is never
 	// empty. A node has two slots while the link moves between its bricks. The slice is replaced, never
@@ -31,11 +31,11 @@ type Link struct {
 	Fenced, Confirmed placement.Members
 	// Leaving members are fenced, and lose their slot when they are excluded.
 	Leaving placement.Members
-	// Coming members were added and have never been complete. A link does not continue with them alone while
-	// its complete members are merely down.
+	// Coming members were added and have never been complete. If all other members are down, the link waits
+	// for them instead of continuing with only Coming members.
 	Coming   placement.Members
 	Changed  time.Time // when Ver last changed; zero if it never has
-	Degraded time.Time // since when there are fewer complete copies than the scheme requires; otherwise zero
+	Degraded time.Time // when the complete copies became fewer than the scheme requires; zero if there are enough
 }
 
 // Members iterates over the occupied slots and their nodes.
@@ -198,8 +198,8 @@ func (s *State) Holders(gmap uint32) (out []placement.NodeID) {
 	return out
 }
 
-// MemberOf returns a node's slot in a link, if it has one. Of two slots it returns the head, or else the more
-// complete one.
+// MemberOf returns a node's slot in a link, if it has one. If the node has two slots, MemberOf returns the
+// head's, or else that of the more complete member.
 func (s *State) MemberOf(l placement.LinkID, id placement.NodeID) (placement.Member, bool) {
 	at := slices.Index(s.LinkNodes(l), id)
 	if at < 0 || id == 0 {

@@ -15,7 +15,6 @@ import (
 // This file is the state machine as package consensus sees it: a first state, the state after each entry of the
 // log, and the encoding of a state. Controller and State.Recover complete that interface.
 
-// Errors of the stored state and the log.
 var (
 	ErrCorrupt   = errors.New("meta: the stored state is damaged")
 	ErrNewer     = errors.New("meta: the stored state was written by a newer release")
@@ -71,8 +70,9 @@ func (s *State) ApplyEntry(term, index uint64, data []byte) (n *State, p *metapb
 	return n, p, err
 }
 
-// ApplyConf returns the state after an entry of the log that changes raft's members to conf. context is that of
-// raft's change: the time of the proposal in Unix milliseconds, little-endian, or nothing.
+// ApplyConf returns the state after an entry of the log that changes raft's members to conf. context is the
+// Context field of raft's change. It is empty, or holds the time of the proposal in Unix milliseconds,
+// little-endian.
 func (s *State) ApplyConf(term, index uint64, conf Conf, context []byte) *State {
 	n := s.clone()
 	n.now = n.confTime(context)
@@ -137,8 +137,8 @@ func Unmarshal(b []byte) (*State, error) {
 // MaxProposals is how many unanswered proposals a node may have.
 const MaxProposals = 4096
 
-// Session records which proposals of a node's current session were applied, so that a proposal that is sent
-// twice takes effect once.
+// Session records which raft proposals of a node were applied, so that a proposal that is sent twice takes
+// effect once. It is unrelated to iSCSI sessions.
 type Session struct {
 	ID      uint64
 	floor   uint64   // all lower numbers count as applied

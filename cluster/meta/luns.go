@@ -7,7 +7,7 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// MaxRemembered limits how many LUNs that were unmapped while in use are remembered. The oldest are forgotten
+// MaxRemembered limits the list of LUNs that were unmapped while in use. The oldest entries are forgotten
 // first.
 const MaxRemembered = 4096
 
@@ -25,7 +25,7 @@ func (n *State) remember(r remembered) {
 }
 
 // Mistaken reports whether hosts could mistake a disk at this export for another disk that was unmapped from
-// it while in use.
+// the same export while in use.
 func (s *State) Mistaken(disk ID, at Export) bool {
 	return slices.ContainsFunc(s.remembered, func(r remembered) bool { return r.Export == at && r.disk != disk })
 }

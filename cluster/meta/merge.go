@@ -23,13 +23,13 @@ import (
 // A child stays if a disk writes to it, if it is the FirstEpoch of a disk, if it has references, or if it has
 // siblings. In that case the covered blocks are erased from the epoch periodically.
 //
-// An epoch whose references are ending is merged into itself: the data that it reads through them is written
+// An epoch that refers to a snapshot being deleted is merged into itself: the referenced data is written
 // to it.
 type Merge struct {
 	Family     placement.Family
 	Into, From placement.Epoch // From is the youngest child
-	Stays      bool            // all children stay
-	Round      uint32          // set if the epoch is merged into itself
+	Stays      bool            // no child is dropped; the merge only erases covered blocks
+	Round      uint32          // Epoch.Round if the epoch is merged into itself; otherwise 0
 }
 
 // Itself reports whether the merge replaces references by data.
@@ -59,9 +59,9 @@ func (s *State) NearlyFull(b placement.Brick) bool {
 	return v != nil && v.Brick(b.Number).Full >= FullPercent
 }
 
-// AwaitsCopies reports whether a link of a placement has a member that may return with its data, because it is
-// out of sync or its brick is not open. A block that cannot be read is not lost as long as that is so. All links
-// count, because a reference reads its source in another link.
+// AwaitsCopies reports whether a link of a placement has a member that may return with its data, because the
+// member is out of sync or its brick is not open. While that is so, an unreadable block is not considered
+// lost. All links are checked, because the source of a reference may be in another link.
 func (s *State) AwaitsCopies(gmap uint32) bool {
 	return slices.ContainsFunc(s.LinksIn(gmap), func(id placement.LinkID) bool {
 		l, bricks := s.LinkInfo(id), s.LinkBricks(id)
@@ -74,8 +74,8 @@ func (s *State) AwaitsCopies(gmap uint32) bool {
 	})
 }
 
-// Merges returns the pending merges of a family: the first merge that drops a child or, if there is none, all
-// others.
+// Merges returns the pending merges of a family. If any merge drops a child, Merges returns only the first
+// such merge.
 func (s *State) Merges(f *Family) (stay []Merge) {
 	if f == nil || f.Dropped {
 		return nil
@@ -143,10 +143,10 @@ const (
 
 // AsDisk presents a merge as a disk that reads from the child and writes to Into.
 //
-// Its version rises when the child gets a different parent, so that no write reaches the previous parent. A
-// merge whose children stay is a different disk from the later merge that moves the last child, because
-// blocks that were covered must not be erased once the move has begun. A merge of an epoch into itself has
-// one version per round, so that it never writes data that it read before a child was merged in.
+// The disk's version rises when the child gets a different parent, so that no write reaches the previous
+// parent. A merge that keeps the children and the later merge that moves the last child are different disks,
+// because covered blocks must not be erased once the move has begun. A merge of an epoch into itself has one
+// version per round, so that it never writes data that it read before a child was merged in.
 func (x Merge) AsDisk() *Disk {
 	d := &Disk{Size: 1 << 62, BlockSize: placement.BlockSize, Family: x.Family, Epoch: x.From,
 		FirstEpoch: x.From | mergedEpoch, VVer: uint64(math.MaxUint32 - x.Into)}

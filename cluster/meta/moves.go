@@ -23,7 +23,7 @@ type want struct {
 }
 
 // Homes returns the nodes that should hold data: all data nodes except those that are draining or have been
-// down for long.
+// down for at least goneAfter.
 func (s *State) Homes(now time.Time) []*Node { return s.homes(now.UnixMilli()) }
 
 // Move is a copy that is planned or in progress.
@@ -108,8 +108,8 @@ func (s *State) plan(rooms []placement.Room) []want {
 		if w.bricks = bricks; len(bricks) > 0 {
 			w.head = bricks[0]
 		}
-		// A ring placement has one link per node. Keep its heads, because the planner might give one node two
-		// links to lead.
+		// A placement that is not uniform has one link per node. Keep its heads, because the planner might
+		// make one node the head of two links.
 		if first := s.initialMembers(w.link); !s.gmaps[w.link.GMap].Uniform && slices.Equal(first, s.LinkNodes(w.link)) {
 			w.head = s.LinkBricks(w.link)[0]
 		}
@@ -118,9 +118,10 @@ func (s *State) plan(rooms []placement.Room) []want {
 	return wants
 }
 
-// wants returns State.plan, and recomputes it only when its inputs have changed. In a large cluster, planning
-// takes most of a second, during which no node gets a lease, and every step of a move changes links. So if
-// only links have changed, the last plan stays in use for ten times as long as it took to compute.
+// wants returns the result of State.plan, which it recomputes only when the inputs have changed. In a large
+// cluster, planning takes most of a second, and no node gets a lease in that time. Every step of a move
+// changes links, so if only links have changed, the last plan stays in use for ten times as long as it took
+// to compute.
 func (c *Controller) wants(s *State, unixMs int64) []want {
 	p := &c.plan
 	rooms, gmaps := s.rooms(unixMs), [2]uint32{s.nextGMap, uint32(len(s.gmaps))}
@@ -154,12 +155,14 @@ const (
 	forSafety              // the link has fewer copies than its scheme requires, not counting lost ones
 )
 
-// At most movesMax nodes receive copies concurrently, or one node in movesMax if that is more.
+// At most movesMax nodes receive copies concurrently. In a large cluster, the limit is the number of nodes
+// divided by movesMax.
 const movesMax = 4
 
-// A node receives up to intoLinks small links concurrently, because each move spends most of its time waiting
-// for raft. Larger links are limited to intoBytes in total, because hosts' writes go to one more node during
-// a move. A node may always receive intoLarge links, so that one is copied while another waits for raft.
+// A node receives up to intoLinks links concurrently, because the move of a small link spends most of its
+// time waiting for raft. The links may total at most intoBytes, because hosts' writes go to one more node
+// during a move. A node may always receive intoLarge links of any size, so that one is copied while another
+// waits for raft.
 const (
 	intoLinks = 32
 	intoLarge = 2
@@ -216,8 +219,8 @@ func (v *Situation) move() *metapb.Command {
 	return nil
 }
 
-// addCommand returns the command for the adds of the same kind as the first. The others are chosen again in
-// the next step.
+// addCommand returns one command for the planned additions of the same kind as the first, either members or
+// shard places. The others are chosen again in the next step.
 func (s *State) addCommand(adds []add) *metapb.Command {
 	shards := adds[0].shards
 	adds = slices.DeleteFunc(adds, func(a add) bool { return a.shards != shards })
@@ -231,7 +234,8 @@ func (s *State) addCommand(adds []add) *metapb.Command {
 	return Command(all[0])
 }
 
-// choose returns the adds that can start beside the moves in progress (coming), most urgent first.
+// choose returns the additions that can start now, most urgent first. coming lists the links that each node
+// is already receiving.
 func (v *Situation) choose(adds []add, coming map[placement.NodeID][]placement.LinkID) (now []add) {
 	slices.SortStableFunc(adds, func(a, b add) int { return cmp.Or(cmp.Compare(b.why, a.why), cmp.Compare(a.margin, b.margin)) })
 	sizes := map[placement.NodeID]uint64{}
@@ -253,8 +257,8 @@ func (v *Situation) choose(adds []add, coming map[placement.NodeID][]placement.L
 	return now
 }
 
-// size estimates the data in a link as the average over all links of a complete member. sizes caches that
-// average by node.
+// size estimates the bytes in a link as the average size of the links on a complete member's node. sizes
+// caches that average by node.
 func (v *Situation) size(link placement.LinkID, sizes map[placement.NodeID]uint64) (bytes uint64) {
 	l := v.State.LinkInfo(link)
 	for m, id := range l.Members() {
@@ -373,7 +377,6 @@ func (s *State) needs(l *Link, now int64) (why need) {
 	return forBalance
 }
 
-// drains reports whether any member of a link is draining.
 func (s *State) drains(l *Link) bool {
 	for m, id := range l.Members() {
 		if s.drained(id, l.Bricks[m]) {
@@ -383,7 +386,6 @@ func (s *State) drains(l *Link) bool {
 	return false
 }
 
-// drained reports whether a brick or its node is draining.
 func (s *State) drained(id placement.NodeID, brick uint32) bool {
 	node := s.nodes[id]
 	return node != nil && (node.Draining || node.Brick(brick).Draining)

@@ -8,9 +8,10 @@ import (
 )
 
 // Shard places move by the same plan and within the same limits as copies (moves.go). The controller only
-// sets and clears To. At changes when the head reports that To is complete.
+// sets and clears ShardPlace.To. ShardPlace.At changes when the head reports that the new brick has all
+// shards.
 
-// planShards adds the planned places to the wants of links with parity.
+// planShards adds the planned shard places to the plans of the links with parity.
 func (s *State) planShards(rooms []placement.Room, wants []want) {
 	var links []placement.Sharding
 	var of []*want
@@ -49,8 +50,8 @@ func (s *State) margin(id placement.LinkID, up func(placement.NodeID) bool) int 
 	return s.spareOf(id, func(b placement.Brick) bool { return up(b.Server) && s.Serves(b) })
 }
 
-// rebuildable reports whether a link has as many places in service as a stripe has data shards. It counts
-// places that lack shards, because they may have nearly all.
+// rebuildable reports whether a link has as many places in service as a stripe has data shards. It includes
+// places that lack shards, because they may lack only a few.
 func (s *State) rebuildable(id placement.LinkID, up func(placement.NodeID) bool) bool {
 	k, _ := s.gmaps[id.GMap].Scheme.Shards()
 	for _, p := range s.shards.get(id).Places {
@@ -83,18 +84,19 @@ func (s *State) shardMoves(w *want, now int64) (out []Move) {
 	return out
 }
 
-// movable reports whether the To of a place may change. Its shards must be available to copy or rebuild;
-// otherwise the shards that To has already received may be needed. The exception is a place that was given up
-// together with too many others, because its link cannot seal again until the place has a brick. A move
-// starts even if only a part can be rebuilt.
+// movable reports whether the destination (To) of a place may change. The place's shards must be available to
+// copy or rebuild; otherwise the shards that the destination has already received may be needed. There are
+// two exceptions. A place without a brick may move if its link has lost too many places, because the link
+// cannot seal until the place has a brick. A place without a destination may get one even if only some shards
+// can be rebuilt.
 func (v *Situation) movable(id placement.LinkID, p ShardPlace) bool {
 	s := v.State
 	return s.Serves(p.At) && v.Live(p.At.Server) || s.margin(id, v.Live) >= 0 || p.At.Server == 0 && s.spare(id) < 0 ||
 		p.To.Server == 0 && s.rebuildable(id, v.Live)
 }
 
-// nextPlaces returns the moves of a link's places that can start, and the moves to cancel, as adds without a
-// brick. there reports whether all places are where the plan wants them.
+// nextPlaces returns the moves of a link's places that can start, and the moves to cancel, whose field to is
+// zero. The result there reports whether all places are on their planned bricks.
 func (v *Situation) nextPlaces(l *Link, wanted []placement.Brick) (adds, cancels []add, there bool) {
 	s, x, there := v.State, v.State.shards.get(l.ID), true
 	for i, to := range wanted {
@@ -134,7 +136,7 @@ func (v *Situation) shardMovesInProgress(coming map[placement.NodeID][]placement
 	return whole
 }
 
-// moveShardsCommand returns the command that changes the To of one place or more.
+// moveShardsCommand returns the command that changes the destination of one or more places.
 func (s *State) moveShardsCommand(adds []add) *metapb.Command {
 	var all []*metapb.MoveShards
 	byLink := map[placement.LinkID]*metapb.MoveShards{}

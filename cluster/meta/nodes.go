@@ -170,7 +170,6 @@ func (s *State) Tokens() []Token {
 // MaxHosts limits the names in Node.Hosts.
 const MaxHosts = 256
 
-// setHosts does nothing if list is nil.
 func (v *Node) setHosts(list *metapb.Hosts) error {
 	if list == nil {
 		return nil

@@ -17,11 +17,11 @@ import (
 //	survivor  ... 103 |                  2^32+103 ...  the same cluster, without the lost nodes
 //	another   ... 103 |                  catches up from a snapshot, like any node that is far behind
 //
-// The survivor may lack the last entries, and cannot know whether it does. Every counter therefore leaps
+// The survivor may lack the last entries, and cannot know whether it does. Every counter therefore jumps
 // ahead, so that no number which those entries may have assigned is reused. A node that has applied such an
 // entry refuses to follow (CheckCanFollow), because the two histories cannot be merged.
 
-// The distances by which counters leap. Incarnations and link versions must fit in 32 bits in a brick's
+// The amounts by which the counters jump. Incarnations and link versions must fit in 32 bits in a brick's
 // superblock.
 const (
 	leapIndex       = 1 << 32
@@ -45,8 +45,8 @@ type Recovery struct {
 	Keep []placement.NodeID // other survivors, which remain members
 	Who  string             // the user who runs the recovery, for the event log
 	Now  time.Time
-	// The numbers that the survivor's bricks have recorded (R14). A state that was set back must not reuse
-	// them.
+	// The numbers that the survivor's bricks have recorded (R14). A state that was restored from a backup
+	// must not reuse them.
 	Incarnation uint64
 	Versions    map[placement.LinkID]uint64
 	Index       uint64
@@ -76,8 +76,8 @@ func (s *State) Majority(nodes []placement.NodeID) bool {
 	return most(s.conf.Voters) && (!s.conf.Joint() || most(s.conf.Outgoing))
 }
 
-// Recover returns the state with which node self continues as the only voter. own is the state in that node's log;
-// s is the same, or a newer one from a brick.
+// Recover returns the state with which node self continues as the only voter. own is the state in that node's
+// log; s is either own or a newer state from a brick.
 func (s *State) Recover(self placement.NodeID, own *State, r Recovery) (*State, Salvage, error) {
 	n := s.clone()
 	n.now = max(r.Now.UnixMilli(), 1)

@@ -12,8 +12,8 @@ import (
 )
 
 // Reference maps a range of chunks to a part of a snapshot. It lies between an epoch and its parent: writes
-// to that epoch or later ones hide the reference, and the reference hides older data. A copy by map creates
-// references (docs/internals/protocol.md, References).
+// to that epoch or later ones hide the reference, and the reference hides older data. A copy by map, which is
+// an offloaded copy that moves no data, creates references (docs/internals/protocol.md, References).
 type Reference struct {
 	At, End placement.Chunk // the range [At, End)
 	Source
@@ -22,7 +22,7 @@ type Reference struct {
 	Ending bool   // the snapshot is being deleted, so the data must be written to the epoch
 }
 
-// Source names a snapshot that copies refer to.
+// Source names a snapshot that references point to.
 type Source struct {
 	Disk     ID
 	Snapshot string
@@ -37,7 +37,7 @@ const (
 	maxDepth      = 4
 )
 
-// SourceLabel labels the snapshots that are made for copies by map.
+// SourceLabel labels the snapshots that are made for references to point to.
 const SourceLabel = sourceKey + "map"
 
 const sourceKey = "petal-offload="
@@ -45,13 +45,12 @@ const sourceKey = "petal-offload="
 // SourceLife is how long an unreferenced source is kept, because copy tokens may still name it.
 const SourceLife = 2 * time.Minute
 
-// IsSource reports whether the snapshot was made for copies by map.
 func (x *Snapshot) IsSource() bool { return slices.Contains(x.Labels, SourceLabel) }
 
 // Internal reports whether petal has created the snapshot for its own use, and deletes it automatically.
 func (x *Snapshot) Internal() bool { return x.ForCopy() || x.IsSource() }
 
-// Sources returns the snapshots of a disk that were made for copies by map, oldest first.
+// Sources returns the snapshots of a disk that have SourceLabel, oldest first.
 func (s *State) Sources(disk ID) []*Snapshot {
 	return slices.DeleteFunc(s.Snapshots(disk), func(x *Snapshot) bool { return !x.IsSource() })
 }
@@ -129,14 +128,14 @@ func (s *State) NeedlessSources(now time.Time) (out []*Snapshot) {
 	return slices.DeleteFunc(out, func(x *Snapshot) bool { return used[Source{x.Disk, x.Name}] > 0 })
 }
 
-// AwaitsCut reports whether the disk's current epoch has ending references. Their data can be written to the
-// epoch only after a cut has directed hosts' writes to a new one.
+// AwaitsCut reports whether the disk's current epoch refers to a snapshot that is being deleted. The
+// referenced data can be written to the epoch only after a cut has directed hosts' writes to a new epoch.
 func (s *State) AwaitsCut(d *Disk) bool {
 	return slices.ContainsFunc(s.Family(d.Family).Epoch(d.Epoch).References, isEnding)
 }
 
-// CopiesByMap reports whether the disk can currently be the source or destination of a copy by map. A disk
-// that has lost data cannot, because a reference would hide the loss.
+// CopiesByMap reports whether offloaded copies from or to the disk may currently use references. That is not
+// allowed for a disk that has lost data, because a reference would hide the loss.
 func (s *State) CopiesByMap(d *Disk) bool {
 	return d != nil && d.ByMap && !d.Replica && d.Copy == nil && d.LostSince.IsZero() && s.CopyOf(d.ID) == nil
 }
@@ -201,8 +200,8 @@ func (n *State) addReference(c *metapb.AddReference) error {
 	return nil
 }
 
-// endReferences reports whether anything refers to the source x, and if so marks it and those references as
-// ending.
+// endReferences reports whether anything refers to the source x. If so, it sets Ending in x and in those
+// references.
 func (n *State) endReferences(x *Snapshot) (referenced bool) {
 	source := Source{x.Disk, x.Name}
 	if !x.IsSource() || n.Referenced()[source] == 0 {

@@ -67,13 +67,13 @@ const (
 // The features of petal 0.3.
 const (
 	Callers            Feature = 4 // events name the caller of their command
-	PlainEvents        Feature = 4 // events are free of the wording and the rules for repetitions of 0.2
+	PlainEvents        Feature = 4 // events need not keep the wording of 0.2, nor its rules for dropping repetitions
 	Guards             Feature = 4 // a disk keeps the access rules of its last target
 	Troubles           Feature = 4 // the state records failures of background work
 	SnapshotRenames    Feature = 4 // a snapshot can be renamed
 	TemporarySnapshots Feature = 4 // a temporary snapshot stays for as long as its node uses it
-	MovingMerges       Feature = 4 // a merge erases each block at the child, so it needs no extra space; blocks can be marked as lost
-	LazyEpochs         Feature = 4 // deleted epochs neither count towards MaxEpochs nor wait for nodes that are down
+	MovingMerges       Feature = 4 // a merge erases each block from the child, so it needs no extra space; blocks can be marked as lost
+	LazyEpochs         Feature = 4 // deleted epochs do not count towards MaxEpochs, and are removed even while a node is down
 	ClockChecks        Feature = 4 // a time in the future is taken to come from a wrong clock
 	NoDowngrade        Feature = 4 // a node cannot join or start with an older release than the cluster has
 	JobLists           Feature = 4 // a node answers which background jobs it runs

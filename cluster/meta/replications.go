@@ -13,7 +13,7 @@ import (
 // Replication keeps replicas of some disks up to date in another cluster. The remaining work follows from
 // this record and the existing snapshots, so any node can continue it.
 type Replication struct {
-	Disks  []ID // sent as of the same moment; a disk is in at most one replication
+	Disks  []ID // their snapshots are taken at the same moment; a disk is in at most one replication
 	Names  []string
 	To     []string // addresses of the other cluster's nodes
 	Token  []byte   // encrypted
@@ -23,8 +23,8 @@ type Replication struct {
 	Replicated
 }
 
-// Replicated is the progress of a replication. The snapshots of both cuts are kept: Sent is the base of the
-// next increment, and Sending is needed until it has arrived completely.
+// Replicated is the progress of a replication. The snapshots of the cuts Sent and Sending are kept. The next
+// increment is based on Sent, and Sending is needed until it has arrived completely.
 type Replicated struct {
 	Sent     ID // latest cut that has arrived; zero if none
 	SentAt   time.Time
@@ -220,7 +220,6 @@ func (n *State) applyReplicaRule(d *Disk, c *metapb.CutDisk) error {
 	return nil
 }
 
-// RefuseReplica returns the error for an attempt to change a replica.
 func RefuseReplica(d *Disk) error {
 	return refuse(ErrInUse, diskThing(d.Name), "it is a replica, which only replication from the other cluster can change",
 		fmt.Sprintf("clone one of its snapshots, or take it over: `petal replicate takeover %s`", d.Name))

@@ -10,7 +10,7 @@ import (
 )
 
 // A recovery may have to use a state that is older than the bricks. That happens if the bricks were written
-// by a version that kept no copy of the state, if their copies are damaged, or if the survivor accepted
+// by a version of petal that kept no copy of the state, if their copies are damaged, or if the survivor accepted
 // writes before it learned of the snapshot that preceded them. The bricks then hold epochs and families that
 // the state has never assigned.
 //
@@ -99,7 +99,7 @@ func (n *State) largestIn(family placement.Family, disks []*Disk) (size uint64) 
 	return size
 }
 
-// lossEverywhere marks all links of a family, since it is not known which blocks are affected.
+// lossEverywhere returns a Loss for all links of a family, since it is not known which blocks are affected.
 func (n *State) lossEverywhere(family placement.Family) Loss {
 	loss := Loss{LostSince: unixMs(n.now)}
 	for _, l := range n.LinksIn(n.families.get(family).GMap) {

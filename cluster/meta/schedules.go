@@ -18,9 +18,9 @@ type Schedule struct {
 	Keep  Keep
 }
 
-// Keep is the retention policy of a schedule. It keeps the Last newest snapshots, and the newest snapshot of
-// each of the last Hourly hours that have one. Days, weeks and months work in the same way. All periods are
-// in UTC.
+// Keep is the retention policy of a schedule. Last is the number of newest snapshots to keep. Hourly is the
+// number of recent hours whose newest snapshot is kept, not counting hours without a snapshot. Days, weeks
+// and months work in the same way. All periods are in UTC.
 type Keep struct{ Last, Hourly, Daily, Weekly, Monthly int }
 
 const (
@@ -29,7 +29,7 @@ const (
 	maxEvery     = 366 * 24 * time.Hour
 )
 
-// Schedules returns all schedules, sorted by name.
+// Schedules returns the schedules that administrators have made, sorted by name.
 func (s *State) Schedules() []*Schedule { return s.schedules.values() }
 
 // AllSchedules returns the schedules that administrators have made, and those that replications need.
@@ -131,7 +131,6 @@ func scheduleOf(p *metapb.Schedule) (*Schedule, error) {
 	return x, err
 }
 
-// Command returns the command that sets the schedule.
 func (x *Schedule) Command() *metapb.Schedule {
 	return &metapb.Schedule{Name: x.Name, Disks: encodeIDs(x.Disks), EveryS: uint64(x.Every / time.Second), Last: uint32(x.Keep.Last),
 		Hourly: uint32(x.Keep.Hourly), Daily: uint32(x.Keep.Daily), Weekly: uint32(x.Keep.Weekly), Monthly: uint32(x.Keep.Monthly)}

@@ -10,8 +10,9 @@ import (
 
 // ShardPlace is the location of one shard of every stripe of a link.
 type ShardPlace struct {
-	// At holds the shards. It is zero only if its node was removed or given up, and then Lacks is set. To, if
-	// it is not zero, is receiving the shards, and replaces At when it is complete.
+	// At is the brick that holds the shards. It is zero only if its node was removed or given up, and then
+	// Lacks is set. To, if not zero, is the brick that is receiving the shards. It replaces At once it has
+	// them all.
 	At, To placement.Brick
 	Lacks  bool // At is known to lack some shards
 }

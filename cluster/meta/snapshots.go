@@ -121,7 +121,6 @@ func (s *State) Snapshots(disk ID) (out []*Snapshot) {
 	return out
 }
 
-// SnapshotCount returns how many snapshots all disks have together.
 func (s *State) SnapshotCount() int { return s.snapshots.len() }
 
 // Snapshot returns a disk's snapshot of that name, or nil.
@@ -134,8 +133,8 @@ func (s *State) SnapshotsSince(old *State, f func(then, now *Snapshot)) {
 	changes(&old.snapshots, &s.snapshots, f)
 }
 
-// Snapshot.AsDisk sets readOnlyEpoch in FirstEpoch, because the snapshot's disk may have the same first
-// epoch.
+// Snapshot.AsDisk sets readOnlyEpoch in FirstEpoch, so that operations can tell a snapshot from its disk,
+// which may have the same first epoch.
 const readOnlyEpoch placement.Epoch = 1 << 31
 
 // AsDisk presents a snapshot as a read-only disk without a name. It returns nil if x is nil.
@@ -228,8 +227,8 @@ func (n *State) releaseHold(c *metapb.ReleaseHold) error {
 	return err
 }
 
-// cut ends a hold whose barriers are complete: under the link versions that the command names, every member
-// in sync has committed all writes that it had admitted.
+// cut takes the snapshots of a hold, and ends the hold. The barriers must be complete: under the link
+// versions that the command names, every member in sync has committed all writes that it had admitted.
 func (n *State) cut(c *metapb.Cut) error {
 	id, err := idOf(c.Cut, "cut id")
 	if err != nil {
@@ -298,8 +297,8 @@ func (n *State) reportCut(disks []*Disk, c *metapb.Cut) {
 	}
 }
 
-// CheckCut checks a cut of d that saves its data as snapshot and rolls it back to backTo. Either name may be
-// empty.
+// CheckCut checks whether a cut can save the data of d under the name snapshot, and roll d back to the
+// snapshot backTo. Either name may be empty.
 func (n *State) CheckCut(d *Disk, snapshot, backTo string) error {
 	if backTo != "" {
 		switch back := n.Snapshot(d.ID, backTo); {
@@ -367,8 +366,8 @@ func (n *State) cutDisk(d *Disk, c *metapb.CutDisk, cut ID, labels []string) err
 	return nil
 }
 
-// takeSnapshot transfers the snapshot c.BackTo from the disk c.TakenFrom to d, which the cut then rolls back
-// to it.
+// takeSnapshot transfers the snapshot c.BackTo from the disk c.TakenFrom to d, so that the cut can roll d
+// back to that snapshot. It does not create a snapshot.
 func (n *State) takeSnapshot(d *Disk, c *metapb.CutDisk) error {
 	if len(c.TakenFrom) == 0 {
 		return nil
@@ -537,8 +536,8 @@ func (s *State) decodeSnapshots(p *metapb.State) error {
 	return nil
 }
 
-// renameSnapshot changes the name of a snapshot. Clones and replications refer to a snapshot by its
-// identity, so they are not affected. Copies and references use the name, so they prevent it.
+// renameSnapshot changes the name of a snapshot. Clones and replications do not use the name, so they are not
+// affected. Disk copies and references do, so a snapshot that they need cannot be renamed.
 func (n *State) renameSnapshot(c *metapb.RenameSnapshot) error {
 	d, old, err := n.namedSnapshot(c.Disk, c.Name)
 	if err != nil {

@@ -52,7 +52,7 @@ type State struct {
 	now          int64  // while a command is applied, the time of its proposal in Unix milliseconds
 	caller       string // while a command is applied, its requester
 	families     table[placement.Family, *Family, byNumber]
-	dropped      table[placement.Family, *Family, byNumber] // families with anything dropped; derived by setFamily
+	dropped      table[placement.Family, *Family, byNumber] // families that are dropped or have a dropped epoch; derived by setFamily
 	disks        table[ID, *Disk, byID]
 	diskNames    table[string, ID, byText]
 	targets      table[string, *Target, byText]
@@ -107,7 +107,7 @@ type Epoch struct {
 	Dropped    bool               // nothing reads it; its space is being freed
 	Freed      []placement.NodeID // once it is dropped, the nodes that have freed it, ascending
 	References References
-	Round      uint32 // rises when references begin to end, and when a child is merged into an epoch with references
+	Round      uint32 // rises when a source that it refers to is deleted, and when a child is merged into it while it has references
 }
 
 // Lineage returns an epoch and its ancestors, newest first. A read of the epoch searches them in that order.
@@ -136,7 +136,7 @@ type Disk struct {
 	FirstEpoch placement.Epoch // operations identify the disk by Family and FirstEpoch
 	Held       bool            // new writes wait for a cut; see Hold
 	ReadsHeld  bool            // reads wait too
-	VVer       uint64          // incremented by every change that operations in flight must notice
+	VVer       uint64          // the disk's version; incremented by every change that operations in flight must notice
 	Revoked    uint64          // VVer at the last revocation of access (reservation, reset); older operations are not resent
 	Resets     uint64          // number of resets of the logical unit
 	Created    time.Time
@@ -157,7 +157,7 @@ type LUN struct {
 	Mask   []string // initiators and groups that see it; empty means all that may log in
 }
 
-// same ignores the masks.
+// same reports whether two LUNs have the same number and disk.
 func (l LUN) same(o LUN) bool { return l.Number == o.Number && l.Disk == o.Disk }
 
 // CHAP is an account for one-way or, with MutualUser, mutual authentication. The secrets are encrypted with
@@ -292,8 +292,8 @@ func compareExports(a, b Export) int {
 	return cmp.Or(strings.Compare(a.Target, b.Target), cmp.Compare(a.LUN, b.LUN))
 }
 
-// DisksSince calls f for each disk that has changed since another state, in no
-// particular order. then is nil for a new disk, and now for a deleted one.
+// DisksSince calls f for each disk that has changed since another state, in no particular order. The argument
+// then is nil for a new disk, and the argument now is nil for a deleted one.
 func (s *State) DisksSince(old *State, f func(then, now *Disk)) {
 	changes(&old.disks, &s.disks, f)
 }
@@ -343,7 +343,6 @@ type Export struct {
 	LUN    uint16
 }
 
-// Discovery returns the CHAP account for discovery sessions.
 func (s *State) Discovery() CHAP { return s.discovery }
 
 // Reservation returns the reservation state of a disk. Its version is 0 if it was never set.

@@ -19,7 +19,6 @@ func (t *Target) Limited() bool {
 	return len(t.Users)+len(t.Subnets)+len(t.Nodes)+len(t.PortalGroups) > 0 || t.Masked()
 }
 
-// Masked reports whether any LUN of the target has a mask.
 func (t *Target) Masked() bool {
 	return slices.ContainsFunc(t.LUNs, func(l LUN) bool { return len(l.Mask) > 0 })
 }
@@ -154,7 +153,7 @@ func (n *State) renameLUNs(old *Target, to string, inUse bool) {
 		}
 	}
 	n.forgetLUNs(old)
-	for _, r := range n.remembered { // remember replaces the slice
+	for _, r := range n.remembered { // safe, because n.remember replaces the slice instead of modifying it
 		if r.Target == old.Name {
 			n.remember(remembered{Export{to, r.LUN}, r.disk})
 		}

@@ -20,7 +20,6 @@ type Trouble struct {
 	Since   time.Time
 }
 
-// The kinds of troubles.
 const (
 	ScheduleTrouble = "schedule" // the subject is State.ScheduleSubject
 	ClockTrouble    = "clock"    // the subject is the number of a node

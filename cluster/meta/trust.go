@@ -63,9 +63,9 @@ func (s *State) PublicKey(id placement.NodeID) []byte {
 	return s.trust.keys[id].public
 }
 
-// Keys returns the cluster key, wrapped for one member, and the former keys, encrypted with it (Cipher, owner
-// "keys"). wrapped is nil if the member received the current key when it joined, or if the key was never
-// replaced.
+// Keys returns the cluster key, encrypted for one member (wrapped), and the former keys, encrypted with the
+// cluster key (Cipher, owner "keys"). wrapped is nil if the member received the current key when it joined,
+// or if the key was never replaced.
 func (s *State) Keys(id placement.NodeID) (wrapped, former []byte) {
 	return s.trust.keys[id].wrapped, s.trust.former
 }

@@ -39,7 +39,6 @@ func (r *blockRun) chunk() replica.MappedChunk {
 	return replica.MappedChunk{Chunk: placement.Chunk(r.off / placement.ChunkSize), Mask: placement.Span(first, r.len/placement.BlockSize)}
 }
 
-// advance removes n bytes from the beginning of the run.
 func (r *blockRun) advance(n int) { r.off, r.len = r.off+uint64(n), r.len-n }
 
 // page is a part of a list of chunks. The next part begins at the chunk next.
@@ -73,9 +72,9 @@ type blockCopier struct {
 	onLoss func(*job.Task) error
 }
 
-// copy copies a run, and removes the blocks from it that are durable. Blocks without a good copy are marked as lost in
-// the destination, so the loss moves with the block and the work continues. But copy returns the volume.MediumError
-// while a node that is away may have the block, or while a node is too old to mark blocks.
+// copy copies a run, and removes blocks from r as they become durable. Blocks without a good copy are marked
+// as lost in the destination, so that the work can continue. However, copy returns the volume.MediumError
+// while an unavailable node may have the block, or while a node is too old to mark blocks.
 func (c *blockCopier) copy(t *job.Task, r *blockRun) error {
 	for r.len > 0 {
 		err := c.copyPrefix(t, r)
@@ -96,9 +95,9 @@ func (c *blockCopier) copy(t *job.Task, r *blockRun) error {
 	return nil
 }
 
-// confirmLoss handles a run whose first block was unreadable in the state before. A drive may fail for a moment, so it
-// reads the run again a lease later, and marks the first blocks as lost if they are still unreadable. It may succeed
-// without progress.
+// confirmLoss handles a run whose first block was unreadable; before is the cluster state at that time. A
+// drive may fail for a moment, so confirmLoss reads the run again after Times.Lease, and marks the first
+// blocks as lost if they are still unreadable. It may return nil without having advanced r.
 func (c *blockCopier) confirmLoss(t *job.Task, before *meta.State, r *blockRun) error {
 	if err := t.Sleep(c.m.c.Times.Lease); err != nil {
 		return err
@@ -162,7 +161,8 @@ func (c *blockCopier) copyPrefix(t *job.Task, r *blockRun) error {
 
 var zeroBlock [placement.BlockSize]byte
 
-// uniformPrefix returns the length in bytes of the first blocks of vec that are either all zeros or all not.
+// uniformPrefix returns the length in bytes of the leading blocks of vec that are either all zero blocks or
+// all data blocks.
 func uniformPrefix(vec [][]byte) (n int, zero bool) {
 	for _, part := range vec {
 		for len(part) > 0 {
@@ -195,7 +195,6 @@ func copyVec(to, from [][]byte) {
 	}
 }
 
-// read fills buf from a volume.
 func read(v *volume.Volume, off uint64, buf []byte, done func(error)) {
 	v.Read(off, len(buf), func(vec [][]byte, lent any, err error) {
 		if err == nil {

@@ -15,9 +15,9 @@ type Temporary struct {
 	Release func()
 }
 
-// Reserve reserves a name that begins with purpose for a temporary snapshot, which the caller then takes. The cluster
-// deletes the snapshot within about one lease after it is released, this node restarts, or this node is declared down,
-// but not while a copy of a disk reads it. No clock is involved.
+// Reserve reserves a name that begins with purpose for a temporary snapshot, which the caller then takes. The
+// cluster deletes the snapshot within about Times.Lease after it is released, this node restarts, or this
+// node is declared down, but not while a copy of a disk reads it. The snapshot's age does not matter.
 //
 // While a node of petal 0.2 is a member, that node may also delete the snapshot after 10 seconds.
 func (m *Manager) Reserve(purpose string) Temporary {
@@ -27,9 +27,9 @@ func (m *Manager) Reserve(purpose string) Temporary {
 	return Temporary{Name: name, Label: meta.TemporaryLabel(m.c.Self), Release: func() { m.reserved.Delete(name) }}
 }
 
-// cleanupItems lists the temporary snapshots that this node has released, or took before it restarted. On the leading
-// node it adds the temporary snapshots of nodes that are down or removed, the snapshots that disk copies and references
-// no longer need, and the disks that need a cut before their references can end.
+// cleanupItems lists the temporary snapshots that this node has released, or took before it restarted. If
+// Config.Leads is true, it adds the temporary snapshots of nodes that are down or removed, the snapshots that
+// disk copies and references no longer need, and the disks that need a cut (see meta.State.AwaitsCut).
 func (m *Manager) cleanupItems() (items []job.Item) {
 	s, leads := m.c.State(), m.c.Leads()
 	needless := slices.DeleteFunc(s.TemporarySnapshots(), func(x *meta.Snapshot) bool {

@@ -18,10 +18,10 @@ import (
 )
 
 const (
-	// chunksInFlight is how many chunks are copied concurrently, for all disks together. Each is followed by a rest
-	// that is as long as the chunk took, so hosts that keep the drives busy slow the copies down.
+	// chunksInFlight is how many chunks are copied concurrently, for all disks together. Each is followed by
+	// a pause as long as the chunk took, so hosts that keep the drives busy slow the copies down.
 	chunksInFlight = 16
-	// fewBytes may be copied while hosts wait, even if the previous pass took longer than hosts may wait.
+	// A pass that copies less than fewBytes is followed by the switch, however long the pass took.
 	fewBytes = 1 << 20
 
 	copyTimeoutLeases = 15 // how long a step is retried before the copy counts as failed
@@ -43,7 +43,6 @@ func (m *Manager) copyItems() (items []job.Item) {
 	return items
 }
 
-// explainCopy puts the result of a copy into words for the administrator.
 func explainCopy(err error) error {
 	switch {
 	case errors.Is(err, syscall.ENOSPC):
@@ -61,14 +60,14 @@ type copier struct {
 	run uint64         // the meta.DiskCopy.Run of this attempt; 0 before it has claimed the copy
 	to  *volume.Volume // the new disk; it accepts writes only during that run
 
-	hurries  bool          // it does not give way to hosts, because they wait for it or write faster than it copies
+	hurries  bool          // the copy does not pause for hosts, because they wait for it or write faster than it copies
 	deadline time.Duration // not 0 while hosts wait for a switch
 	copied   atomic.Int64  // bytes in the current pass
 
-	lossReported atomic.Bool // an event says that the copy has unreadable blocks
+	lossReported atomic.Bool // reportLoss has logged its event
 }
 
-// space leaves the last space of the nodes to hosts.
+// space returns an error while a node is nearly full, so that the remaining space is left to hosts.
 func (c *copier) space() error {
 	s := c.m.c.State()
 	if d := s.DiskByID(c.id); d != nil && s.FullHolder(d) != nil {
@@ -107,7 +106,8 @@ func (c *copier) step(t *job.Task, x *metapb.StepCopy) error {
 	return err
 }
 
-// recordFailure writes into the cluster state why the copy waits. That also stops slowing down the source's writes.
+// recordFailure records in the cluster state why the copy is waiting. That also ends any delay of writes to
+// the source.
 func (c *copier) recordFailure(t *job.Task, cause error) {
 	if c.run == 0 && c.claim(t) != nil {
 		return
@@ -147,11 +147,12 @@ func (c *copier) copyDisk(t *job.Task) error {
 		copied, slowed := c.copied.Load(), source.Slowed
 		littleChanged := c.m.c.Wall().Sub(snap.Created) < c.m.c.Times.Admission/4 || copied < fewBytes && d.Copy.At == 0
 		if littleChanged || slowed >= meta.MaxSlowed {
-			// If the switch has taken its snapshot, now or in an earlier attempt, that is the snapshot of the next pass.
+			// The switch may fail after it has taken its snapshot. The next pass then uses that snapshot.
 			if err := c.switchDisk(t, d, source); !job.Temporary(err) && !errors.Is(err, meta.ErrExists) {
 				return err
 			}
-			if err := t.Sleep(copyPauseLeases * c.m.c.Times.Lease << min(failedSwitches, 5)); err != nil { // hosts have waited in vain
+			// the failed switch has delayed hosts, so back off
+			if err := t.Sleep(copyPauseLeases * c.m.c.Times.Lease << min(failedSwitches, 5)); err != nil {
 				return err
 			}
 			failedSwitches++
@@ -206,8 +207,9 @@ func passSnapshot(s *meta.State, d *meta.Disk, pass uint32) (*meta.Snapshot, err
 	return nil, fmt.Errorf("snapshot %s has been deleted: delete the copy, and start it again", d.PassSnapshot(pass))
 }
 
-// pass copies the contents of the snapshot of a pass, or after the first pass the changes since the previous one. It
-// begins at the offset begin. It records its position every one and a half leases, so that another node can continue.
+// pass copies the data of a pass's snapshot, starting at the offset begin. Passes after the first copy only
+// the changes since the previous one. The position is recorded every 1.5 Times.Lease, so that another node
+// can continue.
 func (c *copier) pass(t *job.Task, d *meta.Disk, pass uint32, begin uint64) error {
 	blocks, err := c.open(d, pass)
 	if err != nil {
@@ -236,7 +238,6 @@ func (c *copier) pass(t *job.Task, d *meta.Disk, pass uint32, begin uint64) erro
 	return nil
 }
 
-// open returns the blockCopier for a pass.
 func (c *copier) open(d *meta.Disk, pass uint32) (*blockCopier, error) {
 	s := c.m.c.State()
 	snap, err := passSnapshot(s, d, pass)
@@ -278,8 +279,8 @@ func (c *copier) checkpoint(t *job.Task, pass uint32, at uint64) error {
 	return t.CheckSpace()
 }
 
-// copyUntil copies chunks concurrently, and begins none after the time end. It returns the chunks from the first one
-// on that it has not copied.
+// copyUntil copies chunks concurrently, and begins none after the time end. It returns the rest of the list,
+// starting with the first chunk that it has not copied.
 func (c *copier) copyUntil(t *job.Task, end time.Duration, blocks *blockCopier, chunks []replica.MappedChunk) ([]replica.MappedChunk, error) {
 	limit := chunksInFlight
 	if !c.hurries {
@@ -298,8 +299,8 @@ func (c *copier) copyUntil(t *job.Task, end time.Duration, blocks *blockCopier, 
 	return chunks[slices.Index(begun, false):], nil
 }
 
-// copyChunk copies the listed blocks of a chunk. Unless the copier hurries, it keeps to the node's rate of copying, and
-// rests afterwards for as long as the chunk took.
+// copyChunk copies the listed blocks of a chunk. Unless c.hurries is set, it obeys the node's limit on the
+// rate of copying, and pauses afterwards for as long as the chunk took.
 func (c *copier) copyChunk(t *job.Task, blocks *blockCopier, x replica.MappedChunk) error {
 	runs := runsOf(x, blocks.from.Size())
 	for i := 0; i < len(runs) && !c.hurries; {
@@ -339,8 +340,8 @@ func (c *copier) retry(t *job.Task, do func() error) error {
 	})
 }
 
-// reportLoss writes an event which says that the copy has unreadable blocks. The blocks do not count as copied before
-// that, so a copy is never complete without the event, even if another node takes it over.
+// reportLoss logs an event about unreadable blocks in the copy. The blocks count as copied only afterwards,
+// so a copy is never complete without the event, even if another node takes it over.
 func (c *copier) reportLoss(t *job.Task) error {
 	d, source, err := c.disks()
 	if err != nil || c.lossReported.Load() {

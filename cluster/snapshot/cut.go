@@ -11,7 +11,7 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// CutDisk says what a cut does with one disk.
+// CutDisk describes the part of a cut that concerns one disk.
 type CutDisk struct {
 	Disk     string
 	Snapshot string // name for the disk's contents before the cut; if empty, no snapshot keeps them
@@ -97,7 +97,7 @@ func (c *cut) begin(disks []CutDisk) {
 	})
 }
 
-// encode checks x against the state, and returns it as a part of the command.
+// encode checks x against the state, and converts it for the Cut command.
 func (x CutDisk) encode(s *meta.State) (*metapb.CutDisk, error) {
 	d := s.Disk(x.Disk)
 	if d == nil {
@@ -170,8 +170,8 @@ func (c *cut) awaitBarriers(s *meta.State, groups [][]meta.ID, done func(error))
 	}, done)
 }
 
-// commit proposes the cut. If a link has changed since its barrier completed, it settles again. That cannot continue
-// forever, because the leader ends a hold that lasts too long.
+// commit proposes the cut. If a link has changed since its barrier completed, commit calls settle again. That
+// cannot repeat forever, because the leader ends a hold that lasts too long.
 func (c *cut) commit() {
 	s := c.m.c.State()
 	c.cmd.Versions = nil

@@ -17,18 +17,21 @@ import (
 )
 
 const (
-	// movesInFlight is how many runs of blocks move out of a child concurrently. A merge needs space for as many chunks.
+	// movesInFlight is how many runs of blocks move out of a child epoch concurrently. A merge needs free
+	// space for that many chunks.
 	movesInFlight = 16
 	// runsInFlight is the same for the other kinds of merges.
 	runsInFlight = 32
-	// referencesPerPage is how many chunks of references are listed at a time, and written again after a failure.
+	// referencesPerPage is how many referenced chunks are listed at a time. After a failure, the whole page
+	// is written again.
 	referencesPerPage = 1024
-	// brickMergeTime is the least time in which a merge moves as many bytes as a nearly full brick holds.
+	// brickMergeTime limits the rate of a merge, while a brick is filling up, to the brick's capacity in this
+	// time.
 	brickMergeTime = 50 * time.Second
 )
 
-// mergeItems lists the merges that are due (see meta.Fold). They run one at a time. If two nodes run the same merge for
-// a moment, they write the same data.
+// mergeItems lists the merges that are due (see meta.Merge). They run one at a time. If two nodes run the
+// same merge for a moment, they write the same data.
 func (m *Manager) mergeItems() (items []job.Item) {
 	s := m.c.State()
 	names := map[placement.Family]string{}
@@ -67,7 +70,6 @@ func formerDisk(s *meta.State, f placement.Family) string {
 
 func isDue(s *meta.State, x meta.Merge) bool { return slices.Contains(s.Merges(s.Family(x.Family)), x) }
 
-// explainMerge puts the result of a merge into words for the administrator.
 func explainMerge(x meta.Merge, err error) error {
 	switch {
 	case errors.Is(err, volume.ErrClosed): // the merge is no longer due
@@ -82,13 +84,13 @@ func explainMerge(x meta.Merge, err error) error {
 	return err
 }
 
-// mergePosition says how far the last merge has come, so that it need not start over after a failure.
+// mergePosition records the progress of the last merge, so that it need not start over after a failure.
 type mergePosition struct {
 	meta.Merge
 	at placement.Chunk // the chunks before it are done
 
-	// skipped is the error because of which some blocks before at could not move out of the child. The other blocks
-	// still move and free their space, but the merge needs another pass.
+	// skipped is the error that kept some blocks before the chunk at from moving out of the child. The other
+	// blocks still move and free their space, but the merge needs another pass.
 	skipped error
 }
 
@@ -101,7 +103,6 @@ type merge struct {
 	sealed      bool // the scheme has parity
 }
 
-// merge makes one attempt at a merge.
 func (m *Manager) merge(t *job.Task, fold meta.Merge) error {
 	s := m.c.State()
 	if !isDue(s, fold) {
@@ -138,11 +139,12 @@ func (m *Manager) merge(t *job.Task, fold meta.Merge) error {
 	return nil
 }
 
-// eraseCovered erases the blocks that no child reads from an epoch whose children stay. Hosts keep covering blocks, so
-// this is repeated, and the more rarely the longer it takes.
+// eraseCovered erases the blocks that no child reads from an epoch whose children stay. Hosts keep
+// overwriting blocks, so this is repeated, at an interval that grows with the time that it takes.
 //
-// If only one disk reads the epoch, the blocks that are not covered first move into the disk's own epoch, where the
-// chunks have most of their blocks. If that fails, the blocks that have moved can still be erased.
+// If only one disk reads the epoch, the blocks that it still reads there are first moved into the disk's own
+// epoch, which holds most other blocks of their chunks. If that fails, the blocks that have moved can still
+// be erased.
 func (x *merge) eraseCovered(s *meta.State) error {
 	began := x.task.Now()
 	if disk := x.soleReader(s); disk != nil {
@@ -159,10 +161,12 @@ func (x *merge) eraseCovered(s *meta.State) error {
 	return err
 }
 
-// soleReader returns the only disk that reads the epoch, if blocks may move into it, and otherwise nil.
+// soleReader returns the only disk that reads the epoch, or nil if there is none or blocks may not move into
+// that disk.
 func (x *merge) soleReader(s *meta.State) *volume.Volume {
 	d := s.SoleReader(x.Merge)
-	if d == nil || d.ReadOnly || d.Replica || x.sealed && s.FullHolder(x.AsDisk()) != nil { // sealed blocks would become copies
+	// moving would turn erasure-coded blocks into full copies, which need more space
+	if d == nil || d.ReadOnly || d.Replica || x.sealed && s.FullHolder(x.AsDisk()) != nil {
 		return nil
 	}
 	v, _ := x.m.c.Volumes.Volume(s, d.ID) // nil if the disk was just deleted
@@ -178,7 +182,7 @@ func (x *merge) changedSince(epoch placement.Epoch) lister {
 	return func(from placement.Chunk) (page, error) { return changed(x.task, x.from, epoch, from) }
 }
 
-// endingReferences lists the chunks of the references that are ending.
+// endingReferences lists the chunks that refer to a snapshot which is being deleted.
 func (x *merge) endingReferences(from placement.Chunk) (page, error) {
 	s, p := x.m.c.State(), page{next: from}
 	if !isDue(s, x.Merge) {
@@ -216,7 +220,7 @@ func (x *merge) sweep(list lister, n int, do func(*job.Task, blockRun) error) er
 	}
 }
 
-// batch calls do for some runs concurrently, and then rests for at least as long as that took.
+// batch calls do for some runs concurrently, and then pauses for at least as long as that took.
 func (x *merge) batch(runs []blockRun, do func(*job.Task, blockRun) error) error {
 	began, bytes, skipped := x.task.Now(), 0, make([]error, len(runs))
 	for _, r := range runs {
@@ -238,11 +242,13 @@ func (x *merge) batch(runs []blockRun, do func(*job.Task, blockRun) error) error
 	return x.task.Sleep(max(x.task.Now()-began, x.leastRest(bytes)))
 }
 
-// leastRest returns how long a merge pauses after it has moved some bytes, if bricks are filling up. A head learns
-// late how much room the other members have, and a member that gets a record without room for it has to leave the link.
+// leastRest returns the minimum pause after a merge has moved some bytes, if bricks are filling up. A head
+// learns of the other members' free space with a delay, and a member without room for a record has to leave
+// the link.
 //
-// Erased blocks become free only when they are destaged, about a second later. So a merge holds the space of what it
-// moves in that time, and its rate is limited to a part of each such brick. That only slows down very small bricks.
+// Erased blocks become free only when they are destaged, about a second later. Blocks that move in that time
+// occupy space twice, so the rate is limited to a fraction of each such brick's capacity. That only slows
+// down very small bricks.
 func (x *merge) leastRest(bytes int) (rest time.Duration) {
 	s := x.m.c.State()
 	if !x.Moves() || s.Family(x.Family) == nil || len(s.DataNodes()) == 1 {
@@ -261,7 +267,7 @@ func (x *merge) leastRest(bytes int) (rest time.Duration) {
 	return rest
 }
 
-// rewrite writes blocks into the epoch as they are read through the child or through references.
+// rewrite reads blocks through the child or through references, and writes them into the epoch.
 func (x *merge) rewrite(t *job.Task, r blockRun) error { return x.copy(t, &r) }
 
 // move moves blocks from the child into the epoch. Sealed blocks keep their shards, and only their seals move.
@@ -281,7 +287,7 @@ func (x *merge) move(t *job.Task, r blockRun) (err error) {
 	return t.Await(func(done func(error)) { x.to.Erase(r.off, r.len, done) })
 }
 
-// moveWithSeals gives the epoch the seals of a run, and copies the blocks that have none.
+// moveWithSeals moves the seals of a run to the epoch, and copies the blocks that have no seal.
 func (x *merge) moveWithSeals(t *job.Task, r blockRun) error {
 	moved, err := job.Call(t, func(done func(placement.Mask, error)) { x.to.MoveSeals(r.off, r.len, done) })
 	if err != nil {
@@ -297,8 +303,8 @@ func (x *merge) moveWithSeals(t *job.Task, r blockRun) error {
 	return nil
 }
 
-// cover makes a disk write blocks of the epoch to itself. It compares before it writes, so a concurrent write by a host
-// wins. A run with an unreadable block stays where it is.
+// cover copies blocks of the epoch into the current epoch of a disk, by writing the same data to the disk. It
+// uses compare-and-write, so a concurrent write by a host wins. A run with an unreadable block is not copied.
 func (x *merge) cover(t *job.Task, disk *volume.Volume, r blockRun) error {
 	data := make([]byte, r.len)
 	err := t.Await(func(done func(error)) { read(x.from, r.off, data, done) })

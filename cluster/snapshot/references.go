@@ -24,9 +24,9 @@ import (
 // Range is N bytes of a disk at the offset Off.
 type Range struct{ Off, N uint64 }
 
-// SourceAsync calls done with the name of a snapshot whose ranges have the contents that the disk had at some
-// moment since the call. The name is empty if it declines. The snapshot stays for at least half of
-// meta.SourceLife, unless an administrator deletes it.
+// SourceAsync calls done with the name of a snapshot that has, in the given ranges, the contents that the
+// disk had at some moment since the call. The name is empty if SourceAsync declines. The snapshot exists for
+// at least half of meta.SourceLife, unless an administrator deletes it.
 func (m *Manager) SourceAsync(disk meta.ID, ranges []Range, done func(snapshot string)) {
 	m.findSource(disk, ranges, func(name string) {
 		if name != "" {
@@ -65,8 +65,8 @@ func (m *Manager) findSource(disk meta.ID, ranges []Range, done func(snapshot st
 	next(true)
 }
 
-// latestSource returns the latest source on which a disk builds, or nil if there is none or the disk cannot
-// copy by reference.
+// latestSource returns the latest source snapshot from which a disk's current epoch descends, or nil if there
+// is none or the disk cannot copy by reference.
 func latestSource(s *meta.State, disk meta.ID) *meta.Snapshot {
 	d := s.DiskByID(disk)
 	if !s.CopiesByMap(d) {
@@ -81,8 +81,8 @@ func latestSource(s *meta.State, disk meta.ID) *meta.Snapshot {
 	return nil
 }
 
-// cutForCopies takes a new source of a disk if that is allowed, and calls done in any case. A disk gets at
-// most one source in five leases, because each one delays its writes.
+// cutForCopies takes a new source snapshot of a disk if that is allowed, and calls done in any case. A disk
+// gets at most one in five Times.Lease, because each snapshot delays its writes.
 func (m *Manager) cutForCopies(disk meta.ID, done func()) {
 	s, now := m.c.State(), m.c.Wall()
 	d, sources := s.DiskByID(disk), s.Sources(disk)
@@ -98,7 +98,7 @@ func (m *Manager) cutForCopies(disk meta.ID, done func()) {
 	if !first {
 		return
 	}
-	id := m.c.NewID() // a copy token must not find another snapshot of the same name
+	id := m.c.NewID() // the name must be unique, so that an old copy token cannot match a later snapshot
 	name := fmt.Sprintf("offload-%s-%x", now.UTC().Format(time.DateOnly), id[:6])
 	// each caller checks the state for the result
 	m.TakeAsync([]CutDisk{{Disk: d.Name, Snapshot: name}}, []string{meta.SourceLabel}, func(*meta.State, error) {
@@ -150,8 +150,8 @@ type referral struct {
 
 func (x *referral) decline() { x.done(false, nil) }
 
-// ifBlank proposes the reference if the disk's own epoch has no data in the range, and else calls otherwise.
-// Such data would hide the reference.
+// ifBlank proposes the reference if the disk's current epoch has no data in the range, because such data
+// would hide the reference. If there is data, it calls the function otherwise.
 func (x *referral) ifBlank(otherwise func()) {
 	s := x.m.c.State()
 	d := s.DiskByID(x.disk)
@@ -189,8 +189,8 @@ func (x *referral) propose() {
 	})
 }
 
-// confirm checks the range again when all members know of the reference. An earlier write of less than a
-// block may have completed its block with old data, which would hide the copy.
+// confirm checks the range again when all members know of the reference. An earlier write of part of a block
+// may have filled the rest of the block with old data, which would hide the reference.
 func (x *referral) confirm(err error) {
 	if err != nil {
 		x.done(false, err)

@@ -22,12 +22,12 @@ func expired(all []*meta.Snapshot, keep meta.Keep) []*meta.Snapshot {
 	return slices.DeleteFunc(slices.Clone(all), func(x *meta.Snapshot) bool { return kept[x] })
 }
 
-// keepPeriods marks the newest snapshot of each of the last n periods. start returns the beginning
-// of the period that contains a time.
+// keepPeriods marks the newest snapshot of each of the last n periods. start returns the beginning of the
+// period that contains a time.
 //
-// If an older snapshot has a later time than a newer one, a clock was wrong for one of them, and it
-// is unknown for which. Up to n such periods are kept in addition, until n regular ones follow them.
-// So snapshots with a wrong time never displace the others, and all of them expire eventually.
+// If an older snapshot has a later time than a newer one, either of the two may have a wrong time. Up to n
+// such periods are kept in addition, until n regular ones follow them. So snapshots with a wrong time never
+// displace the others, and all of them expire eventually.
 func keepPeriods(kept map[*meta.Snapshot]bool, all []*meta.Snapshot, n int, start func(time.Time) time.Time) {
 	var previous, earliest time.Time
 	regular, extra := 0, 0

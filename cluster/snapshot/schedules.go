@@ -45,8 +45,8 @@ func (m *Manager) scheduleItems() (items []job.Item) {
 	return items
 }
 
-// scheduleStep returns an attempt that calls step with the current version of a schedule. failure begins the message
-// of an error.
+// scheduleStep returns an Item.Run that calls step with the current version of a schedule. failure is the
+// prefix of its errors.
 func (m *Manager) scheduleStep(subject, failure string, step func(*job.Task, *meta.State, *meta.Schedule) error) func(*job.Task) error {
 	return func(t *job.Task) error {
 		s := m.c.State()
@@ -59,8 +59,8 @@ func (m *Manager) scheduleStep(subject, failure string, step func(*job.Task, *me
 	}
 }
 
-// explain says which step has failed with err, if err is not nil. It drops the hint of a temporary error, which only
-// advises to try again.
+// explain prefixes the message of err, if it is not nil, with the step that has failed. It drops the hint of
+// a temporary error, which only advises to try again.
 func explain(failure string, err error) error {
 	if err == nil {
 		return nil
@@ -72,7 +72,6 @@ func explain(failure string, err error) error {
 	return job.Explain(err, failure+": "+strings.TrimPrefix(err.Error(), "cluster: "), hint)
 }
 
-// takeDue takes the snapshot of a schedule, if one is due.
 func (m *Manager) takeDue(t *job.Task, s *meta.State, x *meta.Schedule) error {
 	at, due := dueAt(s, x, m.c.Wall())
 	if !due {
@@ -90,7 +89,6 @@ func (m *Manager) takeDue(t *job.Task, s *meta.State, x *meta.Schedule) error {
 	return except(meta.ErrExists, m.take(t, disks, meta.ScheduleLabel+x.Name))
 }
 
-// prune deletes the expired snapshots of a schedule.
 func (m *Manager) prune(t *job.Task, s *meta.State, x *meta.Schedule) error {
 	old := prunable(s, x)
 	return t.Each(len(old), len(old), func(t *job.Task, i int) error { return m.delete(t, s, old[i]) })

@@ -15,11 +15,12 @@ type Switch struct {
 	disk, to meta.ID
 }
 
-// BeginSwitch holds the commands to a disk and takes the snapshot name. The disk to is a copy of an earlier snapshot,
-// and nothing else uses it. The caller must durably write to it what differs between the two snapshots, and call End.
+// BeginSwitch pauses the commands to a disk, and takes a snapshot with the given name. The argument to names
+// an unused copy of an earlier snapshot. The caller must durably write the changes between the two snapshots
+// to that copy, and call End.
 //
-// The cluster deletes the snapshot about 10 seconds after the switch. Until then, nodes use its family to find out
-// whether writes without an answer were carried out. The snapshot may also exist after a failure.
+// The cluster deletes the snapshot about 10 seconds after the switch. Until then, nodes use its family to
+// find out whether writes without an answer were carried out. The snapshot may also exist after a failure.
 func (m *Manager) BeginSwitch(disk, to, name string, done func(*Switch, error)) {
 	s := m.c.State()
 	d, other := s.Disk(disk), s.Disk(to)
@@ -41,8 +42,9 @@ func (m *Manager) BeginSwitch(disk, to, name string, done func(*Switch, error)) 
 	c.begin([]CutDisk{{Disk: disk, Snapshot: name}})
 }
 
-// End completes the switch durably, or aborts it if copying the difference has failed with the error copied. After an
-// error the disk continues with its old data; if the error is job.Temporary, another switch may succeed.
+// End completes the switch durably. copied is the result of copying the changes; if it is an error, End
+// aborts the switch. After an error the disk continues with its old data; if the error is job.Temporary,
+// another switch may succeed.
 func (x *Switch) End(copied error, done func(error)) {
 	c := x.cut
 	c.done = func(_ *meta.State, err error) { done(err) }
