@@ -9,16 +9,16 @@ import (
 
 // The costs of a choice. Each is thousands of times the previous one.
 const (
-	costStep    = 1                 // one step of a path; prevents cycles
+	costStep    = 1                 // one step of a path; prevents cycles of zero cost
 	costPartial = costStep << 12    // a member whose copy is incomplete
 	costMove    = costPartial << 16 // a new copy, or a new head
 	costSite    = costMove << 16    // each pair of copies in one site
 )
 
-// task is a link that must choose rooms for its copies, each on a different node.
+// task is a link that must choose rooms (bricks, see Room) for its copies, each on a different node.
 type task struct {
 	want    int
-	open    bool     // may choose any room that is not full, at costMove
+	open    bool     // the task may also choose any room that is not full, at costMove
 	options []option // rooms with an explicit cost; they may be full
 	chosen  []int32
 }
@@ -38,7 +38,7 @@ func (t *task) cost(room int32) (int64, bool) {
 	return costMove, false
 }
 
-// keeps reports whether the task chose only rooms that it already has.
+// keeps reports whether the task chose only rooms that already hold its copies.
 func (t *task) keeps() bool {
 	return !slices.ContainsFunc(t.chosen, func(r int32) bool { c, _ := t.cost(r); return c >= costMove })
 }
@@ -58,7 +58,7 @@ type flow struct {
 	*planner
 	bounds bounds
 	tasks  []task
-	due    []float64 // by cell: its share
+	due    []float64 // by cell: the number of copies that the cell should get
 	at     [][]int32 // by cell: the tasks that chose it
 	shared []int32   // by pair of rooms: the number of tasks that chose both
 
@@ -66,7 +66,7 @@ type flow struct {
 	arcs   []arc   // by source vertex
 	excess []int   // inflow minus outflow, in copies
 	dist   []int64 // distance from the nearest vertex with an excess
-	reach  []int64 // by gmap and site: an upper bound on the dist of its cells
+	reach  []int64 // by gmap and site: an upper bound on the distances of their cells
 }
 
 type arc struct{ flow, least, most int }
@@ -121,7 +121,7 @@ func (f *flow) run() [][]int32 {
 	return out
 }
 
-// begin gives a task its cheapest rooms. first is the first cell of the task's gmap.
+// begin assigns a task its cheapest rooms. first is the first cell of the task's gmap.
 func (f *flow) begin(task, first int32) {
 	t := &f.tasks[task]
 	for len(t.chosen) < t.want {
@@ -150,8 +150,8 @@ func (f *flow) begin(task, first int32) {
 	}
 }
 
-// price returns the cost of a room for a task that has already chosen others, or false if the task cannot use
-// the room.
+// price returns the cost of a room for a task that has already chosen the rooms in others, or false if the
+// task cannot use the room.
 func (f *flow) price(t *task, others []int32, room int32) (int64, bool) {
 	cost, ok := t.cost(room)
 	if !ok && (!t.open || f.rooms[room].Full) {
@@ -175,11 +175,12 @@ func (f *flow) crowding(others []int32, site int32) (cost int64) {
 	return cost
 }
 
-// fit measures how well a room suits a task's other rooms. It breaks ties between rooms of equal cost.
+// fit measures how well a room suits the rooms that a task has already chosen. It breaks ties between rooms
+// of equal cost.
 type fit struct {
-	apart  int     // other rooms that are too far away on the ring to be neighbours within one link
-	full   float64 // links above the room's share
-	shared int32   // tasks that the room shares with the other rooms
+	apart  int     // number of chosen rooms that are too far from this room on the ring to be its neighbours in a link
+	full   float64 // number of links by which the room exceeds its share
+	shared int32   // number of tasks that use both this room and a chosen room
 }
 
 func (a fit) before(b fit) bool {
@@ -251,7 +252,7 @@ func (f *flow) head(vertex int32) int32 {
 }
 
 // steps yields the steps that a copy can take from a vertex. It skips some steps that cannot shorten any
-// path. With more = 1, it includes steps that tie with the shortest known path.
+// path. The argument "more" is 1 to include steps that tie with the shortest known path, and otherwise 0.
 func (f *flow) steps(vertex int32, more int64) iter.Seq[step] {
 	return func(yield func(step) bool) {
 		n, cells, hub := int32(len(f.rooms)), int32(len(f.at)), int32(len(f.arcs))
@@ -280,7 +281,7 @@ func (f *flow) steps(vertex int32, more int64) iter.Seq[step] {
 
 // swaps yields the steps that move a task from a cell to another cell, and returns false if yield asked to
 // stop. It examines rooms of equal cost site by site, and skips a site if no step into it can shorten a path.
-// This keeps the running time from growing as tasks times rooms.
+// Otherwise the running time would be proportional to the product of tasks and rooms.
 func (f *flow) swaps(task, cell int32, more int64, yield func(step) bool) bool {
 	t, room := &f.tasks[task], cell%int32(len(f.rooms))
 	var rest [MaxShards]int32
@@ -312,7 +313,6 @@ func (f *flow) swaps(task, cell int32, more int64, yield func(step) bool) bool {
 	return true
 }
 
-// without appends to dst all rooms except one.
 func without(dst, rooms []int32, room int32) []int32 {
 	for _, r := range rooms {
 		if r != room {

@@ -10,7 +10,7 @@ import (
 // contact, and how much data the loss of neighbouring nodes can affect.
 const MaxRing = 64
 
-// MaxLinks is the maximum number of links in a GMap: one for each run of buckets.
+// MaxLinks is the maximum number of links in a GMap: one for every runBuckets buckets.
 const MaxLinks = Buckets / runBuckets
 
 // Positions is a set of links of one GMap.
@@ -136,8 +136,8 @@ func Restore(id uint32, scheme Scheme, ring []NodeID, table []uint16) (*GMap, er
 	return g, nil
 }
 
-// placesOf returns the nodes of a ring. It stops at limit+1, which is enough to detect that there are too
-// many.
+// placesOf converts a ring to Places. It returns at most limit+1, which is enough to detect that there are
+// too many.
 func placesOf(ring []NodeID, limit int) []Place {
 	places := make([]Place, min(len(ring), limit+1))
 	for i := range places {
@@ -146,9 +146,9 @@ func placesOf(ring []NodeID, limit int) []Place {
 	return places
 }
 
-// newGMap starts consecutive links at consecutive nodes. The links left over after the last full turn are
-// spread around the ring, so that the nodes' numbers of copies, and of heads, differ by at most one. These
-// leftover links start at a different node in each gmap.
+// newGMap gives consecutive links consecutive first nodes on the ring. If the number of links is not a
+// multiple of the number of nodes, the remaining links are spread evenly around the ring, from a different
+// node in each gmap. The nodes' numbers of copies, and of heads, then differ by at most one.
 func newGMap(id uint32, scheme Scheme, ring []NodeID, links int) *GMap {
 	n, copies := len(ring), scheme.Copies()
 	g := &GMap{ID: id, Scheme: scheme, Copies: copies, Ring: ring, NumLinks: links, members: make([][]NodeID, links)}

@@ -47,14 +47,15 @@ func (s Members) Len() int { return bits.OnesCount8(uint8(s)) }
 // First returns the lowest member. The set must not be empty.
 func (s Members) First() Member { return Member(bits.TrailingZeros8(uint8(s))) }
 
-// Config is the configuration of a link in the cluster state (docs/internals/protocol.md). A higher Ver
-// replaces a lower one, and every change to a field needs a new Ver. InSync is never empty and contains Head.
+// Config is the configuration of a link in the cluster state (docs/internals/protocol.md). Ver is its
+// version. A higher version replaces a lower one, and every change to a field needs a new version. InSync is
+// never empty and contains Head.
 type Config struct {
 	Ver    uint64
 	InSync Members // members that hold every acknowledged write, except blocks that they know to be missing
 	Head   Member  // orders the writes
-	// Slots is the set of occupied slots. Zero means slots 0 to copies-1, which applies until a member is
-	// added or dropped.
+	// Slots is the set of occupied slots. It is zero until a member is added or dropped; zero means slots 0
+	// to copies-1.
 	Slots Members
 	// Blank members are out of sync and hold no usable data for the link. Any information that other members
 	// have about these slots is invalid or refers to earlier members.
@@ -78,8 +79,8 @@ type OpID struct {
 	Number      uint64
 }
 
-// Chunks returns a function that finds a family's first chunk, at or after from, that belongs to the link at
-// position.
+// Chunks returns a function that maps a chunk of the family to the first chunk, at or after it, that belongs
+// to the link at position.
 func (g *GMap) Chunks(f Family, position uint32) func(from Chunk) Chunk {
 	var ahead [Buckets]uint16
 	for b, n := 2*Buckets-1, uint16(0); b >= 0; b-- {

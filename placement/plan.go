@@ -16,12 +16,12 @@ func CompareBricks(a, b Brick) int {
 	return cmp.Or(cmp.Compare(a.Server, b.Server), cmp.Compare(a.Number, b.Number))
 }
 
-// Room is a Brick that may hold copies.
+// Room is a brick on which the planner may place copies.
 type Room struct {
 	Brick
 	Site   string // of the node
 	Weight uint64 // capacity, in any unit; 0 means unknown and counts as the mean of the others
-	Full   bool   // keeps its copies, but receives no new ones
+	Full   bool   // the brick keeps its copies, but receives no new ones
 }
 
 // Copy is a member of a link that holds a copy or is receiving one.
@@ -33,7 +33,7 @@ type Copy struct {
 // Holding lists the existing copies of a link.
 type Holding struct {
 	Link   LinkID
-	Copies int // wanted; the same for all links of a gmap
+	Copies int // number of copies wanted; the same for all links of a gmap
 	Have   []Copy
 	Head   Brick
 }
@@ -56,7 +56,7 @@ type Holding struct {
 // the same room would always receive the rounding remainder. Heads are balanced like copies, with as few
 // changes as possible.
 //
-// While a plan is partly carried out, the next plan asks for no more new copies than remain from the first,
+// If a plan is only partly carried out, planning again needs no more new copies than that plan still lacks,
 // unless a room is full. The result does not depend on the order of the arguments. A brick that holds copies
 // but is not among the rooms has been removed or must be emptied.
 func Plan(rooms []Room, links []Holding) [][]Brick { return plan(rooms, links, false) }
@@ -85,17 +85,17 @@ func plan(rooms []Room, links []Holding, even bool) [][]Brick {
 type planner struct {
 	rooms   []Room
 	weights []float64 // by room
-	nodes   []span    // of rooms
+	nodes   []span    // each node's range in rooms
 	sites   []int32   // by room: the number of its site
-	bySite  [][]int32 // rooms
+	bySite  [][]int32 // by site: its rooms
 	ring    []int32   // by room: the position of its node on a ring of all nodes
 	links   []indexed
-	gmaps   []span // of links
+	gmaps   []span // each gmap's range in links
 }
 
 type indexed struct {
 	*Holding
-	index int // among the arguments
+	index int // position of the link in the argument of Plan
 }
 
 // span is a range of indexes of a slice.
@@ -172,8 +172,8 @@ func (p *planner) locate() {
 	}
 }
 
-// choose returns the rooms of each link's copies. Unless even is set, it tolerates small imbalances as long
-// as nothing else has to change.
+// choose returns the rooms of each link's copies. Unless the flag "even" is set, it tolerates small
+// imbalances as long as nothing else has to change.
 func (p *planner) choose(even bool) [][]int32 {
 	rooms, unchanged := p.spread(near)
 	if even || !unchanged {
@@ -182,8 +182,7 @@ func (p *planner) choose(even bool) [][]int32 {
 	return rooms
 }
 
-// spread returns the rooms of each link's copies, and whether these are the rooms that the link
-// already has.
+// spread returns the rooms of each link's copies, and whether every link keeps the rooms that it already has.
 func (p *planner) spread(bounds bounds) (rooms [][]int32, unchanged bool) {
 	f := newFlow(p, bounds)
 	for g, links := range p.gmaps {

@@ -14,9 +14,9 @@ type Sharding struct {
 
 // ShardHolder is one place of a Sharding.
 type ShardHolder struct {
-	At   Brick // holds the shards
-	To   Brick // is receiving the shards; zero if no move is in progress
-	Lost bool  // At is unreadable, so this place has priority for a new brick
+	At   Brick // the brick that holds the shards
+	To   Brick // the brick that is receiving the shards; zero if no move is in progress
+	Lost bool  // the shards on At are unreadable, so this place has priority for a new brick
 }
 
 // PlanShards returns the brick that should hold each place of each link. It chooses bricks as Plan does for
@@ -26,7 +26,7 @@ type ShardHolder struct {
 //   - A move in progress continues as long as its destination is still chosen for the link. If its source
 //     node is chosen too, that node gets a different place, which must wait for the move.
 //   - Where there is a choice, a data place goes to the brick with the smallest proportion of data places.
-//   - A place stays at At if no node has space for it.
+//   - A place stays on its current brick if no node has space for it.
 func PlanShards(rooms []Room, links []Sharding, even bool) [][]Brick {
 	holdings := make([]Holding, len(links))
 	for i, l := range links {
@@ -64,8 +64,8 @@ func (bias dataBias) add(b Brick, l *Sharding, place int) {
 	}
 }
 
-// keep assigns chosen bricks to the places that their nodes already occupy. It returns the places, with
-// unassigned ones zero, and the remaining bricks.
+// keep assigns chosen bricks to the places that their nodes already occupy. It returns the brick of each
+// place (zero if unassigned), and the chosen bricks that are left over.
 func (l *Sharding) keep(chosen []Brick, bias dataBias) (places, left []Brick) {
 	places = make([]Brick, len(l.Places))
 	for i, p := range l.Places {

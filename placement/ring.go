@@ -26,8 +26,8 @@ func orderRing(nodes []Place, copies int) []NodeID {
 	return ring
 }
 
-// orderSites returns a ring of sites in which each site appears once for each of its nodes. It improves two
-// initial rings and returns the better result.
+// orderSites returns a ring of sites in which each site appears once for each of its nodes. It builds two
+// candidate rings, improves each, and returns the one with the lower siteCost.
 func orderSites(sites []string, bySite map[string][]NodeID, copies int) []string {
 	large := slices.Clone(sites)
 	slices.SortStableFunc(large, func(a, b string) int { return cmp.Compare(len(bySite[b]), len(bySite[a])) })

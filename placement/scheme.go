@@ -8,8 +8,8 @@ import (
 // Scheme is the way a GMap protects its data: with copies, or with copies at first and parity later.
 type Scheme uint8
 
-// These schemes keep only copies; Parity returns the others. The numbers and names of all schemes are part of
-// the formats.
+// These schemes keep only copies; Parity returns the others. The numbers and names of all schemes are stored
+// and transmitted, and must not change.
 const (
 	Stripe  Scheme = 1 + iota // one copy: losing a node loses data
 	Mirror                    // two copies, on neighbours of the ring

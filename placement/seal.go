@@ -101,7 +101,7 @@ func (s *Seals) Set(i int, seal Seal, sum uint32) {
 	s.Seal[i], s.Sum[i] = seal, sum
 }
 
-// All returns each seal once, with its blocks.
+// All yields each distinct seal with the blocks that have it.
 func (s *Seals) All() iter.Seq2[Seal, Mask] {
 	return func(yield func(Seal, Mask) bool) {
 		for left := s.Mask; left != 0; {
@@ -127,8 +127,8 @@ func (s *Seals) Under(seal Seal) (m Mask) {
 // Lost returns the blocks that have LostSeal.
 func (s *Seals) Lost() Mask { return s.Under(LostSeal) }
 
-// Append appends the encoding of s that maps, journals and messages use. It is little-endian and has one
-// entry for each seal, in the order of their first blocks:
+// Append appends the encoding of s, as used in maps, journals and messages. The encoding is little-endian and
+// has one entry for each seal, in the order of their first blocks:
 //
 //	mask u16 | seal u64 | crc u32 for each block of the mask
 func (s *Seals) Append(b []byte) []byte {

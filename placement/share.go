@@ -2,8 +2,9 @@ package placement
 
 import "math"
 
-// divide distributes the copies of a gmap's links by weight. A node gets at most one copy of each link, and a
-// full room gets at most what it already holds. The other rooms share the rest.
+// divide sets each room's share of the copies of a gmap's links, in proportion to its weight. A node gets at
+// most one copy of each link, and a full room gets at most what it already holds. The other rooms share the
+// rest.
 func (p *planner) divide(shares []float64, held []int, links, copies int) {
 	left, weight := float64(links*copies), 0.0
 	for _, w := range p.weights {

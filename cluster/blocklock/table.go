@@ -27,7 +27,7 @@ import (
 // for concurrent use.
 type Table struct {
 	shards [shards]shard
-	long   sync.Mutex // one long request enters at a time
+	long   sync.Mutex // held while a long request enters the queues
 }
 
 const shards = 128 // a power of two
@@ -85,7 +85,8 @@ func (s *shard) push(l *Lock) bool {
 	return !l.waiting
 }
 
-// blocked reports whether any request before end conflicts with l. A nil end means the whole queue.
+// blocked reports whether l conflicts with any request that is queued ahead of the request "end". A nil end
+// means the whole queue.
 func (s *shard) blocked(l, end *Lock) bool {
 	for x := s.first; x != end; x = x.next {
 		if x.conflicts(l) {
@@ -162,7 +163,7 @@ func (t *Table) AcquireLong(first placement.Key, last placement.Chunk, granted f
 		held := s.push(p)
 		s.mu.Unlock()
 		if held {
-			l.missing.Add(-1) // never reaches zero here, because of the extra count that got removes below
+			l.missing.Add(-1) // never reaches zero here, because the count starts one too high until l.got() below
 		}
 	}
 	t.long.Unlock()

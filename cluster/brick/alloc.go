@@ -19,7 +19,7 @@ const (
 	fileBytes      = 1 << 30
 	extentsPerFile = fileBytes / extentSize // 16384
 	fileWords      = extentsPerFile / 64
-	stepExtents    = 64 << 20 / extentSize // extents backed in one step
+	stepExtents    = 64 << 20 / extentSize // extents that one request to the file system allocates
 	filesMax       = maxExtent/extentsPerFile + 1
 )
 
@@ -52,9 +52,9 @@ type allocator struct {
 	files          []*dataFile
 	open           openFiles
 	used           int64
-	free           int64 // backed and unused, not resting
+	free           int64 // backed (allocated by the file system), unused and not resting
 	reserved       int64 // for records that are not destaged yet
-	borrowed       int64 // extents backed from the reserve for merges; other records must leave this many free
+	borrowed       int64 // extents taken from the file system's reserve for merges; other records must leave this many free
 	leastUnclaimed int64 // minimum of unclaimed() since the last giveBack
 	resting        []restingExtent
 	frags          fragTable
@@ -134,8 +134,8 @@ func (a *allocator) markUsed(extent uint64) bool {
 	return true
 }
 
-// reserve sets n extents aside for records. It asks the file system for more space if it has to,
-// and returns syscall.ENOSPC if there is none.
+// reserve sets n extents aside for records. It asks the file system for more space if necessary, and returns
+// syscall.ENOSPC if there is none.
 func (a *allocator) reserve(n int64) error {
 	for {
 		if a.tryReserve(n) {
@@ -175,7 +175,7 @@ func (a *allocator) unreserve(n int64) {
 	a.mu.Unlock()
 }
 
-// slack returns how many extents could be reserved now without backing more.
+// slack returns how many extents could be reserved without asking the file system for more space.
 func (a *allocator) slack() int64 {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -186,7 +186,8 @@ func (a *allocator) slackLocked() int64 {
 	return a.unclaimedLocked() + int64(len(a.resting)) - a.borrowed
 }
 
-// unclaimed returns the part of the slack that needs no flush of the map. It may be negative.
+// unclaimed returns the number of free extents that are not reserved. Unlike slack, it omits resting extents,
+// so it may be negative.
 func (a *allocator) unclaimed() int64 {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -284,8 +285,8 @@ func (a *allocator) restingCount() (extents, slots int) {
 }
 
 // release frees the given numbers of the oldest resting extents and slots. The map must have been flushed
-// since they began to rest. Extents whose data was unmapped are punched, unless reservations need their
-// space.
+// since they were passed to rest or restSlot. The space of an extent whose data was unmapped is returned to
+// the file system (punched), unless reservations need it.
 func (a *allocator) release(extents, slots int) error {
 	a.mu.Lock()
 	batch := slices.Clone(a.resting[:extents])
@@ -294,7 +295,7 @@ func (a *allocator) release(extents, slots int) error {
 	var punch []uint64
 	for _, r := range batch {
 		if r.punch && a.slackLocked() >= stepExtents/4 {
-			punch = append(punch, r.extent) // stays used until it is punched
+			punch = append(punch, r.extent) // the extent stays used until it is punched
 			continue
 		}
 		a.markFree(r.extent, true)

@@ -62,7 +62,7 @@ type Record struct {
 
 	b       *Brick
 	p       *pendingRecord
-	ownType recordType   // type of an internal record of the brick; zero for a record ordered by the link's head
+	ownType recordType   // type of a record that the brick creates itself; zero for a record ordered by the link's head
 	parts   atomic.Int32 // number of unfinished writes: the journal record and possibly the extent
 	err     atomic.Pointer[error]
 	enc     [headerMax]byte
@@ -126,7 +126,6 @@ func (b *Brick) accept(r *Record, journalled bool) (*pendingRecord, error) {
 	return p, nil
 }
 
-// newPendingRecord makes the pending index's entry for a record.
 func (b *Brick) newPendingRecord(r *Record, journalled bool) *pendingRecord {
 	p := b.recordPool.get()
 	p.key, p.mask, p.seals, p.created, p.viaJournal = r.Key, r.Mask, r.Seals, b.now(), journalled
@@ -162,7 +161,6 @@ func (b *Brick) submit(r *Record, p *pendingRecord) {
 	b.journal.Append(&r.Record)
 }
 
-// encode builds the journal record.
 func (b *Brick) encode(r *Record, p *pendingRecord) {
 	h := header{Type: p.typ, Mask: r.Mask, Key: r.Key, Link: r.Link, Bucket: r.Bucket,
 		Ver: p.stamp.Ver, Seq: p.stamp.Seq, Op: r.Op, Excluded: p.excluded, Seals: p.seals}
@@ -188,16 +186,16 @@ func (b *Brick) encode(r *Record, p *pendingRecord) {
 	}
 }
 
-// scarceExtents is the slack below which a write consults the map to see whether it needs an extent. With
-// more slack, every write reserves one.
+// scarceExtents is a threshold for allocator.slack. Below it, a write consults the map to see whether it
+// needs an extent. Above it, every write reserves one.
 const scarceExtents = 1024
 
 func (b *Brick) setWatermarks(h *header) {
 	h.Committed, h.Settled = b.order.watermarks()
 }
 
-// reserveSpace reserves space so that the record can always be destaged once it is acknowledged, and adds the
-// record to the pending index as open.
+// reserveSpace reserves space so that the record can always be destaged once it is acknowledged. It also adds
+// the record to its chunk's list of open (uncommitted) records in the pending index.
 func (b *Brick) reserveSpace(p *pendingRecord) error {
 	tight := b.alloc.slack() < scarceExtents
 	if tight {
@@ -258,7 +256,7 @@ func (b *Brick) tryReserveSpace(p *pendingRecord, c *pendingChunk) bool {
 
 // reserveScarceSpace reserves an extent only if the map shows that the record cannot overwrite its blocks in
 // place, and asks the file system for more space if necessary. kept is true if no pending record frees the
-// chunk's slots. It may wait for the drive, and the caller holds no lock.
+// chunk's slots. The call may wait for the drive, so the caller must hold no lock.
 func (b *Brick) reserveScarceSpace(p *pendingRecord, kept bool) (reserved bool, err error) {
 	var e entry
 	if err := b.pmap.lookup(p.key, &e); err != nil {
@@ -342,10 +340,11 @@ func (b *Brick) Commit(r *Record) {
 	b.updateState(p, stateCommitted, 0)
 }
 
-// updateState adds flags to a record's state. When the record becomes ready, it releases the buffer if the
-// data can be read from an extent, or if too much memory is in use and the data can be read from the journal.
+// updateState adds flags to a record's state. When the record becomes ready for destaging, updateState
+// releases its buffer if the data can be read from an extent, or if memory is short and the data can be read
+// from the journal.
 //
-// Once a record is ready, the destager may finish it and reuse the struct. The buffer is therefore released
+// The destager may destage a ready record and reuse the struct at any time. The buffer is therefore released
 // under the shard's lock, which the destager must take first.
 func (b *Brick) updateState(p *pendingRecord, flags uint32, lsn journal.LSN) {
 	if p.typ.extent() || b.pending.bytes.Load() > b.o.PendingBytes {
@@ -369,7 +368,7 @@ func (b *Brick) Abandon(r *Record, done func(error)) {
 	p := r.p
 	s := b.pending.shard(p.key)
 	s.mu.Lock()
-	p.pinned = true // a copy made later in the journal would outlive the abort
+	p.pinned = true // a relocated copy could stay in the journal after the abort record is trimmed
 	s.mu.Unlock()
 	b.appendOwn(header{Type: typeAbort, Target: uint64(p.origin())}, func(err error) {
 		if err == nil {

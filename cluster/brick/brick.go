@@ -135,7 +135,9 @@ type Brick struct {
 	destager   destager
 	doneOps    doneOps
 
-	markerLSN atomic.Uint64 // LSN of the last record that needs no destage; it proves that all earlier records are durable
+	// LSN of the last record that needs no destage, such as a marker; its presence proves that all earlier
+	// records are durable
+	markerLSN atomic.Uint64
 
 	flushMu    sync.Mutex
 	flushes    []flushWait
@@ -143,7 +145,7 @@ type Brick struct {
 
 	usageMu          sync.Mutex
 	usage            usage                  // space used in extents, according to the map
-	dropped          map[placement.Key]bool // families and epochs (epochOf) dropped since Open; their records never reach the map
+	dropped          map[placement.Key]bool // families and epochs dropped since Open, keyed by epochOf; their records never reach the map
 	missingBlocks    map[LinkID]int64       // number of missing blocks in the map
 	markedChunks     map[memberKey]int64    // number of chunks with marks in the map
 	dirtyCounts      map[countKey]int64     // changed counts that are not in the map's inventory yet

@@ -107,7 +107,6 @@ func (c *checker) run() (err error) {
 	return errors.Join(c.journal(), c.entries(), c.inventory(), c.space())
 }
 
-// checker is the state of one Check.
 type checker struct {
 	o          Options
 	b          *Brick // not open; used only for access to the data files
@@ -173,8 +172,8 @@ func (c *checker) journal() error {
 	return nil
 }
 
-// pending verifies the extents of the records that are not in the map yet, newest record first. The journal
-// has already verified the data that it holds itself.
+// pending verifies the extents of the records that are not in the map yet, newest record first. Data that is
+// stored in the journal was verified when the journal was opened.
 func (c *checker) pending(log []loggedRecord) {
 	for i := range slices.Backward(log) {
 		r := &log[i]
@@ -237,8 +236,8 @@ func (c *checker) entry(k placement.Key, e *entry) {
 	}
 }
 
-// inventory compares the map's inventory with its entries. It does nothing if the map is damaged. It also
-// skips an inventory that is not valid, because the brick never uses such an inventory.
+// inventory compares the map's inventory with the map's entries. It does nothing if the map is damaged, or if
+// the inventory is out of date (see inventoryValid), because the brick never uses such an inventory.
 func (c *checker) inventory() error {
 	c.b.alloc.useMapped()
 	c.sum.Extents = c.b.alloc.used

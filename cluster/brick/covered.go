@@ -8,16 +8,17 @@ import (
 	"petal/placement"
 )
 
-// Over is a descendant epoch through which an older epoch is read.
+// Over describes a descendant of the epoch that Covered examines. Reads reach the examined epoch through such
+// descendants.
 type Over struct {
 	Epoch, Parent placement.Epoch
 	Read          bool // a disk or snapshot reads at this epoch; otherwise it is read only through its children
 }
 
-// Covered finds the covered blocks of the epoch from.Node: blocks that no reader can reach, because they were
-// overwritten or zeroed on every path to that epoch. over lists all epochs on those paths, youngest first.
-// Covered calls f for each chunk from from.Chunk to last that has such blocks, in order, until f returns
-// false.
+// Covered finds the covered blocks of the epoch from.Node. A block is covered if every disk and snapshot that
+// could read it has overwritten or zeroed it in a younger epoch. over lists all epochs between those readers
+// and from.Node, youngest first. Covered calls f for each chunk from from.Chunk to last that has covered
+// blocks, in order, until f returns false.
 //
 // If others is true, Covered reports the blocks that are not covered instead, and only in chunks for which
 // the youngest epoch has an extent or a shard. Copying those blocks to the youngest epoch would free the
@@ -25,10 +26,10 @@ type Over struct {
 //
 // Only blocks that are in the map can cover others, so a crash never uncovers a block. Missing blocks cover
 // nothing, because they may turn out never to have been written. The running time is proportional to the data
-// on one path. Covered may wait for the drive.
+// in the youngest epoch and its ancestors in over. Covered may wait for the drive.
 func (b *Brick) Covered(from placement.Key, over []Over, last placement.Chunk, others bool, f func(placement.Chunk, placement.Mask) bool) error {
 	epochs := make([]placement.Epoch, 0, len(over)+1)
-	var path []placement.Epoch // path from the youngest epoch, which has no children
+	var path []placement.Epoch // the youngest epoch, followed by its ancestors in over
 	for _, o := range over {
 		epochs = append(epochs, o.Epoch)
 		if len(path) == 0 || over[slices.Index(epochs, path[len(path)-1])].Parent == o.Epoch {

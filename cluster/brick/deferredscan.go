@@ -22,7 +22,7 @@ import (
 type deferredScan struct {
 	promisable int64                    // extents that may still be reserved
 	claims     map[uint64]placement.Key // extents that journal records reference, and their chunks; the zero key means a torn record
-	taken      map[uint64]bool          // extents of torn records that belong to another chunk
+	taken      map[uint64]bool          // extents that torn records reference, but that another chunk uses
 }
 
 var errNotScanned = errors.New("brick: closed before its map was read")

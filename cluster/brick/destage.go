@@ -21,8 +21,8 @@ import (
 //     never written.
 //  3. Write the blocks to their extents, sorted and coalesced.
 //  4. Sync the data files that were written.
-//  5. Commit one Pebble batch with the entries and the applied mark.
-//  6. Remove the records from the pending index, and put freed extents to rest.
+//  5. Commit one Pebble batch with the entries and the applied mark (the LSN up to which the map is complete).
+//  6. Remove the records from the pending index, and mark freed extents as resting (see allocator).
 //
 // The destager periodically flushes the map, and then releases the resting extents and trims the journal. A
 // crash leaves one of these states:
@@ -38,7 +38,7 @@ import (
 // restore an entry that references it, and no record is trimmed before its effect is durable in the map.
 type destager struct {
 	kick     chan struct{}
-	batch    []*chunkPlan // plans beyond its length are reused
+	batch    []*chunkPlan // plans in the slice's spare capacity are reused
 	writes   []blockWrite
 	rereads  []reread
 	runs     []vfs.Request
@@ -65,15 +65,15 @@ const (
 	writeFilesMax = 256 // files written concurrently
 )
 
-// flushMap makes the map durable, and then releases the extents and journal records that were kept in case of
-// a crash.
+// flushMap makes the map durable. It then frees the resting extents and trims the journal, because recovery
+// does not need them any more.
 func (b *Brick) flushMap() error {
 	d := &b.destager
 	if err := b.finishScan(); err != nil {
 		return err
 	}
 	extents, slots := b.alloc.restingCount()
-	applied := b.order.finish(nil) // trailing marker records belong to no batch
+	applied := b.order.finish(nil) // also passes trailing markers, which belong to no batch
 	if err := b.checkpointProgress(applied); err != nil {
 		return err
 	}
@@ -159,8 +159,8 @@ func (b *Brick) destageBatch(upTo int64) (n int, err error) {
 }
 
 // chooseChunks fills the batch with the chunks of the oldest ready records. It stops at the first control
-// record and returns it. All ready records of a chunk must go in one batch: after a crash the map may already
-// contain an extent-write, and an older record must not be left written over it.
+// record and returns it. All ready records of a chunk must go in one batch. After a crash the map may already
+// contain an extent-write, and destaging an older record alone would overwrite that newer data.
 func (b *Brick) chooseChunks(upTo int64) (control *pendingRecord) {
 	d := &b.destager
 	if clear(d.chosen); d.chosen == nil {
@@ -192,8 +192,8 @@ func (b *Brick) chooseChunks(upTo int64) (control *pendingRecord) {
 	return control
 }
 
-// collect adds the records to the plans. If younger records of the first chunks fill the batch, the remaining
-// chunks wait for the next one.
+// collect adds each chunk's ready records to its plan. They may be more than chooseChunks counted, so the
+// chunks that exceed the batch's size wait for the next batch.
 func (d *destager) collect(b *Brick, before journal.LSN) {
 	n, bytes := 0, 0
 	for i, p := range d.batch {
@@ -217,7 +217,6 @@ func (d *destager) collect(b *Brick, before journal.LSN) {
 	d.batch = d.batch[:n]
 }
 
-// addPlan adds an empty plan for a chunk to the batch.
 func (d *destager) addPlan(k placement.Key) {
 	n := len(d.batch)
 	if d.batch = slices.Grow(d.batch, 1)[:n+1]; d.batch[n] == nil {
@@ -257,8 +256,8 @@ func (b *Brick) writeRuns() error {
 	return syncAll(b.destager.dirty)
 }
 
-// writeMany writes to extents. Even an overwrite can hit a full file system or quota, if the file system
-// needs space for more than the data. writeMany then waits for space, as the map does.
+// writeMany writes to extents. Even an overwrite can hit a full file system or quota, because the file system
+// may need space for its metadata. writeMany then waits for space, as the map does.
 func (b *Brick) writeMany(runs []vfs.Request) error {
 	err := vfs.WriteMany(runs)
 	for vfs.Full(err) && b.awaitSpace() {
@@ -267,9 +266,9 @@ func (b *Brick) writeMany(runs []vfs.Request) error {
 	return err
 }
 
-// buildRuns groups the first of the sorted writes into runs of adjacent blocks, one request each, and opens
-// their files. It returns the remaining writes. Runs do not overlap and are not relied on before the sync, so
-// their order does not matter.
+// buildRuns groups a prefix of the sorted writes into runs of adjacent blocks, one request each, and opens
+// their files. It returns the remaining writes. The runs may be written in any order, because they do not
+// overlap and nothing depends on them before the sync.
 func (b *Brick) buildRuns(w []blockWrite) (rest []blockWrite, err error) {
 	d := &b.destager
 	for len(w) > 0 {
@@ -296,8 +295,8 @@ func (b *Brick) buildRuns(w []blockWrite) (rest []blockWrite, err error) {
 	return nil, nil
 }
 
-// tryFile opens a data file for a caller that already holds the given number of other files. It returns nil
-// if the caller must release those first.
+// tryFile opens a data file. others is the number of files that the caller already holds. tryFile returns nil
+// if the caller must release those files first.
 func (b *Brick) tryFile(index, others int) (*openFile, error) {
 	if others == 0 {
 		return b.awaitFile(index, vfs.Direct)
@@ -327,7 +326,6 @@ func (d *destager) addParts(run []blockWrite) {
 	}
 }
 
-// releaseRuns releases the memory of the runs and their files.
 func (d *destager) releaseRuns(x *openFiles) {
 	for _, f := range d.dirty {
 		x.put(f)

@@ -70,7 +70,6 @@ func (x *pendingIndex) families() map[placement.Family]bool {
 	return found
 }
 
-// discardCall is the state of one Discard.
 type discardCall struct {
 	b    *Brick
 	link LinkID
@@ -129,8 +128,8 @@ func (x *discardCall) familyDone(f placement.Family, err error) {
 	}
 }
 
-// scanBuckets calls do for each entry that the map has of a family in a set of buckets, in order,
-// until do returns an error. It seeks from one run of buckets to the next.
+// scanBuckets calls do, in key order, for each of a family's map entries whose bucket is in the set, until do
+// returns an error. It seeks past the other buckets.
 func (b *Brick) scanBuckets(f placement.Family, set *bucketSet, do func(*pebble.Iterator, placement.Key) error) error {
 	lo, hi := familyBounds(f)
 	return b.pmap.iterate(lo, hi, func(it *pebble.Iterator) error {
@@ -174,8 +173,8 @@ func (s *bucketSet) next(f placement.Family, from placement.Chunk) placement.Chu
 }
 
 // redoDiscards completes, during Open, the discards that are in the journal but not in the map. The link may
-// have returned to this brick since the discard. It must neither read its data from before the discard nor
-// lose the marks that it made afterwards. None of its records after the discard is in the map yet.
+// have been assigned to this brick again since the discard. In that case it must neither read data from
+// before the discard nor lose the marks made after it. None of the link's later records is in the map yet.
 func (b *Brick) redoDiscards() error {
 	var all []*pendingRecord
 	b.order.ready(func(p *pendingRecord) bool {
@@ -202,9 +201,9 @@ func (b *Brick) redoDiscards() error {
 	return nil
 }
 
-// destageDiscard applies one record of a Discard to the map: a piece of a family, or the link's own state. It
-// reports whether the family may have more entries. During Open the record is finished only when none remain,
-// because the crash may have restored entries that had been zeroed.
+// destageDiscard applies one record of a Discard to the map. The record erases either a piece of a family or
+// the link's own state. more is true if the family may have more entries. During Open the record is finished
+// only when no entry remains, because the crash may have restored entries that zeroing had deleted.
 func (b *Brick) destageDiscard(p *pendingRecord) (more bool, err error) {
 	f := p.key.Family
 	x := b.erase(p)
@@ -229,8 +228,8 @@ func (b *Brick) destageDiscard(p *pendingRecord) (more bool, err error) {
 	return more, err
 }
 
-// buckets erases a family's entries in a set of buckets, up to most entries unless most is 0. It reports
-// whether more may remain.
+// buckets erases a family's entries in a set of buckets. most limits their number; 0 means no limit. It
+// reports whether more may remain.
 func (x *erasure) buckets(f placement.Family, set *bucketSet, most uint64) (more bool, err error) {
 	n := uint64(0)
 	var e entry

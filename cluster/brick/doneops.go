@@ -79,7 +79,7 @@ func (d *doneOps) save(batch *pebble.Batch, now int64) error {
 	return batch.Set(keyDoneOps, v, nil)
 }
 
-// load reads the stored list. The age of the operations is unknown, so it restarts at zero.
+// load reads the stored list. The age of the operations is not stored, so they are treated as new.
 func (d *doneOps) load(m *pmap, now int64) (ops []DoneOp, err error) {
 	err = m.scanRaw(keyDoneOps, append(keyDoneOps[:len(keyDoneOps):len(keyDoneOps)], 0), func(_, v []byte) error {
 		if len(v)%doneOpBytes != 0 || len(v) > doneOpBytes*doneOpsMax {

@@ -38,8 +38,8 @@ func parseEpochKey(b []byte) (k placement.Key, err error) {
 	return k, nil
 }
 
-// listEntry updates the epoch's list of chunks in a batch. was and is are true if the entry exists before and
-// after the batch.
+// listEntry adds the update of the epoch's list of chunks to a batch. The flags "was" and "is" report whether
+// the chunk's entry exists before and after the batch.
 func listEntry(batch *pebble.Batch, k placement.Key, was, is bool) error {
 	switch {
 	case root(k) || was == is:
@@ -110,8 +110,8 @@ func (b *Brick) DropEpoch(f placement.Family, epoch placement.Epoch, done func(e
 
 // dropChunks erases an epoch's chunks from from.Chunk through last, and then continues with the next piece.
 //
-// A piece is a range of chunks rather than a number of entries, so that after a crash it also erases restored
-// entries that did not exist when the piece was defined.
+// A piece is a range of chunks rather than a number of entries. A crash may restore entries that had been
+// deleted when the piece was defined, and replaying the record must erase those too.
 func (b *Brick) dropChunks(from placement.Key, last placement.Chunk, done func(error)) {
 	b.appendControl(header{Type: typeDropEpoch, Key: from, Target: uint64(last)}, func(err error) {
 		if err != nil || last == maxChunk {

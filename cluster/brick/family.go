@@ -56,7 +56,6 @@ func (b *Brick) journalOwn(h header, then, destaged func(error)) {
 	b.journal.Append(r)
 }
 
-// newControlRecord makes the pending index's entry for a control record.
 func (b *Brick) newControlRecord(h *header) *pendingRecord {
 	p := &pendingRecord{typ: h.Type, key: h.Key, extent: h.Target, created: b.now(), excluded: h.Excluded, buckets: h.Buckets}
 	if h.Type == typeDrop || h.Type == typeDropEpoch {
@@ -90,7 +89,7 @@ func (b *Brick) applyOwn(h *header) {
 
 // writeMarker journals a marker if nothing was appended since the destager's previous call. A marker has no
 // effect, but proves that the records before it are durable and complete. Without that proof, recovery would
-// mistake a corrupt last record for a torn one.
+// mistake a corrupt last record for a torn one (a write that the crash interrupted).
 func (b *Brick) writeMarker() {
 	d := &b.destager
 	next := b.journal.Next()
@@ -213,7 +212,7 @@ func (x *erasure) extent(e uint64) {
 	}
 }
 
-// stale erases the stale index's entries for the chunks that of selects.
+// stale erases the stale index's entries for the chunks that the function argument selects.
 func (x *erasure) stale(of func(placement.Key) bool) error {
 	return errors.Join(x.staleUnder(keyMissing, missingKeySize, of), x.staleUnder(keyMarks, marksKeySize, of))
 }
@@ -236,7 +235,7 @@ func (x *erasure) staleUnder(prefix byte, size int, of func(placement.Key) bool)
 	})
 }
 
-// apply commits the batch and puts the extents and slots that it has freed to rest.
+// apply commits the batch, and marks the extents and slots that it has freed as resting.
 func (x *erasure) apply() error {
 	b := x.b
 	for epoch, n := range x.freed {

@@ -6,9 +6,9 @@ import (
 	"petal/placement"
 )
 
-// fillExtent accepts a fill of a whole chunk and writes the data directly to a fresh extent, like an
-// extent-write, so that the data is written only once. It returns false if the fill must go through the
-// journal.
+// fillExtent accepts a fill (see AppendFill) of a whole chunk and writes the data directly to a fresh
+// extent, like an extent-write, so that the data is written only once. It returns false if the fill must go
+// through the journal.
 //
 // Other fills are conditional, because they must not replace newer data. This one is unconditional, because
 // the whole chunk is missing at its position in the journal:
@@ -78,8 +78,8 @@ func (x *discards) idle(link LinkID) (began uint64, none bool) {
 	return x.began, x.active[link]+x.active[LinkID{}] == 0
 }
 
-// appendExtent is the part of fillExtent that needs the shard's lock. missing comes from the map, and moves
-// is the shard's destage count from before that lookup.
+// appendExtent is the part of fillExtent that needs the shard's lock. missing holds the blocks that are
+// missing according to the map, and destages is the shard's destage count from before that lookup.
 func (b *Brick) appendExtent(r *Record, s *pendingShard, destages uint64, missing placement.Mask) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

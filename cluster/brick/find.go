@@ -13,9 +13,9 @@ import (
 // that was committed and destaged between them. The destager increments the shard's destage count before it
 // changes the map, so an unchanged count proves that nothing was missed.
 //
-// Each epoch is searched slightly later than its child. In between, a block may be written at the child and
-// then erased from the parent, where it has become covered. A block that reads as zeros at an older epoch is
-// therefore trusted only if two consecutive searches agree.
+// Each epoch is searched slightly later than its child. In between, a block may be written in the child, and
+// a merge may then zero the parent's copy, which has become covered. A block that reads as zeros at an older
+// epoch is therefore trusted only if two consecutive searches agree.
 func (b *Brick) find(op *ReadOp, at *places) error {
 	if err := b.findOnce(op, at); err != nil || len(op.Lineage) == 1 {
 		return err
@@ -142,7 +142,7 @@ func (b *Brick) findAt(key placement.Key, want placement.Mask, at *places) (plac
 }
 
 // find searches the pending records of a chunk. It returns the blocks to look up in the map, the blocks that
-// are absent at this epoch, the overlay for the map's entry, and the shard's destage count.
+// are absent at this epoch, the fills and repairs to apply to the map's entry, and the shard's destage count.
 func (s *pendingShard) find(key placement.Key, want placement.Mask, at *places) (left, gone placement.Mask, above *overlay, destages uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -195,7 +195,6 @@ func block(b []byte, i int) []byte {
 	return b[i*placement.BlockSize : (i+1)*placement.BlockSize]
 }
 
-// seals sets s to the blocks that were found sealed.
 func (at *places) seals(s *placement.Seals) {
 	s.Mask = 0
 	for i := range at {

@@ -7,8 +7,8 @@ import (
 )
 
 // A frag extent is divided into sixteen 4 KiB slots, which store chunks that have only a few blocks in an
-// epoch. Without slots, a random 4 KiB write would take sixteen times its size. Like extents, slots rest
-// before they are reused.
+// epoch. Without slots, a random 4 KiB write would take sixteen times its size. Like extents, freed slots wait
+// for a map flush before they are reused.
 //
 //	unused extent --openFrags()--> open for one epoch --(all slots taken)--> closed
 //	     ^                            |         ^                             |
@@ -28,7 +28,7 @@ type slotUse struct {
 type fragTable struct {
 	open    map[placement.Key]uint64 // each epoch's open extent
 	opener  map[uint64]placement.Key // inverse of open
-	roomy   []uint64                 // extents that regained room for a chunk's slots; entries may be out of date
+	roomy   []uint64                 // extents that regained room for fragsMax slots; entries may be out of date
 	gaps    []uint64                 // extents in which any slot became free; entries may be out of date
 	resting []slot
 }
@@ -90,8 +90,8 @@ func (a *allocator) takeSlot(epoch placement.Key) (s slot, ok bool) {
 	return slot(x<<4 | uint64(i)), true
 }
 
-// takeGap takes a free slot in any extent that is not open. A merge frees slots all over the brick, and needs
-// no extra space if it reuses them.
+// takeGap takes a free slot in any extent that is not open. A merge frees slots all over the brick, and
+// reusing them lets the merge proceed without extra space.
 func (a *allocator) takeGap() (s slot, ok bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -123,8 +123,7 @@ func (a *allocator) restSlot(s slot) {
 	a.mu.Unlock()
 }
 
-// releaseSlots frees the first n resting slots, and any extent whose last slot that was. The caller holds
-// a.mu.
+// releaseSlots frees the first n resting slots, and any extent that becomes empty. The caller holds a.mu.
 func (a *allocator) releaseSlots(n int) {
 	t := &a.frags
 	for _, s := range t.resting[:n] {

@@ -11,9 +11,10 @@ import (
 	"petal/journal/vfs"
 )
 
-// The allocator grows by asking the file system to allocate space for extents. It first fills the holes in
-// existing files, and then adds a file. An unbacked extent takes no space (see punchUnused), so the allocator
-// knows in advance how much space growing will take, and never uses the file system's reserve by accident.
+// The allocator grows by asking the file system to allocate space for extents ("backing" them). It first
+// fills the holes in existing files, and then adds a file. An unbacked extent takes no space (see
+// punchUnused), so the allocator knows in advance how much space growing will take, and never uses the file
+// system's reserve by accident.
 
 // ampleBytes is the free space above which growAhead allocates new extents instead of counting on resting
 // ones. Below it, the journal or other users of the file system may need the space.
@@ -58,7 +59,8 @@ func (a *allocator) giveBack() error {
 	return a.punch(extents)
 }
 
-// surplus returns the number of extents worth giving back: zero if it is less than one step.
+// surplus returns the number of free extents to return to the file system, or zero if there are fewer than
+// stepExtents.
 func (a *allocator) surplus() int64 {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -68,7 +70,8 @@ func (a *allocator) surplus() int64 {
 	return 0
 }
 
-// takeLast appends free extents from the end of the file until the slice has most elements.
+// takeLast appends free extents from the end of the file, and marks them as used. most limits the length of
+// the result.
 func (d *dataFile) takeLast(extents []uint64, most int) []uint64 {
 	for w := fileWords - 1; w >= 0; w-- {
 		for m := d.backed[w] &^ d.used[w]; m != 0 && len(extents) < most; m = d.backed[w] &^ d.used[w] {
@@ -85,9 +88,9 @@ func (d *dataFile) takeLast(extents []uint64, most int) []uint64 {
 // background, because punching can take tens of seconds while hosts wait.
 const punchNowBelow = 1 << 30
 
-// backReserved backs the extents that were reserved before a restart. They had space then, so it checks
-// neither the limit nor the file system's reserve. If canWait is true, punchUnused may be left to the
-// background.
+// backReserved allocates space for the extents that were reserved before a restart. They had space then, so
+// it checks neither the brick's limit nor the file system's reserve. If canWait is true, it may leave
+// punchUnused to punchInBackground.
 func (a *allocator) backReserved(canWait bool) error {
 	if a.usedUnknown.Load() {
 		return nil // it is not known which extents could be punched or backed
@@ -114,9 +117,10 @@ func (a *allocator) backReserved(canWait bool) error {
 	return a.growAhead()
 }
 
-// keepAllocated backs reservations with unused extents that are still allocated from before a restart. If they
-// were punched first, another program on a full file system could take their space. It finds such extents by
-// writing to them, because a full XFS refuses to allocate even a range that is allocated already.
+// keepAllocated satisfies reservations with unused extents that are still allocated from before a restart. If
+// they were punched first, another program on a full file system could take their space. keepAllocated finds
+// such extents by writing to them, because a full XFS refuses to allocate even a range that is allocated
+// already.
 func (a *allocator) keepAllocated() error {
 	a.growMu.Lock() // no extent becomes backed meanwhile, and no file is added
 	defer a.growMu.Unlock()
@@ -157,9 +161,9 @@ func (b *Brick) punchInBackground() {
 	}
 }
 
-// punchUnused frees the space of the extents that were allocated but unused before Open. It returns early
-// when stop returns true. This is safe because all used extents are known, and a crash cannot restore a map
-// that references others.
+// punchUnused frees the space of the extents that were allocated but unused before Open. That is safe because
+// all used extents are known, and a crash cannot restore a map that references others. punchUnused returns
+// early when stop returns true.
 func (a *allocator) punchUnused(stop func() bool) error {
 	a.mu.Lock()
 	files := slices.Clone(a.files)
@@ -177,8 +181,8 @@ func (a *allocator) punchUnused(stop func() bool) error {
 	return nil
 }
 
-// punchUnusedIn does the work of punchUnused for one file. A caller that needs more extents waits
-// for one step at most.
+// punchUnusedIn does the work of punchUnused for one file. It releases growMu after every stepExtents
+// extents, so that grow does not wait long.
 func (a *allocator) punchUnusedIn(d *dataFile, f vfs.File, stop func() bool) error {
 	taken, err := f.Allocated()
 	if err != nil {
@@ -208,9 +212,9 @@ func (a *allocator) punchUnusedIn(d *dataFile, f vfs.File, stop func() bool) err
 	return f.Sync()
 }
 
-// grow backs up to one step of extents, unless want extents can already be reserved. It returns false if the
-// limit is reached or the file system is full. If polite is false, it ignores the limit and the file system's
-// reserve.
+// grow allocates space for up to stepExtents extents, unless the slack is already at least want. It returns
+// false if the brick's limit is reached or the file system is full. If polite is false, it ignores the limit
+// and the file system's reserve.
 func (a *allocator) grow(want int64, polite bool) (bool, error) {
 	if a.usedUnknown.Load() {
 		return false, nil
@@ -253,8 +257,8 @@ func (a *allocator) setGrowStep(next int64, refused bool) {
 	a.mu.Unlock()
 }
 
-// spare returns how many bytes of the file system data may take. A negative number means that the
-// reserve is in use.
+// spare returns how many more bytes of the file system may be used for data. A negative number means that
+// part of the reserve is in use.
 func (a *allocator) spare() (int64, error) {
 	avail, total, err := a.fs.Free()
 	if err != nil {
@@ -277,8 +281,8 @@ func (a *allocator) allocateFor(f vfs.File, bytes int64) error {
 // journal. The ballast is part of the reserve.
 const reserveParts = 50
 
-// growRun backs up to n adjacent extents. They are in the first file that has unbacked ones, or in
-// a new file.
+// growRun allocates space for up to n adjacent extents, in the first file that has unbacked extents or else
+// in a new file.
 func (a *allocator) growRun(n int64) (got int64, err error) {
 	a.mu.Lock()
 	files := len(a.files)

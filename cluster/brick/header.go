@@ -53,7 +53,7 @@ type recordType uint8
 
 const (
 	typeWrite      recordType = 1 // write the blocks of mask; the data follows in the journal
-	typeExtent     recordType = 2 // write a whole chunk; the data is in the extent target
+	typeExtent     recordType = 2 // an extent-write: write a whole chunk; the data is in the extent that target names
 	typeZero       recordType = 3 // the blocks of mask read as zeros (UNMAP, WRITE SAME of zeros)
 	typeAbort      recordType = 4 // the record with LSN target is void
 	typeDrop       recordType = 5 // erase the whole family
@@ -67,13 +67,13 @@ const (
 	typeFillZero   recordType = 12 // like typeFill, with zeros
 	typeFillAbsent recordType = 13 // like typeFill, for blocks that were never written in this epoch
 	typeRepair     recordType = 14 // like typeWrite, but only for blocks that already have the same checksum
-	typeDropMarks  recordType = 15 // the excluded members' marks from versions below ver are void
+	typeDropMarks  recordType = 15 // the excluded members' marks from link versions below Ver are void
 	typeDiscard    recordType = 16 // erase the family's data in the buckets; family 0: the link's marks and progress
-	typeSyncPoint  recordType = 17 // (ver, seq) is the bucket's last stamp, regardless of earlier records
-	typeHistory    recordType = 18 // (ver, seq) is the bucket's last stamp in ver; versions below target are unknown
+	typeSyncPoint  recordType = 17 // (Ver, Seq) is the bucket's last stamp, regardless of earlier records
+	typeHistory    recordType = 18 // (Ver, Seq) is the bucket's last stamp in link version Ver; versions below target are unknown
 
-	typeFillExtent recordType = 19 // like typeExtent, but internal: the whole chunk was missing at this point
-	typeDropEpoch  recordType = 20 // drop the epoch, and erase its map entries for the chunks from chunk to target
+	typeFillExtent recordType = 19 // like typeExtent, but a fill: the whole chunk was missing at this point
+	typeDropEpoch  recordType = 20 // drop the epoch, and erase its map entries from Key.Chunk through the chunk in target
 	typeSeal       recordType = 21 // the blocks of mask are read from shards
 	typeFillSeal   recordType = 22 // like typeSeal, but only for blocks that are missing at this point
 
@@ -107,7 +107,8 @@ func (t recordType) version() byte {
 	return 2
 }
 
-// extent reports whether the record's data is in an extent instead of the journal.
+// extent reports whether the record's data is in an extent instead of the journal. Such a record is called an
+// extent-write.
 func (t recordType) extent() bool { return t == typeExtent || t == typeFillExtent }
 
 // ordered reports whether the head of a link orders records of this type. They are prepared first, and the
@@ -187,7 +188,6 @@ type bucketSet [placement.Buckets / 8]byte
 func (s *bucketSet) has(b placement.Bucket) bool { return s[b/8]>>(b%8)&1 != 0 }
 func (s *bucketSet) add(b placement.Bucket)      { s[b/8] |= 1 << (b % 8) }
 
-// append appends the encoding of h to b.
 func (h *header) append(b []byte) []byte {
 	le := binary.LittleEndian
 	b = append(b, h.Type.version(), byte(h.Type))

@@ -7,9 +7,8 @@ import (
 )
 
 // History identifies the records of a bucket that were ever committed. For each version of the link it holds
-// the stamp of the last committed record. The earlier records of that version were committed too, and any
-// other record that a member may hold never was. A returning member uses the history to learn which of its
-// last records are valid (R9).
+// the stamp of the last committed record. The earlier records of that version were committed too, and no
+// later one ever was. A returning member uses the history to learn which of its last records are valid (R9).
 //
 // A committed record is committed on all members, so histories agree wherever they overlap. Any histories of
 // a bucket can therefore be joined, in any order and any number of times.
@@ -21,8 +20,8 @@ type History struct {
 // historyEnds is the number of versions that a history keeps.
 const historyEnds = 32
 
-// Common returns the last committed record that is not after s. It returns false if the history does not
-// reach back that far.
+// Common returns the stamp of the last committed record at or before s. It returns false if the history does
+// not reach back that far.
 func (h *History) Common(s placement.Stamp) (placement.Stamp, bool) {
 	for i := len(h.Ends) - 1; i >= 0; i-- {
 		switch e := h.Ends[i]; {

@@ -87,7 +87,7 @@ func parseCount(k, v []byte) (c countKey, n int64, err error) {
 	return c, 0, corrupt("map", "has a malformed count: key %x, value %x", k, v)
 }
 
-// replaceMapped updates the inventory when the entry is replaces the entry was.
+// replaceMapped updates the inventory when a map entry changes from its first argument to its second.
 func (a *allocator) replaceMapped(was, is *entry) {
 	if was.samePlaces(is) {
 		return
@@ -244,8 +244,8 @@ func (a *allocator) useMapped() {
 	}
 }
 
-// writeInventory adds the inventory's changes to a batch. It stops after the file in which it reaches most
-// pieces, and reports whether it wrote all changes.
+// writeInventory adds the inventory's changes to a batch, one data file at a time, and reports whether it
+// wrote all of them. most is a soft limit on the number of pieces.
 func (b *Brick) writeInventory(batch *pebble.Batch, most int) (all bool, err error) {
 	a := &b.alloc
 	a.mu.Lock()
@@ -277,8 +277,8 @@ func (b *Brick) writeInventory(batch *pebble.Batch, most int) (all bool, err err
 	return len(a.dirtyFiles) == 0, err
 }
 
-// setInventoryOwner adds the journal's opening number and the applied mark to a batch. inventoryValid
-// compares them at the next Open.
+// setInventoryOwner adds the journal's opening number (how often it has been opened) and the applied mark to
+// a batch. inventoryValid compares them at the next Open.
 func (b *Brick) setInventoryOwner(batch *pebble.Batch, applied journal.LSN) error {
 	opening := b.journal.Opening()
 	if opening == 0 {
@@ -422,7 +422,6 @@ func (b *Brick) counts() map[countKey]int64 {
 	return all
 }
 
-// loadCounts reads the counts of the inventory.
 func (b *Brick) loadCounts() error {
 	return b.pmap.scanRaw([]byte{keyCount}, []byte{keyCount + 1}, func(k, v []byte) error {
 		c, n, err := parseCount(k, v)
@@ -454,8 +453,9 @@ func (a *allocator) markAllDirty() {
 	}
 }
 
-// claimInventory stamps the inventory with the current opening of the journal, before anything else in the
-// map changes. It rewrites an invalid inventory, or leaves it invalid if the map has not been scanned yet.
+// claimInventory records the journal's current opening number in the inventory, before anything else in the
+// map changes. It first rewrites an invalid inventory, or leaves it invalid if the map has not been scanned
+// yet.
 func (b *Brick) claimInventory(applied journal.LSN) error {
 	commit := func(f func(*pebble.Batch) error) error {
 		batch := b.pmap.db.NewBatch()

@@ -41,8 +41,8 @@ func (at *places) sums(absent placement.Mask) Sums {
 
 // Keys appends to dst the keys of a family in a bucket that have data, zeros or missing blocks in the map, or
 // committed records in the pending index. The keys are sorted by chunk and then by epoch, newest first. They
-// start after from, or at the beginning if from is zero, and end when dst is full; if dst is not full, there
-// are no more. Keys may wait for the drive.
+// start after the key "from", or at the beginning if that is zero, and end when dst reaches its capacity; if
+// dst is not full, there are no more. Keys may wait for the drive.
 func (b *Brick) Keys(f placement.Family, bucket placement.Bucket, from placement.Key, dst []placement.Key) ([]placement.Key, error) {
 	next := func(c placement.Chunk) placement.Chunk { return bucketChunk(f, bucket, c) }
 	err := b.walk(f, next, from, cap(dst)-len(dst), func(k placement.Key, _ *pebble.Iterator) error {
@@ -60,8 +60,8 @@ type Listed struct {
 	Pending bool // the chunk has records that are not destaged yet
 }
 
-// List is like Keys for an arbitrary set of chunks, and also returns the state of each chunk as of the call
-// or later. A listed chunk may have become empty. next returns the set's first chunk at or after its
+// List is like Keys, but also returns the state of each chunk as of the call or later. A listed chunk may
+// have become empty. next defines the set of chunks to list: it returns the set's first chunk at or after its
 // argument, or NoChunk.
 func (b *Brick) List(f placement.Family, next func(placement.Chunk) placement.Chunk, from placement.Key, most int) (list []Listed, err error) {
 	err = b.walk(f, next, from, most, func(k placement.Key, it *pebble.Iterator) error {
@@ -90,8 +90,8 @@ func (b *Brick) List(f placement.Family, next func(placement.Chunk) placement.Ch
 // NoChunk is greater than any valid chunk.
 const NoChunk = maxChunk + 1
 
-// walk calls visit for up to most keys after from that the map or the pending index has in a set of chunks.
-// The iterator is positioned at the key's entry, or is nil if the key has pending records.
+// walk calls visit for the keys that List lists, from both the map and the pending index. The iterator is
+// positioned at the key's entry, or is nil if the key has pending records.
 func (b *Brick) walk(f placement.Family, next func(placement.Chunk) placement.Chunk, from placement.Key, most int,
 	visit func(placement.Key, *pebble.Iterator) error) error {
 	waiting := b.pending.keys(f, next, from)
@@ -142,8 +142,7 @@ func bucketChunk(f placement.Family, bucket placement.Bucket, from placement.Chu
 	return from + placement.Chunk((bucket+placement.Buckets-placement.BucketOf(f, from))%placement.Buckets)
 }
 
-// keys returns the keys of a family's committed records in a set of chunks, in order,
-// after from.
+// keys returns, in order, the keys that have committed records. The arguments select keys as in List.
 func (x *pendingIndex) keys(f placement.Family, next func(placement.Chunk) placement.Chunk, from placement.Key) (found []placement.Key) {
 	for i := range x.shards {
 		s := &x.shards[i]

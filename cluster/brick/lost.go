@@ -20,7 +20,7 @@ type bucketID struct {
 // stay below that stamp.
 type limits struct {
 	at      map[bucketID]placement.Stamp
-	givenUp map[bucketID]*GivenUp // buckets whose lost records are given up
+	givenUp map[bucketID]*GivenUp // buckets whose lost records no other member has; see Recovery.GivenUp
 }
 
 func newLimits() *limits { return &limits{map[bucketID]placement.Stamp{}, map[bucketID]*GivenUp{}} }
@@ -134,8 +134,8 @@ func (b *Brick) findLost(applied journal.LSN, jr *journal.Recovery, log []logged
 }
 
 // findGaps deduces the stamps of lost records, and returns a lower bound on their number. It relies on two
-// facts: the sequence numbers of a version start at 1 and have no gaps, and the map knows each bucket's last
-// record, which may be later than those left in the journal.
+// facts. The sequence numbers of a link version start at 1 and have no gaps. The map stores each bucket's
+// last committed stamp, which may be later than the stamps left in the journal.
 func (b *Brick) findGaps(log []loggedRecord, rec *Recovery) (count int) {
 	seen := map[bucketID]placement.Stamp{}
 	gap := func(id bucketID, from, to placement.Stamp) {
@@ -177,8 +177,9 @@ func (b *Brick) findGaps(log []loggedRecord, rec *Recovery) (count int) {
 	return count
 }
 
-// limitGaps sets the limits of the buckets that have gaps. If a bucket's lost records are given up, its limit
-// is later: the first record in doubt after the last record that all other members lack.
+// limitGaps sets the limit of each bucket that has a gap to the start of the gap. For a link in rec.GivenUp
+// the limit is later, because the records that all other members lack must be kept. It is the first record in
+// doubt that follows those records.
 func (b *Brick) limitGaps(rec *Recovery, log []loggedRecord, x *limits) {
 	links := map[LinkID]*GivenUp{}
 	for i := range rec.GivenUp {
@@ -224,8 +225,7 @@ func (r *loggedRecord) inDoubt() bool {
 	return r.header.Type.ordered() && r.header.stamp() != (placement.Stamp{}) && !r.void && !r.committed && !r.destaged
 }
 
-// commitGivenUp marks the remaining records in doubt as committed, in the buckets whose lost records are
-// given up.
+// commitGivenUp marks the remaining records in doubt as committed, in the buckets of x.givenUp.
 func (x *limits) commitGivenUp(log []loggedRecord) {
 	for i := range log {
 		if h := &log[i].header; x.givenUp[bucketID{h.Link, h.Bucket}] != nil && log[i].inDoubt() {
@@ -234,8 +234,7 @@ func (x *limits) commitGivenUp(log []loggedRecord) {
 	}
 }
 
-// closeGaps sets a sync point in each bucket whose lost records are given up, and journals it for the next
-// Open.
+// closeGaps sets a sync point in each bucket of x.givenUp, and journals it for the next Open.
 func (b *Brick) closeGaps(x *limits) {
 	var all []header
 	for id, g := range x.givenUp {

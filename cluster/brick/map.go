@@ -18,9 +18,9 @@ import (
 	"petal/placement"
 )
 
-// pmap is the physical map. It is a Pebble database without a write-ahead log, because the journal serves as
-// its log. After a crash it holds a prefix of the committed batches, and the applied mark identifies the last
-// of them.
+// pmap is the brick's map from chunks to extents. It is a Pebble database without a write-ahead log, because
+// the journal serves as its log. After a crash it holds a prefix of the committed batches. The applied mark,
+// an LSN stored in the map, identifies the last of them.
 //
 // Three rules keep this true: every batch sets the mark; a flush precedes journal.Trim; and no table is ever
 // ingested, because that would break the order.
@@ -93,7 +93,7 @@ func openMap(fsys pebblefs.FS, dir string, readOnly bool, cache int64, files int
 }
 
 // start opens Pebble in a separate goroutine, because a fatal error ends the calling goroutine (see Fatalf).
-// A read-only map needs none, because there a fatal error is a panic.
+// A read-only map is opened directly, because a fatal error is then a panic.
 func (m *pmap) start(dir string, o *pebble.Options) (err error) {
 	if o.ReadOnly {
 		m.db, err = pebble.Open(dir, o)
@@ -112,7 +112,7 @@ func (m *pmap) start(dir string, o *pebble.Options) (err error) {
 }
 
 // beginRead makes close wait until endRead. A brick may be removed from a running node and closed while it
-// still has users; they get ErrClosed from then on.
+// still has users; beginRead returns ErrClosed to them from then on.
 func (m *pmap) beginRead() error {
 	if m.readers.Add(1); m.closed.Load() {
 		m.endRead()
@@ -322,9 +322,9 @@ func (m *pmap) split(parts int) (at [][]byte) {
 	return at
 }
 
-// hotEntries is a direct-mapped cache of decoded entries, including absent ones. put takes the generation
-// that the shard had before the map was read, and does nothing if the shard has been written since. The cache
-// therefore never holds an outdated entry.
+// hotEntries is a direct-mapped cache of decoded entries, including absent ones. The caller of put passes the
+// generation that get returned before the map was read, and put does nothing if the shard has changed since.
+// The cache therefore never holds an outdated entry.
 type hotEntries struct {
 	shards [hotShards]hotShard
 }

@@ -9,8 +9,8 @@ import (
 	"petal/journal/vfs"
 )
 
-// realMapFS is the machine's file system. It reads and syncs the map's tables through package vfs, like data
-// files, so that a map that waits for the drive does not stall the node.
+// realMapFS is the operating system's file system. It reads and syncs the map's tables through package vfs,
+// like data files, so that a map that waits for the drive does not stall the node.
 type realMapFS struct{ pebblefs.FS }
 
 type realMapFile struct {

@@ -6,10 +6,10 @@ import (
 	"petal/placement"
 )
 
-// A merge moves blocks from an epoch to its parent: it writes them to the parent and then erases them from
-// the epoch. It therefore needs a little temporary space, even on a full brick. It borrows that space beyond
-// the brick's capacity, from the file system's reserve. Other records cannot use borrowed extents, so they
-// remain available for the next step of the merge.
+// A merge moves blocks from an epoch to its parent by writing them to the parent and then erasing them from
+// the epoch. A merge therefore needs a little temporary space, even on a full brick. That space is borrowed
+// from the file system's reserve, beyond the brick's capacity. Other records cannot use borrowed extents, so
+// they remain available for the next step of the merge.
 
 // Bounds of borrowing, in extents.
 const (
@@ -61,7 +61,7 @@ func (a *allocator) borrow() error {
 		if n == 0 || a.usedUnknown.Load() {
 			return syscall.ENOSPC
 		}
-		a.addBorrowed(n) // before the extents are free, so that no other record takes them
+		a.addBorrowed(n) // count them before they become free, so that no other record takes them
 		got, err := a.growRun(n)
 		if a.addBorrowed(got - n); err != nil {
 			return err
@@ -88,8 +88,8 @@ func (a *allocator) repay() {
 
 // mergesIntoSlots reports whether a chunk that would normally get an extent takes slots instead, because a
 // merge wrote it and the brick is nearly full. The blocks may have come from slots, and an extent would take
-// several times their space. alone is true if the plan has all records of the chunk; otherwise the remaining
-// records get a new reservation.
+// several times their space. alone is true if the plan includes all pending records of the chunk; otherwise
+// mergesIntoSlots reserves an extent for the remaining records.
 func (b *Brick) mergesIntoSlots(p *chunkPlan, alone bool) bool {
 	if !p.records[0].merge || p.after.Valid == placement.Full {
 		return false

@@ -36,8 +36,8 @@ func (b *Brick) AddMissing(link LinkID, bucket placement.Bucket, marks []Mark, l
 	})
 }
 
-// dropCached drops the blocks' whole families from the cache, because the blocks may also be cached for
-// younger epochs.
+// dropCached drops the whole family of each mark from the cache, because the marked blocks may also be cached
+// for younger epochs.
 func (b *Brick) dropCached(marks []Mark) {
 	var last placement.Family
 	for _, m := range marks {
@@ -97,8 +97,8 @@ func (b *Brick) appendConditional(r *Record, typ recordType) error {
 }
 
 // Missing appends to dst the blocks of a link that this copy lacks, sorted by bucket and then as in Marks.
-// They start after from, whose Mask is ignored, or at the beginning if from is zero. The result is exact for
-// committed records: if it is empty, nothing is missing. Missing may wait for the drive.
+// They start after the mark "from", whose Mask is ignored, or at the beginning if that is zero. The result is
+// exact for committed records: if it is empty, nothing is missing. Missing may wait for the drive.
 func (b *Brick) Missing(link LinkID, from Mark, dst []Mark) ([]Mark, error) {
 	after := from.Key
 	for bucket := from.Bucket; ; {

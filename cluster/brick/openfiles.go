@@ -38,8 +38,8 @@ type openFile struct {
 	next, prev *openFile // while idle
 }
 
-// By default a brick keeps 1/openFilesPart of the process's limit open, within these bounds. The rest is for
-// other bricks, maps and connections.
+// By default a brick keeps open 1/openFilesPart of the files that the process may open, within these bounds.
+// The rest is for other bricks, maps and connections.
 const (
 	openFilesMax  = 1 << 14
 	openFilesPart = 8
@@ -59,8 +59,8 @@ func (x *openFiles) init(fsys vfs.FS, most int) {
 	x.idle.next, x.idle.prev = &x.idle, &x.idle
 }
 
-// get returns an open data file, which stays open until put. It does not wait. The error is
-// vfs.Full if the process cannot open more files and none is idle.
+// get returns an open data file, which stays open until put. It does not wait. If the process cannot open
+// more files and none is idle, the error satisfies vfs.Full.
 func (x *openFiles) get(index int, how vfs.Mode) (*openFile, error) {
 	id := fileID{index, how}
 	x.mu.Lock()
@@ -144,8 +144,8 @@ func (x *openFiles) close() error {
 	return err
 }
 
-// awaitFile does the same as openFiles.get, but waits until the file can be opened. The caller must
-// hold no file for which others may wait.
+// awaitFile is like openFiles.get, but waits until the file can be opened. To avoid a deadlock, the caller
+// must not hold another data file.
 func (b *Brick) awaitFile(index int, how vfs.Mode) (*openFile, error) {
 	f, err := b.alloc.open.get(index, how)
 	for vfs.Full(err) && b.Failed() == nil && b.pause() {

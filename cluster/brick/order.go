@@ -32,9 +32,9 @@ type order struct {
 	torn      atomic.Uint64 // first record that recovery undid and whose abort is not durable yet; zero if none
 }
 
-// watermarks returns the watermarks that a new record may carry.
+// watermarks returns the watermarks to store in the header of a new record.
 func (o *order) watermarks() (committed, settled journal.LSN) {
-	most := o.torn.Load() - 1 // zero wraps to the greatest number
+	most := o.torn.Load() - 1 // if no record is torn, this wraps to the greatest number
 	return journal.LSN(min(o.committed.Load(), most)), journal.LSN(min(o.settled.Load(), most))
 }
 
@@ -101,7 +101,7 @@ func (o *order) advance() {
 	}
 }
 
-// doneRecord is the placeholder in order for a finished record, whose own struct can then be reused.
+// doneRecord replaces a destaged record in order.slots, so that the record's struct can be reused.
 var doneRecord = func() *pendingRecord {
 	p := &pendingRecord{}
 	p.state.Store(stateReady)
@@ -130,7 +130,7 @@ func (o *order) finish(done []*pendingRecord) journal.LSN {
 	return o.base - 1
 }
 
-// skip enters a record that has no effect on the map.
+// skip registers the LSN of a record that has no effect on the map, so that the watermarks can pass it.
 func (o *order) skip(l journal.LSN) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -16,7 +16,7 @@ import "petal/placement"
 //
 // A fill whose data went to an extent (fillExtent) is unconditional and never part of an overlay.
 type overlay struct {
-	fill   [placement.BlocksPerChunk]*pendingRecord // the oldest fill above the block
+	fill   [placement.BlocksPerChunk]*pendingRecord // the oldest fill that is newer than the block's last unconditional record
 	repair [placement.BlocksPerChunk]*pendingRecord // the newest repair
 }
 
@@ -43,8 +43,8 @@ func (o *overlay) add(p *pendingRecord, m placement.Mask) *overlay {
 	return o
 }
 
-// over returns the location of block i, given its location below the overlay. The caller holds the shard's
-// lock.
+// over returns the location of block i after the overlay's records are applied. below is its location before
+// that. The caller holds the shard's lock.
 func (o *overlay) over(i int, below place) place {
 	if o == nil {
 		return below
@@ -81,7 +81,7 @@ func (o *overlay) fromMap(e *entry, left placement.Mask, at *places) placement.M
 	return gone
 }
 
-// absent returns the blocks of m that a fill makes absent if they are missing below.
+// absent returns the blocks of m that the overlay fills as absent. The blocks of m must be missing.
 func (o *overlay) absent(m placement.Mask) (gone placement.Mask) {
 	if o == nil {
 		return 0

@@ -43,7 +43,7 @@ func (b *Brick) destageLoop() {
 		}
 		b.writeMarker()
 		if err := b.destageRound(); err != nil {
-			if !b.stopping() || !vfs.Full(err) && !errors.Is(err, errNotScanned) { // otherwise Close was called, and reports the error itself
+			if !b.stopping() || !vfs.Full(err) && !errors.Is(err, errNotScanned) { // on these errors during Close, Close reports the outcome itself
 				b.fail(err)
 			}
 			return
@@ -89,8 +89,8 @@ func (b *Brick) stopping() bool {
 }
 
 // dueAge returns the minimum age of the records to destage in this round. The age drops as the journal or
-// memory fills. Whole chunks gain nothing by waiting, and freeing the extents that they replace early reduces
-// the need for newly allocated space, which is slower to write.
+// memory fills. It is also zero after many extent-writes, which gain nothing by waiting. Destaging them frees
+// the extents that they replace, and reused extents are faster to write than newly allocated ones.
 func (b *Brick) dueAge() time.Duration {
 	d := &b.destager
 	used, capacity := b.journal.Fill()

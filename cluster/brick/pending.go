@@ -13,7 +13,7 @@ import (
 
 // State flags of a record on its way from the journal to the map. Each is set once, in any order.
 const (
-	stateDurable   = 1 << iota // the journal has it
+	stateDurable   = 1 << iota // the record is durable in the journal
 	stateSettled               // its extent, if it has one, is complete
 	stateCommitted             // visible to readers
 
@@ -26,7 +26,7 @@ const (
 type pendingRecord struct {
 	key       placement.Key
 	lsn       atomic.Uint64 // current position in the journal
-	originLSN atomic.Uint64 // first LSN, which orders the record; zero until it is durable
+	originLSN atomic.Uint64 // LSN before any relocation, which orders the record; zero until the record is durable
 	stamp     placement.Stamp
 	progress  *bucketProgress // of the record's bucket
 	pos       journal.Position
@@ -43,7 +43,7 @@ type pendingRecord struct {
 	viaJournal   bool              // its data goes through the journal, even if it is a whole chunk
 	merge        bool              // see Record.Merge; recovery does not restore it
 	inStaleIndex bool              // it is in progress.staleRecords
-	excluded     placement.Members // members that lack it
+	excluded     placement.Members // members that lack the record
 	relocating   bool              // a copy is being appended to the journal; under the shard's lock
 	pinned       bool              // must not be relocated; under the shard's lock
 	abandoned    bool              // under the shard's lock
@@ -53,8 +53,7 @@ type pendingRecord struct {
 	onDestaged   func(error)      // typeDiscard, typeDropEpoch: called after the destage
 }
 
-// LSN returns the record's number in the journal, or zero until it is durable. A relocation changes
-// it.
+// LSN returns the record's number in the journal, or zero until it is durable. Relocation changes the number.
 func (p *pendingRecord) LSN() journal.LSN { return journal.LSN(p.lsn.Load()) }
 
 // origin returns the LSN that orders the record among others, or zero until it is durable.
@@ -67,8 +66,8 @@ func (p *pendingRecord) setLSN(lsn, ord journal.LSN) {
 	p.originLSN.Store(uint64(ord))
 }
 
-// isAfter reports whether the record comes after LSN x, which is durable. A record that is not
-// durable yet comes after all that are.
+// isAfter reports whether the record is ordered after the durable record with LSN x. A record that is not
+// durable yet is ordered after all durable records.
 func (p *pendingRecord) isAfter(x journal.LSN) bool { l := p.origin(); return l == 0 || l > x }
 
 // dataBytes returns the size of the record's data in the journal.
@@ -111,7 +110,6 @@ type pendingChunk struct {
 // idle reports whether the chunk has no records left.
 func (c *pendingChunk) idle() bool { return c.newest == nil && c.open == nil }
 
-// addOpen adds a record that is about to be appended.
 func (c *pendingChunk) addOpen(p *pendingRecord) { p.older, c.open = c.open, p }
 
 func (c *pendingChunk) removeOpen(p *pendingRecord) {
@@ -148,8 +146,8 @@ func (c *pendingChunk) conflicts(m placement.Mask) bool {
 	return false
 }
 
-// keepsSlots reports whether no record of the chunk may free slots other than by moving their
-// blocks to an extent.
+// keepsSlots reports whether the chunk's pending records leave its blocks allocated. Moving blocks from slots
+// to an extent does not count as freeing them.
 func (c *pendingChunk) keepsSlots() bool {
 	for _, list := range []*pendingRecord{c.open, c.newest} {
 		for p := list; p != nil; p = p.older {
@@ -253,9 +251,9 @@ func (c *pendingChunk) collect(dst []*pendingRecord, before journal.LSN) []*pend
 	return dst
 }
 
-// beforeErase truncates a chunk's records at the first one that makes blocks absent while an earlier record
-// of the chunk is still pending at an older epoch. That earlier record may have copied the blocks there, and
-// a map lookup must find them in one of the two epochs. The caller holds s.mu.
+// beforeErase shortens a chunk's records so that blocks are not erased from an epoch too early. A merge
+// copies blocks to an older epoch and then erases them here. The erase must wait until the copy is destaged,
+// because a map lookup must find the blocks in one of the two epochs. The caller holds s.mu.
 func (s *pendingShard) beforeErase(records []*pendingRecord) []*pendingRecord {
 	for i, p := range records {
 		if p.typ != typeErase && p.typ != typeFillAbsent {

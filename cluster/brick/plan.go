@@ -155,8 +155,8 @@ func (b *Brick) choosePlace(p *chunkPlan) (err error) {
 // allocateBlocks allocates space for the valid blocks of a chunk that has no extent: slots for a few blocks,
 // and otherwise an extent.
 //
-// The chunk also gets an extent if it has later records, because they rely on the reservation that is used up
-// here. They will be written in place.
+// A chunk with later pending records always gets an extent, except in a merge. Those records rely on the
+// reservation that is used up here, and the extent lets them be written in place.
 func (b *Brick) allocateBlocks(p *chunkPlan) error {
 	e := &p.after
 	unplaced := e.Valid
@@ -199,8 +199,8 @@ func (b *Brick) allocateBlocks(p *chunkPlan) error {
 	return nil
 }
 
-// takeReservation takes over the chunk's reservation. It also reports whether the plan has all
-// records of the chunk.
+// takeReservation takes over the chunk's reservation, if there is one. alone is true if the plan includes all
+// pending records of the chunk.
 func (b *Brick) takeReservation(p *chunkPlan) (alone, reserved bool) {
 	s := b.pending.shard(p.key)
 	s.mu.Lock()

@@ -9,9 +9,9 @@ import (
 // come from Append or from Recovery.Prepared. As with Read, op receives the verified blocks of the record's
 // Mask, in order. The only inputs in op are Done and Owner. Only Write records have data.
 //
-// For a record from Recovery, a later record may have been destaged over a block in its extent. That later
-// record was committed before the crash, is in doubt too, and will be committed or abandoned together with
-// this one. ReadPrepared then returns the later block and updates Sum to match.
+// If the record is from Recovery, the destage of a later record may have overwritten a block in its extent.
+// The later record was committed before the crash but is in doubt again, and both will be committed or
+// abandoned together. ReadPrepared then returns the later record's block and updates Sum to match.
 func (b *Brick) ReadPrepared(r *Record, op *ReadOp) {
 	op.b, op.Err, op.Bufs, op.record = b, b.Failed(), op.Bufs[:0], r
 	op.Missing, op.Zero, op.Absent, op.prefetch = 0, 0, 0, false
@@ -42,8 +42,8 @@ func (b *Brick) loadRecord(op *ReadOp) error {
 	return nil
 }
 
-// loadBlocks reads a record's blocks. For the blocks in over, it reads the data of the next record that wrote
-// them.
+// loadBlocks reads a record's blocks. For the blocks in the mask "over", it reads the data of the next record
+// that wrote them.
 func (b *Brick) loadBlocks(op *ReadOp, over placement.Mask) (bad placement.Mask, cause error) {
 	r := op.record
 	op.place = places{}

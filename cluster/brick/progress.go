@@ -78,9 +78,9 @@ func (x *progressTable) buckets(link LinkID) (all []*bucketProgress) {
 // crashes. f must not call the brick.
 //
 // After Open, the brick has every record up to Durable. If a record was torn or is corrupt, Open undoes the
-// bucket's later records that are in doubt. No other node has seen them acknowledged, provided that
-// acknowledgements are sent in stamp order (R3). While records are in flight, Durable is the stamp of the
-// last record that is Done.
+// bucket's later records that are in doubt. This is safe because acknowledgements are sent in stamp order
+// (R3), so no other node has seen those records acknowledged. While records are in flight, Durable is the
+// stamp of the last record that is Done.
 func (b *Brick) BucketProgress(link LinkID, f func(placement.Bucket, Progress)) {
 	for _, l := range b.progress.buckets(link) {
 		b.order.mu.Lock()
@@ -177,8 +177,7 @@ func appendLink(b []byte, prefix byte, link LinkID) []byte {
 	return binary.BigEndian.AppendUint32(b, link.Position)
 }
 
-// linkBounds returns the range of a link's keys under a prefix. The range includes lo and excludes
-// hi.
+// linkBounds returns the range [lo, hi) of a link's keys under a prefix.
 func linkBounds(prefix byte, link LinkID) (lo, hi []byte) {
 	lo = appendLink(nil, prefix, link)
 	return lo, keyAfter(lo)
@@ -195,7 +194,6 @@ func keyAfter(k []byte) []byte {
 	return nil
 }
 
-// set puts a bucket's progress into a batch.
 func (l *bucketProgress) set(batch *pebble.Batch, value []byte) error {
 	k := appendLink(make([]byte, 0, progressKeySize), keyProgress, l.link)
 	k = binary.BigEndian.AppendUint16(k, uint16(l.bucket))
@@ -234,9 +232,9 @@ func (l *bucketProgress) parse(v []byte) bool {
 	return true
 }
 
-// saveProgressAhead saves the progress of records that reach the map before an older record, because recovery
-// needs it to know that they were committed. The progress of all other records stays in the journal until the
-// next map flush.
+// saveProgressAhead saves the progress of records that are destaged while an older record is still pending.
+// Recovery replays such records, and needs the progress to know that they were committed. The progress of all
+// other records is only in the journal until the next map flush.
 func (b *Brick) saveProgressAhead(batch *pebble.Batch, done []*pendingRecord, applied journal.LSN) error {
 	for _, p := range done {
 		if p.LSN() <= applied {

@@ -56,8 +56,8 @@ func (q *queue[T]) pop(wait bool) (v T, ok bool) {
 const batchMax = 32
 
 // popBatch appends the oldest items to dst. If there are any, the caller must call done later. If wait is
-// true, it blocks like pop; while another batch is in flight, it also blocks until a full batch is queued.
-// Items thus accumulate and share a sync, like the records of a journal group.
+// true, popBatch blocks until an item is queued or, while another batch is in flight, until a full batch is
+// queued. Items thus accumulate and share a sync, like the records of a journal group.
 func (q *queue[T]) popBatch(dst []T, wait bool) []T {
 	q.mu.Lock()
 	defer q.mu.Unlock()

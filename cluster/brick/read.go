@@ -28,10 +28,10 @@ type ReadOp struct {
 	// epoch, and to read only the youngest epochs of a disk.
 	Raw bool
 
-	// Bufs and Err are the results. If Err is nil, Bufs holds the blocks in order, with one reference for
-	// each run, which the caller gives up with Bufs.Release. The next Read of the op reuses the slice. If Err
-	// is a *MediumError, ErrBlocksMissing or ErrBlocksSealed, Bufs is also filled, with zeros for the blocks
-	// listed in the error, Missing or Seals. After any other error Bufs is empty.
+	// Bufs and Err are the results. If Err is nil, Bufs holds the blocks in order, and the caller must
+	// release them with Bufs.Release. The next Read of the op reuses the slice. If Err is a *MediumError,
+	// ErrBlocksMissing or ErrBlocksSealed, Bufs is also filled, with zeros for the blocks listed in the
+	// error, Missing or Seals. After any other error Bufs is empty.
 	Bufs cache.Refs
 	Err  error
 	// Missing lists the blocks that this copy lacks and another has (R9). If there are any, Err is
@@ -176,7 +176,7 @@ func (b *Brick) runRead(op *ReadOp) {
 			if op.prefetch {
 				op.Done(op)
 			}
-			return // again is called when the other fill has ended
+			return // op.again is called when the other fill has ended
 		}
 	}
 	op.Err = b.serve(op, fill)
@@ -187,9 +187,9 @@ func (b *Brick) runRead(op *ReadOp) {
 }
 
 // serve locates, reads and verifies the blocks of op. A block that fails its checksum may have been
-// overwritten or moved since the lookup, so serve starts over. It reports the block as bad only after a
-// second mismatch in the same place, because after the first the block may have been overwritten and then
-// restored to its earlier contents.
+// overwritten or moved since the lookup, so serve starts over. It reports the block as bad only after two
+// mismatches in the same place. One is not enough, because the block may have been overwritten during the
+// read and then restored to its earlier contents.
 func (b *Brick) serve(op *ReadOp, fill *cache.Fill) error {
 	for again := false; ; {
 		if err := b.Failed(); err != nil {
@@ -276,8 +276,9 @@ func (b *Brick) collectRun(op *ReadOp, i, n int) {
 	}
 }
 
-// borrow uses blocks that are cached at the epochs where they were found. It does so only if that saves a
-// whole request to the drive, so the cache never increases the number of requests.
+// borrow takes blocks from the cache instead of the drive, if they are cached at the epochs where find
+// located them. It does so only if that saves a whole request to the drive, so the cache never increases the
+// number of requests.
 func (op *ReadOp) borrow(f *cache.Fill) {
 	end := op.First + op.Count
 	for i, n := op.First, 1; i < end; i, n = i+n, 1 {
@@ -312,7 +313,7 @@ func (op *ReadOp) fill(f *cache.Fill) {
 		n := r.Len / placement.BlockSize
 		all, kind := placement.Span(i, n), op.place[i].kind
 		buf := r.Buf
-		if r.Off != 0 || kind == placeMemory { // the buffer was not allocated for this read, and is not the shared zero buffer
+		if r.Off != 0 || kind == placeMemory { // the buffer is borrowed from a pending record or the cache, so it is not cached again
 			buf = nil
 		}
 		for rest := all; rest != 0 && kind != placeMissing && kind != placeSealed; {

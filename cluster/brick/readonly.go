@@ -31,7 +31,6 @@ func (r readOnly) Open(name string, how vfs.Mode) (vfs.File, error) {
 	return &readOnlyFile{File: f, over: map[int64][]byte{}}, nil
 }
 
-// readOnlyFile keeps the blocks that were written to it in memory.
 type readOnlyFile struct {
 	vfs.File
 	mu   sync.Mutex

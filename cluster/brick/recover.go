@@ -26,7 +26,7 @@ type Recovery struct {
 	InventoryWrong bool  // the map's inventory did not agree with its entries
 	Replayed       int   // records that were not in the map yet
 	Verified       int   // extents read to see whether their write had completed
-	Torn           int   // extent-writes that had not completed, and are undone
+	Torn           int   // extent-writes that the crash interrupted; Open undoes them
 	// Lost lists the durable records whose headers are corrupt; this brick has lost their data. It is set
 	// only with AcceptLoss or HoldPrepared, since Open fails otherwise. Gaps holds the stamps of the lost
 	// records, as far as neighbouring records reveal them. LostUnknown counts the remaining ones: if it is
@@ -37,10 +37,10 @@ type Recovery struct {
 	LostIn      []string // the damaged files
 	// GivenUp is set by OnLost to the links whose lost records no other member has. In all other links, the
 	// records in doubt after a gap are undone, because the other members will resend them together with the
-	// lost ones. In the links of GivenUp, those records are committed up to the bucket's last record that all
-	// other members lack, because this member alone acknowledged them. The bucket's last stamp then becomes
-	// (Ver, 1), which no other member can have, so a rejoining member copies the whole bucket. If LostUnknown
-	// is not zero, this applies to every bucket of those links.
+	// lost ones. In the links of GivenUp, this member alone acknowledged the records that all other members
+	// lack. Open therefore commits a bucket's records in doubt up to the last such record. The bucket's last
+	// stamp then becomes (GivenUp.Ver, 1), which no other member can have, so a rejoining member copies the
+	// whole bucket. If LostUnknown is not zero, this applies to every bucket of those links.
 	GivenUp []GivenUp
 	// Corrupt lists the records with an intact header but corrupt data, oldest first. Reading their blocks
 	// returns a medium error until they are overwritten or repaired.
@@ -111,14 +111,13 @@ func Open(o Options) (*Brick, *Recovery, error) {
 		return nil, nil, err
 	}
 	rec.Took = time.Since(began)
-	if !o.Manual { // no goroutine may call a Manual brick's owner, so the next StepFlushMap reports the error
+	if !o.Manual { // a Manual brick must not call OnFail from another goroutine; its next StepFlushMap reports the error
 		b.pmap.pebbleErrors.notify(b.fail)
 	}
 	b.start()
 	return b, rec, nil
 }
 
-// abandonOpen releases what a failed open holds.
 func (b *Brick) abandonOpen() {
 	if b.journal != nil {
 		b.journal.Close()
@@ -246,8 +245,9 @@ func (b *Brick) openData() error {
 }
 
 // abortAll journals abort records for the torn records, newest first, so that a crash never leaves a record
-// undone while later ones are not. Until all aborts are durable, no record's watermarks may pass the torn
-// ones: if an abort were lost, recovery would trust the watermarks.
+// undone while later ones are not. Until all aborts are durable, the watermarks in new records must stay
+// below the torn records. Otherwise, if a crash lost an abort, recovery would take the torn record for a
+// complete one.
 func (b *Brick) abortAll(torn []*loggedRecord) error {
 	if len(torn) == 0 {
 		return nil
@@ -275,8 +275,8 @@ func (b *Brick) abortAll(torn []*loggedRecord) error {
 	return nil
 }
 
-// claimTorn marks the extent of a torn record as used. It returns false if the extent already has another
-// user, which keeps it.
+// claimTorn marks the extent of a torn record as used. It returns false if the extent is already used by
+// another record or by the map.
 func (b *Brick) claimTorn(extent uint64) (bool, error) {
 	for i := uint64(len(b.alloc.files)); i <= extent/extentsPerFile; i++ {
 		// The file was created for this record, and the crash lost its directory entry.

@@ -20,11 +20,11 @@ import (
 // configuration, while the configuration waits for the journal to write marks, aborts, missing blocks and the
 // records that were already accepted.
 //
-// Replay repeats all records after the applied mark, but must not apply a copy over newer records that are
-// not repeated. The map therefore lists a destaged copy until everything before it has been destaged too. If
-// an older record of the same chunk is repeated, all newer ones are, and so is the copy. The map lists the
-// records of a dropped family in the same way, because they left no data and their extents may belong to
-// other chunks by now.
+// Recovery replays all records after the applied mark, but a replayed copy must not overwrite newer records
+// that are below the mark. The map therefore lists each destaged copy under the key below until the mark
+// passes it, and recovery skips the listed copies. The exception is a chunk with an older record to replay:
+// all its newer records are then replayed, including the copy. The map also lists the records of a dropped
+// family, because they left no data and their extents may belong to other chunks by now.
 //
 //	'c' | LSN u64, big-endian -> empty value
 //

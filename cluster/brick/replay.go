@@ -25,7 +25,7 @@ type loggedRecord struct {
 	linkDiscarded bool // its link was discarded later, so neither the record nor its marks are kept
 	corrupt       bool // its data is lost
 
-	torn placement.Mask // for a partly written extent-fill, the blocks that were not written
+	torn placement.Mask // for a partly written typeFillExtent, the blocks that were not written
 }
 
 // replay adds the journal records that are not in the map to the pending index.
@@ -39,7 +39,7 @@ type loggedRecord struct {
 //	family dropped or bucket discarded     no: its extent may have been reused
 //	epoch dropped, record committed        no, for the same reason; but its operation is
 //	                                         remembered, since its disk still exists (R12)
-//	link discarded                         as below, but its marks are not
+//	link discarded                         as in the rows below, but its marks are void
 //	write, zero                            yes: the journal has all of it
 //	extent-write, all blocks covered       no: its extent may have been reused; its marks
 //	  by later records                       are valid
@@ -51,20 +51,20 @@ type loggedRecord struct {
 //	in doubt, after a torn or lost         no: it was never acknowledged (R3), or other
 //	  record of its bucket                   members have it (but see Recovery.GivenUp)
 //	missing, marks, fill, repair           yes: they take effect once durable
-//	extent-fill                            like a committed extent-write, but block by
-//	                                         block, even under records in doubt
+//	extent-fill                            like a committed extent-write, but checked block by
+//	                                         block, even if records in doubt overwrite it
 //
 // Abort records are then written for the torn records and for those undone after them. Their extents stay in
 // use until the aborts are durable; if they were reused earlier, the new contents could be mistaken for those
 // of the torn records.
 //
 // A record is in doubt unless it is known to be committed, either from a later record's watermark or from its
-// bucket's progress in the map. One of the two holds for every record that is in the map, and for every
-// record that caused extents to be freed (see saveProgressAhead). An extent-write is therefore void as
-// covered only if neither it nor the covering records are in doubt. However, any later write may have been
-// destaged into its extent. If such writes cover all of it, it is kept without verification: they are
-// committed or abandoned together with it, and its blocks have checksums. Nothing is in doubt without
-// HoldPrepared, or in version 1 records.
+// bucket's progress in the map. Such proof exists for every record that is in the map, and for every
+// record that caused extents to be freed (see saveProgressAhead). Recovery therefore voids a covered
+// extent-write only if neither it nor the covering records are in doubt. However, any later write may have
+// been destaged into its extent. If such writes cover the whole chunk, the extent-write is kept unverified:
+// they are committed or abandoned together with it, and reads verify checksums anyway. Nothing is in doubt
+// without HoldPrepared, or in version 1 records.
 func (b *Brick) replay(applied journal.LSN, jr *journal.Recovery, rec *Recovery) error {
 	known, err := b.pmap.loadLSN(keyProgressLSN) // the stored progress includes all records up to this LSN
 	if err != nil {
@@ -83,7 +83,8 @@ func (b *Brick) replay(applied journal.LSN, jr *journal.Recovery, rec *Recovery)
 	}
 	var torn []*loggedRecord
 	for more := true; more; {
-		// A record that is undone here was not committed, so it cannot have been destaged over anything.
+		// A record undone here was never committed, so it was never destaged over an earlier record's extent.
+		// markVoid must then verify those extents again.
 		found, err := b.markVoid(log, settled, rec)
 		if err != nil {
 			return err
@@ -109,8 +110,8 @@ func (b *Brick) replay(applied journal.LSN, jr *journal.Recovery, rec *Recovery)
 	return b.alloc.backReserved(!b.o.Manual)
 }
 
-// readLog reads the headers of all records that are still in the journal. It also returns the highest
-// settled watermark that they carry.
+// readLog reads the headers of all records that are still in the journal. It also returns the highest settled
+// watermark in those headers.
 func (b *Brick) readLog(applied journal.LSN, rec *Recovery) (log []loggedRecord, settled journal.LSN, err error) {
 	var committed journal.LSN
 	destaged, err := b.pmap.loadRelocated()
@@ -220,7 +221,7 @@ func sortByOrigin(log []loggedRecord) []loggedRecord {
 
 // cover summarizes the effects of later records on a chunk.
 type cover struct {
-	known       placement.Mask // blocks hidden by records that are known to be committed: the extent below may have been freed
+	known       placement.Mask // blocks replaced by records that are known to be committed; the older extent may have been freed
 	overwritten placement.Mask // blocks that later records may have overwritten in the extent without reaching the map
 	fills       placement.Mask // blocks that later records fill if an earlier record made them missing
 }
@@ -334,9 +335,10 @@ func (b *Brick) markVoid(log []loggedRecord, settled journal.LSN, rec *Recovery)
 }
 
 // extentComplete reports whether the extent of an extent-write was written completely. For a fill, it removes
-// the unwritten blocks from the record and reports whether any remain. Records in doubt that follow a fill
-// are independent of it and may be abandoned. If one of them was destaged over the fill, even partly, then it
-// was committed and the fill was complete, so the fill's other blocks are valid.
+// the unwritten blocks from the record and reports whether any remain. Later records in doubt do not exempt a
+// fill's blocks from verification, because those records may be abandoned while the fill stays. A mismatch
+// caused by destaging such a record is harmless: that record was committed, and the fill's other blocks are
+// valid.
 func (b *Brick) extentComplete(r *loggedRecord, above cover, settled journal.LSN, rec *Recovery) (bool, error) {
 	over, h := above.overwritten, &r.header
 	fill := h.Type == typeFillExtent

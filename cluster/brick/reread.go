@@ -10,8 +10,8 @@ import (
 	"petal/placement"
 )
 
-// reread is the blocks of a chunk that must be destaged but are not in memory. They are in the journal if
-// their records released their buffers, or in slots if the chunk is moving to an extent and no record
+// reread describes the blocks of a chunk that must be destaged but are not in memory. They are in the journal
+// if their records released their buffers, or in slots if the chunk is moving to an extent and no record
 // overwrites them.
 type reread struct {
 	plan        *chunkPlan
@@ -103,9 +103,9 @@ func (x *reread) read(b *Brick) {
 	x.bad, x.cause, x.err = b.fetchOrFail(&at, x.blocks, &to)
 }
 
-// fetchOrFail is fetch for data that is given up if it is unreadable. Reads also fail on a drive that is gone
-// or briefly unreachable. After a read error, fetchOrFail therefore tests the drive with a write and reads
-// once more. If the write fails, the brick fails.
+// fetchOrFail is like fetch, for a caller that treats unreadable blocks as lost. Reads also fail on a drive
+// that is gone or briefly unreachable. After a read error, fetchOrFail therefore tests the drive with a write
+// and reads once more. If the write fails, the brick fails.
 func (b *Brick) fetchOrFail(at *places, want placement.Mask, to *target) (bad placement.Mask, cause, err error) {
 	if bad, cause = b.fetch(at, want, to); cause == nil {
 		return bad, nil, nil

@@ -28,7 +28,7 @@ func (b *Brick) ReadRun(ops []ReadOp, done func()) {
 	b.reads.push(&ReadOp{several: ops, Done: func(*ReadOp) { done() }})
 }
 
-// serveRun implements ReadRun. It leaves any chunk that is not one whole, intact extent to serve.
+// serveRun implements ReadRun. It calls serve for any chunk that is not one whole, intact extent.
 func (b *Brick) serveRun(ops []ReadOp) {
 	var row []*ReadOp
 	for i := range ops {
@@ -156,7 +156,7 @@ func (b *Brick) takeRow(records []*Record) []uint64 {
 	return row
 }
 
-// acceptInto is accept for a whole chunk whose extent has been taken.
+// acceptInto is like accept, for a whole chunk whose extent has already been taken.
 func (b *Brick) acceptInto(r *Record, extent uint64) *pendingRecord {
 	p := b.newPendingRecord(r, false)
 	p.typ, p.extent = typeExtent, extent

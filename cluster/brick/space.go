@@ -77,9 +77,9 @@ func (b *Brick) Provisioned(f placement.Family, lineage []placement.Epoch, c pla
 	return m, nil
 }
 
-// Mapped yields, in ascending order, the chunks from from through last that have data or missing blocks in
-// any epoch of the family. It considers both the map and committed records that are not destaged yet. An
-// error is yielded last. Mapped may wait for the drive.
+// Mapped yields, in ascending order, the chunks in [from, last] that have data or missing blocks in any epoch
+// of the family. It considers both the map and committed records that are not destaged yet. An error is
+// yielded last. Mapped may wait for the drive.
 //
 // If epochs is not nil, Mapped yields the chunks that have anything, including zeroed blocks, in one of those
 // epochs, which must not include the family's first. The map entries of other epochs are not read, but chunks
@@ -125,8 +125,8 @@ func (b *Brick) Mapped(f placement.Family, from, last placement.Chunk, epochs []
 	}
 }
 
-// scanFamily calls f, in order, for each of the family's map entries from from through last that has data or
-// missing blocks.
+// scanFamily calls f, in order, for each of the family's map entries in [from, last] that has data or missing
+// blocks.
 func (b *Brick) scanFamily(family placement.Family, from, last placement.Chunk, f func(placement.Chunk) error) error {
 	lo, _ := familyBounds(family)
 	at := func(c placement.Chunk) []byte { return binary.BigEndian.AppendUint64(slices.Clip(lo), uint64(c)) }
@@ -155,8 +155,8 @@ func (x *pendingIndex) mapped(f placement.Family, from, last placement.Chunk, ze
 	return found
 }
 
-// writes reports whether the chunk's committed records may leave data. It ignores records that a later record
-// zeroes along with the whole chunk.
+// writes reports whether the chunk's committed records may leave data. It ignores records that are older than
+// a zeroing of the whole chunk.
 func (c *pendingChunk) writes() bool {
 	for p := c.newest; p != nil; p = p.older {
 		if p.typ.stores() || p.typ.seals() || p.typ == typeMissing {

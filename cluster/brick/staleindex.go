@@ -88,7 +88,6 @@ func markValue(m placement.Mask, ver uint64) []byte {
 	return binary.LittleEndian.AppendUint64(missingValue(m), ver)
 }
 
-// staleCall is the state of one AddMarks or AddMissing.
 type staleCall struct {
 	mu   sync.Mutex
 	left int
@@ -166,7 +165,7 @@ func (x *progressTable) removeStale(p *pendingRecord) {
 	x.mu.Unlock()
 }
 
-// voidBefore makes marks of versions below ver void.
+// voidBefore invalidates the member's marks from link versions below ver.
 func (x *progressTable) voidBefore(s memberKey, ver uint64) {
 	x.mu.Lock()
 	x.voidMarks[s] = max(x.voidMarks[s], ver)
@@ -180,15 +179,15 @@ func (x *progressTable) voidAt(s memberKey) uint64 {
 	return x.voidMarks[s]
 }
 
-// marksMember reports whether the record marks blocks of a member. Marks of versions below ver are
-// void.
+// marksMember reports whether the record marks blocks of a member and was made under link version ver or
+// higher.
 func (p *pendingRecord) marksMember(m placement.Member, ver uint64) bool {
 	return p.excluded.Has(m) && p.stamp.Ver >= ver
 }
 
 // pendingStale returns a bucket's marks for member m, or its missing blocks if missing is true, from the
-// records that are not in the map yet, including prepared ones. The result is sorted by key and starts after
-// the key after.
+// records that are not in the map yet, including prepared ones. The result is sorted by key, and has only
+// keys greater than the last argument.
 func (x *progressTable) pendingStale(l *bucketProgress, m placement.Member, missing bool, after placement.Key) (marks []Mark) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -211,9 +210,9 @@ func (x *progressTable) pendingStale(l *bucketProgress, m placement.Member, miss
 
 var errStop = errors.New("enough")
 
-// mergeStale appends a bucket's stale index entries to dst, merging the pending ones with those in the map
-// under prefix that are not void. They are sorted by key, start after the key after, and end when dst is
-// full.
+// mergeStale appends a bucket's stale index entries to dst. It merges the pending entries with those that the
+// map has under prefix, except for marks from link versions below void. The entries are sorted by key, start
+// behind the key "after", and end when dst is full.
 func (b *Brick) mergeStale(dst []Mark, bucket placement.Bucket, prefix []byte, void uint64, after placement.Key, pending []Mark) ([]Mark, error) {
 	add := func(k placement.Key, m placement.Mask) error {
 		if n := len(dst); n > 0 && dst[n-1].Bucket == bucket && dst[n-1].Key == k {
@@ -309,8 +308,8 @@ func (n *staleBatch) addMissing(p *chunkPlan) error {
 	return n.batch.Set(k, missingValue(p.after.Missing), nil)
 }
 
-// addMarks writes the marks for member m in the bucket of the plan's record i. The call for the bucket's
-// first record writes the marks of all its records, and later calls do nothing.
+// addMarks writes the marks for member m in the bucket of p.records[i]. The call for the bucket's first
+// record writes the marks of all its records, and later calls do nothing.
 func (n *staleBatch) addMarks(p *chunkPlan, i int, m placement.Member) error {
 	l := p.records[i].progress
 	space := memberKey{l.link, m}

@@ -16,10 +16,10 @@ type StateSource interface {
 	// Index returns the index of the newest state that a record given to the brick may depend on.
 	// It is called before every write of the journal and must be cheap.
 	Index() uint64
-	// Whole encodes that state, and returns its index.
+	// Whole encodes the state that Index refers to, and returns its index.
 	Whole() (data []byte, index uint64, err error)
-	// Changes encodes the changes from the state with index after to that state. It returns nil if they are
-	// not available any more.
+	// Changes encodes the changes between the state with the given index and the state that Index refers to.
+	// It returns nil if they are not available any more.
 	Changes(after uint64) (data []byte, index uint64)
 	// Lagging reports that the copy could not be brought up to date, because the file system is
 	// full. It is called with nil when the copy is current again.
@@ -48,7 +48,7 @@ type stateCopy struct {
 	lagging  atomic.Bool
 	failedAt time.Time
 	handled  atomic.Uint64 // last index that was written or skipped
-	touching atomic.Bool   // a record of StateChanged is in flight
+	touching atomic.Bool   // a marker that StateChanged appended is in flight
 }
 
 // KeepState writes the source's state to the brick. From then on the brick updates its copy before each
@@ -111,8 +111,8 @@ func (c *stateCopy) update() error {
 	return nil
 }
 
-// write appends the latest changes, or writes the whole state if they are unknown or do not fit.
-// The last block of a file is kept for a gap.
+// write appends the latest changes, or writes the whole state if they are unknown or do not fit. The last
+// block of a file is reserved for the record of markGap.
 func (c *stateCopy) write() error {
 	if c.end > 0 && !c.lagging.Load() {
 		r := stateRecord{kind: stateChanges, after: c.handled.Load()}

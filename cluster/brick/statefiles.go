@@ -92,8 +92,8 @@ type StateCopy struct {
 	Whole   []byte   // nil: the brick has no usable copy
 	Changes [][]byte // to be applied to Whole, in order
 	Index   uint64   // index of the state after all Changes
-	// Reached is the highest index that any intact record names. If it is greater than Index,
-	// the copy is damaged or had no room, and the brick's data may depend on a later state.
+	// Reached is the highest index in any intact record. If it is greater than Index, the copy is damaged or
+	// the file system was full, and the brick's data may depend on a later state.
 	Reached uint64
 
 	file int // index of the file that holds Whole
@@ -111,7 +111,7 @@ func ReadState(fsys vfs.FS, brick [16]byte) (c StateCopy, err error) {
 	return c, err
 }
 
-// add takes the state from the records of a file if it is newer than c.
+// add updates c with the state in a file's records, if that state is newer.
 func (c *StateCopy) add(file int, records []stateRecord) {
 	for _, r := range records {
 		c.Reached = max(c.Reached, r.index)

@@ -62,7 +62,8 @@ type LinkID = placement.LinkID
 
 // LinkVersion is the brick's own record of a link's configuration (R14). Ver is the highest version under
 // which this brick took part in the link, and Solo is true if it was the only member. Records of versions up
-// to ResyncBound may fail to list a member that is out of sync now (R8); zero means that any record may.
+// to ResyncBound may lack marks for a member that is currently out of sync (R8); zero means that this applies
+// to all versions.
 type LinkVersion struct {
 	Ver         uint64
 	Solo        bool
@@ -111,7 +112,6 @@ func (s *Super) check() error {
 	return nil
 }
 
-// encode returns one copy.
 func (s *Super) encode() []byte {
 	le := binary.LittleEndian
 	b := append(make([]byte, 0, 1024), superMagic...)

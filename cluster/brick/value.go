@@ -25,7 +25,7 @@ import (
 const (
 	valueFormat = 3 // the newest
 	valueFixed  = 12
-	fragsMax    = 4 // maximum valid blocks of a kindFrags entry, unless a merge made it; 4*(4+6) < 16*4
+	fragsMax    = 4 // maximum valid blocks of a kindFrags entry, unless a merge made it; keeps the value shorter than a full extent's
 )
 
 type valueKind uint8

@@ -22,14 +22,13 @@ type extentWriter struct {
 	dirty []*openFile   // the distinct files of the batch
 }
 
-// run is the writer's goroutine.
 func (w *extentWriter) run(b *Brick) {
 	for w.take(b, true) {
 		w.write(b)
 	}
 }
 
-// take fills the batch from the queue. It reports false if there is nothing.
+// take fills the batch from the queue, and reports whether it got any records.
 func (w *extentWriter) take(b *Brick, wait bool) bool {
 	w.batch = b.writes.popBatch(w.batch[:0], wait)
 	return len(w.batch) > 0
@@ -78,8 +77,8 @@ func (w *extentWriter) writeRuns(b *Brick) (err error) {
 	return w.finish(b)
 }
 
-// file opens the data file of a run. If the run is the whole batch, the file is opened so that it
-// needs no sync.
+// file opens the data file of a run. If the run is the whole batch, the file is opened with O_DSYNC and needs
+// no sync.
 func (w *extentWriter) file(b *Brick, index int, whole bool) (f *openFile, err error) {
 	n := len(w.dirty)
 	if n > 0 && w.dirty[n-1].id.index == index {

@@ -11,7 +11,7 @@
 //	BeginFill .. Put .. End ------'     blocks that were Put or Dropped since
 //	(read from the drive)               BeginFill are left out
 //
-// A block is cached at the epoch where it was found. That entry lends it to the entries of the younger epochs
+// A block is cached at the epoch where it was found. That entry shares ("lends") it with the entries of the younger epochs
 // through which it was read. A disk therefore keeps its cache after a snapshot, clones share their common
 // blocks, and a hit takes one lookup however many epochs there are.
 //
@@ -42,7 +42,7 @@ const (
 // Cache is a set of blocks with a budget in bytes.
 type Cache struct {
 	*memory
-	part placement.Chunk // number of the part, shifted above the bits of any chunk number
+	part placement.Chunk // this part's number (see Part), shifted above the bits of any chunk number
 }
 
 // memory is the state that all parts of a cache share.
@@ -56,7 +56,7 @@ type memory struct {
 // shard is an independently locked share of the entries and the budget.
 type shard struct {
 	mu     sync.Mutex
-	chunks map[placement.Key]*entry // by chunkKey: the youngest epoch's entry, which links to the others through older
+	chunks map[placement.Key]*entry // keyed by chunkKey; holds the youngest epoch's entry, which heads a list linked by entry.older
 	fills  map[placement.Key]*Fill  // by chunkKey
 	policy policy
 
@@ -66,9 +66,9 @@ type shard struct {
 
 // entry holds the cached blocks of a chunk in one epoch.
 //
-// Invariant: bit i of have is set iff buf[i] is not nil. The blocks in lent belong to an older epoch's entry,
-// which has them in the same buffers. The entry holds one reference to each distinct buffer of its other
-// blocks, and charge is what policy.bytes counts for them.
+// Invariant: bit i of entry.have is set iff buf[i] is not nil. The blocks in entry.lent are borrowed from an
+// older epoch's entry, which holds the references to their buffers. This entry holds one reference to each
+// distinct buffer of its other blocks. entry.charge is the entry's share of policy.bytes.
 type entry struct {
 	key    placement.Key
 	hash   uint64
@@ -77,7 +77,7 @@ type entry struct {
 	slot   [placement.BlocksPerChunk]uint8 // index of the block within buf
 	have   placement.Mask
 	lent   placement.Mask
-	seen   placement.Mask // accessed since freq last grew
+	seen   placement.Mask // blocks accessed since freq last grew
 	freq   uint8          // repeated accesses, up to freqMax
 	main   bool           // the entry is in the main queue
 	charge int
@@ -219,9 +219,9 @@ func (c *Cache) Drop(key placement.Key, mask placement.Mask) {
 	c.free(&out)
 }
 
-// changed notes that blocks have changed in an epoch. A fill in flight must skip them, and younger epochs
-// must stop borrowing them: the last writes to a disk's old epoch can be committed here after the first read
-// at its new one.
+// changed notes that blocks have changed in an epoch. A fill in flight must skip them. Younger epochs must
+// stop borrowing them, because the last writes before a snapshot can be committed after the first read at the
+// disk's new epoch.
 func (s *shard) changed(key placement.Key, mask placement.Mask) {
 	if f := s.fills[chunkKey(key)]; f != nil {
 		f.stale |= mask
@@ -256,8 +256,8 @@ func (e *entry) unlend(mask placement.Mask) {
 	}
 }
 
-// use records an access to blocks. It also credits the entries that lent them, so that those are not evicted
-// before e.
+// use records an access to blocks. It also counts the access for the entries that lent the blocks, so that
+// those entries are not evicted before e.
 func (e *entry) use(m placement.Mask) {
 	if !e.touch(m) {
 		return
@@ -345,7 +345,6 @@ func (c *Cache) insert(s *shard, key placement.Key, hash uint64) *entry {
 	return e
 }
 
-// remove takes an entry out of its shard.
 func (s *shard) remove(e *entry, out *evicted) {
 	s.policy.remove(e)
 	s.unlink(e)
@@ -370,8 +369,8 @@ func (s *shard) unlink(e *entry) {
 	at.older = e.older
 }
 
-// rebalance compacts and charges e after a change, and then evicts entries until the shard is within its
-// budget. It may evict e itself.
+// rebalance calls settle for a changed entry, and then evicts entries until the shard is within its budget.
+// It may evict e itself.
 func (c *Cache) rebalance(s *shard, e *entry, out *evicted) {
 	c.settle(s, e, out)
 	for {
@@ -384,7 +383,7 @@ func (c *Cache) rebalance(s *shard, e *entry, out *evicted) {
 	}
 }
 
-// settle compacts and charges e.
+// settle compacts e and updates the bytes that it takes from the budget.
 func (c *Cache) settle(s *shard, e *entry, out *evicted) {
 	if moved := e.compact(c.pool, out); moved != 0 {
 		s.recall(e.key, moved)
@@ -406,7 +405,7 @@ func (out *evicted) release(b *slab.Buf) {
 	out.n++
 }
 
-// free gives back what was evicted.
+// free releases the evicted buffers and recycles the evicted entries.
 func (c *Cache) free(out *evicted) {
 	for _, b := range out.bufs[:out.n] {
 		b.Release()
@@ -450,7 +449,7 @@ func (e *entry) pinned() (n int) {
 	return n
 }
 
-// set stores the blocks that are in both mask and only. buf holds all blocks of mask, packed in order.
+// set stores the blocks of mask&only. buf holds all blocks of mask, packed in order.
 func (e *entry) set(mask, only placement.Mask, buf *slab.Buf, out *evicted) {
 	if mask &= placement.Full; mask&only == 0 {
 		return

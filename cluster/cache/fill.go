@@ -13,7 +13,7 @@ import (
 //	 '-- a committed write or a Drop meanwhile marks its blocks stale ------'
 type Fill struct {
 	c       *Cache
-	key     placement.Key // has the reader's epoch
+	key     placement.Key // key.Node is the epoch at which the reader reads
 	want    placement.Mask
 	stale   placement.Mask // overwritten or dropped since BeginFill; under the shard's lock
 	waiters *Waiter        // newest first
@@ -68,10 +68,10 @@ func (f *Fill) Get(epoch placement.Epoch, first, count int, dst *Refs) bool {
 }
 
 // Put caches verified blocks that were read from the drive. buf holds the blocks of mask, packed in order, or
-// is the pool's Zero. Only the blocks in found, which belong to the given epoch, are cached. Put skips blocks
-// that are already cached, or were Put or dropped since BeginFill. The caller keeps its reference, and the
-// memory must not be modified afterwards. If buf is nil, Put only lends the reader's epoch the blocks that
-// are already cached.
+// is the pool's Zero. found is the subset of mask that belongs to the given epoch, and only those blocks are
+// cached. Put skips blocks that are already cached, or were Put or dropped since BeginFill. The caller keeps
+// its reference, and the memory must not be modified afterwards. If buf is nil, Put only makes the blocks
+// that are already cached available at the reader's epoch.
 func (f *Fill) Put(epoch placement.Epoch, found, mask placement.Mask, buf *slab.Buf) {
 	c, key := f.c, f.key
 	s, h := c.shard(&key)

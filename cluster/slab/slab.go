@@ -66,16 +66,16 @@ type Pool struct {
 	zero  *Buf
 	class [classes]class
 
-	// resident is the memory in bytes that is lent or warm: it has been touched and not given back
-	// to the system. It changes only when a buffer goes from cold to lent or from lent or warm to
-	// cold, so the hot path leaves it alone.
+	// resident is the memory in bytes that is lent or warm, that is, touched and not returned to the system.
+	// It changes only when a buffer becomes cold or stops being cold, so most calls of Get and Release do not
+	// update it.
 	resident  atomic.Int64
 	emergency atomic.Uint64
 	mapped    atomic.Int64
 }
 
-// class is the free memory of one size. Warm buffers are spread over shards, so that cores seldom contend for
-// a lock. Cold buffers share one lock, because they cost a page fault anyway.
+// class is the free memory of one size. Warm buffers (whose pages are resident) are spread over shards, so
+// that cores seldom contend for a lock. Cold buffers share one lock, because they cost a page fault anyway.
 type class struct {
 	shards []shard
 
@@ -184,9 +184,9 @@ func (c *class) push(b *Buf) {
 	s.mu.Unlock()
 }
 
-// warm makes a cold buffer of class c usable. It first returns free memory of other classes to the system if
-// there is a lot of it or the limit requires it. A workload that changes from large blocks to small ones
-// therefore needs no more memory than either alone.
+// warm makes a cold buffer of class c usable. It first returns free memory of other classes to the system, if
+// there is more than spareBytes or the limit requires it. A workload that changes from large blocks to small
+// ones therefore needs no more memory than the larger of its two phases.
 func (p *Pool) warm(c int) *Buf {
 	size := int64(classSize[c])
 	if p.free() > spareBytes {
@@ -238,7 +238,7 @@ func (p *Pool) cool(want int64) (got int64) {
 	return got
 }
 
-// freeze gives the pages of a free buffer back and puts it on the cold list.
+// freeze returns the pages of a free buffer to the system and puts the buffer on the cold list.
 func (p *Pool) freeze(b *Buf) {
 	if err := unix.Madvise(b.full(), unix.MADV_DONTNEED); err != nil {
 		panic(fmt.Sprintf("slab: madvise: %v", err)) // only for bad arguments
@@ -263,9 +263,8 @@ func (p *Pool) Close() error {
 	return p.Discard()
 }
 
-// Discard unmaps the pool's memory even if some of it is lent. It is for simulations, in which
-// the borrower is a dead process that never touches the memory again. A later use ends the
-// process.
+// Discard unmaps the pool's memory even if some of it is lent. It is for simulations, in which the borrower
+// is a dead process that never touches the memory again. Any later access to the memory crashes the process.
 func (p *Pool) Discard() error {
 	for i := range p.class {
 		for _, mem := range p.class[i].arenas {

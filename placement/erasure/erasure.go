@@ -24,7 +24,7 @@ type Coder struct {
 	K, M int // data and parity shards
 
 	last    task
-	encoder reedsolomon.Encoder // of last
+	encoder reedsolomon.Encoder // the encoder for the last task
 	parts   Row
 }
 
@@ -34,9 +34,9 @@ type task struct {
 	from, want placement.ShardSet
 }
 
-// Fill computes the shards in want from the first k shards in have. To encode, pass the data shards as have
-// and the parity shards as want. These parts of the row must have equal lengths; the others are not touched.
-// Fill returns ErrTooFew, or an error if the lengths differ.
+// Fill computes the shards in "want" from the first k shards in "have". To encode, pass the data shards and
+// the parity shards, respectively. The row's slices for these shards must have equal lengths; the others are
+// not touched. Fill returns ErrTooFew, or an error if the lengths differ.
 func (c *Coder) Fill(row *Row, have, want placement.ShardSet) (err error) {
 	t, parts := task{k: c.K, m: c.M, want: want}, c.parts[:0]
 	for i := range (have &^ want).All() {
@@ -62,8 +62,8 @@ func (c *Coder) Fill(row *Row, have, want placement.ShardSet) (err error) {
 // encoders caches the encoder of each task. There are 135 tasks for 8+2.
 var encoders sync.Map
 
-// encoder returns an encoder that treats the shards in from as data and those in want as parity. The code is
-// linear, so reconstructing from the rows of an identity matrix yields the coefficients.
+// encoder returns an encoder that treats the shards in t.from as data and those in t.want as parity. The code
+// is linear, so reconstructing from the rows of an identity matrix yields the coefficients.
 func (t task) encoder() (reedsolomon.Encoder, error) {
 	if e, ok := encoders.Load(t); ok {
 		return e.(reedsolomon.Encoder), nil
