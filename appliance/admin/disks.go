@@ -162,7 +162,8 @@ func (a disks) ChangeDisk(ctx context.Context, name string, c api.DiskChange) (a
 		return api.Disk{}, apierr.NoDisk(name)
 	}
 	if !a.hasQuorum() { // fail early: a resize would read the disk first, and report a less helpful error
-		return api.Disk{}, apierr.From(&meta.Error{Kind: meta.ErrNoQuorum, Thing: "node " + a.conf.Node.Name, Why: "this node cannot reach a majority of the voters, so it accepts no changes",
+		return api.Disk{}, apierr.From(&meta.Error{Kind: meta.ErrNoQuorum, Thing: "node " + a.conf.Node.Name,
+			Why:    "this node cannot reach a majority of the voters, so it accepts no changes",
 			Advice: "see `petal cluster status`; a majority of the voters must be up and reachable"})
 	}
 	if c.Size != nil && *c.Size < d.Size && c.Shrink && !c.Force {

@@ -186,7 +186,7 @@ func (n *State) stepCopy(c *metapb.StepCopy) error {
 	}
 	old := n.disks.get(id)
 	if old == nil || old.Copy == nil || old.Copy.Run != c.Run {
-		return refuse(ErrStale, fmt.Sprintf("disk copy %x", id), "it is complete or deleted, or another node is working on it", "")
+		return refuse(ErrStale, fmt.Sprintf("disk copy %x", id), "it is complete or deleted, or another node has taken it over", "")
 	}
 	d, x := *old, *old.Copy
 	d.Copy = &x
