@@ -50,8 +50,8 @@ func listEntry(batch *pebble.Batch, k placement.Key, was, is bool) error {
 	return batch.Delete(appendEpochKey(nil, k), nil)
 }
 
-// Epochs appends to dst, in ascending order, the epochs of a family that have map entries or committed
-// records. It omits the first epoch.
+// Epochs appends to dst, in ascending order, the epochs of a family that have map entries or pending
+// records, including prepared ones. It omits the first epoch.
 func (b *Brick) Epochs(f placement.Family, dst []placement.Epoch) ([]placement.Epoch, error) {
 	first := len(dst)
 	dst = b.pending.epochs(f, dst)
@@ -75,13 +75,13 @@ func (b *Brick) Epochs(f placement.Family, dst []placement.Epoch) ([]placement.E
 	return append(dst[:first], slices.Compact(found)...), nil
 }
 
-// epochs appends to dst the family's epochs, except the first, that have committed records.
+// epochs appends to dst the family's epochs, except the first, that have pending records.
 func (x *pendingIndex) epochs(f placement.Family, dst []placement.Epoch) []placement.Epoch {
 	for i := range x.shards {
 		s := &x.shards[i]
 		s.mu.Lock()
-		for k, c := range s.chunks {
-			if k.Family == f && !root(k) && c.newest != nil {
+		for k := range s.chunks {
+			if k.Family == f && !root(k) {
 				dst = append(dst, k.Node)
 			}
 		}

@@ -304,3 +304,17 @@ func treeLives(seed uint64, at int) (more bool, err error) {
 	}
 	return more, errors.Join(g.b.Close(), g.o.Pool.Close())
 }
+
+// TestEpochsWithPreparedRecords checks that Epochs lists an epoch whose only record is not committed yet. A node
+// that starts must drop such an epoch if it is deleted, because the record may be committed afterwards.
+func TestEpochsWithPreparedRecords(t *testing.T) {
+	g := newRig(1, nil)
+	if err := g.start(); err != nil {
+		t.Fatal(err)
+	}
+	defer g.b.Kill()
+	g.prepare(t, 2, 0, Write)
+	if found, err := g.b.Epochs(1, nil); err != nil || !slices.Equal(found, []placement.Epoch{2}) {
+		t.Errorf("the epochs are %v, %v; want [2]", found, err)
+	}
+}
