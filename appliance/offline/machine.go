@@ -66,7 +66,7 @@ func CheckMachine(conf *config.Config) (warnings config.Errors, err error) {
 	return warnings, nil
 }
 
-// ownerOf returns the owner of dir, who is the user that runs the node. known is false if dir cannot be
+// ownerOf returns the owner of dir. That user runs the node. known is false if dir cannot be
 // examined, as before the first start.
 func ownerOf(dir string) (owner *syscall.Stat_t, known bool) {
 	info, err := os.Stat(dir)
