@@ -433,7 +433,7 @@ func TestTooFewServers(t *testing.T) {
 	d := startDemo(t, t.TempDir(), "--size", "64MiB")
 	d.refuses(1, 5, []string{`scheme mirror`, "2 nodes", "there are 1", "join"}, "disk", "create", "x", "--size", "1GiB", "--scheme", "mirror")
 	d.refuses(1, 2, []string{`"raid5"`, "stripe, mirror"}, "disk", "create", "x", "--size", "1GiB", "--scheme", "raid5")
-	d.refuses(1, 5, []string{"last one", "disks would be lost"}, "node", "remove", "n1")
+	d.refuses(1, 5, []string{"last node", "disks would be lost"}, "node", "remove", "n1")
 }
 
 // TestThreeCopies gives a disk a third copy under load, although the node that makes the copy fails. The
