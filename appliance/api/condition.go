@@ -19,12 +19,23 @@ type Subject struct {
 	Node string `json:"node,omitempty" doc:"name of the node that a brick belongs to"`
 }
 
-// Fix is one way to end a condition.
+// Fix is one way to end a condition. The fixes of a condition are ordered: try the first one first.
 type Fix struct {
 	Description string `json:"description"`
 	Command     string `json:"command,omitempty" doc:"absent if there is nothing to type"`
+	Node        string `json:"node,omitempty" doc:"the node on whose machine to run the command; absent if any node will do"`
+	Needs       string `json:"needs,omitempty" doc:"machine or drive, if the operator has to supply one"`
 	LosesData   bool   `json:"loses_data" doc:"the fix can lose data that hosts have written"`
 }
+
+// The values of Fix.Needs.
+const (
+	// NeedsMachine means that the command runs on a new or reinstalled machine. The word TOKEN in the command stands
+	// for a join token.
+	NeedsMachine = "machine"
+	// NeedsDrive means that the word DRIVE in the command stands for the path of an empty drive.
+	NeedsDrive = "drive"
+)
 
 // The values of Condition.Severity and Event.Severity.
 const (
