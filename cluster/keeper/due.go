@@ -108,10 +108,10 @@ func (w *work) sealItem() job.Item {
 	w.mu.Lock()
 	maps.DeleteFunc(w.notes.families, func(f placement.Family, _ pass) bool { return w.state.FamilyGone(f) })
 	w.mu.Unlock()
-	cut, seals := w.lastCut(), w.maySeal()
+	freeze, seals := w.lastFreeze(), w.maySeal()
 	due := slices.ContainsFunc(w.families(), func(f *meta.Family) bool {
-		p := w.plan(f, cut, seals)
-		return p.walks || p.isCut && seals
+		p := w.plan(f, freeze, seals)
+		return p.walks || p.frozen && seals
 	})
 	return job.Item{Idle: !due, Version: w.situation()}
 }
@@ -121,10 +121,10 @@ func (w *work) sealLink() (first error) {
 	if !w.knowsSeals() || w.tallyDue() {
 		return job.ErrInterrupted
 	}
-	cut, seals, families := w.lastCut(), w.maySeal(), w.families()
+	freeze, seals, families := w.lastFreeze(), w.maySeal(), w.families()
 	for i, f := range families {
 		w.task.Progress(uint64(i), uint64(len(families)))
-		err := w.keepFamily(f, cut, seals)
+		err := w.keepFamily(f, freeze, seals)
 		if err == job.ErrInterrupted {
 			return err
 		}
@@ -139,19 +139,19 @@ func (w *work) setTallied(s situation) {
 	w.notes.tallied = s
 }
 
-// When a brick is more than crowdedPercent full, freezes (see lastCut) occur crowdedCuts times as often.
+// When a brick is more than crowdedPercent full, freezes (see lastFreeze) occur crowdedFreezes times as often.
 const (
 	crowdedPercent = 80
-	crowdedCuts    = 16
+	crowdedFreezes = 16
 )
 
-// lastCut returns the time of the last periodic freeze, at which existing data became due for sealing.
+// lastFreeze returns the time of the last periodic freeze, at which existing data became due for sealing.
 // Freezes occur at multiples of the interval on the wall clock, so they need no agreement and a restart
 // postpones none.
-func (w *work) lastCut() time.Time {
+func (w *work) lastFreeze() time.Time {
 	every := w.c.ColdAfter
 	if used, _, total := w.store.Space(); used > replica.Shared(total)/100*crowdedPercent {
-		every /= crowdedCuts
+		every /= crowdedFreezes
 	}
 	return w.c.Wall().Truncate(every)
 }
@@ -171,41 +171,41 @@ type pass struct {
 
 	// These describe the last pass that followed a freeze. Only such a pass seals the epochs to which disks
 	// write.
-	cut, frozen time.Time
-	at          version
+	freeze, frozen time.Time
+	at             version
 }
 
 // plan describes the work that is due in one family of a link.
 type plan struct {
 	last    pass
 	at      version
-	isCut   bool // there has been a freeze since the last pass
-	written bool // isCut is true, and the family has been written since that pass
+	frozen  bool // there has been a freeze since the last pass
+	written bool // frozen is true, and the family has been written since that pass
 	walks   bool // the family needs a pass: it must be sealed, if that is possible, and tallied
 }
 
 // plan returns the work that is due in a family. A pass is due if the family was written before a freeze, its
-// epochs have changed, or parts were unmapped. cut is the result of lastCut, and seals that of maySeal.
-func (w *work) plan(f *meta.Family, cut time.Time, seals bool) plan {
+// epochs have changed, or parts were unmapped. freeze is the result of lastFreeze, and seals that of maySeal.
+func (w *work) plan(f *meta.Family, freeze time.Time, seals bool) plan {
 	at, wall := version{w.head.Ver, w.head.Changes(f.ID)}, w.c.Wall()
 	w.mu.Lock()
 	last, known := w.notes.families[f.ID]
 	if !known { // existing data waits for the next freeze
-		last.cut = cut
+		last.freeze = freeze
 		w.notes.families[f.ID] = last
 	}
 	w.mu.Unlock()
 	asked := f.Frozen.After(last.frozen) && wall.Sub(f.Frozen) < w.c.ColdAfter // a periodic freeze supersedes an older request
-	p := plan{last: last, at: at, isCut: asked || cut.After(last.cut) || last.cut.After(wall)}
-	p.written = p.isCut && at != last.at
+	p := plan{last: last, at: at, frozen: asked || freeze.After(last.freeze) || last.freeze.After(wall)}
+	p.written = p.frozen && at != last.at
 	unmapped := at.Zeros != last.zeros && w.c.Clock.Now() >= last.quiet
 	p.walks = last.family != f || unmapped || seals && (p.written || !last.sealed)
 	return p
 }
 
 // keepFamily seals and tallies a family if that is due, and records the pass.
-func (w *work) keepFamily(f *meta.Family, cut time.Time, seals bool) (err error) {
-	due, began := w.plan(f, cut, seals), w.task.Now()
+func (w *work) keepFamily(f *meta.Family, freeze time.Time, seals bool) (err error) {
+	due, began := w.plan(f, freeze, seals), w.task.Now()
 	p := due.last
 	w.skipped = false
 	if due.walks {
@@ -225,8 +225,8 @@ func (w *work) keepFamily(f *meta.Family, cut time.Time, seals bool) (err error)
 		p.family, p.zeros, p.sealed = f, due.at.Zeros, seals
 		p.quiet = w.task.Now() + min(max(4*w.c.Times.Lease, 10*(w.task.Now()-began)), w.c.Times.Replace)
 	}
-	if due.isCut && seals {
-		p.cut, p.frozen, p.at = cut, f.Frozen, due.at
+	if due.frozen && seals {
+		p.freeze, p.frozen, p.at = freeze, f.Frozen, due.at
 	}
 	if w.skipped {
 		p.at = version{}

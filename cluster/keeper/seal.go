@@ -14,12 +14,12 @@ import (
 	"petal/placement"
 )
 
-// seal seals the groups for which that saves space. It considers the frozen epochs of a family or, if cut is
+// seal seals the groups for which that saves space. It considers the frozen epochs of a family or, if freeze is
 // true because a freeze has occurred, all epochs. It leaves out epochs that are being merged.
-func (w *work) seal(f *meta.Family, cut bool) error {
+func (w *work) seal(f *meta.Family, freeze bool) error {
 	epochs := map[placement.Epoch]bool{}
 	for _, n := range f.Epochs {
-		if cut || n.Frozen {
+		if freeze || n.Frozen {
 			epochs[n.ID] = true
 		}
 	}

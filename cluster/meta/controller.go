@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"petal/cluster/meta/metapb"
+	"petal/cluster/phrase"
 	"petal/placement"
 )
 
@@ -112,7 +113,7 @@ func (v *Situation) exclude(id placement.LinkID) *metapb.LinkChange {
 			stopped, why = stopped.With(m), "its brick has failed"
 		case v.absent(&l, m):
 			if v.Now-v.StableSince(id) >= v.CommandTimeout || !v.State.nodes[node].Brick(l.Bricks[m]).Failed.IsZero() {
-				stopped, why = stopped.With(m), "its disk is not there"
+				stopped, why = stopped.With(m), "its brick is not open"
 			}
 		case (l.Fenced & l.Confirmed).Has(m):
 			stopped = stopped.With(m)
@@ -127,7 +128,7 @@ func (v *Situation) exclude(id placement.LinkID) *metapb.LinkChange {
 		alive, stopped, reserve = alive|back, stopped&^back, reserve&^back // the leaving member is needed, and stays
 		if gone|stopped == 0 {
 			return &metapb.LinkChange{Gmap: id.GMap, Position: id.Position, Ver: l.Ver, InSync: uint32(l.InSync), Head: uint32(l.headOf()),
-				Reason: "who was to leave is needed"}
+				Reason: "the copy that was being removed is needed"}
 		}
 	}
 	switch {
@@ -135,7 +136,7 @@ func (v *Situation) exclude(id placement.LinkID) *metapb.LinkChange {
 		// The remaining member lacks blocks that only the fenced member may have. Exclude neither; the next
 		// fence will choose the incomplete member.
 		return &metapb.LinkChange{Gmap: id.GMap, Position: id.Position, Ver: l.Ver, InSync: uint32(l.InSync), Head: uint32((reserve &^ l.Filling).First()),
-			Reason: "who was to go on has come to miss blocks"}
+			Reason: "the remaining copy lacks blocks"}
 	case alive&^l.Coming == 0: // the fenced member has the only complete copy
 		alive, stopped = alive|reserve, stopped&^reserve
 	}
@@ -181,12 +182,12 @@ func (v *Situation) fence() *metapb.Fence {
 		switch {
 		case f == nil:
 			f, first = one, who
-			f.Reason = fmt.Sprintf("it and node %s can't reach each other", v.State.NameOf(who.other))
+			f.Reason = fmt.Sprintf("it and node %s cannot reach each other", v.State.NameOf(who.other))
 			if n := v.blamed(who.node, who.other); n > 0 {
-				f.Reason += fmt.Sprintf(", and %d more complain of it", n)
+				f.Reason += fmt.Sprintf(", and %s cannot reach it either", phrase.Count(n, "other node"))
 			}
 			if who.node == who.other {
-				f.Reason = "one of its bricks does not keep up with the other"
+				f.Reason = "one of its bricks is much slower than another"
 			}
 		case who == first && v.State.Supports(LinkBatches):
 			f.More = append(f.More, one)
@@ -239,7 +240,7 @@ func (v *Situation) heads() *metapb.Reconfigure {
 		}
 		if quiet {
 			r.Links = append(r.Links, &metapb.LinkChange{Gmap: w.link.GMap, Position: w.link.Position, Ver: l.Ver,
-				InSync: uint32(l.InSync), Head: uint32(m), Reason: "each node leads its share"})
+				InSync: uint32(l.InSync), Head: uint32(m), Reason: "the work of coordinating writes is rebalanced"})
 		}
 	}
 	if len(r.Links) == 0 {

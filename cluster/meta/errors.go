@@ -19,7 +19,7 @@ const (
 	ErrOld      Kind = "out of date"
 	ErrNotYet   Kind = "not yet"
 	ErrNoQuorum Kind = "no quorum"
-	ErrSlow     Kind = "its own disk is slow" // errors.Is treats it as ErrNoQuorum too
+	ErrSlow     Kind = "its system drive is slow" // errors.Is treats it as ErrNoQuorum too
 )
 
 // Temporary reports whether the same command may be accepted later without an administrator's help.

@@ -327,7 +327,7 @@ func (n *State) CheckCut(d *Disk, snapshot, backTo string) error {
 
 // cutDisk ends the current epoch of a disk and starts a new one.
 func (n *State) cutDisk(d *Disk, c *metapb.CutDisk, cut ID, labels []string) error {
-	if err := n.takeSnapshot(d, c); err != nil {
+	if err := n.adoptSnapshot(d, c); err != nil {
 		return err
 	}
 	if err := n.CheckCut(d, c.Snapshot, c.BackTo); err != nil {
@@ -366,9 +366,9 @@ func (n *State) cutDisk(d *Disk, c *metapb.CutDisk, cut ID, labels []string) err
 	return nil
 }
 
-// takeSnapshot transfers the snapshot c.BackTo from the disk c.TakenFrom to d, so that the cut can roll d
+// adoptSnapshot transfers the snapshot c.BackTo from the disk c.TakenFrom to d, so that the cut can roll d
 // back to that snapshot. It does not create a snapshot.
-func (n *State) takeSnapshot(d *Disk, c *metapb.CutDisk) error {
+func (n *State) adoptSnapshot(d *Disk, c *metapb.CutDisk) error {
 	if len(c.TakenFrom) == 0 {
 		return nil
 	}
