@@ -15,6 +15,7 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/phrase"
+	"petal/cluster/snapshot"
 	"petal/placement"
 )
 
@@ -200,7 +201,10 @@ func (a schedules) Schedules(context.Context) ([]api.Schedule, error) {
 }
 
 func describeSchedule(s *meta.State, x *meta.Schedule, started time.Time) api.Schedule {
-	out := api.Schedule{Name: x.Name, Disks: health.DiskNames(s, x.Disks), Every: uint64(x.Every / time.Second), Keep: api.Keep(x.Keep)}
+	out := api.Schedule{Name: x.Name, Disks: health.DiskNames(s, x.Disks), Every: uint64(x.Every / time.Second), Zone: x.Zone, Keep: api.Keep(x.Keep)}
+	if x.At != 0 || x.Zone != "" {
+		out.At = time.Time{}.Add(x.At).Format(timeOfDay)
+	}
 	if last := s.LastScheduled(x); !last.IsZero() {
 		out.Last = &last
 	}
@@ -208,9 +212,32 @@ func describeSchedule(s *meta.State, x *meta.Schedule, started time.Time) api.Sc
 	return out
 }
 
+// setTimeOfDay checks the time of day and the zone that a request gives for a schedule, and stores them in x.
+func setTimeOfDay(x *meta.Schedule, at, zone string) error {
+	if _, err := snapshot.LoadZone(zone); err != nil {
+		return &api.Error{Kind: api.Invalid, Message: err.Error(), Advice: meta.HintOf(err)}
+	}
+	if x.Zone = zone; at == "" {
+		return nil
+	}
+	t, err := time.Parse(timeOfDay, strings.Replace(at, "24:00", "00:00", 1))
+	if err != nil {
+		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("%q is not a time of day", at), Advice: "write it like 02:00 or 23:30"}
+	}
+	if day := 24 * time.Hour; x.Every > 0 && x.Every%day != 0 && day%x.Every != 0 {
+		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("an interval of %v does not return to %s every day", x.Every, at),
+			Advice: "use whole days, or a time by which a day can be divided, such as 6h"}
+	}
+	x.At = time.Duration(t.Hour())*time.Hour + time.Duration(t.Minute())*time.Minute
+	return nil
+}
+
 func (a schedules) SetSchedule(ctx context.Context, in api.Schedule) (api.Schedule, error) {
 	state := a.node.State()
 	x := &meta.Schedule{Name: in.Name, Every: time.Duration(in.Every) * time.Second, Keep: meta.Keep(in.Keep)}
+	if err := setTimeOfDay(x, in.At, in.Zone); err != nil {
+		return api.Schedule{}, err
+	}
 	for _, name := range in.Disks {
 		d := state.Disk(name)
 		if d == nil {

@@ -95,7 +95,9 @@ func (c *Client) RollBack(ctx context.Context, disk string, r Rollback) (Disk, e
 type Schedule struct {
 	Name  string   `json:"name"`
 	Disks []string `json:"disks" minItems:"1" maxItems:"256" doc:"disks whose snapshots are created at the same moment"`
-	Every uint64   `json:"every_seconds" minimum:"60" doc:"interval; snapshots are created at its multiples in UTC"`
+	Every uint64   `json:"every_seconds" minimum:"60" doc:"interval; snapshots are created at its multiples, counted from at"`
+	At    string   `json:"at,omitempty" doc:"time of day of a snapshot, such as 02:00; absent means midnight"`
+	Zone  string   `json:"zone,omitempty" doc:"time zone of at and keep, such as Europe/Berlin; absent means UTC"`
 	Keep  Keep     `json:"keep"`
 
 	Last *time.Time `json:"last,omitempty" doc:"creation time of the newest snapshot that all disks have"`

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"strings"
@@ -16,15 +17,18 @@ var snapshotScheduleCommand = group("schedule", "create and delete snapshots aut
 
 var scheduleSetCommand = spec{
 	name: "set", usage: "create or change a schedule", args: "NAME DISK[,DISK...]",
-	description: `Snapshots are created at multiples of --every in UTC, so 1d means midnight. All disks
-get their snapshots at the same moment. The first ones are created immediately.
+	description: `Snapshots are created at multiples of --every, counted from the time of day --at in the
+time zone --zone. For example, --at 02:00 --zone Europe/Berlin creates one every night.
+All disks get their snapshots at the same moment. The first ones are created immediately.
 
 The schedule keeps its newest snapshot and those that a --keep option selects. For
 example, --every 1h --keep-hourly 24 --keep-daily 7 keeps one snapshot for each of the
 last 24 hours and one for each of the last 7 days. It never deletes snapshots that you
 created yourself.`,
 	flags: nodeFlags(
-		&cli.StringFlag{Name: "every", Usage: "`TIME` between two snapshots, such as 15m, 1h or 1d; at least 1m", Value: "1h"},
+		&cli.StringFlag{Name: "every", Usage: "`TIME` between two snapshots, such as 15m, 1h or 1d; at least 1m; with --at, the default is 1d", Value: "1h"},
+		&cli.StringFlag{Name: "at", Usage: "`TIME` of day of a snapshot, such as 02:00; the default is midnight"},
+		&cli.StringFlag{Name: "zone", Usage: "time `ZONE` of --at and the --keep options, such as Europe/Berlin; the default is UTC"},
 		&cli.IntFlag{Name: "keep-last", Usage: "keep the newest `N`"},
 		&cli.IntFlag{Name: "keep-hourly", Usage: "keep one for each of the last `N` hours"},
 		&cli.IntFlag{Name: "keep-daily", Usage: "keep one for each of the last `N` days"},
@@ -39,13 +43,17 @@ func runScheduleSet(c *call) error {
 	if err != nil {
 		return err
 	}
+	if c.IsSet("at") && !c.IsSet("every") {
+		every = 24 * 60 * 60
+	}
 	keep := api.Keep{Last: c.Int("keep-last"), Hourly: c.Int("keep-hourly"), Daily: c.Int("keep-daily"),
 		Weekly: c.Int("keep-weekly"), Monthly: c.Int("keep-monthly")}
 	if keep == (api.Keep{}) {
 		return c.misuse("say which snapshots to keep", "add --keep-last, --keep-hourly, --keep-daily, --keep-weekly or --keep-monthly")
 	}
-	x, err := c.node().SetSchedule(c.ctx(), api.Schedule{Name: c.arg(0), Disks: config.Words(c.Args().Tail()...), Every: every, Keep: keep})
-	return c.line(x, err, "%s: %s every %s, keeps %s", x.Name, strings.Join(x.Disks, ","), formatSeconds(x.Every), retentionText(x.Keep))
+	x, err := c.node().SetSchedule(c.ctx(), api.Schedule{Name: c.arg(0), Disks: config.Words(c.Args().Tail()...),
+		Every: every, At: c.String("at"), Zone: c.String("zone"), Keep: keep})
+	return c.line(x, err, "%s: %s every %s, keeps %s", x.Name, strings.Join(x.Disks, ","), intervalText(x), retentionText(x.Keep))
 }
 
 var scheduleListCommand = spec{name: "list", usage: "list the snapshot schedules",
@@ -58,7 +66,7 @@ func showSchedules(w io.Writer, list []api.Schedule) {
 		if x.Last != nil {
 			last = age(*x.Last)
 		}
-		rows[i] = []string{x.Name, formatSeconds(x.Every), last, retentionText(x.Keep), strings.Join(x.Disks, " ")}
+		rows[i] = []string{x.Name, intervalText(x), last, retentionText(x.Keep), strings.Join(x.Disks, " ")}
 	}
 	columns(w, []string{"name", ">every", ">last", "keeps", "disks"}, rows)
 	for _, x := range list {
@@ -71,6 +79,14 @@ func showSchedules(w io.Writer, list []api.Schedule) {
 var scheduleDeleteCommand = spec{
 	name: "delete", usage: "delete a schedule", args: "NAME", description: `Its snapshots remain until you delete them.`,
 	flags: nodeFlags(), run: onName("deleted", (*api.Client).DeleteSchedule),
+}
+
+// intervalText says when a schedule creates snapshots, as in "24h at 02:00 Europe/Berlin".
+func intervalText(x api.Schedule) string {
+	if x.At == "" {
+		return formatSeconds(x.Every)
+	}
+	return formatSeconds(x.Every) + " at " + x.At + " " + cmp.Or(x.Zone, "UTC")
 }
 
 // formatSeconds formats a duration without trailing zero units: 24h instead of 24h0m0s.

@@ -100,6 +100,8 @@ func releaseOfFields(msg proto.Message) uint32 {
 		in3, in4 = c.Make || len(c.Mask) > 0, c.Guard != nil
 	case *metapb.UpdateDisk:
 		in3 = c.Rename != "" || c.Limits != nil || c.ByMap != nil
+	case *metapb.Schedule:
+		in4 = c.AtS != 0 || c.Zone != ""
 	case *metapb.Note:
 		in3 = len(c.Lost) > 0
 	case *metapb.BumpVVer:

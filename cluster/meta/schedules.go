@@ -15,16 +15,21 @@ type Schedule struct {
 	Name  string
 	Disks []ID // their snapshots are taken at the same moment
 	Every time.Duration
-	Keep  Keep
+	At    time.Duration // time of day of one of the snapshots, from midnight
+	// Zone is the IANA name of the time zone of At and Keep; empty means UTC. The proposer checks the name, because the
+	// nodes may have different time zone databases.
+	Zone string
+	Keep Keep
 }
 
 // Keep is the retention policy of a schedule. Last is the number of newest snapshots to keep. Hourly is the
 // number of recent hours whose newest snapshot is kept, not counting hours without a snapshot. Days, weeks
-// and months work in the same way. All periods are in UTC.
+// and months work in the same way.
 type Keep struct{ Last, Hourly, Daily, Weekly, Monthly int }
 
 const (
 	MaxSchedules = 256
+	maxZone      = 64 // bytes in the name of a time zone
 	MinEvery     = time.Minute
 	maxEvery     = 366 * 24 * time.Hour
 )
@@ -72,6 +77,8 @@ func (n *State) setSchedule(c *metapb.Schedule) error {
 		return refuse(ErrInvalid, scheduleThing(x.Name), fmt.Sprintf("it has %d disks", len(x.Disks)), fmt.Sprintf("name 1 to %d disks", MaxCutDisks))
 	case x.Every < MinEvery || x.Every > maxEvery:
 		return refuse(ErrInvalid, scheduleThing(x.Name), fmt.Sprintf("a snapshot every %v", x.Every), "use a time from 1 minute to 366 days")
+	case x.At >= 24*time.Hour || len(x.Zone) > maxZone:
+		return refuse(ErrInvalid, scheduleThing(x.Name), "its time of day or its time zone is not valid", "write them like 02:00 and Europe/Berlin")
 	case x.Keep.total() == 0 || x.Keep.total() > MaxEpochs/2:
 		return refuse(ErrInvalid, scheduleThing(x.Name), fmt.Sprintf("it would keep %d snapshots", x.Keep.total()), fmt.Sprintf("keep 1 to %d", MaxEpochs/2))
 	case !had && n.schedules.len() >= MaxSchedules:
@@ -121,6 +128,7 @@ func (n *State) unschedule(disk ID) {
 
 func scheduleOf(p *metapb.Schedule) (*Schedule, error) {
 	x := &Schedule{Name: p.Name, Every: time.Duration(min(p.EveryS, uint64(2*maxEvery/time.Second))) * time.Second,
+		At: time.Duration(p.AtS) * time.Second, Zone: p.Zone,
 		Keep: Keep{Last: int(p.Last), Hourly: int(p.Hourly), Daily: int(p.Daily), Weekly: int(p.Weekly), Monthly: int(p.Monthly)}}
 	ids, err := idsOf(p.Disks, "disk id")
 	for _, id := range ids {
@@ -133,7 +141,8 @@ func scheduleOf(p *metapb.Schedule) (*Schedule, error) {
 
 func (x *Schedule) Command() *metapb.Schedule {
 	return &metapb.Schedule{Name: x.Name, Disks: encodeIDs(x.Disks), EveryS: uint64(x.Every / time.Second), Last: uint32(x.Keep.Last),
-		Hourly: uint32(x.Keep.Hourly), Daily: uint32(x.Keep.Daily), Weekly: uint32(x.Keep.Weekly), Monthly: uint32(x.Keep.Monthly)}
+		Hourly: uint32(x.Keep.Hourly), Daily: uint32(x.Keep.Daily), Weekly: uint32(x.Keep.Weekly), Monthly: uint32(x.Keep.Monthly),
+		AtS: uint32(x.At / time.Second), Zone: x.Zone}
 }
 
 // Scheduled returns the snapshots of a disk that a schedule has created, newest first. The order is that of

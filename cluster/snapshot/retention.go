@@ -8,17 +8,19 @@ import (
 )
 
 // expired returns the snapshots that a schedule does not keep. all is in the order of meta.State.Scheduled,
-// newest first.
-func expired(all []*meta.Snapshot, keep meta.Keep) []*meta.Snapshot {
-	const day = 24 * time.Hour
+// newest first. Days, weeks and months begin at midnight in zone.
+func expired(all []*meta.Snapshot, keep meta.Keep, zone *time.Location) []*meta.Snapshot {
 	kept := map[*meta.Snapshot]bool{}
 	for _, snap := range all[:min(len(all), max(1, keep.Last))] {
 		kept[snap] = true
 	}
 	keepPeriods(kept, all, keep.Hourly, func(t time.Time) time.Time { return t.Truncate(time.Hour) })
-	keepPeriods(kept, all, keep.Daily, func(t time.Time) time.Time { return t.Truncate(day) })
-	keepPeriods(kept, all, keep.Weekly, func(t time.Time) time.Time { return t.Truncate(7 * day) }) // the zero Time is a Monday
-	keepPeriods(kept, all, keep.Monthly, func(t time.Time) time.Time { return time.Date(t.Year(), t.Month(), 1, 0, 0, 0, 0, time.UTC) })
+	keepPeriods(kept, all, keep.Daily, func(t time.Time) time.Time { return wallTime(t, zone).Truncate(day) })
+	keepPeriods(kept, all, keep.Weekly, func(t time.Time) time.Time { return wallTime(t, zone).Truncate(7 * day) }) // the zero Time is a Monday
+	keepPeriods(kept, all, keep.Monthly, func(t time.Time) time.Time {
+		year, month, _ := t.In(zone).Date()
+		return time.Date(year, month, 1, 0, 0, 0, 0, time.UTC)
+	})
 	return slices.DeleteFunc(slices.Clone(all), func(x *meta.Snapshot) bool { return kept[x] })
 }
 

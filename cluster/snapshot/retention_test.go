@@ -29,7 +29,7 @@ func TestExpired(t *testing.T) {
 		{meta.Keep{Weekly: 3}, []string{"03-18T12", "03-15T23", "03-08T23"}},
 		{meta.Keep{Daily: 1, Monthly: 3}, []string{"03-18T12", "02-28T23", "01-31T23"}},
 	} {
-		gone := expired(all, c.keep)
+		gone := expired(all, c.keep, time.UTC)
 		var left []string
 		for _, x := range all {
 			if !slices.Contains(gone, x) {
@@ -39,7 +39,8 @@ func TestExpired(t *testing.T) {
 		if !slices.Equal(left, c.want) {
 			t.Errorf("%+v keeps %v, not %v", c.keep, left, c.want)
 		}
-		if again := expired(slices.DeleteFunc(slices.Clone(all), func(x *meta.Snapshot) bool { return slices.Contains(gone, x) }), c.keep); len(again) > 0 {
+		kept := slices.DeleteFunc(slices.Clone(all), func(x *meta.Snapshot) bool { return slices.Contains(gone, x) })
+		if again := expired(kept, c.keep, time.UTC); len(again) > 0 {
 			t.Errorf("%+v deletes more when it looks again: %v", c.keep, fmt.Sprint(len(again)))
 		}
 	}
@@ -56,7 +57,7 @@ func TestExpiredWithWrongClocks(t *testing.T) {
 				at = at.AddDate(years, 0, 0)
 			}
 			all = slices.Insert(all, 0, &meta.Snapshot{Name: fmt.Sprint(day), Created: at})
-			gone := expired(all, meta.Keep{Daily: 7})
+			gone := expired(all, meta.Keep{Daily: 7}, time.UTC)
 			all = slices.DeleteFunc(all, func(x *meta.Snapshot) bool { return slices.Contains(gone, x) })
 			for i := range min(7, day+1) {
 				if i >= len(all) || all[i].Name != fmt.Sprint(day-i) {
@@ -73,7 +74,7 @@ func TestExpiredWithWrongClocks(t *testing.T) {
 	}
 	for _, wrong := range []int{1970, 2040} { // for a few minutes in March
 		all := []*meta.Snapshot{month(2026, 3), month(wrong, 1), month(2026, 3), month(2026, 2), month(2026, 1)}
-		if gone := expired(all, meta.Keep{Monthly: 3}); len(gone) > 0 {
+		if gone := expired(all, meta.Keep{Monthly: 3}, time.UTC); len(gone) > 0 {
 			t.Errorf("a snapshot from %d displaces that of %v", wrong, gone[0].Created)
 		}
 	}

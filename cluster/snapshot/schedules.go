@@ -35,10 +35,14 @@ func (m *Manager) scheduleItems() (items []job.Item) {
 			lane = ScheduleJob
 		}
 		subject := s.ScheduleSubject(x)
-		_, due := dueAt(s, x, now)
+		due, prunes := true, false // if the zone is unknown, the attempt reports that
+		if zone, err := LoadZone(x.Zone); err == nil {
+			_, due = dueAt(s, x, zone, now)
+			prunes = len(prunable(s, x, zone)) > 0
+		}
 		create := job.Item{Subject: subject, Name: "schedule " + subject, Key: "create", Lane: lane, Idle: !due}
 		create.Run = m.scheduleStep(subject, "it cannot create a snapshot", m.takeDue)
-		prune := job.Item{Subject: subject, Name: create.Name, Key: "prune", Idle: len(prunable(s, x)) == 0}
+		prune := job.Item{Subject: subject, Name: create.Name, Key: "prune", Idle: !prunes}
 		prune.Run = m.scheduleStep(subject, "it cannot delete an expired snapshot", m.prune)
 		items = append(items, create, prune)
 	}
@@ -47,7 +51,7 @@ func (m *Manager) scheduleItems() (items []job.Item) {
 
 // scheduleStep returns an Item.Run that calls step with the current version of a schedule. failure is the
 // prefix of its errors.
-func (m *Manager) scheduleStep(subject, failure string, step func(*job.Task, *meta.State, *meta.Schedule) error) func(*job.Task) error {
+func (m *Manager) scheduleStep(subject, failure string, step func(*job.Task, *meta.State, *meta.Schedule, *time.Location) error) func(*job.Task) error {
 	return func(t *job.Task) error {
 		s := m.c.State()
 		all := s.AllSchedules()
@@ -55,7 +59,11 @@ func (m *Manager) scheduleStep(subject, failure string, step func(*job.Task, *me
 		if i < 0 {
 			return job.ErrInterrupted
 		}
-		return explain(failure, step(t, s, all[i]))
+		zone, err := LoadZone(all[i].Zone)
+		if err != nil {
+			return err
+		}
+		return explain(failure, step(t, s, all[i], zone))
 	}
 }
 
@@ -72,12 +80,12 @@ func explain(failure string, err error) error {
 	return job.Explain(err, failure+": "+strings.TrimPrefix(err.Error(), "cluster: "), hint)
 }
 
-func (m *Manager) takeDue(t *job.Task, s *meta.State, x *meta.Schedule) error {
-	at, due := dueAt(s, x, m.c.Wall())
+func (m *Manager) takeDue(t *job.Task, s *meta.State, x *meta.Schedule, zone *time.Location) error {
+	at, due := dueAt(s, x, zone, m.c.Wall())
 	if !due {
 		return nil
 	}
-	name := s.UnusedSnapshotName(x.Name+"-"+at.UTC().Format("2006-01-02T15:04Z"), x.Disks...)
+	name := s.UnusedSnapshotName(x.Name+"-"+at.Format("2006-01-02T15:04Z07:00"), x.Disks...)
 	var disks []CutDisk
 	for _, id := range x.Disks {
 		d := s.DiskByID(id)
@@ -89,8 +97,8 @@ func (m *Manager) takeDue(t *job.Task, s *meta.State, x *meta.Schedule) error {
 	return except(meta.ErrExists, m.take(t, disks, meta.ScheduleLabel+x.Name))
 }
 
-func (m *Manager) prune(t *job.Task, s *meta.State, x *meta.Schedule) error {
-	old := prunable(s, x)
+func (m *Manager) prune(t *job.Task, s *meta.State, x *meta.Schedule, zone *time.Location) error {
+	old := prunable(s, x, zone)
 	return t.Each(len(old), len(old), func(t *job.Task, i int) error { return m.delete(t, s, old[i]) })
 }
 
@@ -109,10 +117,10 @@ func except(refusal meta.Kind, err error) error {
 }
 
 // prunable returns the expired snapshots of a schedule, except those that a replication or a running copy still reads.
-func prunable(s *meta.State, x *meta.Schedule) (out []*meta.Snapshot) {
+func prunable(s *meta.State, x *meta.Schedule, zone *time.Location) (out []*meta.Snapshot) {
 	for _, id := range x.Disks {
 		to := s.CopyOf(id)
-		out = append(out, slices.DeleteFunc(expired(s.Scheduled(id, x.Name), x.Keep), func(snap *meta.Snapshot) bool {
+		out = append(out, slices.DeleteFunc(expired(s.Scheduled(id, x.Name), x.Keep, zone), func(snap *meta.Snapshot) bool {
 			return s.Replicates(snap) || to != nil && to.Copy.Snapshot == snap.Name && to.Copy.Waits == ""
 		})...)
 	}
@@ -120,17 +128,16 @@ func prunable(s *meta.State, x *meta.Schedule) (out []*meta.Snapshot) {
 }
 
 // dueAt returns the latest time for which a schedule wants a snapshot, and whether one of its disks lacks that snapshot.
-// The times are multiples of Every, so a day begins at midnight UTC. Of the snapshots that were missed while the cluster
-// was off, only the last one is taken. A snapshot is also due if the newest one is from a later period, which means
-// that a clock has been set back.
-func dueAt(s *meta.State, x *meta.Schedule, now time.Time) (at time.Time, due bool) {
-	at = now.Truncate(x.Every)
+// Of the snapshots that were missed while the cluster was off, only the last one is taken. A snapshot is also due if the
+// newest one is from a later period, which means that a clock has been set back.
+func dueAt(s *meta.State, x *meta.Schedule, zone *time.Location, now time.Time) (at time.Time, due bool) {
+	at, next := period(x, zone, now)
 	return at, slices.ContainsFunc(x.Disks, func(id meta.ID) bool {
 		made := s.Scheduled(id, x.Name)
 		if len(made) == 0 {
 			return true
 		}
 		newest := made[0].Created
-		return newest.Before(at) || !newest.Before(at.Add(x.Every)) && newest.After(now.Add(clockSlack))
+		return newest.Before(at) || !newest.Before(next) && newest.After(now.Add(clockSlack))
 	})
 }

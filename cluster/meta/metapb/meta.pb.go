@@ -3372,11 +3372,14 @@ type Schedule struct {
 	Disks  [][]byte               `protobuf:"bytes,2,rep,name=disks,proto3" json:"disks,omitempty"` // their snapshots are taken at the same moment
 	EveryS uint64                 `protobuf:"varint,3,opt,name=every_s,json=everyS,proto3" json:"every_s,omitempty"`
 	// The newest snapshot of each of the last n hours, days, weeks and months that have one is kept.
-	Hourly        uint32 `protobuf:"varint,4,opt,name=hourly,proto3" json:"hourly,omitempty"`
-	Daily         uint32 `protobuf:"varint,5,opt,name=daily,proto3" json:"daily,omitempty"`
-	Weekly        uint32 `protobuf:"varint,6,opt,name=weekly,proto3" json:"weekly,omitempty"`
-	Monthly       uint32 `protobuf:"varint,7,opt,name=monthly,proto3" json:"monthly,omitempty"`
-	Last          uint32 `protobuf:"varint,8,opt,name=last,proto3" json:"last,omitempty"` // the n newest snapshots are kept too
+	Hourly  uint32 `protobuf:"varint,4,opt,name=hourly,proto3" json:"hourly,omitempty"`
+	Daily   uint32 `protobuf:"varint,5,opt,name=daily,proto3" json:"daily,omitempty"`
+	Weekly  uint32 `protobuf:"varint,6,opt,name=weekly,proto3" json:"weekly,omitempty"`
+	Monthly uint32 `protobuf:"varint,7,opt,name=monthly,proto3" json:"monthly,omitempty"`
+	Last    uint32 `protobuf:"varint,8,opt,name=last,proto3" json:"last,omitempty"` // the n newest snapshots are kept too
+	// The time of day of a snapshot, in seconds after midnight, and the IANA name of its time zone. Since petal 0.3.
+	AtS           uint32 `protobuf:"varint,9,opt,name=at_s,json=atS,proto3" json:"at_s,omitempty"`
+	Zone          string `protobuf:"bytes,10,opt,name=zone,proto3" json:"zone,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3465,6 +3468,20 @@ func (x *Schedule) GetLast() uint32 {
 		return x.Last
 	}
 	return 0
+}
+
+func (x *Schedule) GetAtS() uint32 {
+	if x != nil {
+		return x.AtS
+	}
+	return 0
+}
+
+func (x *Schedule) GetZone() string {
+	if x != nil {
+		return x.Zone
+	}
+	return ""
 }
 
 // Replication keeps replicas of some disks up to date in another cluster.
@@ -11995,7 +12012,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04lost\x18\n" +
 	" \x01(\fR\x04lost\x12\x17\n" +
 	"\alost_ms\x18\v \x01(\x03R\x06lostMs\x12\x16\n" +
-	"\x06ending\x18\f \x01(\bR\x06ending\"\xc1\x01\n" +
+	"\x06ending\x18\f \x01(\bR\x06ending\"\xe8\x01\n" +
 	"\bSchedule\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05disks\x18\x02 \x03(\fR\x05disks\x12\x17\n" +
@@ -12004,7 +12021,10 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05daily\x18\x05 \x01(\rR\x05daily\x12\x16\n" +
 	"\x06weekly\x18\x06 \x01(\rR\x06weekly\x12\x18\n" +
 	"\amonthly\x18\a \x01(\rR\amonthly\x12\x12\n" +
-	"\x04last\x18\b \x01(\rR\x04last\"\xe1\x01\n" +
+	"\x04last\x18\b \x01(\rR\x04last\x12\x11\n" +
+	"\x04at_s\x18\t \x01(\rR\x03atS\x12\x12\n" +
+	"\x04zone\x18\n" +
+	" \x01(\tR\x04zone\"\xe1\x01\n" +
 	"\vReplication\x12\x14\n" +
 	"\x05disks\x18\x01 \x03(\fR\x05disks\x12\x14\n" +
 	"\x05names\x18\x02 \x03(\tR\x05names\x12\x0e\n" +
