@@ -23,7 +23,7 @@ type upkeep struct {
 
 	seals    map[placement.Key]placement.Seal // latest seal of each chunk's first block
 	scrubs   map[placement.LinkID]time.Time   // when each link's last scrub ended
-	lastCall time.Duration                    // time of the last call from a head to a brick
+	lastCall time.Duration                    // time of the last call or record from a head to a brick
 	calm     time.Duration                    // no call triggers a fault until then
 }
 
@@ -77,7 +77,7 @@ func (u *upkeep) see(to *machine, m *wire.Message) {
 		}
 		u.seals[m.Key] = m.Seals.Seal[0]
 	}
-	if m.Kind == wire.Call || m.Kind == wire.Put {
+	if m.Kind == wire.Call || m.Kind == wire.Put || m.Kind == wire.Replicate { // a merge can write long after the hosts
 		u.lastCall = s.e.now
 	}
 	if m.Kind == wire.Put && m.Index == 0 {

@@ -28,7 +28,7 @@ const (
 func Run(cfg Config) *Report {
 	s := newSim(cfg)
 	return s.run(s.form, s.runWorkload, s.quiet, s.heal, s.finishCopy, s.finishSchedule, s.readAll, s.readSnapshots,
-		s.endReferences, s.deleteSnapshots, s.readAreas, s.upkeep.rest, s.upkeep.scrubAll, s.upkeep.rest, s.jobsRecover, s.audit, s.judge)
+		s.endReferences, s.deleteSnapshots, s.readAreas, s.upkeep.rest, s.upkeep.scrubAll, s.jobsRecover, s.upkeep.rest, s.audit, s.judge)
 }
 
 // run executes phases until one fails.
