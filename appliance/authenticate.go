@@ -112,7 +112,7 @@ func (t *tokenTrust) check(ctx context.Context) error {
 	}
 	return &api.Error{Kind: api.Unavailable,
 		Message: "this node has had no quorum " + since + " and cannot know whether the token was removed, so it answers only status requests",
-		Advice:  "ask another node, or run the command on this node itself; `petal status` shows what is wrong"}
+		Advice:  "ask another node, or log in to this node and omit --node; `petal status` shows what is wrong"}
 }
 
 // Anybody who reaches the port can send requests without a valid token, and must not be able to flood the

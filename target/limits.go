@@ -13,7 +13,7 @@ const (
 	// maxDiscovery limits the discovery sessions, which hosts may open without a secret. Beyond the limit,
 	// the server ends the oldest one from the address that has the most.
 	maxDiscovery = 256
-	// DefaultTotalBudget limits the bytes that the commands in flight of all sessions may borrow together.
+	// DefaultTotalBudget limits the buffer memory, in bytes, of the commands in flight in all sessions.
 	// Each session may run one command regardless of this limit.
 	DefaultTotalBudget = 1 << 30
 	// DefaultLoginTimeout limits each stage of a login.
@@ -23,22 +23,21 @@ const (
 	reinstateTimeout = 4 * time.Second
 	// drainGrace is how long initiators have to log out before they are disconnected.
 	drainGrace = 2 * time.Second
-	// guestTimeout is how long a host that another node redirects here may take to log in.
+	// guestTimeout is how long this node waits for a redirected host to log in.
 	guestTimeout = 30 * time.Second
 	// guestDelay is how long a redirected host normally takes to log in if it can reach this node.
 	guestDelay = time.Second
 	// guestMemory is how long a node remembers that a redirected host never logged in.
 	guestMemory = 10 * time.Minute
-	// asksPerTimeout divides Moving.Patience to give the timeout of one question to another node.
+	// A question to another node times out after Moving.Patience / asksPerTimeout.
 	asksPerTimeout = 5
 
-	// The server answers at most one refused login per refusalPause for each initiator and target, and delays
-	// the other answers. If the delay would exceed maxRefusalWait, it closes the connection without an
-	// answer.
+	// Login refusals for the same initiator and target are sent at least refusalPause apart. If a refusal would have to
+	// wait longer than maxRefusalWait, the server closes the connection instead.
 	refusalPause   = time.Second
 	maxRefusalWait = 3 * time.Second
-	// currentLimit is how long a node may take to bring its configuration up to date before it refuses a
-	// login. The sum of this and maxRefusalWait is below the 5 s login timeout of ESXi.
+	// Before it refuses a login, a node brings its configuration up to date. currentLimit is the timeout of that step.
+	// The sum of this and maxRefusalWait is below the 5 s login timeout of ESXi.
 	currentLimit = 1500 * time.Millisecond
 	// maxRefusals limits the number of refused initiators that the server remembers.
 	maxRefusals = 1024

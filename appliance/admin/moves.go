@@ -136,7 +136,7 @@ func (a moves) checkDrain(ctx context.Context, s *meta.State, member *meta.Node)
 	defer cancel()
 	if why := spaceObstacle(member, homes, a.node.Copying(ctx)); why != "" {
 		return &api.Error{Kind: api.NoSpace, Message: fmt.Sprintf("node %q cannot be drained: %s", member.Name, why),
-			Advice: "add space to the other nodes, add a node (`petal cluster token`), or delete or unmap unneeded data"}
+			Advice: "add space to the other nodes, add a node (`petal cluster token`), or delete or discard unneeded data"}
 	}
 	return nil
 }

@@ -26,7 +26,7 @@ func From(err error) error {
 	case errors.As(err, &kind):
 		out.Kind = kindOf[kind]
 	case errors.Is(err, syscall.ENOSPC):
-		out.Kind, out.Advice = api.NoSpace, "delete or unmap unneeded data, or give the brick more capacity"
+		out.Kind, out.Advice = api.NoSpace, "delete or discard unneeded data, or give the brick more capacity"
 	case errors.Is(err, meta.ErrDecrypt):
 		out.Advice = "set the secret again: with `petal target chap` for a target, or with `petal replicate set --to-token-file` for a replication"
 	case errors.Is(err, cluster.ErrBarrier):

@@ -100,7 +100,7 @@ func runBench(c *call) error {
 	}
 	if r.Full() {
 		return config.WithHint(errors.New("writes failed: the target has no space left"),
-			"delete or unmap unneeded data on the target, or add space; for petal, `petal status` shows the free space")
+			"delete or discard unneeded data on the target, or add space; for petal, `petal status` shows the free space")
 	}
 	if !r.OK() {
 		return config.WithHint(errors.New("I/O errors were seen"), "they are listed above; see the target's log for details")

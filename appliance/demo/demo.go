@@ -106,7 +106,7 @@ func (d *Demo) choosePort() (int, error) {
 	case !d.conf.ExactPort:
 		return kept, nil
 	case asked != kept && isNode(d.Dir, 2):
-		return 0, config.Usage(fmt.Sprintf("petal demo: --port %d: the nodes in %s know each other at port %d", asked, d.Dir, kept),
+		return 0, config.Usage(fmt.Sprintf("petal demo: --port %d: the existing cluster in %s uses port %d", asked, d.Dir, kept),
 			"leave --port out, or choose another --dir")
 	}
 	return asked, nil

@@ -331,7 +331,7 @@ func explainUsedName(err error, has []api.Snapshot, x *meta.Snapshot) error {
 		for _, old := range has {
 			if old.Name == x.Name && old.Contents != ContentsID(x) {
 				return &api.Error{Kind: api.Exists, Message: fmt.Sprintf("the other cluster has an earlier snapshot %s, and cannot rename it", old),
-					Advice: "upgrade all its nodes; until then, make a snapshot with another name here, or delete that one there"}
+					Advice: "upgrade all nodes of the other cluster; until then, create a snapshot with a new name, or delete the earlier snapshot"}
 			}
 		}
 	}

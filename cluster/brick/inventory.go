@@ -179,7 +179,7 @@ func (a *allocator) readPiece(k, v []byte) error {
 	}
 	piece := int(binary.BigEndian.Uint32(k[1:]))
 	if piece/filePieces >= len(a.files) {
-		return corrupt("map", "refers to extents starting at %d, but there are only %d data files", uint64(piece)*pieceExtents, len(a.files))
+		return corrupt("map", "refers to extent %d, which lies beyond the brick's %d data files", uint64(piece)*pieceExtents, len(a.files))
 	}
 	d, first := a.files[piece/filePieces], piece%filePieces*pieceExtents
 	for i := range pieceWords {

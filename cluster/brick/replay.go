@@ -30,8 +30,8 @@ type loggedRecord struct {
 
 // replay adds the journal records that are not in the map to the pending index.
 //
-// It decides which records are valid from the newest to the oldest, because an extent-write can be verified
-// only in the blocks that later records have not replaced:
+// It checks the newest record first, because an extent-write can be verified only in the blocks that later records
+// have not replaced. The rows that begin with "..." apply to the remaining extent-writes:
 //
 //	record                                 valid?
 //	------------------------------------------------------------------------------------
@@ -43,7 +43,7 @@ type loggedRecord struct {
 //	write, zero                            yes: the journal has all of it
 //	extent-write, all blocks covered       no: its extent may have been reused; its marks
 //	  by later records                       are valid
-//	..., at or below settled               yes: its extent was complete
+//	..., not above the Settled watermark   yes: its extent was complete
 //	..., the map has its extent            yes: only complete extents enter the map
 //	..., every uncovered block matches     yes
 //	  its CRC, or the read fails
@@ -54,17 +54,18 @@ type loggedRecord struct {
 //	extent-fill                            like a committed extent-write, but checked block by
 //	                                         block, even if records in doubt overwrite it
 //
-// Abort records are then written for the torn records and for those undone after them. Their extents stay in
-// use until the aborts are durable; if they were reused earlier, the new contents could be mistaken for those
-// of the torn records.
+// replay then writes an abort record for each record that is invalid because it is torn or follows a torn one.
+// Their extents stay in use until the aborts are durable; if they were reused earlier, the new contents could be
+// mistaken for those of the torn records.
 //
 // A record is in doubt unless it is known to be committed, either from a later record's watermark or from its
 // bucket's progress in the map. Such proof exists for every record that is in the map, and for every
 // record that caused extents to be freed (see saveProgressAhead). Recovery therefore voids a covered
-// extent-write only if neither it nor the covering records are in doubt. However, any later write may have
-// been destaged into its extent. If such writes cover the whole chunk, the extent-write is kept unverified:
-// they are committed or abandoned together with it, and reads verify checksums anyway. Nothing is in doubt
-// without HoldPrepared, or in version 1 records.
+// extent-write only if neither it nor the covering records are in doubt. A later write, even one in doubt, may
+// already have been destaged into the extent, so the blocks that it covers are not verified. If later writes cover
+// the whole chunk, the extent-write is kept without verification. That is safe because those writes are committed or
+// abandoned together with the extent-write, and because reads verify checksums. All records count as committed if
+// HoldPrepared is false, and records of version 1 always do.
 func (b *Brick) replay(applied journal.LSN, jr *journal.Recovery, rec *Recovery) error {
 	known, err := b.pmap.loadLSN(keyProgressLSN) // the stored progress includes all records up to this LSN
 	if err != nil {
@@ -83,8 +84,8 @@ func (b *Brick) replay(applied journal.LSN, jr *journal.Recovery, rec *Recovery)
 	}
 	var torn []*loggedRecord
 	for more := true; more; {
-		// A record undone here was never committed, so it was never destaged over an earlier record's extent.
-		// markVoid must then verify those extents again.
+		// markVoid skips blocks that a later record may have overwritten. If that record is undone below, it was never
+		// destaged, so markVoid must run again to verify those blocks.
 		found, err := b.markVoid(log, settled, rec)
 		if err != nil {
 			return err
@@ -181,7 +182,7 @@ func (b *Brick) markCommitted(log []loggedRecord, watermark journal.LSN) {
 			r.committed = !greatest[bucketID{h.Link, h.Bucket}].Before(s)
 		}
 	}
-	// Replay a destaged copy anyway if an older record of its chunk is replayed.
+	// If an older record of the same chunk is replayed, replay a relocated record too, even if it was destaged.
 	again := map[placement.Key]bool{}
 	for i := range log {
 		r := &log[i]
@@ -335,10 +336,10 @@ func (b *Brick) markVoid(log []loggedRecord, settled journal.LSN, rec *Recovery)
 }
 
 // extentComplete reports whether the extent of an extent-write was written completely. For a fill, it removes
-// the unwritten blocks from the record and reports whether any remain. Later records in doubt do not exempt a
-// fill's blocks from verification, because those records may be abandoned while the fill stays. A mismatch
-// caused by destaging such a record is harmless: that record was committed, and the fill's other blocks are
-// valid.
+// the unwritten blocks from the record and reports whether any remain. A fill's blocks are verified even if later
+// records in doubt overwrite them, because those records may yet be abandoned. If such a record was already destaged,
+// its blocks fail the verification and are removed from the fill. That is harmless, because only committed records
+// are destaged.
 func (b *Brick) extentComplete(r *loggedRecord, above cover, settled journal.LSN, rec *Recovery) (bool, error) {
 	over, h := above.overwritten, &r.header
 	fill := h.Type == typeFillExtent
@@ -383,8 +384,8 @@ func (b *Brick) extentComplete(r *loggedRecord, above cover, settled journal.LSN
 	return true, nil
 }
 
-// restoreRecord adds a valid record to the pending index in its state before the crash, and its stamp to its
-// bucket's progress.
+// restoreRecord adds a valid record to the pending index in the state that the record had before the crash. It also
+// updates the bucket's progress with the record's stamp.
 func (b *Brick) restoreRecord(r *loggedRecord, known journal.LSN, rec *Recovery) error {
 	h := &r.header
 	if r.superseded {

@@ -114,7 +114,7 @@ func (e *explained) Hint() string  { return e.hint }
 
 // NoSpace returns an error that wraps ENOSPC. An item that fails with ENOSPC is in the state WaitingForSpace.
 func NoSpace(message string) error {
-	return Explain(syscall.ENOSPC, message, "delete or unmap data, or add space")
+	return Explain(syscall.ENOSPC, message, "delete or discard data, or add space")
 }
 
 func hintOf(err error) string {

@@ -208,7 +208,7 @@ func TestStatus(t *testing.T) {
 	}
 	r, _ := w.start("1", Job{Items: list(x)})
 	w.pass(20 * time.Second)
-	w.reported("a fails: full; delete or unmap data, or add space")
+	w.reported("a fails: full; delete or discard data, or add space")
 	if s := r.Status()[0]; s.State != WaitingForSpace || s.LastError != full || s.Items[0].FailingSince.Unix() != 0 || failures != 5 {
 		t.Errorf("without space: %+v after %d failures", s, failures)
 	}

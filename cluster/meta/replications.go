@@ -227,8 +227,8 @@ func RefuseReplica(d *Disk) error {
 
 // RefuseTaken returns the error for an increment that is sent to a disk which is not a replica.
 func RefuseTaken(name string) error {
-	return refuse(ErrInUse, diskThing(name), "it is not a replica, or was taken over, so its data is not overwritten",
-		fmt.Sprintf("in its cluster, `petal replicate yield %s` makes it a replica and keeps its present data as a snapshot", name))
+	return refuse(ErrInUse, diskThing(name), "it is not a replica, or was taken over, so replication may not change it",
+		fmt.Sprintf("to make it a replica, run `petal replicate yield %s` in its cluster; its present data is kept as a snapshot", name))
 }
 
 func (x *Replication) encode() *metapb.Replication {

@@ -77,7 +77,7 @@ func explainMerge(x meta.Merge, err error) error {
 	case errors.Is(err, syscall.ENOSPC) && x.Itself():
 		return job.NoSpace("copies that hosts have made from them need their own space, and a brick is nearly full")
 	case errors.Is(err, syscall.ENOSPC):
-		return job.Explain(err, "the file system of a brick is completely full", "free some MiB in it, delete or unmap data, or add space")
+		return job.Explain(err, "the file system of a brick is completely full", "free some MiB in it, delete or discard data, or add space")
 	case isUnreadable(err):
 		return job.Explain(err, unreadable, "bring it back, or remove it from the cluster")
 	}
