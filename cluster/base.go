@@ -13,6 +13,7 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/query"
+	"petal/cluster/times"
 	"petal/cluster/wire"
 	"petal/placement"
 )
@@ -24,6 +25,8 @@ type base struct {
 	opt Options
 	env Env
 	ctx context.Context // canceled by Close
+
+	times *times.Follower // opt.Times at the cluster's scale
 
 	// These fields are set while the node opens.
 	self    placement.NodeID
@@ -44,6 +47,9 @@ type base struct {
 
 // State returns the latest cluster state that this node has applied.
 func (b *base) State() *meta.State { return b.state.Load() }
+
+// Times returns the intervals that this node uses, which follow the cluster's time scale.
+func (b *base) Times() times.Source { return b.times }
 
 // Self returns this node's number in the cluster.
 func (b *base) Self() placement.NodeID { return b.self }

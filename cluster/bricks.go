@@ -379,7 +379,7 @@ func (n *Node) closeRemoved(b openBrick) {
 	st.replica.Remove(b.number)
 	n.applying.Unlock()
 	// Callers that have just loaded the previous storage may still use the brick.
-	n.env.Clock.AfterFunc(n.opt.Times.Admission, func() {
+	n.env.Clock.AfterFunc(n.times.Current().Admission, func() {
 		n.run(func() {
 			// Clear the link versions, so that the brick counts as new if it is added again. This fails on a
 			// failed brick.

@@ -18,14 +18,14 @@ func (n *Node) WatchClocks() {
 		n.reportClocks(n.clockOffsets())
 		return nil
 	}
-	n.jobs.Add(job.Job{Name: "clock-check", Every: 5 * n.opt.Times.Lease, Items: func() []job.Item {
+	n.jobs.Add(job.Job{Name: "clock-check", Every: 5 * n.times.Current().Lease, Scale: n.times, Items: func() []job.Item {
 		return []job.Item{{Name: "the comparison of the nodes' clocks", Idle: !n.State().Supports(meta.Troubles), Run: check}}
 	}})
 }
 
 // clockOffsets returns how far the clock of each node is ahead of this node's. It ignores late answers.
 func (n *Node) clockOffsets() map[placement.NodeID]time.Duration {
-	deadline := n.env.Clock.Now() + query.ClockTimeout(n.opt.Times)
+	deadline := n.env.Clock.Now() + query.ClockTimeout(n.times.Current())
 	offsets, done := map[placement.NodeID]time.Duration{n.self: 0}, make(chan struct{})
 	query.Clock.AskEach(n.ctx, n.queries, query.None{}, func(from placement.NodeID, unixMilli int64) {
 		if n.env.Clock.Now() <= deadline {

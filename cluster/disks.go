@@ -164,7 +164,7 @@ func (n *Node) Snapshots() *snapshot.Manager { return n.snapshots }
 func snapshotConfig(n *Node) snapshot.Config {
 	return snapshot.Config{
 		Self: n.self, Jobs: n.jobs, Volumes: n.coord, Barriers: n.barriers,
-		Clock: n.env.Clock, Times: n.opt.Times, Wall: n.env.Wall, Log: n.opt.Log,
+		Clock: n.env.Clock, Times: n.times, Wall: n.env.Wall, Log: n.opt.Log,
 		State: n.State, NewID: n.env.newID, Propose: n.ProposeAsync,
 		Leads:    func() bool { return n.isFirstUp(n.State()) },
 		Throttle: func(bytes int) time.Duration { return n.storage.Load().replica.Throttle(bytes) },

@@ -62,9 +62,9 @@ func Fullest(s *meta.State) map[uint32]int {
 // spaceJob returns the job that notifies the cluster when one of this node's bricks fills up. When one brick is full,
 // writes that need new space fail at all nodes, however empty the other bricks are.
 func spaceJob(n *Node) job.Job {
-	every := n.opt.Times.Admission
+	every := n.times.Current().Admission
 	items := func() []job.Item { return spaceItems(n) }
-	return job.Job{Name: "capacity", Local: true, Items: items, Every: every, Pause: every / 2, ReportAfter: 60 * every}
+	return job.Job{Name: "capacity", Local: true, Items: items, Every: every, Pause: every / 2, ReportAfter: 60 * every, Scale: n.times}
 }
 
 // spaceItems returns a job item for each brick whose fullness, capacity or path differs from the cluster

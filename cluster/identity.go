@@ -164,7 +164,7 @@ func (n *Node) greetPeers() {
 	}
 	ctx, cancel := context.WithCancel(n.ctx)
 	defer cancel()
-	defer n.env.Clock.AfterFunc(n.opt.Times.Lease, cancel).Stop()
+	defer n.env.Clock.AfterFunc(n.times.Current().Lease, cancel).Stop()
 	t.Introduce(ctx)
 }
 

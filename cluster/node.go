@@ -19,6 +19,7 @@ import (
 	"petal/cluster/replica"
 	"petal/cluster/slab"
 	"petal/cluster/snapshot"
+	"petal/cluster/times"
 	"petal/cluster/volume"
 	"petal/placement"
 )
@@ -90,7 +91,7 @@ func OpenWith(opt Options, env Env) (*Node, error) {
 	if len(env.Bricks) != len(opt.Bricks) {
 		return nil, fmt.Errorf("cluster: %d bricks in the environment, %d in the options", len(env.Bricks), len(opt.Bricks))
 	}
-	n := &Node{base: base{opt: opt, env: env}, began: env.Clock.Now(), ready: make(chan struct{})}
+	n := &Node{base: base{opt: opt, env: env, times: times.NewFollower(opt.Times)}, began: env.Clock.Now(), ready: make(chan struct{})}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.state.Store(&meta.State{})
 	if err := n.open(); err != nil {
@@ -144,7 +145,7 @@ func (n *Node) open() (err error) {
 			return err
 		}
 	}
-	n.coord = volume.New(n.self, n.pool, n.env.Clock, n.opt.Times, n.net)
+	n.coord = volume.New(n.self, n.pool, n.env.Clock, n.times, n.net)
 	n.openQueries()
 	n.Isolation = &Isolation{base: &n.base, coord: n.coord}
 	n.reservations = &reservationTable{base: &n.base, barriers: n.barriers, sessions: n.Sessions, byDisk: map[meta.ID]*Reservations{}}

@@ -101,7 +101,7 @@ func (b *budget) take(amount qos.Cost, done func(wait time.Duration)) {
 			done(wait)
 			return
 		}
-		b.silent.Store(&silentKeeper{keeper, b.env.Clock.Now() + 4*b.opt.Times.Renewal})
+		b.silent.Store(&silentKeeper{keeper, b.env.Clock.Now() + 4*b.times.Current().Renewal})
 		alone()
 	})
 }

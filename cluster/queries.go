@@ -19,7 +19,7 @@ func (n *Node) Queries() *query.Service { return n.queries }
 // openQueries creates the query service, and registers the handlers that need nothing from the layers above.
 func (n *Node) openQueries() {
 	q := query.New(query.Config{
-		Self: n.self, Clock: n.env.Clock, Times: n.opt.Times, State: n.State, Silent: n.Silent, Lapsed: n.coord.Lapsed,
+		Self: n.self, Clock: n.env.Clock, Times: n.times, State: n.State, Silent: n.Silent, Lapsed: n.coord.Lapsed,
 		Send:   n.send,
 		Closed: func() bool { return n.ctx.Err() != nil },
 	})

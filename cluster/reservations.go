@@ -58,7 +58,7 @@ func (r *Reservations) isBarrierDone() bool {
 
 // awaitBarrier waits for the barrier of the disk's version in s, and records its completion.
 func (r *Reservations) awaitBarrier(s *meta.State, done func(error)) {
-	r.table.barriers.Raise(s, []meta.ID{r.disk}, r.table.opt.Times.Barrier, func(_ *barrier.Barrier, err error) {
+	r.table.barriers.Raise(s, []meta.ID{r.disk}, r.table.times.Current().Barrier, func(_ *barrier.Barrier, err error) {
 		if d := s.DiskByID(r.disk); err == nil && d != nil {
 			for was := r.barrierDone.Load(); was < d.Revoked && !r.barrierDone.CompareAndSwap(was, d.Revoked); was = r.barrierDone.Load() {
 			}

@@ -128,9 +128,10 @@ func (n *Node) brickOptions(b *configuredBrick, number uint32) brick.Options {
 	o := brick.Options{
 		FS: e.FS, MapFS: e.MapFS, Path: e.Path, Pool: n.pool, Cache: n.cache.Part(number),
 		JournalBytes: b.Journal, SegmentBytes: b.Segment, CapacityBytes: b.Capacity, MapCacheBytes: n.opt.mapCacheBytes(len(n.bricks.all())),
-		DoneFor: 4 * n.opt.Times.Lease, AcceptLoss: b.AcceptLoss, HoldPrepared: true, Manual: n.env.Manual, Log: n.opt.Log.With("brick", b.Path),
-		OnLost: func(rec *brick.Recovery) error { return n.checkJournalLoss(b, number, rec) },
-		OnFail: func(err error) { n.brickFailed(number, err) },
+		AcceptLoss: b.AcceptLoss, HoldPrepared: true, Manual: n.env.Manual, Log: n.opt.Log.With("brick", b.Path),
+		DoneFor: func() time.Duration { return 4 * n.times.Longest().Lease },
+		OnLost:  func(rec *brick.Recovery) error { return n.checkJournalLoss(b, number, rec) },
+		OnFail:  func(err error) { n.brickFailed(number, err) },
 	}
 	if n.env.Manual { // a simulator has its own time
 		o.Now = func() time.Time { return time.Unix(0, int64(n.env.Clock.Now())) }
@@ -196,7 +197,7 @@ func (n *Node) openStorage(incarnation uint64, id brick.Identity) error {
 	s := &storage{bricks: []openBrick{{Brick: b, conf: first, probed: new(atomic.Int64)}}}
 	s.shards = n.newShards(incarnation)
 	c := replica.Config{FillRate: n.opt.ResyncRate, Self: n.self, Incarnation: incarnation, Store: b, Recovery: rec,
-		Pool: n.pool, Cache: n.cache, Clock: n.env.Clock, Times: n.opt.Times,
+		Pool: n.pool, Cache: n.cache, Clock: n.env.Clock, Times: n.times,
 		Shards: s.shards, ReadSource: n.snapshots.ReadSource, Propose: n.linkChanges.propose, Log: n.opt.Log}
 	if n.net != nil {
 		c.Transport = n.net
@@ -322,7 +323,7 @@ func (n *Node) healthy() bool {
 		return true
 	}
 	for _, b := range st.bricks {
-		silent := b.stalled(n.env.Clock.Now(), 2*n.opt.Times.Lease)
+		silent := b.stalled(n.env.Clock.Now(), 2*n.times.Current().Lease)
 		if silent {
 			still++
 		}

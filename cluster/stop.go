@@ -42,7 +42,7 @@ func (n *Node) handOver(ctx context.Context) {
 	if leased {
 		n.lastLease.write()
 	}
-	limit := time.NewTimer(n.opt.Times.Admission)
+	limit := time.NewTimer(n.times.Current().Admission)
 	defer limit.Stop()
 	for n.hasLinksToHandOver() {
 		select {

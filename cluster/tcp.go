@@ -48,7 +48,7 @@ func transportOf(opt *Options, id *identity) func(placement.NodeID, Handler) (Tr
 		}
 		o := peer.Options{
 			Cluster: id.Cluster, Self: self, Release: releaseText(opt.Version), TLS: own,
-			Plain: opt.Plain, Pool: n.pool, Handler: h, Joiner: joiner{n}, Clock: times.Real{}, Times: opt.Times, Log: opt.Log,
+			Plain: opt.Plain, Pool: n.pool, Handler: h, Joiner: joiner{n}, Clock: times.Real{}, Times: n.times, Log: opt.Log,
 			WasRemoved: func(id placement.NodeID) bool { return n.State().Gone(id) }, Refused: n.logRefusal, Expelled: n.handleExpelled,
 		}
 		if a := opt.addresses(); len(a) > 0 {

@@ -112,9 +112,9 @@ func (x *Trust) tokenError(hash [32]byte) error {
 // awaitAuthority waits briefly for a pending replacement of the authority to finish, because a token contains
 // the authority's fingerprint.
 func (x *Trust) awaitAuthority(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, 2*x.opt.Times.Lease)
+	ctx, cancel := context.WithTimeout(ctx, 2*x.times.Current().Lease)
 	defer cancel()
-	tick := time.NewTicker(x.opt.Times.Tick)
+	tick := time.NewTicker(x.times.Current().Tick)
 	defer tick.Stop()
 	leaving := func(node *meta.Node) bool { return node.Leaving }
 	for s := x.State(); ctx.Err() == nil && (replaceable(s) || slices.ContainsFunc(s.Nodes(), leaving)); s = x.State() {

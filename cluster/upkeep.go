@@ -17,7 +17,7 @@ const DefaultColdAfter = 4 * time.Hour
 // newShards returns the service that stores this node's shards and reaches those of other nodes.
 func (n *Node) newShards(incarnation uint64) *shard.Service {
 	return shard.New(shard.Config{
-		Self: n.self, Incarnation: incarnation, Pool: n.pool, Clock: n.env.Clock, Times: n.opt.Times, State: n.State, Brick: n.brickAt, Run: n.run,
+		Self: n.self, Incarnation: incarnation, Pool: n.pool, Clock: n.env.Clock, Times: n.times, State: n.State, Brick: n.brickAt, Run: n.run,
 		Send: n.send,
 		Repair: func(link placement.LinkID, brick uint32, key placement.Key, bad placement.Mask, done func()) {
 			n.storage.Load().replica.Repair(link, brick, key, bad, done)
@@ -28,7 +28,7 @@ func (n *Node) newShards(incarnation uint64) *shard.Service {
 // newKeeper returns the Keeper, which seals, rebuilds and scrubs the links of which this node is the head.
 func (n *Node) newKeeper(s *storage) *keeper.Keeper {
 	return keeper.New(keeper.Config{
-		Self: n.self, Jobs: n.jobs, Replica: s.replica, Shards: s.shards, Pool: n.pool, Clock: n.env.Clock, Times: n.opt.Times, Wall: n.env.Wall,
+		Self: n.self, Jobs: n.jobs, Replica: s.replica, Shards: s.shards, Pool: n.pool, Clock: n.env.Clock, Times: n.times, Wall: n.env.Wall,
 		ColdAfter: cmp.Or(n.opt.ColdAfter, DefaultColdAfter), Brick: n.brickAt, Propose: n.ProposeAsync,
 	})
 }

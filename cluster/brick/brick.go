@@ -35,8 +35,8 @@ type Options struct {
 	Readers       int   // concurrent reads, default 32; use 64 for NVMe and 8 for a hard drive
 	Writers       int   // concurrent batches of extent-writes, default 3
 
-	DoneFor    time.Duration // how long completed operations are remembered (R12); default and minimum 10 s
-	DestageAge time.Duration // how long a committed record may wait for its destage, default 2 s
+	DoneFor    func() time.Duration // how long completed operations are remembered (R12); default and minimum 10 s
+	DestageAge time.Duration        // how long a committed record may wait for its destage, default 2 s
 
 	Cluster [16]byte // expected cluster; zero accepts any
 	Server  uint32   // expected node; zero accepts any
@@ -93,7 +93,6 @@ func (o *Options) setDefaults() {
 	if o.DestageAge == 0 {
 		o.DestageAge = 2 * time.Second
 	}
-	o.DoneFor = max(o.DoneFor, doneOpsFor)
 	if o.MapFS == nil {
 		o.MapFS = realMapFS{pebblefs.Default}
 	}

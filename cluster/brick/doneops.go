@@ -21,9 +21,9 @@ type DoneOp struct {
 //
 // Only the destager uses doneOps.
 type doneOps struct {
-	list  []destagedOp // oldest first
-	saved bool         // the map has a stored list
-	keep  time.Duration
+	list  []destagedOp         // oldest first
+	saved bool                 // the map has a stored list
+	keep  func() time.Duration // Options.DoneFor
 }
 
 type destagedOp struct {
@@ -52,7 +52,11 @@ func (d *doneOps) add(done []*pendingRecord, now int64) {
 
 func (d *doneOps) forget(now int64) {
 	n := max(0, len(d.list)-doneOpsMax)
-	for n < len(d.list) && now-d.list[n].at > d.keep.Nanoseconds() {
+	keep := doneOpsFor
+	if d.keep != nil {
+		keep = max(keep, d.keep())
+	}
+	for n < len(d.list) && now-d.list[n].at > keep.Nanoseconds() {
 		n++
 	}
 	d.list = d.list[n:]

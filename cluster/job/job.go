@@ -21,6 +21,8 @@ import (
 	"math"
 	"syscall"
 	"time"
+
+	"petal/cluster/times"
 )
 
 // Job is one kind of background work.
@@ -50,6 +52,10 @@ type Job struct {
 	// Gone is the outcome that is reported when a failing item is no longer listed, such as "no longer
 	// exists". See Reports.End.
 	Gone string
+
+	// Scale, if set, makes Every, Pause, MaxPause and ReportAfter grow and shrink with its intervals. Their values
+	// apply to the scale at the time of Runner.Add.
+	Scale times.Source
 }
 
 // Never is the ReportAfter of a job that records its failures in the cluster state by itself.

@@ -42,6 +42,7 @@ type Runner struct {
 // entry is a job that has been added. Runner.mu guards the fields from removed on.
 type entry struct {
 	Job
+	lease    time.Duration  // of Job.Scale when the job was added
 	attempts sync.WaitGroup // the attempts that are running
 	listing  sync.Mutex     // held during refresh; taken before Runner.mu
 
@@ -52,6 +53,14 @@ type entry struct {
 	lastSuccess time.Time
 	lastFailure time.Time
 	lastError   error
+}
+
+// scaled converts an interval of the job to the present time scale.
+func (e *entry) scaled(d time.Duration) time.Duration {
+	if e.Scale == nil || d == Never {
+		return d
+	}
+	return time.Duration(float64(d) * (float64(e.Scale.Current().Lease) / float64(e.lease)))
 }
 
 // item is an Item with its history. Runner.mu guards all fields.
@@ -89,13 +98,16 @@ func New(c Config) *Runner {
 // be called for a job that runs until the node closes.
 func (r *Runner) Add(j Job) (remove func()) {
 	e := &entry{Job: j}
+	if j.Scale != nil {
+		e.lease = j.Scale.Current().Lease
+	}
 	r.mu.Lock()
 	r.jobs = append(r.jobs, e)
 	r.mu.Unlock()
 	var tick func()
 	tick = func() {
 		if r.refresh(e) {
-			r.after(e.Every, tick)
+			r.after(e.scaled(e.Every), tick)
 		}
 	}
 	r.after(0, tick)
@@ -283,9 +295,9 @@ func (r *Runner) fail(it *item, err error) {
 	if it.err == nil {
 		it.failingSince = now
 	}
-	it.healthy, it.err, it.pause = false, err, max(e.Pause, min(2*it.pause, e.MaxPause))
+	it.healthy, it.err, it.pause = false, err, max(e.scaled(e.Pause), min(2*it.pause, e.scaled(e.MaxPause)))
 	it.notBefore, e.lastError, e.lastFailure = now+it.pause, err, r.c.Wall()
-	if !it.lasting && now-it.failingSince >= e.ReportAfter {
+	if !it.lasting && now-it.failingSince >= e.scaled(e.ReportAfter) {
 		it.lasting = true
 		r.c.Log.Warn("background work keeps failing and will be retried", "job", e.Name, "item", it.Name, "error", err)
 	}

@@ -157,7 +157,7 @@ func (t *Task) Each(n, limit int, do func(t *Task, i int) error) error {
 // interruption.
 func (t *Task) Sleep(d time.Duration) error {
 	for {
-		step := min(d, t.item.job.Every)
+		step := min(d, t.item.job.scaled(t.item.job.Every))
 		err := t.Await(func(done func(error)) { t.r.c.Clock.AfterFunc(step, func() { done(nil) }) })
 		if d -= step; err != nil || d <= 0 {
 			return err

@@ -223,7 +223,7 @@ func (w *work) keepFamily(f *meta.Family, freeze time.Time, seals bool) (err err
 			return err
 		}
 		p.family, p.zeros, p.sealed = f, due.at.Zeros, seals
-		p.quiet = w.task.Now() + min(max(4*w.c.Times.Lease, 10*(w.task.Now()-began)), w.c.Times.Replace)
+		p.quiet = w.task.Now() + min(max(4*w.c.Times.Current().Lease, 10*(w.task.Now()-began)), w.c.Times.Current().Replace)
 	}
 	if due.frozen && seals {
 		p.freeze, p.frozen, p.at = freeze, f.Frozen, due.at

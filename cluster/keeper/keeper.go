@@ -33,7 +33,7 @@ type Config struct {
 	Shards  *shard.Service
 	Pool    *slab.Pool
 	Clock   times.Clock
-	Times   times.Times
+	Times   times.Source
 	Wall    func() time.Time
 
 	// ColdAfter is the interval between freezes, the moments at which existing data becomes due for sealing.
@@ -110,8 +110,9 @@ func (k *Keeper) addJob(name, title string, describe func(*work) job.Item, run f
 		}
 		return all
 	}
-	lease := k.c.Times.Lease
-	k.c.Jobs.Add(job.Job{Name: name, Local: true, Items: items, Every: lease / 2, Pause: lease / 4, MaxPause: 32 * lease, ReportAfter: 32 * lease})
+	lease := k.c.Times.Current().Lease
+	k.c.Jobs.Add(job.Job{Name: name, Local: true, Items: items, Scale: k.c.Times,
+		Every: lease / 2, Pause: lease / 4, MaxPause: 32 * lease, ReportAfter: 32 * lease})
 }
 
 // notes is what this process remembers about a link. Keeper.mu guards it. Only lastSeal is needed for

@@ -107,12 +107,12 @@ func (x *scrub) pace() error {
 		s := x.c.Replica.State()
 		wait := began + time.Duration(bytes)*time.Second/time.Duration(max(1, s.Scrub().Rate)) - x.task.Now()
 		if s.ScrubPaused(x.ID, x.c.Wall()) {
-			wait = x.c.Times.Lease
+			wait = x.c.Times.Current().Lease
 		}
 		if wait <= 0 {
 			break
 		}
-		err = x.task.Sleep(min(wait, x.c.Times.Lease))
+		err = x.task.Sleep(min(wait, x.c.Times.Current().Lease))
 	}
 	x.began = x.task.Now()
 	return err
@@ -157,7 +157,7 @@ func (all *findings) add(kind metapb.ScrubFindingKind, k placement.Key, m placem
 func (x *scrub) step(f placement.Family, look func() (findings, error)) error {
 	found, err := x.watched(f, look)
 	if err == nil && len(found) > 0 && len(x.result.Findings) < findingsMax {
-		if err = x.task.Sleep(x.c.Times.Lease); err == nil {
+		if err = x.task.Sleep(x.c.Times.Current().Lease); err == nil {
 			found, err = x.watched(f, look)
 		}
 	}

@@ -82,7 +82,7 @@ func (t *tally) acceptsLoss() bool {
 		t.notes.lostSince = 0
 		return true
 	}
-	if t.notes.lostSince = cmp.Or(t.notes.lostSince, t.task.Now()); t.task.Now()-t.notes.lostSince < 8*t.c.Times.Lease {
+	if t.notes.lostSince = cmp.Or(t.notes.lostSince, t.task.Now()); t.task.Now()-t.notes.lostSince < 8*t.c.Times.Current().Lease {
 		return false
 	}
 	t.notes.lostSince, t.notes.scrubWanted = 0, true

@@ -91,11 +91,11 @@ const (
 // rest pauses after a step, to yield to hosts and to charge the written chunks to the node's copy rate limit.
 func (w *work) rest(chunks int, times time.Duration) (err error) {
 	if w.c.Replica.HostsActive() {
-		err = w.task.Sleep(min(times*(w.task.Now()-w.began), w.c.Times.Lease))
+		err = w.task.Sleep(min(times*(w.task.Now()-w.began), w.c.Times.Current().Lease))
 	}
 	for chunks > 0 && err == nil && w.current() == nil {
 		if wait := w.c.Replica.Throttle(placement.ChunkSize); wait > 0 {
-			err = w.task.Sleep(min(wait, w.c.Times.Renewal)) // the rate may change meanwhile
+			err = w.task.Sleep(min(wait, w.c.Times.Current().Renewal)) // the rate may change meanwhile
 		} else {
 			chunks--
 		}
@@ -227,7 +227,7 @@ func (w *work) put(f placement.Family, stripes []*shard.Stripe, to func(n int) s
 // list returns the next chunks that a brick has. It retries for a moment, because the brick's node may not
 // have applied the latest cluster state yet.
 func (w *work) list(at placement.Brick, after placement.Key) ([]wire.Mark, error) {
-	for began, wait := w.task.Now(), w.c.Times.Renewal/16; ; wait *= 2 {
+	for began, wait := w.task.Now(), w.c.Times.Current().Renewal/16; ; wait *= 2 {
 		var marks []wire.Mark
 		err := w.one(func(done func(wire.Status)) {
 			w.List(at, after, func(got []wire.Mark, st wire.Status) { marks = got; done(st) })
@@ -235,7 +235,7 @@ func (w *work) list(at placement.Brick, after placement.Key) ([]wire.Mark, error
 		if err == nil {
 			return marks, nil
 		}
-		if w.task.Now()-began >= w.c.Times.Renewal || w.task.Sleep(wait) != nil || w.current() != nil {
+		if w.task.Now()-began >= w.c.Times.Current().Renewal || w.task.Sleep(wait) != nil || w.current() != nil {
 			return nil, err
 		}
 	}

@@ -58,6 +58,11 @@ type Options struct {
 	Fault     Fault         // rules to break; for tests only
 }
 
+// SetIntervals replaces Options.Admission and Options.Complain of m, which change with the cluster's time scale.
+func SetIntervals(m *Machine, admission, complain time.Duration) {
+	m.o.Admission, m.o.Complain = admission, complain
+}
+
 // DefaultWindow is the default limit on a head's records in flight.
 const DefaultWindow = 1 << 16
 

@@ -30,7 +30,7 @@ func (p *Peers) accept(l net.Listener) {
 		if err != nil { // for example, out of file descriptors, which may be temporary
 			p.opt.Log.Warn("accept", "err", err)
 			select {
-			case <-time.After(p.opt.Times.Tick):
+			case <-time.After(p.opt.Times.Current().Tick):
 				continue
 			case <-p.ctx.Done():
 				return

@@ -102,7 +102,7 @@ func (p *Peers) reportRefused(from net.Conn, err error) {
 // two lease periods. A real duplicate keeps inquiring. A single process can also cause a few refusals after a
 // pause or a partition, when its inquiries arrive after it has reconnected.
 func (p *Peers) duplicatePersists(id placement.NodeID) bool {
-	peer, now, long := (*p.table.Load())[id], p.opt.Clock.Now(), 2*p.opt.Times.Lease
+	peer, now, long := (*p.table.Load())[id], p.opt.Clock.Now(), 2*p.opt.Times.Current().Lease
 	if peer == nil {
 		return false
 	}
@@ -156,7 +156,7 @@ func (p *Peers) Introduce(ctx context.Context) {
 // find out.
 func (b *bundle) introduce(ctx context.Context, dials bool) {
 	opt := b.opt()
-	limit := opt.Clock.Now() + 2*opt.Times.Election
+	limit := opt.Clock.Now() + 2*opt.Times.Current().Election
 	for ctx.Err() == nil {
 		b.mu.Lock()
 		done := b.stopped || b.state == up || !dials && b.reason != nil
@@ -171,7 +171,7 @@ func (b *bundle) introduce(ctx context.Context, dials bool) {
 			return
 		}
 		tick := make(chan struct{})
-		timer := opt.Clock.AfterFunc(opt.Times.Tick/5, func() { close(tick) })
+		timer := opt.Clock.AfterFunc(opt.Times.Current().Tick/5, func() { close(tick) })
 		select {
 		case <-tick:
 		case <-ctx.Done():

@@ -16,7 +16,9 @@ func TestKeysWearOut(t *testing.T) {
 		r1, r2 := newRecorder(t), newRecorder(t)
 		a, b := f.options(1, 10, r1), f.options(2, 20, r2)
 		a.keyBytes, b.keyBytes = limit, limit
-		a.Times.Renewal, b.Times.Renewal = 10*time.Millisecond, 10*time.Millisecond // the interval at which the limit is checked
+		fast := a.Times.Current()
+		fast.Renewal = 10 * time.Millisecond // the interval at which the limit is checked
+		a.Times, b.Times = fast, fast
 		one, two := f.start(a), f.start(b)
 		one.SetPeers(f.members)
 		two.SetPeers(f.members)

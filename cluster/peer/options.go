@@ -72,8 +72,8 @@ type Options struct {
 	// node. It is called from any goroutine and must not block.
 	Refused func(text string)
 
-	Clock times.Clock // nil: the clock of the machine
-	Times times.Times // zero: the default times
+	Clock times.Clock  // nil: the clock of the machine
+	Times times.Source // nil: the default times
 	Log   *slog.Logger
 
 	// Dial connects to an address. The default is TCP.
@@ -118,7 +118,9 @@ func (o *Options) defaults() error {
 	if o.Clock == nil {
 		o.Clock = times.Real{}
 	}
-	o.Times = cmp.Or(o.Times, times.Default())
+	if o.Times == nil {
+		o.Times = times.Default()
+	}
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
@@ -133,15 +135,18 @@ func (o *Options) defaults() error {
 // silence is how long a connection may be silent before it counts as lost. A shorter time gains nothing,
 // because a dead node's lease must expire first. TCP_USER_TIMEOUT is no substitute: it misses a stopped
 // process, and it closes a connection whose buffers stay full because the receiver is slow.
-func (o *Options) silence() time.Duration { return o.Times.Lease }
+func (o *Options) silence() time.Duration { return o.Times.Current().Lease }
 
-func (o *Options) pingEvery() time.Duration { return o.Times.Renewal }
+func (o *Options) pingEvery() time.Duration { return o.Times.Current().Renewal }
 
 // handshake is the timeout for establishing a connection.
-func (o *Options) handshake() time.Duration { return o.Times.Lease }
+func (o *Options) handshake() time.Duration { return o.Times.Current().Lease }
 
 // inquiry is how long a node waits to be dialled before it inquires, and the interval between inquiries.
-func (o *Options) inquiry() time.Duration { return o.Times.Lease / 2 }
+func (o *Options) inquiry() time.Duration { return o.Times.Current().Lease / 2 }
 
 // backoff returns the first and the longest pause between attempts to connect.
-func (o *Options) backoff() (first, most time.Duration) { return o.Times.Tick, o.Times.Election }
+func (o *Options) backoff() (first, most time.Duration) {
+	t := o.Times.Current()
+	return t.Tick, t.Election
+}

@@ -89,7 +89,7 @@ func (p *Peers) Heard(id placement.NodeID) bool {
 	// The data bundle is consulted only if the raft connection is down, for example to renew its keys.
 	for _, which := range []int{bundleRaft, bundleData} {
 		if quiet, connected := peer.bundle[which].quiet(); connected {
-			return quiet < p.opt.Times.Lease*9/20
+			return quiet < p.opt.Times.Current().Lease*9/20
 		}
 	}
 	return false

@@ -160,7 +160,7 @@ func (q *Question[Q, A]) start(ctx context.Context, s *Service, argument Q,
 	var answered []placement.NodeID
 	body, _ := q.argument.encode(argument) // only the encodings of answers can fail
 	s.Start(&Request{
-		Message: wire.Message{Kind: q.kind, Code: q.code, Body: body}, Timeout: q.timeout(s.cfg.Times), Done: done,
+		Message: wire.Message{Kind: q.kind, Code: q.code, Body: body}, Timeout: q.timeout(s.cfg.Times.Current()), Done: done,
 		Missing: func() []placement.NodeID {
 			if ctx.Err() != nil {
 				return nil

@@ -15,7 +15,7 @@ import (
 type Config struct {
 	Self  placement.NodeID
 	Clock times.Clock
-	Times times.Times
+	Times times.Source
 	State func() *meta.State
 	// Send sends a message to another node, and may lose it.
 	Send func(to placement.NodeID, m *wire.Message) bool
@@ -82,7 +82,7 @@ func (s *Service) Start(r *Request) {
 
 func (s *Service) repeat(r *Request) {
 	if s.attempt(r) {
-		s.cfg.Clock.AfterFunc(s.cfg.Times.Renewal/2, func() { s.repeat(r) })
+		s.cfg.Clock.AfterFunc(s.cfg.Times.Current().Renewal/2, func() { s.repeat(r) })
 	}
 }
 
@@ -104,7 +104,7 @@ func (s *Service) attempt(r *Request) bool {
 		m := r.Message
 		s.Send(to, &m)
 	}
-	if r.Overdue != nil && age >= s.cfg.Times.Lease {
+	if r.Overdue != nil && age >= s.cfg.Times.Current().Lease {
 		r.Overdue()
 	}
 	return true

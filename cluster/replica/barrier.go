@@ -67,7 +67,7 @@ const barriersMax = 1024
 // earlier request for the same barrier is still open, or if the request expires after Times.Barrier.
 func (s *Server) Barrier(id BarrierID, disks []DiskVer, done func([]LinkVer)) {
 	now := s.now()
-	q := &barrierRequest{id: id, disks: disks, until: now + s.c.Times.Barrier, done: done}
+	q := &barrierRequest{id: id, disks: disks, until: now + s.c.Times.Current().Barrier, done: done}
 	s.mu.Lock()
 	s.forgetBarriers(now)
 	known := slices.ContainsFunc(s.barriers, func(x *barrierRequest) bool { return x.id == q.id && slices.Equal(x.disks, q.disks) })

@@ -30,7 +30,7 @@ func TestBarrierAskedAgain(t *testing.T) {
 	w.disks[diskKey1].vver++
 	w.apply()
 	w.until("the answer", time.Second, func() bool { return answers > 0 })
-	w.run(n.s.c.Times.Barrier)
+	w.run(n.s.c.Times.Current().Barrier)
 	w.apply()
 	w.run(10 * time.Millisecond)
 	if got := len(n.s.barriers); got != 0 || answers != 1 {
@@ -46,7 +46,7 @@ func TestBarrierAskedAgain(t *testing.T) {
 		for range 5 {
 			ask(number, testFamily, 2)
 		}
-		w.run(n.s.c.Times.Barrier / 2)
+		w.run(n.s.c.Times.Current().Barrier / 2)
 	}
 	kept := 0
 	for _, l := range n.s.allMembers() {

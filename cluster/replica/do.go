@@ -153,7 +153,7 @@ func (s *Server) awaitState(t *task) {
 }
 
 // maxWait is how long an operation may wait for a new cluster state or an opening link before it fails.
-func (s *Server) maxWait() time.Duration { return s.c.Times.Admission / 2 }
+func (s *Server) maxWait() time.Duration { return s.c.Times.Current().Admission / 2 }
 
 // retryAwaiting routes the tasks in awaitingState again.
 func (s *Server) retryAwaiting() {

@@ -49,7 +49,7 @@ func (l *linkMember) fetch(f *fetch) {
 // sendFetch sends the request. The mutex is held.
 func (l *linkMember) sendFetch(f *fetch) {
 	l.tag++
-	f.tag, f.until = l.tag, l.s.now()+l.s.c.Times.Admission
+	f.tag, f.until = l.tag, l.s.now()+l.s.c.Times.Current().Admission
 	l.fetches = append(l.fetches, f)
 	if l.closed {
 		l.endFetch(f, wire.NoLease)

@@ -22,7 +22,7 @@ import (
 // in the journal. Normal operation only appends to it; the index by operation ID is built on demand, when an
 // operation is sent again.
 type history struct {
-	minKeep time.Duration // lower bound of keep, derived from the cluster's times
+	times times.Source
 
 	mu    sync.Mutex // guards the fields below; locked last
 	pages []*[historyPage]committedRecord
@@ -74,13 +74,14 @@ const (
 	opsMax = 4096
 )
 
-func (h *history) init(t times.Times) {
-	h.minKeep = 4 * t.Lease // coordinators send no command older than two leases, and heads admit it within one more lease
+func (h *history) init(t times.Source) {
+	h.times = t
 	h.gmaps = map[uint32]*bucketHistories{}
 }
 
-// keep returns how long operations are remembered.
-func (h *history) keep() time.Duration { return max(keepOpsFor, h.minKeep) }
+// keep returns how long operations are remembered. Coordinators send no command older than two leases, and
+// heads admit it within one more lease.
+func (h *history) keep() time.Duration { return max(keepOpsFor, 4*h.times.Longest().Lease) }
 
 func (h *history) at(pos uint64) *committedRecord {
 	return &h.pages[pos/historyPage-h.first/historyPage][pos%historyPage]

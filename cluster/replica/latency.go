@@ -105,7 +105,7 @@ func (l *linkMember) timeRecord(b placement.Bucket, s placement.Stamp, now time.
 
 // reportSlow proposes Slow for each slow node, through one link that the node belongs to.
 func (s *Server) reportSlow(now time.Duration) {
-	for _, id := range s.latency.slow(now, s.c.Times.Complain) {
+	for _, id := range s.latency.slow(now, s.c.Times.Current().Complain) {
 		for _, l := range s.allMembers() {
 			if m, ok := l.slotOf(id); ok && !l.alone() {
 				s.c.Propose(Proposal{Kind: Slow, Link: l.id, Member: m, By: l.self, Ver: l.verNow.Load()})

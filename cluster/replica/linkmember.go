@@ -113,7 +113,7 @@ func newLinkMember(s *Server, st *store, v *linkView) *linkMember {
 	if v.blank() {
 		l.blankVer = v.config.Ver
 	}
-	l.m = link.New(link.Options{Self: v.self, Copies: len(v.nodes), Admission: s.c.Times.Admission, Complain: s.c.Times.Complain})
+	l.m = link.New(link.Options{Self: v.self, Copies: len(v.nodes), Admission: s.c.Times.Current().Admission, Complain: s.c.Times.Current().Complain})
 	for m, node := range v.nodes {
 		l.nodes[m].Store(uint32(node))
 		l.latency[m] = s.latencyOf(node)
@@ -243,6 +243,8 @@ func (l *linkMember) stepAt(ev *link.Event, now time.Duration) {
 		return
 	}
 	l.now = now
+	t := l.s.c.Times.Current()
+	link.SetIntervals(l.m, t.Admission, t.Complain)
 	out := l.m.Step(ev, now)
 	for i := range out {
 		l.do(&out[i])

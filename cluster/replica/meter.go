@@ -145,7 +145,7 @@ func (st *store) meterSpace(now time.Duration) bool {
 		st.lowSpaceAt.Store(int64(now) + 1)
 	}
 	lowAt := time.Duration(st.lowSpaceAt.Load())
-	if lowAt == 0 || now-lowAt > sendSpaceFor || now-time.Duration(st.spaceSentAt.Load()) < st.s.c.Times.Renewal {
+	if lowAt == 0 || now-lowAt > sendSpaceFor || now-time.Duration(st.spaceSentAt.Load()) < st.s.c.Times.Current().Renewal {
 		return false
 	}
 	st.spaceSentAt.Store(int64(now))

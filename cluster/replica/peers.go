@@ -178,7 +178,7 @@ func (l *linkMember) toMachine(from placement.Member, m *wire.Message) {
 			l.unlockAndRun()
 			return
 		}
-		l.latency[from].end(l.id, m.Bucket, m.Stamp, l.s.now(), l.s.c.Times.Complain)
+		l.latency[from].end(l.id, m.Bucket, m.Stamp, l.s.now(), l.s.c.Times.Current().Complain)
 	}
 	if l.parse(m, &msg) && !l.holdRejoin(from, &msg) {
 		l.step(&link.Event{Kind: link.EventMessage, Member: from, Msg: &msg})

@@ -23,7 +23,7 @@ type rejoinProbe struct {
 func (x *rejoinProbe) allows(msg *link.Msg) bool {
 	now := x.l.s.now()
 	if msg.First {
-		x.allowed = x.passed && now-x.passedAt < x.l.s.c.Times.Complain
+		x.allowed = x.passed && now-x.passedAt < x.l.s.c.Times.Current().Complain
 		x.passed = false
 	}
 	if !x.allowed {
@@ -53,7 +53,7 @@ func (x *rejoinProbe) run() {
 }
 
 func (x *rejoinProbe) measured(took time.Duration) {
-	l, complain := x.l, x.l.s.c.Times.Complain
+	l, complain := x.l, x.l.s.c.Times.Current().Complain
 	p := l.latency[l.self]
 	p.mu.Lock()
 	p.count(took, complain)

@@ -14,7 +14,7 @@ func TestRejoinProbeCountsOnce(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()
 	l := w.nodes[1].s.member(link10)
-	complain := l.s.c.Times.Complain
+	complain := l.s.c.Times.Current().Complain
 	asks := func(first, want bool) {
 		t.Helper()
 		l.lock()

@@ -331,7 +331,7 @@ func (l *linkMember) reportSyncPoints() {
 		l.afterUnlock = append(l.afterUnlock, func() { l.s.c.Propose(p) })
 		if !l.backfill.reportTimer { // the proposal may get lost
 			l.backfill.reportTimer = true
-			l.s.c.Clock.AfterFunc(l.s.c.Times.Renewal, func() {
+			l.s.c.Clock.AfterFunc(l.s.c.Times.Current().Renewal, func() {
 				l.lock()
 				if l.backfill.reportTimer = false; !l.closed {
 					l.reportSyncPoints()

@@ -76,7 +76,7 @@ type Config struct {
 	Pool        *slab.Pool
 	Cache       *cache.Cache // the brick's cache, if any
 	Clock       times.Clock
-	Times       times.Times
+	Times       times.Source
 	Transport   Transport
 	Shards      Shards     // required if there are parity disks
 	ReadSource  ReadSource // required if there are references

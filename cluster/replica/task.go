@@ -309,7 +309,7 @@ func (t *task) durable(_ *brick.Record, err error) {
 		l.fail(err)
 	} else {
 		now := l.s.now()
-		l.latency[l.self].end(l.id, t.rec.Bucket, t.rec.Stamp(), now, l.s.c.Times.Complain)
+		l.latency[l.self].end(l.id, t.rec.Bucket, t.rec.Stamp(), now, l.s.c.Times.Current().Complain)
 		l.stepAt(&link.Event{Kind: link.EventDurable, Rec: t.record()}, now)
 	}
 	l.unlockAndRun()
@@ -322,7 +322,7 @@ func (t *task) checkAge(now time.Duration) wire.Status {
 	if t.op.ID.Coordinator == uint32(t.s.c.Self) {
 		return wire.OK
 	}
-	if t.op.Age+now-t.arrived > t.s.c.Times.Admission {
+	if t.s.c.Times.TooOld(t.op.Age+now-t.arrived, now) {
 		return wire.TooOld
 	}
 	return wire.OK

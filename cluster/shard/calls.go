@@ -109,8 +109,8 @@ func (l Link) call(at placement.Brick, code uint8, key placement.Key, marks []wi
 	m := l.message(wire.Call, at)
 	defer recycle(m)
 	m.Code, m.Key, m.Body = code, key, appendMarks(m.Body, marks)
-	if c.to, c.limit = at.Server, l.s.c.Times.Barrier; code == codeRead {
-		c.limit = l.s.c.Times.Command
+	if c.to, c.limit = at.Server, l.s.c.Times.Current().Barrier; code == codeRead {
+		c.limit = l.s.c.Times.Current().Command
 	}
 	if l.s.begin(c, m) {
 		l.s.request(at.Server, m)
@@ -142,7 +142,7 @@ func (l Link) Put(h Holder, f placement.Family, stripes []*Stripe, done func(wir
 	}
 	m := l.message(wire.Put, h.Brick)
 	defer recycle(m)
-	more := l.s.begin(&call{to: h.Server, limit: l.s.c.Times.Barrier, done: statusTo(done)}, m)
+	more := l.s.begin(&call{to: h.Server, limit: l.s.c.Times.Current().Barrier, done: statusTo(done)}, m)
 	for n := 0; more && n < len(stripes); n++ {
 		b := &stripes[n].Shard[h.Place]
 		m.Key, m.Index, m.Mask, m.Sum, m.Flags = l.Key(f, stripes[n].Seal, h.Place), uint64(n), b.Have, b.sums(), wire.FlagMore

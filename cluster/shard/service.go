@@ -21,7 +21,7 @@ type Config struct {
 	Incarnation uint64
 	Pool        *slab.Pool
 	Clock       times.Clock
-	Times       times.Times
+	Times       times.Source
 
 	// State returns the cluster state. The state includes this process's start and never moves backwards.
 	State func() *meta.State
@@ -163,7 +163,7 @@ func (c *call) release() {
 func (s *Service) keepTicking() {
 	if !s.ticking && len(s.calls) > 0 {
 		s.ticking = true
-		s.c.Clock.AfterFunc(s.c.Times.Renewal/2, func() { s.c.Run(s.tick) })
+		s.c.Clock.AfterFunc(s.c.Times.Current().Renewal/2, func() { s.c.Run(s.tick) })
 	}
 }
 
@@ -172,7 +172,7 @@ func (s *Service) tick() {
 	now := s.c.Clock.Now()
 	var late []func()
 	s.failCalls(func(c *call) bool {
-		if c.late != nil && now-c.since >= s.c.Times.Renewal {
+		if c.late != nil && now-c.since >= s.c.Times.Current().Renewal {
 			late, c.late = append(late, c.late), nil
 		}
 		return now-c.since >= c.limit

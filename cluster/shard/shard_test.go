@@ -16,7 +16,7 @@ func TestLateHolder(t *testing.T) {
 	w.hangs = w.bricks[w.holder(1).Brick]
 	first := w.read(seals)
 	for range 2 {
-		w.pass(w.s.c.Times.Renewal)
+		w.pass(w.s.c.Times.Current().Renewal)
 		w.settle()
 	}
 	got, second := *first, w.read(others)

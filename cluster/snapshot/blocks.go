@@ -99,7 +99,7 @@ func (c *blockCopier) copy(t *job.Task, r *blockRun) error {
 // drive may fail for a moment, so confirmLoss reads the run again after Times.Lease, and marks the first
 // blocks as lost if they are still unreadable. It may return nil without having advanced r.
 func (c *blockCopier) confirmLoss(t *job.Task, before *meta.State, r *blockRun) error {
-	if err := t.Sleep(c.m.c.Times.Lease); err != nil {
+	if err := t.Sleep(c.m.c.Times.Current().Lease); err != nil {
 		return err
 	}
 	err := c.copyPrefix(t, r)

@@ -145,14 +145,14 @@ func (c *copier) copyDisk(t *job.Task) error {
 			return err
 		}
 		copied, slowed := c.copied.Load(), source.Slowed
-		littleChanged := c.m.c.Wall().Sub(snap.Created) < c.m.c.Times.Admission/4 || copied < fewBytes && d.Copy.At == 0
+		littleChanged := c.m.c.Wall().Sub(snap.Created) < c.m.c.Times.Current().Admission/4 || copied < fewBytes && d.Copy.At == 0
 		if littleChanged || slowed >= meta.MaxSlowed {
 			// The switch may fail after it has taken its snapshot. The next pass then uses that snapshot.
 			if err := c.switchDisk(t, d, source); !job.Temporary(err) && !errors.Is(err, meta.ErrExists) {
 				return err
 			}
 			// the failed switch has delayed hosts, so back off
-			if err := t.Sleep(copyPauseLeases * c.m.c.Times.Lease << min(failedSwitches, 5)); err != nil {
+			if err := t.Sleep(copyPauseLeases * c.m.c.Times.Current().Lease << min(failedSwitches, 5)); err != nil {
 				return err
 			}
 			failedSwitches++
@@ -177,7 +177,7 @@ func (c *copier) switchDisk(t *job.Task, d, source *meta.Disk) error {
 	if err != nil {
 		return err
 	}
-	c.hurries, c.deadline = true, t.Now()+c.m.c.Times.Admission
+	c.hurries, c.deadline = true, t.Now()+c.m.c.Times.Current().Admission
 	copied := c.pass(t, d, last, 0)
 	c.deadline = 0
 	return t.Await(func(done func(error)) { x.End(copied, done) })
@@ -216,7 +216,7 @@ func (c *copier) pass(t *job.Task, d *meta.Disk, pass uint32, begin uint64) erro
 		return err
 	}
 	c.copied.Store(0)
-	interval, size := 3*c.m.c.Times.Lease/2, blocks.from.Size()
+	interval, size := 3*c.m.c.Times.Current().Lease/2, blocks.from.Size()
 	due := t.Now() + interval
 	for p := (page{next: placement.Chunk(begin / placement.ChunkSize)}); uint64(p.next)*placement.ChunkSize < size; {
 		if p, err = c.list(t, blocks, d, pass, p.next); err != nil {
@@ -325,7 +325,7 @@ func (c *copier) copyChunk(t *job.Task, blocks *blockCopier, x replica.MappedChu
 
 // retry repeats a step that fails with a temporary error, as long as the copy belongs to this attempt.
 func (c *copier) retry(t *job.Task, do func() error) error {
-	timeout := copyTimeoutLeases * c.m.c.Times.Lease
+	timeout := copyTimeoutLeases * c.m.c.Times.Current().Lease
 	if c.deadline != 0 {
 		if timeout = c.deadline - t.Now(); timeout <= 0 {
 			return context.DeadlineExceeded

@@ -163,7 +163,7 @@ func (c *cut) settle(s *meta.State) {
 func (c *cut) awaitBarriers(s *meta.State, groups [][]meta.ID, done func(error)) {
 	c.barriers = make([]*barrier.Barrier, len(groups))
 	job.Join(len(groups), func(i int, done func(error)) {
-		c.m.c.Barriers.Raise(s, groups[i], c.m.c.Times.Admission, func(b *barrier.Barrier, err error) {
+		c.m.c.Barriers.Raise(s, groups[i], c.m.c.Times.Current().Admission, func(b *barrier.Barrier, err error) {
 			c.barriers[i] = b
 			done(err)
 		})

@@ -157,7 +157,7 @@ func (x *merge) eraseCovered(s *meta.State) error {
 	err := x.sweep(x.changedSince(x.Into), runsInFlight, func(t *job.Task, r blockRun) error {
 		return t.Await(func(done func(error)) { x.to.Zero(r.off, uint64(r.len), true, done) })
 	})
-	x.task.Postpone(max(8*x.m.c.Times.Lease, 10*(x.task.Now()-began)))
+	x.task.Postpone(max(8*x.m.c.Times.Current().Lease, 10*(x.task.Now()-began)))
 	return err
 }
 
@@ -255,7 +255,7 @@ func (x *merge) leastRest(bytes int) (rest time.Duration) {
 		return 0
 	}
 	if s.FullHolder(x.AsDisk()) != nil {
-		rest = x.m.c.Times.Renewal / 4
+		rest = x.m.c.Times.Current().Renewal / 4
 	}
 	for _, v := range s.DataNodes() {
 		for _, b := range v.AllBricks() {

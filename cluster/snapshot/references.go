@@ -86,7 +86,7 @@ func latestSource(s *meta.State, disk meta.ID) *meta.Snapshot {
 func (m *Manager) cutForCopies(disk meta.ID, done func()) {
 	s, now := m.c.State(), m.c.Wall()
 	d, sources := s.DiskByID(disk), s.Sources(disk)
-	recent := func(x *meta.Snapshot) bool { return now.Sub(x.Created).Abs() < 5*m.c.Times.Lease }
+	recent := func(x *meta.Snapshot) bool { return now.Sub(x.Created).Abs() < 5*m.c.Times.Current().Lease }
 	if !s.CopiesByMap(d) || len(sources) >= meta.MaxSources || slices.ContainsFunc(sources, recent) {
 		done()
 		return
@@ -165,7 +165,7 @@ func (x *referral) ifBlank(otherwise func()) {
 	}
 	x.v.Untouched(x.epoch.Parent, x.to.Off, x.to.N, func(blank bool) {
 		switch {
-		case x.m.c.Clock.Now()-x.began > x.m.c.Times.Admission:
+		case x.m.c.Clock.Now()-x.began > x.m.c.Times.Current().Admission:
 			x.decline()
 		case blank:
 			x.propose()
@@ -180,7 +180,7 @@ func (x *referral) propose() {
 	x.m.c.Propose(meta.Command(add), func(s *meta.State, err error) {
 		switch {
 		case err == nil:
-			x.m.c.Barriers.Raise(s, []meta.ID{x.disk}, x.m.c.Times.Command, func(_ *barrier.Barrier, err error) { x.confirm(err) })
+			x.m.c.Barriers.Raise(s, []meta.ID{x.disk}, x.m.c.Times.Current().Command, func(_ *barrier.Barrier, err error) { x.confirm(err) })
 		case errors.Is(err, meta.ErrStale), errors.Is(err, meta.ErrInUse), errors.Is(err, meta.ErrNotFound), errors.Is(err, meta.ErrInvalid):
 			x.decline()
 		default:

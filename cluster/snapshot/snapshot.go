@@ -43,7 +43,7 @@ type Config struct {
 	Volumes  *volume.Coordinator
 	Barriers *barrier.Raiser
 	Clock    times.Clock
-	Times    times.Times
+	Times    times.Source
 	Wall     func() time.Time
 	Log      *slog.Logger
 
@@ -74,22 +74,22 @@ func New(c Config) *Manager { return &Manager{c: c, sourceCuts: map[meta.ID][]fu
 
 // Start adds the jobs to Config.Jobs. The node calls it when it begins to serve.
 func (m *Manager) Start() {
-	lease := m.c.Times.Lease
+	lease := m.c.Times.Current().Lease
 	m.c.Jobs.Add(job.Job{
-		Name: ScheduleJob, Items: m.scheduleItems, Every: lease,
+		Name: ScheduleJob, Items: m.scheduleItems, Every: lease, Scale: m.c.Times,
 		Pause: lease, MaxPause: time.Minute, // each attempt may delay writes by a second
 		ReportAfter: 3 * lease, MaxReports: meta.MaxSchedules + meta.MaxReplications, Gone: "no longer exists",
 	})
 	m.c.Jobs.Add(job.Job{
-		Name: MergeJob, Items: m.mergeItems, Every: lease,
+		Name: MergeJob, Items: m.mergeItems, Every: lease, Scale: m.c.Times,
 		Pause: lease / 2, MaxPause: 8 * lease, ReportAfter: 8 * lease, Gone: "has ended",
 	})
 	m.c.Jobs.Add(job.Job{
-		Name: CopyJob, Items: m.copyItems, Every: lease,
+		Name: CopyJob, Items: m.copyItems, Every: lease, Scale: m.c.Times,
 		Pause: copyPauseLeases * lease, ReportAfter: 30 * lease, Gone: "has ended",
 	})
 	m.c.Jobs.Add(job.Job{
-		Name: CleanupJob, Items: m.cleanupItems, Every: lease, Local: true,
+		Name: CleanupJob, Items: m.cleanupItems, Every: lease, Scale: m.c.Times, Local: true,
 		Pause: lease / 2, MaxPause: 8 * lease, ReportAfter: 30 * lease, Gone: "has ended",
 	})
 }

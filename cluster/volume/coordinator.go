@@ -44,7 +44,7 @@ type Coordinator struct {
 	self  placement.NodeID
 	pool  *slab.Pool
 	clock times.Clock
-	times times.Times
+	times times.Source
 	net   Sender // nil in a single-node cluster
 
 	localNode   atomic.Pointer[localNode]
@@ -124,7 +124,7 @@ func (l *opList) remove(p *chunkOp) {
 
 // New returns the coordinator of node self. Its commands wait until Start is called. net is nil if there are
 // no other nodes.
-func New(self placement.NodeID, pool *slab.Pool, clock times.Clock, t times.Times, net Sender) *Coordinator {
+func New(self placement.NodeID, pool *slab.Pool, clock times.Clock, t times.Source, net Sender) *Coordinator {
 	c := &Coordinator{self: self, pool: pool, clock: clock, times: t, net: net}
 	c.messages.New = func() any { return new(wire.Message) }
 	c.volumes.open = map[meta.ID]*Volume{}
@@ -348,7 +348,7 @@ func (c *Coordinator) count(p *chunkOp) {
 		p.began = c.tick.Load()
 	}
 	if !c.ticking.Load() && c.ticking.CompareAndSwap(false, true) {
-		c.clock.AfterFunc(c.times.Command/ageTicks, c.onTick)
+		c.clock.AfterFunc(c.times.Current().Command/ageTicks, c.onTick)
 	}
 }
 

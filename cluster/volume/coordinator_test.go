@@ -286,7 +286,7 @@ func TestCommandsAgeEndsIt(t *testing.T) {
 			case !c.success && c.want == nil && (err == nil || errors.Is(err, ErrBusy)):
 				t.Errorf("%v, though nothing is certain", err)
 			}
-			if last-began > b.c.times.Command {
+			if last-began > b.c.times.Current().Command {
 				t.Errorf("sent again after %v", last-began)
 			}
 			if got := slices.Contains(b.sent, wire.Cancel.String()); got != c.cancels {

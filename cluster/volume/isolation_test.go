@@ -52,7 +52,7 @@ func TestCutOff(t *testing.T) {
 			}
 			var err error
 			began := b.clock.now
-			wait := func() { b.run(b.c.times.Command - (b.clock.now - began)) }
+			wait := func() { b.run(b.c.times.Current().Command - (b.clock.now - began)) }
 			at := b.chunkAt(2)
 			if c.read {
 				ch := volumetest.Read(b.v, at, 4096)

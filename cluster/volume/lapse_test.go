@@ -142,7 +142,7 @@ func TestOrphanAges(t *testing.T) {
 	if err := result(b, second); err != nil {
 		t.Error(err)
 	}
-	if age := sent - began; age < b.c.times.Command+b.c.times.Admission-b.c.times.Command/ageTicks*2 {
+	if age := sent - began; age < b.c.times.Current().Command+b.c.times.Current().Admission-b.c.times.Current().Command/ageTicks*2 {
 		t.Errorf("the second was sent %v after the first", age)
 	}
 }

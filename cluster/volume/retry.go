@@ -98,11 +98,15 @@ func (c *Coordinator) expiryError(p *chunkOp) error {
 
 // isolatedAfter returns how long a node must have a lease while unreachable to be considered isolated from
 // this node. A dead node loses its lease sooner.
-func (c *Coordinator) isolatedAfter() time.Duration { return c.times.Lease + c.times.Renewal }
+func (c *Coordinator) isolatedAfter() time.Duration {
+	t := c.times.Current()
+	return t.Lease + t.Renewal
+}
 
 // grace returns the number of ticks that a cancellation may take.
 func (c *Coordinator) grace() uint32 {
-	return uint32(c.times.Admission*ageTicks/c.times.Command) + 1
+	t := c.times.Current()
+	return uint32(t.Admission*ageTicks/t.Command) + 1
 }
 
 // abandon fails an op with err. If the op may have taken effect, it is canceled first.
@@ -260,7 +264,7 @@ func (c *Coordinator) onTick() {
 	c.resend(func(p *chunkOp) bool { return c.tick.Load()-p.began >= ageMax })
 	c.ticking.Store(false)
 	if c.outstanding.Load() > 0 && c.ticking.CompareAndSwap(false, true) {
-		c.clock.AfterFunc(c.times.Command/ageTicks, c.onTick)
+		c.clock.AfterFunc(c.times.Current().Command/ageTicks, c.onTick)
 	}
 }
 

@@ -217,7 +217,7 @@ func (z *longZero) found(chunks []replica.MappedChunk, more bool, status wire.St
 func (z *longZero) retry(status wire.Status) {
 	c := z.v.c
 	alone := z.at.routes.sole == c.self
-	if c.clock.Now()-z.since >= c.times.Command*ageMax/ageTicks || status == wire.Failed && alone || c.lapsed.Load() {
+	if c.clock.Now()-z.since >= c.times.Current().Command*ageMax/ageTicks || status == wire.Failed && alone || c.lapsed.Load() {
 		z.asking, z.err = false, &unreachableError{statusError(status)}
 		z.mu.Unlock()
 		z.step()
