@@ -26,7 +26,7 @@ func (d *modelled) deleteSnapshots(names ...string) {
 // hasEpochs waits until the disk's family has n epochs, which means that the others are merged and freed.
 func (d *modelled) hasEpochs(n int) {
 	d.t.Helper()
-	d.reaches("epochs, summed over the nodes", n*len(d.up()), func(s *memMachine) int { return len(s.State().Family(d.family).Epochs) })
+	d.reaches("epochs, summed over the nodes", n*len(d.up()), func(s *memMachine) int { return s.State().Family(d.family).EpochCount() })
 }
 
 // TestDeletedSnapshotsDoNotCount creates and deletes more snapshots than a disk may have while one of three nodes
@@ -43,19 +43,19 @@ func deletedSnapshotsDoNotCount(t *testing.T) {
 	d.takes(3*2*size, 0)
 	d.kill(2)
 	d.without(2)
-	for i := 1; i < meta.MaxEpochs+20; i++ {
+	for i := 1; i < meta.MaxSnapshots+20; i++ {
 		if i%32 == 0 {
 			d.write(i/32%16*placement.ChunkSize, placement.ChunkSize)
 		}
 		d.snapshot(fmt.Sprint(i))
 		d.deleteSnapshots(fmt.Sprint(i - 1))
 	}
-	if s := d.nodes[0].State(); s.SnapshotsLeft(s.Family(d.family)) != meta.MaxEpochs-3 {
-		t.Errorf("with two snapshots, %d more are possible", s.SnapshotsLeft(s.Family(d.family)))
+	if s := d.nodes[0].State(); s.SnapshotsLeft(s.Disk("data")) != meta.MaxSnapshots-2 {
+		t.Errorf("with two snapshots, %d more are possible", s.SnapshotsLeft(s.Disk("data")))
 	}
 	d.hasEpochs(3)
 	d.holds("data", d.want)
-	d.propose(&metapb.CreateDisk{Id: make([]byte, 16), Name: "clone", FromDisk: "data", FromSnapshot: fmt.Sprint(meta.MaxEpochs + 19)})
+	d.propose(&metapb.CreateDisk{Id: make([]byte, 16), Name: "clone", FromDisk: "data", FromSnapshot: fmt.Sprint(meta.MaxSnapshots + 19)})
 	_, err := d.nodes[0].Snapshots().Take(t.Context(), []CutDisk{{Disk: "data", BackTo: "first"}}, nil)
 	d.must(err)
 
@@ -64,7 +64,7 @@ func deletedSnapshotsDoNotCount(t *testing.T) {
 	d.holds("clone", d.want)
 	d.holds("data", first)
 	d.propose(&metapb.DeleteDisk{Name: "clone"})
-	d.deleteSnapshots(fmt.Sprint(meta.MaxEpochs + 19))
+	d.deleteSnapshots(fmt.Sprint(meta.MaxSnapshots + 19))
 	d.takes(3*size, 0)
 }
 
@@ -87,7 +87,7 @@ func missedDropIsFreed(t *testing.T) {
 	d.without(2)
 	_, err := d.nodes[0].Snapshots().Take(t.Context(), []CutDisk{{Disk: "data", BackTo: "one"}}, nil)
 	d.must(err)
-	eventually(t, d.nodes[0].Node, func(s *meta.State) bool { return len(s.Family(d.family).Epochs) == 2 })
+	eventually(t, d.nodes[0].Node, func(s *meta.State) bool { return s.Family(d.family).EpochCount() == 2 })
 	isolate(false)
 	d.takes(3*size, 0)
 	d.whole(0)

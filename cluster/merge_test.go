@@ -68,7 +68,7 @@ func (d *modelled) held() (sum int) {
 // extra bytes.
 func (d *modelled) merged(nodes, extra int) {
 	d.t.Helper()
-	for began, most := time.Now(), d.held()+extra; len(d.nodes[0].State().Family(d.family).Epochs) > nodes; <-time.After(5 * time.Millisecond) {
+	for began, most := time.Now(), d.held()+extra; d.nodes[0].State().Family(d.family).EpochCount() > nodes; <-time.After(5 * time.Millisecond) {
 		if used := d.held(); used > most || time.Since(began) > 150*time.Second {
 			d.t.Fatalf("after %v the merge is not done, and the bricks hold %d KiB more than before", time.Since(began), (used-most+extra)>>10)
 		}

@@ -47,10 +47,17 @@ func (r *reclaimer) freeDropped(s, old *meta.State) {
 			r.free(st, placement.Key{Family: f.ID}, f.Freed)
 			return
 		}
-		for _, x := range f.Epochs {
-			if x.Dropped {
-				r.free(st, placement.Key{Family: f.ID, Node: x.ID}, x.Freed)
-			}
+		free := func(x meta.Epoch) { r.free(st, placement.Key{Family: f.ID, Node: x.ID}, x.Freed) }
+		if then := old.Family(f.ID); then != nil {
+			f.EpochsSince(then, func(_, x *meta.Epoch) {
+				if x != nil && x.Dropped {
+					free(*x)
+				}
+			})
+			return
+		}
+		for x := range f.DroppedEpochs() {
+			free(x)
 		}
 	})
 }
@@ -65,9 +72,11 @@ func (r *reclaimer) missedDrop(then, now *meta.Family) bool {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return slices.ContainsFunc(then.Epochs, func(x meta.Epoch) bool {
-		return !now.Has(x.ID) && !slices.Contains(x.Freed, r.self) && !r.freeing[placement.Key{Family: now.ID, Node: x.ID}]
+	missed := false
+	now.EpochsSince(then, func(x, still *meta.Epoch) {
+		missed = missed || still == nil && !slices.Contains(x.Freed, r.self) && !r.freeing[placement.Key{Family: now.ID, Node: x.ID}]
 	})
+	return missed
 }
 
 // resume continues the freeing that a crash interrupted or that had to wait for a brick.
@@ -162,8 +171,7 @@ func (r *reclaimer) freeForgottenEpochs(b *openBrick, f *meta.Family) {
 		return
 	}
 	for _, x := range found {
-		i := slices.IndexFunc(f.Epochs, func(e meta.Epoch) bool { return e.ID == x })
-		if x < f.NextEpoch && (i < 0 || slices.Contains(f.Epochs[i].Freed, r.self)) {
+		if x < f.NextEpoch && (!f.Has(x) || slices.Contains(f.Epoch(x).Freed, r.self)) {
 			b.DropEpoch(f.ID, x, func(error) {})
 		}
 	}

@@ -54,7 +54,7 @@ func (a disks) describeDisk(state *meta.State, d *meta.Disk, sessions map[string
 		Own: a.node.Stored(d.Family, d.Epoch), BlockSize: d.BlockSize,
 		WriteBack: d.WriteBack, ReadOnly: d.ReadOnly, Created: d.Created, Scheme: gmapOf(state, d).Scheme.String(),
 		Health: disks.Of(d), Earlier: disks.Earlier(d, snapshots), Exports: []api.Export{}, URLs: []string{},
-		Snapshots: len(snapshots), SnapshotsLeft: state.SnapshotsLeft(state.Family(d.Family)), Replica: d.Replica,
+		Snapshots: len(snapshots), SnapshotsLeft: state.SnapshotsLeft(d), Replica: d.Replica,
 		Part: meta.IsPart(d.Name), Copy: describeCopy(state, d), CopiedTo: copiedTo(state, d)}
 	if _, out.Clone = cloneSource(state, d); out.Clone {
 		out.From = tree().origin(state, d)

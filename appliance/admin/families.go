@@ -88,7 +88,7 @@ type base struct {
 // t.
 func (a snapshots) baseOf(t tree, at epoch) base {
 	if _, known := t.bases[at]; !known {
-		for _, x := range t.state.Family(at.family).Epochs { // parents come first
+		for x := range t.state.Family(at.family).Epochs() { // parents come first
 			var b base
 			if up := (epoch{at.family, x.Parent}); x.Parent != 0 {
 				b = base{cmp.Or(t.snapshots[up], t.bases[up].snapshot), t.bases[up].bytes + a.node.Stored(up.family, up.epoch)}
@@ -111,7 +111,7 @@ func treeOf(s *meta.State) tree { return treeAmong(s, s.Disks()) }
 func treeAmong(s *meta.State, disks []*meta.Disk) tree {
 	epochs := 0 // an estimate, to size the maps
 	for _, d := range disks {
-		epochs += len(s.Family(d.Family).Epochs)
+		epochs += s.Family(d.Family).EpochCount()
 	}
 	epochs = min(epochs, s.SnapshotCount()+len(disks)) // clones share their epochs
 	t := tree{make(map[epoch]string, epochs), map[epoch][]string{}, sync.OnceValue(s.Referenced), s, make(map[epoch]base, epochs)}
@@ -130,12 +130,11 @@ func treeAmong(s *meta.State, disks []*meta.Disk) tree {
 
 // cloneSource returns the epoch from which a disk was cloned. ok is false if the disk is not a clone.
 func cloneSource(s *meta.State, d *meta.Disk) (from epoch, ok bool) {
-	epochs := s.Family(d.Family).Epochs
-	at := slices.IndexFunc(epochs, func(x meta.Epoch) bool { return x.ID == d.FirstEpoch })
-	if at < 0 || epochs[at].Parent == 0 {
+	f := s.Family(d.Family)
+	if !f.Has(d.FirstEpoch) || f.Epoch(d.FirstEpoch).Parent == 0 {
 		return from, false
 	}
-	return epoch{d.Family, epochs[at].Parent}, true
+	return epoch{d.Family, f.Epoch(d.FirstEpoch).Parent}, true
 }
 
 // origin returns the snapshot from which a disk was cloned, as DISK@NAME. It returns "" if the disk is not a

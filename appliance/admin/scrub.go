@@ -149,7 +149,7 @@ func readers(s *meta.State) func(epoch) []string {
 		disks[epoch{d.Family, d.Epoch}] = d.Name
 	}
 	for _, f := range s.Families() {
-		for _, n := range f.Epochs {
+		for n := range f.Epochs() {
 			parent := epoch{f.ID, n.Parent}
 			children[parent] = append(children[parent], epoch{f.ID, n.ID})
 		}

@@ -104,15 +104,15 @@ func (a snapshots) CreateSnapshots(ctx context.Context, n api.NewSnapshots) ([]a
 	for _, x := range disks {
 		d := state.Disk(x.Disk)
 		made = append(made, state.Snapshot(d.ID, name))
-		if left := state.SnapshotsLeft(state.Family(d.Family)); left < fewSnapshots {
-			api.Warn(ctx, fmt.Sprintf("disk %s and its clones have room for only %s: delete old snapshots", d.Name, phrase.Count(left, "more snapshot")))
+		if left := state.SnapshotsLeft(d); left < fewSnapshots {
+			api.Warn(ctx, fmt.Sprintf("disk %s has room for only %s: delete old snapshots", d.Name, phrase.Count(left, "more snapshot")))
 		}
 	}
 	return a.describeSnapshots(state, made...), nil
 }
 
 // fewSnapshots is the number of remaining snapshots below which the administrator gets a warning.
-const fewSnapshots = meta.MaxEpochs / 16
+const fewSnapshots = meta.MaxSnapshots / 16
 
 // timestampName returns a default name for snapshots: the prefix, the time, and a number if one of the disks
 // already has a snapshot of that name.

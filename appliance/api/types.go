@@ -24,7 +24,7 @@ type Disk struct {
 
 	From          string `json:"from,omitempty" doc:"the snapshot that it was cloned from, as DISK@NAME, unless that is deleted"`
 	Snapshots     int    `json:"snapshots" doc:"number of snapshots, excluding the internal ones of a copy"`
-	SnapshotsLeft int    `json:"snapshots_left" doc:"how many more snapshots the disk and its clones can have together"`
+	SnapshotsLeft int    `json:"snapshots_left" doc:"how many more snapshots the disk can have"`
 
 	Earlier []Health `json:"earlier,omitempty" doc:"health of the snapshots that have an earlier scheme of the disk, one entry for each scheme"`
 

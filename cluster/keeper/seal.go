@@ -17,22 +17,23 @@ import (
 // seal seals the groups for which that saves space. It considers the frozen epochs of a family or, if freeze is
 // true because a freeze has occurred, all epochs. It leaves out epochs that are being merged.
 func (w *work) seal(f *meta.Family, freeze bool) error {
-	epochs := map[placement.Epoch]bool{}
-	for _, n := range f.Epochs {
-		if freeze || n.Frozen {
-			epochs[n.ID] = true
-		}
-	}
+	merging := map[placement.Epoch]bool{}
 	for _, x := range w.state.Merges(f) {
 		if !x.Stays {
-			delete(epochs, x.From)
-			delete(epochs, x.Into)
+			merging[x.From], merging[x.Into] = true, true
 		}
 	}
-	if len(epochs) == 0 {
+	seals := func(e placement.Epoch) bool { return f.Has(e) && (freeze || f.Epoch(e).Frozen) && !merging[e] }
+	found := false
+	for x := range f.Epochs() {
+		if found = seals(x.ID); found {
+			break
+		}
+	}
+	if !found {
 		return nil
 	}
-	return w.walk(f.ID, func(g group) bool { return epochs[g[0].Key.Node] && w.selects(g) }, func(run []group) error {
+	return w.walk(f.ID, func(g group) bool { return seals(g[0].Key.Node) && w.selects(g) }, func(run []group) error {
 		stored, err := w.sealRun(f.ID, run)
 		if err = cmp.Or(err, w.rest(stored, restUsual)); err == nil && w.task.Outranked() { // another link needs a rebuild
 			return job.ErrInterrupted

@@ -115,7 +115,7 @@ func (w *work) here() placement.Brick { return placement.Brick{Server: w.c.Self,
 // isRead reports whether a disk or snapshot may still read the epoch of a key. s may be out of date.
 func isRead(s *meta.State, k placement.Key) bool {
 	f := s.Family(k.Family)
-	return f != nil && !f.Dropped && (k.Node >= f.NextEpoch || slices.ContainsFunc(f.Epochs, func(n meta.Epoch) bool { return n.ID == k.Node && !n.Dropped }))
+	return f != nil && !f.Dropped && (k.Node >= f.NextEpoch || f.Keeps(k.Node))
 }
 
 // group is this brick's part of k adjacent chunks in one epoch. These chunks form one stripe when they are

@@ -74,7 +74,8 @@ func (n *State) blankDisk(size uint64, blockSize int, scheme string, links uint3
 	if err != nil {
 		return nil, err
 	}
-	fam := &Family{ID: n.newFamily(g), GMap: g.ID, NextEpoch: 2, Epochs: []Epoch{{ID: 1}}}
+	fam := &Family{ID: n.newFamily(g), GMap: g.ID, NextEpoch: 1}
+	fam.add(0)
 	if fam.ID > placement.MaxFamily {
 		return nil, refuse(ErrInUse, "cluster", "it has run out of disk numbers", "clone a snapshot instead; a clone needs no new number")
 	}

@@ -129,8 +129,10 @@ func (s *State) hasLaterChange(f *Family) bool {
 	case known == nil || known.Dropped:
 		return s.FamilyGone(f.ID)
 	}
-	return f.NextEpoch < known.NextEpoch || slices.ContainsFunc(f.Epochs, func(x Epoch) bool {
-		at := known.at(x.ID)
-		return !x.Dropped && x.ID < known.NextEpoch && (at < 0 || known.Epochs[at].Dropped)
-	})
+	for x := range f.Epochs() {
+		if !x.Dropped && x.ID < known.NextEpoch && !known.Keeps(x.ID) {
+			return true
+		}
+	}
+	return f.NextEpoch < known.NextEpoch
 }

@@ -25,9 +25,8 @@ func largeState(tb testing.TB) *State {
 			x := &Snapshot{Disk: d.ID, Name: fmt.Sprint("hourly-2026-12-26T10:00-", d.Epoch), Family: f.ID, Epoch: d.Epoch, Size: d.Size,
 				Created: unixMs(1e12), Labels: []string{ScheduleLabel + "hourly"}, Cut: d.ID}
 			s.snapshots.set(snapshotKey{d.ID, x.Name}, x)
-			f.Epochs[f.at(d.Epoch)].Frozen = true
-			f.Epochs = append(f.Epochs, Epoch{ID: f.NextEpoch, Parent: d.Epoch})
-			d.Epoch, f.NextEpoch = f.NextEpoch, f.NextEpoch+1
+			f.change(d.Epoch, func(x *Epoch) { x.Frozen = true })
+			d.Epoch = f.add(d.Epoch)
 		}
 		s.setFamily(f)
 		s.disks.set(d.ID, &d)
@@ -70,7 +69,7 @@ func TestCheckNotOlder(t *testing.T) {
 		"a new disk":       old.with(t, diskOf("b", 2, "mirror")),
 		"a start":          old.with(t, start(2)),
 		"a snapshot":       family(func(f *Family) { f.NextEpoch++ }),
-		"an erased node":   family(func(f *Family) { f.Epochs[0].Dropped = true }),
+		"an erased node":   family(func(f *Family) { f.set(Epoch{ID: 1, Dropped: true}) }),
 		"an erased family": family(func(f *Family) { f.Dropped = true }),
 		"a resize":         changed(func(s *State) { d := *s.Disk("a"); d.VVer++; s.disks.set(d.ID, &d) }),
 		"a link":           changed(func(s *State) { l := s.LinkInfo(placement.LinkID{GMap: 1}); s.newVersion(&l) }),

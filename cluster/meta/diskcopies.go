@@ -85,7 +85,7 @@ const settledAfter = 10 * time.Second
 // later pass. It omits temporary snapshots, which their owners delete. A snapshot dated in the future is
 // treated as old, because a clock was wrong.
 func (s *State) NeedlessSnapshots(now time.Time) (out []*Snapshot) {
-	for _, x := range s.snapshots.all() {
+	for _, x := range s.snapshots.internal.all() {
 		if _, temporary := x.Owner(); x.ForCopy() && !temporary && !s.readByCopy(x) && now.Sub(x.Created).Abs() >= settledAfter {
 			out = append(out, x)
 		}
@@ -282,7 +282,7 @@ func (x *Snapshot) Owner() (owner placement.NodeID, temporary bool) {
 
 // TemporarySnapshots returns the temporary snapshots, except those that a copy of a disk is reading.
 func (s *State) TemporarySnapshots() (out []*Snapshot) {
-	for _, x := range s.snapshots.all() {
+	for _, x := range s.snapshots.internal.all() {
 		if _, temporary := x.Owner(); temporary && !s.readByCopy(x) {
 			out = append(out, x)
 		}

@@ -19,7 +19,10 @@ func (s *State) encode() *metapb.State {
 	s.encodeScrubs(p)
 	for _, f := range s.Families() {
 		fam := &metapb.Family{Id: uint32(f.ID), Gmap: f.GMap, NextEpoch: uint32(f.NextEpoch), Dropped: f.Dropped,
-			Freed: encodeNodes(f.Freed), FrozenMs: toMs(f.Frozen), Epochs: mapAll(f.Epochs, Epoch.encode)}
+			Freed: encodeNodes(f.Freed), FrozenMs: toMs(f.Frozen)}
+		for x := range f.Epochs() {
+			fam.Epochs = append(fam.Epochs, x.encode())
+		}
 		p.Families = append(p.Families, fam)
 	}
 	for _, d := range s.Disks() {
@@ -86,8 +89,15 @@ func decode(p *metapb.State) (*State, error) {
 		if s.gmaps[fam.GMap] == nil {
 			return nil, fmt.Errorf("meta: family %d has no placement", f.Id)
 		}
-		if fam.Epochs, err = decodeAll(f.Epochs, epochOf); err != nil {
-			return nil, err
+		for _, p := range f.Epochs {
+			x, err := epochOf(p)
+			if err != nil {
+				return nil, err
+			}
+			if x.Parent >= x.ID || fam.Has(x.ID) {
+				return nil, fmt.Errorf("meta: epoch %d of family %d is out of order", x.ID, f.Id)
+			}
+			fam.set(x)
 		}
 		s.setFamily(fam)
 	}

@@ -1,65 +1,59 @@
 package meta
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
-	"sort"
+	"strings"
 
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
 
-// maxUnmerged limits the epochs of a family, including those of deleted snapshots. A family reaches it only
-// if its merges have been waiting for a long time.
-const maxUnmerged = 8 * MaxEpochs
+const (
+	// MaxSnapshots limits the snapshots of one disk. Those of its clones, and of the disk that it was cloned
+	// from, do not count. While any node lacks DiskHistories, it limits the epochs of a family instead.
+	MaxSnapshots = 512
+	// maxLineage limits the epochs that a read searches: those of the disk's snapshots, of deleted snapshots
+	// that wait for a merge, and of the disks that it descends from.
+	maxLineage = 8 * MaxSnapshots
+	// lastEpoch limits the numbers of a family's epochs, because the higher bits are flags (see Merge.AsDisk).
+	// The numbers above it are reserved for recoveries, and for the copies that move disks to new families.
+	lastEpoch = ownEpoch - ownEpoch/16
+)
 
-// SnapshotsLeft returns how many more snapshots and clones a family can have. Deleted ones count towards the
-// limit while any node lacks LazyEpochs.
-func (s *State) SnapshotsLeft(f *Family) int {
-	left, all := MaxEpochs, !s.Supports(LazyEpochs)
-	for i := range f.Epochs {
-		if all || !f.Epochs[i].Unnamed {
-			left--
-		}
+// SnapshotsLeft returns how many more snapshots a disk can have.
+func (s *State) SnapshotsLeft(d *Disk) int {
+	if !s.Supports(DiskHistories) {
+		return max(0, MaxSnapshots-s.Family(d.Family).EpochCount())
 	}
-	return left
+	return max(0, MaxSnapshots-s.snapshots.counts.get(d.ID))
 }
 
-// addEpoch returns a copy of a family with one more epoch. The caller sets counts if the family also gains a
-// snapshot or a clone, which MaxEpochs limits. disk names the disk in errors.
-func (n *State) addEpoch(family placement.Family, parent placement.Epoch, disk string, counts bool) (*Family, error) {
-	f := n.families.get(family).clone()
-	if (counts || !n.Supports(LazyEpochs)) && n.SnapshotsLeft(f) <= 0 {
-		return nil, refuse(ErrInUse, diskThing(disk), fmt.Sprintf("it has reached the limit of %d snapshots and clones", MaxEpochs),
-			"delete old snapshots: `petal snapshot list` shows them")
+// addEpoch returns a copy of a family with one more epoch, for the disk d or for a clone of it. The caller sets
+// snapshot if d also gains a snapshot, which has the given labels.
+func (n *State) addEpoch(family placement.Family, parent placement.Epoch, d *Disk, snapshot bool, labels []string) (*Family, error) {
+	f, thing := n.families.get(family).clone(), diskThing(d.Name)
+	forCopy := slices.ContainsFunc(labels, func(l string) bool { return strings.HasPrefix(l, copyLabel) })
+	flatten := fmt.Sprintf("`petal disk flatten %s` makes it independent of the others", d.Name)
+	switch {
+	case !n.Supports(DiskHistories):
+		if f.EpochCount() >= MaxSnapshots {
+			return nil, refuse(ErrInUse, thing, fmt.Sprintf("it has reached the limit of %d snapshots and clones", MaxSnapshots),
+				"delete old snapshots: `petal snapshot list` shows them")
+		}
+	case snapshot && n.SnapshotsLeft(d) == 0:
+		return nil, refuse(ErrInUse, thing, fmt.Sprintf("it has reached the limit of %d snapshots", MaxSnapshots),
+			fmt.Sprintf("delete old snapshots: `petal snapshot list %s` shows them", d.Name))
+	case f.NextEpoch >= ownEpoch-1 || f.NextEpoch >= lastEpoch && !forCopy:
+		return nil, refuse(ErrInUse, thing, "it and the disks that share its data have used up their snapshot numbers", flatten)
+	case f.EpochCount() >= maxLineage && !forCopy && len(f.Lineage(parent)) >= maxLineage:
+		return nil, refuse(ErrInUse, thing,
+			fmt.Sprintf("it builds on %d snapshots, including those of the disks it was cloned from and deleted ones that are not merged yet", maxLineage),
+			"`petal cluster status` shows whether a merge is waiting; if not, "+flatten)
 	}
-	if len(f.Epochs) >= maxUnmerged {
-		return nil, refuse(ErrInUse, diskThing(disk), "thousands of its deleted snapshots have not been merged yet",
-			"`petal cluster status` shows what the merge is waiting for")
-	}
-	f.Epochs = append(f.Epochs, Epoch{ID: f.NextEpoch, Parent: parent})
-	f.NextEpoch++
+	f.add(parent)
 	return f, nil
 }
-
-func (f *Family) clone() *Family {
-	c := *f
-	c.Epochs = slices.Clone(f.Epochs)
-	return &c
-}
-
-// at returns the index of an epoch in the sorted list f.Epochs, or -1.
-func (f *Family) at(epoch placement.Epoch) int {
-	i, found := sort.Find(len(f.Epochs), func(i int) int { return cmp.Compare(epoch, f.Epochs[i].ID) })
-	if !found {
-		return -1
-	}
-	return i
-}
-
-// Has reports whether an epoch is in the family, even if it is dropped.
-func (f *Family) Has(epoch placement.Epoch) bool { return f.at(epoch) >= 0 }
 
 // familyFreed records that a node has freed its part of a dropped family or epoch.
 func (n *State) familyFreed(c *metapb.FamilyFreed) error {
@@ -86,14 +80,18 @@ func (n *State) familyFreed(c *metapb.FamilyFreed) error {
 }
 
 func (n *State) epochFreed(f *Family, epoch placement.Epoch, who placement.NodeID) error {
-	at := f.at(epoch)
-	if at < 0 || !f.Epochs[at].Dropped {
+	if _, dropped := f.dropped.find(epoch); !dropped {
 		return refuse(ErrNotFound, fmt.Sprintf("dropped epoch %d of family %d", epoch, f.ID), "", "")
 	}
 	f = f.clone()
-	f.Epochs[at].Freed = withNode(f.Epochs[at].Freed, who)
+	f.change(epoch, func(x *Epoch) { x.Freed = withNode(x.Freed, who) })
+	if n.allFreed(f.GMap, f.Epoch(epoch).Freed, n.Supports(LazyEpochs)) {
+		f.remove(epoch)
+	}
 	n.setFamily(f)
-	n.dropFreed(f)
+	if f.dropped.len() <= MaxSnapshots { // checking a longer list at every report would take quadratic time
+		n.dropFreed(f)
+	}
 	return nil
 }
 
@@ -112,8 +110,12 @@ func withNode(ids []placement.NodeID, id placement.NodeID) []placement.NodeID {
 func (n *State) dropFreed(f *Family) {
 	if !f.Dropped {
 		c := f.clone()
-		c.Epochs = slices.DeleteFunc(c.Epochs, func(x Epoch) bool { return x.Dropped && n.allFreed(f.GMap, x.Freed, n.Supports(LazyEpochs)) })
-		if len(c.Epochs) < len(f.Epochs) {
+		for x := range f.DroppedEpochs() {
+			if n.allFreed(f.GMap, x.Freed, n.Supports(LazyEpochs)) {
+				c.remove(x.ID)
+			}
+		}
+		if c.EpochCount() < f.EpochCount() {
 			n.setFamily(c)
 		}
 		return

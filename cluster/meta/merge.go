@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"cmp"
 	"encoding/binary"
 	"math"
 	"slices"
@@ -80,58 +81,62 @@ func (s *State) Merges(f *Family) (stay []Merge) {
 	if f == nil || f.Dropped {
 		return nil
 	}
-	for i, x := range f.Epochs {
+	if x, ok := f.firstMove(s); ok {
+		return []Merge{x}
+	}
+	for x := range f.Referring() {
 		if x.Frozen && slices.ContainsFunc(x.References, isEnding) {
 			stay = append(stay, Merge{Family: f.ID, Into: x.ID, From: x.ID, Round: x.Round})
 		}
-		if !x.Unnamed || x.Dropped {
-			continue
-		}
-		n, youngest := 0, Epoch{}
-		for _, c := range f.Epochs[i:] {
-			if c.Parent == x.ID && !c.Dropped {
-				n, youngest = n+1, c
-			}
-		}
-		switch {
-		case n == 1 && youngest.Frozen && len(youngest.References) == 0 && !s.isFirst(f.ID, youngest.ID):
-			return []Merge{{Family: f.ID, Into: x.ID, From: youngest.ID}}
-		case n > 0:
-			stay = append(stay, Merge{Family: f.ID, Into: x.ID, From: youngest.ID, Stays: true})
+	}
+	for id := range f.unnamed.all() {
+		if youngest, n := f.youngestChild(id); n > 0 {
+			stay = append(stay, Merge{Family: f.ID, Into: id, From: youngest.ID, Stays: true})
 		}
 	}
+	slices.SortStableFunc(stay, func(a, b Merge) int { return cmp.Compare(a.Into, b.Into) })
 	return stay
 }
 
-// Over returns the descendants through which an unnamed epoch is read, youngest first: the nearest disks and
-// snapshots, and the unnamed epochs in between.
-func (f *Family) Over(epoch placement.Epoch) (all []Epoch) {
-	for _, x := range f.Epochs { // parents come first
-		if !x.Dropped && (x.Parent == epoch || slices.ContainsFunc(all, func(o Epoch) bool { return o.ID == x.Parent && o.Unnamed })) {
-			all = append(all, x)
+// firstMove returns the first merge of the family that drops a child.
+func (f *Family) firstMove(s *State) (Merge, bool) {
+	for id := range f.absorbing.all() {
+		if child, _ := f.youngestChild(id); f.DiskFrom(s, child.ID) == nil {
+			return Merge{Family: f.ID, Into: id, From: child.ID}, true
 		}
 	}
-	slices.Reverse(all)
-	return all
+	return Merge{}, false
+}
+
+// Due reports whether x is among the results of Merges. Its cost does not depend on their number.
+func (x Merge) Due(s *State) bool {
+	f := s.Family(x.Family)
+	if f == nil || f.Dropped || !f.Keeps(x.Into) {
+		return false
+	}
+	if move, ok := f.firstMove(s); ok {
+		return x == move
+	}
+	into := f.Epoch(x.Into)
+	if x.Itself() {
+		return !x.Stays && x.Round == into.Round && into.Frozen && slices.ContainsFunc(into.References, isEnding)
+	}
+	youngest, n := f.youngestChild(x.Into)
+	return into.Unnamed && n > 0 && x == Merge{Family: f.ID, Into: x.Into, From: youngest.ID, Stays: true}
 }
 
 // SoleReader returns the disk that is the only reader of x.Into, or nil.
 func (s *State) SoleReader(x Merge) *Disk {
-	over := s.Family(x.Family).Over(x.Into)
-	if slices.ContainsFunc(over[1:], func(n Epoch) bool { return !n.Unnamed }) {
-		return nil
-	}
-	for _, d := range s.Disks() {
-		if d.Family == x.Family && d.Epoch == over[0].ID {
-			return d
+	f := s.Family(x.Family)
+	for id := x.Into; ; {
+		child, n := f.youngestChild(id)
+		if n != 1 {
+			return nil
+		}
+		if id = child.ID; !child.Unnamed {
+			return f.DiskAt(s, id)
 		}
 	}
-	return nil
-}
-
-// isFirst reports whether an epoch is the FirstEpoch of a disk.
-func (s *State) isFirst(f placement.Family, epoch placement.Epoch) bool {
-	return slices.ContainsFunc(s.Disks(), func(d *Disk) bool { return d.Family == f && d.FirstEpoch == epoch })
 }
 
 // Merge.AsDisk sets one of these flags in FirstEpoch, so that operations can tell the merge from a real disk.
@@ -170,32 +175,35 @@ func (x Merge) AsDisk() *Disk {
 func (n *State) mergeEpoch(c *metapb.MergeEpoch) error {
 	f := n.families.get(placement.Family(c.Family))
 	x := Merge{placement.Family(c.Family), placement.Epoch(c.Into), placement.Epoch(c.From), false, c.Round}
-	if !slices.Contains(n.Merges(f), x) {
+	if !x.Due(n) {
 		return refuse(ErrStale, "merge", "its snapshots have changed", "")
 	}
 	f = f.clone()
-	into, from := &f.Epochs[f.at(x.Into)], &f.Epochs[f.at(x.From)]
+	into, from := f.Epoch(x.Into), f.Epoch(x.From)
 	if x.Itself() {
 		into.References = append(References(nil), slices.DeleteFunc(slices.Clone(into.References), isEnding)...)
+		f.set(into)
 		n.setFamily(f)
 		return nil
 	}
 	if len(into.References) > 0 {
 		into.Round++
 	}
-	for i := range f.Epochs {
-		if f.Epochs[i].Parent == x.From {
-			f.Epochs[i].Parent = x.Into
+	for _, child := range slices.AppendSeq(slices.Collect(f.Children(x.From)), f.DroppedEpochs()) {
+		if child.Parent == x.From {
+			child.Parent = x.Into
+			f.set(child)
 		}
 	}
-	for _, snap := range n.snapshots.all() {
-		if snap.Family == x.Family && snap.Epoch == x.From {
-			moved := *snap
-			moved.First, moved.Epoch = snap.firstEpoch(), x.Into
-			n.snapshots.set(snapshotKey{snap.Disk, snap.Name}, &moved)
-		}
+	if snap := f.SnapshotAt(n, x.From); snap != nil {
+		moved := *snap
+		moved.First, moved.Epoch = snap.firstEpoch(), x.Into
+		n.snapshots.set(snapshotKey{snap.Disk, snap.Name}, &moved)
 	}
 	into.Unnamed, from.Unnamed = from.Unnamed, true
-	n.setFamily(n.pruned(f))
+	f.set(into)
+	f.set(from)
+	f.prune(x.From)
+	n.setFamily(f)
 	return nil
 }

@@ -30,7 +30,7 @@ func TestMerges(t *testing.T) {
 		s, f := &State{}, &Family{ID: 1}
 		for i, parent := range x.parents {
 			n := Epoch{ID: placement.Epoch(i + 1), Parent: parent, Frozen: x.at[i] != live, Unnamed: x.at[i] == unnamed, Dropped: x.at[i] == dropped}
-			if f.Epochs = append(f.Epochs, n); x.at[i] == live {
+			if f.set(n); x.at[i] == live {
 				d := &Disk{ID: ID{byte(i)}, Name: x.at[i] + string(rune('a'+i)), Family: 1, Epoch: n.ID, FirstEpoch: 1}
 				if x.first != 0 && n.ID >= x.first {
 					d.FirstEpoch = x.first

@@ -97,15 +97,12 @@ func (r *Reference) joins(next *Reference) bool {
 
 func isEnding(r Reference) bool { return r.Ending }
 
-// Epoch returns an epoch of the family. It panics if there is no such epoch.
-func (f *Family) Epoch(id placement.Epoch) Epoch { return f.Epochs[f.at(id)] }
-
 // Referenced returns how many bytes of disks and snapshots refer to each source. Sources to which nothing
 // refers are left out.
 func (s *State) Referenced() map[Source]uint64 {
 	out := map[Source]uint64{}
 	for _, f := range s.families.all() {
-		for _, x := range f.Epochs {
+		for x := range f.Referring() {
 			for _, r := range x.References {
 				out[r.Source] += uint64(r.End-r.At) * placement.ChunkSize
 			}
@@ -116,7 +113,7 @@ func (s *State) Referenced() map[Source]uint64 {
 
 // NeedlessSources returns the unreferenced sources that are being deleted or are older than SourceLife.
 func (s *State) NeedlessSources(now time.Time) (out []*Snapshot) {
-	for _, x := range s.snapshots.all() {
+	for _, x := range s.snapshots.internal.all() {
 		if x.IsSource() && (x.Ending || now.Sub(x.Created).Abs() >= SourceLife) {
 			out = append(out, x)
 		}
@@ -147,8 +144,8 @@ func (s *State) MayRefer(d *Disk, to placement.Family) bool {
 		return false
 	}
 	references, others := 0, 0
-	for _, x := range s.Family(d.Family).Epochs {
-		if references += len(x.References); len(x.References) > 0 && x.ID != d.Epoch {
+	for x := range s.Family(d.Family).Referring() {
+		if references += len(x.References); x.ID != d.Epoch {
 			others++
 		}
 	}
@@ -185,7 +182,7 @@ func (n *State) addReference(c *metapb.AddReference) error {
 	if uint64(r.End) > d.Size/placement.ChunkSize || r.Off > source.Size || bytes > source.Size-r.Off || r.Off%uint64(source.BlockSize) != 0 {
 		return refuse(ErrInvalid, diskThing(d.Name), "the reference extends beyond the disk or its source", "")
 	}
-	x := &f.Epochs[f.at(d.Epoch)]
+	x := f.Epoch(d.Epoch)
 	r.Depth, r.Ending = n.depthAt(source, r.Off, bytes)+1, false
 	switch {
 	case d.Held || d.ReadOnly || d.Revoked > c.Vver || uint32(d.Family) != c.Family || uint32(d.Epoch) != c.Epoch || len(x.References.Within(r.At, r.End)) > 0:
@@ -194,6 +191,7 @@ func (n *State) addReference(c *metapb.AddReference) error {
 		return refuse(ErrInUse, diskThing(d.Name), "it cannot hold this reference", "")
 	}
 	x.References = x.References.with(r)
+	f.set(x)
 	d.VVer++
 	n.disks.set(id, &d)
 	n.setFamily(f)
@@ -212,7 +210,7 @@ func (n *State) endReferences(x *Snapshot) (referenced bool) {
 	}
 	for _, old := range n.Families() {
 		f := old
-		for i, node := range old.Epochs {
+		for node := range old.Referring() {
 			if !slices.ContainsFunc(node.References, func(r Reference) bool { return r.Source == source }) {
 				continue
 			}
@@ -223,7 +221,7 @@ func (n *State) endReferences(x *Snapshot) (referenced bool) {
 			}
 			node.Round++
 			f = f.clone()
-			f.Epochs[i] = node
+			f.set(node)
 		}
 		if f != old {
 			n.setFamily(f)

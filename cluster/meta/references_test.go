@@ -70,10 +70,12 @@ func TestBoundsOfReferences(t *testing.T) {
 	refused(t, s, refer(s, 9, source, 0), ErrInUse)
 
 	s = referring(t)
-	x := &s.Family(s.Disk("data").Family).Epochs[1]
+	f := s.Family(s.Disk("data").Family)
+	x := f.Epoch(2)
 	for i := range placement.Chunk(maxReferences - 1) {
 		x.References = append(x.References, Reference{At: i + 2, End: i + 3})
 	}
+	f.set(x)
 	refused(t, s.with(t, refer(s, 0, "s", 0)), refer(s, 1, "s", 0), ErrInUse)
 }
 
@@ -88,7 +90,7 @@ func TestReferencesEnd(t *testing.T) {
 		if err == nil {
 			s, err = Unmarshal(b)
 		}
-		if err != nil || !reflect.DeepEqual(s.Family(family).Epochs, n.Family(family).Epochs) || !s.Disk("data").ByMap ||
+		if err != nil || !reflect.DeepEqual(s.Family(family).epochs.values(), n.Family(family).epochs.values()) || !s.Disk("data").ByMap ||
 			!slices.EqualFunc(s.Sources(s.Disk("data").ID), n.Sources(n.Disk("data").ID), func(a, b *Snapshot) bool { return a.Ending == b.Ending }) {
 			t.Fatalf("the stored state differs from %+v: %v", n.Family(family), err)
 		}

@@ -73,7 +73,8 @@ const (
 	SnapshotRenames    Feature = 4 // a snapshot can be renamed
 	TemporarySnapshots Feature = 4 // a temporary snapshot stays for as long as its node uses it
 	MovingMerges       Feature = 4 // a merge erases each block from the child, so it needs no extra space; blocks can be marked as lost
-	LazyEpochs         Feature = 4 // deleted epochs do not count towards MaxEpochs, and are removed even while a node is down
+	LazyEpochs         Feature = 4 // deleted epochs are removed even while a node is down
+	DiskHistories      Feature = 4 // MaxSnapshots applies to each disk, not to a family, and deleted snapshots do not count
 	ClockChecks        Feature = 4 // a time in the future is taken to come from a wrong clock
 	NoDowngrade        Feature = 4 // a node cannot join or start with an older release than the cluster has
 	JobLists           Feature = 4 // a node answers which background jobs it runs

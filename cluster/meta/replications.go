@@ -131,8 +131,8 @@ func (x *Replication) check() error {
 		return refuse(ErrInvalid, thing, "no access token of the other cluster", "create one there with `petal access create`")
 	case x.Every != 0 && (x.Every < MinEvery || x.Every > maxEvery):
 		return refuse(ErrInvalid, thing, fmt.Sprintf("every %v", x.Every), "use a time from 1 minute to 366 days")
-	case x.Keep < 1 || x.Keep > MaxEpochs/2:
-		return refuse(ErrInvalid, thing, fmt.Sprintf("it would keep %d snapshots in the other cluster", x.Keep), fmt.Sprintf("keep 1 to %d", MaxEpochs/2))
+	case x.Keep < 1 || x.Keep > MaxSnapshots/2:
+		return refuse(ErrInvalid, thing, fmt.Sprintf("it would keep %d snapshots in the other cluster", x.Keep), fmt.Sprintf("keep 1 to %d", MaxSnapshots/2))
 	}
 	for i, name := range x.Names {
 		if err := CheckDiskName(name); err != nil {

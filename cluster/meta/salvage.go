@@ -127,16 +127,14 @@ func (n *State) adopt(family placement.Family, epochs []placement.Epoch, r *Reco
 		parent, d.Name, d.Size, d.BlockSize = from.Epoch, origin.Name[:min(len(origin.Name), 50)]+"-found", from.Size, origin.BlockSize
 	}
 	for _, id := range epochs {
-		f.Epochs = append(f.Epochs, Epoch{ID: id, Parent: parent, Frozen: id != epochs[len(epochs)-1]})
+		f.set(Epoch{ID: id, Parent: parent, Frozen: id != epochs[len(epochs)-1]})
 		parent, d.Epoch, d.Size = id, id, max(d.Size, endOfChunk(r.Holdings[placement.Key{Family: family, Node: id}]))
 	}
 	if from != nil && origin.Family == family && origin.Epoch == from.Epoch { // its later writes must not appear in the new disk
-		at, moved := f.at(origin.Epoch), *origin
-		f.Epochs[at].Frozen, f.Epochs[at].Unnamed = true, true
+		moved := *origin
+		f.change(origin.Epoch, func(x *Epoch) { x.Frozen, x.Unnamed = true, true })
 		f.NextEpoch += leapEpoch
-		f.Epochs = append(f.Epochs, Epoch{ID: f.NextEpoch, Parent: origin.Epoch})
-		moved.Epoch, moved.VVer = f.NextEpoch, moved.VVer+1
-		f.NextEpoch++
+		moved.Epoch, moved.VVer = f.add(origin.Epoch), moved.VVer+1
 		n.disks.set(moved.ID, &moved)
 	}
 	n.setFamily(f)

@@ -79,8 +79,8 @@ func (n *State) setSchedule(c *metapb.Schedule) error {
 		return refuse(ErrInvalid, scheduleThing(x.Name), fmt.Sprintf("a snapshot every %v", x.Every), "use a time from 1 minute to 366 days")
 	case x.At >= 24*time.Hour || len(x.Zone) > maxZone:
 		return refuse(ErrInvalid, scheduleThing(x.Name), "its time of day or its time zone is not valid", "write them like 02:00 and Europe/Berlin")
-	case x.Keep.total() == 0 || x.Keep.total() > MaxEpochs/2:
-		return refuse(ErrInvalid, scheduleThing(x.Name), fmt.Sprintf("it would keep %d snapshots", x.Keep.total()), fmt.Sprintf("keep 1 to %d", MaxEpochs/2))
+	case x.Keep.total() == 0 || x.Keep.total() > MaxSnapshots/2:
+		return refuse(ErrInvalid, scheduleThing(x.Name), fmt.Sprintf("it would keep %d snapshots", x.Keep.total()), fmt.Sprintf("keep 1 to %d", MaxSnapshots/2))
 	case !had && n.schedules.len() >= MaxSchedules:
 		return refuse(ErrInUse, "schedules", fmt.Sprintf("the limit of %d is reached", n.schedules.len()), "remove some: `petal snapshot schedule list`")
 	}

@@ -8,8 +8,8 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// TestSnapshotLimit checks what counts against the limit of a family: deleted snapshots do so only before
-// release 4, and a rollback adds nothing.
+// TestSnapshotLimit checks what counts against the limit of snapshots. Before release 4, the disk itself and
+// deleted snapshots count too, and a rollback needs room.
 func TestSnapshotLimit(t *testing.T) {
 	for release, counted := range map[uint32]bool{3: true, 4: false} {
 		s := atRelease(clusterOf(t, 3), release).with(t, &metapb.Command{Kind: &metapb.Command_CreateDisk{
@@ -22,7 +22,7 @@ func TestSnapshotLimit(t *testing.T) {
 			}
 			return err
 		}
-		for i := range MaxEpochs - 1 {
+		for i := range map[uint32]int{3: MaxSnapshots - 1, 4: MaxSnapshots}[release] {
 			if err := cut(&metapb.CutDisk{Snapshot: fmt.Sprint(i)}); err != nil {
 				t.Fatal(err)
 			}

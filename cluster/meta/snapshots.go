@@ -48,7 +48,6 @@ type Hold struct {
 }
 
 const (
-	MaxEpochs   = 512 // per family: a disk, its snapshots and their clones, not counting deleted ones
 	MaxCutDisks = 256
 	maxLabels   = 16
 	maxLabel    = 128
@@ -130,7 +129,7 @@ func (s *State) Snapshot(disk ID, name string) *Snapshot {
 
 // SnapshotsSince is DisksSince for snapshots.
 func (s *State) SnapshotsSince(old *State, f func(then, now *Snapshot)) {
-	changes(&old.snapshots, &s.snapshots, f)
+	changes(&old.snapshots.table, &s.snapshots.table, f)
 }
 
 // Snapshot.AsDisk sets readOnlyEpoch in FirstEpoch, so that operations can tell a snapshot from its disk,
@@ -213,7 +212,7 @@ func (n *State) unhold(cut ID) (h Hold, disks []*Disk, err error) {
 		d := *n.disks.get(id)
 		d.Held, d.ReadsHeld = false, false
 		n.disks.set(id, &d)
-		disks = append(disks, &d)
+		disks = append(disks, new(d))
 	}
 	n.holds = slices.Delete(slices.Clone(n.holds), at, at+1)
 	return h, disks, nil
@@ -348,21 +347,21 @@ func (n *State) cutDisk(d *Disk, c *metapb.CutDisk, cut ID, labels []string) err
 		parent, d.Size, d.Loss = back.Epoch, back.Size, back.Loss
 		d.Revoked = d.VVer + 1 // writes that hosts sent before the rollback must not take effect
 	}
+	f, err := n.addEpoch(d.Family, parent, d, c.Snapshot != "", labels)
+	if err != nil {
+		return err
+	}
 	if c.Snapshot != "" {
 		n.snapshots.set(snapshotKey{d.ID, c.Snapshot}, &Snapshot{Disk: d.ID, Name: c.Snapshot, Family: d.Family, Epoch: d.Epoch,
 			BlockSize: d.BlockSize, Size: old.Size, Loss: old.Loss,
 			Created: unixMs(cmp.Or(c.CreatedMs, n.now)), Labels: slices.Sorted(slices.Values(labels)), Cut: cut})
 	}
-	f, err := n.addEpoch(d.Family, parent, d.Name, c.Snapshot != "")
-	if err != nil {
-		return err
-	}
-	at := f.at(d.Epoch)
-	f.Epochs[at].Frozen, f.Epochs[at].Unnamed = true, c.Snapshot == ""
+	f.change(d.Epoch, func(x *Epoch) { x.Frozen, x.Unnamed = true, c.Snapshot == "" })
+	f.prune(d.Epoch)
 	d.Epoch = f.NextEpoch - 1
 	d.VVer++
 	n.disks.set(d.ID, d)
-	n.setFamily(n.pruned(f))
+	n.setFamily(f)
 	return nil
 }
 
@@ -399,7 +398,7 @@ func (n *State) cloneDisk(c *metapb.CreateDisk) (*Disk, error) {
 	if err != nil {
 		return nil, err
 	}
-	f, err := n.addEpoch(snap.Family, snap.Epoch, from.Name, true)
+	f, err := n.addEpoch(snap.Family, snap.Epoch, from, false, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -431,33 +430,13 @@ func (n *State) deleteSnapshot(c *metapb.DeleteSnapshot) error {
 }
 
 func (n *State) dropSnapshots(snaps ...*Snapshot) {
-	for len(snaps) > 0 {
-		f := n.families.get(snaps[0].Family).clone()
-		for ; len(snaps) > 0 && snaps[0].Family == f.ID; snaps = snaps[1:] {
-			n.snapshots.remove(snapshotKey{snaps[0].Disk, snaps[0].Name})
-			f.Epochs[f.at(snaps[0].Epoch)].Unnamed = true
-		}
-		n.setFamily(n.pruned(f))
+	for _, snap := range snaps {
+		n.snapshots.remove(snapshotKey{snap.Disk, snap.Name})
+		f := n.families.get(snap.Family).clone()
+		f.change(snap.Epoch, func(x *Epoch) { x.Unnamed = true })
+		f.prune(snap.Epoch)
+		n.setFamily(f)
 	}
-}
-
-// pruned marks as dropped the unnamed epochs of f that no other epoch needs, and the whole family if no epoch
-// is left. f must be a modifiable copy.
-func (n *State) pruned(f *Family) *Family {
-	needed := make(map[placement.Epoch]bool, len(f.Epochs))
-	for i := range slices.Backward(f.Epochs) { // children come after their parents
-		x := &f.Epochs[i]
-		if x.Unnamed && !x.Dropped && !needed[x.ID] {
-			x.Dropped, x.Frozen, x.References = true, true, nil
-		}
-		needed[x.Parent] = needed[x.Parent] || !x.Dropped
-	}
-	if f.Dropped = !slices.ContainsFunc(f.Epochs, func(x Epoch) bool { return !x.Dropped }); f.Dropped {
-		for i, x := range f.Epochs { // the family is freed as a whole, in the form that petal 0.1 knows
-			f.Epochs[i] = Epoch{ID: x.ID, Parent: x.Parent}
-		}
-	}
-	return f
 }
 
 func holdOf(p *metapb.Hold) (h Hold, err error) {

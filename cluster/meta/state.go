@@ -53,7 +53,7 @@ type State struct {
 	caller       string // while a command is applied, its requester
 	families     table[placement.Family, *Family, byNumber]
 	dropped      table[placement.Family, *Family, byNumber] // families that are dropped or have a dropped epoch; derived by setFamily
-	disks        table[ID, *Disk, byID]
+	disks        diskTable
 	diskNames    table[string, ID, byText]
 	targets      table[string, *Target, byText]
 	exports      table[ID, []Export, byID] // derived by setTarget
@@ -62,7 +62,7 @@ type State struct {
 	reservations table[ID, Reservation, byID]
 	retired      table[retiredKey, ID, byTargetLUN]
 	remembered   []remembered // oldest first, at most MaxRemembered; replaced, not modified
-	snapshots    table[snapshotKey, *Snapshot, bySnapshot]
+	snapshots    snapshotTable
 	schedules    table[string, *Schedule, byText]
 	replications table[ID, *Replication, byID]   // by their first disks
 	guards       table[ID, *Guard, byID]         // of disks that are in no target
@@ -86,41 +86,6 @@ func (byText) compare(a, b string) int             { return strings.Compare(a, b
 func (byLink) compare(a, b placement.LinkID) int   { return compareLinks(a, b) }
 func (byTargetLUN) compare(a, b retiredKey) int {
 	return cmp.Or(strings.Compare(a.target, b.target), cmp.Compare(a.lun, b.lun))
-}
-
-// Family is a disk with its snapshots and clones, which form a tree of epochs.
-type Family struct {
-	ID        placement.Family
-	GMap      uint32
-	NextEpoch placement.Epoch
-	Epochs    []Epoch
-	Dropped   bool               // no disk uses it; its space is being freed
-	Freed     []placement.NodeID // once it is dropped, the nodes that have freed it, ascending
-	Frozen    time.Time          // time of the latest request to seal all its data; never decreases
-}
-
-// Epoch is one level of a family's tree. It holds the blocks that were written between two snapshots.
-type Epoch struct {
-	ID, Parent placement.Epoch    // Parent is zero for the root
-	Frozen     bool               // takes no more writes
-	Unnamed    bool               // belongs to neither a disk nor a snapshot
-	Dropped    bool               // nothing reads it; its space is being freed
-	Freed      []placement.NodeID // once it is dropped, the nodes that have freed it, ascending
-	References References
-	Round      uint32 // rises when a source that it refers to is deleted, and when a child is merged into it while it has references
-}
-
-// Lineage returns an epoch and its ancestors, newest first. A read of the epoch searches them in that order.
-func (f *Family) Lineage(epoch placement.Epoch) (out []placement.Epoch) {
-	for epoch != 0 {
-		i := slices.IndexFunc(f.Epochs, func(n Epoch) bool { return n.ID == epoch })
-		if i < 0 || len(out) > len(f.Epochs) {
-			break
-		}
-		out = append(out, epoch)
-		epoch = f.Epochs[i].Parent
-	}
-	return out
 }
 
 // Disk is a virtual disk.
@@ -295,7 +260,7 @@ func compareExports(a, b Export) int {
 // DisksSince calls f for each disk that has changed since another state, in no particular order. The argument
 // then is nil for a new disk, and the argument now is nil for a deleted one.
 func (s *State) DisksSince(old *State, f func(then, now *Disk)) {
-	changes(&old.disks, &s.disks, f)
+	changes(&old.disks.table, &s.disks.table, f)
 }
 
 // TargetsSince is DisksSince for targets.
@@ -305,7 +270,7 @@ func (s *State) TargetsSince(old *State, f func(then, now *Target)) {
 
 func (n *State) setFamily(f *Family) {
 	n.families.set(f.ID, f)
-	if f.Dropped || slices.ContainsFunc(f.Epochs, func(x Epoch) bool { return x.Dropped }) {
+	if f.Dropped || f.dropped.len() > 0 {
 		n.dropped.set(f.ID, f)
 	} else {
 		n.dropped.remove(f.ID)

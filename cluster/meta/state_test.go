@@ -46,13 +46,14 @@ func checkState(t *rapid.T, s *State, pairs map[retiredKey]ID) {
 		}
 	}
 	checkSnapshots(t, s)
+	checkIndexes(t, s)
 	dropped := slices.DeleteFunc(s.Families(), func(f *Family) bool {
-		for _, x := range f.Epochs {
+		for x := range f.Epochs() {
 			if x.Dropped && s.allFreed(f.GMap, x.Freed, false) {
 				t.Fatalf("node %d of family %d is freed everywhere, and still there", x.ID, f.ID)
 			}
 		}
-		return !f.Dropped && !slices.ContainsFunc(f.Epochs, func(x Epoch) bool { return x.Dropped })
+		return !f.Dropped && !slices.ContainsFunc(slices.Collect(f.Epochs()), func(x Epoch) bool { return x.Dropped })
 	})
 	s.DroppedSince(&State{}, func(f *Family) {
 		if len(dropped) == 0 || dropped[0] != f {
@@ -121,10 +122,10 @@ func checkSnapshots(t *rapid.T, s *State) {
 	for _, d := range s.Disks() {
 		name(d.Family, d.Epoch, d.Name)
 		f := s.Family(d.Family)
-		if x := f.Epochs[f.at(d.Epoch)]; x.Frozen || x.Unnamed {
+		if x := f.Epoch(d.Epoch); x.Frozen || x.Unnamed || f.DiskAt(s, d.Epoch) != d || f.DiskFrom(s, d.FirstEpoch) != d {
 			t.Fatalf("disk %q is at %+v", d.Name, x)
 		}
-		if line := f.Lineage(d.Epoch); !slices.Contains(line, d.FirstEpoch) || f.Epochs[f.at(line[len(line)-1])].Parent != 0 {
+		if line := f.Lineage(d.Epoch); !slices.Contains(line, d.FirstEpoch) || f.Epoch(line[len(line)-1]).Parent != 0 {
 			t.Fatalf("disk %q, first at node %d, reads nodes %v", d.Name, d.FirstEpoch, line)
 		}
 		held := slices.ContainsFunc(s.Holds(), func(h Hold) bool { return slices.Contains(h.Disks, d.ID) })
@@ -134,7 +135,7 @@ func checkSnapshots(t *rapid.T, s *State) {
 		for _, snap := range s.Snapshots(d.ID) {
 			name(snap.Family, snap.Epoch, d.Name+"@"+snap.Name)
 			f := s.Family(snap.Family)
-			if x := f.Epochs[f.at(snap.Epoch)]; !x.Frozen || x.Unnamed || s.Snapshot(d.ID, snap.Name) != snap {
+			if x := f.Epoch(snap.Epoch); f.SnapshotAt(s, snap.Epoch) != snap || !x.Frozen || x.Unnamed || s.Snapshot(d.ID, snap.Name) != snap {
 				t.Fatalf("snapshot %s@%s is at %+v", d.Name, snap.Name, x)
 			}
 		}
@@ -145,8 +146,8 @@ func checkSnapshots(t *rapid.T, s *State) {
 		}
 	}
 	for _, f := range s.Families() {
-		for _, x := range f.Epochs {
-			if !f.Dropped && needed[place{f.ID, x.ID}] == x.Dropped || !f.Dropped && s.SnapshotsLeft(f) < 0 {
+		for x := range f.Epochs() {
+			if !f.Dropped && needed[place{f.ID, x.ID}] == x.Dropped {
 				t.Fatalf("node %+v of family %d is needed: %v", x, f.ID, !x.Dropped)
 			}
 		}
@@ -276,16 +277,15 @@ func TestLUNPairIsNeverReused(t *testing.T) {
 }
 
 func TestLineage(t *testing.T) {
-	f := &Family{Epochs: []Epoch{{ID: 1}, {ID: 2, Parent: 1}, {ID: 3, Parent: 1}, {ID: 4, Parent: 2}}}
+	f := &Family{NextEpoch: 1}
+	for _, parent := range []placement.Epoch{0, 1, 1, 2} {
+		f.add(parent)
+	}
 	if got := fmt.Sprint(f.Lineage(4)); got != "[4 2 1]" {
 		t.Errorf("lineage of 4: %s", got)
 	}
 	if got := fmt.Sprint(f.Lineage(3)); got != "[3 1]" {
 		t.Errorf("lineage of 3: %s", got)
-	}
-	loop := &Family{Epochs: []Epoch{{ID: 1, Parent: 2}, {ID: 2, Parent: 1}}}
-	if got := len(loop.Lineage(1)); got > 3 {
-		t.Errorf("a loop gives a lineage of %d", got)
 	}
 }
 

@@ -60,6 +60,15 @@ func (t *table[K, V, O]) set(k K, v V) {
 	t.root = t.insert(t.root, &treeNode[K, V]{key: k, value: v, rank: maphash.Comparable(rankSeed, k)})
 }
 
+// include adds k to a set or removes it. It leaves the set untouched if k is already in or out.
+func include[K comparable, O order[K]](set *table[K, struct{}, O], k K, in bool) {
+	if !in {
+		set.remove(k)
+	} else if _, had := set.find(k); !had {
+		set.set(k, struct{}{})
+	}
+}
+
 func (t *table[K, V, O]) insert(n, add *treeNode[K, V]) *treeNode[K, V] {
 	if n == nil {
 		return add

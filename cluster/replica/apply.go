@@ -41,72 +41,65 @@ func viewOf(st *meta.State, old *view, self placement.NodeID) *view {
 			}
 		}
 	}
-	var own [len(v.parts)]bool
-	change := func(f placement.Family) *part {
-		p, mine := v.part(f), &own[int(f)%len(own)]
-		if !*mine {
-			*p, *mine = p.clone(), true
-		}
-		return p
-	}
-	before := old.state
-	if before == nil {
-		before = &meta.State{}
-	}
-	st.FamiliesSince(before, func(then, now *meta.Family) {
-		if now == nil {
-			delete(change(then.ID).families, then.ID)
-		} else {
-			change(now.ID).setFamily(now)
-		}
-	})
-	disk := func(then, now *meta.Disk) *diskView {
-		if then != nil {
-			delete(change(then.Family).disks, diskKey{then.Family, then.FirstEpoch})
-		}
-		if now == nil {
-			return nil
-		}
-		if f := st.Family(now.Family); f != nil && st.GMap(f.GMap) != nil {
-			p := change(now.Family)
-			d := &diskView{vver: now.VVer, held: now.Held, readsHeld: now.ReadsHeld, gmap: st.GMap(f.GMap), family: p.families[f.ID]}
-			d.descend(f, now.Epoch, now.FirstEpoch)
-			d.lowPriority = now.Copy != nil || meta.IsPart(now.Name)
-			p.disks[diskKey{now.Family, now.FirstEpoch}] = d
-			v.newDisks = append(v.newDisks, d)
-			return d
-		}
-		return nil
-	}
-	// A disk that takes over the data of a snapshot or another disk has the same key, so remove the old
-	// entries first.
-	st.DisksSince(before, func(then, _ *meta.Disk) { disk(then, nil) })
-	st.SnapshotsSince(before, func(then, _ *meta.Snapshot) { disk(then.AsDisk(), nil) })
-	st.DisksSince(before, func(_, now *meta.Disk) { disk(nil, now) })
-	st.SnapshotsSince(before, func(_, now *meta.Snapshot) { disk(nil, now.AsDisk()) })
-	st.FamiliesSince(before, func(then, now *meta.Family) {
-		for _, x := range before.Merges(then) {
-			disk(x.AsDisk(), nil)
-		}
-		for _, x := range st.Merges(now) {
-			if d := disk(nil, x.AsDisk()); d != nil {
-				d.into, d.merges, d.lowPriority = x.Into, x.Moves(), x.Itself()
-				if x.Stays {
-					for _, o := range now.Over(x.Into) {
-						d.over = append(d.over, brick.Over{Epoch: o.ID, Parent: o.Parent, Read: !o.Unnamed})
-					}
-				}
-			}
-		}
-	})
+	v.updateFamilies(cmp.Or(old.state, &meta.State{}))
 	return v
 }
 
-// descend computes the lineage of epochs that the disk reads, and the references along it.
-func (d *diskView) descend(f *meta.Family, epoch, first placement.Epoch) {
-	d.lineage = f.Lineage(epoch)
-	d.layers = layersOf(f, d.lineage)
-	d.own = slices.Index(d.lineage, first) + 1
+// updateFamilies replaces the views of the families that have changed since the state before, or whose disks
+// or snapshots have.
+func (v *view) updateFamilies(before *meta.State) {
+	changed := map[placement.Family]bool{}
+	v.state.FamiliesSince(before, func(then, now *meta.Family) { changed[cmp.Or(now, then).ID] = true })
+	v.state.DisksSince(before, func(then, now *meta.Disk) {
+		changed[cmp.Or(then, now).Family], changed[cmp.Or(now, then).Family] = true, true
+	})
+	v.state.SnapshotsSince(before, func(then, now *meta.Snapshot) {
+		changed[cmp.Or(then, now).Family], changed[cmp.Or(now, then).Family] = true, true
+	})
+	var own [len(v.parts)]bool
+	for id := range changed {
+		i := int(id) % len(v.parts)
+		if !own[i] {
+			shared := v.parts[i]
+			v.parts[i], own[i] = make(part, len(shared)+1), true
+			maps.Copy(v.parts[i], shared)
+		}
+		if now := v.state.Family(id); now != nil {
+			v.parts[i][id] = v.parts[i][id].followedBy(before.Family(id), now)
+		} else {
+			delete(v.parts[i], id)
+		}
+	}
+}
+
+// describe builds the view of the disk, snapshot or merge that operations identify by a family and a first
+// epoch. It returns nil if there is none. old is the entry in familyView.disks, or nil.
+func (v *view) describe(family placement.Family, first placement.Epoch, old *diskView) *diskView {
+	f := v.state.Family(family)
+	if f == nil || v.gmaps[f.GMap] == nil {
+		return nil
+	}
+	disk, merge := f.Addressed(v.state, first)
+	if disk == nil {
+		return nil
+	}
+	d := &diskView{vver: disk.VVer, held: disk.Held, readsHeld: disk.ReadsHeld, lowPriority: disk.Copy != nil || meta.IsPart(disk.Name),
+		family: v.family(family), gmap: v.gmaps[f.GMap], routes: v.routes[f.GMap]}
+	if old != nil && old.lineage[0] == disk.Epoch {
+		d.lineage = old.lineage
+	} else {
+		d.lineage = f.Lineage(disk.Epoch)
+	}
+	d.layers, d.own = layersOf(f, d.lineage), slices.Index(d.lineage, first)+1
+	if merge != (meta.Merge{}) {
+		d.into, d.merges, d.lowPriority = merge.Into, merge.Moves(), merge.Itself()
+	}
+	if merge.Stays {
+		for _, o := range f.Over(merge.Into) {
+			d.over = append(d.over, brick.Over{Epoch: o.ID, Parent: o.Parent, Read: !o.Unnamed})
+		}
+	}
+	return d
 }
 
 func linkOf(i *meta.Link, m placement.Member) linkView {
@@ -126,8 +119,9 @@ func (s *Server) apply(v *view) {
 		return
 	}
 	s.mu.Lock()
-	for _, d := range v.newDisks { // before the view is published
-		d.routes = s.routesOf(d.gmap)
+	v.routes = make(map[uint32]routeTable, len(v.gmaps))
+	for id, g := range v.gmaps {
+		v.routes[id] = s.routesOf(g)
 	}
 	s.mu.Unlock()
 	s.updateMembers(v)

@@ -86,7 +86,7 @@ func TestMembersBeginWithoutTheServersMutex(t *testing.T) {
 	watched.s = s
 	s.Up(2, 1)
 	s.SetLease(w.now+time.Second, 1)
-	s.apply(w.state(1))
+	install(s, w.state(1))
 	if watched.held > 0 {
 		t.Errorf("the clock was looked at %d times under the node's mutex", watched.held)
 	}

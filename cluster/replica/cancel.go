@@ -41,7 +41,7 @@ func (s *Server) memberOf(key placement.Key) (l *linkMember, known bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	v := s.view.Load()
-	f := v.part(key.Family).families[key.Family]
+	f := v.family(key.Family)
 	if f == nil || v.gmaps[f.gmap] == nil {
 		return nil, false
 	}

@@ -135,7 +135,7 @@ func BenchmarkLinks(b *testing.B) {
 				}
 				w.apply() // the others, later
 				v := w.state(n.id)
-				timed(&versions, func() { n.s.apply(v) })
+				timed(&versions, func() { install(n.s, v) })
 				w.opened()
 				timed(&same, func() { n.s.apply(v) })
 				timed(&lease, func() { n.s.SetLease(w.now+2*time.Second, w.index) })

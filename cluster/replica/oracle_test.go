@@ -2,9 +2,11 @@ package replica
 
 import (
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
+	"petal/cluster/meta"
 	"petal/placement"
 )
 
@@ -14,25 +16,20 @@ import (
 // state returns one node's view of the cluster state.
 func (w *world) state(self placement.NodeID) *view {
 	links := slices.Clone(w.links)
-	v := &view{index: w.index, release: w.release, gmaps: map[uint32]*placement.GMap{w.gmap.ID: w.gmap}}
+	v := &view{index: w.index, state: &meta.State{}, release: w.release, gmaps: map[uint32]*placement.GMap{w.gmap.ID: w.gmap}}
 	v.version = func(id placement.LinkID) uint64 {
 		if i := slices.IndexFunc(links, func(l linkView) bool { return l.id == id }); i >= 0 {
 			return links[i].config.Ver
 		}
 		return 0
 	}
-	family := &familyView{gmap: w.gmap.ID, next: testEpoch + 1, seen: new(atomic.Uint32)}
-	p := v.part(testFamily)
-	*p = p.clone()
-	p.families[testFamily] = family
 	for k, d := range w.disks {
 		x := *d
-		x.family = family
-		p := v.part(k.family)
-		*p = p.clone()
-		p.disks[k] = &x
-		v.newDisks = append(v.newDisks, &x)
+		x.family = &familyView{next: testEpoch + 1, seen: new(atomic.Uint32), disks: new(sync.Map)}
+		x.family.disks.Store(k.epoch, &x)
+		v.parts[int(k.family)%len(v.parts)] = part{k.family: x.family}
 	}
+	v.family(testFamily).gmap = w.gmap.ID
 	for _, l := range w.links {
 		for on := l.on(self); on != 0; on = on.Without(on.First()) {
 			l.self, l.brick = on.First(), w.bricks[l.id][on.First()]
@@ -59,7 +56,7 @@ func (w *world) apply() {
 			case n.frozen:
 				w.after(10*time.Millisecond, tell)
 			default:
-				n.s.apply(v)
+				install(n.s, v)
 			}
 		}
 		w.after(time.Duration(w.rng.IntN(2000))*time.Microsecond, tell)
@@ -138,4 +135,18 @@ func (w *world) excludeMembers(l *linkView, out placement.Members) {
 	if out.Has(l.config.Head) {
 		l.config.Head = l.config.InSync.First()
 	}
+}
+
+// install gives the disks of a view from world.state their routes, and applies the view.
+func install(s *Server, v *view) {
+	s.mu.Lock()
+	for _, p := range v.parts {
+		for _, f := range p {
+			for _, d := range f.disks.Range {
+				d.(*diskView).routes = s.routesOf(d.(*diskView).gmap)
+			}
+		}
+	}
+	s.mu.Unlock()
+	s.apply(v)
 }

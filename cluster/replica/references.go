@@ -25,14 +25,12 @@ type layer struct {
 
 // layersOf returns the references along a lineage, youngest first.
 func layersOf(f *meta.Family, lineage []placement.Epoch) (all []layer) {
-	for _, x := range slices.Backward(f.Epochs) {
-		if len(x.References) == 0 {
-			continue
-		}
+	for x := range f.Referring() {
 		if i := slices.Index(lineage, x.ID); i >= 0 {
 			all = append(all, layer{i + 1, x.References})
 		}
 	}
+	slices.Reverse(all)
 	return all
 }
 

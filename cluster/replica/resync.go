@@ -198,7 +198,7 @@ func (l *linkMember) ownBlocks(bucket placement.Bucket, keep []brick.Mark) (mark
 
 // belongs reports whether a family uses the link's gmap.
 func (s *Server) belongs(f placement.Family, id placement.LinkID) bool {
-	return s.view.Load().part(f).families[f].in(id.GMap)
+	return s.view.Load().family(f).in(id.GMap)
 }
 
 // sendMarks sends a sync point in as many parts as it needs. If whole is set, the receiver also treats all
@@ -370,7 +370,7 @@ func (s *Server) bucketsOf(id placement.LinkID) func(placement.Bucket) bool {
 // familiesOf returns the families that use the link's gmap.
 func (s *Server) familiesOf(id placement.LinkID) (out []placement.Family) {
 	for _, p := range s.view.Load().parts {
-		for f, g := range p.families {
+		for f, g := range p {
 			if g.in(id.GMap) {
 				out = append(out, f)
 			}

@@ -2,8 +2,8 @@ package replica
 
 import (
 	"cmp"
-	"maps"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"petal/cluster/brick"
@@ -13,11 +13,11 @@ import (
 
 // view is the part of the cluster state that this node needs. It is immutable; Apply builds a new one.
 type view struct {
-	index    uint64      // raft index
-	state    *meta.State // the state from which the view was built
-	parts    [256]part   // indexed by family number, modulo the length
-	newDisks []*diskView // disks that were added or changed since the previous view
-	gmaps    map[uint32]*placement.GMap
+	index  uint64                // raft index
+	state  *meta.State           // the state from which the view was built
+	parts  [256]part             // indexed by family number, modulo the length
+	routes map[uint32]routeTable // by gmap; set before the view is published
+	gmaps  map[uint32]*placement.GMap
 	// release is the lowest release of any node.
 	release uint32
 	links   []linkView // one entry for each member on this node, sorted by LinkID
@@ -26,19 +26,21 @@ type view struct {
 	version func(placement.LinkID) uint64
 }
 
-// part holds the disks of a subset of the families. Successive views share unchanged parts.
-type part struct {
-	disks    map[diskKey]*diskView
-	families map[placement.Family]*familyView
-}
+// part holds a subset of the families. Successive views share unchanged parts.
+type part map[placement.Family]*familyView
 
-// familyView is a disk's family of epochs.
+// familyView is a family of epochs. A new one is made whenever the family, or a disk or snapshot in it, changes.
 type familyView struct {
 	gmap uint32
 	next placement.Epoch
 	// seen is the highest epoch of any received record. If seen >= next, this node's cluster state is out of
 	// date.
 	seen *atomic.Uint32
+	// disks caches a *diskView for each first epoch that operations have named. A family can have thousands
+	// of disks and many more snapshots, so their views are built on demand. Successive familyViews share the
+	// cache for as long as no lineage changes. An entry that points to another familyView is outdated, except
+	// for its lineage.
+	disks *sync.Map
 }
 
 // in reports whether the family exists and uses the gmap.
@@ -49,35 +51,23 @@ func (f *familyView) in(gmap uint32) bool { return f != nil && f.gmap == gmap }
 // acknowledged.
 func (f *familyView) behind() bool { return f.seen.Load() >= uint32(f.next) }
 
-func (p *part) clone() part {
-	n := part{disks: maps.Clone(p.disks), families: maps.Clone(p.families)}
-	if n.disks == nil {
-		n.disks = map[diskKey]*diskView{}
+// followedBy returns the view of the family now. f and then describe its previous version, or are both nil.
+func (f *familyView) followedBy(then, now *meta.Family) *familyView {
+	if f == nil {
+		return &familyView{gmap: now.GMap, next: now.NextEpoch, seen: new(atomic.Uint32), disks: new(sync.Map)}
 	}
-	if n.families == nil {
-		n.families = map[placement.Family]*familyView{}
-	}
-	return n
-}
-
-// setFamily updates the part after a family has changed.
-func (p *part) setFamily(now *meta.Family) {
-	f := &familyView{gmap: now.GMap, next: now.NextEpoch, seen: new(atomic.Uint32)}
-	if old := p.families[now.ID]; old != nil {
-		f.seen = old.seen
-	}
-	p.families[now.ID] = f
-	for k, d := range p.disks {
-		if k.family == now.ID {
-			n := *d
-			n.family = f
-			n.descend(now, d.lineage[0], k.epoch)
-			p.disks[k] = &n
+	next := &familyView{gmap: now.GMap, next: now.NextEpoch, seen: f.seen, disks: f.disks}
+	now.EpochsSince(then, func(was, is *meta.Epoch) {
+		// A removed epoch changes no lineage, but may leave an entry behind that nothing would replace.
+		if was != nil && (is == nil || is.Parent != was.Parent) && next.disks == f.disks {
+			next.disks = new(sync.Map)
 		}
-	}
+	})
+	return next
 }
 
-func (v *view) part(f placement.Family) *part { return &v.parts[f%placement.Family(len(v.parts))] }
+// family returns the view of a family, or nil.
+func (v *view) family(f placement.Family) *familyView { return v.parts[int(f)%len(v.parts)][f] }
 
 // diskKey identifies a disk by its family and first epoch, which snapshots do not change.
 type diskKey struct {
@@ -181,7 +171,7 @@ func (l *linkView) preference() int {
 
 // noteEpoch updates familyView.seen for a record that is about to be appended.
 func (v *view) noteEpoch(k placement.Key) {
-	f := v.part(k.Family).families[k.Family]
+	f := v.family(k.Family)
 	if f == nil || k.Node < f.next {
 		return
 	}
@@ -192,12 +182,25 @@ func (v *view) noteEpoch(k placement.Key) {
 
 // disk returns the disk whose family and first epoch match the key, or nil.
 func (v *view) disk(k placement.Key) *diskView {
-	return v.part(k.Family).disks[diskKey{k.Family, k.Node}]
+	f := v.family(k.Family)
+	if f == nil {
+		return nil
+	}
+	cached, _ := f.disks.Load(k.Node)
+	old, _ := cached.(*diskView)
+	if old != nil && old.family == f {
+		return old
+	}
+	d := v.describe(k.Family, k.Node, old)
+	if d != nil {
+		f.disks.Store(k.Node, d)
+	}
+	return d
 }
 
 // left reports whether the disk was deleted or has moved to another family.
 func (v *view) left(k placement.Key) bool {
-	f := v.part(k.Family).families[k.Family]
+	f := v.family(k.Family)
 	return f != nil && k.Node < f.next && v.disk(k) == nil
 }
 

@@ -186,7 +186,7 @@ func (s *Sim) audit() {
 	if s.scheme.Seals() || s.upkeep.endsWithScrub() {
 		s.auditShards(st, bricks)
 	}
-	for _, node := range st.Family(disk.Family).Epochs {
+	for node := range st.Family(disk.Family).Epochs() {
 		for c := range placement.Chunk(diskChunks) {
 			if s.compare(st, g, bricks, placement.Key{Family: disk.Family, Node: node.ID, Chunk: c}); s.failed() {
 				return
@@ -200,7 +200,7 @@ func (s *Sim) compareEpochs(bricks []opened, f *meta.Family) {
 	for _, b := range bricks {
 		found, err := b.Epochs(f.ID, nil)
 		for _, n := range found {
-			if !slices.ContainsFunc(f.Epochs, func(x meta.Epoch) bool { return x.ID == n }) {
+			if !f.Has(n) {
 				s.failf("%v has data of epoch %d, which is dropped", b, n)
 			}
 		}

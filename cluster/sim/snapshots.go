@@ -132,10 +132,10 @@ func (s *Sim) deleteSnapshots() {
 	}
 	// Only the first epoch and the disk's current epoch may remain.
 	if !s.until(endWithin, func() bool {
-		return len(family().Epochs) <= 2 && !slices.ContainsFunc(family().Epochs, func(n meta.Epoch) bool { return n.Dropped }) &&
+		return family().EpochCount() <= 2 && slices.Collect(family().DroppedEpochs()) == nil &&
 			!slices.ContainsFunc(s.state().Families(), func(f *meta.Family) bool { return f.Dropped })
 	}) {
-		s.failf("the epochs of deleted snapshots are not merged and freed: %+v", family().Epochs)
+		s.failf("the epochs of deleted snapshots are not merged and freed: %+v", slices.Collect(family().Epochs()))
 		return
 	}
 	if s.cfg.Faults&(Snapshots|Schedules) != 0 {

@@ -18,6 +18,7 @@ type volumes struct {
 	mu     sync.Mutex
 	now    atomic.Pointer[routedState] // the last applied cluster state; written under mu
 	open   map[meta.ID]*Volume
+	merges []meta.Merge // the merges that have an open volume
 	closed bool
 }
 
@@ -96,7 +97,7 @@ func (c *Coordinator) Merge(s *meta.State, x meta.Merge) (*Volume, error) {
 		return nil, ErrClosed // the merge may have completed since s
 	}
 	v := vs.openDisk(c, s, d)
-	v.snapshot = d
+	v.snapshot, vs.merges = d, append(vs.merges, x)
 	return v, nil
 }
 
@@ -140,13 +141,13 @@ func (c *Coordinator) Apply(s *meta.State) {
 	}
 	s.DisksSince(old, change)
 	s.SnapshotsSince(old, func(then, now *meta.Snapshot) { change(then.AsDisk(), now.AsDisk()) })
-	s.FamiliesSince(old, func(then, now *meta.Family) {
-		is := s.Merges(now)
-		for _, was := range old.Merges(then) {
-			if !slices.Contains(is, was) {
-				change(was.AsDisk(), nil)
-			}
+	vs.merges = slices.DeleteFunc(vs.merges, func(x meta.Merge) bool {
+		// A volume that was opened with a newer state than s stays open.
+		ended := s.Family(x.Family) != old.Family(x.Family) && !x.Due(s) && x.Due(old)
+		if ended {
+			change(x.AsDisk(), nil)
 		}
+		return ended
 	})
 	if moved {
 		for _, id := range vs.sorted() {
