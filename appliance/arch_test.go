@@ -58,7 +58,7 @@ cluster/keeper            > cluster/brick, cluster/job, cluster/meta, cluster/me
                           > cluster/times, cluster/wire, placement
 cluster/volume            > cluster/blocklock, cluster/meta, cluster/replica, cluster/slab, cluster/times, cluster/wire, placement
 cluster/volume/volumetest
-cluster/query             > cluster/meta, cluster/qos, cluster/times, cluster/wire, placement
+cluster/query             > cluster/job, cluster/meta, cluster/qos, cluster/times, cluster/wire, placement
 cluster/barrier           > cluster/meta, cluster/meta/metapb, cluster/query, cluster/replica, cluster/wire, placement
 cluster/snapshot          > cluster/barrier, cluster/job, cluster/meta, cluster/meta/metapb, cluster/replica, cluster/times, cluster/volume, placement
 cluster                   > cluster/barrier, cluster/query, cluster/brick, cluster/cache, cluster/job, cluster/consensus, cluster/keeper
@@ -88,8 +88,8 @@ appliance/telemetry       > cluster, cluster/job, cluster/meta, cluster/query, p
                           > appliance/export, appliance/health, appliance/offline
 appliance/transfer        > cluster, cluster/job, cluster/meta, cluster/volume, placement, appliance/api, appliance/apierr, appliance/health
                           > appliance/stream, cluster/meta/metapb
-appliance/admin           > cluster, cluster/job, cluster/meta, cluster/meta/metapb, cluster/query, cluster/snapshot, cluster/times, placement, target, target/lun
-                          > appliance/api, appliance/api/server, appliance/apierr, appliance/config, appliance/export, appliance/health
+appliance/admin           > cluster, cluster/job, cluster/meta, cluster/meta/metapb, cluster/query, cluster/snapshot, cluster/times, placement, target
+                          > target/lun, appliance/api, appliance/api/server, appliance/apierr, appliance/config, appliance/export, appliance/health
                           > appliance/keypair, appliance/logging, appliance/notify, appliance/stream, appliance/telemetry, appliance/transfer
 appliance                 > cluster, cluster/meta, target, appliance/admin, appliance/api, appliance/api/server, appliance/config
                           > appliance/export, appliance/keypair, appliance/logging, appliance/offline, appliance/telemetry, appliance/transfer

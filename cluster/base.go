@@ -5,6 +5,7 @@ import (
 	"errors"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -51,13 +52,22 @@ func (b *base) State() *meta.State { return b.state.Load() }
 // Times returns the intervals that this node uses, which follow the cluster's time scale.
 func (b *base) Times() times.Source { return b.times }
 
+// Now returns the time of day by this node's clock.
+func (b *base) Now() time.Time { return b.env.Wall() }
+
 // Self returns this node's number in the cluster.
 func (b *base) Self() placement.NodeID { return b.self }
 
 // Propose commits a command and returns the resulting state, which all parts of this node have applied by
 // then. Without a majority it fails within Times.Lease, and the command may still take effect.
 func (b *base) Propose(ctx context.Context, cmd *metapb.Command) (*meta.State, error) {
-	return b.group.Propose(ctx, cmd)
+	if caller := meta.CallerOf(ctx); caller != "" {
+		cmd.Caller = caller
+	}
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+	return job.Wait(ctx, func(done func(*meta.State, error)) { b.ProposeAsync(cmd, done) })
 }
 
 // Submit is Propose for a message such as *metapb.CreateTarget, if the caller does not need the resulting state.

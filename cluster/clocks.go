@@ -14,26 +14,27 @@ import (
 
 // WatchClocks adds the job that compares the wall clocks of the nodes, and records those that differ as troubles.
 func (n *Node) WatchClocks() {
-	check := func(*job.Task) error {
-		n.reportClocks(n.clockOffsets())
-		return nil
+	check := func(t *job.Task) error {
+		offsets, err := job.Call(t, n.clockOffsets)
+		if err == nil {
+			n.reportClocks(offsets)
+		}
+		return err
 	}
 	n.jobs.Add(job.Job{Name: "clock-check", Every: 5 * n.times.Current().Lease, Scale: n.times, Items: func() []job.Item {
 		return []job.Item{{Name: "the comparison of the nodes' clocks", Idle: !n.State().Supports(meta.Troubles), Run: check}}
 	}})
 }
 
-// clockOffsets returns how far the clock of each node is ahead of this node's. It ignores late answers.
-func (n *Node) clockOffsets() map[placement.NodeID]time.Duration {
+// clockOffsets calls done with how far the clock of each node is ahead of this node's. It ignores late answers.
+func (n *Node) clockOffsets(done func(map[placement.NodeID]time.Duration, error)) {
 	deadline := n.env.Clock.Now() + query.ClockTimeout(n.times.Current())
-	offsets, done := map[placement.NodeID]time.Duration{n.self: 0}, make(chan struct{})
+	offsets := map[placement.NodeID]time.Duration{n.self: 0}
 	query.Clock.AskEach(n.ctx, n.queries, query.None{}, func(from placement.NodeID, unixMilli int64) {
 		if n.env.Clock.Now() <= deadline {
 			offsets[from] = time.UnixMilli(unixMilli).Sub(n.env.Wall())
 		}
-	}, func([]placement.NodeID) { close(done) })
-	<-done
-	return offsets
+	}, func([]placement.NodeID) { done(offsets, nil) })
 }
 
 // reportClocks records a trouble for each wrong clock, and ends the trouble once the clock is right. A clock

@@ -104,8 +104,14 @@ func (n *Node) Versions() map[placement.NodeID]string {
 	return out
 }
 
+// hearer is implemented by a Transport other than TCP that knows which nodes it hears from.
+type hearer interface{ Hears(placement.NodeID) bool }
+
 // Connected reports whether this node is currently connected to another one.
 func (n *Node) Connected(id placement.NodeID) bool {
+	if l, ok := n.net.(hearer); ok {
+		return l.Hears(id)
+	}
 	t, ok := n.net.(*tcp)
 	return ok && t.Peers.Connected(id, wire.ClassRaft)
 }
@@ -114,6 +120,9 @@ func (n *Node) Connected(id placement.NodeID) bool {
 // about half of Times.Lease. This is only a local view, but it is available long before the cluster marks the
 // node as down.
 func (n *Node) Silent(id placement.NodeID) bool {
+	if l, ok := n.net.(hearer); ok {
+		return id != n.self && !l.Hears(id)
+	}
 	t, ok := n.net.(*tcp)
 	return ok && id != n.self && !t.Heard(id)
 }

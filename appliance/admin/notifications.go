@@ -28,8 +28,8 @@ func (a status) alertJob() job.Job {
 	var recorder health.Recorder
 	record := func(t *job.Task) error {
 		st, _ := a.Status(t.Context()) // it cannot fail
-		for _, cmd := range recorder.Commands(a.node.State(), a.node.Self(), st, time.Now()) {
-			if _, err := a.node.Propose(t.Context(), cmd); err != nil {
+		for _, cmd := range recorder.Commands(a.node.State(), a.node.Self(), st, a.node.Now()) {
+			if _, err := job.Call(t, func(done func(*meta.State, error)) { a.node.ProposeAsync(cmd, done) }); err != nil {
 				return err
 			}
 		}

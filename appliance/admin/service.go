@@ -81,6 +81,7 @@ type Service struct {
 var _ interface {
 	api.Service
 	server.Attributor
+	api.ConditionService
 	api.ContentsService
 	api.JobService
 	api.MonitorService
@@ -100,6 +101,7 @@ func New(c Config) *Service {
 		WithSnapshot: k.withSnapshot, Scheme: k.scheme, DeleteDisk: k.api.DeleteDisk,
 		CheckUnused: func(ctx context.Context, d *meta.Disk) (bool, error) { return k.checkDiskUnused(ctx, d, harmOfRemoval) }}
 	query.Jobs.Answer(c.Node.Queries(), status{k}.answerJobs)
+	query.Conditions.Answer(c.Node.Queries(), status{k}.answerConditions)
 	return k.api
 }
 

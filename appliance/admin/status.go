@@ -7,7 +7,6 @@ import (
 	"errors"
 	"os"
 	"slices"
-	"time"
 
 	"petal/appliance/api"
 	"petal/appliance/export"
@@ -64,7 +63,7 @@ func (a status) Status(context.Context) (api.Status, error) {
 
 // facts gathers what package health needs to know about this node.
 func (a status) facts(s *meta.State, c api.Cluster, bricks []cluster.BrickStatus) health.Facts {
-	now := time.Now()
+	now := a.node.Now()
 	f := health.Facts{
 		Self: a.node.Self(), Now: now, Started: a.process.Started, Replace: a.process.Times.Replace, Cluster: c,
 		Resync: a.resync(), Scrub: describeScrub(s, a.process.Started, now), Notified: a.notifier.Outcomes(),
@@ -93,6 +92,32 @@ func (a status) facts(s *meta.State, c api.Cluster, bricks []cluster.BrickStatus
 		f.Bricks = append(f.Bricks, x)
 	}
 	return f
+}
+
+// PeerConditions returns the conditions that only the other nodes can know.
+func (a status) PeerConditions(ctx context.Context) ([]api.Condition, error) {
+	answers, out := query.Conditions.AskAll(ctx, a.node.Queries(), query.None{}), []api.Condition{}
+	for _, node := range a.node.State().Nodes() {
+		var own []api.Condition
+		if json.Unmarshal(answers[node.ID], &own) == nil {
+			out = append(out, own...)
+		}
+	}
+	return out, nil
+}
+
+// A node sends at most maxOwnConditions conditions to another, with maxConditionText bytes per message.
+const maxOwnConditions, maxConditionText = 64, 1024
+
+func (a status) answerConditions(query.None) []byte {
+	s := a.node.State()
+	own := health.Own(s, a.facts(s, a.clusterStatus(s), a.node.Status().Bricks))
+	own = own[:min(len(own), maxOwnConditions)]
+	for i := range own {
+		own[i].Message = api.Excerpt(own[i].Message, maxConditionText)
+	}
+	answer, _ := json.Marshal(own) // it cannot fail
+	return answer
 }
 
 func describePortal(p target.PortalInfo, group uint16) api.Portal {

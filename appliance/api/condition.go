@@ -22,9 +22,9 @@ type Subject struct {
 // Fix is one way to end a condition. The fixes of a condition are ordered: try the first one first.
 type Fix struct {
 	Description string `json:"description"`
-	Command     string `json:"command,omitempty" doc:"absent if there is nothing to type"`
+	Command     string `json:"command,omitempty" doc:"a line for the shell; absent if a program can do nothing"`
 	Node        string `json:"node,omitempty" doc:"the node on whose machine to run the command; absent if any node will do"`
-	Needs       string `json:"needs,omitempty" doc:"machine or drive, if the operator has to supply one"`
+	Needs       string `json:"needs,omitempty" doc:"machine, drive, addresses or backup, if the operator has to supply that"`
 	LosesData   bool   `json:"loses_data" doc:"the fix can lose data that hosts have written"`
 }
 
@@ -35,6 +35,11 @@ const (
 	NeedsMachine = "machine"
 	// NeedsDrive means that the word DRIVE in the command stands for the path of an empty drive.
 	NeedsDrive = "drive"
+	// NeedsAddresses means that the word ADDRESSES in the command stands for the present cluster addresses of the other
+	// nodes, separated by commas.
+	NeedsAddresses = "addresses"
+	// NeedsBackup means that hosts must overwrite the lost blocks, for example from a backup, before the command runs.
+	NeedsBackup = "backup"
 )
 
 // The values of Condition.Severity and Event.Severity.

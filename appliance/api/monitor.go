@@ -114,3 +114,14 @@ type JobService interface {
 func (c *Client) Jobs(ctx context.Context) (Jobs, error) {
 	return get[Jobs](ctx, c, "GET", "/v1/jobs", nil)
 }
+
+// ConditionService reports the conditions that other nodes have detected.
+type ConditionService interface {
+	PeerConditions(ctx context.Context) ([]Condition, error)
+}
+
+// PeerConditions returns the conditions that only the other nodes can know, such as checksum errors of their bricks.
+// It leaves out the nodes that do not answer. Status returns all other conditions.
+func (c *Client) PeerConditions(ctx context.Context) ([]Condition, error) {
+	return get[[]Condition](ctx, c, "GET", "/v1/peer-conditions", nil)
+}

@@ -11,7 +11,7 @@ import (
 // All methods may be called concurrently. A change is durable when its method returns nil. If a
 // request is refused, the error is an *Error.
 //
-// ContentsService, JobService, MonitorService, ReplicationService and SyncService are optional. The
+// ConditionService, ContentsService, JobService, MonitorService, ReplicationService and SyncService are optional. The
 // server offers their routes if the Service implements them.
 type Service interface {
 	AccessService

@@ -38,6 +38,14 @@ func Main() int {
 // Run runs the command line args, whose first word is the program's name, and
 // returns the exit status. The first SIGINT or SIGTERM cancels the commands that wait.
 func Run(args []string, stdin io.Reader, stdout, stderr io.Writer) int {
+	return RunAt(nil, args, stdin, stdout, stderr)
+}
+
+// clientKey is the key under which a command's context holds the client that RunAt has received.
+type clientKey struct{}
+
+// RunAt is like Run, but the command talks to a node through the given client, unless that is nil.
+func RunAt(node *api.Client, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	app := newApp(stdin, stdout, stderr)
 	if n := len(args) - 1; n > 0 && args[n] == completionFlag {
 		complete(stdout, app, args[:n], os.Getenv("PETAL_CURRENT"))
@@ -45,7 +53,7 @@ func Run(args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	}
 	sorted, err := reorder(app, args)
 	if err == nil {
-		err = app.RunContext(context.Background(), sorted)
+		err = app.RunContext(context.WithValue(context.Background(), clientKey{}, node), sorted)
 	}
 	report(stderr, err, wantsJSON(args))
 	return exitCode(err)

@@ -42,6 +42,9 @@ func runClusterStatus(c *call) error {
 		return err
 	}
 	r := clusterReport{Cluster: st.Cluster, Resync: st.Resync, Problems: st.Problems, Conditions: st.Conditions, Space: c.space(node, st), Scrub: st.Scrub}
+	if others, err := node.PeerConditions(ctx); err == nil { // petal 0.2 has none
+		r.addProblems(others)
+	}
 	if r.Nodes, err = node.Nodes(ctx); err != nil {
 		return err
 	}
@@ -62,6 +65,25 @@ func runClusterStatus(c *call) error {
 		return nil
 	}
 	return statusError(exitFailed)
+}
+
+// addProblems adds conditions after the problems of the responding node, with which r.Conditions begins. A condition
+// that is listed already is replaced, because the node that has it knows more about it.
+func (r *clusterReport) addProblems(conditions []api.Condition) {
+	for _, c := range conditions {
+		n := len(r.Problems)
+		rest := slices.DeleteFunc(r.Conditions[n:], func(o api.Condition) bool { return o.Code == c.Code && o.Subject == c.Subject })
+		r.Problems, r.Conditions = append(r.Problems, c.String()), slices.Concat(r.Conditions[:n], []api.Condition{c}, rest)
+	}
+}
+
+// unexplained returns the conditions of nodes and bricks that are out of service, unless a disk shows them.
+func (r *clusterReport) unexplained() []api.Condition {
+	return slices.DeleteFunc(slices.Clone(r.Conditions[min(len(r.Problems), len(r.Conditions)):]), func(c api.Condition) bool {
+		return c.Severity == api.SeverityInfo || slices.ContainsFunc(r.Disks, func(d api.Disk) bool {
+			return slices.ContainsFunc(d.Health.Conditions, func(o api.Condition) bool { return o.Code == c.Code && o.Subject == c.Subject })
+		})
+	})
 }
 
 func (r *clusterReport) well() bool {
@@ -110,9 +132,10 @@ func showCluster(w io.Writer, r clusterReport) {
 		fmt.Fprintln(w)
 		showResync(w, r.Resync)
 	}
-	if len(r.Problems) > 0 {
+	more := r.unexplained()
+	if lines := append(problemFacts(r.Problems, r.Conditions), problemFacts(make([]string, len(more)), more)...); len(lines) > 0 {
 		fmt.Fprintln(w)
-		facts(w, problemFacts(r.Problems, r.Conditions)...)
+		facts(w, lines...)
 	}
 }
 

@@ -3,6 +3,8 @@ package cli
 import (
 	"cmp"
 	"io"
+	"os"
+	"path/filepath"
 
 	"github.com/urfave/cli/v2"
 
@@ -11,7 +13,7 @@ import (
 	"petal/appliance/setup"
 )
 
-var configCommand = group("config", "check petal.toml, or print an example", configCheckCommand, configExampleCommand)
+var configCommand = group("config", "check or change petal.toml, or print an example", configCheckCommand, configPeersCommand, configExampleCommand)
 
 var configCheckCommand = spec{
 	name: "check", usage: "check a petal.toml and report its errors", args: "[FILE]",
@@ -48,6 +50,32 @@ nothing. With --json it prints every key with its effective value.`,
 			c.say("petal: %s: %s", file, note)
 		}
 		return c.line(conf, nil, "%s: ok", file)
+	},
+}
+
+var configPeersCommand = spec{
+	name: "peers", usage: "give this node the new addresses of other nodes", args: "ADDRESS...",
+	description: `Nodes learn changed addresses by themselves, unless so many have changed that no quorum
+can form. This command then sets cluster.peers in petal.toml. Each ADDRESS is the
+cluster.listen of another node, such as 192.0.2.12:3259. Restart the node afterwards.`,
+	flags: []cli.Flag{&cli.StringFlag{Name: "config", Usage: "the node's petal.toml `FILE`", DefaultText: config.DefaultFile}, jsonFlag},
+	run: func(c *call) error {
+		name, err := filepath.EvalSymlinks(cmp.Or(c.String("config"), config.DefaultFile))
+		if err != nil {
+			return config.WithHint(err, "name the node's petal.toml with --config")
+		}
+		text, err := os.ReadFile(name)
+		if err != nil {
+			return config.WithHint(err, "run the command as root")
+		}
+		next, err := config.SetPeers(name, string(text), config.Words(c.Args().Slice()...))
+		if err != nil {
+			return err
+		}
+		if err := (&configFile{name: name}).write(next); err != nil {
+			return config.WithHint(err, "run the command as root")
+		}
+		return c.line(map[string]string{"changed": name}, nil, "%s: cluster.peers takes effect when the node is restarted", name)
 	},
 }
 

@@ -35,6 +35,9 @@ func endpointFromEnv() endpoint {
 // client returns a client for the node that the flags name or, without such flags, that the environment
 // names.
 func (c *call) client() *api.Client {
+	if given, _ := c.ctx().Value(clientKey{}).(*api.Client); given != nil {
+		return given
+	}
 	w, socket := endpointFromEnv(), c.IsSet("admin")
 	network := c.IsSet("node") && slices.Contains(c.Command.Flags, cli.Flag(remoteFlag)) // the command may have a flag --node with another meaning
 	if socket || network {

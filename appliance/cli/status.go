@@ -52,8 +52,12 @@ func showStatus(w io.Writer, st statusReport) {
 	if st.Snapshots > 0 {
 		disks += " with " + phrase.Count(st.Snapshots, "snapshot")
 	}
+	serving := fmt.Sprintf("%s, %s, %s", disks, phrase.Count(st.Targets, "target"), phrase.Count(st.Sessions, "session"))
+	if st.State == api.StatusSuspended {
+		serving = "nothing; the cluster has " + disks
+	}
 	lines = append(lines,
-		"serving", fmt.Sprintf("%s, %s, %s", disks, phrase.Count(st.Targets, "target"), phrase.Count(st.Sessions, "session")),
+		"serving", serving,
 		"cache", fmt.Sprintf("%s of %s, %s", size(st.Cache.Used), size(st.Cache.Budget), hitRate(st.Cache)))
 	for _, p := range st.Portals {
 		state := p.State

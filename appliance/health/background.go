@@ -33,7 +33,11 @@ func troubleCode(kind string) Code {
 var jobCodes = map[string]Code{"clock": clockWrong, "copy": copyWaiting, "merge": mergeFailing, "schedule": scheduleFailing}
 
 func troubleCondition(s *meta.State, t *meta.Trouble) api.Condition {
-	return troubleCode(t.Kind).of(subjectOf(s, t.About), t.Text, advice(t.Advice)...)
+	c := troubleCode(t.Kind).of(subjectOf(s, t.About), t.Text, advice(t.Advice)...)
+	if Code(c.Code) == clockWrong {
+		c.Fixes = []api.Fix{fixOn(c.Subject.Name, "synchronize the clock of "+c.Subject.Name+" with NTP", "timedatectl set-ntp true")}
+	}
+	return c
 }
 
 // advice returns a hint as a fix, unless it is empty.
@@ -69,7 +73,7 @@ func (c *checker) checkJobs() {
 	for _, d := range s.Copies() {
 		if d.Copy.Waits != "" && s.Trouble("copy", fmt.Sprintf("%x", d.ID)) == nil {
 			c.add(copyWaiting, subjectOf(s, meta.AboutDisk(d)), fmt.Sprintf("the copy of disk %s is waiting: %s", s.DiskByID(d.Copy.Of).Name, d.Copy.Waits),
-				fix("remove the cause, and the copy continues; or cancel the copy", "petal disk delete "+d.Name))
+				fix("remove the cause, and the copy continues", ""), fix("or cancel the copy", "petal disk delete "+d.Name))
 		}
 	}
 }
@@ -81,7 +85,7 @@ func lateSchedule(s *meta.State, x *meta.Schedule, started, now time.Time) (api.
 	late := !last.IsZero() && isLate(last, now, x.Every) && now.Sub(started) > lateAfter
 	return scheduleLate.of(subjectOf(s, meta.AboutName("schedule", name)),
 		fmt.Sprintf("schedule %s is late: its newest snapshot is from %s", name, localTime(last)),
-		fix("look for other problems, and read the log of the first node that is up", "petal cluster status")), late
+		look("look for other problems, and read the log of the first node that is up", "petal cluster status")), late
 }
 
 // ScheduleProblem describes what is wrong with a schedule. It returns "" if the schedule works.

@@ -115,6 +115,23 @@ func fix(description, command string) api.Fix {
 	return api.Fix{Description: description, Command: command}
 }
 
+// fixOn returns a fix that loses no data, and whose command must run on the machine of a node.
+func fixOn(node, description, command string) api.Fix {
+	return api.Fix{Description: description, Command: command, Node: node}
+}
+
+// look returns advice that names a command which only shows something, or which a person must complete. Such a
+// command is part of the description, because a program would gain nothing by running it.
+func look(description, command string) api.Fix {
+	return api.Fix{Description: description + ": `" + command + "`"}
+}
+
+// newNode returns the fix that sets up one more node. purpose is the beginning of its description.
+func newNode(purpose string) api.Fix {
+	return api.Fix{Description: purpose + "; run on the new machine, with a token from `petal cluster token`",
+		Command: "petal setup --token TOKEN", Needs: api.NeedsMachine}
+}
+
 func lossyFix(description, command string) api.Fix {
 	return api.Fix{Description: description, Command: command, LosesData: true}
 }

@@ -12,7 +12,7 @@ import (
 
 // checkDrains reports the drains of nodes and bricks that cannot finish.
 func (c *checker) checkDrains() {
-	addNode := fix("start a node that is down, or add one", "petal cluster token")
+	addNode := newNode("start a node that is down, or add one")
 	for _, node := range c.s.Nodes() {
 		for _, b := range node.AllBricks() {
 			if !b.Draining || node.Draining || len(c.s.PartsOn(node.ID, b.Number)) == 0 {

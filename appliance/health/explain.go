@@ -44,7 +44,7 @@ func union(a, b []api.Fix) []api.Fix {
 }
 
 var (
-	addNode = fix("add a node, because no other node can store the missing copies or shards", "petal cluster token")
+	addNode = newNode("add a node, because no other node can store the missing copies or shards")
 	restore = fix("restore the disk from a backup into a new disk, and delete this one", "")
 )
 
@@ -80,7 +80,7 @@ func explain(links []linkView) (all findings) {
 
 // explainMember adds the reason why a member does not serve its copy.
 func (all *findings) explainMember(l *linkView, m memberView) {
-	progress := fix("wait; to see its progress, run on "+m.name, "petal status")
+	progress := look("wait; to see its progress, run on "+m.name, "petal status")
 	switch {
 	case m.coming:
 	case m.lost:
@@ -90,7 +90,7 @@ func (all *findings) explainMember(l *linkView, m memberView) {
 		}
 		all.add(c, 0)
 	case !m.up():
-		all.add(m.outage(l.hasSource(), l.spare), 0)
+		all.add(m.outage(l.hasSource() && l.shards.isServed(""), l.spare), 0)
 	case !m.inSync && !l.hasSource():
 		all.add(nodeCatchingUp.of(m.node, m.name+" is up but has missed writes, and no node that has them is up"), 0)
 	case !m.inSync:
@@ -198,7 +198,7 @@ func (all *findings) explainShards(l *linkView) {
 		if p.up() || p.to != "" {
 			fixes = union(fixes, []api.Fix{fix("wait: the missing shards are being rebuilt", "")})
 		} else if p.gone() && !v.spare {
-			fixes = union(fixes, []api.Fix{fix("if a node will never return, "+addNode.Description, addNode.Command)})
+			fixes = union(fixes, []api.Fix{addNode})
 		}
 	}
 	switch {

@@ -30,7 +30,7 @@ func Members(s *meta.State, f Facts) (out []api.Condition) {
 					out = append(out, viewBrick(s, placement.Brick{Server: node.ID, Number: b.Number}).outage(false, false))
 				} else if b.Failed.IsZero() && node.Absent(b.Number) {
 					out = append(out, BrickMissing.of(brickSubject(s, node, b.Number), brickName(node, b.Number)+" is not open",
-						fix("see why, on "+node.Name, "petal status")))
+						look("see why, on "+node.Name, "petal status"), restartNode(node.Name, "if it does not open")))
 				}
 			}
 		}
@@ -109,7 +109,12 @@ func (m memberView) outage(source, spare bool) api.Condition {
 }
 
 func startNode(name string) api.Fix {
-	return fix(fmt.Sprintf("check the machine and the network of %s, and start petal there", name), "systemctl start petal")
+	return fixOn(name, fmt.Sprintf("check the machine and the network of %s, and start petal there", name), "systemctl start petal")
+}
+
+// restartNode returns the fix that restarts a node. when is the beginning of its description.
+func restartNode(name, when string) api.Fix {
+	return fixOn(name, when+", restart "+name, "systemctl restart petal")
 }
 
 func brickFixes(brick api.Subject) []api.Fix {
@@ -118,7 +123,7 @@ func brickFixes(brick api.Subject) []api.Fix {
 		command += "-of " + brick.Name
 	}
 	return []api.Fix{
-		fix("if the drive works again, restart "+brick.Node, "systemctl restart petal"),
+		restartNode(brick.Node, "if the drive works again"),
 		lossyFix("if the drive is lost, stop "+brick.Node+", mount an empty drive in its place, and start the node once by hand", command),
 	}
 }

@@ -64,6 +64,22 @@ func Problems(s *meta.State, f Facts) []api.Condition {
 	return c.found
 }
 
+// Own returns those of the Problems that only the reporting node can know. Their messages name the node, so that
+// another node can show them.
+func Own(s *meta.State, f Facts) []api.Condition {
+	c := &checker{s: s, Facts: f, self: subjectOf(s, meta.AboutNode(f.Self))}
+	c.checkMembership()
+	c.checkExports()
+	c.checkBricks()
+	c.checkResync()
+	c.checkConfig()
+	own := slices.DeleteFunc(c.found, func(x api.Condition) bool { return x.Subject != c.self && x.Subject.Node != c.self.Name })
+	for i := range own {
+		own[i].Message = "node " + c.self.Name + ": " + own[i].Message
+	}
+	return own
+}
+
 type checker struct {
 	Facts
 	s     *meta.State
@@ -77,10 +93,7 @@ func (c *checker) add(code Code, subject api.Subject, message string, fixes ...a
 
 func (c *checker) checkMembership() {
 	if !c.Cluster.Quorum {
-		c.add(NoQuorum, c.self, "no quorum: this node cannot reach a majority of the voters, which are "+voterAddresses(c.s),
-			fix("start the voters that are down, or repair the network between them", "systemctl start petal"),
-			fix("if their addresses have changed, list the new ones in cluster.peers", ""),
-			lossyFix("if most of them are permanently lost, stop this node and recover the cluster", "petal cluster recover"))
+		c.add(NoQuorum, c.self, "no quorum: this node cannot reach a majority of the voters, which are "+voterAddresses(c.s), c.quorumFixes()...)
 	}
 	if cutOff := phrase.And(c.Cluster.CutOff); cutOff != "" {
 		c.add(nodeCutOff, c.self, fmt.Sprintf("this node cannot reach %s, although another node can: it has closed its portals", cutOff),
@@ -91,27 +104,32 @@ func (c *checker) checkMembership() {
 	}
 	if len(c.s.Nodes()) == 1 {
 		c.add(noLease, c.self, "this node serves no disks, because its drive responds too slowly",
-			fix("check what else uses the drive, and read the kernel's log", "journalctl --dmesg"))
+			look("check what else uses the drive, and read the kernel's log", "journalctl --dmesg"))
 	} else {
-		c.add(noLease, c.self, "this node serves no disks until a majority of the voters confirms that it is in service")
+		next := fix("restore the quorum", "")
+		if c.Cluster.Quorum {
+			next = restartNode(c.self.Name, "if this lasts")
+		}
+		c.add(noLease, c.self, "this node serves no disks until a majority of the voters confirms that it is in service", next)
 	}
 	if len(c.Superseded) > 0 {
 		c.add(nodeDuplicate, c.self, "another process runs with this node's identity, according to "+phrase.And(c.Superseded),
-			fix("stop this process, and delete one of the two copies of the node", "systemctl stop petal"))
+			fixOn(c.self.Name, "stop this process, and delete one of the two copies of the node", "systemctl stop petal"))
 	}
 	if len(c.Removed) > 0 {
 		c.add(nodeRemoved, c.self, "this node was removed from the cluster, according to "+phrase.And(c.Removed),
-			fix("stop it; it can join again with an empty directory and empty bricks", "systemctl stop petal"))
+			fixOn(c.self.Name, "stop it; it can join again with an empty directory and empty bricks", "systemctl stop petal"))
 	}
 }
 
 func (c *checker) checkExports() {
 	for _, message := range c.NotServed {
-		c.add(notServed, c.self, message, fix("the node tries again by itself; if that does not help, read its log", "journalctl --unit petal"))
+		c.add(notServed, c.self, message, look("the node tries again by itself; if that does not help, read its log", "journalctl --unit petal"))
 	}
 	for _, name := range c.Unoffered {
 		c.add(targetNotOffered, subjectOf(c.s, meta.AboutName("target", name)), fmt.Sprintf("no portal offers target %q, so no host can reach it", name),
-			fix("show the nodes and portal groups that are chosen for it, and choose others", "petal target offer "+name))
+			look("show the nodes and portal groups that are chosen for it, and choose others", "petal target offer "+name),
+			fix("or offer it at all portals", "petal target offer "+name+" --nodes all --portal-groups all"))
 	}
 }
 
@@ -192,7 +210,8 @@ func (c *checker) checkScrub() {
 		if i := slices.IndexFunc(c.Scrub.Findings, func(f api.Finding) bool { return f.Kind == kind }); i >= 0 {
 			where += fmt.Sprintf(", first in %s at LBA %d", c.Scrub.Findings[i].Disk, c.Scrub.Findings[i].LBA)
 		}
-		c.add(code, wholeCluster, fmt.Sprintf(format, where), fix("list the blocks", "petal scrub status"), fix(advice+", then scrub again", "petal scrub now"))
+		c.add(code, wholeCluster, fmt.Sprintf(format, where), look("list the blocks", "petal scrub status"),
+			fix(advice+", then scrub again", "petal scrub now"))
 	}
 	damage(scrubDataLost, "lost", c.Scrub.Lost, "a scrub has found data without a good copy (%s): hosts get an I/O error when they read it",
 		"restore them from a backup")
@@ -203,21 +222,23 @@ func (c *checker) checkScrub() {
 	if c.Scrub.Overdue > 0 {
 		share := max(1, 100*c.Scrub.Overdue/c.Scrub.Links)
 		c.add(scrubOverdue, wholeCluster, fmt.Sprintf("the scrub is overdue for about %d%% of the data: damage may go unnoticed", share),
-			fix("give it a higher rate, more hours per day or a longer interval", "petal scrub set"))
+			look("give it a higher rate, more hours per day or a longer interval", "petal scrub set"),
+			fix("to catch up now", "petal scrub now"))
 	}
 }
 
 func (c *checker) checkConfig() {
 	const reload = "systemctl reload petal"
 	if err := c.Certificate; err != nil {
-		c.add(certificateInvalid, c.self, fmt.Sprintf("browsers do not get a valid admin.certificate: %v", err), fix(meta.HintOf(err)+", then reload", reload))
+		c.add(certificateInvalid, c.self, fmt.Sprintf("browsers do not get a valid admin.certificate: %v", err),
+			fixOn(c.self.Name, meta.HintOf(err)+", then reload", reload))
 	}
 	if c.ReloadRefused != "" {
 		c.add(reloadRefused, c.self, "the last reload was refused, and the node still uses its earlier configuration: "+c.ReloadRefused,
-			fix("correct the mistake, then reload", reload))
+			fixOn(c.self.Name, "correct the mistake, then reload", reload))
 	}
 	if c.ConfigIgnored != "" {
-		c.add(configIgnored, c.self, c.ConfigIgnored)
+		c.add(configIgnored, c.self, c.ConfigIgnored, fixOn(c.self.Name, "correct petal.toml, then reload", reload))
 	}
 	for _, n := range c.Notified {
 		if n.Error != "" {

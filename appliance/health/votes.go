@@ -62,10 +62,42 @@ func withVotes(risks []api.Risk, votes []voteView) []api.Risk {
 func (c *checker) checkVotes() {
 	if len(c.s.Nodes()) == 2 {
 		c.add(noWitness, wholeCluster, "the cluster has two nodes and no witness: the loss of "+phrase.Or(c.Cluster.Voters)+" stops both",
-			fix("add a third node, or a witness", "petal witness"))
+			newNode("add a third node"), look("or add a witness, which needs no drives", "petal witness --token TOKEN"))
 	} else if c.Cluster.Quorum {
 		c.found = append(c.found, voteRisk(viewVotes(c.s), c.Replace, spareVoters(c.s))...)
 	}
+}
+
+// quorumFixes returns the ways to regain a quorum. A recovery keeps the nodes that the reporting node hears from.
+// They all name the same node for it, and prefer a voter, because a voter's log is the most likely to be complete.
+func (c *checker) quorumFixes() (fixes []api.Fix) {
+	var voters, others []string
+	for _, node := range c.s.Nodes() {
+		switch {
+		case slices.Contains(c.Silent, node.ID):
+			fixes = append(fixes, startNode(node.Name))
+		case c.s.Conf().Voter(node.ID):
+			voters = append(voters, node.Name)
+		default:
+			others = append(others, node.Name)
+		}
+	}
+	left := append(voters, others...)
+	if len(left) == 0 { // the node has not received the cluster state yet
+		return []api.Fix{fix("start the voters that are down, or repair the network to them", "")}
+	}
+	fixes = append(fixes, api.Fix{Description: "if the addresses of other nodes have changed, give the new ones to " + c.self.Name,
+		Command: "petal config peers ADDRESSES && systemctl restart petal", Node: c.self.Name, Needs: api.NeedsAddresses})
+	if len(voters) > len(c.s.Conf().Voters)/2 { // an election is about to end the condition
+		return fixes
+	}
+	command := "petal cluster recover --accept-loss"
+	if len(left) > 1 {
+		command += " --keep " + strings.Join(left[1:], ",")
+	}
+	return append(fixes, api.Fix{Description: "if the nodes that do not answer are permanently lost, recover the cluster on " + left[0] +
+		" (without --accept-loss, the command first shows what would be lost)",
+		Command: "systemctl stop petal; " + command + "; systemctl start petal", Node: left[0], LosesData: true})
 }
 
 // voteRisk returns a condition if one more failure would cost the majority. replace is how long a voter may be down
@@ -77,7 +109,7 @@ func voteRisk(votes []voteView, replace time.Duration, spare bool) []api.Conditi
 	}
 	if len(votes) == 1 {
 		return []api.Condition{quorumAtRisk.of(wholeCluster, "only "+up[0]+" votes: its loss would stop the whole cluster",
-			fix("start the nodes that have joined; they become voters when they have received the cluster state", "systemctl start petal"))}
+			look("start the nodes that have joined; they become voters when they have received the cluster state", "systemctl start petal"))}
 	}
 	c := quorumAtRisk.of(wholeCluster,
 		fmt.Sprintf("only %d of the %d voters are up: the loss of %s would stop the whole cluster", len(up), len(votes), phrase.Or(up)))

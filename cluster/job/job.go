@@ -52,6 +52,9 @@ type Job struct {
 	// Gone is the outcome that is reported when a failing item is no longer listed, such as "no longer
 	// exists". See Reports.End.
 	Gone string
+	// GoneAfter is how long a failing item may be missing from the list before it is considered gone. It is for jobs
+	// whose list is incomplete while the node starts or lacks a lease.
+	GoneAfter time.Duration
 
 	// Scale, if set, makes Every, Pause, MaxPause and ReportAfter grow and shrink with its intervals. Their values
 	// apply to the scale at the time of Runner.Add.

@@ -328,3 +328,19 @@ func TestBlockingWork(t *testing.T) {
 		}
 	})
 }
+
+// TestBriefAbsence checks that the report of a failing item outlasts an absence that is shorter than GoneAfter.
+func TestBriefAbsence(t *testing.T) {
+	w, x := newWorld(t), &Item{Subject: "x", Run: fails}
+	w.start("1", Job{Items: list(x), Local: true, GoneAfter: 5 * time.Second})
+	w.pass(30 * time.Second)
+	w.reported("1/x fails: broken; fix it")
+	x.Run = nil
+	w.pass(3 * time.Second)
+	x.Run = fails
+	w.pass(30 * time.Second)
+	w.reported()
+	x.Run = nil
+	w.pass(7 * time.Second)
+	w.reported("1/x has no work left")
+}

@@ -46,6 +46,7 @@ type entry struct {
 	attempts sync.WaitGroup // the attempts that are running
 	listing  sync.Mutex     // held during refresh; taken before Runner.mu
 
+	added       time.Duration
 	removed     bool
 	active      bool // this node runs the job
 	items       []*item
@@ -72,6 +73,7 @@ type item struct {
 	cancel      context.CancelFunc // not nil while an attempt is running
 	done, total uint64             // progress of the attempt
 	notBefore   time.Duration
+	listedAt    time.Duration // when the job last listed it
 
 	healthy      bool          // it has succeeded, or been idle, since its last failure
 	err          error         // the last failure; nil if the item is healthy or has not been tried
@@ -97,7 +99,7 @@ func New(c Config) *Runner {
 // Add starts a job. The function remove interrupts the job's attempts and blocks until they have returned. It need not
 // be called for a job that runs until the node closes.
 func (r *Runner) Add(j Job) (remove func()) {
-	e := &entry{Job: j}
+	e := &entry{Job: j, added: r.c.Clock.Now()}
 	if j.Scale != nil {
 		e.lease = j.Scale.Current().Lease
 	}
@@ -187,6 +189,7 @@ func (r *Runner) update(e *entry, listed []Item) {
 	for _, it := range e.items {
 		unlisted[identity{e, it.Subject, it.Key}] = it
 	}
+	before, now := e.items, r.c.Clock.Now()
 	e.items = make([]*item, 0, len(listed))
 	for _, x := range listed {
 		id := identity{e, x.Subject, x.Key}
@@ -197,19 +200,25 @@ func (r *Runner) update(e *entry, listed []Item) {
 		if it.Version != x.Version {
 			it.notBefore, it.pause = 0, 0
 		}
-		it.Item, e.items = x, append(e.items, it)
+		it.Item, it.listedAt, e.items = x, now, append(e.items, it)
 		switch {
 		case it.cancel != nil:
 		case it.Idle:
 			it.queued = false
 			it.recover()
-		case !it.queued && r.c.Clock.Now() >= it.notBefore:
+		case !it.queued && now >= it.notBefore:
 			r.enqueue(it)
 		}
 	}
-	for _, it := range unlisted {
+	for _, it := range before {
+		if unlisted[identity{e, it.Subject, it.Key}] != it {
+			continue
+		}
 		if it.queued = false; it.cancel != nil {
 			it.cancel()
+		}
+		if it.err != nil && now-it.listedAt < e.GoneAfter {
+			e.items = append(e.items, it)
 		}
 	}
 }

@@ -92,9 +92,15 @@ func Call[T any](t *Task, begin func(done func(T, error))) (T, error) {
 func Wait[T any](ctx context.Context, begin func(done func(T, error))) (T, error) {
 	var result, none T
 	completed := make(chan error, 1)
-	begin(func(v T, err error) {
-		result = v
-		completed <- err
+	schedule, ok := ctx.Value(schedulerKey{}).(func(func()))
+	if !ok {
+		schedule = func(step func()) { step() }
+	}
+	schedule(func() {
+		begin(func(v T, err error) {
+			result = v
+			schedule(func() { completed <- err })
+		})
 	})
 	select {
 	case err := <-completed:
@@ -102,6 +108,15 @@ func Wait[T any](ctx context.Context, begin func(done func(T, error))) (T, error
 	case <-ctx.Done():
 		return none, ctx.Err()
 	}
+}
+
+type schedulerKey struct{}
+
+// WithScheduler returns a context in which Wait passes its two steps to schedule: the one that begins the operation,
+// and the one that wakes the caller. A simulation runs the steps between its events, so that blocking code never runs
+// concurrently with a node.
+func WithScheduler(ctx context.Context, schedule func(step func())) context.Context {
+	return context.WithValue(ctx, schedulerKey{}, schedule)
 }
 
 // Join begins n operations concurrently. When all have completed, it calls done with the first error.

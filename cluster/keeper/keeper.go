@@ -112,7 +112,8 @@ func (k *Keeper) addJob(name, title string, describe func(*work) job.Item, run f
 	}
 	lease := k.c.Times.Current().Lease
 	k.c.Jobs.Add(job.Job{Name: name, Local: true, Items: items, Scale: k.c.Times,
-		Every: lease / 2, Pause: lease / 4, MaxPause: 32 * lease, ReportAfter: 32 * lease})
+		Every: lease / 2, Pause: lease / 4, MaxPause: 32 * lease,
+		ReportAfter: 32 * lease, GoneAfter: 16 * lease})
 }
 
 // notes is what this process remembers about a link. Keeper.mu guards it. Only lastSeal is needed for

@@ -19,6 +19,7 @@ import (
 	"sync"
 	"time"
 
+	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/times"
 	"petal/cluster/wire"
@@ -101,35 +102,22 @@ func (q *Question[Q, A]) AskEach(ctx context.Context, s *Service, argument Q, ea
 // The map is never nil, and belongs to the caller.
 func (q *Question[Q, A]) AskAll(ctx context.Context, s *Service, argument Q) map[placement.NodeID]A {
 	var mu sync.Mutex
-	answers, done := map[placement.NodeID]A{}, make(chan struct{})
-	q.AskEach(ctx, s, argument, func(from placement.NodeID, answer A) {
-		mu.Lock()
-		defer mu.Unlock()
-		answers[from] = answer
-	}, func([]placement.NodeID) { close(done) })
-	select {
-	case <-done:
-	case <-ctx.Done():
-	}
+	answers := map[placement.NodeID]A{}
+	job.Wait(ctx, func(done func(None, error)) { // if ctx ends, the answers so far are the result
+		q.AskEach(ctx, s, argument, func(from placement.NodeID, answer A) {
+			mu.Lock()
+			defer mu.Unlock()
+			answers[from] = answer
+		}, func([]placement.NodeID) { done(None{}, nil) })
+	})
 	mu.Lock()
 	defer mu.Unlock()
 	return maps.Clone(answers)
 }
 
 // AskOne is AskOneAsync, but waits for the answer.
-func (q *Question[Q, A]) AskOne(ctx context.Context, s *Service, to placement.NodeID, argument Q) (none A, _ error) {
-	var answer A
-	done := make(chan error, 1)
-	q.AskOneAsync(ctx, s, to, argument, func(a A, err error) {
-		answer = a
-		done <- err
-	})
-	select {
-	case err := <-done:
-		return answer, err
-	case <-ctx.Done():
-		return none, ctx.Err()
-	}
+func (q *Question[Q, A]) AskOne(ctx context.Context, s *Service, to placement.NodeID, argument Q) (A, error) {
+	return job.Wait(ctx, func(done func(A, error)) { q.AskOneAsync(ctx, s, to, argument, done) })
 }
 
 // AskOneAsync asks one node and does not wait. It calls done once, with an error if the node cannot be asked, or

@@ -65,6 +65,11 @@ var (
 		timeout:  func(t times.Times) time.Duration { return t.Lease / 2 },
 		argument: extensible[None](), answer: raw[[]byte]()}
 
+	// Conditions asks for the conditions that only that node can know. The answer is a list of api.Condition in JSON.
+	Conditions = Question[None, []byte]{kind: wire.Ask, code: 135, feature: meta.JobLists, inContact: true,
+		timeout:  func(t times.Times) time.Duration { return t.Lease / 2 },
+		argument: extensible[None](), answer: raw[[]byte]()}
+
 	// Clock asks for the wall clock, in Unix milliseconds.
 	Clock = Question[None, int64]{kind: wire.Ask, code: 190, feature: meta.Questions, inContact: true, timeout: ClockTimeout,
 		argument: extensible[None](), answer: fixed[int64]()}

@@ -22,7 +22,7 @@ const viewer, operator, admin = api.Viewer, api.Operator, api.Admin
 func routes(s api.Service) []route {
 	return slices.Concat(diskRoutes(s), snapshotRoutes(s), targetRoutes(s), hostRoutes(s), nodeRoutes(s), clusterRoutes(s),
 		optional(s, contentsRoutes), optional(s, replicationRoutes), optional(s, monitorRoutes), optional(s, syncRoutes),
-		optional(s, jobRoutes))
+		optional(s, jobRoutes), optional(s, conditionRoutes))
 }
 
 // optional returns the routes of the interface S, or none if s does not implement it.
@@ -205,6 +205,10 @@ func monitorRoutes(s api.MonitorService) []route {
 
 func syncRoutes(s api.SyncService) []route {
 	return []route{{viewer, "GET /v1/sync", "catch up", plainAction(s.Sync)}}
+}
+
+func conditionRoutes(s api.ConditionService) []route {
+	return []route{{viewer, "GET /v1/peer-conditions", "list the conditions of other nodes", plain(s.PeerConditions)}}
 }
 
 func jobRoutes(s api.JobService) []route {
