@@ -62,7 +62,7 @@ func (n *Node) setPeers(list []Peer) {
 	}
 	n.mu.Lock()
 	same := slices.EqualFunc(list, n.members, func(a, b Peer) bool {
-		return a.Node == b.Node && a.Name == b.Name && slices.Equal(a.Addresses, b.Addresses)
+		return a.Node == b.Node && a.Name == b.Name && a.Generation == b.Generation && slices.Equal(a.Addresses, b.Addresses)
 	})
 	if len(list) == 0 && len(n.members) > 0 && n.State().ClusterID() == (meta.ID{}) {
 		same = true // no state has arrived yet, so keep the peers from the identity file

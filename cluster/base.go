@@ -30,10 +30,11 @@ type base struct {
 	times *times.Follower // opt.Times at the cluster's scale
 
 	// These fields are set while the node opens.
-	self    placement.NodeID
-	net     Transport // nil if the node is alone
-	queries *query.Service
-	group   *consensus.Group
+	self       placement.NodeID
+	generation uint64    // see meta.Node.Generation
+	net        Transport // nil if the node is alone
+	queries    *query.Service
+	group      *consensus.Group
 
 	readyGroup  atomic.Pointer[consensus.Group] // equals group once that is open; for the transport's callbacks, which may come earlier
 	state       atomic.Pointer[meta.State]

@@ -43,6 +43,8 @@ type Peer struct {
 	Node      placement.NodeID `json:"Server"` // the identity file stores peers under this name
 	Name      string
 	Addresses []string // host:port
+	// Generation is the node's meta.Node.Generation. The transport refuses machines of earlier generations.
+	Generation uint64 `json:",omitempty"`
 }
 
 // Transport carries messages between nodes. Its methods never block and never call the Handler.

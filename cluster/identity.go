@@ -87,7 +87,7 @@ func (n *Node) refuseWithoutState(id *identity) error {
 	served := len(id.Peers) == 0
 	for _, b := range n.env.Bricks {
 		super, err := brick.Peek(b.FS)
-		served = served || err == nil && super.Incarnation != 0
+		served = served || err == nil && uint64(super.Incarnation) > n.generation
 	}
 	if !served {
 		return nil

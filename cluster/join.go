@@ -42,7 +42,7 @@ func Init(ctx context.Context, opt Options, name string) error {
 
 func alreadyMemberError(opt *Options, id *identity) error {
 	return &meta.Error{Kind: meta.ErrExists, Thing: opt.Dir, Why: fmt.Sprintf("it is node %d of cluster %x", id.Node, id.Cluster),
-		Advice: "start it, or give an empty directory"}
+		Advice: "start it, or give an empty directory; if it cannot start, add --replace with its name"}
 }
 
 // JoinRequest describes a node that asks to become a member.
@@ -55,6 +55,8 @@ type JoinRequest struct {
 	Release    uint32
 	Times      uint32 // the node's intervals, in permille of the default
 	PublicKey  []byte // public key of the node's certificate
+	// Replace, if set, makes the node take the place of a dead one.
+	Replace *Replacement
 }
 
 // JoinAnswer holds the information that a new member needs for its first start.
@@ -63,16 +65,18 @@ type JoinAnswer struct {
 	Node    placement.NodeID
 	Key     [32]byte
 	Peers   []Peer
+	// Generation is the machine's meta.Node.Generation.
+	Generation uint64
 }
 
-// AddMember proposes to add a node to the cluster, and calls done with the outcome.
+// AddMember proposes to add a node to the cluster or to replace one, and calls done with the outcome.
 func (n *Node) AddMember(r JoinRequest, done func(JoinAnswer, error)) {
 	cmd := meta.Command(&metapb.Join{TokenHash: r.TokenHash, Name: r.Name, Site: r.Site, Kind: nodeKind(r.Witness), Addresses: r.Addresses, Portals: r.Portals,
 		Release: r.Release, TimesPermille: r.Times})
 	if n.State().Supports(meta.NodeKeys) && meta.NodeKeys.In(r.Release) {
 		cmd.GetJoin().PublicKey = r.PublicKey
 	}
-	n.ProposeAsync(cmd, func(s *meta.State, err error) {
+	answer := func(s *meta.State, err error) {
 		if err != nil {
 			done(JoinAnswer{}, err)
 			return
@@ -82,15 +86,20 @@ func (n *Node) AddMember(r JoinRequest, done func(JoinAnswer, error)) {
 			done(JoinAnswer{}, &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("node %q", r.Name)})
 			return
 		}
-		done(JoinAnswer{Cluster: s.ClusterID(), Node: node.ID, Key: n.Trust.ring.key(), Peers: peersOf(s, node.ID)}, nil)
-	})
+		done(JoinAnswer{Cluster: s.ClusterID(), Node: node.ID, Key: n.Trust.ring.key(), Peers: peersOf(s, node.ID), Generation: node.Generation}, nil)
+	}
+	if r.Replace == nil {
+		n.ProposeAsync(cmd, answer)
+		return
+	}
+	r.Replace.propose(&n.base, cmd.GetJoin(), n.env.Clock.Now()+2*n.times.Current().Guard, answer)
 }
 
 // peersOf returns all members except self, in the order of their numbers.
 func peersOf(s *meta.State, self placement.NodeID) (out []Peer) {
 	for _, node := range s.Nodes() {
 		if node.ID != self {
-			out = append(out, Peer{Node: node.ID, Name: node.Name, Addresses: node.Addresses})
+			out = append(out, Peer{Node: node.ID, Name: node.Name, Addresses: node.Addresses, Generation: node.Generation})
 		}
 	}
 	return out
@@ -101,13 +110,26 @@ func SaveMembership(env Env, a JoinAnswer) error {
 	if err := writeFile(env.FS, keyFile, a.Key[:]); err != nil {
 		return err
 	}
+	if err := writeGeneration(env.FS, a.Generation); err != nil {
+		return err
+	}
 	return (&identity{Cluster: hexID(a.Cluster), Node: a.Node, Peers: a.Peers}).write(env.FS)
 }
 
 // Join makes a node a member of the cluster that issued the token. The node must be new, or standalone and
 // empty. It must be stopped, and stays stopped. An interrupted Join can be repeated with the same name until
 // the node first starts.
-func Join(ctx context.Context, opt Options, token string) error {
+func Join(ctx context.Context, opt Options, token string) error { return join(ctx, &opt, token, "") }
+
+// Replace is like Join, but the node takes the place of the dead member called name. It keeps those of its bricks
+// that belong to that member. Its directory may also hold the member's old files. Without opt.AcceptLoss, Replace
+// refuses to give up a brick that has the only copy of some data. It can be repeated with the same token until
+// the node first starts.
+func Replace(ctx context.Context, opt Options, token, name string) error {
+	return join(ctx, &opt, token, name)
+}
+
+func join(ctx context.Context, opt *Options, token, replace string) error {
 	if err := opt.check(); err != nil {
 		return err
 	}
@@ -115,39 +137,28 @@ func Join(ctx context.Context, opt Options, token string) error {
 	if err != nil {
 		return err
 	}
-	env, id, err := realEnv(&opt)
+	env, id, err := realEnv(opt)
 	if err != nil {
 		return err
 	}
-	former, err := openStandalone(ctx, &opt, env, id)
+	var former interface {
+		reset() error
+		close()
+	}
+	var r *Replacement
+	switch {
+	case replace == "":
+		former, err = openStandalone(ctx, opt, env, id, meta.ID{})
+	case id != nil && id.Cluster == t.Cluster:
+		former, r, err = openOldDirectory(opt, env, id, replace)
+	default:
+		former, r, err = openNewDirectory(ctx, opt, env, id, t.Cluster, replace)
+	}
 	if err != nil {
 		return err
 	}
 	defer former.close()
-	key, err := pki.NewKey()
-	if err != nil {
-		return err
-	}
-	csr, err := key.Request()
-	if err != nil {
-		return err
-	}
-	more, err := json.Marshal(joinExtra{meta.Release, opt.timesPermille()})
-	if err != nil {
-		return err
-	}
-	kind := "data"
-	if opt.Witness {
-		kind = "witness"
-	}
-	answer, err := askToJoin(ctx, opt.Log, func(ctx context.Context) (*peer.JoinAnswer, error) {
-		return peer.Join(ctx, t, &peer.JoinRequest{CSR: csr, Name: opt.Name, Site: opt.Site, Kind: kind,
-			Addrs: opt.addresses(), Portals: opt.Portals, Release: fmt.Sprint(meta.Release), Extra: more})
-	})
-	if err != nil {
-		return err
-	}
-	own, err := pki.NewIdentity(key, answer.Cert, answer.Authority)
+	own, a, err := requestMembership(ctx, opt, t, r)
 	if err != nil {
 		return err
 	}
@@ -157,14 +168,50 @@ func Join(ctx context.Context, opt Options, token string) error {
 	if err := own.Store(filepath.Join(opt.Dir, "tls")); err != nil {
 		return err
 	}
-	a := JoinAnswer{Cluster: t.Cluster, Node: answer.Node}
-	if copy(a.Key[:], answer.SealKey) != len(a.Key) {
-		return fmt.Errorf("cluster: the answer has a key of %d bytes", len(answer.SealKey))
-	}
-	for _, p := range answer.Members {
-		a.Peers = append(a.Peers, Peer{Node: p.Node, Name: p.Name, Addresses: p.Addrs})
+	if r != nil {
+		return r.Save(*opt, env, a)
 	}
 	return SaveMembership(env, a)
+}
+
+// requestMembership asks the cluster to admit the node, and returns the node's certificate with the answer. r is
+// nil unless the node replaces another.
+func requestMembership(ctx context.Context, opt *Options, t peer.Token, r *Replacement) (own *pki.Identity, a JoinAnswer, err error) {
+	key, err := pki.NewKey()
+	if err != nil {
+		return nil, a, err
+	}
+	q := &peer.JoinRequest{Name: opt.Name, Site: opt.Site, Kind: "data", Addrs: opt.addresses(), Portals: opt.Portals, Release: fmt.Sprint(meta.Release)}
+	if opt.Witness {
+		q.Kind = "witness"
+	}
+	more := joinExtra{Release: meta.Release, Times: opt.timesPermille()}
+	if r != nil { // petal 0.2 ignores these fields, and then refuses the name because it is taken
+		q.Name, more.Name, more.Replace = r.Name, opt.Name, r
+	}
+	if q.CSR, err = key.Request(); err != nil {
+		return nil, a, err
+	}
+	if q.Extra, err = json.Marshal(more); err != nil {
+		return nil, a, err
+	}
+	answer, err := askToJoin(ctx, opt.Log, func(ctx context.Context) (*peer.JoinAnswer, error) { return peer.Join(ctx, t, q) })
+	if err != nil {
+		return nil, a, err
+	}
+	a = JoinAnswer{Cluster: t.Cluster, Node: answer.Node, Generation: answer.Generation}
+	if r != nil && a.Generation == 0 {
+		return nil, a, &meta.Error{Kind: meta.ErrInvalid, Why: "the cluster has added a node instead of replacing one, because it runs an older petal",
+			Advice: "run `petal node remove " + r.Name + "`, upgrade the nodes that are up, and check the name after --replace"}
+	}
+	if copy(a.Key[:], answer.SealKey) != len(a.Key) {
+		return nil, a, fmt.Errorf("cluster: the answer has a key of %d bytes", len(answer.SealKey))
+	}
+	for _, p := range answer.Members {
+		a.Peers = append(a.Peers, Peer{Node: p.Node, Name: p.Name, Addresses: p.Addrs, Generation: p.Generation})
+	}
+	own, err = pki.NewIdentity(key, answer.Cert, answer.Authority)
+	return own, a, err
 }
 
 // askToJoin repeats ask until the cluster is ready or ctx ends. A cluster that has just started has no
@@ -209,6 +256,9 @@ func (j joiner) Join(ctx context.Context, secret [16]byte, q *peer.JoinRequest) 
 	}
 	r := JoinRequest{Name: q.Name, Site: q.Site, Witness: q.Kind == "witness", Addresses: q.Addrs, Portals: q.Portals,
 		TokenHash: hash[:], Release: more.Release, Times: more.Times}
+	if more.Replace != nil {
+		r.Name, r.Replace = more.Name, more.Replace
+	}
 	if r.PublicKey, err = pki.PublicOfRequest(q.CSR); err != nil {
 		return nil, err
 	}
@@ -238,9 +288,9 @@ func (j joiner) Join(ctx context.Context, secret [16]byte, q *peer.JoinRequest) 
 	if err != nil {
 		return nil, err
 	}
-	answer := &peer.JoinAnswer{Node: x.Node, Cert: cert, Authority: a.CertPEM(), SealKey: x.Key[:]}
+	answer := &peer.JoinAnswer{Node: x.Node, Cert: cert, Authority: a.CertPEM(), SealKey: x.Key[:], Generation: x.Generation}
 	for _, p := range x.Peers {
-		answer.Members = append(answer.Members, peer.Peer{Node: p.Node, Addrs: p.Addresses, Name: p.Name})
+		answer.Members = append(answer.Members, peer.Peer{Node: p.Node, Addrs: p.Addresses, Name: p.Name, Generation: p.Generation})
 	}
 	return answer, nil
 }
@@ -249,6 +299,9 @@ func (j joiner) Join(ctx context.Context, secret [16]byte, q *peer.JoinRequest) 
 type joinExtra struct {
 	Release uint32 `json:"release"`
 	Times   uint32 `json:"times"` // permille of the default intervals
+	// Replace is set if the node replaces a dead one. Name is then its new name.
+	Replace *Replacement `json:"replace,omitempty"`
+	Name    string       `json:"name,omitempty"`
 }
 
 func nodeKind(witness bool) metapb.NodeKind {

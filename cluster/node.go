@@ -125,6 +125,9 @@ func (n *Node) open() (err error) {
 		n.self = id.Node
 	}
 	n.jobs = newRunner(n)
+	if n.generation, err = readGeneration(n.env.FS); err != nil {
+		return err
+	}
 	if id != nil && id.Expelled != "" {
 		return n.notMemberError(id.Expelled)
 	}
@@ -185,7 +188,7 @@ func (n *Node) makeParts(ring *keyring) {
 
 func (n *Node) openGroup() (err error) {
 	n.group, err = consensus.Open(consensus.Config{
-		FS: n.env.FS, Dir: "meta", Self: n.self, Clock: n.env.Clock, Times: n.opt.Times, Wall: n.env.Wall,
+		FS: n.env.FS, Dir: "meta", Self: n.self, Generation: n.generation, Clock: n.env.Clock, Times: n.opt.Times, Wall: n.env.Wall,
 		Transport: raftTransport{&n.base}, Rand: n.env.random(), Manual: n.env.Manual, Log: n.opt.Log,
 		Healthy: n.healthy, Unreached: n.Isolation.unreached, Held: n.dataBytes.Load,
 		Witnessed: func(c meta.ID) uint64 { return highestIndexSeen(n.env.Bricks, c, n.self) },

@@ -22,10 +22,11 @@ import (
 // the node's state has been lost or replaced by an older one. OpenRecovery fills in the fields, and nothing
 // changes before Do. The node's directory is locked until Close.
 type Recovery struct {
-	Server string   // name of the node from which the cluster continues
-	Lost   []string // members that are given up
-	Keep   []string // other members that remain
-	Answer []string // members of Lost that answer, and so are not really lost
+	Server  string   // name of the node from which the cluster continues
+	Lost    []string // members that are given up
+	Keep    []string // other members that remain
+	Replace []string // members of Lost whose places are kept for new machines
+	Answer  []string // members of Lost that answer, and so are not really lost
 	// Leased is the last time at which the node is known to have held a lease, or zero. Writes that other
 	// nodes acknowledged later may be missing here. Latest is the time of the last event in the node's state.
 	Leased, Latest time.Time
@@ -86,13 +87,14 @@ const (
 )
 
 // OpenRecovery reads the directory of a stopped node, and determines what would remain if all other nodes
-// except those in keep were lost permanently.
-func OpenRecovery(ctx context.Context, opt Options, keep []string) (*Recovery, error) {
+// except those in keep were lost permanently. The lost nodes in replace stay members, so that Replace can
+// give their places to new machines.
+func OpenRecovery(ctx context.Context, opt Options, keep []string, replace ...string) (*Recovery, error) {
 	env, id, err := realEnv(&opt)
 	if err != nil {
 		return nil, err
 	}
-	r, err := openRecovery(&opt, env, id, keep)
+	r, err := openRecovery(&opt, env, id, keep, replace...)
 	if err != nil {
 		return nil, err
 	}
@@ -113,8 +115,21 @@ func OpenRecovery(ctx context.Context, opt Options, keep []string) (*Recovery, e
 	return r, nil
 }
 
-func openRecovery(opt *Options, env Env, id *identity, keep []string) (*Recovery, error) {
-	r := &Recovery{env: env, id: id}
+// OpenRecoveryWith is OpenRecovery in the given environment. It neither looks at certificates, nor checks whether
+// the lost nodes answer.
+func OpenRecoveryWith(opt Options, env Env, keep []string, replace ...string) (*Recovery, error) {
+	if err := opt.check(); err != nil {
+		return nil, err
+	}
+	id, err := readIdentity(env.FS)
+	if err != nil {
+		return nil, err
+	}
+	return openRecovery(&opt, env, id, keep, replace...)
+}
+
+func openRecovery(opt *Options, env Env, id *identity, keep []string, replace ...string) (*Recovery, error) {
+	r := &Recovery{env: env, id: id, Replace: replace}
 	bricks, err := r.readBricks(opt)
 	if err != nil {
 		return nil, err
@@ -152,13 +167,8 @@ func (r *Recovery) inspect(opt *Options, self placement.NodeID, keep []string, b
 			Advice: "recover from another node"}
 	}
 	r.Server, r.Keep = node.Name, keep
-	for _, name := range keep {
-		o := s.NodeByName(name)
-		if o == nil || o.ID == self {
-			return &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("node %q", name), Why: "it is not one of the other members of this cluster",
-				Advice: "the others are " + otherNames(s, self)}
-		}
-		r.change.Keep = append(r.change.Keep, o.ID)
+	if err := r.resolveNames(s, self); err != nil {
+		return err
 	}
 	for _, o := range s.Nodes() {
 		if o.ID != self && !slices.Contains(r.change.Keep, o.ID) {
@@ -176,6 +186,12 @@ func (r *Recovery) inspect(opt *Options, self placement.NodeID, keep []string, b
 		r.Latest = e[len(e)-1].Time
 	}
 	absent := r.findAbsent(node, bricks)
+	for _, id := range r.change.Replace { // their bricks may return with the new machines
+		left = append(left, id)
+		for _, b := range s.Node(id).AllBricks() {
+			absent = append(absent, placement.Brick{Server: id, Number: b.Number})
+		}
+	}
 	for _, d := range s.Disks() {
 		r.Disks = append(r.Disks, outlook(s, d, left, absent))
 	}
@@ -183,6 +199,31 @@ func (r *Recovery) inspect(opt *Options, self placement.NodeID, keep []string, b
 	var err error
 	r.Salvage, err = r.survivor.Salvage(r.change)
 	return err
+}
+
+// resolveNames looks up the nodes of r.Keep and r.Replace.
+func (r *Recovery) resolveNames(s *meta.State, self placement.NodeID) error {
+	for i, name := range slices.Concat(r.Keep, r.Replace) {
+		o := s.NodeByName(name)
+		switch thing := fmt.Sprintf("node %q", name); {
+		case o == nil || o.ID == self:
+			return &meta.Error{Kind: meta.ErrNotFound, Thing: thing, Why: "it is not one of the other members of this cluster",
+				Advice: "the others are " + otherNames(s, self)}
+		case i < len(r.Keep):
+			r.change.Keep = append(r.change.Keep, o.ID)
+		case slices.Contains(r.Keep, name):
+			return &meta.Error{Kind: meta.ErrInvalid, Thing: thing, Why: "it cannot be both kept and replaced", Advice: "name it only once"}
+		default:
+			r.change.Replace = append(r.change.Replace, o.ID)
+		}
+	}
+	for _, id := range append([]placement.NodeID{self}, r.change.Keep...) {
+		if v := s.Node(id); len(r.Replace) > 0 && !meta.Replacements.In(v.Release) {
+			return &meta.Error{Kind: meta.ErrInvalid, Thing: "node " + v.Name, Why: "it last ran petal " + meta.Version(v.Release) + ", which cannot replace nodes",
+				Advice: "recover without --replace; the lost nodes are then removed, and new machines join with empty bricks"}
+		}
+	}
+	return nil
 }
 
 func otherNames(s *meta.State, but placement.NodeID) string {
@@ -276,6 +317,9 @@ func (r *Recovery) Do(who string) error {
 		if err := r.restoreKeys(); err != nil {
 			return fmt.Errorf("keys: %w", err)
 		}
+	}
+	if err := writeGeneration(r.env.FS, r.survivor.State().NodeByName(r.Server).Generation); err != nil {
+		return err
 	}
 	if _, err := r.survivor.Recover(r.change); err != nil {
 		return err

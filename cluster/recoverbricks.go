@@ -22,11 +22,7 @@ func (r *Recovery) readBricks(opt *Options) (bricks []closedBrick, err error) {
 		if err != nil {
 			return nil, fmt.Errorf("brick %s: %w", e.Path, err)
 		}
-		o := brick.Options{FS: e.FS, MapFS: e.MapFS, Path: e.Path, JournalBytes: opt.Bricks[i].Journal, SegmentBytes: opt.Bricks[i].Segment}
-		if opt.brick != nil {
-			opt.brick(&o)
-		}
-		b := readClosedBrick(o, super)
+		b := readClosedBrick(closedBrickOptions(opt, r.env, i), super)
 		if errors.Is(b.damage, meta.ErrNewer) {
 			return nil, fmt.Errorf("brick %s: %w", e.Path, b.damage)
 		}

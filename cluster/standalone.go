@@ -21,13 +21,15 @@ type standalone struct {
 	opt   *Options
 	env   Env
 	group *consensus.Group // kept open to lock the directory; nil if the node has never started
+	adopt meta.ID          // bricks of this cluster are left as they are; zero unless the node replaces another
 }
 
 // openStandalone opens a node that wants to join. It fails if joining would lose data, or if the node already
 // has peers.
-func openStandalone(ctx context.Context, opt *Options, env Env, id *identity) (*standalone, error) {
+func openStandalone(ctx context.Context, opt *Options, env Env, id *identity, adopt meta.ID) (*standalone, error) {
 	if _, err := env.FS.Stat("meta"); errors.Is(err, fs.ErrNotExist) && id == nil {
-		return &standalone{opt: opt, env: env}, checkBricks(opt, env, meta.ID{})
+		a := &standalone{opt: opt, env: env, adopt: adopt}
+		return a, a.checkBricks(meta.ID{})
 	}
 	if id != nil && id.Node != 1 {
 		return nil, alreadyMemberError(opt, id)
@@ -37,7 +39,7 @@ func openStandalone(ctx context.Context, opt *Options, env Env, id *identity) (*
 	if err != nil {
 		return nil, fmt.Errorf("cluster state: %w", err)
 	}
-	a := &standalone{opt, env, g}
+	a := &standalone{opt, env, g, adopt}
 	if err := a.check(ctx, id); err != nil {
 		return nil, errors.Join(err, g.Close())
 	}
@@ -78,16 +80,18 @@ func (a *standalone) check(ctx context.Context, id *identity) error {
 				"or start it without [cluster] in petal.toml, copy what you need, delete the rest (`petal disk delete`, `petal target delete`), " +
 				"stop it and join again; or use an empty directory and an empty brick"}
 	}
-	return checkBricks(a.opt, a.env, s.ClusterID())
+	return a.checkBricks(s.ClusterID())
 }
 
-// checkBricks refuses bricks that belong to a cluster other than own.
-func checkBricks(opt *Options, env Env, own meta.ID) error {
-	for i, b := range env.Bricks {
-		if super, err := brick.Peek(b.FS); err == nil && super.Cluster != own {
-			return fmt.Errorf("brick %s: %w", opt.Bricks[i].Path, &meta.Error{Kind: meta.ErrInUse,
+// checkBricks refuses bricks that belong to a cluster other than own. planReplacement does that for a replacement.
+func (a *standalone) checkBricks(own meta.ID) error {
+	for i, b := range a.env.Bricks {
+		if super, err := brick.Peek(b.FS); err == nil && super.Cluster != own && a.adopt == (meta.ID{}) {
+			return fmt.Errorf("brick %s: %w", a.opt.Bricks[i].Path, &meta.Error{Kind: meta.ErrInUse,
 				Thing: fmt.Sprintf("brick %x of cluster %x", super.Brick, super.Cluster),
-				Why:   "it does not belong to this node", Advice: "correct the path in the configuration, or give an empty directory"})
+				Why:   "it does not belong to this node",
+				Advice: "to take the place of the dead node that it belongs to, add --replace NAME; " +
+					"otherwise correct the path in the configuration, or give an empty directory"})
 		}
 	}
 	return nil
@@ -100,7 +104,7 @@ func (a *standalone) reset() error {
 		return nil
 	}
 	for _, b := range a.env.Bricks { // clear the bricks first, while the state still shows that they hold nothing
-		if _, err := brick.Peek(b.FS); errors.Is(err, brick.ErrNoBrick) {
+		if super, err := brick.Peek(b.FS); errors.Is(err, brick.ErrNoBrick) || err == nil && super.Cluster == a.adopt {
 			continue
 		}
 		if err := brick.Clear(b.FS); err != nil {
@@ -114,14 +118,10 @@ func (a *standalone) reset() error {
 		return err
 	}
 	a.group = nil
-	old := filepath.Join(a.opt.Dir, "meta.old")
-	if err := os.RemoveAll(old); err != nil {
+	if err := moveStateAside(a.opt.Dir, a.env.FS); err != nil {
 		return err
 	}
-	if err := os.Rename(filepath.Join(a.opt.Dir, "meta"), old); err != nil {
-		return err
-	}
-	return errors.Join(a.env.FS.SyncDir("."), os.RemoveAll(old))
+	return os.RemoveAll(filepath.Join(a.opt.Dir, oldState))
 }
 
 func (a *standalone) close() {
@@ -177,7 +177,7 @@ func openUnused(ctx context.Context, opt *Options) (*standalone, error) {
 		return nil, alreadyMemberError(opt, id)
 	}
 	inUse := &meta.Error{Kind: meta.ErrInUse, Thing: opt.Dir, Why: "this node is in use, so its data stays where it is"}
-	a, err := openStandalone(ctx, opt, env, nil)
+	a, err := openStandalone(ctx, opt, env, nil, meta.ID{})
 	if errors.Is(err, meta.ErrInUse) { // that error's text is about joining
 		return nil, inUse
 	}

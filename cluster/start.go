@@ -29,6 +29,10 @@ func (n *Node) beginStart() {
 				return
 			}
 		}
+		if err == nil && s.Node(n.self).Generation > n.generation {
+			n.fail(n.notMemberError(""))
+			return
+		}
 		if by := n.Removed(); err != nil && len(by) > 0 { // the other nodes send no state to a removed node
 			n.fail(n.notMemberError(", says " + strings.Join(by, ", ")))
 			return

@@ -47,7 +47,7 @@ func transportOf(opt *Options, id *identity) func(placement.NodeID, Handler) (Tr
 			own.Known = func(id placement.NodeID) []byte { return n.State().PublicKey(id) }
 		}
 		o := peer.Options{
-			Cluster: id.Cluster, Self: self, Release: releaseText(opt.Version), TLS: own,
+			Cluster: id.Cluster, Self: self, Generation: n.generation, Release: releaseText(opt.Version), TLS: own,
 			Plain: opt.Plain, Pool: n.pool, Handler: h, Joiner: joiner{n}, Clock: times.Real{}, Times: n.times, Log: opt.Log,
 			WasRemoved: func(id placement.NodeID) bool { return n.State().Gone(id) }, Refused: n.logRefusal, Expelled: n.handleExpelled,
 		}
@@ -86,7 +86,7 @@ func (t *tcp) SetPeers(list []Peer) {
 				addrs = append(addrs, a)
 			}
 		}
-		out[i] = peer.Peer{Node: p.Node, Addrs: addrs, Name: p.Name}
+		out[i] = peer.Peer{Node: p.Node, Addrs: addrs, Name: p.Name, Generation: p.Generation}
 	}
 	t.Peers.SetPeers(out)
 }

@@ -13,6 +13,7 @@
 //	wal.go          loads the log; walwrite.go writes and trims it; damage.go makes damage detectable
 //	statefile.go    raft's snapshot on the drive; format.go locks out older versions; statesend.go sends it
 //	lostlog.go      repairs a node whose directory was lost or restored
+//	generation.go   keeps the machines of a replaced node apart
 //	survivor.go     continues a cluster that has lost its majority
 //
 // The state file is what raft calls a snapshot. It has nothing to do with snapshots of disks. Rules such as R5

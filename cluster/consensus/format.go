@@ -38,6 +38,10 @@ func (u upgrades) logged(s *meta.State, entries []*raftpb.Entry) {
 			if v := s.NodeByName(k.Join.Name); v != nil {
 				u.raise(v.ID, k.Join.Release)
 			}
+		case *metapb.Command_ReplaceNode:
+			if v := meta.NodeToReplace(s, k.ReplaceNode); v != nil {
+				u.raise(v.ID, k.ReplaceNode.Machine.GetRelease())
+			}
 		case *metapb.Command_Leave:
 			if v := s.NodeByName(k.Leave.Name); v != nil {
 				u.raise(v.ID, meta.Release)

@@ -34,14 +34,16 @@ const MaxMessage = 1 << 20
 
 // Config holds the dependencies and callbacks of a Group. All functions and Log may be nil.
 type Config struct {
-	FS        vfs.FS
-	Dir       string // holds the log and the state file; nothing else may use it
-	Self      placement.NodeID
-	Clock     times.Clock
-	Times     times.Times
-	Transport Transport
-	Rand      *rand.Rand       // for election timeouts
-	Wall      func() time.Time // the wall clock, for the times in commands and to detect clock jumps
+	FS   vfs.FS
+	Dir  string // holds the log and the state file; nothing else may use it
+	Self placement.NodeID
+	// Generation is the meta.Node.Generation of this machine.
+	Generation uint64
+	Clock      times.Clock
+	Times      times.Times
+	Transport  Transport
+	Rand       *rand.Rand       // for election timeouts
+	Wall       func() time.Time // the wall clock, for the times in commands and to detect clock jumps
 	// Manual, if set, means that the group starts no goroutine. After anything that may cause a log write,
 	// the owner calls Step until it returns false.
 	Manual bool
@@ -112,7 +114,8 @@ type Group struct {
 	lease       ownLease
 	lostLog     lostLog
 	leader      leadership
-	dead        map[placement.NodeID]uint64 // the last incarnation of each node that was reported dead
+	dead        map[placement.NodeID]uint64        // the last incarnation of each node that was reported dead
+	heard       map[placement.NodeID]time.Duration // when each node's last message arrived
 	sends       map[placement.NodeID]*stateSend
 	receipt     *stateReceipt
 	stateSendID uint64
@@ -125,7 +128,7 @@ func Open(cfg Config) (*Group, error) {
 	if err := cfg.check(); err != nil {
 		return nil, err
 	}
-	g := &Group{cfg: cfg, begun: cfg.Clock.Now(), dead: map[placement.NodeID]uint64{}}
+	g := &Group{cfg: cfg, begun: cfg.Clock.Now(), dead: map[placement.NodeID]uint64{}, heard: map[placement.NodeID]time.Duration{}}
 	if err := g.load(); err != nil {
 		return nil, explain(err)
 	}
@@ -240,7 +243,12 @@ func (g *Group) Receive(from placement.NodeID, body []byte) {
 	if len(body) > MaxMessage || proto.Unmarshal(body, &m) != nil {
 		return
 	}
-	g.enter(func() { g.receive(from, &m) })
+	g.enter(func() {
+		if !ignores(g.view, from, m.Generation) {
+			g.heard[from] = g.now()
+			g.receive(from, &m)
+		}
+	})
 }
 
 // Step performs the pending log writes of a Manual group, and reports whether there were any.
@@ -326,6 +334,7 @@ func (g *Group) fail(err error) error {
 
 // send schedules a message to be passed to the transport.
 func (g *Group) send(to placement.NodeID, m *metapb.Message) {
+	m.Generation = g.cfg.Generation
 	body, err := proto.Marshal(m)
 	if err != nil || len(body) > MaxMessage {
 		g.cfg.Log.Error("cannot send a message", "to", to, "bytes", len(body), "error", err)
@@ -369,7 +378,7 @@ func (g *Group) tick() {
 func (g *Group) receive(from placement.NodeID, m *metapb.Message) {
 	switch k := m.Kind.(type) {
 	case *metapb.Message_Raft:
-		g.receiveRaft(from, k.Raft, nil)
+		g.receiveRaft(from, counts(g.view, from, m.Generation), k.Raft, nil)
 	case *metapb.Message_Renew:
 		g.receiveRenew(from, k.Renew)
 	case *metapb.Message_Grant:

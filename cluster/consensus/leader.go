@@ -287,6 +287,8 @@ func (g *Group) checkProposal(p *metapb.Proposal) (changed bool, err error) {
 		if age := g.unixMs() - p.Command.UnixMs; max(age, -age) > g.cfg.Times.Lease.Milliseconds() {
 			return false, refuse(meta.ErrStale, "reference", "the request took too long, or the nodes' clocks differ", "")
 		}
+	case *metapb.Command_ReplaceNode:
+		return true, certifyDead(g, p)
 	case *metapb.Command_ForceLink:
 		k.ForceLink.Over = convert[uint32](g.expiredNodes())
 		g.block(p, g.expiredNodes())

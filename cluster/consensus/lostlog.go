@@ -51,8 +51,11 @@ func (g *Group) logShorterThanKnown(leader placement.NodeID, had uint64) {
 	}
 }
 
-// mayVote reports whether this node's log is at least as long as it has ever been.
-func (g *Group) mayVote() bool { return g.lastIndex() >= g.lostLog.until }
+// mayVote reports whether this node's log is at least as long as it has ever been, and raft's members
+// mean this machine by the node's number.
+func (g *Group) mayVote() bool {
+	return g.lastIndex() >= g.lostLog.until && counts(g.view, g.cfg.Self, g.cfg.Generation)
+}
 
 // receiveForgot removes a node from raft because it has lost entries. electorate.learners then adds it again.
 func (g *Group) receiveForgot(from placement.NodeID, m *metapb.Forgot) {

@@ -76,10 +76,11 @@ func (g *Group) raft(f func() error) {
 	}
 }
 
-// receiveRaft handles a raft message. data is the content of its snapshot, if it has one.
-func (g *Group) receiveRaft(from placement.NodeID, body, data []byte) {
+// receiveRaft handles a raft message. data is the content of its snapshot, if it has one. Answers are
+// dropped unless they are counted, which means that they come from the machine that raft's members include.
+func (g *Group) receiveRaft(from placement.NodeID, counted bool, body, data []byte) {
 	var m raftpb.Message
-	if proto.Unmarshal(body, &m) != nil || !g.validMessage(from, &m) {
+	if proto.Unmarshal(body, &m) != nil || !g.validMessage(from, &m) || !counted && isAnswer(m.GetType()) {
 		return
 	}
 	if m.GetType() == raftpb.MsgSnap {

@@ -154,6 +154,6 @@ func (g *Group) takeState(r *stateReceipt) bool {
 		g.fail(err)
 		return false
 	}
-	g.receiveRaft(r.from, r.message, r.data)
+	g.receiveRaft(r.from, false, r.message, r.data)
 	return true
 }

@@ -80,14 +80,14 @@ func jointly(changes []*raftpb.ConfChangeSingle) *raftpb.ConfChangeV2 {
 }
 
 // learners adds the members that raft does not know yet, and removes the learners that are leaving the
-// cluster.
+// cluster. It also removes the nodes whose machines were replaced, which the next change adds again.
 func (e *electorate) learners() *raftpb.ConfChangeV2 {
 	var all []*raftpb.ConfChangeSingle
 	for _, node := range e.state.Nodes() {
 		switch known := e.state.Conf().Has(node.ID); {
 		case !known && !node.Leaving:
 			all = append(all, confChange(raftpb.ConfChangeAddLearnerNode, node.ID))
-		case known && node.Leaving && e.state.Conf().Learner(node.ID):
+		case known && node.Leaving && e.state.Conf().Learner(node.ID), known && node.Evicting:
 			all = append(all, confChange(raftpb.ConfChangeRemoveNode, node.ID))
 		}
 	}

@@ -86,6 +86,7 @@ var commands = commandTable(
 	row(4, (*State).setTrouble),
 	row(4, (*State).setGuard),
 	row(4, (*State).renameSnapshot),
+	row(4, replaceNode),
 )
 
 // releaseOfFields returns the release that introduced the newest field which msg sets. It returns 0 if msg sets
@@ -200,7 +201,7 @@ func (n *State) apply(cmd *metapb.Command) error {
 		return refuse(ErrNotFound, "cluster", "it has no identity yet", "make one with `petal cluster init`, or join one with `petal node join`")
 	}
 	msg, r := unwrap(cmd)
-	if err := n.checkRelease(r.release); err != nil {
+	if err := n.checkRelease(r.release, cmd.GetReplaceNode().GetName()); err != nil {
 		return err
 	}
 	if msg == nil {

@@ -27,6 +27,7 @@ func (s *State) encodeCluster(p *metapb.State) {
 			Leaving: v.Leaving, JoinedMs: toMs(v.Joined), FailedMs: toMs(v.Failed), FullPercent: uint32(v.Full),
 			Draining: v.Draining, Maintenance: v.Maintenance, Bricks: encodeIDs(v.Bricks), Further: mapAll(v.Further, Brick.encode),
 			BrickBytes: v.Capacity, BrickPath: v.BrickPath, FirstDraining: v.FirstDraining, Numbered: v.Numbered, Hosts: v.Hosts}
+		node.Generation, node.Evicting = v.Generation, v.Evicting
 		p.Nodes = append(p.Nodes, node)
 	}
 	for _, g := range s.GMaps() {
@@ -87,6 +88,7 @@ func (s *State) decodeCluster(p *metapb.State) error {
 			Leaving: v.Leaving, Joined: unixMs(v.JoinedMs), Failed: unixMs(v.FailedMs), Full: int(v.FullPercent),
 			Draining: v.Draining, Maintenance: v.Maintenance, Capacity: v.BrickBytes,
 			BrickPath: v.BrickPath, FirstDraining: v.FirstDraining, Numbered: v.Numbered, Hosts: v.Hosts}
+		node.Generation, node.Evicting = v.Generation, v.Evicting
 		var err error
 		if node.Bricks, err = idsOf(v.Bricks, "brick id"); err != nil {
 			return err

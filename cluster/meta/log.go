@@ -35,7 +35,7 @@ func FirstState(cmd *metapb.Command) (*State, error) {
 // CheckRelease refuses a command that some member is too old to apply.
 func (s *State) CheckRelease(cmd *metapb.Command) error {
 	_, r := unwrap(cmd)
-	return s.checkRelease(r.release)
+	return s.checkRelease(r.release, cmd.GetReplaceNode().GetName())
 }
 
 // ApplyEntry returns the state after an entry of the log. The result depends only on s and the arguments.
@@ -107,6 +107,7 @@ func (n *State) setConf(c Conf) {
 		}
 	}
 	n.dropRemovedNodes()
+	endEvictions(n)
 }
 
 // snapshotFormat is the value of Snapshot.format in all released versions.

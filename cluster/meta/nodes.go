@@ -53,6 +53,9 @@ type Node struct {
 
 	FirstDraining bool   // Brick.Draining of its first brick
 	Numbered      uint32 // highest number of any removed brick
+
+	Generation uint64 // its incarnation when another machine last took its place; 0 if none has (see replace.go)
+	Evicting   bool   // raft's members still include the previous machine
 }
 
 // takes reports whether a node accepts new data.

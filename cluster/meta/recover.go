@@ -43,8 +43,11 @@ type Recovered struct {
 // Recovery holds the parameters of State.Recover.
 type Recovery struct {
 	Keep []placement.NodeID // other survivors, which remain members
-	Who  string             // the user who runs the recovery, for the event log
-	Now  time.Time
+	// Replace lists lost nodes that remain members, so that new machines can take their places. Their old
+	// machines are refused.
+	Replace []placement.NodeID
+	Who     string // the user who runs the recovery, for the event log
+	Now     time.Time
 	// The numbers that the survivor's bricks have recorded (R14). A state that was restored from a backup
 	// must not reuse them.
 	Incarnation uint64
@@ -88,7 +91,9 @@ func (s *State) Recover(self placement.NodeID, own *State, r Recovery) (*State, 
 	n.nextGMap += leapGMap
 	n.nextNode = min(n.nextNode+leapNode, max(n.nextNode, maxNodes))
 	n.conf = Conf{Voters: []placement.NodeID{self}}
-	stays := func(id placement.NodeID) bool { return id == self || slices.Contains(r.Keep, id) }
+	stays := func(id placement.NodeID) bool {
+		return id == self || slices.Contains(r.Keep, id) || slices.Contains(r.Replace, id)
+	}
 	lost := n.loseNodes(stays)
 	salvage, err := n.salvage(&r)
 	if err != nil {
@@ -127,6 +132,11 @@ func (s *State) Recover(self placement.NodeID, own *State, r Recovery) (*State, 
 			node.Incarnation += leapIncarnation
 		} else { // its own bricks have the exact number
 			node.Incarnation = max(node.Incarnation, r.Incarnation)
+		}
+		if node.Evicting = false; slices.Contains(r.Replace, node.ID) {
+			node.nextGeneration()
+			node.Release = max(node.Release, s.nodes[self].Release)
+			n.event("member.vacated", AboutNode(node.ID), "the machine of node %s is permanently lost; another machine can take its place", node.Name)
 		}
 		n.nodes[node.ID] = &node
 	}

@@ -77,6 +77,7 @@ const (
 	DiskHistories      Feature = 4 // MaxSnapshots applies to each disk, not to a family, and deleted snapshots do not count
 	ClockChecks        Feature = 4 // a time in the future is taken to come from a wrong clock
 	NoDowngrade        Feature = 4 // a node cannot join or start with an older release than the cluster has
+	Replacements       Feature = 4 // another machine can take the place of a dead node
 	JobLists           Feature = 4 // a node answers which background jobs it runs
 )
 
@@ -86,19 +87,23 @@ func (f Feature) In(release uint32) bool { return release >= uint32(f) }
 // Supports reports whether all members have the feature.
 func (s *State) Supports(f Feature) bool { return f.In(s.Release()) }
 
-// checkRelease refuses a command of a release that some member does not have yet.
-func (n *State) checkRelease(need uint32) error {
-	if len(n.nodes) > 0 && need > n.Release() {
-		var old []string
-		for _, v := range n.Nodes() {
-			if v.Release < need {
-				old = append(old, v.Name)
-			}
-		}
-		return refuse(ErrInvalid, "", fmt.Sprintf("all nodes need petal %s for that: upgrade %s first", Version(need), strings.Join(old, " and ")),
-			"`petal cluster status` shows how far the upgrade is")
+// checkRelease refuses a command of a release that some member does not have yet. replaced, if not empty, names
+// a dead node that the command replaces, and that will therefore never apply it.
+func (n *State) checkRelease(need uint32, replaced string) error {
+	if need <= n.Release() {
+		return nil
 	}
-	return nil
+	var old []string
+	for _, v := range n.Nodes() {
+		if v.Release < need && (replaced == "" || v.Name != replaced) {
+			old = append(old, v.Name)
+		}
+	}
+	if len(old) == 0 {
+		return nil
+	}
+	return refuse(ErrInvalid, "", fmt.Sprintf("all nodes need petal %s for that: upgrade %s first", Version(need), strings.Join(old, " and ")),
+		"`petal cluster status` shows how far the upgrade is")
 }
 
 // needsRelease3 reports whether the state holds anything that petal 0.1 would ignore: public keys of nodes,

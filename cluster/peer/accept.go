@@ -80,7 +80,7 @@ func (p *Peers) receive(s *unauthenticatedConn) error {
 	verify := config.VerifyConnection
 	config.VerifyConnection = func(state tls.ConnectionState) error {
 		err := verify(state)
-		if removed = err != nil && p.claimsRemoved(state); removed {
+		if removed = err != nil && p.mayBeFormer(state); removed {
 			return nil
 		}
 		return err
@@ -104,20 +104,27 @@ func (p *Peers) receive(s *unauthenticatedConn) error {
 	return p.welcome(ctx, s, &conn{raw: s.Conn, net: t, gather: g}, t, name.Node)
 }
 
-// claimsRemoved reports whether the peer claims to be a node that was removed from this cluster. Its
-// certificate proves nothing, because the signing authority has since been replaced. The peer must still
-// learn that it was removed, or it could keep serving together with other removed nodes.
-func (p *Peers) claimsRemoved(state tls.ConnectionState) bool {
+// mayBeFormer reports whether the peer claims to be a node that was removed from this cluster, or whose machine
+// was replaced. Its certificate proves nothing, because the signing authority has since been replaced. The peer
+// must still learn that it was removed, or it could keep serving together with other removed nodes.
+func (p *Peers) mayBeFormer(state tls.ConnectionState) bool {
 	name, err := pki.NameOf(state.PeerCertificates)
-	return err == nil && state.NegotiatedProtocol == protocolPeer && name.Cluster == p.opt.Cluster && p.opt.WasRemoved != nil && p.opt.WasRemoved(name.Node)
+	return err == nil && state.NegotiatedProtocol == protocolPeer && name.Cluster == p.opt.Cluster && (p.wasRemoved(name.Node) || p.generationOf(name.Node) > 0)
 }
 
-// refuseRemoved answers the Hello of a removed node with the refusal unknownNode.
+func (p *Peers) wasRemoved(id placement.NodeID) bool {
+	return p.opt.WasRemoved != nil && p.opt.WasRemoved(id)
+}
+
+// refuseRemoved answers the Hello of a removed node or a replaced machine with the refusal unknownNode.
 func (p *Peers) refuseRemoved(t *tls.Conn) error {
 	var m wire.Message
 	g, err := readHandshake(t, &m, wire.Hello)
 	if err != nil {
 		return err
+	}
+	if !p.wasRemoved(g.From) && g.Generation >= p.generationOf(g.From) {
+		return fmt.Errorf("the certificate of node %d is not trusted", g.From)
 	}
 	answer := p.greeting(g.From, g.Class)
 	answer.Session, answer.Refusal, answer.Incarnation, answer.Addr = g.Session, unknownNode, 0, ""
@@ -192,7 +199,7 @@ func (p *Peers) refuseDialer(g *greeting) refusal {
 	switch {
 	case g.From == p.opt.Self:
 		return wrongDirection
-	case known && !member, !member && p.opt.WasRemoved != nil && p.opt.WasRemoved(g.From):
+	case known && !member, !member && p.wasRemoved(g.From):
 		return unknownNode
 	case peer == nil:
 		return wrongDirection
@@ -237,12 +244,21 @@ func (p *Peers) acceptable(g *greeting, from placement.NodeID, class wire.Class)
 		return otherCluster
 	case g.From != from || g.To != p.opt.Self || g.Class != class:
 		return otherNode
+	case g.Generation < p.generationOf(from):
+		return unknownNode // the machine was replaced, so it must stop as if the node had been removed
 	case bundleOf[class] == bundleData && g.Incarnation == 0:
 		return notStarted
 	case g.Least > wire.Version || g.Most < wire.Version || g.Window < windowMin:
 		return otherVersion
 	}
 	return welcome
+}
+
+// generationOf returns the generation of a member's machine, or 0.
+func (p *Peers) generationOf(id placement.NodeID) uint64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.members[id].Generation
 }
 
 // windowMin is the smallest window that can hold any message.
@@ -252,6 +268,7 @@ func (p *Peers) greeting(to placement.NodeID, class wire.Class) greeting {
 	return greeting{
 		Cluster: p.opt.Cluster, From: p.opt.Self, To: to, Incarnation: p.incarnation.Load(), Class: class,
 		Least: wire.Version, Most: wire.Version, Window: uint32(windows[class]), Release: p.opt.Release, Addr: p.opt.Advertise,
+		Generation: p.opt.Generation,
 	}
 }
 

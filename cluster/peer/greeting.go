@@ -26,6 +26,7 @@ import (
 //	49  n  release of the sender's program
 //	    1  length of the address
 //	    n  address at which to dial the sender, host:port; empty: unknown
+//	    8  generation of the sender's machine; omitted if 0, because petal 0.2 rejects it
 type greeting struct {
 	Cluster     [16]byte
 	From, To    placement.NodeID
@@ -37,13 +38,14 @@ type greeting struct {
 	Window      uint32
 	Release     string
 	Addr        string
+	Generation  uint64
 }
 
 const (
 	greetingSize  = 49 // without release and address
 	releaseMax    = 64
 	advertisedMax = 255
-	greetingMax   = greetingSize + releaseMax + 1 + advertisedMax
+	greetingMax   = greetingSize + releaseMax + 1 + advertisedMax + 8
 )
 
 // refusal is the reason for refusing a Hello.
@@ -104,7 +106,11 @@ func (g *greeting) append(b []byte) []byte {
 		addr = "" // a truncated address would be wrong
 	}
 	b = append(b, byte(len(addr)))
-	return append(b, addr...)
+	b = append(b, addr...)
+	if g.Generation != 0 {
+		b = le.AppendUint64(b, g.Generation)
+	}
+	return b
 }
 
 // parseGreeting decodes the output of greeting.append, and rejects anything else.
@@ -113,14 +119,19 @@ func parseGreeting(b []byte) (g greeting, err error) {
 		return g, fmt.Errorf("%w: greeting of %d bytes", wire.ErrCorrupt, len(b))
 	}
 	release, rest := b[greetingSize:greetingSize+int(b[48])], b[greetingSize+int(b[48]):]
+	le := binary.LittleEndian
+	var generation uint64
+	if end := 1 + int(rest[0]); len(rest) == end+8 && le.Uint64(rest[end:]) != 0 {
+		rest, generation = rest[:end], le.Uint64(rest[end:])
+	}
 	if len(rest) != 1+int(rest[0]) {
 		return g, fmt.Errorf("%w: greeting of %d bytes", wire.ErrCorrupt, len(b))
 	}
-	le := binary.LittleEndian
 	g = greeting{
 		Cluster: [16]byte(b), From: placement.NodeID(le.Uint32(b[16:])), To: placement.NodeID(le.Uint32(b[20:])),
 		Incarnation: le.Uint64(b[24:]), Session: le.Uint64(b[32:]), Class: wire.Class(b[40]),
 		Least: b[41], Most: b[42], Refusal: refusal(b[43]), Window: le.Uint32(b[44:]), Release: string(release), Addr: string(rest[1:]),
+		Generation: generation,
 	}
 	bad := strings.ContainsFunc(g.Release+g.Addr, func(r rune) bool { return r < ' ' || r == 0x7f || r == utf8.RuneError })
 	if g.From == 0 || g.To == 0 || g.Class >= wire.Classes || g.Least > g.Most || bad {

@@ -82,6 +82,8 @@ func (p *Peers) reportRefused(from net.Conn, err error) {
 	switch t, _ := errors.AsType[refusedPeer](err); {
 	case t.why == otherCluster:
 		p.opt.Refused(fmt.Sprintf("a node of another cluster at %s was refused: correct the addresses in its configuration", host))
+	case t.why == unknownNode && p.generationOf(t.node) > 0:
+		p.opt.Refused(fmt.Sprintf("the previous machine of node %d at %s was refused: another machine has taken its place; switch it off", t.node, host))
 	case t.why == unknownNode && p.opt.WasRemoved != nil && !p.opt.WasRemoved(t.node): // the peer has just joined, and this node's state is behind
 	case t.why == unknownNode:
 		p.opt.Refused(fmt.Sprintf("node %d at %s was refused: it is no longer a member of this cluster; "+

@@ -35,12 +35,13 @@ type JoinRequest struct {
 
 // JoinAnswer holds what the new node needs to act as a member.
 type JoinAnswer struct {
-	Node      placement.NodeID `json:"server"`    // the ID assigned to the new node
-	Cert      []byte           `json:"cert"`      // for the key of its CSR, PEM
-	Authority []byte           `json:"authority"` // PEM
-	SealKey   []byte           `json:"sealKey"`   // decrypts the secrets in the cluster state
-	Members   []Peer           `json:"members"`   // the other members
-	Extra     []byte           `json:"extra,omitempty"`
+	Node       placement.NodeID `json:"server"`               // the ID assigned to the new node
+	Cert       []byte           `json:"cert"`                 // for the key of its CSR, PEM
+	Authority  []byte           `json:"authority"`            // PEM
+	SealKey    []byte           `json:"sealKey"`              // decrypts the secrets in the cluster state
+	Members    []Peer           `json:"members"`              // the other members
+	Generation uint64           `json:"generation,omitempty"` // see Peer.Generation
+	Extra      []byte           `json:"extra,omitempty"`
 }
 
 // Joiner admits new members; package cluster implements it. Join is called once for each request, from any

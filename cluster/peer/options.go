@@ -36,6 +36,8 @@ type Peer struct {
 	Node  placement.NodeID `json:"Server"` // the answer to a join request uses this key
 	Addrs []string         // host:port, tried in order
 	Name  string           // for the log
+	// Generation increases when another machine takes the node's place. Earlier machines are refused.
+	Generation uint64 `json:",omitempty"`
 }
 
 // Options configures New. Cluster, Self, Pool and Handler are required, as is TLS unless Plain is set.
@@ -44,6 +46,7 @@ type Options struct {
 	Self        placement.NodeID
 	Incarnation uint64 // if 0, only the raft class connects until Start is called
 	Release     string // of this program
+	Generation  uint64 // of this machine; see Peer.Generation
 
 	// Listen lists the addresses to listen on, as host:port. Listeners are used too, and Close closes them.
 	Listen    []string

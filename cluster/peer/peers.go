@@ -98,9 +98,13 @@ func (p *Peers) SetPeers(peers []Peer) {
 			delete(p.removed, m.Node)
 		}
 	}
-	for id := range p.members {
-		if _, still := members[id]; !still {
+	replaced := map[placement.NodeID]bool{}
+	for id, old := range p.members {
+		if now, still := members[id]; !still {
 			p.removed[id] = true
+			delete(p.moved, id)
+		} else if now.Generation > old.Generation { // the connections may lead to the previous machine
+			replaced[id] = true
 			delete(p.moved, id)
 		}
 	}
@@ -108,8 +112,8 @@ func (p *Peers) SetPeers(peers []Peer) {
 	table := maps.Clone(*p.table.Load())
 	var gone []*peer
 	for id, old := range table {
-		if p.removed[id] {
-			gone = append(gone, old)
+		if p.removed[id] || replaced[id] {
+			gone, p.stopping[id] = append(gone, old), true
 			delete(table, id)
 		}
 	}
@@ -121,7 +125,6 @@ func (p *Peers) SetPeers(peers []Peer) {
 	p.table.Store(&table)
 	for _, old := range gone {
 		// Stop on another goroutine, because the caller may be running on a connection that stop waits for.
-		p.stopping[old.id] = true
 		p.wg.Go(func() { p.retire(old) })
 	}
 	p.mu.Unlock()
@@ -171,7 +174,7 @@ func (p *Peers) lookup(id placement.NodeID, class wire.Class) (*peer, refusal) {
 	switch {
 	case p.closed:
 		return nil, busy
-	case p.removed[id] || !member && p.opt.WasRemoved != nil && p.opt.WasRemoved(id):
+	case p.removed[id] || !member && p.wasRemoved(id):
 		return nil, unknownNode
 	case p.stopping[id], !member && class == wire.ClassRaft && len(p.members)+unknownMembersMax <= len(*p.table.Load()):
 		return nil, busy

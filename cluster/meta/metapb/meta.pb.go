@@ -1712,6 +1712,8 @@ type Node struct {
 	FirstDraining bool                   `protobuf:"varint,93,opt,name=first_draining,json=firstDraining,proto3" json:"first_draining,omitempty"` // its first brick is draining
 	Numbered      uint32                 `protobuf:"varint,94,opt,name=numbered,proto3" json:"numbered,omitempty"`                                // highest number of any removed brick
 	Hosts         []string               `protobuf:"bytes,110,rep,name=hosts,proto3" json:"hosts,omitempty"`                                      // initiators located at its site
+	Generation    uint64                 `protobuf:"varint,300,opt,name=generation,proto3" json:"generation,omitempty"`                           // its incarnation when another machine last took its place; 0 if none has
+	Evicting      bool                   `protobuf:"varint,301,opt,name=evicting,proto3" json:"evicting,omitempty"`                               // raft's members still include the previous machine
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1905,6 +1907,20 @@ func (x *Node) GetHosts() []string {
 		return x.Hosts
 	}
 	return nil
+}
+
+func (x *Node) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *Node) GetEvicting() bool {
+	if x != nil {
+		return x.Evicting
+	}
+	return false
 }
 
 // Brick is a node's brick other than the first.
@@ -5105,6 +5121,7 @@ type Command struct {
 	//	*Command_SetTrouble
 	//	*Command_SetGuard
 	//	*Command_RenameSnapshot
+	//	*Command_ReplaceNode
 	Kind   isCommand_Kind `protobuf_oneof:"kind"`
 	UnixMs int64          `protobuf:"varint,100,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"` // time of the proposal; apply uses no other clock
 	// The requester; empty if a node proposes the command by itself. Since petal 0.3. It affects only
@@ -5772,6 +5789,15 @@ func (x *Command) GetRenameSnapshot() *RenameSnapshot {
 	return nil
 }
 
+func (x *Command) GetReplaceNode() *ReplaceNode {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_ReplaceNode); ok {
+			return x.ReplaceNode
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetUnixMs() int64 {
 	if x != nil {
 		return x.UnixMs
@@ -6066,6 +6092,10 @@ type Command_RenameSnapshot struct {
 	RenameSnapshot *RenameSnapshot `protobuf:"bytes,262,opt,name=rename_snapshot,json=renameSnapshot,proto3,oneof"`
 }
 
+type Command_ReplaceNode struct {
+	ReplaceNode *ReplaceNode `protobuf:"bytes,300,opt,name=replace_node,json=replaceNode,proto3,oneof"`
+}
+
 func (*Command_Init) isCommand_Kind() {}
 
 func (*Command_Start) isCommand_Kind() {}
@@ -6203,6 +6233,8 @@ func (*Command_SetTrouble) isCommand_Kind() {}
 func (*Command_SetGuard) isCommand_Kind() {}
 
 func (*Command_RenameSnapshot) isCommand_Kind() {}
+
+func (*Command_ReplaceNode) isCommand_Kind() {}
 
 type Init struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -6598,6 +6630,176 @@ func (x *Join) GetPublicKey() []byte {
 	return nil
 }
 
+// ReplaceNode puts a new machine in the place of a dead node.
+type ReplaceNode struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Name            string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // of the dead node
+	Machine         *Join                  `protobuf:"bytes,2,opt,name=machine,proto3" json:"machine,omitempty"`
+	Bricks          []*FoundBrick          `protobuf:"bytes,3,rep,name=bricks,proto3" json:"bricks,omitempty"`
+	Owner           uint32                 `protobuf:"varint,4,opt,name=owner,proto3" json:"owner,omitempty"`                                            // the node to which the machine's bricks or directory belong; 0 if they are empty
+	Reached         uint64                 `protobuf:"varint,5,opt,name=reached,proto3" json:"reached,omitempty"`                                        // highest index of the state that the bricks have seen
+	AcceptLoss      bool                   `protobuf:"varint,6,opt,name=accept_loss,json=acceptLoss,proto3" json:"accept_loss,omitempty"`                // give up data whose only copy is on a brick that the machine lacks
+	Dead            uint32                 `protobuf:"varint,7,opt,name=dead,proto3" json:"dead,omitempty"`                                              // set by the leader: this node has no lease
+	DeadIncarnation uint64                 `protobuf:"varint,8,opt,name=dead_incarnation,json=deadIncarnation,proto3" json:"dead_incarnation,omitempty"` // and this is its latest process
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *ReplaceNode) Reset() {
+	*x = ReplaceNode{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplaceNode) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplaceNode) ProtoMessage() {}
+
+func (x *ReplaceNode) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplaceNode.ProtoReflect.Descriptor instead.
+func (*ReplaceNode) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{61}
+}
+
+func (x *ReplaceNode) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ReplaceNode) GetMachine() *Join {
+	if x != nil {
+		return x.Machine
+	}
+	return nil
+}
+
+func (x *ReplaceNode) GetBricks() []*FoundBrick {
+	if x != nil {
+		return x.Bricks
+	}
+	return nil
+}
+
+func (x *ReplaceNode) GetOwner() uint32 {
+	if x != nil {
+		return x.Owner
+	}
+	return 0
+}
+
+func (x *ReplaceNode) GetReached() uint64 {
+	if x != nil {
+		return x.Reached
+	}
+	return 0
+}
+
+func (x *ReplaceNode) GetAcceptLoss() bool {
+	if x != nil {
+		return x.AcceptLoss
+	}
+	return false
+}
+
+func (x *ReplaceNode) GetDead() uint32 {
+	if x != nil {
+		return x.Dead
+	}
+	return 0
+}
+
+func (x *ReplaceNode) GetDeadIncarnation() uint64 {
+	if x != nil {
+		return x.DeadIncarnation
+	}
+	return 0
+}
+
+// FoundBrick is a brick of a machine that replaces a node.
+type FoundBrick struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            []byte                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"` // for an empty directory, the id that its brick will get
+	Path          string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
+	Witnessed     uint64                 `protobuf:"varint,3,opt,name=witnessed,proto3" json:"witnessed,omitempty"` // highest incarnation that it has stored
+	HoldsData     bool                   `protobuf:"varint,4,opt,name=holds_data,json=holdsData,proto3" json:"holds_data,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FoundBrick) Reset() {
+	*x = FoundBrick{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FoundBrick) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FoundBrick) ProtoMessage() {}
+
+func (x *FoundBrick) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FoundBrick.ProtoReflect.Descriptor instead.
+func (*FoundBrick) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{62}
+}
+
+func (x *FoundBrick) GetId() []byte {
+	if x != nil {
+		return x.Id
+	}
+	return nil
+}
+
+func (x *FoundBrick) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *FoundBrick) GetWitnessed() uint64 {
+	if x != nil {
+		return x.Witnessed
+	}
+	return 0
+}
+
+func (x *FoundBrick) GetHoldsData() bool {
+	if x != nil {
+		return x.HoldsData
+	}
+	return false
+}
+
 // Leave removes a node permanently.
 type Leave struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -6608,7 +6810,7 @@ type Leave struct {
 
 func (x *Leave) Reset() {
 	*x = Leave{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6620,7 +6822,7 @@ func (x *Leave) String() string {
 func (*Leave) ProtoMessage() {}
 
 func (x *Leave) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6633,7 +6835,7 @@ func (x *Leave) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leave.ProtoReflect.Descriptor instead.
 func (*Leave) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{61}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Leave) GetName() string {
@@ -6655,7 +6857,7 @@ type Confirm struct {
 
 func (x *Confirm) Reset() {
 	*x = Confirm{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6667,7 +6869,7 @@ func (x *Confirm) String() string {
 func (*Confirm) ProtoMessage() {}
 
 func (x *Confirm) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6680,7 +6882,7 @@ func (x *Confirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Confirm.ProtoReflect.Descriptor instead.
 func (*Confirm) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{62}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Confirm) GetNode() uint32 {
@@ -6720,7 +6922,7 @@ type OpenBrick struct {
 
 func (x *OpenBrick) Reset() {
 	*x = OpenBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6732,7 +6934,7 @@ func (x *OpenBrick) String() string {
 func (*OpenBrick) ProtoMessage() {}
 
 func (x *OpenBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6745,7 +6947,7 @@ func (x *OpenBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenBrick.ProtoReflect.Descriptor instead.
 func (*OpenBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{63}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *OpenBrick) GetNode() uint32 {
@@ -6809,7 +7011,7 @@ type DrainBrick struct {
 
 func (x *DrainBrick) Reset() {
 	*x = DrainBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6821,7 +7023,7 @@ func (x *DrainBrick) String() string {
 func (*DrainBrick) ProtoMessage() {}
 
 func (x *DrainBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6834,7 +7036,7 @@ func (x *DrainBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainBrick.ProtoReflect.Descriptor instead.
 func (*DrainBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{64}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *DrainBrick) GetNode() string {
@@ -6869,7 +7071,7 @@ type RemoveBrick struct {
 
 func (x *RemoveBrick) Reset() {
 	*x = RemoveBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6881,7 +7083,7 @@ func (x *RemoveBrick) String() string {
 func (*RemoveBrick) ProtoMessage() {}
 
 func (x *RemoveBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6894,7 +7096,7 @@ func (x *RemoveBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBrick.ProtoReflect.Descriptor instead.
 func (*RemoveBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{65}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *RemoveBrick) GetNode() string {
@@ -6927,7 +7129,7 @@ type Reopen struct {
 
 func (x *Reopen) Reset() {
 	*x = Reopen{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6939,7 +7141,7 @@ func (x *Reopen) String() string {
 func (*Reopen) ProtoMessage() {}
 
 func (x *Reopen) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6952,7 +7154,7 @@ func (x *Reopen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reopen.ProtoReflect.Descriptor instead.
 func (*Reopen) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{66}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Reopen) GetNode() uint32 {
@@ -7010,7 +7212,7 @@ type Reconfigure struct {
 
 func (x *Reconfigure) Reset() {
 	*x = Reconfigure{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7022,7 +7224,7 @@ func (x *Reconfigure) String() string {
 func (*Reconfigure) ProtoMessage() {}
 
 func (x *Reconfigure) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7035,7 +7237,7 @@ func (x *Reconfigure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reconfigure.ProtoReflect.Descriptor instead.
 func (*Reconfigure) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{67}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Reconfigure) GetLinks() []*LinkChange {
@@ -7073,7 +7275,7 @@ type LinkChange struct {
 
 func (x *LinkChange) Reset() {
 	*x = LinkChange{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7085,7 +7287,7 @@ func (x *LinkChange) String() string {
 func (*LinkChange) ProtoMessage() {}
 
 func (x *LinkChange) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7098,7 +7300,7 @@ func (x *LinkChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkChange.ProtoReflect.Descriptor instead.
 func (*LinkChange) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{68}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *LinkChange) GetGmap() uint32 {
@@ -7161,7 +7363,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7173,7 +7375,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7186,7 +7388,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{69}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Fence) GetGmap() uint32 {
@@ -7252,7 +7454,7 @@ type FenceConfirm struct {
 
 func (x *FenceConfirm) Reset() {
 	*x = FenceConfirm{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7264,7 +7466,7 @@ func (x *FenceConfirm) String() string {
 func (*FenceConfirm) ProtoMessage() {}
 
 func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7277,7 +7479,7 @@ func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceConfirm.ProtoReflect.Descriptor instead.
 func (*FenceConfirm) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{70}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *FenceConfirm) GetGmap() uint32 {
@@ -7329,7 +7531,7 @@ type Rejoined struct {
 
 func (x *Rejoined) Reset() {
 	*x = Rejoined{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7341,7 +7543,7 @@ func (x *Rejoined) String() string {
 func (*Rejoined) ProtoMessage() {}
 
 func (x *Rejoined) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7354,7 +7556,7 @@ func (x *Rejoined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rejoined.ProtoReflect.Descriptor instead.
 func (*Rejoined) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{71}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Rejoined) GetGmap() uint32 {
@@ -7407,7 +7609,7 @@ type Filled struct {
 
 func (x *Filled) Reset() {
 	*x = Filled{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7419,7 +7621,7 @@ func (x *Filled) String() string {
 func (*Filled) ProtoMessage() {}
 
 func (x *Filled) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7432,7 +7634,7 @@ func (x *Filled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filled.ProtoReflect.Descriptor instead.
 func (*Filled) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{72}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Filled) GetGmap() uint32 {
@@ -7493,7 +7695,7 @@ type AddMember struct {
 
 func (x *AddMember) Reset() {
 	*x = AddMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7505,7 +7707,7 @@ func (x *AddMember) String() string {
 func (*AddMember) ProtoMessage() {}
 
 func (x *AddMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7518,7 +7720,7 @@ func (x *AddMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMember.ProtoReflect.Descriptor instead.
 func (*AddMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{73}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *AddMember) GetGmap() uint32 {
@@ -7579,7 +7781,7 @@ type DropMember struct {
 
 func (x *DropMember) Reset() {
 	*x = DropMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7591,7 +7793,7 @@ func (x *DropMember) String() string {
 func (*DropMember) ProtoMessage() {}
 
 func (x *DropMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7604,7 +7806,7 @@ func (x *DropMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropMember.ProtoReflect.Descriptor instead.
 func (*DropMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{74}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *DropMember) GetGmap() uint32 {
@@ -7663,7 +7865,7 @@ type MoveShards struct {
 
 func (x *MoveShards) Reset() {
 	*x = MoveShards{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7675,7 +7877,7 @@ func (x *MoveShards) String() string {
 func (*MoveShards) ProtoMessage() {}
 
 func (x *MoveShards) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7688,7 +7890,7 @@ func (x *MoveShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShards.ProtoReflect.Descriptor instead.
 func (*MoveShards) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{75}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *MoveShards) GetGmap() uint32 {
@@ -7742,7 +7944,7 @@ type ShardsChecked struct {
 
 func (x *ShardsChecked) Reset() {
 	*x = ShardsChecked{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7754,7 +7956,7 @@ func (x *ShardsChecked) String() string {
 func (*ShardsChecked) ProtoMessage() {}
 
 func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7767,7 +7969,7 @@ func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardsChecked.ProtoReflect.Descriptor instead.
 func (*ShardsChecked) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{76}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ShardsChecked) GetGmap() uint32 {
@@ -7829,7 +8031,7 @@ type Freeze struct {
 
 func (x *Freeze) Reset() {
 	*x = Freeze{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7841,7 +8043,7 @@ func (x *Freeze) String() string {
 func (*Freeze) ProtoMessage() {}
 
 func (x *Freeze) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7854,7 +8056,7 @@ func (x *Freeze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freeze.ProtoReflect.Descriptor instead.
 func (*Freeze) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{77}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Freeze) GetFamily() uint32 {
@@ -7877,7 +8079,7 @@ type SetScrub struct {
 
 func (x *SetScrub) Reset() {
 	*x = SetScrub{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7889,7 +8091,7 @@ func (x *SetScrub) String() string {
 func (*SetScrub) ProtoMessage() {}
 
 func (x *SetScrub) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7902,7 +8104,7 @@ func (x *SetScrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScrub.ProtoReflect.Descriptor instead.
 func (*SetScrub) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *SetScrub) GetEveryS() uint32 {
@@ -7954,7 +8156,7 @@ type Scrubbed struct {
 
 func (x *Scrubbed) Reset() {
 	*x = Scrubbed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7966,7 +8168,7 @@ func (x *Scrubbed) String() string {
 func (*Scrubbed) ProtoMessage() {}
 
 func (x *Scrubbed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7979,7 +8181,7 @@ func (x *Scrubbed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scrubbed.ProtoReflect.Descriptor instead.
 func (*Scrubbed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{79}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Scrubbed) GetGmap() uint32 {
@@ -8080,7 +8282,7 @@ type ScrubFinding struct {
 
 func (x *ScrubFinding) Reset() {
 	*x = ScrubFinding{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8092,7 +8294,7 @@ func (x *ScrubFinding) String() string {
 func (*ScrubFinding) ProtoMessage() {}
 
 func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8105,7 +8307,7 @@ func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubFinding.ProtoReflect.Descriptor instead.
 func (*ScrubFinding) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{80}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ScrubFinding) GetKind() ScrubFindingKind {
@@ -8161,7 +8363,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8173,7 +8375,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8186,7 +8388,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{81}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Drain) GetName() string {
@@ -8214,7 +8416,7 @@ type Maintain struct {
 
 func (x *Maintain) Reset() {
 	*x = Maintain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8226,7 +8428,7 @@ func (x *Maintain) String() string {
 func (*Maintain) ProtoMessage() {}
 
 func (x *Maintain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8239,7 +8441,7 @@ func (x *Maintain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Maintain.ProtoReflect.Descriptor instead.
 func (*Maintain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{82}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Maintain) GetName() string {
@@ -8268,7 +8470,7 @@ type Rebalance struct {
 
 func (x *Rebalance) Reset() {
 	*x = Rebalance{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8280,7 +8482,7 @@ func (x *Rebalance) String() string {
 func (*Rebalance) ProtoMessage() {}
 
 func (x *Rebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8293,7 +8495,7 @@ func (x *Rebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rebalance.ProtoReflect.Descriptor instead.
 func (*Rebalance) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{83}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Rebalance) GetOff() bool {
@@ -8333,7 +8535,7 @@ type ForceLink struct {
 
 func (x *ForceLink) Reset() {
 	*x = ForceLink{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8345,7 +8547,7 @@ func (x *ForceLink) String() string {
 func (*ForceLink) ProtoMessage() {}
 
 func (x *ForceLink) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8358,7 +8560,7 @@ func (x *ForceLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceLink.ProtoReflect.Descriptor instead.
 func (*ForceLink) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{84}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ForceLink) GetGmap() uint32 {
@@ -8414,7 +8616,7 @@ type BumpVVer struct {
 
 func (x *BumpVVer) Reset() {
 	*x = BumpVVer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8426,7 +8628,7 @@ func (x *BumpVVer) String() string {
 func (*BumpVVer) ProtoMessage() {}
 
 func (x *BumpVVer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8439,7 +8641,7 @@ func (x *BumpVVer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BumpVVer.ProtoReflect.Descriptor instead.
 func (*BumpVVer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{85}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *BumpVVer) GetDisk() []byte {
@@ -8469,7 +8671,7 @@ type CompleteBarrier struct {
 
 func (x *CompleteBarrier) Reset() {
 	*x = CompleteBarrier{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8481,7 +8683,7 @@ func (x *CompleteBarrier) String() string {
 func (*CompleteBarrier) ProtoMessage() {}
 
 func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8494,7 +8696,7 @@ func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteBarrier.ProtoReflect.Descriptor instead.
 func (*CompleteBarrier) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{86}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *CompleteBarrier) GetDisk() []byte {
@@ -8537,7 +8739,7 @@ type BarrierAnswer struct {
 
 func (x *BarrierAnswer) Reset() {
 	*x = BarrierAnswer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8549,7 +8751,7 @@ func (x *BarrierAnswer) String() string {
 func (*BarrierAnswer) ProtoMessage() {}
 
 func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8562,7 +8764,7 @@ func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BarrierAnswer.ProtoReflect.Descriptor instead.
 func (*BarrierAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{87}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *BarrierAnswer) GetGmap() uint32 {
@@ -8604,7 +8806,7 @@ type CreateToken struct {
 
 func (x *CreateToken) Reset() {
 	*x = CreateToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8616,7 +8818,7 @@ func (x *CreateToken) String() string {
 func (*CreateToken) ProtoMessage() {}
 
 func (x *CreateToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8629,7 +8831,7 @@ func (x *CreateToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateToken.ProtoReflect.Descriptor instead.
 func (*CreateToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *CreateToken) GetHash() []byte {
@@ -8662,7 +8864,7 @@ type DeleteToken struct {
 
 func (x *DeleteToken) Reset() {
 	*x = DeleteToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8674,7 +8876,7 @@ func (x *DeleteToken) String() string {
 func (*DeleteToken) ProtoMessage() {}
 
 func (x *DeleteToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8687,7 +8889,7 @@ func (x *DeleteToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteToken.ProtoReflect.Descriptor instead.
 func (*DeleteToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *DeleteToken) GetHash() []byte {
@@ -8706,7 +8908,7 @@ type RemoveAccess struct {
 
 func (x *RemoveAccess) Reset() {
 	*x = RemoveAccess{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8718,7 +8920,7 @@ func (x *RemoveAccess) String() string {
 func (*RemoveAccess) ProtoMessage() {}
 
 func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8731,7 +8933,7 @@ func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveAccess.ProtoReflect.Descriptor instead.
 func (*RemoveAccess) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *RemoveAccess) GetName() string {
@@ -8754,7 +8956,7 @@ type SetCA struct {
 
 func (x *SetCA) Reset() {
 	*x = SetCA{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8766,7 +8968,7 @@ func (x *SetCA) String() string {
 func (*SetCA) ProtoMessage() {}
 
 func (x *SetCA) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8779,7 +8981,7 @@ func (x *SetCA) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCA.ProtoReflect.Descriptor instead.
 func (*SetCA) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *SetCA) GetCertificate() []byte {
@@ -8832,7 +9034,7 @@ type UpdateNode struct {
 
 func (x *UpdateNode) Reset() {
 	*x = UpdateNode{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8844,7 +9046,7 @@ func (x *UpdateNode) String() string {
 func (*UpdateNode) ProtoMessage() {}
 
 func (x *UpdateNode) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8857,7 +9059,7 @@ func (x *UpdateNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateNode.ProtoReflect.Descriptor instead.
 func (*UpdateNode) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *UpdateNode) GetNode() uint32 {
@@ -8919,7 +9121,7 @@ type Hosts struct {
 
 func (x *Hosts) Reset() {
 	*x = Hosts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8931,7 +9133,7 @@ func (x *Hosts) String() string {
 func (*Hosts) ProtoMessage() {}
 
 func (x *Hosts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8944,7 +9146,7 @@ func (x *Hosts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hosts.ProtoReflect.Descriptor instead.
 func (*Hosts) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *Hosts) GetNames() []string {
@@ -8967,7 +9169,7 @@ type BrickFailed struct {
 
 func (x *BrickFailed) Reset() {
 	*x = BrickFailed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8979,7 +9181,7 @@ func (x *BrickFailed) String() string {
 func (*BrickFailed) ProtoMessage() {}
 
 func (x *BrickFailed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8992,7 +9194,7 @@ func (x *BrickFailed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickFailed.ProtoReflect.Descriptor instead.
 func (*BrickFailed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *BrickFailed) GetNode() uint32 {
@@ -9038,7 +9240,7 @@ type BrickSpace struct {
 
 func (x *BrickSpace) Reset() {
 	*x = BrickSpace{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9050,7 +9252,7 @@ func (x *BrickSpace) String() string {
 func (*BrickSpace) ProtoMessage() {}
 
 func (x *BrickSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9063,7 +9265,7 @@ func (x *BrickSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickSpace.ProtoReflect.Descriptor instead.
 func (*BrickSpace) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *BrickSpace) GetNode() uint32 {
@@ -9123,7 +9325,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9135,7 +9337,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9148,7 +9350,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *Note) GetKind() string {
@@ -9223,7 +9425,7 @@ type CreateDisk struct {
 
 func (x *CreateDisk) Reset() {
 	*x = CreateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9235,7 +9437,7 @@ func (x *CreateDisk) String() string {
 func (*CreateDisk) ProtoMessage() {}
 
 func (x *CreateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9248,7 +9450,7 @@ func (x *CreateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateDisk.ProtoReflect.Descriptor instead.
 func (*CreateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *CreateDisk) GetId() []byte {
@@ -9422,7 +9624,7 @@ type StepCopy struct {
 
 func (x *StepCopy) Reset() {
 	*x = StepCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9434,7 +9636,7 @@ func (x *StepCopy) String() string {
 func (*StepCopy) ProtoMessage() {}
 
 func (x *StepCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9447,7 +9649,7 @@ func (x *StepCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepCopy.ProtoReflect.Descriptor instead.
 func (*StepCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *StepCopy) GetDisk() []byte {
@@ -9516,7 +9718,7 @@ type ReleaseHold struct {
 
 func (x *ReleaseHold) Reset() {
 	*x = ReleaseHold{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9528,7 +9730,7 @@ func (x *ReleaseHold) String() string {
 func (*ReleaseHold) ProtoMessage() {}
 
 func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9541,7 +9743,7 @@ func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseHold.ProtoReflect.Descriptor instead.
 func (*ReleaseHold) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *ReleaseHold) GetCut() []byte {
@@ -9566,7 +9768,7 @@ type Cut struct {
 
 func (x *Cut) Reset() {
 	*x = Cut{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9578,7 +9780,7 @@ func (x *Cut) String() string {
 func (*Cut) ProtoMessage() {}
 
 func (x *Cut) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9591,7 +9793,7 @@ func (x *Cut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cut.ProtoReflect.Descriptor instead.
 func (*Cut) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *Cut) GetCut() []byte {
@@ -9645,7 +9847,7 @@ type CutDisk struct {
 
 func (x *CutDisk) Reset() {
 	*x = CutDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9657,7 +9859,7 @@ func (x *CutDisk) String() string {
 func (*CutDisk) ProtoMessage() {}
 
 func (x *CutDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9670,7 +9872,7 @@ func (x *CutDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutDisk.ProtoReflect.Descriptor instead.
 func (*CutDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *CutDisk) GetDisk() []byte {
@@ -9739,7 +9941,7 @@ type GMapVersions struct {
 
 func (x *GMapVersions) Reset() {
 	*x = GMapVersions{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9751,7 +9953,7 @@ func (x *GMapVersions) String() string {
 func (*GMapVersions) ProtoMessage() {}
 
 func (x *GMapVersions) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9764,7 +9966,7 @@ func (x *GMapVersions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GMapVersions.ProtoReflect.Descriptor instead.
 func (*GMapVersions) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *GMapVersions) GetGmap() uint32 {
@@ -9790,7 +9992,7 @@ type RemoveSchedule struct {
 
 func (x *RemoveSchedule) Reset() {
 	*x = RemoveSchedule{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9802,7 +10004,7 @@ func (x *RemoveSchedule) String() string {
 func (*RemoveSchedule) ProtoMessage() {}
 
 func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9815,7 +10017,7 @@ func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSchedule.ProtoReflect.Descriptor instead.
 func (*RemoveSchedule) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *RemoveSchedule) GetName() string {
@@ -9834,7 +10036,7 @@ type RemoveReplication struct {
 
 func (x *RemoveReplication) Reset() {
 	*x = RemoveReplication{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9846,7 +10048,7 @@ func (x *RemoveReplication) String() string {
 func (*RemoveReplication) ProtoMessage() {}
 
 func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9859,7 +10061,7 @@ func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplication.ProtoReflect.Descriptor instead.
 func (*RemoveReplication) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *RemoveReplication) GetDisk() []byte {
@@ -9881,7 +10083,7 @@ type NoteReplicated struct {
 
 func (x *NoteReplicated) Reset() {
 	*x = NoteReplicated{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9893,7 +10095,7 @@ func (x *NoteReplicated) String() string {
 func (*NoteReplicated) ProtoMessage() {}
 
 func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9906,7 +10108,7 @@ func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteReplicated.ProtoReflect.Descriptor instead.
 func (*NoteReplicated) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *NoteReplicated) GetDisk() []byte {
@@ -9943,7 +10145,7 @@ type MergeEpoch struct {
 
 func (x *MergeEpoch) Reset() {
 	*x = MergeEpoch{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9955,7 +10157,7 @@ func (x *MergeEpoch) String() string {
 func (*MergeEpoch) ProtoMessage() {}
 
 func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9968,7 +10170,7 @@ func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeEpoch.ProtoReflect.Descriptor instead.
 func (*MergeEpoch) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *MergeEpoch) GetFamily() uint32 {
@@ -10009,7 +10211,7 @@ type DeleteSnapshot struct {
 
 func (x *DeleteSnapshot) Reset() {
 	*x = DeleteSnapshot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10021,7 +10223,7 @@ func (x *DeleteSnapshot) String() string {
 func (*DeleteSnapshot) ProtoMessage() {}
 
 func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10034,7 +10236,7 @@ func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshot.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *DeleteSnapshot) GetDisk() string {
@@ -10069,7 +10271,7 @@ type UpdateDisk struct {
 
 func (x *UpdateDisk) Reset() {
 	*x = UpdateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10081,7 +10283,7 @@ func (x *UpdateDisk) String() string {
 func (*UpdateDisk) ProtoMessage() {}
 
 func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10094,7 +10296,7 @@ func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateDisk.ProtoReflect.Descriptor instead.
 func (*UpdateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *UpdateDisk) GetName() string {
@@ -10178,7 +10380,7 @@ type DeleteDisk struct {
 
 func (x *DeleteDisk) Reset() {
 	*x = DeleteDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10190,7 +10392,7 @@ func (x *DeleteDisk) String() string {
 func (*DeleteDisk) ProtoMessage() {}
 
 func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10203,7 +10405,7 @@ func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteDisk.ProtoReflect.Descriptor instead.
 func (*DeleteDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *DeleteDisk) GetName() string {
@@ -10238,7 +10440,7 @@ type FamilyFreed struct {
 
 func (x *FamilyFreed) Reset() {
 	*x = FamilyFreed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10250,7 +10452,7 @@ func (x *FamilyFreed) String() string {
 func (*FamilyFreed) ProtoMessage() {}
 
 func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10263,7 +10465,7 @@ func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FamilyFreed.ProtoReflect.Descriptor instead.
 func (*FamilyFreed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *FamilyFreed) GetFamily() uint32 {
@@ -10296,7 +10498,7 @@ type CreateTarget struct {
 
 func (x *CreateTarget) Reset() {
 	*x = CreateTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10308,7 +10510,7 @@ func (x *CreateTarget) String() string {
 func (*CreateTarget) ProtoMessage() {}
 
 func (x *CreateTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10321,7 +10523,7 @@ func (x *CreateTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTarget.ProtoReflect.Descriptor instead.
 func (*CreateTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *CreateTarget) GetName() string {
@@ -10341,7 +10543,7 @@ type DeleteTarget struct {
 
 func (x *DeleteTarget) Reset() {
 	*x = DeleteTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10353,7 +10555,7 @@ func (x *DeleteTarget) String() string {
 func (*DeleteTarget) ProtoMessage() {}
 
 func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10366,7 +10568,7 @@ func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTarget.ProtoReflect.Descriptor instead.
 func (*DeleteTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *DeleteTarget) GetName() string {
@@ -10400,7 +10602,7 @@ type MapLun struct {
 
 func (x *MapLun) Reset() {
 	*x = MapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10412,7 +10614,7 @@ func (x *MapLun) String() string {
 func (*MapLun) ProtoMessage() {}
 
 func (x *MapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10425,7 +10627,7 @@ func (x *MapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapLun.ProtoReflect.Descriptor instead.
 func (*MapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *MapLun) GetTarget() string {
@@ -10502,7 +10704,7 @@ type UnmapLun struct {
 
 func (x *UnmapLun) Reset() {
 	*x = UnmapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10514,7 +10716,7 @@ func (x *UnmapLun) String() string {
 func (*UnmapLun) ProtoMessage() {}
 
 func (x *UnmapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10527,7 +10729,7 @@ func (x *UnmapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmapLun.ProtoReflect.Descriptor instead.
 func (*UnmapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *UnmapLun) GetTarget() string {
@@ -10562,7 +10764,7 @@ type SetAcl struct {
 
 func (x *SetAcl) Reset() {
 	*x = SetAcl{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10574,7 +10776,7 @@ func (x *SetAcl) String() string {
 func (*SetAcl) ProtoMessage() {}
 
 func (x *SetAcl) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10587,7 +10789,7 @@ func (x *SetAcl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAcl.ProtoReflect.Descriptor instead.
 func (*SetAcl) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *SetAcl) GetTarget() string {
@@ -10623,7 +10825,7 @@ type SetChap struct {
 
 func (x *SetChap) Reset() {
 	*x = SetChap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10635,7 +10837,7 @@ func (x *SetChap) String() string {
 func (*SetChap) ProtoMessage() {}
 
 func (x *SetChap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10648,7 +10850,7 @@ func (x *SetChap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChap.ProtoReflect.Descriptor instead.
 func (*SetChap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *SetChap) GetTarget() string {
@@ -10677,7 +10879,7 @@ type SwapReservation struct {
 
 func (x *SwapReservation) Reset() {
 	*x = SwapReservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10689,7 +10891,7 @@ func (x *SwapReservation) String() string {
 func (*SwapReservation) ProtoMessage() {}
 
 func (x *SwapReservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10702,7 +10904,7 @@ func (x *SwapReservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwapReservation.ProtoReflect.Descriptor instead.
 func (*SwapReservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *SwapReservation) GetDisk() []byte {
@@ -10750,13 +10952,14 @@ type Message struct {
 	//	*Message_Death
 	//	*Message_Forgot
 	Kind          isMessage_Kind `protobuf_oneof:"kind"`
+	Generation    uint64         `protobuf:"varint,300,opt,name=generation,proto3" json:"generation,omitempty"` // Node.generation of the sender's machine
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10768,7 +10971,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10781,7 +10984,7 @@ func (x *Message) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Message.ProtoReflect.Descriptor instead.
 func (*Message) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *Message) GetKind() isMessage_Kind {
@@ -10890,6 +11093,13 @@ func (x *Message) GetForgot() *Forgot {
 	return nil
 }
 
+func (x *Message) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
 type isMessage_Kind interface {
 	isMessage_Kind()
 }
@@ -10970,7 +11180,7 @@ type Forgot struct {
 
 func (x *Forgot) Reset() {
 	*x = Forgot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10982,7 +11192,7 @@ func (x *Forgot) String() string {
 func (*Forgot) ProtoMessage() {}
 
 func (x *Forgot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10995,7 +11205,7 @@ func (x *Forgot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forgot.ProtoReflect.Descriptor instead.
 func (*Forgot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *Forgot) GetLast() uint64 {
@@ -11019,7 +11229,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11031,7 +11241,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11044,7 +11254,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *Renew) GetSentNs() int64 {
@@ -11098,7 +11308,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11110,7 +11320,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11123,7 +11333,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *Grant) GetSentNs() int64 {
@@ -11185,7 +11395,7 @@ type Propose struct {
 
 func (x *Propose) Reset() {
 	*x = Propose{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11197,7 +11407,7 @@ func (x *Propose) String() string {
 func (*Propose) ProtoMessage() {}
 
 func (x *Propose) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11210,7 +11420,7 @@ func (x *Propose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Propose.ProtoReflect.Descriptor instead.
 func (*Propose) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *Propose) GetProposal() []byte {
@@ -11235,7 +11445,7 @@ type Refused struct {
 
 func (x *Refused) Reset() {
 	*x = Refused{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11247,7 +11457,7 @@ func (x *Refused) String() string {
 func (*Refused) ProtoMessage() {}
 
 func (x *Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11260,7 +11470,7 @@ func (x *Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refused.ProtoReflect.Descriptor instead.
 func (*Refused) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *Refused) GetSession() uint64 {
@@ -11320,7 +11530,7 @@ type Piece struct {
 
 func (x *Piece) Reset() {
 	*x = Piece{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11332,7 +11542,7 @@ func (x *Piece) String() string {
 func (*Piece) ProtoMessage() {}
 
 func (x *Piece) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11345,7 +11555,7 @@ func (x *Piece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Piece.ProtoReflect.Descriptor instead.
 func (*Piece) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *Piece) GetId() uint64 {
@@ -11400,7 +11610,7 @@ type PieceAck struct {
 
 func (x *PieceAck) Reset() {
 	*x = PieceAck{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11412,7 +11622,7 @@ func (x *PieceAck) String() string {
 func (*PieceAck) ProtoMessage() {}
 
 func (x *PieceAck) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11425,7 +11635,7 @@ func (x *PieceAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PieceAck.ProtoReflect.Descriptor instead.
 func (*PieceAck) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *PieceAck) GetId() uint64 {
@@ -11457,7 +11667,7 @@ type Complaint struct {
 
 func (x *Complaint) Reset() {
 	*x = Complaint{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11469,7 +11679,7 @@ func (x *Complaint) String() string {
 func (*Complaint) ProtoMessage() {}
 
 func (x *Complaint) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11482,7 +11692,7 @@ func (x *Complaint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complaint.ProtoReflect.Descriptor instead.
 func (*Complaint) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *Complaint) GetGmap() uint32 {
@@ -11537,7 +11747,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11549,7 +11759,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11562,7 +11772,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *Release) GetIncarnation() uint64 {
@@ -11583,7 +11793,7 @@ type Death struct {
 
 func (x *Death) Reset() {
 	*x = Death{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11595,7 +11805,7 @@ func (x *Death) String() string {
 func (*Death) ProtoMessage() {}
 
 func (x *Death) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11608,7 +11818,7 @@ func (x *Death) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Death.ProtoReflect.Descriptor instead.
 func (*Death) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *Death) GetNode() uint32 {
@@ -11634,7 +11844,7 @@ type LimitTarget_Texts struct {
 
 func (x *LimitTarget_Texts) Reset() {
 	*x = LimitTarget_Texts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11646,7 +11856,7 @@ func (x *LimitTarget_Texts) String() string {
 func (*LimitTarget_Texts) ProtoMessage() {}
 
 func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11678,7 +11888,7 @@ type LimitTarget_Numbers struct {
 
 func (x *LimitTarget_Numbers) Reset() {
 	*x = LimitTarget_Numbers{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11690,7 +11900,7 @@ func (x *LimitTarget_Numbers) String() string {
 func (*LimitTarget_Numbers) ProtoMessage() {}
 
 func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11850,7 +12060,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x14\n" +
 	"\x05floor\x18\x03 \x01(\x04R\x05floor\x12\x18\n" +
-	"\anumbers\x18\x04 \x03(\x04R\anumbers\"\xb1\x05\n" +
+	"\anumbers\x18\x04 \x03(\x04R\anumbers\"\xef\x05\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -11877,7 +12087,11 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\vmaintenance\x18\\ \x01(\bR\vmaintenance\x12%\n" +
 	"\x0efirst_draining\x18] \x01(\bR\rfirstDraining\x12\x1a\n" +
 	"\bnumbered\x18^ \x01(\rR\bnumbered\x12\x14\n" +
-	"\x05hosts\x18n \x03(\tR\x05hosts\"\xd3\x01\n" +
+	"\x05hosts\x18n \x03(\tR\x05hosts\x12\x1f\n" +
+	"\n" +
+	"generation\x18\xac\x02 \x01(\x04R\n" +
+	"generation\x12\x1b\n" +
+	"\bevicting\x18\xad\x02 \x01(\bR\bevicting\"\xd3\x01\n" +
 	"\x05Brick\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x12\n" +
@@ -12163,7 +12377,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\aRetired\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\rR\x06number\x12\x12\n" +
-	"\x04disk\x18\x03 \x01(\fR\x04disk\"\x9f\x1f\n" +
+	"\x04disk\x18\x03 \x01(\fR\x04disk\"\xde\x1f\n" +
 	"\aCommand\x12&\n" +
 	"\x04init\x18\x01 \x01(\v2\x10.petal.meta.InitH\x00R\x04init\x12)\n" +
 	"\x05start\x18\x02 \x01(\v2\x11.petal.meta.StartH\x00R\x05start\x129\n" +
@@ -12247,7 +12461,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\vset_trouble\x18\x84\x02 \x01(\v2\x13.petal.meta.TroubleH\x00R\n" +
 	"setTrouble\x121\n" +
 	"\tset_guard\x18\x85\x02 \x01(\v2\x11.petal.meta.GuardH\x00R\bsetGuard\x12F\n" +
-	"\x0frename_snapshot\x18\x86\x02 \x01(\v2\x1a.petal.meta.RenameSnapshotH\x00R\x0erenameSnapshot\x12\x17\n" +
+	"\x0frename_snapshot\x18\x86\x02 \x01(\v2\x1a.petal.meta.RenameSnapshotH\x00R\x0erenameSnapshot\x12=\n" +
+	"\freplace_node\x18\xac\x02 \x01(\v2\x17.petal.meta.ReplaceNodeH\x00R\vreplaceNode\x12\x17\n" +
 	"\aunix_ms\x18d \x01(\x03R\x06unixMs\x12\x16\n" +
 	"\x06caller\x18e \x01(\tR\x06callerB\x06\n" +
 	"\x04kind\"\x8d\x02\n" +
@@ -12291,7 +12506,24 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\arelease\x18\a \x01(\rR\arelease\x12%\n" +
 	"\x0etimes_permille\x18\b \x01(\rR\rtimesPermille\x12\x1d\n" +
 	"\n" +
-	"public_key\x18\t \x01(\fR\tpublicKey\"\x1b\n" +
+	"public_key\x18\t \x01(\fR\tpublicKey\"\x8d\x02\n" +
+	"\vReplaceNode\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12*\n" +
+	"\amachine\x18\x02 \x01(\v2\x10.petal.meta.JoinR\amachine\x12.\n" +
+	"\x06bricks\x18\x03 \x03(\v2\x16.petal.meta.FoundBrickR\x06bricks\x12\x14\n" +
+	"\x05owner\x18\x04 \x01(\rR\x05owner\x12\x18\n" +
+	"\areached\x18\x05 \x01(\x04R\areached\x12\x1f\n" +
+	"\vaccept_loss\x18\x06 \x01(\bR\n" +
+	"acceptLoss\x12\x12\n" +
+	"\x04dead\x18\a \x01(\rR\x04dead\x12)\n" +
+	"\x10dead_incarnation\x18\b \x01(\x04R\x0fdeadIncarnation\"m\n" +
+	"\n" +
+	"FoundBrick\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
+	"\x04path\x18\x02 \x01(\tR\x04path\x12\x1c\n" +
+	"\twitnessed\x18\x03 \x01(\x04R\twitnessed\x12\x1d\n" +
+	"\n" +
+	"holds_data\x18\x04 \x01(\bR\tholdsData\"\x1b\n" +
 	"\x05Leave\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"U\n" +
 	"\aConfirm\x12\x12\n" +
@@ -12641,7 +12873,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x14\n" +
 	"\x05value\x18\x03 \x01(\fR\x05value\x12\x18\n" +
-	"\arevokes\x18\x04 \x01(\bR\arevokes\"\x80\x04\n" +
+	"\arevokes\x18\x04 \x01(\bR\arevokes\"\xa1\x04\n" +
 	"\aMessage\x12\x14\n" +
 	"\x04raft\x18\x01 \x01(\fH\x00R\x04raft\x12)\n" +
 	"\x05renew\x18\x02 \x01(\v2\x11.petal.meta.RenewH\x00R\x05renew\x12)\n" +
@@ -12654,7 +12886,10 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\arelease\x18\t \x01(\v2\x13.petal.meta.ReleaseH\x00R\arelease\x12)\n" +
 	"\x05death\x18\n" +
 	" \x01(\v2\x11.petal.meta.DeathH\x00R\x05death\x12,\n" +
-	"\x06forgot\x18( \x01(\v2\x12.petal.meta.ForgotH\x00R\x06forgotB\x06\n" +
+	"\x06forgot\x18( \x01(\v2\x12.petal.meta.ForgotH\x00R\x06forgot\x12\x1f\n" +
+	"\n" +
+	"generation\x18\xac\x02 \x01(\x04R\n" +
+	"generationB\x06\n" +
 	"\x04kind\"\x1c\n" +
 	"\x06Forgot\x12\x12\n" +
 	"\x04last\x18\x01 \x01(\x04R\x04last\"\x8e\x01\n" +
@@ -12736,7 +12971,7 @@ func file_cluster_meta_metapb_meta_proto_rawDescGZIP() []byte {
 }
 
 var file_cluster_meta_metapb_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 131)
+var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 133)
 var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(NodeKind)(0),               // 0: petal.meta.NodeKind
 	(ScrubFindingKind)(0),       // 1: petal.meta.ScrubFindingKind
@@ -12803,76 +13038,78 @@ var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(*Start)(nil),               // 62: petal.meta.Start
 	(*SeenLink)(nil),            // 63: petal.meta.SeenLink
 	(*Join)(nil),                // 64: petal.meta.Join
-	(*Leave)(nil),               // 65: petal.meta.Leave
-	(*Confirm)(nil),             // 66: petal.meta.Confirm
-	(*OpenBrick)(nil),           // 67: petal.meta.OpenBrick
-	(*DrainBrick)(nil),          // 68: petal.meta.DrainBrick
-	(*RemoveBrick)(nil),         // 69: petal.meta.RemoveBrick
-	(*Reopen)(nil),              // 70: petal.meta.Reopen
-	(*Reconfigure)(nil),         // 71: petal.meta.Reconfigure
-	(*LinkChange)(nil),          // 72: petal.meta.LinkChange
-	(*Fence)(nil),               // 73: petal.meta.Fence
-	(*FenceConfirm)(nil),        // 74: petal.meta.FenceConfirm
-	(*Rejoined)(nil),            // 75: petal.meta.Rejoined
-	(*Filled)(nil),              // 76: petal.meta.Filled
-	(*AddMember)(nil),           // 77: petal.meta.AddMember
-	(*DropMember)(nil),          // 78: petal.meta.DropMember
-	(*MoveShards)(nil),          // 79: petal.meta.MoveShards
-	(*ShardsChecked)(nil),       // 80: petal.meta.ShardsChecked
-	(*Freeze)(nil),              // 81: petal.meta.Freeze
-	(*SetScrub)(nil),            // 82: petal.meta.SetScrub
-	(*Scrubbed)(nil),            // 83: petal.meta.Scrubbed
-	(*ScrubFinding)(nil),        // 84: petal.meta.ScrubFinding
-	(*Drain)(nil),               // 85: petal.meta.Drain
-	(*Maintain)(nil),            // 86: petal.meta.Maintain
-	(*Rebalance)(nil),           // 87: petal.meta.Rebalance
-	(*ForceLink)(nil),           // 88: petal.meta.ForceLink
-	(*BumpVVer)(nil),            // 89: petal.meta.BumpVVer
-	(*CompleteBarrier)(nil),     // 90: petal.meta.CompleteBarrier
-	(*BarrierAnswer)(nil),       // 91: petal.meta.BarrierAnswer
-	(*CreateToken)(nil),         // 92: petal.meta.CreateToken
-	(*DeleteToken)(nil),         // 93: petal.meta.DeleteToken
-	(*RemoveAccess)(nil),        // 94: petal.meta.RemoveAccess
-	(*SetCA)(nil),               // 95: petal.meta.SetCA
-	(*UpdateNode)(nil),          // 96: petal.meta.UpdateNode
-	(*Hosts)(nil),               // 97: petal.meta.Hosts
-	(*BrickFailed)(nil),         // 98: petal.meta.BrickFailed
-	(*BrickSpace)(nil),          // 99: petal.meta.BrickSpace
-	(*Note)(nil),                // 100: petal.meta.Note
-	(*CreateDisk)(nil),          // 101: petal.meta.CreateDisk
-	(*StepCopy)(nil),            // 102: petal.meta.StepCopy
-	(*ReleaseHold)(nil),         // 103: petal.meta.ReleaseHold
-	(*Cut)(nil),                 // 104: petal.meta.Cut
-	(*CutDisk)(nil),             // 105: petal.meta.CutDisk
-	(*GMapVersions)(nil),        // 106: petal.meta.GMapVersions
-	(*RemoveSchedule)(nil),      // 107: petal.meta.RemoveSchedule
-	(*RemoveReplication)(nil),   // 108: petal.meta.RemoveReplication
-	(*NoteReplicated)(nil),      // 109: petal.meta.NoteReplicated
-	(*MergeEpoch)(nil),          // 110: petal.meta.MergeEpoch
-	(*DeleteSnapshot)(nil),      // 111: petal.meta.DeleteSnapshot
-	(*UpdateDisk)(nil),          // 112: petal.meta.UpdateDisk
-	(*DeleteDisk)(nil),          // 113: petal.meta.DeleteDisk
-	(*FamilyFreed)(nil),         // 114: petal.meta.FamilyFreed
-	(*CreateTarget)(nil),        // 115: petal.meta.CreateTarget
-	(*DeleteTarget)(nil),        // 116: petal.meta.DeleteTarget
-	(*MapLun)(nil),              // 117: petal.meta.MapLun
-	(*UnmapLun)(nil),            // 118: petal.meta.UnmapLun
-	(*SetAcl)(nil),              // 119: petal.meta.SetAcl
-	(*SetChap)(nil),             // 120: petal.meta.SetChap
-	(*SwapReservation)(nil),     // 121: petal.meta.SwapReservation
-	(*Message)(nil),             // 122: petal.meta.Message
-	(*Forgot)(nil),              // 123: petal.meta.Forgot
-	(*Renew)(nil),               // 124: petal.meta.Renew
-	(*Grant)(nil),               // 125: petal.meta.Grant
-	(*Propose)(nil),             // 126: petal.meta.Propose
-	(*Refused)(nil),             // 127: petal.meta.Refused
-	(*Piece)(nil),               // 128: petal.meta.Piece
-	(*PieceAck)(nil),            // 129: petal.meta.PieceAck
-	(*Complaint)(nil),           // 130: petal.meta.Complaint
-	(*Release)(nil),             // 131: petal.meta.Release
-	(*Death)(nil),               // 132: petal.meta.Death
-	(*LimitTarget_Texts)(nil),   // 133: petal.meta.LimitTarget.Texts
-	(*LimitTarget_Numbers)(nil), // 134: petal.meta.LimitTarget.Numbers
+	(*ReplaceNode)(nil),         // 65: petal.meta.ReplaceNode
+	(*FoundBrick)(nil),          // 66: petal.meta.FoundBrick
+	(*Leave)(nil),               // 67: petal.meta.Leave
+	(*Confirm)(nil),             // 68: petal.meta.Confirm
+	(*OpenBrick)(nil),           // 69: petal.meta.OpenBrick
+	(*DrainBrick)(nil),          // 70: petal.meta.DrainBrick
+	(*RemoveBrick)(nil),         // 71: petal.meta.RemoveBrick
+	(*Reopen)(nil),              // 72: petal.meta.Reopen
+	(*Reconfigure)(nil),         // 73: petal.meta.Reconfigure
+	(*LinkChange)(nil),          // 74: petal.meta.LinkChange
+	(*Fence)(nil),               // 75: petal.meta.Fence
+	(*FenceConfirm)(nil),        // 76: petal.meta.FenceConfirm
+	(*Rejoined)(nil),            // 77: petal.meta.Rejoined
+	(*Filled)(nil),              // 78: petal.meta.Filled
+	(*AddMember)(nil),           // 79: petal.meta.AddMember
+	(*DropMember)(nil),          // 80: petal.meta.DropMember
+	(*MoveShards)(nil),          // 81: petal.meta.MoveShards
+	(*ShardsChecked)(nil),       // 82: petal.meta.ShardsChecked
+	(*Freeze)(nil),              // 83: petal.meta.Freeze
+	(*SetScrub)(nil),            // 84: petal.meta.SetScrub
+	(*Scrubbed)(nil),            // 85: petal.meta.Scrubbed
+	(*ScrubFinding)(nil),        // 86: petal.meta.ScrubFinding
+	(*Drain)(nil),               // 87: petal.meta.Drain
+	(*Maintain)(nil),            // 88: petal.meta.Maintain
+	(*Rebalance)(nil),           // 89: petal.meta.Rebalance
+	(*ForceLink)(nil),           // 90: petal.meta.ForceLink
+	(*BumpVVer)(nil),            // 91: petal.meta.BumpVVer
+	(*CompleteBarrier)(nil),     // 92: petal.meta.CompleteBarrier
+	(*BarrierAnswer)(nil),       // 93: petal.meta.BarrierAnswer
+	(*CreateToken)(nil),         // 94: petal.meta.CreateToken
+	(*DeleteToken)(nil),         // 95: petal.meta.DeleteToken
+	(*RemoveAccess)(nil),        // 96: petal.meta.RemoveAccess
+	(*SetCA)(nil),               // 97: petal.meta.SetCA
+	(*UpdateNode)(nil),          // 98: petal.meta.UpdateNode
+	(*Hosts)(nil),               // 99: petal.meta.Hosts
+	(*BrickFailed)(nil),         // 100: petal.meta.BrickFailed
+	(*BrickSpace)(nil),          // 101: petal.meta.BrickSpace
+	(*Note)(nil),                // 102: petal.meta.Note
+	(*CreateDisk)(nil),          // 103: petal.meta.CreateDisk
+	(*StepCopy)(nil),            // 104: petal.meta.StepCopy
+	(*ReleaseHold)(nil),         // 105: petal.meta.ReleaseHold
+	(*Cut)(nil),                 // 106: petal.meta.Cut
+	(*CutDisk)(nil),             // 107: petal.meta.CutDisk
+	(*GMapVersions)(nil),        // 108: petal.meta.GMapVersions
+	(*RemoveSchedule)(nil),      // 109: petal.meta.RemoveSchedule
+	(*RemoveReplication)(nil),   // 110: petal.meta.RemoveReplication
+	(*NoteReplicated)(nil),      // 111: petal.meta.NoteReplicated
+	(*MergeEpoch)(nil),          // 112: petal.meta.MergeEpoch
+	(*DeleteSnapshot)(nil),      // 113: petal.meta.DeleteSnapshot
+	(*UpdateDisk)(nil),          // 114: petal.meta.UpdateDisk
+	(*DeleteDisk)(nil),          // 115: petal.meta.DeleteDisk
+	(*FamilyFreed)(nil),         // 116: petal.meta.FamilyFreed
+	(*CreateTarget)(nil),        // 117: petal.meta.CreateTarget
+	(*DeleteTarget)(nil),        // 118: petal.meta.DeleteTarget
+	(*MapLun)(nil),              // 119: petal.meta.MapLun
+	(*UnmapLun)(nil),            // 120: petal.meta.UnmapLun
+	(*SetAcl)(nil),              // 121: petal.meta.SetAcl
+	(*SetChap)(nil),             // 122: petal.meta.SetChap
+	(*SwapReservation)(nil),     // 123: petal.meta.SwapReservation
+	(*Message)(nil),             // 124: petal.meta.Message
+	(*Forgot)(nil),              // 125: petal.meta.Forgot
+	(*Renew)(nil),               // 126: petal.meta.Renew
+	(*Grant)(nil),               // 127: petal.meta.Grant
+	(*Propose)(nil),             // 128: petal.meta.Propose
+	(*Refused)(nil),             // 129: petal.meta.Refused
+	(*Piece)(nil),               // 130: petal.meta.Piece
+	(*PieceAck)(nil),            // 131: petal.meta.PieceAck
+	(*Complaint)(nil),           // 132: petal.meta.Complaint
+	(*Release)(nil),             // 133: petal.meta.Release
+	(*Death)(nil),               // 134: petal.meta.Death
+	(*LimitTarget_Texts)(nil),   // 135: petal.meta.LimitTarget.Texts
+	(*LimitTarget_Numbers)(nil), // 136: petal.meta.LimitTarget.Numbers
 }
 var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	5,   // 0: petal.meta.Record.hard:type_name -> petal.meta.Hard
@@ -12905,7 +13142,7 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	40,  // 27: petal.meta.State.replications:type_name -> petal.meta.Replication
 	25,  // 28: petal.meta.State.shards:type_name -> petal.meta.Shards
 	27,  // 29: petal.meta.State.scrub:type_name -> petal.meta.Scrub
-	83,  // 30: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
+	85,  // 30: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
 	11,  // 31: petal.meta.State.deliveries:type_name -> petal.meta.Delivery
 	12,  // 32: petal.meta.State.troubles:type_name -> petal.meta.Trouble
 	13,  // 33: petal.meta.State.guards:type_name -> petal.meta.Guard
@@ -12930,71 +13167,71 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	47,  // 52: petal.meta.Target.chap:type_name -> petal.meta.Chap
 	50,  // 53: petal.meta.Target.users:type_name -> petal.meta.ChapUser
 	47,  // 54: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
-	133, // 55: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
-	134, // 56: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
-	134, // 57: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
+	135, // 55: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
+	136, // 56: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
+	136, // 57: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
 	50,  // 58: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
 	57,  // 59: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
 	57,  // 60: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
 	61,  // 61: petal.meta.Command.init:type_name -> petal.meta.Init
 	62,  // 62: petal.meta.Command.start:type_name -> petal.meta.Start
-	101, // 63: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
-	112, // 64: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
-	113, // 65: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
-	114, // 66: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
-	115, // 67: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
-	116, // 68: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
-	117, // 69: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
-	118, // 70: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
-	119, // 71: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
-	120, // 72: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
-	121, // 73: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
+	103, // 63: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
+	114, // 64: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
+	115, // 65: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
+	116, // 66: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
+	117, // 67: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
+	118, // 68: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
+	119, // 69: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
+	120, // 70: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
+	121, // 71: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
+	122, // 72: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
+	123, // 73: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
 	64,  // 74: petal.meta.Command.join:type_name -> petal.meta.Join
-	65,  // 75: petal.meta.Command.leave:type_name -> petal.meta.Leave
-	66,  // 76: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
-	70,  // 77: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
-	71,  // 78: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
-	73,  // 79: petal.meta.Command.fence:type_name -> petal.meta.Fence
-	74,  // 80: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
-	75,  // 81: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
-	76,  // 82: petal.meta.Command.filled:type_name -> petal.meta.Filled
-	88,  // 83: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
-	89,  // 84: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
-	90,  // 85: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
-	92,  // 86: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
-	93,  // 87: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
-	95,  // 88: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
-	96,  // 89: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
-	100, // 90: petal.meta.Command.note:type_name -> petal.meta.Note
-	98,  // 91: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
-	99,  // 92: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
-	77,  // 93: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
-	78,  // 94: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
-	85,  // 95: petal.meta.Command.drain:type_name -> petal.meta.Drain
-	87,  // 96: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
-	86,  // 97: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
-	67,  // 98: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
-	68,  // 99: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
-	69,  // 100: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
+	67,  // 75: petal.meta.Command.leave:type_name -> petal.meta.Leave
+	68,  // 76: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
+	72,  // 77: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
+	73,  // 78: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
+	75,  // 79: petal.meta.Command.fence:type_name -> petal.meta.Fence
+	76,  // 80: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
+	77,  // 81: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
+	78,  // 82: petal.meta.Command.filled:type_name -> petal.meta.Filled
+	90,  // 83: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
+	91,  // 84: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
+	92,  // 85: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
+	94,  // 86: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
+	95,  // 87: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
+	97,  // 88: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
+	98,  // 89: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
+	102, // 90: petal.meta.Command.note:type_name -> petal.meta.Note
+	100, // 91: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
+	101, // 92: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
+	79,  // 93: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
+	80,  // 94: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
+	87,  // 95: petal.meta.Command.drain:type_name -> petal.meta.Drain
+	89,  // 96: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
+	88,  // 97: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
+	69,  // 98: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
+	70,  // 99: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
+	71,  // 100: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
 	30,  // 101: petal.meta.Command.create_access:type_name -> petal.meta.Access
-	94,  // 102: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
+	96,  // 102: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
 	42,  // 103: petal.meta.Command.hold:type_name -> petal.meta.Hold
-	103, // 104: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
-	104, // 105: petal.meta.Command.cut:type_name -> petal.meta.Cut
-	111, // 106: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
-	110, // 107: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
+	105, // 104: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
+	106, // 105: petal.meta.Command.cut:type_name -> petal.meta.Cut
+	113, // 106: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
+	112, // 107: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
 	37,  // 108: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
 	39,  // 109: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
-	107, // 110: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
+	109, // 110: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
 	40,  // 111: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
-	108, // 112: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
-	109, // 113: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
-	102, // 114: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
-	79,  // 115: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
-	80,  // 116: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
-	81,  // 117: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
-	82,  // 118: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
-	83,  // 119: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
+	110, // 112: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
+	111, // 113: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
+	104, // 114: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
+	81,  // 115: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
+	82,  // 116: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
+	83,  // 117: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
+	84,  // 118: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
+	85,  // 119: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
 	51,  // 120: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
 	52,  // 121: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
 	53,  // 122: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
@@ -13005,53 +13242,56 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	12,  // 127: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
 	13,  // 128: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
 	14,  // 129: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
-	0,   // 130: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
-	63,  // 131: petal.meta.Start.links:type_name -> petal.meta.SeenLink
-	0,   // 132: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
-	63,  // 133: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
-	70,  // 134: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
-	72,  // 135: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
-	73,  // 136: petal.meta.Fence.more:type_name -> petal.meta.Fence
-	74,  // 137: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
-	75,  // 138: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
-	76,  // 139: petal.meta.Filled.more:type_name -> petal.meta.Filled
-	77,  // 140: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
-	78,  // 141: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
-	24,  // 142: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
-	79,  // 143: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
-	28,  // 144: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
-	84,  // 145: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
-	1,   // 146: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
-	91,  // 147: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
-	18,  // 148: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
-	97,  // 149: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
-	63,  // 150: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
-	32,  // 151: petal.meta.Note.about:type_name -> petal.meta.About
-	3,   // 152: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
-	13,  // 153: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
-	105, // 154: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
-	106, // 155: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
-	2,   // 156: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
-	41,  // 157: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
-	44,  // 158: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
-	3,   // 159: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
-	13,  // 160: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
-	47,  // 161: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
-	124, // 162: petal.meta.Message.renew:type_name -> petal.meta.Renew
-	125, // 163: petal.meta.Message.grant:type_name -> petal.meta.Grant
-	126, // 164: petal.meta.Message.propose:type_name -> petal.meta.Propose
-	127, // 165: petal.meta.Message.refused:type_name -> petal.meta.Refused
-	128, // 166: petal.meta.Message.piece:type_name -> petal.meta.Piece
-	129, // 167: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
-	130, // 168: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
-	131, // 169: petal.meta.Message.release:type_name -> petal.meta.Release
-	132, // 170: petal.meta.Message.death:type_name -> petal.meta.Death
-	123, // 171: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
-	172, // [172:172] is the sub-list for method output_type
-	172, // [172:172] is the sub-list for method input_type
-	172, // [172:172] is the sub-list for extension type_name
-	172, // [172:172] is the sub-list for extension extendee
-	0,   // [0:172] is the sub-list for field type_name
+	65,  // 130: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
+	0,   // 131: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
+	63,  // 132: petal.meta.Start.links:type_name -> petal.meta.SeenLink
+	0,   // 133: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
+	64,  // 134: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
+	66,  // 135: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
+	63,  // 136: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
+	72,  // 137: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
+	74,  // 138: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
+	75,  // 139: petal.meta.Fence.more:type_name -> petal.meta.Fence
+	76,  // 140: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
+	77,  // 141: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
+	78,  // 142: petal.meta.Filled.more:type_name -> petal.meta.Filled
+	79,  // 143: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
+	80,  // 144: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
+	24,  // 145: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
+	81,  // 146: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
+	28,  // 147: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
+	86,  // 148: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
+	1,   // 149: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
+	93,  // 150: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
+	18,  // 151: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
+	99,  // 152: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
+	63,  // 153: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
+	32,  // 154: petal.meta.Note.about:type_name -> petal.meta.About
+	3,   // 155: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
+	13,  // 156: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
+	107, // 157: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
+	108, // 158: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
+	2,   // 159: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
+	41,  // 160: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
+	44,  // 161: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
+	3,   // 162: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
+	13,  // 163: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
+	47,  // 164: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
+	126, // 165: petal.meta.Message.renew:type_name -> petal.meta.Renew
+	127, // 166: petal.meta.Message.grant:type_name -> petal.meta.Grant
+	128, // 167: petal.meta.Message.propose:type_name -> petal.meta.Propose
+	129, // 168: petal.meta.Message.refused:type_name -> petal.meta.Refused
+	130, // 169: petal.meta.Message.piece:type_name -> petal.meta.Piece
+	131, // 170: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
+	132, // 171: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
+	133, // 172: petal.meta.Message.release:type_name -> petal.meta.Release
+	134, // 173: petal.meta.Message.death:type_name -> petal.meta.Death
+	125, // 174: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
+	175, // [175:175] is the sub-list for method output_type
+	175, // [175:175] is the sub-list for method input_type
+	175, // [175:175] is the sub-list for extension type_name
+	175, // [175:175] is the sub-list for extension extendee
+	0,   // [0:175] is the sub-list for field type_name
 }
 
 func init() { file_cluster_meta_metapb_meta_proto_init() }
@@ -13130,13 +13370,14 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_SetTrouble)(nil),
 		(*Command_SetGuard)(nil),
 		(*Command_RenameSnapshot)(nil),
+		(*Command_ReplaceNode)(nil),
 	}
-	file_cluster_meta_metapb_meta_proto_msgTypes[73].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[74].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[78].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[92].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[108].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[118].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[75].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[76].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[80].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[94].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[110].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[120].OneofWrappers = []any{
 		(*Message_Raft)(nil),
 		(*Message_Renew)(nil),
 		(*Message_Grant)(nil),
@@ -13155,7 +13396,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_meta_metapb_meta_proto_rawDesc), len(file_cluster_meta_metapb_meta_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   131,
+			NumMessages:   133,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

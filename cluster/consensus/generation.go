@@ -1,0 +1,57 @@
+package consensus
+
+import (
+	"go.etcd.io/raft/v3/raftpb"
+
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/placement"
+)
+
+// When another machine replaces a node, the two machines share a node number but not their logs and votes (see
+// meta/replace.go). Raft is safe as long as each node counts the answers of only one of them. A node's number in
+// raft's members therefore stands for the generation that the applied state names, and that generation changes
+// meaning only while the number is not among the members.
+
+// counts reports whether the answers of a machine count as those of the member id in the state s.
+func counts(s *meta.State, id placement.NodeID, generation uint64) bool {
+	node := s.Node(id)
+	if node == nil {
+		return generation == 0 || s.Index() > 0
+	}
+	return generation == node.Generation && !node.Evicting
+}
+
+// ignores reports whether a node with the state s drops all messages of a machine. A machine that s does not know
+// yet is not ignored, because it may be the leader that brings the node up to date.
+func ignores(s *meta.State, id placement.NodeID, generation uint64) bool {
+	node := s.Node(id)
+	return node != nil && generation <= node.Generation && !counts(s, id, generation)
+}
+
+// isAnswer reports whether raft counts a message towards a quorum.
+func isAnswer(t raftpb.MessageType) bool {
+	return t == raftpb.MsgAppResp || t == raftpb.MsgHeartbeatResp || t == raftpb.MsgVoteResp || t == raftpb.MsgPreVoteResp
+}
+
+// certifyDead checks that the node which p replaces has no lease and does not take part in raft, and records that
+// in the command. The refusal is meta.ErrNotYet, because a node that has just died still appears to be up.
+func certifyDead(g *Group, p *metapb.Proposal) error {
+	c := p.Command.GetReplaceNode()
+	c.Dead, c.DeadIncarnation = 0, 0
+	node := meta.NodeToReplace(g.view, c)
+	if g.view.Term() != g.leader.term {
+		return refuse(meta.ErrNoQuorum, "", "the leader has just been elected", "try again")
+	}
+	if node == nil {
+		return nil // applying the command refuses it
+	}
+	last, heard := g.heard[node.ID]
+	if node.ID == g.cfg.Self || !g.leaseExpired(node.ID) || heard && g.now()-last < g.cfg.Times.Current().Election {
+		return refuse(meta.ErrNotYet, "", "node "+node.Name+" is up, and only a dead node can be replaced",
+			"check the name; to move "+node.Name+" to this machine, stop it first (`systemctl stop petal`); to add this machine, leave out --replace")
+	}
+	c.Dead, c.DeadIncarnation = uint32(node.ID), node.Incarnation
+	g.block(p, []placement.NodeID{node.ID})
+	return nil
+}
