@@ -82,6 +82,7 @@ appliance/logging         > appliance/api, appliance/config
 appliance/keypair         > appliance/config
 appliance/apierr          > cluster, cluster/meta, cluster/volume, appliance/api
 appliance/export          > cluster, cluster/meta, cluster/query, cluster/times, cluster/volume, placement, target, target/lun, appliance/config
+appliance/doctor          > cluster/meta, cluster/peer, appliance/api, appliance/config, appliance/export, appliance/keypair
 appliance/offline         > cluster, cluster/brick, cluster/meta, cluster/slab, cluster/times, journal/vfs, placement, appliance/api
                           > appliance/config, appliance/export, appliance/health, appliance/keypair, appliance/logging
 appliance/telemetry       > cluster, cluster/job, cluster/meta, cluster/query, placement, target, target/scsi, appliance/api, appliance/config
@@ -90,13 +91,13 @@ appliance/transfer        > cluster, cluster/job, cluster/meta, cluster/volume, 
                           > appliance/stream, cluster/meta/metapb
 appliance/admin           > cluster, cluster/job, cluster/meta, cluster/meta/metapb, cluster/query, cluster/snapshot, cluster/times, placement, target
                           > target/lun, appliance/api, appliance/api/server, appliance/apierr, appliance/config, appliance/export, appliance/health
-                          > appliance/keypair, appliance/logging, appliance/notify, appliance/stream, appliance/telemetry, appliance/transfer
+                          > appliance/doctor, appliance/keypair, appliance/logging, appliance/notify, appliance/stream, appliance/telemetry, appliance/transfer
 appliance                 > cluster, cluster/meta, target, appliance/admin, appliance/api, appliance/api/server, appliance/config
                           > appliance/export, appliance/keypair, appliance/logging, appliance/offline, appliance/telemetry, appliance/transfer
                           > appliance/web
 appliance/setup           > appliance/api, appliance/config, appliance/offline
 appliance/demo            > appliance/api, appliance/config, target/initiator
-appliance/cli             > appliance/setup, appliance/demo, cluster/meta, target/initiator, target/initiator/load, target/iscsi
+appliance/cli             > appliance/doctor, appliance/setup, appliance/demo, cluster/meta, target/initiator, target/initiator/load, target/iscsi
                           > appliance, appliance/api, appliance/config
                           > appliance/health, appliance/image, appliance/offline, appliance/stream, appliance/transfer
 appliance/cmd/petal       > appliance/cli

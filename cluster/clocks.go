@@ -15,7 +15,7 @@ import (
 // WatchClocks adds the job that compares the wall clocks of the nodes, and records those that differ as troubles.
 func (n *Node) WatchClocks() {
 	check := func(t *job.Task) error {
-		offsets, err := job.Call(t, n.clockOffsets)
+		offsets, err := job.Call(t, n.ClockOffsets)
 		if err == nil {
 			n.reportClocks(offsets)
 		}
@@ -26,8 +26,8 @@ func (n *Node) WatchClocks() {
 	}})
 }
 
-// clockOffsets calls done with how far the clock of each node is ahead of this node's. It ignores late answers.
-func (n *Node) clockOffsets(done func(map[placement.NodeID]time.Duration, error)) {
+// ClockOffsets calls done with how far the clock of each node is ahead of this node's. It ignores late answers.
+func (n *Node) ClockOffsets(done func(map[placement.NodeID]time.Duration, error)) {
 	deadline := n.env.Clock.Now() + query.ClockTimeout(n.times.Current())
 	offsets := map[placement.NodeID]time.Duration{n.self: 0}
 	query.Clock.AskEach(n.ctx, n.queries, query.None{}, func(from placement.NodeID, unixMilli int64) {

@@ -56,6 +56,7 @@ type Process struct {
 // It is safe for concurrent use.
 type Service struct {
 	audit
+	*checkups
 	control
 	disks
 	groups
@@ -83,6 +84,7 @@ var _ interface {
 	server.Attributor
 	api.ConditionService
 	api.ContentsService
+	api.DoctorService
 	api.JobService
 	api.MonitorService
 	api.ReplicationService
@@ -94,7 +96,7 @@ func New(c Config) *Service {
 	k := &core{node: c.Node, exports: c.Exports, server: c.Exports.Server(), monitor: c.Monitor,
 		log: c.Log, auditLog: logging.Audit(c.Log), process: c.Process, conf: c.Process.Config()}
 	k.notifier = notify.New(notifiedNode{status{k}}, c.Process.Times.Lease, c.Log)
-	k.api = &Service{audit{k}, control{k}, disks{k}, groups{k}, links{k}, moves{k}, nodes{k},
+	k.api = &Service{audit{k}, &checkups{core: k}, control{k}, disks{k}, groups{k}, links{k}, moves{k}, nodes{k},
 		parity{k}, replications{k}, schedules{k}, scrubs{k}, sessions{k, c.Monitor}, shares{k}, snapshots{k},
 		status{k}, targets{k}, tokens{k}, transfers{k}, k.notifier}
 	k.receiver = &transfer.Receiver{Node: c.Node, Log: c.Log, Publish: k.publish, Cut: k.cutDisks,
@@ -102,6 +104,7 @@ func New(c Config) *Service {
 		CheckUnused: func(ctx context.Context, d *meta.Disk) (bool, error) { return k.checkDiskUnused(ctx, d, harmOfRemoval) }}
 	query.Jobs.Answer(c.Node.Queries(), status{k}.answerJobs)
 	query.Conditions.Answer(c.Node.Queries(), status{k}.answerConditions)
+	query.Checkup.Handle(c.Node.Queries(), k.api.checkups.answer)
 	return k.api
 }
 

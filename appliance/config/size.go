@@ -86,7 +86,10 @@ func FormatSize(n uint64) string {
 }
 
 // DefaultCache returns an eighth of the memory that this process may use, but at least MinCache.
-func DefaultCache() int64 {
+func DefaultCache() int64 { return max(Memory()/fractionOfMemory, MinCache) &^ (1<<20 - 1) }
+
+// Memory returns the bytes of memory that this process may use, or 0 if that is unknown.
+func Memory() int64 {
 	var info unix.Sysinfo_t
 	total := int64(0)
 	if unix.Sysinfo(&info) == nil {
@@ -98,5 +101,5 @@ func DefaultCache() int64 {
 			total = min(total, limit)
 		}
 	}
-	return max(total/fractionOfMemory, MinCache) &^ (1<<20 - 1)
+	return total
 }

@@ -78,6 +78,7 @@ const (
 	ClockChecks        Feature = 4 // a time in the future is taken to come from a wrong clock
 	NoDowngrade        Feature = 4 // a node cannot join or start with an older release than the cluster has
 	Replacements       Feature = 4 // another machine can take the place of a dead node
+	Checkups           Feature = 4 // a node examines its machine on request, and accepts probes of the network
 	JobLists           Feature = 4 // a node answers which background jobs it runs
 )
 

@@ -68,6 +68,8 @@ func (p *Peers) receive(s *unauthenticatedConn) error {
 	switch {
 	case err != nil:
 		return err
+	case first == probeByte:
+		return serveProbe(s.Conn)
 	case first != tlsRecord && !p.opt.Plain:
 		return errors.New("the connection is not encrypted")
 	case first != tlsRecord:

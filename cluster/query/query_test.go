@@ -78,6 +78,7 @@ func TestEncodings(t *testing.T) {
 		"ask 16 0300000000000000000000000000000903000000000000000400000000000000", 5, "answer 16 0500000000000000")
 	checkEncoding(t, &Report, []byte{1, 2}, "ask 180 0102", []byte{3, 4}, "answer 180 0304")
 	checkEncoding(t, &Conditions, None{}, "ask 135", []byte("[]"), "answer 135 5b5d")
+	checkEncoding(t, &Checkup, None{}, "ask 140", []byte("[]"), "answer 140 5b5d")
 	checkEncoding(t, &Jobs, None{}, "ask 181", []byte("[]"), "answer 181 5b5d")
 	checkEncoding(t, &Clock, None{}, "ask 190", 946684800352, "answer 190 60adcf6adc000000")
 	checkEncoding(t, &Target, []byte{1, 2}, "ask 220 0102", []byte{3, 4}, "answer 220 0304")

@@ -70,6 +70,11 @@ var (
 		timeout:  func(t times.Times) time.Duration { return t.Lease / 2 },
 		argument: extensible[None](), answer: raw[[]byte]()}
 
+	// Checkup makes a node examine its machine, which takes up to 4 s. The answer is a list of api.Condition in JSON.
+	Checkup = Question[None, []byte]{kind: wire.Ask, code: 140, feature: meta.Checkups, inContact: true,
+		timeout:  func(t times.Times) time.Duration { return ClockTimeout(t) + 5*time.Second },
+		argument: extensible[None](), answer: raw[[]byte]()}
+
 	// Clock asks for the wall clock, in Unix milliseconds.
 	Clock = Question[None, int64]{kind: wire.Ask, code: 190, feature: meta.Questions, inContact: true, timeout: ClockTimeout,
 		argument: extensible[None](), answer: fixed[int64]()}

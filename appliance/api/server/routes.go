@@ -22,7 +22,7 @@ const viewer, operator, admin = api.Viewer, api.Operator, api.Admin
 func routes(s api.Service) []route {
 	return slices.Concat(diskRoutes(s), snapshotRoutes(s), targetRoutes(s), hostRoutes(s), nodeRoutes(s), clusterRoutes(s),
 		optional(s, contentsRoutes), optional(s, replicationRoutes), optional(s, monitorRoutes), optional(s, syncRoutes),
-		optional(s, jobRoutes), optional(s, conditionRoutes))
+		optional(s, jobRoutes), optional(s, conditionRoutes), optional(s, doctorRoutes))
 }
 
 // optional returns the routes of the interface S, or none if s does not implement it.
@@ -209,6 +209,10 @@ func syncRoutes(s api.SyncService) []route {
 
 func conditionRoutes(s api.ConditionService) []route {
 	return []route{{viewer, "GET /v1/peer-conditions", "list the conditions of other nodes", plain(s.PeerConditions)}}
+}
+
+func doctorRoutes(s api.DoctorService) []route {
+	return []route{{operator, "POST /v1/doctor", "check the surroundings", plain(s.Doctor)}}
 }
 
 func jobRoutes(s api.JobService) []route {

@@ -1,0 +1,201 @@
+package doctor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"petal/appliance/config"
+	"petal/cluster/phrase"
+)
+
+const (
+	// A write that is faster than fastestFlash has not left the machine's memory. A platter needs 4 ms for a turn at
+	// 15,000 rpm, and each of the measured writes goes to the same block.
+	fastestFlash   = 8 * time.Microsecond
+	fastestPlatter = 2 * time.Millisecond
+	slowestSync    = 100 * time.Millisecond
+
+	syncSamples = 15
+)
+
+// drive is what was measured of the file system that holds a directory.
+type drive struct {
+	path     string
+	mount    mount
+	rotating bool          // the kernel knows it to be a hard disk
+	sync     time.Duration // median time of a durable write
+	err      error         // why sync is unknown
+}
+
+// mount is a line of /proc/self/mountinfo.
+type mount struct {
+	device  string // major:minor
+	point   string
+	kind    string
+	options []string
+}
+
+// measuring holds the paths whose measurement has not returned, so that a drive that hangs keeps only one thread.
+var measuring sync.Map
+
+// checkDrives checks the file systems of the node's directory and its bricks.
+func (r *report) checkDrives(ctx context.Context, conf *config.Config) {
+	table, _ := os.ReadFile("/proc/self/mountinfo") // without it, only the times are checked
+	mounts := parseMounts(string(table))
+	paths := []string{conf.Node.Dir}
+	for _, b := range conf.Bricks {
+		paths = append(paths, b.Path)
+	}
+	drives := make([]drive, len(paths))
+	var wg sync.WaitGroup
+	for i, path := range paths {
+		wg.Go(func() { drives[i] = measureWithin(ctx, path, mounts) })
+	}
+	wg.Wait()
+	r.judgeDrives(drives[0], drives[1:])
+}
+
+// measureWithin is like measure, but returns when ctx ends.
+func measureWithin(ctx context.Context, path string, mounts []mount) drive {
+	result := make(chan drive, 1)
+	if _, busy := measuring.LoadOrStore(path, true); !busy {
+		go func() {
+			d := measure(ctx, path, mounts)
+			measuring.Delete(path)
+			result <- d
+		}()
+	}
+	select {
+	case d := <-result:
+		return d
+	case <-ctx.Done():
+		return drive{path: path, sync: Timeout}
+	}
+}
+
+func measure(ctx context.Context, path string, mounts []mount) drive {
+	d := drive{path: path}
+	resolved, err := filepath.EvalSymlinks(path)
+	if d.err = err; err != nil {
+		return d
+	}
+	d.mount = mountOf(resolved, mounts)
+	d.rotating = isHardDisk(d.mount.device)
+	d.sync, d.err = timeSync(ctx, path)
+	return d
+}
+
+// timeSync returns the median time of overwriting a block durably. The file has no name, so a crash leaves nothing behind.
+func timeSync(ctx context.Context, dir string) (time.Duration, error) {
+	f, err := os.OpenFile(dir, unix.O_TMPFILE|os.O_WRONLY|unix.O_DSYNC, 0o600)
+	if err != nil {
+		return 0, err
+	}
+	defer f.Close()
+	var took []time.Duration
+	block := make([]byte, 4096)
+	for start := time.Now(); len(took) == 0 || len(took) < syncSamples && time.Since(start) < Timeout/4 && ctx.Err() == nil; {
+		block[0]++
+		began := time.Now()
+		if _, err := f.WriteAt(block, 0); err != nil {
+			return 0, err
+		}
+		took = append(took, time.Since(began))
+	}
+	slices.Sort(took)
+	return took[len(took)/2], nil
+}
+
+// isHardDisk reports whether a block device rotates. Virtual drives claim that whatever they are, so the device must also
+// report a rotation rate, which is in its SCSI page B1h.
+func isHardDisk(device string) bool {
+	for _, dir := range []string{"/", "/../"} { // a partition is below its drive
+		if page, err := os.ReadFile("/sys/dev/block/" + device + dir + "device/vpd_pgb1"); err == nil && len(page) >= 6 {
+			return int(page[4])<<8|int(page[5]) > 0x400 // SBC-4, medium rotation rate
+		}
+	}
+	return false
+}
+
+var unescapeMount = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
+
+// parseMounts parses /proc/self/mountinfo, and skips lines that it does not understand.
+func parseMounts(table string) (all []mount) {
+	for line := range strings.Lines(table) {
+		before, after, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " - ")
+		if own, shared := strings.Split(before, " "), strings.Split(after, " "); len(own) >= 6 && len(shared) >= 3 {
+			all = append(all, mount{own[2], unescapeMount.Replace(own[4]), shared[0], strings.Split(own[5]+","+shared[2], ",")})
+		}
+	}
+	return all
+}
+
+// mountOf returns the mount that holds a path. A later mount hides an earlier one at the same place.
+func mountOf(path string, mounts []mount) (found mount) {
+	for _, m := range mounts {
+		if strings.HasPrefix(path+"/", strings.TrimSuffix(m.point, "/")+"/") && len(m.point) >= len(found.point) {
+			found = m
+		}
+	}
+	return found
+}
+
+func (r *report) judgeDrives(system drive, bricks []drive) {
+	users := map[string][]string{} // paths of the bricks on each device
+	for _, d := range bricks {
+		users[d.mount.device] = append(users[d.mount.device], d.path)
+		if len(users[d.mount.device]) == 1 || d.mount.device == "" {
+			r.judgeDrive(d)
+		}
+	}
+	if system.mount.device == "" || users[system.mount.device] == nil {
+		r.judgeDrive(system)
+	}
+	for device, paths := range users {
+		if device != "" && len(paths) > 1 {
+			r.add(driveShared, advice("keep one brick for each drive, and remove the others with `petal brick drain` and `petal brick remove`"),
+				"the bricks %s are on one file system, so its free space is counted more than once", phrase.Some(paths))
+		}
+	}
+}
+
+func (r *report) judgeDrive(d drive) {
+	has := func(option string) bool { return slices.Contains(d.mount.options, option) }
+	remount := func(option string) string {
+		return fmt.Sprintf("remove the option %s from the line for %s in /etc/fstab, and restart the machine", option, d.mount.point)
+	}
+	const move = "move it to XFS or ext4 on a local drive"
+	switch kind := d.mount.kind; {
+	case kind == "tmpfs" || kind == "ramfs":
+		r.add(notDurable, advice(move), "%s is in memory (%s), so a restart of the machine loses it", d.path, kind)
+		return
+	case has("nobarrier") || has("barrier=0"):
+		r.add(notDurable, advice(remount("nobarrier or barrier=0")),
+			"%s is mounted without barriers, so a power failure can lose acknowledged writes", d.path)
+	case has("data=journal"):
+		r.add(fileSystemUnusual, advice(remount("data=journal")), "%s is mounted with data=journal, which writes all data twice and disables direct I/O", d.path)
+	case kind != "" && kind != "xfs" && kind != "ext4":
+		r.add(fileSystemUnusual, advice(move), "%s is on %s, on which petal has not been tested", d.path, kind)
+	}
+	switch {
+	case errors.Is(d.err, os.ErrNotExist):
+		r.add(notChecked, advice("mount its drive, unless the node has never been started"), "%s does not exist", d.path)
+	case d.err != nil:
+		r.add(notChecked, advice("check that the file system is writable and has free space"), "the drive of %s was not measured: %v", d.path, d.err)
+	case d.sync > slowestSync:
+		r.add(syncSlow, advice("check what else uses the drive, and read the kernel's log and `smartctl -a`"),
+			"a durable write to %s takes at least %v", d.path, d.sync.Round(time.Millisecond))
+	case d.sync < fastestFlash || d.rotating && d.sync < fastestPlatter:
+		r.add(syncTooFast, advice("unless a battery protects the cache, make the drive, its controller and the hypervisor honour flushes"),
+			"a durable write to %s takes only %v, so it probably stays in a cache that a power failure would lose", d.path, d.sync.Round(time.Microsecond))
+	}
+}

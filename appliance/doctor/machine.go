@@ -1,0 +1,85 @@
+package doctor
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"petal/appliance/api"
+	"petal/appliance/config"
+	"petal/appliance/keypair"
+	"petal/cluster/phrase"
+)
+
+const (
+	// clockTolerance is below the difference at which the condition clock-wrong begins, and above the error of the
+	// measurement.
+	clockTolerance = 2 * time.Second
+	// expiryNotice is how long before its end a certificate or a token is reported.
+	expiryNotice = 30 * 24 * time.Hour
+	// brickMemory is roughly what a node needs for each brick besides its cache, in bytes; see docs/planning.md.
+	brickMemory = 150 << 20
+	// swapTolerance allows for pages that were used only at the start, in bytes.
+	swapTolerance = 16 << 20
+)
+
+var startNTP = api.Fix{Description: "let NTP set the clock", Command: "timedatectl set-ntp true"}
+
+func (r *report) checkClocks(offsets map[string]time.Duration) {
+	// The service's sandbox forbids this call. The command line therefore repeats it; see ExamineClock.
+	if state, err := unix.Adjtimex(&unix.Timex{}); err == nil && state == unix.TIME_ERROR {
+		r.add(clockUnsynced, startNTP, "no time service keeps its clock correct")
+	}
+	for other, ahead := range offsets {
+		if ahead > clockTolerance { // the other node of the pair sees the opposite sign
+			r.add(clocksDiffer, advice("run `timedatectl set-ntp true` on both machines"),
+				"its clock is %v behind that of node %s", ahead.Round(time.Second), other)
+		}
+	}
+}
+
+// ExamineClock checks that a time service sets the clock of this machine, on which the named node runs.
+func ExamineClock(node string) []api.Condition {
+	r := reportOnNode(node)
+	r.checkClocks(nil)
+	return r.findings()
+}
+
+func (r *report) checkMemory(m Machine) {
+	swapped := int64(0)
+	if status, err := os.ReadFile("/proc/self/status"); err == nil && m.Running {
+		_, rest, _ := strings.Cut(string(status), "VmSwap:")
+		fmt.Sscan(rest, &swapped) // in KiB; the line is absent if the kernel has no swapping
+	}
+	r.judgeMemory(m.Config, config.Memory(), swapped<<10)
+}
+
+// judgeMemory compares what a node needs with the machine's memory. Sizes are in bytes, and total is 0 if it is unknown.
+func (r *report) judgeMemory(conf *config.Config, total, swapped int64) {
+	if need := conf.Cache + int64(len(conf.Bricks))*brickMemory; len(conf.Bricks) > 0 && total > 0 && need > total/4*3 {
+		r.add(memoryLow, advice("lower cache.size in petal.toml and restart the node, or add memory"),
+			"it needs about %s with its cache of %s, and the machine has only %s", phrase.Size(need), phrase.Size(conf.Cache), phrase.Size(total))
+	}
+	if swapped > swapTolerance {
+		r.add(memorySwapped, api.Fix{Description: "keep petal out of swap, and restart it", Command: "systemctl set-property petal MemorySwapMax=0"},
+			"%s of its memory is swapped out, which can make it pause until the others declare it down", phrase.Size(swapped))
+	}
+}
+
+// checkCertificate checks the certificate that an administrator has supplied. Nodes renew their own certificates.
+func (r *report) checkCertificate(admin config.Admin, now time.Time) {
+	renew := api.Fix{Description: "put a valid certificate into " + admin.Certificate + ", and reload", Command: "systemctl reload petal"}
+	c := keypair.Load(admin)
+	switch err := c.Check(now); {
+	case errors.Is(err, os.ErrPermission):
+		r.add(notChecked, advice("run the command as root, and let the user petal read the file"), "its certificate was not checked: %v", err)
+	case err != nil:
+		r.add(certificateExpiry, renew, "the certificate of its dashboard is not valid: %v", err)
+	case c.Check(now.Add(expiryNotice)) != nil:
+		r.add(certificateExpiry, renew, "the certificate of its dashboard expires on %s", c.Leaf.NotAfter.Format(time.DateOnly))
+	}
+}

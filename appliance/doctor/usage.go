@@ -1,0 +1,106 @@
+package doctor
+
+import (
+	"slices"
+	"time"
+
+	"petal/appliance/api"
+	"petal/cluster/meta"
+	"petal/cluster/phrase"
+)
+
+// recent is the greatest age of a snapshot or replica that still counts as protection. It allows for a weekly schedule.
+const recent = 8 * 24 * time.Hour
+
+// Review checks how a cluster is used: who may access its disks, how they are protected, and how large they may grow.
+func Review(s *meta.State, now time.Time) []api.Condition {
+	r := &report{subject: api.Subject{Kind: "cluster"}}
+	r.checkTargets(s)
+	r.checkTokens(s, now)
+	r.checkProtection(s, now)
+	r.checkCommitment(s)
+	return r.findings()
+}
+
+func (r *report) checkTargets(s *meta.State) {
+	var open []string
+	for _, t := range s.Targets() {
+		if slices.ContainsFunc(t.LUNs, t.OpenToAll) {
+			open = append(open, t.Name)
+		}
+	}
+	if len(open) > 0 {
+		r.add(targetOpen, api.Fix{Description: "name the hosts that may log in to each",
+			Command: "petal target acl " + phrase.ShellWord(open[0]) + " --add INITIATOR"},
+			"every machine that reaches a portal can use %s", phrase.Named("target", open))
+	}
+}
+
+func (r *report) checkTokens(s *meta.State, now time.Time) {
+	for _, a := range s.Access() {
+		if a.Expired(now.Add(expiryNotice)) {
+			verb := "expires"
+			if a.Expired(now) {
+				verb = "expired"
+			}
+			r.add(tokenExpiry, api.Fix{Description: "give its user a new token (`petal access create`), and remove this one",
+				Command: "petal access remove " + a.Name},
+				"the access token %s %s on %s", a.Name, verb, a.Expires.Format(time.DateOnly))
+		}
+	}
+}
+
+// checkProtection skips disks that hosts cannot change, and disks that are less than a day old.
+func (r *report) checkProtection(s *meta.State, now time.Time) {
+	replicated := map[meta.ID]bool{}
+	for _, x := range s.Replications() {
+		for _, id := range x.Disks {
+			replicated[id] = now.Sub(x.SentAt) < recent
+		}
+	}
+	var withoutSnapshot, withoutReplica []string
+	for _, d := range s.Disks() {
+		if d.Replica || d.ReadOnly || d.Copy != nil || now.Sub(d.Created) < 24*time.Hour {
+			continue
+		}
+		if !slices.ContainsFunc(s.Snapshots(d.ID), func(x *meta.Snapshot) bool { return now.Sub(x.Created) < recent }) {
+			withoutSnapshot = append(withoutSnapshot, d.Name)
+		}
+		if !replicated[d.ID] {
+			withoutReplica = append(withoutReplica, d.Name)
+		}
+	}
+	if all := withoutSnapshot; len(all) > 0 {
+		r.add(noSnapshot, api.Fix{Description: "create a schedule for each",
+			Command: "petal snapshot schedule set nightly " + all[0] + " --at 02:00 --keep-daily 7"},
+			"%s %s no snapshot from the last 8 days, so a file that a host deletes cannot be restored",
+			phrase.Named("disk", all), phrase.Pick(len(all), "has", "have"))
+	}
+	if all := withoutReplica; len(all) > 0 {
+		r.add(noReplica, advice("see `petal replicate set --help`, or back up the data in another way"),
+			"%s %s not been replicated to another cluster in the last 8 days", phrase.Named("disk", all), phrase.Pick(len(all), "has", "have"))
+	}
+}
+
+// checkCommitment compares the space that the disks would need if they were written completely with that of the bricks.
+// It ignores snapshots, which can need any amount.
+func (r *report) checkCommitment(s *meta.State) {
+	var promised, capacity float64 // bytes; a sum of sizes can exceed 64 bits
+	for _, node := range s.DataNodes() {
+		for _, b := range node.AllBricks() {
+			capacity += float64(b.Capacity)
+		}
+	}
+	for _, d := range s.Disks() {
+		scheme := s.GMap(s.Family(d.Family).GMap).Scheme
+		factor := float64(scheme.Copies())
+		if k, m := scheme.Shards(); k > 0 {
+			factor = float64(k+m) / float64(k)
+		}
+		promised += factor * float64(d.Size)
+	}
+	if capacity > 0 && promised > capacity {
+		r.add(overcommitted, advice("watch the line `room` of `petal status`, and make sure that alerts reach you: `petal notify test`"),
+			"if hosts filled all disks, they would need %.1f times the %s that the bricks have", promised/capacity, phrase.Size(uint64(capacity)))
+	}
+}
