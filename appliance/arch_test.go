@@ -49,7 +49,7 @@ cluster/peer              > cluster/peer/pki, cluster/cache, cluster/wire, clust
 cluster/brick             > journal, journal/vfs, journal/record, cluster/slab, cluster/cache, placement
 cluster/phrase
 cluster/meta/metapb
-cluster/meta              > cluster/meta/metapb, placement
+cluster/meta              > cluster/meta/metapb, cluster/times, placement
 cluster/consensus         > cluster/meta, cluster/meta/metapb, cluster/times, journal, journal/vfs, placement
 cluster/shard             > cluster/brick, cluster/cache, cluster/meta, cluster/slab, cluster/times, cluster/wire, placement, placement/erasure
 cluster/replica           > cluster/blocklock, cluster/brick, cluster/cache, cluster/link, cluster/meta, cluster/shard, cluster/slab
@@ -81,7 +81,7 @@ appliance/web             > appliance/api, appliance/config, appliance/health
 appliance/logging         > appliance/api, appliance/config
 appliance/keypair         > appliance/config
 appliance/apierr          > cluster, cluster/meta, cluster/volume, appliance/api
-appliance/export          > cluster, cluster/meta, cluster/query, cluster/times, cluster/volume, placement, target, target/lun, appliance/config
+appliance/export          > cluster, cluster/meta, cluster/query, cluster/volume, placement, target, target/lun, appliance/config
 appliance/doctor          > cluster/meta, cluster/peer, appliance/api, appliance/config, appliance/export, appliance/keypair
 appliance/offline         > cluster, cluster/brick, cluster/meta, cluster/slab, cluster/times, journal/vfs, placement, appliance/api
                           > appliance/config, appliance/export, appliance/health, appliance/keypair, appliance/logging

@@ -14,7 +14,6 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/api/server"
 	"petal/appliance/logging"
-	"petal/appliance/offline"
 	"petal/appliance/telemetry"
 	"petal/appliance/web"
 	"petal/cluster/meta"
@@ -24,7 +23,7 @@ import (
 func (a *appliance) adminHandlers() adminHandlers {
 	service, audit := a.service, logging.Audit(a.log)
 	refusals := newRefusalLog(audit)
-	trust := &tokenTrust{sync: a.node.Sync, quorum: service.Quorum, lease: offline.Times(a.conf.Time).Lease}
+	trust := &tokenTrust{sync: a.node.Sync, quorum: service.Quorum, lease: func() time.Duration { return a.node.Times().Current().Lease }}
 	ctx, stop := context.WithCancel(context.Background())
 	go trust.run(ctx)
 	a.onRelease(func() { stop(); refusals.summarize() })
@@ -50,10 +49,10 @@ func callerOf(t meta.Access, known bool, authority [32]byte, now time.Time) (api
 	why := ""
 	switch {
 	case !known:
-		why = "the cluster does not know this token: it has been removed, or it belongs to another cluster"
+		why = "the cluster does not know this token: it has been removed or revoked, or it belongs to another cluster"
 	case t.Expired(now):
 		why = fmt.Sprintf("token %s expired at %s", t.Name, t.Expires.Format(time.RFC3339))
-	case t.Authority != authority: // the token still makes its client trust a removed node, which could steal it
+	case t.Authority != authority: // petal 0.2 has replaced the authority that the token names
 		why = fmt.Sprintf("token %s was created before a node was removed", t.Name)
 	default:
 		return api.Caller{Name: "token " + t.Name, Role: api.Role(t.Role)}, nil
@@ -71,19 +70,17 @@ const trustLeases = 15
 type tokenTrust struct {
 	sync   func(context.Context) error // returns nil when the node's state is current
 	quorum func() bool                 // reports whether the node has a quorum; without one, sync would only time out
-	lease  time.Duration
+	lease  func() time.Duration
 
 	confirmed atomic.Pointer[time.Time] // start of the last successful sync, by the monotonic clock
 }
 
 // run keeps confirming the node's state until ctx ends.
 func (t *tokenTrust) run(ctx context.Context) {
-	ticks := time.NewTicker(t.lease)
-	defer ticks.Stop()
 	for {
 		t.confirm(ctx)
 		select {
-		case <-ticks.C:
+		case <-time.After(t.lease()):
 		case <-ctx.Done():
 			return
 		}
@@ -101,7 +98,7 @@ func (t *tokenTrust) confirm(ctx context.Context) bool {
 
 // check returns an *api.Error if the node must not rely on its list of tokens.
 func (t *tokenTrust) check(ctx context.Context) error {
-	limit := trustLeases * t.lease
+	limit := trustLeases * t.lease()
 	last := t.confirmed.Load()
 	if last != nil && time.Since(*last) < limit || t.confirm(ctx) {
 		return nil

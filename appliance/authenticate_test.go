@@ -70,7 +70,7 @@ func TestTokenTrust(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var reached atomic.Bool
 		const lease = 2 * time.Second
-		trust := &tokenTrust{lease: lease, quorum: func() bool { return true }, sync: func(context.Context) error {
+		trust := &tokenTrust{lease: func() time.Duration { return lease }, quorum: func() bool { return true }, sync: func(context.Context) error {
 			if !reached.Load() {
 				return errors.New("no quorum")
 			}

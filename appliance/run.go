@@ -141,7 +141,7 @@ func (a *appliance) start(ctx context.Context) error {
 	a.onRelease(remove)
 	a.metrics = telemetry.NewMetrics(func() *meta.State { return a.exports.Names() })
 	iscsi := a.conf.ISCSI
-	a.exports = export.New(export.Config{Node: a.node, Portals: a.conf.Portals, Times: offline.Times(a.conf.Time), Log: a.log,
+	a.exports = export.New(export.Config{Node: a.node, Portals: a.conf.Portals, Log: a.log,
 		Forget: a.metrics.Forget,
 		Target: target.Config{NopInterval: iscsi.NopInterval, NopTimeout: iscsi.NopTimeout, LoginTimeout: iscsi.LoginTimeout,
 			Observe: a.metrics.Session}})
@@ -164,7 +164,7 @@ func (a *appliance) start(ctx context.Context) error {
 // process describes this process to package admin.
 func (a *appliance) process() admin.Process {
 	p := admin.Process{Version: Version, Started: a.started, Recovery: time.Since(a.started),
-		Times: offline.Times(a.conf.Time), Stopping: a.draining, Config: a.live.Load,
+		Stopping: a.draining, Config: a.live.Load,
 		ConfigProblems: func() (string, string) {
 			return *cmp.Or(a.refused.Load(), new("")), *cmp.Or(a.rejected.Load(), new(""))
 		},

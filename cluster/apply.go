@@ -22,6 +22,7 @@ func (n *Node) applyState(s *meta.State) {
 	}
 	old := n.State()
 	n.logSpace(old, s)
+	followScale(&n.base, s)
 	keyed := n.Trust.applyKeys(s)
 	n.state.Store(s)
 	n.setPeers(peersOf(s, n.self))

@@ -73,6 +73,9 @@ type JoinAnswer struct {
 func (n *Node) AddMember(r JoinRequest, done func(JoinAnswer, error)) {
 	cmd := meta.Command(&metapb.Join{TokenHash: r.TokenHash, Name: r.Name, Site: r.Site, Kind: nodeKind(r.Witness), Addresses: r.Addresses, Portals: r.Portals,
 		Release: r.Release, TimesPermille: r.Times})
+	if meta.ClusterTimeScale.In(r.Release) {
+		cmd.GetJoin().TimesPermille = 0
+	}
 	if n.State().Supports(meta.NodeKeys) && meta.NodeKeys.In(r.Release) {
 		cmd.GetJoin().PublicKey = r.PublicKey
 	}
@@ -185,7 +188,7 @@ func requestMembership(ctx context.Context, opt *Options, t peer.Token, r *Repla
 	if opt.Witness {
 		q.Kind = "witness"
 	}
-	more := joinExtra{Release: meta.Release, Times: opt.timesPermille()}
+	more := joinExtra{Release: meta.Release}
 	if r != nil { // petal 0.2 ignores these fields, and then refuses the name because it is taken
 		q.Name, more.Name, more.Replace = r.Name, opt.Name, r
 	}
@@ -298,7 +301,7 @@ func (j joiner) Join(ctx context.Context, secret [16]byte, q *peer.JoinRequest) 
 // joinExtra holds the fields of a join request that package peer carries without reading them.
 type joinExtra struct {
 	Release uint32 `json:"release"`
-	Times   uint32 `json:"times"` // permille of the default intervals
+	Times   uint32 `json:"times"` // permille of the default intervals; 0 if the node adopts the cluster's
 	// Replace is set if the node replaces a dead one. Name is then its new name.
 	Replace *Replacement `json:"replace,omitempty"`
 	Name    string       `json:"name,omitempty"`

@@ -63,7 +63,8 @@ func (k *keyring) decrypt(owner string, encrypted []byte) (secret []byte, err er
 	return nil, err
 }
 
-// update replaces the keys by those that the cluster state holds for this node.
+// update replaces the keys by those that the cluster state holds for this node. own may be nil if wrapped is
+// empty.
 func (k *keyring) update(own *pki.Identity, wrapped, former []byte) error {
 	if now := k.now.Load(); bytes.Equal(now.wrapped, wrapped) && bytes.Equal(now.former, former) {
 		return nil
@@ -95,11 +96,15 @@ func (k *keyring) update(own *pki.Identity, wrapped, former []byte) error {
 const adviceKey = "copy it from another node, which has the same key, or restore it from a backup; otherwise remove it and set all CHAP secrets again"
 
 // loadKey reads keyFile, or creates it with a random key.
-func loadKey(fsys vfs.FS, random func([]byte)) (key [32]byte, err error) {
-	b, err := readFile(fsys, keyFile, 1<<10)
+func loadKey(fsys vfs.FS, random func([]byte)) (secretKey, error) {
+	return loadKeyFile(fsys, keyFile, random)
+}
+
+func loadKeyFile(fsys vfs.FS, name string, random func([]byte)) (key secretKey, err error) {
+	b, err := readFile(fsys, name, 1<<10)
 	if err == nil {
 		if len(b) != len(key) {
-			return key, &meta.Error{Kind: meta.ErrInvalid, Thing: keyFile, Why: fmt.Sprintf("it has %d bytes instead of %d", len(b), len(key)),
+			return key, &meta.Error{Kind: meta.ErrInvalid, Thing: name, Why: fmt.Sprintf("it has %d bytes instead of %d", len(b), len(key)),
 				Advice: adviceKey}
 		}
 		return secretKey(b), nil
@@ -108,5 +113,5 @@ func loadKey(fsys vfs.FS, random func([]byte)) (key [32]byte, err error) {
 		return key, err
 	}
 	random(key[:])
-	return key, writeFile(fsys, keyFile, key[:])
+	return key, writeFile(fsys, name, key[:])
 }

@@ -60,8 +60,8 @@ type Options struct {
 	Listener net.Listener
 	Dial     func(ctx context.Context, network, address string) (net.Conn, error)
 
-	// Times holds the cluster's intervals, which must be equal on all members. The zero value selects the
-	// defaults.
+	// Times holds the intervals of a cluster that this node creates. A member keeps their proportions, and
+	// adopts the cluster's scale. The zero value selects the defaults.
 	Times times.Times
 	Log   *slog.Logger
 
@@ -123,8 +123,5 @@ func (o *Options) check() error {
 	return o.Times.Check()
 }
 
-// timesPermille returns the intervals in permille of their defaults. The cluster state records this scale,
-// because leases are safe only if all members use the same one.
-func (o *Options) timesPermille() uint32 {
-	return uint32(1000 * float64(o.Times.Lease) / float64(times.Default().Lease))
-}
+// timesPermille returns the configured time scale, as commands state it.
+func (o *Options) timesPermille() uint32 { return uint32(o.Times.Permille()) }

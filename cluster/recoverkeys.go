@@ -45,8 +45,7 @@ func (r *Recovery) inspectKeys(opt *Options, own *pki.Identity) error {
 	if err != nil {
 		return err
 	}
-	if own != nil {
-		wrapped, former := s.Keys(self)
+	if wrapped, former := s.Keys(self); own != nil || len(wrapped) == 0 {
 		_ = ring.update(own, wrapped, former) // secrets that cannot be decrypted are listed below
 	}
 	r.Secrets = lostSecrets(s, ring)

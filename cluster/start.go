@@ -48,7 +48,8 @@ func (n *Node) beginStart() {
 // start examines the first brick and requests an incarnation.
 func (n *Node) start(s *meta.State) {
 	cmd := &metapb.Start{Node: uint32(n.self), Release: meta.ReleaseToAnnounce(s, n.self), Addresses: n.opt.addresses(), Portals: n.opt.Portals,
-		TimesPermille: n.opt.timesPermille(), AcceptLoss: n.opt.AcceptLoss || !n.opt.Witness && n.opt.Bricks[0].AcceptLoss}
+		TimesPermille: scaleToRecord(&n.base, s), AcceptLoss: n.opt.AcceptLoss || !n.opt.Witness && n.opt.Bricks[0].AcceptLoss}
+	claimAddresses(&n.base, s, cmd)
 	var id brick.Identity
 	if !n.opt.Witness {
 		var err error

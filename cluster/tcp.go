@@ -51,6 +51,12 @@ func transportOf(opt *Options, id *identity) func(placement.NodeID, Handler) (Tr
 			Plain: opt.Plain, Pool: n.pool, Handler: h, Joiner: joiner{n}, Clock: times.Real{}, Times: n.times, Log: opt.Log,
 			WasRemoved: func(id placement.NodeID) bool { return n.State().Gone(id) }, Refused: n.logRefusal, Expelled: n.handleExpelled,
 		}
+		o.Recorded = func() []string {
+			if node := n.State().Node(self); node != nil {
+				return slices.Clone(node.Addresses)
+			}
+			return nil
+		}
 		if a := opt.addresses(); len(a) > 0 {
 			o.Advertise = a[0]
 		}

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -20,16 +21,14 @@ import (
 // and the cluster stores only its hash. authority is the fingerprint by which the client recognizes the
 // cluster. With a ttl of 0 the token does not expire.
 //
-// Removing a node replaces the authority, because a client would otherwise present its token to the removed
-// node, which knows the old authority's key. All tokens must then be created again.
+// The token stays valid when a node is removed, provided that all members support meta.LastingTokens.
 func (x *Trust) CreateAccess(ctx context.Context, name, role string, ttl time.Duration) (secret, authority [32]byte, err error) {
 	x.awaitAuthority(ctx)
-	a, err := x.ensureAuthority(ctx)
-	if err != nil {
+	if _, err := x.ensureAuthority(ctx); err != nil {
 		return secret, authority, err
 	}
 	rand.Read(secret[:]) // never fails
-	authority = pki.Fingerprint(a.Cert)
+	authority = x.Authority()
 	hash := sha256.Sum256(secret[:])
 	cmd := &metapb.Access{Name: name, Role: role, Hash: hash[:], Authority: authority[:]}
 	if ttl != 0 {
@@ -38,9 +37,9 @@ func (x *Trust) CreateAccess(ctx context.Context, name, role string, ttl time.Du
 	return secret, authority, x.Submit(ctx, cmd)
 }
 
-// Authority returns the fingerprint of the cluster's authority, or zero if there is none.
+// Authority returns the fingerprint of the authority for access tokens, or zero if there is none.
 func (x *Trust) Authority() (fingerprint [32]byte) {
-	if cert, _ := x.State().CA(); len(cert) > 0 {
+	if cert, _ := meta.AccessAuthority(x.State()); len(cert) > 0 {
 		if block, _ := pem.Decode(cert); block != nil {
 			fingerprint = sha256.Sum256(block.Bytes)
 		}
@@ -49,8 +48,8 @@ func (x *Trust) Authority() (fingerprint [32]byte) {
 }
 
 // AdminTLS returns the TLS configuration for remote administration. The node presents a certificate that it
-// issues in memory with the cluster's authority, even if the nodes do not use TLS among themselves. It
-// reissues the certificate when that is about to expire or the authority has changed. Without an authority,
+// issues in memory with the authority for access tokens, even if the nodes do not use TLS among themselves.
+// It reissues the certificate when that is about to expire or the authority has changed. Without an authority,
 // every client is refused.
 func (x *Trust) AdminTLS() *tls.Config {
 	var mu sync.Mutex
@@ -59,8 +58,9 @@ func (x *Trust) AdminTLS() *tls.Config {
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 			mu.Lock()
 			defer mu.Unlock()
-			if now := x.env.Wall(); own == nil || x.outdated(own) || own.Due(now) <= 0 {
-				a, err := x.authority()
+			cert, key := meta.AccessAuthority(x.State())
+			if now := x.env.Wall(); own == nil || !bytes.Equal(cert, own.AuthorityPEM()) || own.Due(now) <= 0 {
+				a, err := x.openAuthority(cert, key)
 				if err != nil {
 					return nil, err
 				}
@@ -109,8 +109,8 @@ func (x *Trust) tokenError(hash [32]byte) error {
 	return peer.ErrTokenUnknown
 }
 
-// awaitAuthority waits briefly for a pending replacement of the authority to finish, because a token contains
-// the authority's fingerprint.
+// awaitAuthority waits briefly for a pending replacement of the authority to finish, because that may invalidate
+// a new token.
 func (x *Trust) awaitAuthority(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 2*x.times.Current().Lease)
 	defer cancel()

@@ -26,13 +26,17 @@ type Trust struct {
 	*base
 	ring *keyring
 
-	renewing                            sync.Mutex
+	renewing, revoking                  sync.Mutex
 	replacing, publishing, reencrypting atomic.Bool // each is set while its command is being proposed
 }
 
 // authority returns the cluster's certificate authority, with its decrypted key.
 func (x *Trust) authority() (*pki.Authority, error) {
-	cert, encrypted := x.State().CA()
+	return x.openAuthority(x.State().CA())
+}
+
+// openAuthority decrypts the key of an authority in the cluster state.
+func (x *Trust) openAuthority(cert, encrypted []byte) (*pki.Authority, error) {
 	if len(cert) == 0 {
 		return nil, &meta.Error{Kind: meta.ErrNotFound, Thing: "the cluster's authority", Advice: "create the cluster with `petal cluster init`"}
 	}
@@ -93,19 +97,23 @@ func (x *Trust) identity() (*tcp, *pki.Identity) {
 	return t, t.own
 }
 
-// applyKeys loads the keys of a new state and reports whether it succeeded. It must run before the state is
-// published, because the state's secrets may be encrypted with a new key.
+// applyKeys loads the keys of a new state and reports whether applyAuthority must follow. It must run before
+// the state is published, because the state's secrets may be encrypted with a new key.
 func (x *Trust) applyKeys(s *meta.State) bool {
 	_, own := x.identity()
-	if own == nil || s.Node(x.self) == nil {
+	wrapped, former := s.Keys(x.self)
+	if s.Node(x.self) == nil || own == nil && len(wrapped) > 0 {
 		return false
 	}
-	wrapped, former := s.Keys(x.self)
-	if err := x.ring.update(own, wrapped, former); err != nil {
+	err := x.ring.update(own, wrapped, former)
+	if err != nil && len(wrapped) == 0 && x.adoptNextKey(former) {
+		err = x.ring.update(own, wrapped, former)
+	}
+	if err != nil {
 		x.opt.Log.Error("cannot decrypt the cluster's new key: this node can neither read CHAP secrets nor renew certificates", "error", err)
 		return false
 	}
-	return true
+	return own != nil
 }
 
 // applyAuthority schedules the work that a new state requires after applyKeys. Until the node's certificate
@@ -114,6 +122,7 @@ func (x *Trust) applyAuthority(s *meta.State) {
 	_, own := x.identity()
 	if x.outdated(own) {
 		x.later(func() { x.run(x.renewIfDue) })
+		x.later(x.reencrypt)
 	}
 	if replaceable(s) || x.publicKey(s) != nil && !x.publishing.Load() { // the last node of petal 0.1 may just have been upgraded
 		x.later(x.maintainKeys)
@@ -200,12 +209,35 @@ func replaceable(s *meta.State) bool {
 		!slices.ContainsFunc(s.Nodes(), func(node *meta.Node) bool { return s.PublicKey(node.ID) == nil })
 }
 
-// nextAuthority returns the command that replaces the authority.
+// nextAuthority returns the command that replaces the authority after a removal. It keeps the authority for
+// access tokens if all members can use two.
 func (x *Trust) nextAuthority(s *meta.State) (*metapb.SetCA, error) {
-	present, err := x.authority()
+	present, err := x.openAuthority(s.CA())
 	if err != nil {
 		return nil, err
 	}
+	var key secretKey
+	x.env.Rand(key[:])
+	cmd, err := x.successor(s, present, key, s.Nodes())
+	if err != nil || !s.Supports(meta.LastingTokens) {
+		return cmd, err
+	}
+	cert, encrypted := meta.AccessAuthority(s)
+	private, err := x.ring.decrypt(caOwner, encrypted)
+	if err != nil {
+		return nil, err
+	}
+	cipher, err := meta.NewCipher(key)
+	if err != nil {
+		return nil, err
+	}
+	cmd.AccessCertificate, cmd.EncryptedAccessKey = cert, cipher.Encrypt(caOwner, private)
+	return cmd, nil
+}
+
+// successor returns a command that replaces the present authority by a new one, and the cluster's key by key,
+// which it encrypts for each of the members.
+func (x *Trust) successor(s *meta.State, present *pki.Authority, key secretKey, members []*meta.Node) (*metapb.SetCA, error) {
 	next, err := present.Successor()
 	if err != nil {
 		return nil, err
@@ -214,8 +246,6 @@ func (x *Trust) nextAuthority(s *meta.State) (*metapb.SetCA, error) {
 	if err != nil {
 		return nil, err
 	}
-	var key secretKey
-	x.env.Rand(key[:])
 	cipher, err := meta.NewCipher(key)
 	if err != nil {
 		return nil, err
@@ -226,7 +256,7 @@ func (x *Trust) nextAuthority(s *meta.State) (*metapb.SetCA, error) {
 	}
 	cmd := &metapb.SetCA{Replaces: present.CertPEM(), Certificate: next.CertPEM(),
 		EncryptedKey: cipher.Encrypt(caOwner, private), FormerKeys: cipher.Encrypt(keyOwner, former)}
-	for _, node := range s.Nodes() {
+	for _, node := range members {
 		public := s.PublicKey(node.ID)
 		wrapped, err := pki.Wrap(public, key[:], keyOwner)
 		if err != nil {
@@ -326,7 +356,7 @@ func (x *Trust) checkKey() {
 }
 
 // DerivedKey returns a secret for one purpose. It is equal on all members, is never stored, and changes with
-// the cluster's key after a node has been removed. It does not block.
+// the cluster's key after a removal or a revocation. It does not block.
 func (x *Trust) DerivedKey(purpose string) [32]byte {
 	key := x.ring.key()
 	h := hmac.New(sha256.New, key[:])

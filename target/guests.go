@@ -67,7 +67,7 @@ type guest struct {
 
 // askLimit returns a context with the timeout for a question that a healthy node answers immediately.
 func (s *Server) askLimit() (context.Context, context.CancelFunc) {
-	return context.WithTimeout(context.Background(), s.cfg.Moving.Patience/asksPerTimeout)
+	return context.WithTimeout(context.Background(), s.cfg.Moving.timeout()/asksPerTimeout)
 }
 
 func (s *Server) ask(ctx context.Context, node uint32, q question) answer {

@@ -50,6 +50,15 @@ type Moving struct {
 	// Patience is how long a command may still take effect after its host has abandoned the session. It is
 	// also how long a stopping server waits for a host to log in again.
 	Patience time.Duration
+	// PatienceFunc, if set, replaces Patience by a value that may change. It must not block.
+	PatienceFunc func() time.Duration
+}
+
+func (m *Moving) timeout() time.Duration {
+	if m.PatienceFunc != nil {
+		return m.PatienceFunc()
+	}
+	return m.Patience
 }
 
 // moveMode determines whether a node accepts new sessions.
@@ -101,7 +110,7 @@ func (m *moves) setMode(next moveMode) bool {
 func (s *Server) markInDoubt() {
 	s.moves.mu.Lock()
 	defer s.moves.mu.Unlock()
-	s.moves.settled = time.Now().Add(s.cfg.Moving.Patience)
+	s.moves.settled = time.Now().Add(s.cfg.Moving.timeout())
 }
 
 func (m *moves) settledAt() time.Time {
@@ -139,7 +148,7 @@ func (s *Server) requestMoves() {
 			if e.guest != nil && s.isUp(e.guest.origin) || e.guest == nil && len(s.destinations(e)) > 0 {
 				s.moves.expectBack(e)
 				e.session.Drain(context.Background(), drainGrace)
-				time.AfterFunc(s.cfg.Moving.Patience, func() { s.moves.expectNoMore(e) })
+				time.AfterFunc(s.cfg.Moving.timeout(), func() { s.moves.expectNoMore(e) })
 			}
 		})
 	}
@@ -177,7 +186,7 @@ func (s *Server) awaitMove(ctx context.Context, e *entry) {
 	case <-ctx.Done():
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, s.cfg.Moving.Patience)
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.Moving.timeout())
 	defer cancel()
 	defer context.AfterFunc(e.replaced, cancel)()
 	if !s.moves.redirections.await(ctx, e.nexus) && e.replaced.Err() == nil {
@@ -248,7 +257,7 @@ func (s *Server) recall(n nexus) (came bool, err error) {
 // Moving.Patience has passed since back, the time of the host's new login. It returns errTooEarly if neither
 // happens within reinstateTimeout.
 func (s *Server) askUntilSafe(back time.Time, ask func(context.Context) bool) error {
-	safe := back.Add(s.cfg.Moving.Patience)
+	safe := back.Add(s.cfg.Moving.timeout())
 	ctx, cancel := context.WithTimeout(context.Background(), min(time.Until(safe), reinstateTimeout))
 	defer cancel()
 	if ask(ctx) {

@@ -16,7 +16,7 @@ import (
 func (s *Server) reconcileLoop(ctx context.Context) {
 	for {
 		select {
-		case <-time.After(s.cfg.Moving.Patience):
+		case <-time.After(s.cfg.Moving.timeout()):
 			s.reconcile(ctx, time.Now())
 		case <-ctx.Done():
 			return
@@ -36,9 +36,9 @@ func (s *Server) reconcile(ctx context.Context, now time.Time) {
 	for _, n := range rs.list() {
 		switch {
 		case n.Node != 0 && !slices.Contains(peers, n.Node):
-			rs.orphan(n, now, s.cfg.Moving.Patience)
+			rs.orphan(n, now, s.cfg.Moving.timeout())
 		case !silent[n.Node]:
-			limit, cancel := context.WithTimeout(ctx, s.cfg.Moving.Patience/asksPerTimeout)
+			limit, cancel := context.WithTimeout(ctx, s.cfg.Moving.timeout()/asksPerTimeout)
 			silent[n.Node] = s.askAbout(limit, n) == noAnswer
 			cancel()
 			if !silent[n.Node] {

@@ -28,7 +28,7 @@ func loneNode(t *testing.T) *cluster.Node {
 // loneService returns the operations of a lone node.
 func loneService(t *testing.T) *core {
 	node, log := loneNode(t), slog.New(slog.DiscardHandler)
-	exports := export.New(export.Config{Node: node, Times: times.Default(), Log: log})
+	exports := export.New(export.Config{Node: node, Log: log})
 	t.Cleanup(exports.Server().Close)
 	conf := config.Default(t.TempDir())
 	return New(Config{Node: node, Exports: exports, Log: log, Process: Process{Config: func() *config.Config { return conf }}}).disks.core

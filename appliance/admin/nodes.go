@@ -114,7 +114,15 @@ func (a nodes) RemoveNode(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	return a.commit(ctx, a.node.Submit(ctx, &metapb.Leave{Name: member.Name}), "node removed", "name", member.Name)
+	if err := a.commit(ctx, a.node.Submit(ctx, &metapb.Leave{Name: member.Name}), "node removed", "name", member.Name); err != nil {
+		return err
+	}
+	s := a.node.State()
+	older := func(v *meta.Node) bool { return v.ID != member.ID && !meta.LastingTokens.In(v.Release) }
+	if len(s.Access()) > 0 && slices.ContainsFunc(s.Nodes(), older) {
+		api.Warn(ctx, "some nodes do not run petal 0.3 yet, so the removal ends all access tokens: create them again with `petal access create`")
+	}
+	return nil
 }
 
 func (a nodes) ReportEnd(_ context.Context, name string, incarnation uint64) error {

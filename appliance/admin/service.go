@@ -22,7 +22,6 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/phrase"
 	"petal/cluster/query"
-	"petal/cluster/times"
 	"petal/placement"
 	"petal/target"
 )
@@ -40,8 +39,7 @@ type Config struct {
 type Process struct {
 	Version  string
 	Started  time.Time
-	Recovery time.Duration // from Started until the bricks and the state were open
-	Times    times.Times
+	Recovery time.Duration   // from Started until the bricks and the state were open
 	Stopping <-chan struct{} // closed when the node begins to stop
 
 	Config         func() *config.Config           // returns the configuration that is in effect
@@ -95,7 +93,7 @@ var _ interface {
 func New(c Config) *Service {
 	k := &core{node: c.Node, exports: c.Exports, server: c.Exports.Server(), monitor: c.Monitor,
 		log: c.Log, auditLog: logging.Audit(c.Log), process: c.Process, conf: c.Process.Config()}
-	k.notifier = notify.New(notifiedNode{status{k}}, c.Process.Times.Lease, c.Log)
+	k.notifier = notify.New(notifiedNode{status{k}}, func() time.Duration { return c.Node.Times().Longest().Lease }, c.Log)
 	k.api = &Service{audit{k}, &checkups{core: k}, control{k}, disks{k}, groups{k}, links{k}, moves{k}, nodes{k},
 		parity{k}, replications{k}, schedules{k}, scrubs{k}, sessions{k, c.Monitor}, shares{k}, snapshots{k},
 		status{k}, targets{k}, tokens{k}, transfers{k}, k.notifier}

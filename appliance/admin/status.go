@@ -65,7 +65,7 @@ func (a status) Status(context.Context) (api.Status, error) {
 func (a status) facts(s *meta.State, c api.Cluster, bricks []cluster.BrickStatus) health.Facts {
 	now := a.node.Now()
 	f := health.Facts{
-		Self: a.node.Self(), Now: now, Started: a.process.Started, Replace: a.process.Times.Replace, Cluster: c,
+		Self: a.node.Self(), Now: now, Started: a.process.Started, Replace: a.node.Times().Current().Replace, Cluster: c,
 		Resync: a.resync(), Scrub: describeScrub(s, a.process.Started, now), Notified: a.notifier.Outcomes(),
 		Superseded: a.node.Superseded(), Removed: a.node.Removed(), NotServed: a.exports.Problems(),
 		Certificate: a.process.Certificate().Check(now),
@@ -145,7 +145,8 @@ func (a status) clusterStatus(s *meta.State) api.Cluster {
 	agreed := a.node.RaftStatus()
 	out := api.Cluster{ID: meta.UUID(s.ClusterID()), Name: s.Name(), Voters: []string{},
 		Quorum: agreed.Quorum, Lease: a.node.Leased(), CutOff: a.node.Isolation.From(),
-		Alone: a.conf.Cluster.Listen == "", Plain: a.conf.Cluster.Listen != "" && a.conf.Cluster.Plain, Release: s.Release()}
+		Alone: a.conf.Cluster.Listen == "", Plain: a.conf.Cluster.Listen != "" && a.conf.Cluster.Plain, Release: s.Release(),
+		TimeScale: describeTimeScale(s, a.node.Times())}
 	if agreed.Leader != 0 {
 		out.Leader = s.NameOf(agreed.Leader)
 	}

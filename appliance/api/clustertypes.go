@@ -16,6 +16,8 @@ type Cluster struct {
 	Alone   bool     `json:"alone" doc:"cluster.listen is not set, so no other node can join"`
 	Plain   bool     `json:"plain,omitempty" doc:"this node talks to the others without TLS (cluster.plain)"`
 	Release uint32   `json:"release" doc:"lowest protocol release among the nodes: 2 is petal 0.1, 3 is 0.2, 4 is 0.3"`
+
+	TimeScale *TimeScale `json:"time_scale,omitempty" doc:"absent before petal 0.3"`
 }
 
 // Health describes whether a disk can be used, and which failures would interrupt it or lose data.
@@ -209,7 +211,7 @@ type Access struct {
 	Role    Role       `json:"role"`
 	Created time.Time  `json:"created"`
 	Expires *time.Time `json:"expires,omitempty" doc:"absent if it never expires"`
-	State   string     `json:"state" enum:"good,expired,outdated" doc:"outdated: the cluster's authority has changed since, because a node was removed"`
+	State   string     `json:"state" enum:"good,expired,outdated" doc:"outdated: a node was removed since, while some node ran petal 0.2"`
 	Token   string     `json:"token,omitempty" doc:"the secret; present only in the response that creates the token"`
 }
 

@@ -83,7 +83,7 @@ func remoteError(address string, err error) error {
 	switch {
 	case errors.Is(err, errOtherCluster):
 		message = fmt.Sprintf("the server at %s has no certificate of the cluster that created the token", address)
-		advice = "check the address; after `petal node remove` the cluster has a new authority, so create a new token with `petal access create`"
+		advice = "check the address; if the cluster has a new authority, as after `petal cluster revoke`, create a new token with `petal access create`"
 	case errors.As(err, &invalid):
 		message, advice = fmt.Sprintf("the certificate of the node at %s is not valid at this time: %v",
 			address, err), "compare the clocks of the two machines"

@@ -82,6 +82,7 @@ type ClusterService interface {
 	Status(ctx context.Context) (Status, error)
 	Events(ctx context.Context, after uint64) ([]Event, error)
 	Rebalance(ctx context.Context, on bool) error
+	ChangeCluster(ctx context.Context, c ClusterChange) (Cluster, error)
 	RebalanceNow(ctx context.Context) error
 	Moves(ctx context.Context) (Moves, error)
 	Links(ctx context.Context) ([]Link, error)
@@ -94,6 +95,7 @@ type AccessService interface {
 	AccessTokens(ctx context.Context) ([]Access, error)
 	CreateAccess(ctx context.Context, a NewAccess) (Access, error)
 	RemoveAccess(ctx context.Context, name string) error
+	Revoke(ctx context.Context, r Revoke) (Revocation, error)
 }
 
 // SyncService lets a program that switches between nodes avoid reading outdated state. Without a call of

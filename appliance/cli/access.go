@@ -23,7 +23,7 @@ cluster.
 A viewer can see everything except secrets. An operator can also manage disks, targets,
 sessions and maintenance. An admin can do everything.
 
-"petal node remove" invalidates all tokens. Create new ones after it.`,
+Tokens stay valid when nodes are removed or replaced. "petal cluster revoke" ends them all.`,
 	flags: nodeFlags(
 		&cli.StringFlag{Name: "role", Usage: "`ROLE`: viewer, operator or admin"},
 		&cli.StringFlag{Name: "expires", Usage: "the token expires after `TIME`, such as 90d or 12h", DefaultText: "never"},

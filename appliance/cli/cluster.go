@@ -12,7 +12,8 @@ import (
 )
 
 var clusterCommand = group("cluster", "create a cluster, show its state, and let nodes join",
-	clusterInitCommand, clusterStatusCommand, clusterTokenCommand, clusterRebalanceCommand, clusterRecoverCommand)
+	clusterInitCommand, clusterStatusCommand, clusterTokenCommand, clusterRebalanceCommand, clusterRecoverCommand,
+	clusterSetCommand, clusterRevokeCommand)
 
 var clusterStatusCommand = spec{
 	name: "status", usage: "show the whole cluster: nodes, disks, problems and how to solve them",
@@ -96,6 +97,9 @@ func showCluster(w io.Writer, r clusterReport) {
 	about := append([]string{"cluster", clusterName(r.Cluster)}, quorumFacts(r.Cluster)...)
 	if r.Upgrade != nil {
 		about = append(about, "upgrade", r.Upgrade.String())
+	}
+	if t := r.Cluster.TimeScale; t != nil && (t.Scale != 1 || t.Changing()) {
+		about = append(about, "time scale", timeScaleText(*t))
 	}
 	about = append(about, spaceFacts(r.Space)...)
 	if r.Scrub != nil {

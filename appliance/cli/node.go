@@ -103,8 +103,9 @@ var nodeRemoveCommand = spec{
 first), or if it is the only voter.
 
 The cluster gets a new certificate authority and new keys, so that the removed node's
-drives cannot be used to enter the cluster. The node knew the CHAP secrets, so change
-them. To return, the node must join again with an empty directory.`,
+drives cannot be used to enter the cluster. Access tokens stay valid. If the machine was
+stolen, run "petal cluster revoke" afterwards. To return, the node must join again with
+an empty directory.`,
 	flags: nodeFlags(), run: onName("removed", (*api.Client).RemoveNode),
 }
 

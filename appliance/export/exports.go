@@ -15,7 +15,6 @@ import (
 	"petal/appliance/config"
 	"petal/cluster"
 	"petal/cluster/meta"
-	"petal/cluster/times"
 	"petal/cluster/volume"
 	"petal/target"
 	"petal/target/lun"
@@ -48,8 +47,6 @@ type Exporter struct {
 	own    []config.Portal    // the portals of this node
 	forget func([]*meta.Disk) // see Config.Forget
 	copier *lun.Copier
-
-	takeover time.Duration // maximum time until other nodes take over from a failed one
 
 	changes   chan struct{} // signals a change of the cluster state or the lease; its capacity is one
 	suspended bool          // the portals are closed; only applyState uses it
@@ -90,7 +87,6 @@ type exportedTarget struct {
 type Config struct {
 	Node    *cluster.Node
 	Portals []config.Portal
-	Times   times.Times
 	Log     *slog.Logger
 
 	// Target configures the iSCSI server. New sets its Log, Current, Moving and Refused.
@@ -102,11 +98,11 @@ type Config struct {
 // New creates a node's iSCSI server and its Exporter. The server is empty until Start or Apply.
 func New(c Config) *Exporter {
 	e := &Exporter{node: c.Node, own: c.Portals, log: c.Log, forget: c.Forget,
-		copier: newCopier(c.Node, c.Times), takeover: takeoverLeases * c.Times.Lease,
+		copier:  newCopier(c.Node),
 		changes: make(chan struct{}, 1), state: &meta.State{},
 		units: map[meta.ID]*unit{}, targets: map[string]*exportedTarget{}, problems: map[string]exportError{}}
 	e.names.Store(e.state)
-	c.Target.Log, c.Target.Current, c.Target.Moving = c.Log, e.upToDate, e.moving(c.Times)
+	c.Target.Log, c.Target.Current, c.Target.Moving = c.Log, e.upToDate, e.moving()
 	c.Target.Refused = func(r target.Refusal) { c.Node.Sessions.LoginRefused(r.Host, r.Text) }
 	e.server = target.New(c.Target)
 	return e
@@ -207,7 +203,7 @@ func (e *Exporter) retryProblems(state *meta.State, list map[string]exportError)
 
 // setGroups updates the target port groups of all devices, if they have changed.
 func (e *Exporter) setGroups(groups []lun.Group) {
-	ports := &lun.Ports{Local: uint16(e.node.Self()), Groups: groups, Transition: e.takeover}
+	ports := &lun.Ports{Local: uint16(e.node.Self()), Groups: groups, Transition: takeoverLeases * e.node.Times().Longest().Lease}
 	if ports.Equal(e.groups) {
 		return
 	}
@@ -438,10 +434,10 @@ func (m mapper) Refer(to [16]byte, at lun.Range, from [16]byte, image string, of
 
 // newCopier returns a node's manager for copy offload. Its tokens are valid at all nodes, and its window is
 // shorter than the timeout of an ordinary command.
-func newCopier(node *cluster.Node, t times.Times) *lun.Copier {
+func newCopier(node *cluster.Node) *lun.Copier {
 	return lun.NewCopier(lun.CopierConfig{
-		Key:    func() [32]byte { return node.Trust.DerivedKey("ROD tokens") },
-		Window: t.Command * 3 / 4,
-		Mapper: mapper{node},
+		Key:        func() [32]byte { return node.Trust.DerivedKey("ROD tokens") },
+		WindowFunc: func() time.Duration { return node.Times().Current().Command * 3 / 4 },
+		Mapper:     mapper{node},
 	})
 }

@@ -32,7 +32,7 @@ func loneNode(t *testing.T) *cluster.Node {
 
 // exporting returns the Exporter of a lone node, and the address of its portal. Only the test applies states.
 func exporting(t *testing.T) (*Exporter, string) {
-	e := New(Config{Node: loneNode(t), Times: times.Default(), Log: slog.New(slog.DiscardHandler)})
+	e := New(Config{Node: loneNode(t), Log: slog.New(slog.DiscardHandler)})
 	t.Cleanup(e.server.Close)
 	at, err := e.server.Listen(target.Portal{Listen: "127.0.0.1:0", TPGT: 1})
 	if err != nil {

@@ -7,7 +7,6 @@ import (
 
 	"petal/cluster/meta"
 	"petal/cluster/query"
-	"petal/cluster/times"
 	"petal/placement"
 	"petal/target"
 )
@@ -42,9 +41,10 @@ func (e *Exporter) loginsTo(name string) (out []string) {
 }
 
 // moving connects the iSCSI server to those of the other nodes, so that they can move sessions.
-func (e *Exporter) moving(t times.Times) target.Moving {
+func (e *Exporter) moving() target.Moving {
 	stored, err := e.node.Sessions.Moved()
-	return target.Moving{Stored: stored, Unreadable: err, Store: e.node.Sessions.StoreMoved, Patience: HostTimeout(t),
+	return target.Moving{Stored: stored, Unreadable: err, Store: e.node.Sessions.StoreMoved,
+		PatienceFunc: func() time.Duration { return e.node.Times().Longest().HostTimeout() },
 		Ask: func(ctx context.Context, node uint32, question []byte) ([]byte, error) {
 			return query.Target.AskOne(ctx, e.node.Queries(), placement.NodeID(node), question)
 		}}
@@ -67,8 +67,3 @@ func (e *Exporter) stepBack() {
 
 // willStop reports whether an administrator has announced that a node will stop serving.
 func willStop(member *meta.Node) bool { return member.Maintenance || member.Draining || member.Leaving }
-
-// HostTimeout returns how long initiators must keep a command whose path is lost before they send it
-// over another path (docs/internals/protocol.md, R13). Until then the command may still take effect: a node may
-// resend it for t.Command, and another node may accept it for t.Admission after that.
-func HostTimeout(t times.Times) time.Duration { return t.Command + t.Admission }

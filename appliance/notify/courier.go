@@ -36,7 +36,7 @@ const (
 type courier struct {
 	receiver
 	node   Node
-	outage time.Duration
+	outage func() time.Duration
 	log    *slog.Logger
 
 	ownFailure atomic.Pointer[string] // why the events in own could not be delivered; nil if they were
@@ -116,7 +116,7 @@ func (c *courier) watchQuorum(v View) {
 	case v.Removed: // the administrator has removed the node on purpose
 	case c.lost.IsZero():
 		c.lost = time.Now()
-	case !c.reported && time.Since(c.lost) >= c.outage+c.conf.Gather+time.Duration(v.Before)*quorumStagger:
+	case !c.reported && time.Since(c.lost) >= c.outage()+c.conf.Gather+time.Duration(v.Before)*quorumStagger:
 		add(c.lost, "quorum.lost", " has lost the quorum and serves no disks")
 		c.reported = true
 	}

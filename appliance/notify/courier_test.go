@@ -116,7 +116,7 @@ func (w *world) wantFailure(want string) {
 }
 
 func (n *testNode) start() {
-	n.notifier = New(n, 2*time.Second, slog.New(slog.DiscardHandler))
+	n.notifier = New(n, func() time.Duration { return 2 * time.Second }, slog.New(slog.DiscardHandler))
 	n.notifier.couriers[0].send = func(ctx context.Context, _ config.Notify, m *Message) (err error) {
 		var send func(context.Context) (bool, error)
 		n.w.do(func() { n.w.attempts++; send = n.send })

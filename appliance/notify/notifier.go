@@ -86,9 +86,9 @@ type Notifier struct {
 	couriers []*courier
 }
 
-// New returns a Notifier. outage is how long a node may lack a quorum in normal operation, such as during an
+// New returns a Notifier. outage returns how long a node may lack a quorum in normal operation, such as during an
 // election.
-func New(node Node, outage time.Duration, log *slog.Logger) *Notifier {
+func New(node Node, outage func() time.Duration, log *slog.Logger) *Notifier {
 	n := &Notifier{node: node}
 	for _, r := range receivers {
 		n.couriers = append(n.couriers, &courier{receiver: r, node: node, outage: outage, log: log})

@@ -88,12 +88,12 @@ func Times(c config.Time) times.Times {
 	return t
 }
 
-// defaultHostTimeout is export.HostTimeout for the default times. Many initiators use it as their default.
+// defaultHostTimeout is times.Times.HostTimeout for the default times. Many initiators use it as their default.
 const defaultHostTimeout = 5 * time.Second
 
 // TimeoutNote describes the initiator settings that a configuration's times require, or returns "".
 func TimeoutNote(c config.Time) string {
-	d := export.HostTimeout(Times(c))
+	d := Times(c).HostTimeout()
 	if d <= defaultHostTimeout {
 		return ""
 	}

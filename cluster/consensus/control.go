@@ -71,6 +71,10 @@ func (g *Group) tickLeader() {
 		g.proposeForController(cmd)
 		return
 	}
+	if cmd := g.scale.nextStep(now, l.elected); cmd != nil {
+		g.proposeForController(cmd)
+		return
+	}
 	if cmd := l.controller.Next(g.situation()); cmd != nil {
 		g.proposeForController(cmd)
 		return

@@ -40,7 +40,7 @@ type Config struct {
 	// Generation is the meta.Node.Generation of this machine.
 	Generation uint64
 	Clock      times.Clock
-	Times      times.Times
+	Times      times.Times // the group scales them as the cluster state requires
 	Transport  Transport
 	Rand       *rand.Rand       // for election timeouts
 	Wall       func() time.Time // the wall clock, for the times in commands and to detect clock jumps
@@ -114,6 +114,7 @@ type Group struct {
 	lease       ownLease
 	lostLog     lostLog
 	leader      leadership
+	scale       scaling
 	dead        map[placement.NodeID]uint64        // the last incarnation of each node that was reported dead
 	heard       map[placement.NodeID]time.Duration // when each node's last message arrived
 	sends       map[placement.NodeID]*stateSend

@@ -19,6 +19,7 @@ type leadership struct {
 	term       uint64
 	elected    time.Duration
 	granted    map[placement.NodeID]time.Duration // time of the last grant in this term
+	length     map[placement.NodeID]time.Duration // of the lease in that grant
 	process    map[placement.NodeID]uint64        // incarnation that received that grant
 	ended      map[placement.NodeID]uint64        // incarnation that has released its lease or died
 	unreached  map[placement.NodeID][]uint32      // nodes that each node cannot reach, as of its last renewal
@@ -51,6 +52,7 @@ type renewal struct {
 
 type round struct {
 	began time.Duration
+	lease time.Duration // length of the leases, by a state that is not newer than the round's read index
 	all   []renewal
 }
 
@@ -76,6 +78,7 @@ func (g *Group) roleChanged() {
 		g.leader = leadership{leading: true, term: term, elected: g.now(), controller: meta.Controller{Clock: g.now},
 			granted: map[placement.NodeID]time.Duration{}, process: map[placement.NodeID]uint64{}, ended: map[placement.NodeID]uint64{},
 			unreached: map[placement.NodeID][]uint32{}, held: map[placement.NodeID]uint64{}, rounds: map[uint64]*round{}, round: g.leader.round,
+			length:  map[placement.NodeID]time.Duration{},
 			blocked: map[placement.NodeID]uint64{}, since: map[placement.LinkID]versionSeen{}, processes: map[placement.NodeID]versionSeen{}}
 		for id, incarnation := range g.dead {
 			if node := g.view.Node(id); node != nil && node.Incarnation == incarnation {
@@ -130,7 +133,7 @@ func (g *Group) beginRound() {
 		return // retryPending begins the round once the entries of earlier leaders are applied
 	}
 	l.round++
-	r := &round{began: g.now(), all: l.batch}
+	r := &round{began: g.now(), lease: g.cfg.Times.Lease, all: l.batch}
 	for i := range r.all {
 		r.all[i].blocked = l.blocked[r.all[i].node]
 	}
@@ -153,8 +156,8 @@ func (g *Group) grant(number, index uint64) {
 		if g.rests(q.node) || g.isBlocked(q.node) || l.blocked[q.node] != q.blocked || !g.current(q.node, q.incarnation) {
 			continue
 		}
-		l.granted[q.node], l.process[q.node] = g.now(), q.incarnation
-		m := &metapb.Grant{SentNs: q.sent, Incarnation: q.incarnation, Index: index, Term: l.term, Live: live,
+		l.granted[q.node], l.length[q.node], l.process[q.node] = g.now(), r.lease, q.incarnation
+		m := &metapb.Grant{SentNs: q.sent, Incarnation: q.incarnation, Index: index, Term: l.term, Live: live, LeaseNs: int64(r.lease),
 			Better: g.view.BetterConnected(q.node, live, l.unreached), RestsSoon: l.slow.warned == q.node}
 		g.deliver(q.node, &metapb.Message{Kind: &metapb.Message_Grant{Grant: m}})
 	}
@@ -162,8 +165,8 @@ func (g *Group) grant(number, index uint64) {
 
 // live reports whether a node's latest process holds a lease from this leader, as far as the leader can tell.
 func (g *Group) live(id placement.NodeID) bool {
-	node := g.view.Node(id)
-	return node != nil && g.leader.process[id] == node.Incarnation && g.leader.ended[id] < node.Incarnation && g.now() < g.leader.granted[id]+g.cfg.Times.Lease
+	node, l := g.view.Node(id), &g.leader
+	return node != nil && l.process[id] == node.Incarnation && l.ended[id] < node.Incarnation && g.now() < l.granted[id]+l.length[id]
 }
 
 // liveNodes returns the nodes that have a lease. It returns nil just after an election, until all nodes have
@@ -284,7 +287,8 @@ func (g *Group) checkProposal(p *metapb.Proposal) (changed bool, err error) {
 		}
 		return true, nil
 	case *metapb.Command_AddReference: // as in R13, the host may have abandoned the request
-		if age := g.unixMs() - p.Command.UnixMs; max(age, -age) > g.cfg.Times.Lease.Milliseconds() {
+		age := g.unixMs() - p.Command.UnixMs
+		if max(age, -age) > g.cfg.Times.Lease.Milliseconds() || g.scale.tooOld(time.Duration(age)*time.Millisecond, g.now()) {
 			return false, refuse(meta.ErrStale, "reference", "the request took too long, or the nodes' clocks differ", "")
 		}
 	case *metapb.Command_ReplaceNode:

@@ -1,6 +1,7 @@
 package consensus
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -141,10 +142,11 @@ func (g *Group) renew() {
 func (g *Group) receiveGrant(from placement.NodeID, m *metapb.Grant) {
 	l := &g.lease
 	sent := time.Duration(m.SentNs)
-	if m.Incarnation != l.incarnation || l.released || sent > l.renewed || sent+g.cfg.Times.Lease <= l.granted {
+	end := sent + cmp.Or(time.Duration(m.LeaseNs), g.cfg.Times.Lease) // the leader decides, because this node's time scale may be outdated
+	if m.Incarnation != l.incarnation || l.released || sent > l.renewed || end <= l.granted {
 		return
 	}
-	l.granted, l.index = sent+g.cfg.Times.Lease, m.Index
+	l.granted, l.index = end, m.Index
 	g.restsSoon.Store(m.RestsSoon)
 	if f := g.cfg.OnLive; f != nil && len(m.Live) > 0 {
 		g.later(func() { f(convert[placement.NodeID](m.Live), m.Better) })

@@ -266,6 +266,7 @@ func (g *Group) start(s *meta.State, entries []*raftpb.Entry) error {
 		return err
 	}
 	g.view, g.lastNotified = s, s
+	followScale(g)
 	g.state.Store(s)
 	return nil
 }

@@ -22,6 +22,9 @@ func (n *State) start(c *metapb.Start) error {
 	if err := n.checkCompatible(namedNodeThing(node.Name), node.ID, max(c.Release, 1), c.TimesPermille); err != nil {
 		return err
 	}
+	if c.TakeAddresses {
+		takeAddresses(n, node, c.Addresses)
+	}
 	if err := n.checkAddressesFree(node, c.Addresses); err != nil {
 		return err
 	}

@@ -85,6 +85,8 @@ var commands = commandTable(
 
 	row(4, (*State).setTrouble),
 	row(4, (*State).setGuard),
+	row(4, setTimeScale),
+	row(4, advanceTimeScale),
 	row(4, (*State).renameSnapshot),
 	row(4, replaceNode),
 )
@@ -105,6 +107,10 @@ func releaseOfFields(msg proto.Message) uint32 {
 		in4 = c.AtS != 0 || c.Zone != ""
 	case *metapb.Note:
 		in3 = len(c.Lost) > 0
+	case *metapb.SetCA:
+		in4 = c.Revoke || len(c.AccessCertificate)+len(c.EncryptedAccessKey) > 0
+	case *metapb.Start:
+		in4 = c.TakeAddresses
 	case *metapb.BumpVVer:
 		in3 = c.Hard
 	case *metapb.UpdateNode:

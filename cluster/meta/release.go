@@ -69,6 +69,9 @@ const (
 	Callers            Feature = 4 // events name the caller of their command
 	PlainEvents        Feature = 4 // events need not keep the wording of 0.2, nor its rules for dropping repetitions
 	Guards             Feature = 4 // a disk keeps the access rules of its last target
+	LastingTokens      Feature = 4 // access tokens survive the removal of a node
+	AddressSwaps       Feature = 4 // a starting node takes an address that is recorded for another node
+	ClusterTimeScale   Feature = 4 // a node adopts the cluster's time scale, which can change
 	Troubles           Feature = 4 // the state records failures of background work
 	SnapshotRenames    Feature = 4 // a snapshot can be renamed
 	TemporarySnapshots Feature = 4 // a temporary snapshot stays for as long as its node uses it

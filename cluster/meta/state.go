@@ -25,6 +25,7 @@ type State struct {
 	clusterID   ID
 	name        string
 	times       uint32 // time scale in thousandths; 0 if not recorded
+	scale       scaleChange
 	nextFamily  placement.Family
 	nextNode    placement.NodeID
 	nextGMap    uint32

@@ -24,6 +24,9 @@ import (
 //	                             former keys, encrypted with the new key
 //
 // Members that are down find their wrapped key in the state when they return.
+//
+// Access tokens contain the fingerprint of an authority, so that one stays in use for remote administration
+// until an administrator revokes everything. It signs no certificate that nodes accept from each other.
 
 // trust holds the keys that identify nodes, and records which nodes know the cluster key.
 type trust struct {
@@ -31,6 +34,8 @@ type trust struct {
 	knew   []placement.NodeID           // the members when the current cluster key was created
 	next   placement.NodeID             // State.nextNode at that time; 0 for the first key
 	former []byte                       // all earlier keys, encrypted with the current one
+
+	accessCert, accessKey []byte // the authority for access tokens, unless that is the cluster's; the key is encrypted
 }
 
 type nodeKey struct{ public, wrapped []byte }
@@ -70,6 +75,15 @@ func (s *State) Keys(id placement.NodeID) (wrapped, former []byte) {
 	return s.trust.keys[id].wrapped, s.trust.former
 }
 
+// AccessAuthority returns the certificate and the encrypted key of the authority by which the holders of access
+// tokens recognize the cluster. Both are empty if the cluster has no authority.
+func AccessAuthority(s *State) (cert, encryptedKey []byte) {
+	if len(s.trust.accessCert) == 0 {
+		return s.CA()
+	}
+	return s.trust.accessCert, s.trust.accessKey
+}
+
 // AuthorityDue reports whether the cluster needs a new authority, because a removed node knows the current
 // key or a member does not.
 func (s *State) AuthorityDue() bool {
@@ -93,12 +107,19 @@ func (n *State) replaceCA(c *metapb.SetCA) error {
 	case len(c.Certificate) == 0 || len(c.Certificate) > maxCertificate || len(c.EncryptedKey) > maxCertificate || len(c.FormerKeys) > maxFormerKeys:
 		why := fmt.Sprintf("certificate of %d bytes, keys of %d and %d", len(c.Certificate), len(c.EncryptedKey), len(c.FormerKeys))
 		return refuse(ErrInvalid, thing, why, "")
+	case len(c.AccessCertificate) > maxCertificate || len(c.EncryptedAccessKey) > maxCertificate || c.Revoke && len(c.AccessCertificate) > 0:
+		return refuse(ErrInvalid, thing, "the authority for access tokens is too large, or is to be both kept and revoked", "")
+	case c.Revoke && len(c.Keys) == 0 && len(n.nodes) == 1: // a standalone node keeps the key in a file
+		n.caCert, n.caKey, n.trust = bytes.Clone(c.Certificate), bytes.Clone(c.EncryptedKey), trust{former: bytes.Clone(c.FormerKeys)}
+		revokeTokens(n)
+		return nil
 	}
 	keys := map[placement.NodeID]nodeKey{}
 	for _, k := range c.Keys {
 		keys[placement.NodeID(k.Node)] = nodeKey{bytes.Clone(k.Public), bytes.Clone(k.Wrapped)}
 	}
-	t := trust{keys: keys, next: n.nextNode, former: bytes.Clone(c.FormerKeys)}
+	t := trust{keys: keys, next: n.nextNode, former: bytes.Clone(c.FormerKeys),
+		accessCert: bytes.Clone(c.AccessCertificate), accessKey: bytes.Clone(c.EncryptedAccessKey)}
 	for _, v := range n.Nodes() {
 		k := keys[v.ID]
 		if len(k.wrapped) == 0 || len(k.wrapped) > maxCertificate || !bytes.Equal(k.public, n.trust.keys[v.ID].public) {
@@ -110,17 +131,32 @@ func (n *State) replaceCA(c *metapb.SetCA) error {
 		return refuse(ErrStale, thing, "a node that is not a member would get the new key", "")
 	}
 	n.caCert, n.caKey, n.trust = bytes.Clone(c.Certificate), bytes.Clone(c.EncryptedKey), t
-	n.event("member.keys-replaced", About{}, "the cluster has a new authority and a new encryption key, so removed nodes cannot connect; "+
-		"they still know the present CHAP secrets, so change those")
+	advice := "they still know the present CHAP secrets, so change those"
+	switch {
+	case c.Revoke:
+		revokeTokens(n)
+		return nil
+	case len(t.accessCert) > 0:
+		n.tokens = map[string]Token{} // they name the old authority, and a removed node may know one
+		advice = "access tokens stay valid; if a removed machine was stolen, run `petal cluster revoke`"
+	}
+	n.event("member.keys-replaced", About{}, "the cluster has a new authority and a new encryption key, so removed nodes cannot connect; %s", advice)
 	return nil
+}
+
+// revokeTokens deletes all join tokens and access tokens.
+func revokeTokens(n *State) {
+	n.tokens, n.access = map[string]Token{}, table[string, Access, byText]{}
+	n.event("access.revoked", About{}, "all access tokens and join tokens were revoked, and the cluster has a new authority and a new encryption key")
 }
 
 // encode returns nil if there are no keys, as in the states of older releases.
 func (t *trust) encode() *metapb.Trust {
-	if len(t.keys) == 0 && t.next == 0 {
+	if len(t.keys) == 0 && t.next == 0 && len(t.former) == 0 {
 		return nil
 	}
-	p := &metapb.Trust{Knew: encodeNodes(t.knew), NextNode: uint32(t.next), FormerKeys: t.former}
+	p := &metapb.Trust{Knew: encodeNodes(t.knew), NextNode: uint32(t.next), FormerKeys: t.former,
+		AccessCertificate: t.accessCert, EncryptedAccessKey: t.accessKey}
 	for _, id := range slices.Sorted(maps.Keys(t.keys)) {
 		p.Keys = append(p.Keys, &metapb.NodeKey{Node: uint32(id), Public: t.keys[id].public, Wrapped: t.keys[id].wrapped})
 	}
@@ -132,7 +168,7 @@ func trustOf(p *metapb.Trust) (t trust) {
 		return t
 	}
 	t.next, t.former, t.keys = placement.NodeID(p.NextNode), p.FormerKeys, map[placement.NodeID]nodeKey{}
-	t.knew = decodeNodes(p.Knew)
+	t.knew, t.accessCert, t.accessKey = decodeNodes(p.Knew), p.AccessCertificate, p.EncryptedAccessKey
 	for _, k := range p.Keys {
 		t.keys[placement.NodeID(k.Node)] = nodeKey{k.Public, k.Wrapped}
 	}

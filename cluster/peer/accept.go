@@ -159,7 +159,7 @@ func (p *Peers) welcome(ctx context.Context, s *unauthenticatedConn, c *conn, r 
 	}
 	c.offsets.sample(m.At, m.Sent, p.opt.Clock.Now())
 	c.bundle, c.class, c.window = b, g.Class, windows[g.Class]
-	c.incarnation, c.release, c.queue = g.Incarnation, g.Release, newQueue(int64(g.Window))
+	c.incarnation, c.release, c.announced, c.queue = g.Incarnation, g.Release, g.Addr, newQueue(int64(g.Window))
 	if err := s.Conn.SetDeadline(time.Time{}); err != nil {
 		return err
 	}

@@ -72,19 +72,20 @@ type bundle struct {
 
 	counters [wire.Classes]counters
 
-	mu      sync.Mutex
-	state   state
-	session session
-	highest uint64 // highest incarnation seen from the peer
-	conns   []*conn
-	alive   int
-	changed chan struct{} // closed and replaced when the bundle becomes idle or may need dialling
-	timer   times.Timer
-	reason  error         // why the last session ended, or why no new one could be formed
-	since   time.Duration // when the bundle came up
-	release string        // of the peer's program
-	stopped bool
-	resets  uint64
+	mu        sync.Mutex
+	state     state
+	session   session
+	highest   uint64 // highest incarnation seen from the peer
+	conns     []*conn
+	alive     int
+	changed   chan struct{} // closed and replaced when the bundle becomes idle or may need dialling
+	timer     times.Timer
+	reason    error         // why the last session ended, or why no new one could be formed
+	since     time.Duration // when the bundle came up
+	release   string        // of the peer's program
+	announced string        // the peer's address, as of the last connection
+	stopped   bool
+	resets    uint64
 }
 
 func newBundle(p *peer, which int) *bundle {
@@ -188,7 +189,7 @@ func (b *bundle) install(number uint64, c *conn) {
 		return
 	}
 	b.timer.Stop()
-	b.state, b.reason, b.since, b.release = up, nil, b.opt().Clock.Now(), c.release
+	b.state, b.reason, b.since, b.release, b.announced = up, nil, b.opt().Clock.Now(), c.release, c.announced
 	s, conns := b.session, slices.Clone(b.conns)
 	b.alive = 2 * len(conns)
 	for _, c := range conns {

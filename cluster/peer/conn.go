@@ -24,6 +24,7 @@ type conn struct {
 	offsets     offsets // used by the reader only
 	incarnation uint64  // of the peer
 	release     string  // of the peer's program
+	announced   string  // the address at which the peer wants to be dialled
 
 	lastReceive time.Duration // local time at which tick last saw new bytes; guarded by bundle.mu
 	lastBytes   uint64        // bytes received at that time

@@ -187,6 +187,6 @@ func (b *bundle) greet(ctx context.Context, raw net.Conn, s session, class wire.
 	if err := b.setIncarnation(s.number, g.Incarnation); err != nil {
 		return nil, err
 	}
-	c.incarnation, c.release, c.queue = g.Incarnation, g.Release, newQueue(int64(g.Window))
+	c.incarnation, c.release, c.announced, c.queue = g.Incarnation, g.Release, g.Addr, newQueue(int64(g.Window))
 	return c, writeHandshake(c.net, &wire.Message{Kind: wire.Ready, Sent: opt.Clock.Now(), At: m.Sent})
 }

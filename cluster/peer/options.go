@@ -65,6 +65,9 @@ type Options struct {
 	// Advertise is the host:port at which other nodes dial this node. It may be empty if they already know
 	// it.
 	Advertise string
+	// Recorded, if set, returns a copy of the addresses that the cluster has recorded for this node. Missing
+	// members are then sought there, and at the addresses of the other members.
+	Recorded func() []string
 	// WasRemoved reports whether a non-member used to be a member. If it is nil, only the nodes that SetPeers
 	// has dropped count as removed.
 	WasRemoved func(placement.NodeID) bool

@@ -32,7 +32,7 @@ type Peers struct {
 	mu        sync.Mutex
 	members   map[placement.NodeID]Peer
 	removed   map[placement.NodeID]bool   // former members
-	moved     map[placement.NodeID]string // addresses announced in a Hello by members that this node dials
+	moved     map[placement.NodeID]string // addresses that members have announced in a Hello, or at which they were found
 	stopping  map[placement.NodeID]bool   // removed members whose connections or callbacks are still active
 	listeners []net.Listener
 	closed    bool
@@ -67,6 +67,9 @@ func New(opt Options) (*Peers, error) {
 	}
 	for _, l := range p.listeners {
 		p.wg.Go(func() { p.accept(l) })
+	}
+	if opt.Recorded != nil {
+		p.wg.Go(p.locateAlways)
 	}
 	return p, nil
 }
@@ -105,6 +108,8 @@ func (p *Peers) SetPeers(peers []Peer) {
 			delete(p.moved, id)
 		} else if now.Generation > old.Generation { // the connections may lead to the previous machine
 			replaced[id] = true
+			delete(p.moved, id)
+		} else if !slices.Equal(now.Addrs, old.Addrs) && !p.Connected(id, wire.ClassRaft) {
 			delete(p.moved, id)
 		}
 	}

@@ -309,6 +309,7 @@ func (s *Sim) runWorkload() {
 	end := s.e.now + s.cfg.Faulty
 	s.guests.watch()
 	s.faults.run(end)
+	startRescaling(s, end)
 	if s.cfg.Faults&Revoke != 0 {
 		s.revokeAlways(s.e.rng("revoke"), end)
 	}

@@ -26,6 +26,8 @@ type Config struct {
 	Bare   bool    // run nodes without package cluster; see coreNode
 	Scale  float64 // factor for all intervals
 
+	Rescale bool // change the time scale during the faults, whatever the seed
+
 	ColdAfter time.Duration // interval between freezes, which make parity data due for sealing
 
 	BrickBytes, JournalBytes int64 // sizes of a brick's drive and journal; the defaults are small
@@ -55,7 +57,7 @@ type Counts struct {
 	Switches, Scheduled, References, Declined, GivenUp                   int
 	Takeovers, Repeated, Releases, Barred, Heartbeats, Aborts, Recovered int
 	Sealed, Resealed, Rebuilt, Collected, Scrubbed                       int // chunks
-	Repaired, DegradedReads                                              int
+	Repaired, DegradedReads, Rescaled                                    int
 	Sent, Delivered, Lost                                                uint64
 }
 
@@ -190,6 +192,7 @@ func (c *Counts) add(o *Counts) {
 	c.Resizes += o.Resizes
 	c.Churns += o.Churns
 	c.MapErrors += o.MapErrors
+	c.Rescaled += o.Rescaled
 	c.Joins += o.Joins
 	c.Leaves += o.Leaves
 	c.JournalRots += o.JournalRots

@@ -45,6 +45,8 @@ type CopierConfig struct {
 	// copy. After that, the initiator may have abandoned this path without the node noticing. The default is
 	// 3 s, so that a command ends within the 4 s that Windows allows.
 	Window time.Duration
+	// WindowFunc, if set, replaces Window by a value that may change. It must not block.
+	WindowFunc func() time.Duration
 
 	// Mapper copies by reference. If it is nil, all data is read and written.
 	Mapper Mapper
@@ -65,7 +67,10 @@ func NewCopier(cfg CopierConfig) *Copier {
 		rand.Read(key[:]) // never fails
 		cfg.Key = func() [32]byte { return key }
 	}
-	cfg.Window = cmp.Or(cfg.Window, 3*time.Second)
+	if cfg.WindowFunc == nil {
+		window := cmp.Or(cfg.Window, 3*time.Second)
+		cfg.WindowFunc = func() time.Duration { return window }
+	}
 	return &Copier{cfg: cfg, slots: make(chan struct{}, copySlots)}
 }
 

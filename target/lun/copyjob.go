@@ -101,7 +101,7 @@ func (j *copyJob) failureAt(p *path, err error) *failure {
 func beginCopy(c *Command) {
 	cdb, copier := scsi.CDB(c.CDB), c.path.unit.cfg.Copier
 	j := &copyJob{copier: copier, home: c.path, action: cdb.ServiceAction(), paths: []*path{c.path},
-		state: scsi.CopyForeground, until: time.Now().Add(copier.cfg.Window)}
+		state: scsi.CopyForeground, until: time.Now().Add(copier.cfg.WindowFunc())}
 	j.stopped, j.stop = context.WithCancel(context.Background())
 	c.job.Store(j)
 	c.takeParam(cdb.Length(), copyListMax)
@@ -376,7 +376,7 @@ func (j *copyJob) report() (data []byte, ok bool) {
 		return scsi.AppendCopyStatus(nil, j.state, j.segments, uint32(j.bytes)), true
 	}
 	if j.state == scsi.CopyBackground {
-		j.until = time.Now().Add(j.copier.cfg.Window)
+		j.until = time.Now().Add(j.copier.cfg.WindowFunc())
 	}
 	info := scsi.TokenInfo{Action: j.action, State: j.state, Blocks: j.bytes / j.home.unit.block}
 	switch {

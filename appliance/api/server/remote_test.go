@@ -111,8 +111,8 @@ func TestRoles(t *testing.T) {
 			"SetSchedule", "DeleteSchedule", "CreateSnapshots", "DeleteSnapshot", "RollBack", "MaintainNode",
 			"Rebalance", "RebalanceNow", "Throttle", "ScrubNow", "SealDisk"},
 		api.Admin: {"RemoveNode", "DrainNode", "DrainBrick", "RemoveBrick", "Reload",
-			"CreateToken", "CreateAccess", "RemoveAccess", "ForceLink", "ChangeScrub"},
-		onSocket: {"ReportEnd", "Cut"},
+			"ChangeCluster", "CreateToken", "CreateAccess", "RemoveAccess", "ForceLink", "ChangeScrub"},
+		onSocket: {"ReportEnd", "Cut", "Revoke"},
 	}
 	for _, role := range []api.Role{api.Viewer, api.Operator, api.Admin} {
 		c := r.client(t, role)
@@ -170,7 +170,7 @@ func TestRolesAreDocumented(t *testing.T) {
 				}
 			}
 		}
-		if want := map[api.Role]int{api.Admin: 0, onSocket: 2}[at]; local != want {
+		if want := map[api.Role]int{api.Admin: 0, onSocket: 3}[at]; local != want {
 			t.Errorf("%d operations need no token, of %d", local, want)
 		}
 	}

@@ -163,6 +163,8 @@ func clusterRoutes(s api.Service) []route {
 		{viewer, "GET /v1/access", "list access tokens", plain(s.AccessTokens)},
 		{admin, "POST /v1/access", "create access token", body(s.CreateAccess)},
 		{admin, "DELETE /v1/access/{name}", "remove access token", nameAction(s.RemoveAccess)},
+		{onSocket, "POST /v1/cluster/revoke", "revoke all tokens and keys", body(s.Revoke)},
+		{admin, "PATCH /v1/cluster", "change cluster", body(s.ChangeCluster)},
 	}
 }
 

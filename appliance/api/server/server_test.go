@@ -169,6 +169,12 @@ func (r *recorder) AccessTokens(context.Context) ([]api.Access, error) {
 func (r *recorder) CreateAccess(_ context.Context, x api.NewAccess) (api.Access, error) {
 	return anAccess, r.note("CreateAccess", x)
 }
+func (r *recorder) Revoke(_ context.Context, x api.Revoke) (api.Revocation, error) {
+	return api.Revocation{Revoked: true}, r.note("Revoke", x)
+}
+func (r *recorder) ChangeCluster(_ context.Context, c api.ClusterChange) (api.Cluster, error) {
+	return api.Cluster{ID: "c"}, r.note("ChangeCluster", c)
+}
 func (r *recorder) RemoveAccess(_ context.Context, name string) error {
 	return r.note("RemoveAccess", name)
 }
@@ -311,6 +317,8 @@ func requests() []invocation {
 		{"AccessTokens", nil, []api.Access{anAccess}},
 		{"CreateAccess", []any{api.NewAccess{Name: "ci", Role: api.Operator, Seconds: 60}}, anAccess},
 		{"RemoveAccess", []any{odd}, nil},
+		{"Revoke", []any{api.Revoke{Confirm: true}}, api.Revocation{Revoked: true}},
+		{"ChangeCluster", []any{api.ClusterChange{TimeScale: 2.5}}, api.Cluster{ID: "c"}},
 		{"Links", nil, []api.Link{aLink}},
 		{"ForceLink", []any{"1.3", api.ForceLink{Node: "n2", AcceptLoss: true}}, nil},
 		{"Events", []any{uint64(7)}, []api.Event{anEvent}},
@@ -346,8 +354,8 @@ func TestRoundTrip(t *testing.T) {
 			}
 		}
 	}
-	if n := reflect.TypeFor[api.Service]().NumMethod(); n != 64 {
-		t.Errorf("Service has %d methods; the list above was written for 64", n)
+	if n := reflect.TypeFor[api.Service]().NumMethod(); n != 66 {
+		t.Errorf("Service has %d methods; the list above was written for 66", n)
 	}
 }
 

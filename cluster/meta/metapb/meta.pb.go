@@ -627,49 +627,52 @@ func (x *Snapshot) GetState() *State {
 }
 
 type State struct {
-	state           protoimpl.MessageState `protogen:"open.v1"`
-	ClusterId       []byte                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"` // 16 bytes
-	NextFamily      uint32                 `protobuf:"varint,2,opt,name=next_family,json=nextFamily,proto3" json:"next_family,omitempty"`
-	NextNode        uint32                 `protobuf:"varint,3,opt,name=next_node,json=nextNode,proto3" json:"next_node,omitempty"`
-	Nodes           []*Node                `protobuf:"bytes,4,rep,name=nodes,proto3" json:"nodes,omitempty"`
-	Gmaps           []*GMap                `protobuf:"bytes,5,rep,name=gmaps,proto3" json:"gmaps,omitempty"`
-	Families        []*Family              `protobuf:"bytes,6,rep,name=families,proto3" json:"families,omitempty"`
-	Disks           []*Disk                `protobuf:"bytes,7,rep,name=disks,proto3" json:"disks,omitempty"`
-	Targets         []*Target              `protobuf:"bytes,8,rep,name=targets,proto3" json:"targets,omitempty"`
-	Discovery       *Chap                  `protobuf:"bytes,9,opt,name=discovery,proto3" json:"discovery,omitempty"`
-	Reservations    []*Reservation         `protobuf:"bytes,10,rep,name=reservations,proto3" json:"reservations,omitempty"`
-	Retired         []*Retired             `protobuf:"bytes,11,rep,name=retired,proto3" json:"retired,omitempty"`
-	Links           []*Link                `protobuf:"bytes,12,rep,name=links,proto3" json:"links,omitempty"` // only links that differ from their initial state
-	Conf            *Conf                  `protobuf:"bytes,13,opt,name=conf,proto3" json:"conf,omitempty"`
-	Sessions        []*Session             `protobuf:"bytes,14,rep,name=sessions,proto3" json:"sessions,omitempty"`
-	Tokens          []*Token               `protobuf:"bytes,15,rep,name=tokens,proto3" json:"tokens,omitempty"`
-	Events          []*Event               `protobuf:"bytes,16,rep,name=events,proto3" json:"events,omitempty"` // oldest first
-	NextEvent       uint64                 `protobuf:"varint,17,opt,name=next_event,json=nextEvent,proto3" json:"next_event,omitempty"`
-	CaCertificate   []byte                 `protobuf:"bytes,18,opt,name=ca_certificate,json=caCertificate,proto3" json:"ca_certificate,omitempty"`
-	EncryptedCaKey  []byte                 `protobuf:"bytes,19,opt,name=encrypted_ca_key,json=encryptedCaKey,proto3" json:"encrypted_ca_key,omitempty"`
-	NextGmap        uint32                 `protobuf:"varint,20,opt,name=next_gmap,json=nextGmap,proto3" json:"next_gmap,omitempty"`
-	Name            string                 `protobuf:"bytes,21,opt,name=name,proto3" json:"name,omitempty"`                                         // of the cluster
-	TimesPermille   uint32                 `protobuf:"varint,22,opt,name=times_permille,json=timesPermille,proto3" json:"times_permille,omitempty"` // time scale in thousandths of the default
-	Trust           *Trust                 `protobuf:"bytes,23,opt,name=trust,proto3" json:"trust,omitempty"`
-	Recovered       []*Recovered           `protobuf:"bytes,40,rep,name=recovered,proto3" json:"recovered,omitempty"`                                     // recoveries from a lost majority, oldest first
-	Former          []*Former              `protobuf:"bytes,41,rep,name=former,proto3" json:"former,omitempty"`                                           // lost nodes that are still members of links
-	Remembered      []*Retired             `protobuf:"bytes,60,rep,name=remembered,proto3" json:"remembered,omitempty"`                                   // LUNs that were unmapped while in use, oldest first
-	NoRebalance     bool                   `protobuf:"varint,70,opt,name=no_rebalance,json=noRebalance,proto3" json:"no_rebalance,omitempty"`             // data moves only to replace missing copies and for drains
-	Rebalancing     bool                   `protobuf:"varint,71,opt,name=rebalancing,proto3" json:"rebalancing,omitempty"`                                // a requested rebalancing is in progress, even with no_rebalance
-	Access          []*Access              `protobuf:"bytes,110,rep,name=access,proto3" json:"access,omitempty"`                                          // by name
-	InitiatorGroups []*InitiatorGroup      `protobuf:"bytes,115,rep,name=initiator_groups,json=initiatorGroups,proto3" json:"initiator_groups,omitempty"` // by name
-	Snapshots       []*DiskSnapshot        `protobuf:"bytes,120,rep,name=snapshots,proto3" json:"snapshots,omitempty"`                                    // by disk and name
-	Holds           []*Hold                `protobuf:"bytes,121,rep,name=holds,proto3" json:"holds,omitempty"`                                            // oldest first
-	Schedules       []*Schedule            `protobuf:"bytes,130,rep,name=schedules,proto3" json:"schedules,omitempty"`                                    // by name
-	Replications    []*Replication         `protobuf:"bytes,140,rep,name=replications,proto3" json:"replications,omitempty"`                              // by their first disks
-	Shards          []*Shards              `protobuf:"bytes,150,rep,name=shards,proto3" json:"shards,omitempty"`                                          // of all links with parity
-	Scrub           *Scrub                 `protobuf:"bytes,151,opt,name=scrub,proto3" json:"scrub,omitempty"`                                            // absent: the defaults
-	Scrubbed        []*Scrubbed            `protobuf:"bytes,152,rep,name=scrubbed,proto3" json:"scrubbed,omitempty"`                                      // by link
-	Deliveries      []*Delivery            `protobuf:"bytes,170,rep,name=deliveries,proto3" json:"deliveries,omitempty"`                                  // by receiver
-	Troubles        []*Trouble             `protobuf:"bytes,260,rep,name=troubles,proto3" json:"troubles,omitempty"`                                      // by kind and subject
-	Guards          []*Guard               `protobuf:"bytes,261,rep,name=guards,proto3" json:"guards,omitempty"`                                          // by disk
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	state               protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId           []byte                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"` // 16 bytes
+	NextFamily          uint32                 `protobuf:"varint,2,opt,name=next_family,json=nextFamily,proto3" json:"next_family,omitempty"`
+	NextNode            uint32                 `protobuf:"varint,3,opt,name=next_node,json=nextNode,proto3" json:"next_node,omitempty"`
+	Nodes               []*Node                `protobuf:"bytes,4,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	Gmaps               []*GMap                `protobuf:"bytes,5,rep,name=gmaps,proto3" json:"gmaps,omitempty"`
+	Families            []*Family              `protobuf:"bytes,6,rep,name=families,proto3" json:"families,omitempty"`
+	Disks               []*Disk                `protobuf:"bytes,7,rep,name=disks,proto3" json:"disks,omitempty"`
+	Targets             []*Target              `protobuf:"bytes,8,rep,name=targets,proto3" json:"targets,omitempty"`
+	Discovery           *Chap                  `protobuf:"bytes,9,opt,name=discovery,proto3" json:"discovery,omitempty"`
+	Reservations        []*Reservation         `protobuf:"bytes,10,rep,name=reservations,proto3" json:"reservations,omitempty"`
+	Retired             []*Retired             `protobuf:"bytes,11,rep,name=retired,proto3" json:"retired,omitempty"`
+	Links               []*Link                `protobuf:"bytes,12,rep,name=links,proto3" json:"links,omitempty"` // only links that differ from their initial state
+	Conf                *Conf                  `protobuf:"bytes,13,opt,name=conf,proto3" json:"conf,omitempty"`
+	Sessions            []*Session             `protobuf:"bytes,14,rep,name=sessions,proto3" json:"sessions,omitempty"`
+	Tokens              []*Token               `protobuf:"bytes,15,rep,name=tokens,proto3" json:"tokens,omitempty"`
+	Events              []*Event               `protobuf:"bytes,16,rep,name=events,proto3" json:"events,omitempty"` // oldest first
+	NextEvent           uint64                 `protobuf:"varint,17,opt,name=next_event,json=nextEvent,proto3" json:"next_event,omitempty"`
+	CaCertificate       []byte                 `protobuf:"bytes,18,opt,name=ca_certificate,json=caCertificate,proto3" json:"ca_certificate,omitempty"`
+	EncryptedCaKey      []byte                 `protobuf:"bytes,19,opt,name=encrypted_ca_key,json=encryptedCaKey,proto3" json:"encrypted_ca_key,omitempty"`
+	NextGmap            uint32                 `protobuf:"varint,20,opt,name=next_gmap,json=nextGmap,proto3" json:"next_gmap,omitempty"`
+	Name                string                 `protobuf:"bytes,21,opt,name=name,proto3" json:"name,omitempty"`                                         // of the cluster
+	TimesPermille       uint32                 `protobuf:"varint,22,opt,name=times_permille,json=timesPermille,proto3" json:"times_permille,omitempty"` // time scale in thousandths of the default
+	Trust               *Trust                 `protobuf:"bytes,23,opt,name=trust,proto3" json:"trust,omitempty"`
+	NextTimesPermille   uint32                 `protobuf:"varint,330,opt,name=next_times_permille,json=nextTimesPermille,proto3" json:"next_times_permille,omitempty"`       // the time scale that is being prepared; 0 if none
+	FormerTimesPermille uint32                 `protobuf:"varint,331,opt,name=former_times_permille,json=formerTimesPermille,proto3" json:"former_times_permille,omitempty"` // leases and commands of this scale may still exist; 0 if none
+	TimesStep           uint64                 `protobuf:"varint,332,opt,name=times_step,json=timesStep,proto3" json:"times_step,omitempty"`                                 // counts the changes of the three scales
+	Recovered           []*Recovered           `protobuf:"bytes,40,rep,name=recovered,proto3" json:"recovered,omitempty"`                                                    // recoveries from a lost majority, oldest first
+	Former              []*Former              `protobuf:"bytes,41,rep,name=former,proto3" json:"former,omitempty"`                                                          // lost nodes that are still members of links
+	Remembered          []*Retired             `protobuf:"bytes,60,rep,name=remembered,proto3" json:"remembered,omitempty"`                                                  // LUNs that were unmapped while in use, oldest first
+	NoRebalance         bool                   `protobuf:"varint,70,opt,name=no_rebalance,json=noRebalance,proto3" json:"no_rebalance,omitempty"`                            // data moves only to replace missing copies and for drains
+	Rebalancing         bool                   `protobuf:"varint,71,opt,name=rebalancing,proto3" json:"rebalancing,omitempty"`                                               // a requested rebalancing is in progress, even with no_rebalance
+	Access              []*Access              `protobuf:"bytes,110,rep,name=access,proto3" json:"access,omitempty"`                                                         // by name
+	InitiatorGroups     []*InitiatorGroup      `protobuf:"bytes,115,rep,name=initiator_groups,json=initiatorGroups,proto3" json:"initiator_groups,omitempty"`                // by name
+	Snapshots           []*DiskSnapshot        `protobuf:"bytes,120,rep,name=snapshots,proto3" json:"snapshots,omitempty"`                                                   // by disk and name
+	Holds               []*Hold                `protobuf:"bytes,121,rep,name=holds,proto3" json:"holds,omitempty"`                                                           // oldest first
+	Schedules           []*Schedule            `protobuf:"bytes,130,rep,name=schedules,proto3" json:"schedules,omitempty"`                                                   // by name
+	Replications        []*Replication         `protobuf:"bytes,140,rep,name=replications,proto3" json:"replications,omitempty"`                                             // by their first disks
+	Shards              []*Shards              `protobuf:"bytes,150,rep,name=shards,proto3" json:"shards,omitempty"`                                                         // of all links with parity
+	Scrub               *Scrub                 `protobuf:"bytes,151,opt,name=scrub,proto3" json:"scrub,omitempty"`                                                           // absent: the defaults
+	Scrubbed            []*Scrubbed            `protobuf:"bytes,152,rep,name=scrubbed,proto3" json:"scrubbed,omitempty"`                                                     // by link
+	Deliveries          []*Delivery            `protobuf:"bytes,170,rep,name=deliveries,proto3" json:"deliveries,omitempty"`                                                 // by receiver
+	Troubles            []*Trouble             `protobuf:"bytes,260,rep,name=troubles,proto3" json:"troubles,omitempty"`                                                     // by kind and subject
+	Guards              []*Guard               `protobuf:"bytes,261,rep,name=guards,proto3" json:"guards,omitempty"`                                                         // by disk
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *State) Reset() {
@@ -861,6 +864,27 @@ func (x *State) GetTrust() *Trust {
 		return x.Trust
 	}
 	return nil
+}
+
+func (x *State) GetNextTimesPermille() uint32 {
+	if x != nil {
+		return x.NextTimesPermille
+	}
+	return 0
+}
+
+func (x *State) GetFormerTimesPermille() uint32 {
+	if x != nil {
+		return x.FormerTimesPermille
+	}
+	return 0
+}
+
+func (x *State) GetTimesStep() uint64 {
+	if x != nil {
+		return x.TimesStep
+	}
+	return 0
 }
 
 func (x *State) GetRecovered() []*Recovered {
@@ -1414,13 +1438,15 @@ func (x *Former) GetName() string {
 
 // Trust holds the keys that identify nodes, and records which nodes know the cluster key.
 type Trust struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Keys          []*NodeKey             `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`
-	Knew          []uint32               `protobuf:"varint,2,rep,packed,name=knew,proto3" json:"knew,omitempty"`                       // the members when the current cluster key was created
-	NextNode      uint32                 `protobuf:"varint,3,opt,name=next_node,json=nextNode,proto3" json:"next_node,omitempty"`      // at that time; nodes that joined later know the key too
-	FormerKeys    []byte                 `protobuf:"bytes,4,opt,name=former_keys,json=formerKeys,proto3" json:"former_keys,omitempty"` // all earlier keys, encrypted with the current one
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state              protoimpl.MessageState `protogen:"open.v1"`
+	Keys               []*NodeKey             `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`
+	Knew               []uint32               `protobuf:"varint,2,rep,packed,name=knew,proto3" json:"knew,omitempty"`                                              // the members when the current cluster key was created
+	NextNode           uint32                 `protobuf:"varint,3,opt,name=next_node,json=nextNode,proto3" json:"next_node,omitempty"`                             // at that time; nodes that joined later know the key too
+	FormerKeys         []byte                 `protobuf:"bytes,4,opt,name=former_keys,json=formerKeys,proto3" json:"former_keys,omitempty"`                        // all earlier keys, encrypted with the current one
+	AccessCertificate  []byte                 `protobuf:"bytes,330,opt,name=access_certificate,json=accessCertificate,proto3" json:"access_certificate,omitempty"` // of the authority that access tokens name; empty if that is the cluster's authority
+	EncryptedAccessKey []byte                 `protobuf:"bytes,331,opt,name=encrypted_access_key,json=encryptedAccessKey,proto3" json:"encrypted_access_key,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *Trust) Reset() {
@@ -1477,6 +1503,20 @@ func (x *Trust) GetNextNode() uint32 {
 func (x *Trust) GetFormerKeys() []byte {
 	if x != nil {
 		return x.FormerKeys
+	}
+	return nil
+}
+
+func (x *Trust) GetAccessCertificate() []byte {
+	if x != nil {
+		return x.AccessCertificate
+	}
+	return nil
+}
+
+func (x *Trust) GetEncryptedAccessKey() []byte {
+	if x != nil {
+		return x.EncryptedAccessKey
 	}
 	return nil
 }
@@ -5120,6 +5160,8 @@ type Command struct {
 	//	*Command_SetDelivery
 	//	*Command_SetTrouble
 	//	*Command_SetGuard
+	//	*Command_SetTimeScale
+	//	*Command_AdvanceTimeScale
 	//	*Command_RenameSnapshot
 	//	*Command_ReplaceNode
 	Kind   isCommand_Kind `protobuf_oneof:"kind"`
@@ -5780,6 +5822,24 @@ func (x *Command) GetSetGuard() *Guard {
 	return nil
 }
 
+func (x *Command) GetSetTimeScale() *SetTimeScale {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_SetTimeScale); ok {
+			return x.SetTimeScale
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetAdvanceTimeScale() *AdvanceTimeScale {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_AdvanceTimeScale); ok {
+			return x.AdvanceTimeScale
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetRenameSnapshot() *RenameSnapshot {
 	if x != nil {
 		if x, ok := x.Kind.(*Command_RenameSnapshot); ok {
@@ -6088,6 +6148,14 @@ type Command_SetGuard struct {
 	SetGuard *Guard `protobuf:"bytes,261,opt,name=set_guard,json=setGuard,proto3,oneof"`
 }
 
+type Command_SetTimeScale struct {
+	SetTimeScale *SetTimeScale `protobuf:"bytes,330,opt,name=set_time_scale,json=setTimeScale,proto3,oneof"`
+}
+
+type Command_AdvanceTimeScale struct {
+	AdvanceTimeScale *AdvanceTimeScale `protobuf:"bytes,331,opt,name=advance_time_scale,json=advanceTimeScale,proto3,oneof"`
+}
+
 type Command_RenameSnapshot struct {
 	RenameSnapshot *RenameSnapshot `protobuf:"bytes,262,opt,name=rename_snapshot,json=renameSnapshot,proto3,oneof"`
 }
@@ -6232,6 +6300,10 @@ func (*Command_SetTrouble) isCommand_Kind() {}
 
 func (*Command_SetGuard) isCommand_Kind() {}
 
+func (*Command_SetTimeScale) isCommand_Kind() {}
+
+func (*Command_AdvanceTimeScale) isCommand_Kind() {}
+
 func (*Command_RenameSnapshot) isCommand_Kind() {}
 
 func (*Command_ReplaceNode) isCommand_Kind() {}
@@ -6354,9 +6426,10 @@ type Start struct {
 	Release       uint32                 `protobuf:"varint,5,opt,name=release,proto3" json:"release,omitempty"`
 	Addresses     []string               `protobuf:"bytes,6,rep,name=addresses,proto3" json:"addresses,omitempty"` // empty: as before
 	Portals       []string               `protobuf:"bytes,7,rep,name=portals,proto3" json:"portals,omitempty"`
-	TimesPermille uint32                 `protobuf:"varint,8,opt,name=times_permille,json=timesPermille,proto3" json:"times_permille,omitempty"` // 0 if unspecified
-	AcceptLoss    bool                   `protobuf:"varint,9,opt,name=accept_loss,json=acceptLoss,proto3" json:"accept_loss,omitempty"`          // accept the loss if the bricks were replaced or set back
-	HasWitness    bool                   `protobuf:"varint,10,opt,name=has_witness,json=hasWitness,proto3" json:"has_witness,omitempty"`         // witnessed is valid, because the bricks have a superblock
+	TimesPermille uint32                 `protobuf:"varint,8,opt,name=times_permille,json=timesPermille,proto3" json:"times_permille,omitempty"`   // 0 if unspecified
+	AcceptLoss    bool                   `protobuf:"varint,9,opt,name=accept_loss,json=acceptLoss,proto3" json:"accept_loss,omitempty"`            // accept the loss if the bricks were replaced or set back
+	HasWitness    bool                   `protobuf:"varint,10,opt,name=has_witness,json=hasWitness,proto3" json:"has_witness,omitempty"`           // witnessed is valid, because the bricks have a superblock
+	TakeAddresses bool                   `protobuf:"varint,330,opt,name=take_addresses,json=takeAddresses,proto3" json:"take_addresses,omitempty"` // other nodes give up these addresses; since petal 0.3
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6457,6 +6530,13 @@ func (x *Start) GetAcceptLoss() bool {
 func (x *Start) GetHasWitness() bool {
 	if x != nil {
 		return x.HasWitness
+	}
+	return false
+}
+
+func (x *Start) GetTakeAddresses() bool {
+	if x != nil {
+		return x.TakeAddresses
 	}
 	return false
 }
@@ -8944,14 +9024,18 @@ func (x *RemoveAccess) GetName() string {
 }
 
 type SetCA struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Certificate   []byte                 `protobuf:"bytes,1,opt,name=certificate,proto3" json:"certificate,omitempty"`
-	EncryptedKey  []byte                 `protobuf:"bytes,2,opt,name=encrypted_key,json=encryptedKey,proto3" json:"encrypted_key,omitempty"`
-	Replaces      []byte                 `protobuf:"bytes,3,opt,name=replaces,proto3" json:"replaces,omitempty"` // certificate of the previous authority; empty for the first one
-	Keys          []*NodeKey             `protobuf:"bytes,4,rep,name=keys,proto3" json:"keys,omitempty"`         // of all members
-	FormerKeys    []byte                 `protobuf:"bytes,5,opt,name=former_keys,json=formerKeys,proto3" json:"former_keys,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Certificate  []byte                 `protobuf:"bytes,1,opt,name=certificate,proto3" json:"certificate,omitempty"`
+	EncryptedKey []byte                 `protobuf:"bytes,2,opt,name=encrypted_key,json=encryptedKey,proto3" json:"encrypted_key,omitempty"`
+	Replaces     []byte                 `protobuf:"bytes,3,opt,name=replaces,proto3" json:"replaces,omitempty"` // certificate of the previous authority; empty for the first one
+	Keys         []*NodeKey             `protobuf:"bytes,4,rep,name=keys,proto3" json:"keys,omitempty"`         // of all members
+	FormerKeys   []byte                 `protobuf:"bytes,5,opt,name=former_keys,json=formerKeys,proto3" json:"former_keys,omitempty"`
+	// Since petal 0.3. Each of these also deletes the join tokens.
+	AccessCertificate  []byte `protobuf:"bytes,330,opt,name=access_certificate,json=accessCertificate,proto3" json:"access_certificate,omitempty"` // this authority stays in use for access tokens
+	EncryptedAccessKey []byte `protobuf:"bytes,331,opt,name=encrypted_access_key,json=encryptedAccessKey,proto3" json:"encrypted_access_key,omitempty"`
+	Revoke             bool   `protobuf:"varint,332,opt,name=revoke,proto3" json:"revoke,omitempty"` // delete the access tokens; keys is empty if the only node stores the new key itself
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *SetCA) Reset() {
@@ -9017,6 +9101,27 @@ func (x *SetCA) GetFormerKeys() []byte {
 		return x.FormerKeys
 	}
 	return nil
+}
+
+func (x *SetCA) GetAccessCertificate() []byte {
+	if x != nil {
+		return x.AccessCertificate
+	}
+	return nil
+}
+
+func (x *SetCA) GetEncryptedAccessKey() []byte {
+	if x != nil {
+		return x.EncryptedAccessKey
+	}
+	return nil
+}
+
+func (x *SetCA) GetRevoke() bool {
+	if x != nil {
+		return x.Revoke
+	}
+	return false
 }
 
 type UpdateNode struct {
@@ -9111,6 +9216,96 @@ func (x *UpdateNode) GetHosts() *Hosts {
 	return nil
 }
 
+// SetTimeScale begins a change of the time scale.
+type SetTimeScale struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Permille      uint32                 `protobuf:"varint,1,opt,name=permille,proto3" json:"permille,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetTimeScale) Reset() {
+	*x = SetTimeScale{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetTimeScale) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetTimeScale) ProtoMessage() {}
+
+func (x *SetTimeScale) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetTimeScale.ProtoReflect.Descriptor instead.
+func (*SetTimeScale) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
+}
+
+func (x *SetTimeScale) GetPermille() uint32 {
+	if x != nil {
+		return x.Permille
+	}
+	return 0
+}
+
+// AdvanceTimeScale takes the next step of that change. The leader proposes it.
+type AdvanceTimeScale struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Step          uint64                 `protobuf:"varint,1,opt,name=step,proto3" json:"step,omitempty"` // State.times_step for which the leader has waited
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AdvanceTimeScale) Reset() {
+	*x = AdvanceTimeScale{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AdvanceTimeScale) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AdvanceTimeScale) ProtoMessage() {}
+
+func (x *AdvanceTimeScale) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AdvanceTimeScale.ProtoReflect.Descriptor instead.
+func (*AdvanceTimeScale) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
+}
+
+func (x *AdvanceTimeScale) GetStep() uint64 {
+	if x != nil {
+		return x.Step
+	}
+	return 0
+}
+
 // Hosts lists names of initiators. A name that ends with * is a prefix.
 type Hosts struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -9121,7 +9316,7 @@ type Hosts struct {
 
 func (x *Hosts) Reset() {
 	*x = Hosts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9133,7 +9328,7 @@ func (x *Hosts) String() string {
 func (*Hosts) ProtoMessage() {}
 
 func (x *Hosts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9146,7 +9341,7 @@ func (x *Hosts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hosts.ProtoReflect.Descriptor instead.
 func (*Hosts) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *Hosts) GetNames() []string {
@@ -9169,7 +9364,7 @@ type BrickFailed struct {
 
 func (x *BrickFailed) Reset() {
 	*x = BrickFailed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9181,7 +9376,7 @@ func (x *BrickFailed) String() string {
 func (*BrickFailed) ProtoMessage() {}
 
 func (x *BrickFailed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9194,7 +9389,7 @@ func (x *BrickFailed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickFailed.ProtoReflect.Descriptor instead.
 func (*BrickFailed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *BrickFailed) GetNode() uint32 {
@@ -9240,7 +9435,7 @@ type BrickSpace struct {
 
 func (x *BrickSpace) Reset() {
 	*x = BrickSpace{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9252,7 +9447,7 @@ func (x *BrickSpace) String() string {
 func (*BrickSpace) ProtoMessage() {}
 
 func (x *BrickSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9265,7 +9460,7 @@ func (x *BrickSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickSpace.ProtoReflect.Descriptor instead.
 func (*BrickSpace) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *BrickSpace) GetNode() uint32 {
@@ -9325,7 +9520,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9337,7 +9532,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9350,7 +9545,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *Note) GetKind() string {
@@ -9425,7 +9620,7 @@ type CreateDisk struct {
 
 func (x *CreateDisk) Reset() {
 	*x = CreateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9437,7 +9632,7 @@ func (x *CreateDisk) String() string {
 func (*CreateDisk) ProtoMessage() {}
 
 func (x *CreateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9450,7 +9645,7 @@ func (x *CreateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateDisk.ProtoReflect.Descriptor instead.
 func (*CreateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *CreateDisk) GetId() []byte {
@@ -9624,7 +9819,7 @@ type StepCopy struct {
 
 func (x *StepCopy) Reset() {
 	*x = StepCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9636,7 +9831,7 @@ func (x *StepCopy) String() string {
 func (*StepCopy) ProtoMessage() {}
 
 func (x *StepCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9649,7 +9844,7 @@ func (x *StepCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepCopy.ProtoReflect.Descriptor instead.
 func (*StepCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *StepCopy) GetDisk() []byte {
@@ -9718,7 +9913,7 @@ type ReleaseHold struct {
 
 func (x *ReleaseHold) Reset() {
 	*x = ReleaseHold{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9730,7 +9925,7 @@ func (x *ReleaseHold) String() string {
 func (*ReleaseHold) ProtoMessage() {}
 
 func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9743,7 +9938,7 @@ func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseHold.ProtoReflect.Descriptor instead.
 func (*ReleaseHold) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *ReleaseHold) GetCut() []byte {
@@ -9768,7 +9963,7 @@ type Cut struct {
 
 func (x *Cut) Reset() {
 	*x = Cut{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9780,7 +9975,7 @@ func (x *Cut) String() string {
 func (*Cut) ProtoMessage() {}
 
 func (x *Cut) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9793,7 +9988,7 @@ func (x *Cut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cut.ProtoReflect.Descriptor instead.
 func (*Cut) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *Cut) GetCut() []byte {
@@ -9847,7 +10042,7 @@ type CutDisk struct {
 
 func (x *CutDisk) Reset() {
 	*x = CutDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9859,7 +10054,7 @@ func (x *CutDisk) String() string {
 func (*CutDisk) ProtoMessage() {}
 
 func (x *CutDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9872,7 +10067,7 @@ func (x *CutDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutDisk.ProtoReflect.Descriptor instead.
 func (*CutDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *CutDisk) GetDisk() []byte {
@@ -9941,7 +10136,7 @@ type GMapVersions struct {
 
 func (x *GMapVersions) Reset() {
 	*x = GMapVersions{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9953,7 +10148,7 @@ func (x *GMapVersions) String() string {
 func (*GMapVersions) ProtoMessage() {}
 
 func (x *GMapVersions) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9966,7 +10161,7 @@ func (x *GMapVersions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GMapVersions.ProtoReflect.Descriptor instead.
 func (*GMapVersions) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *GMapVersions) GetGmap() uint32 {
@@ -9992,7 +10187,7 @@ type RemoveSchedule struct {
 
 func (x *RemoveSchedule) Reset() {
 	*x = RemoveSchedule{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10004,7 +10199,7 @@ func (x *RemoveSchedule) String() string {
 func (*RemoveSchedule) ProtoMessage() {}
 
 func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10017,7 +10212,7 @@ func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSchedule.ProtoReflect.Descriptor instead.
 func (*RemoveSchedule) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *RemoveSchedule) GetName() string {
@@ -10036,7 +10231,7 @@ type RemoveReplication struct {
 
 func (x *RemoveReplication) Reset() {
 	*x = RemoveReplication{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10048,7 +10243,7 @@ func (x *RemoveReplication) String() string {
 func (*RemoveReplication) ProtoMessage() {}
 
 func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10061,7 +10256,7 @@ func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplication.ProtoReflect.Descriptor instead.
 func (*RemoveReplication) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *RemoveReplication) GetDisk() []byte {
@@ -10083,7 +10278,7 @@ type NoteReplicated struct {
 
 func (x *NoteReplicated) Reset() {
 	*x = NoteReplicated{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10095,7 +10290,7 @@ func (x *NoteReplicated) String() string {
 func (*NoteReplicated) ProtoMessage() {}
 
 func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10108,7 +10303,7 @@ func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteReplicated.ProtoReflect.Descriptor instead.
 func (*NoteReplicated) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *NoteReplicated) GetDisk() []byte {
@@ -10145,7 +10340,7 @@ type MergeEpoch struct {
 
 func (x *MergeEpoch) Reset() {
 	*x = MergeEpoch{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10157,7 +10352,7 @@ func (x *MergeEpoch) String() string {
 func (*MergeEpoch) ProtoMessage() {}
 
 func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10170,7 +10365,7 @@ func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeEpoch.ProtoReflect.Descriptor instead.
 func (*MergeEpoch) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *MergeEpoch) GetFamily() uint32 {
@@ -10211,7 +10406,7 @@ type DeleteSnapshot struct {
 
 func (x *DeleteSnapshot) Reset() {
 	*x = DeleteSnapshot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10223,7 +10418,7 @@ func (x *DeleteSnapshot) String() string {
 func (*DeleteSnapshot) ProtoMessage() {}
 
 func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10236,7 +10431,7 @@ func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshot.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *DeleteSnapshot) GetDisk() string {
@@ -10271,7 +10466,7 @@ type UpdateDisk struct {
 
 func (x *UpdateDisk) Reset() {
 	*x = UpdateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10283,7 +10478,7 @@ func (x *UpdateDisk) String() string {
 func (*UpdateDisk) ProtoMessage() {}
 
 func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10296,7 +10491,7 @@ func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateDisk.ProtoReflect.Descriptor instead.
 func (*UpdateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *UpdateDisk) GetName() string {
@@ -10380,7 +10575,7 @@ type DeleteDisk struct {
 
 func (x *DeleteDisk) Reset() {
 	*x = DeleteDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10392,7 +10587,7 @@ func (x *DeleteDisk) String() string {
 func (*DeleteDisk) ProtoMessage() {}
 
 func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10405,7 +10600,7 @@ func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteDisk.ProtoReflect.Descriptor instead.
 func (*DeleteDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *DeleteDisk) GetName() string {
@@ -10440,7 +10635,7 @@ type FamilyFreed struct {
 
 func (x *FamilyFreed) Reset() {
 	*x = FamilyFreed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10452,7 +10647,7 @@ func (x *FamilyFreed) String() string {
 func (*FamilyFreed) ProtoMessage() {}
 
 func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10465,7 +10660,7 @@ func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FamilyFreed.ProtoReflect.Descriptor instead.
 func (*FamilyFreed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *FamilyFreed) GetFamily() uint32 {
@@ -10498,7 +10693,7 @@ type CreateTarget struct {
 
 func (x *CreateTarget) Reset() {
 	*x = CreateTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10510,7 +10705,7 @@ func (x *CreateTarget) String() string {
 func (*CreateTarget) ProtoMessage() {}
 
 func (x *CreateTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10523,7 +10718,7 @@ func (x *CreateTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTarget.ProtoReflect.Descriptor instead.
 func (*CreateTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *CreateTarget) GetName() string {
@@ -10543,7 +10738,7 @@ type DeleteTarget struct {
 
 func (x *DeleteTarget) Reset() {
 	*x = DeleteTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10555,7 +10750,7 @@ func (x *DeleteTarget) String() string {
 func (*DeleteTarget) ProtoMessage() {}
 
 func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10568,7 +10763,7 @@ func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTarget.ProtoReflect.Descriptor instead.
 func (*DeleteTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *DeleteTarget) GetName() string {
@@ -10602,7 +10797,7 @@ type MapLun struct {
 
 func (x *MapLun) Reset() {
 	*x = MapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10614,7 +10809,7 @@ func (x *MapLun) String() string {
 func (*MapLun) ProtoMessage() {}
 
 func (x *MapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10627,7 +10822,7 @@ func (x *MapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapLun.ProtoReflect.Descriptor instead.
 func (*MapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *MapLun) GetTarget() string {
@@ -10704,7 +10899,7 @@ type UnmapLun struct {
 
 func (x *UnmapLun) Reset() {
 	*x = UnmapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10716,7 +10911,7 @@ func (x *UnmapLun) String() string {
 func (*UnmapLun) ProtoMessage() {}
 
 func (x *UnmapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10729,7 +10924,7 @@ func (x *UnmapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmapLun.ProtoReflect.Descriptor instead.
 func (*UnmapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *UnmapLun) GetTarget() string {
@@ -10764,7 +10959,7 @@ type SetAcl struct {
 
 func (x *SetAcl) Reset() {
 	*x = SetAcl{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10776,7 +10971,7 @@ func (x *SetAcl) String() string {
 func (*SetAcl) ProtoMessage() {}
 
 func (x *SetAcl) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10789,7 +10984,7 @@ func (x *SetAcl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAcl.ProtoReflect.Descriptor instead.
 func (*SetAcl) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *SetAcl) GetTarget() string {
@@ -10825,7 +11020,7 @@ type SetChap struct {
 
 func (x *SetChap) Reset() {
 	*x = SetChap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10837,7 +11032,7 @@ func (x *SetChap) String() string {
 func (*SetChap) ProtoMessage() {}
 
 func (x *SetChap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10850,7 +11045,7 @@ func (x *SetChap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChap.ProtoReflect.Descriptor instead.
 func (*SetChap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *SetChap) GetTarget() string {
@@ -10879,7 +11074,7 @@ type SwapReservation struct {
 
 func (x *SwapReservation) Reset() {
 	*x = SwapReservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10891,7 +11086,7 @@ func (x *SwapReservation) String() string {
 func (*SwapReservation) ProtoMessage() {}
 
 func (x *SwapReservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10904,7 +11099,7 @@ func (x *SwapReservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwapReservation.ProtoReflect.Descriptor instead.
 func (*SwapReservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *SwapReservation) GetDisk() []byte {
@@ -10959,7 +11154,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10971,7 +11166,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10984,7 +11179,7 @@ func (x *Message) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Message.ProtoReflect.Descriptor instead.
 func (*Message) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *Message) GetKind() isMessage_Kind {
@@ -11180,7 +11375,7 @@ type Forgot struct {
 
 func (x *Forgot) Reset() {
 	*x = Forgot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11192,7 +11387,7 @@ func (x *Forgot) String() string {
 func (*Forgot) ProtoMessage() {}
 
 func (x *Forgot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11205,7 +11400,7 @@ func (x *Forgot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forgot.ProtoReflect.Descriptor instead.
 func (*Forgot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *Forgot) GetLast() uint64 {
@@ -11229,7 +11424,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11241,7 +11436,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11254,7 +11449,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *Renew) GetSentNs() int64 {
@@ -11302,13 +11497,14 @@ type Grant struct {
 	Live          []uint32               `protobuf:"varint,5,rep,packed,name=live,proto3" json:"live,omitempty"`                       // nodes that had a lease when this round began; empty if unknown
 	Better        bool                   `protobuf:"varint,6,opt,name=better,proto3" json:"better,omitempty"`                          // see State.BetterConnected
 	RestsSoon     bool                   `protobuf:"varint,160,opt,name=rests_soon,json=restsSoon,proto3" json:"rests_soon,omitempty"` // the receiver is slow, and will soon get no lease for a while
+	LeaseNs       int64                  `protobuf:"varint,330,opt,name=lease_ns,json=leaseNs,proto3" json:"lease_ns,omitempty"`       // length of the lease; 0 from petal 0.2, whose time scale never changes
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11320,7 +11516,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11333,7 +11529,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *Grant) GetSentNs() int64 {
@@ -11385,6 +11581,13 @@ func (x *Grant) GetRestsSoon() bool {
 	return false
 }
 
+func (x *Grant) GetLeaseNs() int64 {
+	if x != nil {
+		return x.LeaseNs
+	}
+	return 0
+}
+
 // Propose carries a proposal to the leader.
 type Propose struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -11395,7 +11598,7 @@ type Propose struct {
 
 func (x *Propose) Reset() {
 	*x = Propose{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11407,7 +11610,7 @@ func (x *Propose) String() string {
 func (*Propose) ProtoMessage() {}
 
 func (x *Propose) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11420,7 +11623,7 @@ func (x *Propose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Propose.ProtoReflect.Descriptor instead.
 func (*Propose) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *Propose) GetProposal() []byte {
@@ -11445,7 +11648,7 @@ type Refused struct {
 
 func (x *Refused) Reset() {
 	*x = Refused{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11457,7 +11660,7 @@ func (x *Refused) String() string {
 func (*Refused) ProtoMessage() {}
 
 func (x *Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11470,7 +11673,7 @@ func (x *Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refused.ProtoReflect.Descriptor instead.
 func (*Refused) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *Refused) GetSession() uint64 {
@@ -11530,7 +11733,7 @@ type Piece struct {
 
 func (x *Piece) Reset() {
 	*x = Piece{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11542,7 +11745,7 @@ func (x *Piece) String() string {
 func (*Piece) ProtoMessage() {}
 
 func (x *Piece) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11555,7 +11758,7 @@ func (x *Piece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Piece.ProtoReflect.Descriptor instead.
 func (*Piece) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *Piece) GetId() uint64 {
@@ -11610,7 +11813,7 @@ type PieceAck struct {
 
 func (x *PieceAck) Reset() {
 	*x = PieceAck{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11622,7 +11825,7 @@ func (x *PieceAck) String() string {
 func (*PieceAck) ProtoMessage() {}
 
 func (x *PieceAck) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11635,7 +11838,7 @@ func (x *PieceAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PieceAck.ProtoReflect.Descriptor instead.
 func (*PieceAck) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *PieceAck) GetId() uint64 {
@@ -11667,7 +11870,7 @@ type Complaint struct {
 
 func (x *Complaint) Reset() {
 	*x = Complaint{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11679,7 +11882,7 @@ func (x *Complaint) String() string {
 func (*Complaint) ProtoMessage() {}
 
 func (x *Complaint) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11692,7 +11895,7 @@ func (x *Complaint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complaint.ProtoReflect.Descriptor instead.
 func (*Complaint) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *Complaint) GetGmap() uint32 {
@@ -11747,7 +11950,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11759,7 +11962,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11772,7 +11975,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{129}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *Release) GetIncarnation() uint64 {
@@ -11793,7 +11996,7 @@ type Death struct {
 
 func (x *Death) Reset() {
 	*x = Death{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11805,7 +12008,7 @@ func (x *Death) String() string {
 func (*Death) ProtoMessage() {}
 
 func (x *Death) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11818,7 +12021,7 @@ func (x *Death) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Death.ProtoReflect.Descriptor instead.
 func (*Death) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{130}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *Death) GetNode() uint32 {
@@ -11844,7 +12047,7 @@ type LimitTarget_Texts struct {
 
 func (x *LimitTarget_Texts) Reset() {
 	*x = LimitTarget_Texts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11856,7 +12059,7 @@ func (x *LimitTarget_Texts) String() string {
 func (*LimitTarget_Texts) ProtoMessage() {}
 
 func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11888,7 +12091,7 @@ type LimitTarget_Numbers struct {
 
 func (x *LimitTarget_Numbers) Reset() {
 	*x = LimitTarget_Numbers{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11900,7 +12103,7 @@ func (x *LimitTarget_Numbers) String() string {
 func (*LimitTarget_Numbers) ProtoMessage() {}
 
 func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11957,7 +12160,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12'\n" +
-	"\x05state\x18\x04 \x01(\v2\x11.petal.meta.StateR\x05state\"\xdc\r\n" +
+	"\x05state\x18\x04 \x01(\v2\x11.petal.meta.StateR\x05state\"\xe2\x0e\n" +
 	"\x05State\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12\x1f\n" +
@@ -11985,7 +12188,11 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\tnext_gmap\x18\x14 \x01(\rR\bnextGmap\x12\x12\n" +
 	"\x04name\x18\x15 \x01(\tR\x04name\x12%\n" +
 	"\x0etimes_permille\x18\x16 \x01(\rR\rtimesPermille\x12'\n" +
-	"\x05trust\x18\x17 \x01(\v2\x11.petal.meta.TrustR\x05trust\x123\n" +
+	"\x05trust\x18\x17 \x01(\v2\x11.petal.meta.TrustR\x05trust\x12/\n" +
+	"\x13next_times_permille\x18\xca\x02 \x01(\rR\x11nextTimesPermille\x123\n" +
+	"\x15former_times_permille\x18\xcb\x02 \x01(\rR\x13formerTimesPermille\x12\x1e\n" +
+	"\n" +
+	"times_step\x18\xcc\x02 \x01(\x04R\ttimesStep\x123\n" +
 	"\trecovered\x18( \x03(\v2\x15.petal.meta.RecoveredR\trecovered\x12*\n" +
 	"\x06former\x18) \x03(\v2\x12.petal.meta.FormerR\x06former\x123\n" +
 	"\n" +
@@ -12038,13 +12245,15 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\aunix_ms\x18\x03 \x01(\x03R\x06unixMs\",\n" +
 	"\x06Former\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\"\x82\x01\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\"\xe5\x01\n" +
 	"\x05Trust\x12'\n" +
 	"\x04keys\x18\x01 \x03(\v2\x13.petal.meta.NodeKeyR\x04keys\x12\x12\n" +
 	"\x04knew\x18\x02 \x03(\rR\x04knew\x12\x1b\n" +
 	"\tnext_node\x18\x03 \x01(\rR\bnextNode\x12\x1f\n" +
 	"\vformer_keys\x18\x04 \x01(\fR\n" +
-	"formerKeys\"O\n" +
+	"formerKeys\x12.\n" +
+	"\x12access_certificate\x18\xca\x02 \x01(\fR\x11accessCertificate\x121\n" +
+	"\x14encrypted_access_key\x18\xcb\x02 \x01(\fR\x12encryptedAccessKey\"O\n" +
 	"\aNodeKey\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x16\n" +
 	"\x06public\x18\x02 \x01(\fR\x06public\x12\x18\n" +
@@ -12377,7 +12586,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\aRetired\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\rR\x06number\x12\x12\n" +
-	"\x04disk\x18\x03 \x01(\fR\x04disk\"\xde\x1f\n" +
+	"\x04disk\x18\x03 \x01(\fR\x04disk\"\xf0 \n" +
 	"\aCommand\x12&\n" +
 	"\x04init\x18\x01 \x01(\v2\x10.petal.meta.InitH\x00R\x04init\x12)\n" +
 	"\x05start\x18\x02 \x01(\v2\x11.petal.meta.StartH\x00R\x05start\x129\n" +
@@ -12460,7 +12669,9 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\fset_delivery\x18\xf0\x01 \x01(\v2\x14.petal.meta.DeliveryH\x00R\vsetDelivery\x127\n" +
 	"\vset_trouble\x18\x84\x02 \x01(\v2\x13.petal.meta.TroubleH\x00R\n" +
 	"setTrouble\x121\n" +
-	"\tset_guard\x18\x85\x02 \x01(\v2\x11.petal.meta.GuardH\x00R\bsetGuard\x12F\n" +
+	"\tset_guard\x18\x85\x02 \x01(\v2\x11.petal.meta.GuardH\x00R\bsetGuard\x12A\n" +
+	"\x0eset_time_scale\x18\xca\x02 \x01(\v2\x18.petal.meta.SetTimeScaleH\x00R\fsetTimeScale\x12M\n" +
+	"\x12advance_time_scale\x18\xcb\x02 \x01(\v2\x1c.petal.meta.AdvanceTimeScaleH\x00R\x10advanceTimeScale\x12F\n" +
 	"\x0frename_snapshot\x18\x86\x02 \x01(\v2\x1a.petal.meta.RenameSnapshotH\x00R\x0erenameSnapshot\x12=\n" +
 	"\freplace_node\x18\xac\x02 \x01(\v2\x17.petal.meta.ReplaceNodeH\x00R\vreplaceNode\x12\x17\n" +
 	"\aunix_ms\x18d \x01(\x03R\x06unixMs\x12\x16\n" +
@@ -12476,7 +12687,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\aportals\x18\x06 \x03(\tR\aportals\x12\x18\n" +
 	"\arelease\x18\a \x01(\rR\arelease\x12%\n" +
 	"\x0etimes_permille\x18\b \x01(\rR\rtimesPermille\x12(\n" +
-	"\x04kind\x18\t \x01(\x0e2\x14.petal.meta.NodeKindR\x04kind\"\xb8\x02\n" +
+	"\x04kind\x18\t \x01(\x0e2\x14.petal.meta.NodeKindR\x04kind\"\xe0\x02\n" +
 	"\x05Start\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x16\n" +
 	"\x06bricks\x18\x02 \x03(\fR\x06bricks\x12\x1c\n" +
@@ -12490,7 +12701,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"acceptLoss\x12\x1f\n" +
 	"\vhas_witness\x18\n" +
 	" \x01(\bR\n" +
-	"hasWitness\"L\n" +
+	"hasWitness\x12&\n" +
+	"\x0etake_addresses\x18\xca\x02 \x01(\bR\rtakeAddresses\"L\n" +
 	"\bSeenLink\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\rR\bposition\x12\x10\n" +
@@ -12697,14 +12909,17 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\vDeleteToken\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\fR\x04hash\"\"\n" +
 	"\fRemoveAccess\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"\xb4\x01\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\xb0\x02\n" +
 	"\x05SetCA\x12 \n" +
 	"\vcertificate\x18\x01 \x01(\fR\vcertificate\x12#\n" +
 	"\rencrypted_key\x18\x02 \x01(\fR\fencryptedKey\x12\x1a\n" +
 	"\breplaces\x18\x03 \x01(\fR\breplaces\x12'\n" +
 	"\x04keys\x18\x04 \x03(\v2\x13.petal.meta.NodeKeyR\x04keys\x12\x1f\n" +
 	"\vformer_keys\x18\x05 \x01(\fR\n" +
-	"formerKeys\"\xd6\x01\n" +
+	"formerKeys\x12.\n" +
+	"\x12access_certificate\x18\xca\x02 \x01(\fR\x11accessCertificate\x121\n" +
+	"\x14encrypted_access_key\x18\xcb\x02 \x01(\fR\x12encryptedAccessKey\x12\x17\n" +
+	"\x06revoke\x18\xcc\x02 \x01(\bR\x06revoke\"\xd6\x01\n" +
 	"\n" +
 	"UpdateNode\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x1c\n" +
@@ -12715,7 +12930,11 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\n" +
 	"public_key\x18\x06 \x01(\fR\tpublicKey\x12'\n" +
 	"\x05hosts\x18n \x01(\v2\x11.petal.meta.HostsR\x05hostsB\a\n" +
-	"\x05_site\"\x1d\n" +
+	"\x05_site\"*\n" +
+	"\fSetTimeScale\x12\x1a\n" +
+	"\bpermille\x18\x01 \x01(\rR\bpermille\"&\n" +
+	"\x10AdvanceTimeScale\x12\x12\n" +
+	"\x04step\x18\x01 \x01(\x04R\x04step\"\x1d\n" +
 	"\x05Hosts\x12\x14\n" +
 	"\x05names\x18\x01 \x03(\tR\x05names\"k\n" +
 	"\vBrickFailed\x12\x12\n" +
@@ -12898,7 +13117,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x18\n" +
 	"\aapplied\x18\x03 \x01(\x04R\aapplied\x12\x1c\n" +
 	"\tunreached\x18\x04 \x03(\rR\tunreached\x12\x12\n" +
-	"\x04held\x18F \x01(\x04R\x04held\"\xb8\x01\n" +
+	"\x04held\x18F \x01(\x04R\x04held\"\xd4\x01\n" +
 	"\x05Grant\x12\x17\n" +
 	"\asent_ns\x18\x01 \x01(\x03R\x06sentNs\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x14\n" +
@@ -12907,7 +13126,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04live\x18\x05 \x03(\rR\x04live\x12\x16\n" +
 	"\x06better\x18\x06 \x01(\bR\x06better\x12\x1e\n" +
 	"\n" +
-	"rests_soon\x18\xa0\x01 \x01(\bR\trestsSoon\"%\n" +
+	"rests_soon\x18\xa0\x01 \x01(\bR\trestsSoon\x12\x1a\n" +
+	"\blease_ns\x18\xca\x02 \x01(\x03R\aleaseNs\"%\n" +
 	"\aPropose\x12\x1a\n" +
 	"\bproposal\x18\x01 \x01(\fR\bproposal\"\x8f\x01\n" +
 	"\aRefused\x12\x18\n" +
@@ -12971,7 +13191,7 @@ func file_cluster_meta_metapb_meta_proto_rawDescGZIP() []byte {
 }
 
 var file_cluster_meta_metapb_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 133)
+var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 135)
 var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(NodeKind)(0),               // 0: petal.meta.NodeKind
 	(ScrubFindingKind)(0),       // 1: petal.meta.ScrubFindingKind
@@ -13072,44 +13292,46 @@ var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(*RemoveAccess)(nil),        // 96: petal.meta.RemoveAccess
 	(*SetCA)(nil),               // 97: petal.meta.SetCA
 	(*UpdateNode)(nil),          // 98: petal.meta.UpdateNode
-	(*Hosts)(nil),               // 99: petal.meta.Hosts
-	(*BrickFailed)(nil),         // 100: petal.meta.BrickFailed
-	(*BrickSpace)(nil),          // 101: petal.meta.BrickSpace
-	(*Note)(nil),                // 102: petal.meta.Note
-	(*CreateDisk)(nil),          // 103: petal.meta.CreateDisk
-	(*StepCopy)(nil),            // 104: petal.meta.StepCopy
-	(*ReleaseHold)(nil),         // 105: petal.meta.ReleaseHold
-	(*Cut)(nil),                 // 106: petal.meta.Cut
-	(*CutDisk)(nil),             // 107: petal.meta.CutDisk
-	(*GMapVersions)(nil),        // 108: petal.meta.GMapVersions
-	(*RemoveSchedule)(nil),      // 109: petal.meta.RemoveSchedule
-	(*RemoveReplication)(nil),   // 110: petal.meta.RemoveReplication
-	(*NoteReplicated)(nil),      // 111: petal.meta.NoteReplicated
-	(*MergeEpoch)(nil),          // 112: petal.meta.MergeEpoch
-	(*DeleteSnapshot)(nil),      // 113: petal.meta.DeleteSnapshot
-	(*UpdateDisk)(nil),          // 114: petal.meta.UpdateDisk
-	(*DeleteDisk)(nil),          // 115: petal.meta.DeleteDisk
-	(*FamilyFreed)(nil),         // 116: petal.meta.FamilyFreed
-	(*CreateTarget)(nil),        // 117: petal.meta.CreateTarget
-	(*DeleteTarget)(nil),        // 118: petal.meta.DeleteTarget
-	(*MapLun)(nil),              // 119: petal.meta.MapLun
-	(*UnmapLun)(nil),            // 120: petal.meta.UnmapLun
-	(*SetAcl)(nil),              // 121: petal.meta.SetAcl
-	(*SetChap)(nil),             // 122: petal.meta.SetChap
-	(*SwapReservation)(nil),     // 123: petal.meta.SwapReservation
-	(*Message)(nil),             // 124: petal.meta.Message
-	(*Forgot)(nil),              // 125: petal.meta.Forgot
-	(*Renew)(nil),               // 126: petal.meta.Renew
-	(*Grant)(nil),               // 127: petal.meta.Grant
-	(*Propose)(nil),             // 128: petal.meta.Propose
-	(*Refused)(nil),             // 129: petal.meta.Refused
-	(*Piece)(nil),               // 130: petal.meta.Piece
-	(*PieceAck)(nil),            // 131: petal.meta.PieceAck
-	(*Complaint)(nil),           // 132: petal.meta.Complaint
-	(*Release)(nil),             // 133: petal.meta.Release
-	(*Death)(nil),               // 134: petal.meta.Death
-	(*LimitTarget_Texts)(nil),   // 135: petal.meta.LimitTarget.Texts
-	(*LimitTarget_Numbers)(nil), // 136: petal.meta.LimitTarget.Numbers
+	(*SetTimeScale)(nil),        // 99: petal.meta.SetTimeScale
+	(*AdvanceTimeScale)(nil),    // 100: petal.meta.AdvanceTimeScale
+	(*Hosts)(nil),               // 101: petal.meta.Hosts
+	(*BrickFailed)(nil),         // 102: petal.meta.BrickFailed
+	(*BrickSpace)(nil),          // 103: petal.meta.BrickSpace
+	(*Note)(nil),                // 104: petal.meta.Note
+	(*CreateDisk)(nil),          // 105: petal.meta.CreateDisk
+	(*StepCopy)(nil),            // 106: petal.meta.StepCopy
+	(*ReleaseHold)(nil),         // 107: petal.meta.ReleaseHold
+	(*Cut)(nil),                 // 108: petal.meta.Cut
+	(*CutDisk)(nil),             // 109: petal.meta.CutDisk
+	(*GMapVersions)(nil),        // 110: petal.meta.GMapVersions
+	(*RemoveSchedule)(nil),      // 111: petal.meta.RemoveSchedule
+	(*RemoveReplication)(nil),   // 112: petal.meta.RemoveReplication
+	(*NoteReplicated)(nil),      // 113: petal.meta.NoteReplicated
+	(*MergeEpoch)(nil),          // 114: petal.meta.MergeEpoch
+	(*DeleteSnapshot)(nil),      // 115: petal.meta.DeleteSnapshot
+	(*UpdateDisk)(nil),          // 116: petal.meta.UpdateDisk
+	(*DeleteDisk)(nil),          // 117: petal.meta.DeleteDisk
+	(*FamilyFreed)(nil),         // 118: petal.meta.FamilyFreed
+	(*CreateTarget)(nil),        // 119: petal.meta.CreateTarget
+	(*DeleteTarget)(nil),        // 120: petal.meta.DeleteTarget
+	(*MapLun)(nil),              // 121: petal.meta.MapLun
+	(*UnmapLun)(nil),            // 122: petal.meta.UnmapLun
+	(*SetAcl)(nil),              // 123: petal.meta.SetAcl
+	(*SetChap)(nil),             // 124: petal.meta.SetChap
+	(*SwapReservation)(nil),     // 125: petal.meta.SwapReservation
+	(*Message)(nil),             // 126: petal.meta.Message
+	(*Forgot)(nil),              // 127: petal.meta.Forgot
+	(*Renew)(nil),               // 128: petal.meta.Renew
+	(*Grant)(nil),               // 129: petal.meta.Grant
+	(*Propose)(nil),             // 130: petal.meta.Propose
+	(*Refused)(nil),             // 131: petal.meta.Refused
+	(*Piece)(nil),               // 132: petal.meta.Piece
+	(*PieceAck)(nil),            // 133: petal.meta.PieceAck
+	(*Complaint)(nil),           // 134: petal.meta.Complaint
+	(*Release)(nil),             // 135: petal.meta.Release
+	(*Death)(nil),               // 136: petal.meta.Death
+	(*LimitTarget_Texts)(nil),   // 137: petal.meta.LimitTarget.Texts
+	(*LimitTarget_Numbers)(nil), // 138: petal.meta.LimitTarget.Numbers
 }
 var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	5,   // 0: petal.meta.Record.hard:type_name -> petal.meta.Hard
@@ -13167,25 +13389,25 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	47,  // 52: petal.meta.Target.chap:type_name -> petal.meta.Chap
 	50,  // 53: petal.meta.Target.users:type_name -> petal.meta.ChapUser
 	47,  // 54: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
-	135, // 55: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
-	136, // 56: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
-	136, // 57: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
+	137, // 55: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
+	138, // 56: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
+	138, // 57: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
 	50,  // 58: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
 	57,  // 59: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
 	57,  // 60: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
 	61,  // 61: petal.meta.Command.init:type_name -> petal.meta.Init
 	62,  // 62: petal.meta.Command.start:type_name -> petal.meta.Start
-	103, // 63: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
-	114, // 64: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
-	115, // 65: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
-	116, // 66: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
-	117, // 67: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
-	118, // 68: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
-	119, // 69: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
-	120, // 70: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
-	121, // 71: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
-	122, // 72: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
-	123, // 73: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
+	105, // 63: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
+	116, // 64: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
+	117, // 65: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
+	118, // 66: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
+	119, // 67: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
+	120, // 68: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
+	121, // 69: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
+	122, // 70: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
+	123, // 71: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
+	124, // 72: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
+	125, // 73: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
 	64,  // 74: petal.meta.Command.join:type_name -> petal.meta.Join
 	67,  // 75: petal.meta.Command.leave:type_name -> petal.meta.Leave
 	68,  // 76: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
@@ -13202,9 +13424,9 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	95,  // 87: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
 	97,  // 88: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
 	98,  // 89: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
-	102, // 90: petal.meta.Command.note:type_name -> petal.meta.Note
-	100, // 91: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
-	101, // 92: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
+	104, // 90: petal.meta.Command.note:type_name -> petal.meta.Note
+	102, // 91: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
+	103, // 92: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
 	79,  // 93: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
 	80,  // 94: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
 	87,  // 95: petal.meta.Command.drain:type_name -> petal.meta.Drain
@@ -13216,17 +13438,17 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	30,  // 101: petal.meta.Command.create_access:type_name -> petal.meta.Access
 	96,  // 102: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
 	42,  // 103: petal.meta.Command.hold:type_name -> petal.meta.Hold
-	105, // 104: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
-	106, // 105: petal.meta.Command.cut:type_name -> petal.meta.Cut
-	113, // 106: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
-	112, // 107: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
+	107, // 104: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
+	108, // 105: petal.meta.Command.cut:type_name -> petal.meta.Cut
+	115, // 106: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
+	114, // 107: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
 	37,  // 108: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
 	39,  // 109: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
-	109, // 110: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
+	111, // 110: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
 	40,  // 111: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
-	110, // 112: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
-	111, // 113: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
-	104, // 114: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
+	112, // 112: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
+	113, // 113: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
+	106, // 114: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
 	81,  // 115: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
 	82,  // 116: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
 	83,  // 117: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
@@ -13241,57 +13463,59 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	11,  // 126: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
 	12,  // 127: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
 	13,  // 128: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
-	14,  // 129: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
-	65,  // 130: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
-	0,   // 131: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
-	63,  // 132: petal.meta.Start.links:type_name -> petal.meta.SeenLink
-	0,   // 133: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
-	64,  // 134: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
-	66,  // 135: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
-	63,  // 136: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
-	72,  // 137: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
-	74,  // 138: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
-	75,  // 139: petal.meta.Fence.more:type_name -> petal.meta.Fence
-	76,  // 140: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
-	77,  // 141: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
-	78,  // 142: petal.meta.Filled.more:type_name -> petal.meta.Filled
-	79,  // 143: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
-	80,  // 144: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
-	24,  // 145: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
-	81,  // 146: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
-	28,  // 147: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
-	86,  // 148: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
-	1,   // 149: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
-	93,  // 150: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
-	18,  // 151: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
-	99,  // 152: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
-	63,  // 153: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
-	32,  // 154: petal.meta.Note.about:type_name -> petal.meta.About
-	3,   // 155: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
-	13,  // 156: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
-	107, // 157: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
-	108, // 158: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
-	2,   // 159: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
-	41,  // 160: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
-	44,  // 161: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
-	3,   // 162: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
-	13,  // 163: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
-	47,  // 164: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
-	126, // 165: petal.meta.Message.renew:type_name -> petal.meta.Renew
-	127, // 166: petal.meta.Message.grant:type_name -> petal.meta.Grant
-	128, // 167: petal.meta.Message.propose:type_name -> petal.meta.Propose
-	129, // 168: petal.meta.Message.refused:type_name -> petal.meta.Refused
-	130, // 169: petal.meta.Message.piece:type_name -> petal.meta.Piece
-	131, // 170: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
-	132, // 171: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
-	133, // 172: petal.meta.Message.release:type_name -> petal.meta.Release
-	134, // 173: petal.meta.Message.death:type_name -> petal.meta.Death
-	125, // 174: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
-	175, // [175:175] is the sub-list for method output_type
-	175, // [175:175] is the sub-list for method input_type
-	175, // [175:175] is the sub-list for extension type_name
-	175, // [175:175] is the sub-list for extension extendee
-	0,   // [0:175] is the sub-list for field type_name
+	99,  // 129: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
+	100, // 130: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
+	14,  // 131: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
+	65,  // 132: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
+	0,   // 133: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
+	63,  // 134: petal.meta.Start.links:type_name -> petal.meta.SeenLink
+	0,   // 135: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
+	64,  // 136: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
+	66,  // 137: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
+	63,  // 138: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
+	72,  // 139: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
+	74,  // 140: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
+	75,  // 141: petal.meta.Fence.more:type_name -> petal.meta.Fence
+	76,  // 142: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
+	77,  // 143: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
+	78,  // 144: petal.meta.Filled.more:type_name -> petal.meta.Filled
+	79,  // 145: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
+	80,  // 146: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
+	24,  // 147: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
+	81,  // 148: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
+	28,  // 149: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
+	86,  // 150: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
+	1,   // 151: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
+	93,  // 152: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
+	18,  // 153: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
+	101, // 154: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
+	63,  // 155: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
+	32,  // 156: petal.meta.Note.about:type_name -> petal.meta.About
+	3,   // 157: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
+	13,  // 158: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
+	109, // 159: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
+	110, // 160: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
+	2,   // 161: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
+	41,  // 162: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
+	44,  // 163: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
+	3,   // 164: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
+	13,  // 165: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
+	47,  // 166: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
+	128, // 167: petal.meta.Message.renew:type_name -> petal.meta.Renew
+	129, // 168: petal.meta.Message.grant:type_name -> petal.meta.Grant
+	130, // 169: petal.meta.Message.propose:type_name -> petal.meta.Propose
+	131, // 170: petal.meta.Message.refused:type_name -> petal.meta.Refused
+	132, // 171: petal.meta.Message.piece:type_name -> petal.meta.Piece
+	133, // 172: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
+	134, // 173: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
+	135, // 174: petal.meta.Message.release:type_name -> petal.meta.Release
+	136, // 175: petal.meta.Message.death:type_name -> petal.meta.Death
+	127, // 176: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
+	177, // [177:177] is the sub-list for method output_type
+	177, // [177:177] is the sub-list for method input_type
+	177, // [177:177] is the sub-list for extension type_name
+	177, // [177:177] is the sub-list for extension extendee
+	0,   // [0:177] is the sub-list for field type_name
 }
 
 func init() { file_cluster_meta_metapb_meta_proto_init() }
@@ -13369,6 +13593,8 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_SetDelivery)(nil),
 		(*Command_SetTrouble)(nil),
 		(*Command_SetGuard)(nil),
+		(*Command_SetTimeScale)(nil),
+		(*Command_AdvanceTimeScale)(nil),
 		(*Command_RenameSnapshot)(nil),
 		(*Command_ReplaceNode)(nil),
 	}
@@ -13376,8 +13602,8 @@ func file_cluster_meta_metapb_meta_proto_init() {
 	file_cluster_meta_metapb_meta_proto_msgTypes[76].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[80].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[94].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[110].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[120].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[112].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[122].OneofWrappers = []any{
 		(*Message_Raft)(nil),
 		(*Message_Renew)(nil),
 		(*Message_Grant)(nil),
@@ -13396,7 +13622,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_meta_metapb_meta_proto_rawDesc), len(file_cluster_meta_metapb_meta_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   133,
+			NumMessages:   135,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,26 @@
+package api
+
+import "context"
+
+// Revoke is a request to revoke all credentials of the cluster.
+type Revoke struct {
+	Confirm bool `json:"confirm" doc:"if false, nothing is changed, and the response describes what would happen"`
+}
+
+// Revocation describes what a revocation ends, and which secrets an administrator must change afterwards.
+type Revocation struct {
+	Revoked      bool     `json:"revoked" doc:"false if nothing was changed"`
+	AccessTokens []Access `json:"access_tokens" doc:"the tokens to create again"`
+	JoinTokens   int      `json:"join_tokens" doc:"how many join tokens could still be used"`
+	CHAPTargets  []string `json:"chap_targets" doc:"targets whose CHAP secrets must be changed"`
+	CHAPDisks    []string `json:"chap_disks" doc:"disks in no target that keep the CHAP secrets of their last one"`
+	Discovery    bool     `json:"discovery_chap" doc:"the CHAP secret of discovery must be changed"`
+	Replications []string `json:"replications" doc:"the first disk of each replication whose token must be replaced in the other cluster"`
+	Absent       []string `json:"absent_nodes" doc:"members that are not up; they get the new keys when they return"`
+}
+
+// Revoke replaces the cluster's certificate authority and the key of its secrets, and deletes all access
+// tokens and join tokens. It works only on a node's admin socket.
+func (c *Client) Revoke(ctx context.Context, r Revoke) (Revocation, error) {
+	return get[Revocation](ctx, c, "POST", "/v1/cluster/revoke", r)
+}

@@ -1,0 +1,33 @@
+package cluster
+
+import (
+	"slices"
+
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+)
+
+// claimAddresses adjusts the Start command of a node whose address differs from the recorded one. The address
+// may be recorded for another node that has moved too. The command is left to be refused only if another node
+// still answers there.
+func claimAddresses(b *base, s *meta.State, cmd *metapb.Start) {
+	if len(cmd.Addresses) == 0 || slices.Equal(cmd.Addresses, s.Node(b.self).Addresses) {
+		return
+	}
+	addr := cmd.Addresses[0]
+	holds := func(v *meta.Node) bool { return v.ID != b.self && slices.Contains(v.Addresses, addr) }
+	recorded := slices.ContainsFunc(s.Nodes(), holds)
+	if t, ok := b.net.(*tcp); ok && recorded {
+		if v := s.Node(t.Identify(b.ctx, addr)); v != nil && holds(v) {
+			return
+		}
+	}
+	switch {
+	case s.Supports(meta.AddressSwaps):
+		cmd.TakeAddresses = true
+	case recorded:
+		cmd.Addresses = nil
+		b.opt.Log.Warn("this node's address is recorded for another node, which can be corrected only at a start after all nodes run petal 0.3",
+			"address", addr)
+	}
+}

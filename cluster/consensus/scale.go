@@ -1,0 +1,65 @@
+package consensus
+
+import (
+	"time"
+
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/cluster/times"
+)
+
+// scaling makes Config.Times follow the time scale in the applied state. docs/internals/protocol.md explains
+// why the steps of a change are safe.
+type scaling struct {
+	configured times.Times // Config.Times as it was passed to Open
+	scales     times.Scales
+	step       uint64
+	since      time.Duration // when this process applied the step
+	sentAfter  time.Duration // a reference that was requested earlier was too old when the step was applied
+}
+
+// followScale updates the group's intervals. It must be called whenever the applied state may have changed
+// the scale, before the lock is released or anything is derived from that state.
+func followScale(g *Group) {
+	x, old := &g.scale, g.cfg.Times
+	scales, step := meta.TimeScales(g.view)
+	if scales == x.scales && step == x.step {
+		return
+	}
+	if x.configured == (times.Times{}) {
+		x.configured, x.sentAfter = old, g.now()-old.Lease
+	}
+	x.scales, x.step, x.since, x.sentAfter = scales, step, g.now(), max(x.sentAfter, g.now()-old.Lease)
+	g.cfg.Times = x.configured.Under(scales)
+	if g.cfg.Times.Tick < old.Tick && g.timer != nil && g.timer.Stop() {
+		g.timer = g.cfg.Clock.AfterFunc(g.cfg.Times.Tick, g.tick)
+	}
+}
+
+// tooOld reports whether a request was already older than a lease when the scale last changed.
+func (x *scaling) tooOld(age, now time.Duration) bool { return x.step > 0 && now-age < x.sentAfter }
+
+// nextStep returns the command for the next step of a change, or nil if none is due. The caller is the leader
+// since elected, and has applied the entries of earlier leaders.
+func (x *scaling) nextStep(now, elected time.Duration) *metapb.Command {
+	var due time.Duration
+	switch s := x.scales; {
+	case s.Former != 0: // an earlier leader may have granted leases of that scale up to the election
+		due = max(x.since, elected) + drainTime(x.configured.At(s.Former))
+	case s.Next > s.Current: // every node that serves must remember operations for longer first
+		due = x.since + drainTime(x.configured.At(s.Current))
+	case s.Next != 0: // the timers of pings, which must become more frequent, expire first
+		due = x.since + 2*x.configured.At(s.Current).Renewal
+	default:
+		return nil
+	}
+	if now < due {
+		return nil
+	}
+	return meta.Command(&metapb.AdvanceTimeScale{Step: x.step})
+}
+
+// drainTime returns the time after which the present leases have expired, and no command that began during
+// them can take effect. Nodes may differ in Command and Admission, but times.Check limits their sum to three
+// leases.
+func drainTime(t times.Times) time.Duration { return t.Guard + 3*t.Lease }

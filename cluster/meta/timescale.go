@@ -1,0 +1,65 @@
+package meta
+
+import (
+	"fmt"
+
+	"petal/cluster/meta/metapb"
+	"petal/cluster/times"
+)
+
+// The time scale changes in steps, between which the raft leader waits (cluster/consensus/scale.go):
+//
+//	                   Current  Next  Former
+//	                   old
+//	SetTimeScale       old      new           the nodes prepare for the new scale
+//	AdvanceTimeScale   new            old     they use it; older leases and commands run out
+//	AdvanceTimeScale   new
+//
+// docs/internals/protocol.md explains why that is safe.
+
+// scaleChange is the progress of a change of the time scale.
+type scaleChange struct {
+	next, former times.Permille
+	step         uint64 // counts the commands that have changed the scales
+}
+
+// TimeScales returns the time scales that the nodes may be using, and a number that changes whenever they do.
+func TimeScales(s *State) (scales times.Scales, step uint64) {
+	return times.Scales{Current: times.Permille(s.times), Next: s.scale.next, Former: s.scale.former}, s.scale.step
+}
+
+// setTimeScale begins a change of the time scale. It replaces a change that has not taken effect yet.
+func setTimeScale(n *State, c *metapb.SetTimeScale) error {
+	goal, current := times.Permille(c.Permille), times.Permille(n.times)
+	next := goal
+	if goal == current {
+		next = 0
+	}
+	switch {
+	case goal < times.MinScale || goal > times.MaxScale:
+		return refuse(ErrInvalid, "time scale "+goal.String(), "it is out of range", fmt.Sprintf("use a number from %v to %v", times.MinScale, times.MaxScale))
+	case current == 0:
+		return refuse(ErrNotYet, "time scale", "no node has recorded the present one", "restart a node")
+	case next == n.scale.next:
+		return nil
+	}
+	n.scale.next = next
+	n.scale.step++
+	n.event("cluster.time-scale-set", About{}, "the time scale was set to %v", goal)
+	return nil
+}
+
+// advanceTimeScale takes the next step of a change.
+func advanceTimeScale(n *State, c *metapb.AdvanceTimeScale) error {
+	switch x := n.scale; {
+	case c.Step != x.step || x.next == 0 && x.former == 0:
+		return refuse(ErrStale, "time scale", "it has changed meanwhile", "")
+	case x.former != 0:
+		n.scale.former = 0
+	default:
+		n.times, n.scale.next, n.scale.former = uint32(x.next), 0, times.Permille(n.times)
+		n.event("cluster.time-scale-changed", About{}, "the time scale has changed from %v to %v", n.scale.former, x.next)
+	}
+	n.scale.step++
+	return nil
+}

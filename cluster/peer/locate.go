@@ -1,0 +1,94 @@
+package peer
+
+import (
+	"context"
+	"crypto/tls"
+	"slices"
+	"sync"
+
+	"petal/cluster/peer/pki"
+	"petal/cluster/wire"
+	"petal/placement"
+)
+
+// locateAlways finds members that have swapped or rotated their addresses. The cluster state records a new
+// address only when a majority is connected, so the nodes must find each other without it. While a member is
+// not connected, locateAlways asks who answers at the other addresses that the cluster has recorded.
+func (p *Peers) locateAlways() {
+	for {
+		tick := make(chan struct{})
+		timer := p.opt.Clock.AfterFunc(p.opt.inquiry(), func() { close(tick) })
+		select {
+		case <-tick:
+		case <-p.ctx.Done():
+			timer.Stop()
+			return
+		}
+		var wg sync.WaitGroup
+		for _, addr := range unexplained(p) {
+			wg.Go(func() { recordFound(p, p.Identify(p.ctx, addr), addr) })
+		}
+		wg.Wait()
+	}
+}
+
+// unexplained returns the recorded addresses at which a member that is not connected might be, although it is
+// not dialled there. The result is empty if a single member is down.
+func unexplained(p *Peers) []string {
+	all, occupied := p.opt.Recorded(), []string{p.opt.Advertise}
+	var tried [][]string // for each member that is not connected
+	for id, peer := range *p.table.Load() {
+		addrs, b := p.addrs(id), peer.bundle[bundleRaft]
+		all = append(all, addrs...)
+		b.mu.Lock()
+		if b.state == up {
+			occupied = append(occupied, b.announced)
+		} else {
+			tried = append(tried, addrs)
+		}
+		b.mu.Unlock()
+	}
+	slices.Sort(all)
+	return slices.DeleteFunc(slices.Compact(all), func(a string) bool {
+		return slices.Contains(occupied, a) || !slices.ContainsFunc(tried, func(addrs []string) bool { return !slices.Contains(addrs, a) })
+	})
+}
+
+// recordFound records that a node answers at an address.
+func recordFound(p *Peers, id placement.NodeID, addr string) {
+	peer := (*p.table.Load())[id]
+	if peer == nil || p.Connected(id, wire.ClassRaft) || slices.Contains(p.addrs(id), addr) {
+		return
+	}
+	p.mu.Lock()
+	p.moved[id] = addr
+	p.mu.Unlock()
+	p.opt.Log.Info("found a node at another address", "peer", id, "address", addr)
+	peer.bundle[bundleRaft].skipPause()
+}
+
+// Identify returns the node of this cluster that answers at an address, or 0 if none does. It sends a Hello
+// that is addressed to this node itself, which every node refuses with its own number.
+func (p *Peers) Identify(ctx context.Context, addr string) placement.NodeID {
+	ctx, cancel := context.WithTimeout(ctx, p.opt.handshake())
+	defer cancel()
+	raw, err := p.opt.Dial(ctx, addr)
+	if err != nil {
+		return 0
+	}
+	defer raw.Close()
+	defer context.AfterFunc(ctx, func() { raw.Close() })()
+	c := raw
+	if !p.opt.Plain {
+		c = tls.Client(raw, p.opt.TLS.ClientConfig(protocolPeer, pki.Name{}))
+	}
+	hello := p.greeting(p.opt.Self, wire.ClassRaft)
+	if writeHandshake(c, &wire.Message{Kind: wire.Hello, Sent: p.opt.Clock.Now(), Body: hello.append(nil)}) != nil {
+		return 0
+	}
+	g, err := readHandshake(c, new(wire.Message), wire.Welcome)
+	if err != nil || g.Cluster != p.opt.Cluster {
+		return 0
+	}
+	return g.From
+}
