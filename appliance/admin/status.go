@@ -47,6 +47,7 @@ func (a status) Status(context.Context) (api.Status, error) {
 	for _, p := range problems {
 		out.Problems = append(out.Problems, p.String())
 	}
+	out.Lost = facts.Lost
 	out.Resync, out.Scrub, facts.Scrub.Findings = facts.Resync, &facts.Scrub, nil
 	if !agreed.Lease {
 		out.State = api.StatusSuspended
@@ -66,7 +67,7 @@ func (a status) facts(s *meta.State, c api.Cluster, bricks []cluster.BrickStatus
 	now := a.node.Now()
 	f := health.Facts{
 		Self: a.node.Self(), Now: now, Started: a.process.Started, Replace: a.node.Times().Current().Replace, Cluster: c,
-		Resync: a.resync(), Scrub: describeScrub(s, a.process.Started, now), Notified: a.notifier.Outcomes(),
+		Resync: a.resync(), Scrub: describeScrub(s, a.process.Started, now), Lost: health.Lost(s), Notified: a.notifier.Outcomes(),
 		Superseded: a.node.Superseded(), Removed: a.node.Removed(), NotServed: a.exports.Problems(),
 		Certificate: a.process.Certificate().Check(now),
 	}

@@ -25,6 +25,7 @@ type Scrub struct {
 	Read      uint64    `json:"read" doc:"bytes"`
 	Mended    uint64    `json:"mended" doc:"bytes that were damaged and have been repaired"`
 	Lost      uint64    `json:"lost" doc:"bytes without a good copy, or with too few shards"`
+	Awaited   uint64    `json:"awaited,omitempty" doc:"bytes of lost of which a node or brick that is out of service may have a good copy"`
 	Differing uint64    `json:"differing" doc:"bytes whose copies are intact but differ; nothing was changed"`
 	Unmended  uint64    `json:"unmended" doc:"bytes that are damaged on one node and intact elsewhere, but could not be repaired"`
 	Findings  []Finding `json:"findings,omitempty" doc:"unrepaired damage, in at most 16 chunks of each link"`

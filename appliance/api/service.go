@@ -87,6 +87,7 @@ type ClusterService interface {
 	Moves(ctx context.Context) (Moves, error)
 	Links(ctx context.Context) ([]Link, error)
 	ForceLink(ctx context.Context, id string, f ForceLink) error
+	AcceptLoss(ctx context.Context, a AcceptLoss) (AcceptedLoss, error)
 }
 
 // AccessService manages join tokens, which admit nodes, and access tokens, which admit administrators.

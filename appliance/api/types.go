@@ -158,27 +158,28 @@ type Login struct {
 
 // Status is the state of a node, and what it knows about the cluster.
 type Status struct {
-	Node        string    `json:"node"`
-	Version     string    `json:"version"`
-	State       string    `json:"state" enum:"ok,degraded,suspended,draining" doc:"degraded: there are problems; suspended: the node may not serve disks now"`
-	ClusterID   string    `json:"cluster_id"`
-	Incarnation uint64    `json:"incarnation" doc:"number of starts of this node"`
-	PID         int       `json:"pid"`
-	Started     time.Time `json:"started"`
-	RecoveryMS  float64   `json:"recovery_ms" doc:"time from start to serving, in milliseconds"`
-	Portals     []Portal  `json:"portals"`
-	Bricks      []Brick   `json:"bricks"`
-	Cache       Cache     `json:"cache"`
-	Cluster     Cluster   `json:"cluster"`
-	Disks       int       `json:"disks"`
-	Snapshots   int       `json:"snapshots" doc:"number of the snapshots of all disks"`
-	Unhealthy   []Unwell  `json:"unhealthy" doc:"the disks that are not healthy"`
-	Resync      []Resync  `json:"resync" doc:"copies that this node is catching up on"`
-	Scrub       *Scrub    `json:"scrub,omitempty" doc:"scrub status without the findings"`
-	Targets     int       `json:"targets"`
-	Sessions    int       `json:"sessions"`
-	Config      string    `json:"config,omitempty" doc:"the node's configuration file; empty if it was started without one"`
-	Problems    []string  `json:"problems" doc:"problems that need an administrator; empty if there are none"`
+	Node        string     `json:"node"`
+	Version     string     `json:"version"`
+	State       string     `json:"state" enum:"ok,degraded,suspended,draining" doc:"degraded: there are problems; suspended: the node may not serve disks now"`
+	ClusterID   string     `json:"cluster_id"`
+	Incarnation uint64     `json:"incarnation" doc:"number of starts of this node"`
+	PID         int        `json:"pid"`
+	Started     time.Time  `json:"started"`
+	RecoveryMS  float64    `json:"recovery_ms" doc:"time from start to serving, in milliseconds"`
+	Portals     []Portal   `json:"portals"`
+	Bricks      []Brick    `json:"bricks"`
+	Cache       Cache      `json:"cache"`
+	Cluster     Cluster    `json:"cluster"`
+	Disks       int        `json:"disks"`
+	Snapshots   int        `json:"snapshots" doc:"number of the snapshots of all disks"`
+	Unhealthy   []Unwell   `json:"unhealthy" doc:"the disks that are not healthy"`
+	Lost        []LostData `json:"lost,omitempty" doc:"the disks and snapshots that have unreadable blocks"`
+	Resync      []Resync   `json:"resync" doc:"copies that this node is catching up on"`
+	Scrub       *Scrub     `json:"scrub,omitempty" doc:"scrub status without the findings"`
+	Targets     int        `json:"targets"`
+	Sessions    int        `json:"sessions"`
+	Config      string     `json:"config,omitempty" doc:"the node's configuration file; empty if it was started without one"`
+	Problems    []string   `json:"problems" doc:"problems that need an administrator; empty if there are none"`
 
 	Conditions []Condition `json:"conditions" doc:"one for each of problems, in the same order; then the nodes and bricks that are out of service"`
 }

@@ -13,7 +13,7 @@ import (
 
 var clusterCommand = group("cluster", "create a cluster, show its state, and let nodes join",
 	clusterInitCommand, clusterStatusCommand, clusterTokenCommand, clusterRebalanceCommand, clusterRecoverCommand,
-	clusterSetCommand, clusterRevokeCommand)
+	clusterSetCommand, clusterRevokeCommand, clusterAcceptLossCommand)
 
 var clusterStatusCommand = spec{
 	name: "status", usage: "show the whole cluster: nodes, disks, problems and how to solve them",
@@ -33,6 +33,7 @@ type clusterReport struct {
 	Conditions   []api.Condition   `json:"conditions,omitempty"`
 	Replications []api.Replication `json:"replications,omitempty"`
 	Space        *api.Space        `json:"space,omitempty"`
+	Lost         []api.LostData    `json:"lost,omitempty"`
 	Scrub        *api.Scrub        `json:"scrub,omitempty"`
 }
 
@@ -46,6 +47,7 @@ func runClusterStatus(c *call) error {
 	if others, err := node.PeerConditions(ctx); err == nil { // petal 0.2 has none
 		r.addProblems(others)
 	}
+	r.Lost = st.Lost
 	if r.Nodes, err = node.Nodes(ctx); err != nil {
 		return err
 	}
@@ -126,6 +128,7 @@ func showCluster(w io.Writer, r clusterReport) {
 		fmt.Fprintln(w)
 		showHealth(w, unwell)
 	}
+	showLost(w, r.Lost)
 	if len(r.Replications) > 0 {
 		fmt.Fprintln(w)
 		showReplications(w, r.Replications)

@@ -83,6 +83,7 @@ func showStatus(w io.Writer, st statusReport) {
 		fmt.Fprintln(w)
 		showHealth(w, st.Unhealthy)
 	}
+	showLost(w, st.Lost)
 	if len(st.Resync) > 0 {
 		fmt.Fprintln(w)
 		showResync(w, st.Resync)

@@ -48,6 +48,8 @@ var (
 	diskPartLost    = declare("disk-part-lost", critical, recorded)
 	dataLost        = declare("data-lost", critical, byEvent)
 	blocksLost      = declare("blocks-lost", critical, recordedByNode)
+	rangesLost      = declare("ranges-lost", critical, byEvent)
+	copyAwaited     = declare("copy-awaited", critical, byEvent)
 	CopyDamaged     = declare("copy-damaged", critical, onlyEvent)
 
 	scrubDataLost     = declare("scrub-data-lost", critical, byEvent)

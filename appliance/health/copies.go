@@ -17,7 +17,8 @@ type linkView struct {
 	buckets  int                // number of buckets that the link holds, out of placement.Buckets
 	copies   int                // number of copies that the scheme requires
 	degraded time.Time
-	spare    bool // a node is up that could take over a lost copy
+	spare    bool    // a node is up that could take over a lost copy
+	giveUp   api.Fix // ends the wait for the bricks that may have the only good copy; zero if there are none
 	members  []memberView
 	shards   shardsView
 }
@@ -54,7 +55,9 @@ func merged(links []linkView) (out []linkView) {
 		return len(a) == len(b) && !slices.ContainsFunc(a, func(m memberView) bool { return !slices.Contains(b, m) })
 	}
 	for _, l := range links {
-		i := slices.IndexFunc(out, func(o linkView) bool { return o.copies == l.copies && o.spare == l.spare && same(o.members, l.members) })
+		i := slices.IndexFunc(out, func(o linkView) bool {
+			return o.copies == l.copies && o.spare == l.spare && o.giveUp == l.giveUp && same(o.members, l.members)
+		})
 		if i < 0 {
 			out = append(out, l)
 			continue
@@ -98,6 +101,9 @@ func (l *linkView) onlyPartial() (who string, gone []string) {
 	return who, gone
 }
 
+// waits reports whether the link cannot be rebuilt until a brick returns or is given up.
+func (l *linkView) waits() bool { return l.giveUp != api.Fix{} }
+
 // hasSource reports whether a member is up from which others can copy what they missed.
 func (l *linkView) hasSource() bool {
 	return slices.ContainsFunc(l.members, func(m memberView) bool { return m.inSync && m.up() && !m.coming })
@@ -122,6 +128,9 @@ func viewLinks(s *meta.State, gmap uint32) []linkView {
 			view := viewBrick(s, placement.Brick{Server: id, Number: l.Bricks[m]})
 			view.inSync, view.filling, view.blank, view.coming = l.InSync.Has(m), l.Filling.Has(m), l.Blank.Has(m), l.Coming.Has(m)
 			v.members = append(v.members, view)
+		}
+		if awaited := meta.AwaitedBy(s, v.id); len(awaited) > 0 {
+			v.giveUp = acceptLoss(s, awaited)
 		}
 		v.spare = slices.ContainsFunc(homes, func(h *meta.Node) bool { return !slices.Contains(l.Nodes, h.ID) })
 	}

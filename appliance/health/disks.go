@@ -44,7 +44,7 @@ func NewDisks(s *meta.State, quorum bool) Disks {
 
 // Of returns the health of a disk.
 func (j Disks) Of(d *meta.Disk) api.Health {
-	return j.placed(j.gmapOf(d.Family)).withLoss(j.s, d).health(subjectOf(j.s, meta.AboutDisk(d)), j.quorum)
+	return j.placed(j.gmapOf(d.Family)).withLoss(j.s, d).withGaps(j.s, d).health(subjectOf(j.s, meta.AboutDisk(d)), j.quorum)
 }
 
 // Earlier returns the health of the snapshots that predate a change of the disk's scheme, with one entry per

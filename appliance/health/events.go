@@ -52,6 +52,8 @@ var alerts = map[meta.EventCode]alert{
 	meta.ScrubRepairFailed:   {raises, scrubRepairFailed, ""},
 	meta.ScrubFoundDiffering: {raises, scrubCopiesDiffer, ""},
 	meta.ScrubFoundLoss:      {raises, scrubDataLost, ""},
+	meta.ScrubAwaitsCopy:     {raises, copyAwaited, ""},
+	meta.RangesLost:          {raises, rangesLost, ""},
 	meta.CopyLoss:            {raises, CopyDamaged, ""},
 }
 

@@ -30,6 +30,7 @@ func (all *findings) add(c api.Condition, buckets int) {
 
 // addPart adds a condition of the part of a disk that a link holds.
 func (all *findings) addPart(code Code, l *linkView, message string, fixes ...api.Fix) {
+	fixes = slices.DeleteFunc(slices.Clone(fixes), func(f api.Fix) bool { return f == api.Fix{} }) // l.giveUp may be zero
 	all.add(code.of(api.Subject{}, message, fixes...), l.buckets)
 }
 
@@ -43,10 +44,7 @@ func union(a, b []api.Fix) []api.Fix {
 	return a
 }
 
-var (
-	addNode = newNode("add a node, because no other node can store the missing copies or shards")
-	restore = fix("restore the disk from a backup into a new disk, and delete this one", "")
-)
+var addNode = newNode("add a node, because no other node can store the missing copies or shards")
 
 // explain returns what is wrong with the links of a placement.
 func explain(links []linkView) (all findings) {
@@ -60,6 +58,9 @@ func explain(links []linkView) (all findings) {
 		var fixes []api.Fix
 		missing := len(l.names(func(m memberView) bool { return !m.coming })) < l.copies || slices.ContainsFunc(l.members, memberView.gone)
 		switch coming := l.names(func(m memberView) bool { return m.coming }); {
+		case l.waits() && l.isServed(""):
+			fixes = append(fixes, l.giveUp)
+		case l.waits():
 		case slices.ContainsFunc(l.members, func(m memberView) bool { return m.coming && m.up() }):
 			fixes = append(fixes, fix("wait: the missing copies are being made", ""))
 		case len(coming) == 0 && missing && !l.spare && l.hasSource():
@@ -85,17 +86,17 @@ func (all *findings) explainMember(l *linkView, m memberView) {
 	case m.coming:
 	case m.lost:
 		c := nodeLost.of(m.node, m.name+" is permanently lost and is no longer a member of the cluster")
-		if l.spare && l.hasSource() {
+		if l.spare && l.hasSource() && !l.waits() {
 			c.Fixes = append(c.Fixes, fix("wait until other nodes have rebuilt the copies of "+m.name, ""))
 		}
 		all.add(c, 0)
 	case !m.up():
-		all.add(m.outage(l.hasSource() && l.shards.isServed(""), l.spare), 0)
+		all.add(m.outage(l.hasSource() && l.shards.isServed(""), l.spare && !l.waits()), 0)
 	case !m.inSync && !l.hasSource():
 		all.add(nodeCatchingUp.of(m.node, m.name+" is up but has missed writes, and no node that has them is up"), 0)
 	case !m.inSync:
 		all.add(nodeCatchingUp.of(m.node, m.name+" is up but has missed writes, and is about to copy them", progress), 0)
-	case m.filling && l.isServed(""):
+	case m.filling && l.isServed("") && !l.waits():
 		all.add(nodeCatchingUp.of(m.node, m.name+" is copying the blocks that it has missed", progress), 0)
 	}
 }
@@ -106,11 +107,12 @@ func (all *findings) explainUnavailable(l *linkView) {
 		others := phrase.Or(rest)
 		if l.hasSource() {
 			all.addPart(diskUnavailable, l, fmt.Sprintf("is partly unavailable: the blocks that %s has not copied yet are only on %s", partial, others),
-				fix("bring "+others+" back into service", ""), l.keepPartial("if "+phrase.And(rest)+" will never return, ", partial))
+				fix("bring "+others+" back into service", ""), l.giveUp, l.keepPartial("if "+phrase.And(rest)+" will never return, ", partial))
 		} else {
 			all.addPart(diskUnavailable, l,
 				fmt.Sprintf("is unavailable: only %s has the latest writes, and the blocks that it had not copied yet are on %s", partial, others),
-				fix(fmt.Sprintf("bring both %s and %s back into service", partial, others), ""), l.keepOlder("if "+partial+" will never return, ", rest[0]))
+				fix(fmt.Sprintf("bring both %s and %s back into service", partial, others), ""), l.giveUp,
+				l.keepOlder("if "+partial+" will never return, ", rest[0]))
 		}
 		return
 	}
@@ -121,12 +123,12 @@ func (all *findings) explainUnavailable(l *linkView) {
 		state = "out of service"
 	}
 	n, who := len(current), phrase.And(current)
-	last := fix("if "+who+" will never return, this data is lost, because no other node has a usable copy", "")
+	fixes := []api.Fix{fix("bring "+phrase.Or(current)+" back into service", ""), l.giveUp}
 	if len(older) > 0 {
-		last = l.keepOlder("if "+who+" will never return, ", older[0])
+		fixes = append(fixes, l.keepOlder("if "+who+" will never return, ", older[0]))
 	}
 	all.addPart(diskUnavailable, l, fmt.Sprintf("is unavailable: its only current %s on %s, which %s %s",
-		phrase.Pick(n, "copy is", "copies are"), who, phrase.Pick(n, "is", "are"), state), fix("bring "+phrase.Or(current)+" back into service", ""), last)
+		phrase.Pick(n, "copy is", "copies are"), who, phrase.Pick(n, "is", "are"), state), fixes...)
 }
 
 // explainLost handles a link that is not served because all its complete copies are permanently lost. It returns
@@ -151,11 +153,11 @@ func (all *findings) explainLost(l *linkView) bool {
 		return false
 	case partial != "":
 		all.addPart(diskPartLost, l, fmt.Sprintf("is partly lost: the blocks that %s had not copied yet were only on %s", partial, who),
-			l.keepPartial("", partial))
+			l.giveUp, l.keepPartial("", partial))
 	case len(older) > 0:
-		all.addPart(diskPartLost, l, "has lost its latest writes, which were only on "+who, l.keepOlder("", older[0]))
+		all.addPart(diskPartLost, l, "has lost its latest writes, which were only on "+who, l.giveUp, l.keepOlder("", older[0]))
 	default:
-		all.addPart(diskPartLost, l, "is lost: it was only on "+who, restore)
+		all.addPart(diskPartLost, l, "is lost: it was only on "+who, l.giveUp)
 	}
 	return true
 }
@@ -193,9 +195,11 @@ func (all *findings) explainShards(l *linkView) {
 		case p.up():
 			all.add(nodeCatchingUp.of(p.node, p.name+" lacks some of its shards"), 0)
 		case !p.lost:
-			all.add(p.outage(v.isServed(""), v.spare), 0)
+			all.add(p.outage(v.isServed(""), v.spare && !l.waits()), 0)
 		}
-		if p.up() || p.to != "" {
+		if l.waits() {
+			fixes = []api.Fix{l.giveUp}
+		} else if p.up() || p.to != "" {
 			fixes = union(fixes, []api.Fix{fix("wait: the missing shards are being rebuilt", "")})
 		} else if p.gone() && !v.spare {
 			fixes = union(fixes, []api.Fix{addNode})
@@ -206,9 +210,9 @@ func (all *findings) explainShards(l *linkView) {
 		all.addPart(diskLacksShards, l, "lacks shards: reads compute its erasure-coded data from the others, and new data stays mirrored", fixes...)
 	case v.survives(""):
 		all.addPart(diskUnavailable, l, "is partly unavailable: too few shards of its erasure-coded data are on nodes that are up",
-			fix("bring the nodes and bricks that are out of service back", ""))
+			fix("bring the nodes and bricks that are out of service back", ""), l.giveUp)
 	default:
 		all.addPart(diskPartLost, l, "has too few shards left: hosts get an I/O error when they read data that cannot be rebuilt",
-			fix("list the lost blocks", "petal scrub now --wait"), restore)
+			fixes...)
 	}
 }

@@ -21,6 +21,7 @@ type Facts struct {
 	Cluster  api.Cluster
 	Resync   []api.Resync
 	Scrub    api.Scrub
+	Lost     []api.LostData // the result of Lost for the same state
 	Notified []api.Notified
 	Bricks   []Brick
 
@@ -52,6 +53,8 @@ func Problems(s *meta.State, f Facts) []api.Condition {
 	c.checkMembership()
 	c.checkExports()
 	c.checkLoss()
+	c.checkGaps()
+	c.checkAwaited()
 	c.checkSpace()
 	c.checkBricks()
 	c.checkDrains()
@@ -194,7 +197,7 @@ func (c *checker) checkResync() {
 	}
 	if lost > 0 {
 		c.add(blocksLost, c.self, fmt.Sprintf("no node has a copy of %s that this node lacks: hosts get an I/O error when they read it", phrase.Size(lost)),
-			fix("list the blocks, then overwrite them or restore them from a backup", "petal scrub now --wait"))
+			lossFixes(c.Lost, "")...)
 	}
 	if slices.ContainsFunc(c.Resync, func(r api.Resync) bool { return r.Full }) {
 		c.add(resyncLacksSpace, c.self, "this node cannot catch up, because its brick is full", freeSpace)
@@ -202,7 +205,7 @@ func (c *checker) checkResync() {
 }
 
 func (c *checker) checkScrub() {
-	damage := func(code Code, kind string, bytes uint64, format, advice string) {
+	damage := func(code Code, kind string, bytes uint64, format string, fixes ...api.Fix) {
 		if bytes == 0 {
 			return
 		}
@@ -210,15 +213,15 @@ func (c *checker) checkScrub() {
 		if i := slices.IndexFunc(c.Scrub.Findings, func(f api.Finding) bool { return f.Kind == kind }); i >= 0 {
 			where += fmt.Sprintf(", first in %s at LBA %d", c.Scrub.Findings[i].Disk, c.Scrub.Findings[i].LBA)
 		}
-		c.add(code, wholeCluster, fmt.Sprintf(format, where), look("list the blocks", "petal scrub status"),
-			fix(advice+", then scrub again", "petal scrub now"))
+		c.add(code, wholeCluster, fmt.Sprintf(format, where), append([]api.Fix{look("list the blocks", "petal scrub status")}, fixes...)...)
 	}
-	damage(scrubDataLost, "lost", c.Scrub.Lost, "a scrub has found data without a good copy (%s): hosts get an I/O error when they read it",
-		"restore them from a backup")
+	const again, scrub = ", then scrub again", "petal scrub now"
+	damage(scrubDataLost, "lost", c.Scrub.Lost-min(c.Scrub.Lost, c.Scrub.Awaited),
+		"a scrub has found data without a good copy (%s): hosts get an I/O error when they read it", lossFixes(c.Lost, scrub)...)
 	damage(scrubCopiesDiffer, "differing", c.Scrub.Differing, "a scrub has found copies that differ (%s): hosts may read either",
-		"write the correct data from a host")
+		fix("write the correct data from a host"+again, scrub))
 	damage(scrubRepairFailed, "unmended", c.Scrub.Unmended, "a scrub could not repair a damaged copy (%s): hosts read the good copies",
-		"make room on the brick or replace its drive")
+		fix("make room on the brick or replace its drive"+again, scrub))
 	if c.Scrub.Overdue > 0 {
 		share := max(1, 100*c.Scrub.Overdue/c.Scrub.Links)
 		c.add(scrubOverdue, wholeCluster, fmt.Sprintf("the scrub is overdue for about %d%% of the data: damage may go unnoticed", share),

@@ -292,7 +292,7 @@ func (in *receiving) cloneEarlierPart(ctx context.Context, scheme string) (part 
 		if !meta.IsPart(d.Name) || !strings.HasPrefix(d.Name, partsOf(in.name)) || d.Name == in.part {
 			continue
 		}
-		if d.Size != in.h.Size || d.BlockSize != in.h.BlockSize || s.GMap(s.Family(d.Family).GMap).Scheme.String() != scheme || !d.LostSince.IsZero() {
+		if d.Size != in.h.Size || d.BlockSize != in.h.BlockSize || s.GMap(s.Family(d.Family).GMap).Scheme.String() != scheme || d.Loss != (meta.Loss{}) {
 			continue
 		}
 		err := in.WithSnapshot(ctx, d.Name, "resume", func(snapshot string) (err error) {

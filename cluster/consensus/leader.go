@@ -297,6 +297,10 @@ func (g *Group) checkProposal(p *metapb.Proposal) (changed bool, err error) {
 		k.ForceLink.Over = convert[uint32](g.expiredNodes())
 		g.block(p, g.expiredNodes())
 		return true, nil
+	case *metapb.Command_AcceptLoss:
+		k.AcceptLoss.Over = convert[uint32](g.expiredNodes())
+		g.block(p, g.expiredNodes())
+		return true, nil
 	case *metapb.Command_CompleteBarrier:
 		k.CompleteBarrier.Over = convert[uint32](g.expiredNodes())
 		g.block(p, g.expiredNodes())

@@ -23,6 +23,7 @@ const (
 	SealJob    = "seal"
 	RebuildJob = "rebuild"
 	ScrubJob   = "scrub"
+	LossJob    = "loss"
 )
 
 // Config has the parameters of a Keeper. All are required.
@@ -72,6 +73,7 @@ func New(c Config) *Keeper {
 	k.addJob(RebuildJob, "the rebuilding of shards", (*work).rebuildItem, (*work).tallyLink)
 	k.addJob(SealJob, "erasure coding", (*work).sealItem, (*work).sealLink)
 	k.addJob(ScrubJob, "the scrub", (*work).scrubItem, (*work).scrub)
+	k.addJob(LossJob, "the listing of lost blocks", lossItem, listLosses)
 	return k
 }
 
@@ -125,6 +127,9 @@ type notes struct {
 	tallied   situation     // situation at the last complete tally
 	tried     situation     // situation at the last attempt to tally
 	lostSince time.Duration // every tally since then has found stripes that cannot be rebuilt; 0 if the last one did not
+
+	surveyed  surveyed // when the lost blocks were last listed
+	stalledAt uint64   // version of the places at which a stalled rebuild last requested a scrub
 
 	scrubWanted bool // damage was seen, and a scrub must find out which blocks it affects
 }

@@ -151,6 +151,13 @@ func (all *findings) add(kind metapb.ScrubFindingKind, k placement.Key, m placem
 	*all = append(*all, f)
 }
 
+// addAwaited adds unreadable blocks of which a brick that is out of service may have a good copy.
+func (all *findings) addAwaited(k placement.Key, m placement.Mask, at ...placement.Brick) {
+	if all.add(meta.FoundLost, k, m, at...); m != 0 {
+		(*all)[len(*all)-1].Awaited = true
+	}
+}
+
 // step checks a run of chunks. It records a finding only if a second check, one lease period later, confirms
 // it: a drive may fail briefly, and another node may drop an epoch before this node learns of the drop.
 // Blocks that were written meanwhile are ignored.
@@ -167,7 +174,9 @@ func (x *scrub) step(f placement.Family, look func() (findings, error)) error {
 	for _, one := range found {
 		switch blocks := uint64(placement.Mask(one.Mask).Len()); one.Kind {
 		case metapb.ScrubFindingKind_LOST:
-			x.result.Lost += blocks
+			if x.result.Lost += blocks; one.Awaited {
+				x.result.Awaited += blocks
+			}
 		case metapb.ScrubFindingKind_DIFFERS:
 			x.result.Differing += blocks
 		default:
@@ -240,25 +249,42 @@ func (x *scrub) lookAtCopies(at []placement.Brick, run []wire.Mark) (left findin
 		return nil, err
 	}
 	for n, m := range run {
-		var good, differ placement.Mask
+		var good, differ, marked placement.Mask
 		for i := range at {
 			c := &found[i][n]
 			good |= ^(c.Bad | c.Missing) | c.InDoubt
+			marked |= c.Missing & c.Held // these blocks have lost seals
 			x.result.Repaired += uint64((before[i][n].Bad &^ c.Bad).Len())
 			for _, other := range found[:i] {
 				differ |= difference(c, &other[n])
 			}
 		}
-		if l := x.state.Link(x.ID); l.Slots&^(l.InSync|l.Blank) != 0 { // a member out of sync may have good copies
-			good = placement.Full
+		switch absent, returning := x.outOfSync(); {
+		case !absent && !returning:
+			left.add(meta.FoundLost, m.Key, ^good, at...)
+		case !returning && x.state.Supports(meta.ExactLoss):
+			left.add(meta.FoundLost, m.Key, ^good&marked, at...)
+			left.addAwaited(m.Key, ^good&^marked, at...)
 		}
-		left.add(metapb.ScrubFindingKind_LOST, m.Key, ^good, at...)
 		left.add(metapb.ScrubFindingKind_DIFFERS, m.Key, differ, at...)
 		for i := range at {
 			left.add(metapb.ScrubFindingKind_UNREPAIRED, m.Key, found[i][n].Bad&good, at[i])
 		}
 	}
 	return left, nil
+}
+
+// outOfSync reports whether members out of sync may have good copies: absent if such a member is out of service, and returning
+// if one is about to rejoin. The link is scrubbed again when they are back.
+func (x *scrub) outOfSync() (absent, returning bool) {
+	l := x.state.Link(x.ID)
+	for m, at := range x.state.LinkBricks(x.ID) {
+		if (l.Slots &^ (l.InSync | l.Blank)).Has(placement.Member(m)) {
+			serves := x.state.Serves(at)
+			absent, returning = absent || !serves, returning || serves
+		}
+	}
+	return absent, returning
 }
 
 // difference returns the blocks in which two copies of a chunk are known to differ.

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"petal/cluster/brick"
+	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/shard"
 	"petal/cluster/wire"
@@ -104,11 +105,19 @@ func (x *scrub) judge(left *findings, g group, s *shard.Stripe, found *checkedSt
 			weak, at = weak|found[i].Bad, append(at, p.At)
 		}
 	}
+	short := x.shortageOf(s, found)
 	for _, c := range g {
 		i, named := x.shardOf(c.Key), c.Seals.Under(s.Seal)
 		var lost, differ placement.Mask
 		if s.Sure {
 			lost = named & found[i].Bad &^ s.Shard[i].Have
+		}
+		unread := named & found[i].Bad
+		if (short.away | short.gone).Has(i) {
+			unread = named
+		}
+		if !short.away.Has(i) {
+			lost |= unread & short.lost
 		}
 		for b := range (named & found[i].Read).All() {
 			if found[i].Sum[b] != c.Seals.Sum[b] {
@@ -116,7 +125,43 @@ func (x *scrub) judge(left *findings, g group, s *shard.Stripe, found *checkedSt
 			}
 		}
 		left.add(metapb.ScrubFindingKind_LOST, c.Key, lost, at...)
+		left.addAwaited(c.Key, unread&short.awaited&^lost, at...)
 		left.add(metapb.ScrubFindingKind_DIFFERS, c.Key, differ, x.here(), x.Shards.Places[i].At)
-		left.add(metapb.ScrubFindingKind_UNREPAIRED, c.Key, named&weak&^lost, at...)
+		left.add(metapb.ScrubFindingKind_UNREPAIRED, c.Key, named&weak&^lost&^short.awaited&^short.lost, at...)
 	}
+}
+
+// shortage describes the rows of a stripe that lack too many shards because some places cannot be read.
+type shortage struct {
+	away, gone placement.ShardSet // places whose brick is out of service, and places without a brick
+	lost       placement.Mask     // rows that lack too many shards even if the places in away return
+	awaited    placement.Mask     // other damaged rows that cannot be repaired until then
+}
+
+// shortageOf returns the shortage of a stripe, which is empty while a node lacks ExactLoss.
+func (x *scrub) shortageOf(s *shard.Stripe, found *checkedStripe) (out shortage) {
+	if !x.state.Supports(meta.ExactLoss) {
+		return out
+	}
+	var bad [placement.BlocksPerChunk]int
+	for i := range s.Seal.Shards(x.K, x.M).All() {
+		switch p := x.Shards.Places[i]; {
+		case p.At.Server == 0 && p.To.Server == 0:
+			out.gone |= 1 << i
+		case p.At.Server != 0 && !x.state.Serves(p.At):
+			out.away |= 1 << i
+		}
+		for row := range found[i].Bad.All() {
+			bad[row]++
+		}
+	}
+	for row, n := range bad {
+		switch {
+		case out.gone != 0 && n+out.gone.Len() > x.M:
+			out.lost |= 1 << row
+		case out.away != 0 && n > 0 && n+out.gone.Len()+out.away.Len() > x.M:
+			out.awaited |= 1 << row
+		}
+	}
+	return out
 }

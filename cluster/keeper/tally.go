@@ -47,6 +47,9 @@ type named struct {
 // are complete.
 func (w *work) tallyAll() error {
 	t := tally{work: w, rebuilds: true}
+	if !w.state.SealedSurvives(w.ID, func(placement.Brick) bool { return true }) {
+		t.scrubOnce()
+	}
 	families := w.families()
 	for i, f := range families {
 		w.task.Progress(uint64(i), uint64(len(families)))
@@ -87,6 +90,16 @@ func (t *tally) acceptsLoss() bool {
 	}
 	t.notes.lostSince, t.notes.scrubWanted = 0, true
 	return true
+}
+
+// scrubOnce requests one scrub for each version of the places. While places are out of service or have no brick, the scrub
+// finds the blocks that keep a rebuild from completing.
+func (t *tally) scrubOnce() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.notes.stalledAt != t.Shards.Ver && t.state.ScrubLeavesOut(t.ID) {
+		t.notes.stalledAt, t.notes.scrubWanted = t.Shards.Ver, true
+	}
 }
 
 // report records the findings in the cluster state, if there are any.
@@ -263,6 +276,7 @@ func (t *tally) rebuildRun(f placement.Family, run []*shard.Stripe, to []shard.H
 				t.lost |= h.Bit
 			} else {
 				t.waits |= h.Bit
+				t.scrubOnce()
 			}
 		}
 	}

@@ -196,6 +196,7 @@ func (n *State) dropGMap(id uint32) {
 		n.links.remove(l)
 		n.shards.remove(l)
 		n.scrubs.remove(l)
+		n.lostBlocks.remove(l)
 	}
 	delete(n.gmaps, id)
 }

@@ -83,6 +83,8 @@ var commands = commandTable(
 	row(3, (*State).renameTarget),
 	row(3, (*State).reencrypt),
 
+	row(4, acceptLoss),
+	row(4, setLostBlocks),
 	row(4, (*State).setTrouble),
 	row(4, (*State).setGuard),
 	row(4, setTimeScale),
@@ -111,6 +113,8 @@ func releaseOfFields(msg proto.Message) uint32 {
 		in4 = c.Revoke || len(c.AccessCertificate)+len(c.EncryptedAccessKey) > 0
 	case *metapb.Start:
 		in4 = c.TakeAddresses
+	case *metapb.Scrubbed:
+		in4 = c.Awaited > 0
 	case *metapb.BumpVVer:
 		in3 = c.Hard
 	case *metapb.UpdateNode:

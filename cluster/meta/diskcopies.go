@@ -342,7 +342,7 @@ func (n *State) switchDisk(d *Disk, other []byte, h Hold) error {
 	n.dropSnapshots(d.asSnapshot())
 	d.Family, d.Epoch, d.FirstEpoch, d.VVer = to.Family, to.Epoch, to.FirstEpoch, max(d.VVer, to.VVer)+1
 	n.forgetDisk(to)
-	d.Slowed = 0
+	d.Slowed, d.Gaps = 0, to.Gaps // the copy has lost seals in place of the gaps of d
 	n.disks.set(d.ID, d)
 	n.event("disk.converted", AboutDisk(d), "converted disk %s to the scheme %s", d.Name, n.gmaps[n.families.get(d.Family).GMap].Scheme)
 	return nil

@@ -4,14 +4,15 @@ import (
 	"fmt"
 	"time"
 
+	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
 
-// Loss records which links of a disk or snapshot have permanently lost acknowledged writes. Reads there
-// succeed, so hosts cannot detect the loss.
+// Loss records which links of a disk or snapshot have permanently lost acknowledged writes.
 type Loss struct {
-	Lost      placement.Positions
-	LostSince time.Time // zero if no link has lost writes
+	Lost      placement.Positions // reads succeed there, so hosts cannot detect the loss
+	LostSince time.Time           // zero if Lost is empty
+	Gaps      *Gaps               // reads fail there
 }
 
 // recordLoss marks all disks and snapshots on links that have lost writes. A disk keeps the mark until an
@@ -62,7 +63,7 @@ func (n *State) inheritLoss(d *Disk, from *Snapshot) {
 }
 
 func (n *State) clearLoss(d *Disk) {
-	if !d.LostSince.IsZero() {
+	if d.Loss != (Loss{}) {
 		d.Loss = Loss{}
 		n.event("disk.loss-cleared", AboutDisk(d), "cleared the record of data loss on disk %s", d.Name)
 	}
@@ -75,11 +76,12 @@ func (l *Loss) encode() (lost []byte, ms int64) {
 	return l.Lost[:], toMs(l.LostSince)
 }
 
-func lossOf(lost []byte, ms int64) (l Loss, err error) {
+func lossOf(lost []byte, ms int64, gaps []*metapb.Gap) (l Loss, err error) {
 	if len(lost) > len(l.Lost) {
 		return l, fmt.Errorf("meta: lost links in %d bytes", len(lost))
 	}
 	copy(l.Lost[:], lost)
 	l.LostSince = unixMs(ms)
-	return l, nil
+	l.Gaps, err = gapsOf(gaps)
+	return l, err
 }

@@ -17,12 +17,14 @@ func (s *State) encode() *metapb.State {
 	s.encodeCluster(p)
 	s.encodeShards(p)
 	s.encodeScrubs(p)
+	p.LostBlocks = s.lostBlocks.values()
 	for _, f := range s.Families() {
 		fam := &metapb.Family{Id: uint32(f.ID), Gmap: f.GMap, NextEpoch: uint32(f.NextEpoch), Dropped: f.Dropped,
 			Freed: encodeNodes(f.Freed), FrozenMs: toMs(f.Frozen)}
 		for x := range f.Epochs() {
 			fam.Epochs = append(fam.Epochs, x.encode())
 		}
+		fam.GapBounds = mapAll(f.GapBounds, func(e placement.Epoch) uint32 { return uint32(e) })
 		p.Families = append(p.Families, fam)
 	}
 	for _, d := range s.Disks() {
@@ -31,6 +33,7 @@ func (s *State) encode() *metapb.State {
 			Vver: d.VVer, Revoked: d.Revoked, Resets: d.Resets, HardResets: d.HardResets, CreatedUnix: d.Created.Unix(),
 			Replica: d.Replica, Copy: d.Copy.encode(), SlowedUs: uint64(d.Slowed.Microseconds()), Limits: d.Limits.encode(), ByMap: d.ByMap}
 		disk.Lost, disk.LostMs = d.Loss.encode()
+		disk.Gaps = d.Gaps.encode()
 		p.Disks = append(p.Disks, disk)
 	}
 	for _, t := range s.Targets() {
@@ -80,12 +83,13 @@ func decode(p *metapb.State) (*State, error) {
 	if err := s.decodeCluster(p); err != nil {
 		return nil, err
 	}
-	if err := errors.Join(s.decodeShards(p), s.decodeScrubs(p)); err != nil {
+	if err := errors.Join(s.decodeShards(p), s.decodeScrubs(p), decodeLostBlocks(s, p)); err != nil {
 		return nil, err
 	}
 	for _, f := range p.Families {
 		fam := &Family{ID: placement.Family(f.Id), GMap: f.Gmap, NextEpoch: placement.Epoch(f.NextEpoch), Dropped: f.Dropped,
 			Freed: decodeNodes(f.Freed), Frozen: unixMs(f.FrozenMs)}
+		fam.GapBounds = mapAll(f.GapBounds, func(e uint32) placement.Epoch { return placement.Epoch(e) })
 		if s.gmaps[fam.GMap] == nil {
 			return nil, fmt.Errorf("meta: family %d has no placement", f.Id)
 		}
@@ -123,7 +127,7 @@ func (s *State) decodeDisks(p *metapb.State) error {
 		if s.families.get(disk.Family) == nil {
 			return fmt.Errorf("meta: disk %q belongs to no family", d.Name)
 		}
-		if disk.Loss, err = lossOf(d.Lost, d.LostMs); err != nil {
+		if disk.Loss, err = lossOf(d.Lost, d.LostMs, d.Gaps); err != nil {
 			return err
 		}
 		if err := s.decodeCopy(disk, d.Copy); err != nil {

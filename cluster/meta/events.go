@@ -60,6 +60,8 @@ const (
 	ScrubFoundDiffering EventCode = "scrub.copies-differ"
 	ScrubFoundLoss      EventCode = "loss.scrub"
 	JournalLoss         EventCode = "loss.journal"
+	RangesLost          EventCode = "loss.ranges"
+	ScrubAwaitsCopy     EventCode = "scrub.awaits-copy"
 	CopyLoss            EventCode = "loss.copy"
 )
 

@@ -19,6 +19,7 @@ type Family struct {
 	NextEpoch placement.Epoch
 	Dropped   bool               // no disk uses it; its space is being freed
 	Freed     []placement.NodeID // once it is dropped, the nodes that have freed it, ascending
+	GapBounds []placement.Epoch  // includes Gap.Below of every gap in the family; replaced, not modified
 	Frozen    time.Time          // time of the latest request to seal all its data; never decreases
 
 	epochs table[placement.Epoch, *Epoch, byEpoch]

@@ -21,8 +21,8 @@ import (
 //	into -> from -> others         into -> others
 //	     unnamed   s2                   s2
 //
-// A child stays if a disk writes to it, if it is the FirstEpoch of a disk, if it has references, or if it has
-// siblings. In that case the covered blocks are erased from the epoch periodically.
+// A child stays if a disk writes to it, if it is the FirstEpoch of a disk, if it has references or siblings, or if a
+// gap hides only the epoch. In that case the covered blocks are erased from the epoch periodically.
 //
 // An epoch that refers to a snapshot being deleted is merged into itself: the referenced data is written
 // to it.
@@ -101,7 +101,7 @@ func (s *State) Merges(f *Family) (stay []Merge) {
 // firstMove returns the first merge of the family that drops a child.
 func (f *Family) firstMove(s *State) (Merge, bool) {
 	for id := range f.absorbing.all() {
-		if child, _ := f.youngestChild(id); f.DiskFrom(s, child.ID) == nil {
+		if child, _ := f.youngestChild(id); f.DiskFrom(s, child.ID) == nil && !f.separates(id, child.ID) {
 			return Merge{Family: f.ID, Into: id, From: child.ID}, true
 		}
 	}

@@ -134,7 +134,7 @@ func (s *State) AwaitsCut(d *Disk) bool {
 // CopiesByMap reports whether offloaded copies from or to the disk may currently use references. That is not
 // allowed for a disk that has lost data, because a reference would hide the loss.
 func (s *State) CopiesByMap(d *Disk) bool {
-	return d != nil && d.ByMap && !d.Replica && d.Copy == nil && d.LostSince.IsZero() && s.CopyOf(d.ID) == nil
+	return d != nil && d.ByMap && !d.Replica && d.Copy == nil && d.Loss == (Loss{}) && s.CopyOf(d.ID) == nil
 }
 
 // MayRefer reports whether a disk may add a reference to a snapshot in the family to. Both must have the same
@@ -175,7 +175,7 @@ func (n *State) addReference(c *metapb.AddReference) error {
 		return err
 	}
 	old, source := n.disks.get(id), n.Snapshot(r.Disk, r.Snapshot)
-	if old == nil || source == nil || !source.IsSource() || source.Ending || !source.LostSince.IsZero() {
+	if old == nil || source == nil || !source.IsSource() || source.Ending || source.Loss != (Loss{}) || old.Gaps != nil {
 		return refuse(ErrNotFound, "reference", "its disk or its source is gone", "")
 	}
 	d, f, bytes := *old, n.families.get(old.Family).clone(), uint64(r.End-r.At)*placement.ChunkSize

@@ -66,6 +66,7 @@ func (n *State) salvage(r *Recovery) (out Salvage, err error) {
 		// Any disk may have moved to an unknown family, by a flatten or a change of scheme.
 		if doubtful || len(unknown[d.Family]) > 0 || newFamilies {
 			d.Loss, out.Outdated = n.lossEverywhere(d.Family), append(out.Outdated, d.Name)
+			d.Gaps = old.Gaps
 		}
 		n.disks.set(d.ID, &d)
 	}

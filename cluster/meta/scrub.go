@@ -36,7 +36,8 @@ type LinkScrub struct {
 	Bytes uint64    // bytes read
 	// These count blocks. Findings lists the first blocks that were not repaired.
 	Repaired, Lost, Differing, Unrepaired uint64
-	Partial                               bool // a copy or a place was unavailable
+	Awaited                               uint64 // the part of Lost of which a brick out of service may have a good copy
+	Partial                               bool   // a copy or a place was unavailable
 	Findings                              []Finding
 }
 
@@ -72,6 +73,7 @@ func (s *State) Scrubbed(id placement.LinkID) LinkScrub {
 func (s *State) ScrubDue(id placement.LinkID, now time.Time) bool {
 	x, last := s.Scrub(), s.Scrubbed(id)
 	again := last.Partial && !s.ScrubLeavesOut(id) // the copies that the last scrub skipped are available
+	again = again || last.Awaited > 0 && len(AwaitedBy(s, id)) == 0
 	return (again || x.Asked > last.Asked || x.Every > 0 && now.Sub(last.Began).Abs() >= x.Every) && s.Supports(Scrubs)
 }
 
@@ -148,13 +150,14 @@ func (n *State) scrubbed(c *metapb.Scrubbed) error {
 	report(x.Repaired, ScrubRepaired, "a scrub has repaired damaged blocks")
 	report(x.Unrepaired, ScrubRepairFailed, "a scrub has found damaged blocks that it could not repair; other copies of them are good")
 	report(x.Differing, ScrubFoundDiffering, "a scrub has found copies that differ")
-	report(x.Lost, ScrubFoundLoss, "a scrub has found blocks of which no good copy is left")
+	report(x.Lost-min(x.Lost, x.Awaited), ScrubFoundLoss, "a scrub has found blocks of which no good copy is left")
+	report(x.Awaited, ScrubAwaitsCopy, "a scrub has found blocks of which only a node or drive that is out of service may have a good copy")
 	return nil
 }
 
 func linkScrubOf(c *metapb.Scrubbed, endedMs int64) *LinkScrub {
 	x := &LinkScrub{Asked: c.Asked, Began: unixMs(c.BeganMs), Ended: unixMs(endedMs), Bytes: c.Bytes,
-		Repaired: c.Repaired, Lost: c.Lost, Differing: c.Differing, Unrepaired: c.Unrepaired, Partial: c.Partial}
+		Repaired: c.Repaired, Lost: c.Lost, Differing: c.Differing, Unrepaired: c.Unrepaired, Awaited: c.Awaited, Partial: c.Partial}
 	for _, f := range c.Findings[:min(len(c.Findings), MaxFindings)] {
 		key := placement.Key{Family: placement.Family(f.Family), Node: placement.Epoch(f.Epoch), Chunk: placement.Chunk(f.Chunk)}
 		on := slices.Compact(slices.Sorted(slices.Values(decodeNodes(f.Nodes))))
@@ -170,7 +173,7 @@ func (s *State) encodeScrubs(p *metapb.State) {
 	}
 	for id, x := range s.scrubs.all() {
 		c := &metapb.Scrubbed{Gmap: id.GMap, Position: id.Position, Asked: x.Asked, BeganMs: toMs(x.Began), EndedMs: toMs(x.Ended), Bytes: x.Bytes,
-			Repaired: x.Repaired, Lost: x.Lost, Differing: x.Differing, Unrepaired: x.Unrepaired, Partial: x.Partial}
+			Repaired: x.Repaired, Lost: x.Lost, Differing: x.Differing, Unrepaired: x.Unrepaired, Awaited: x.Awaited, Partial: x.Partial}
 		for _, f := range x.Findings {
 			c.Findings = append(c.Findings, &metapb.ScrubFinding{Kind: f.Kind, Family: uint32(f.Family), Epoch: uint32(f.Node),
 				Chunk: uint64(f.Chunk), Mask: uint32(f.Mask), Nodes: encodeNodes(f.Nodes)})

@@ -142,7 +142,7 @@ func (x *Snapshot) AsDisk() *Disk {
 		return nil
 	}
 	as := &Disk{Size: x.Size, BlockSize: x.BlockSize, ReadOnly: true, Family: x.Family, Epoch: x.Epoch,
-		FirstEpoch: x.firstEpoch() | readOnlyEpoch, VVer: 1, Created: x.Created}
+		FirstEpoch: x.firstEpoch() | readOnlyEpoch, VVer: 1, Created: x.Created, Loss: Loss{Gaps: x.Gaps}}
 	for i := range as.ID {
 		as.ID[i] = x.Disk[i] ^ x.Cut[i]
 	}
@@ -453,6 +453,7 @@ func (s *State) encodeSnapshots(p *metapb.State) {
 		snap := &metapb.DiskSnapshot{Disk: x.Disk[:], Name: x.Name, Epoch: uint32(x.Epoch), Size: x.Size,
 			CreatedMs: toMs(x.Created), Labels: x.Labels, Cut: x.Cut[:], First: uint32(x.First), Ending: x.Ending}
 		snap.Lost, snap.LostMs = x.Loss.encode()
+		snap.Gaps = x.Gaps.encode()
 		if x.Family != s.disks.get(x.Disk).Family {
 			snap.Family = uint32(x.Family)
 		}
@@ -483,7 +484,7 @@ func (s *State) decodeSnapshots(p *metapb.State) error {
 		if s.families.get(family) == nil {
 			return fmt.Errorf("meta: snapshot %q belongs to no family", x.Name)
 		}
-		loss, err := lossOf(x.Lost, x.LostMs)
+		loss, err := lossOf(x.Lost, x.LostMs, x.Gaps)
 		if err != nil {
 			return err
 		}

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
 
@@ -35,6 +36,7 @@ type State struct {
 	links       table[placement.LinkID, *Link, byLink]   // only links that differ from their initial state
 	shards      table[placement.LinkID, *Shards, byLink] // of all links with parity
 	scrubs      table[placement.LinkID, *LinkScrub, byLink]
+	lostBlocks  table[placement.LinkID, *metapb.LostBlocks, byLink]
 	scrub       Scrub // zero means defaultScrub
 	conf        Conf
 	sessions    map[placement.NodeID]Session

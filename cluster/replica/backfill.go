@@ -175,6 +175,7 @@ func (p *backfill) endPass() {
 	case p.unanswered > 0:
 		p.backoff = backfillRetry
 	case p.absent > 0:
+		p.l.suspicions.add(p.l, placement.Key{})
 		p.backoff = min(backfillIdle, max(backfillRetry, 2*p.backoff))
 	default:
 		p.backoff = 0
@@ -189,13 +190,11 @@ func (p *backfill) endPass() {
 }
 
 // proposeDespiteLoss proposes Filled although blocks are missing, because waiting for them would block the
-// removal of members forever. The caller has asked all other members in sync. If there are any, one of them
-// must be complete. Every member out of sync must be blank. The blocks stay missing, read as medium errors,
-// and are requested again periodically. The mutex is held.
+// removal of members forever. The caller has asked all other members in sync. Every member out of sync must be
+// blank. The blocks stay missing, read as medium errors, and are requested again periodically. The mutex is held.
 func (p *backfill) proposeDespiteLoss() {
-	l := p.l
-	others := l.m.Config().InSync.Without(l.self)
-	if l.awaited() == 0 && (others == 0 || others&^l.filling != 0) {
+	if p.l.awaited() == 0 {
+		p.l.suspicions.add(p.l, placement.Key{})
 		p.proposeFilled()
 	}
 }

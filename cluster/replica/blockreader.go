@@ -36,6 +36,7 @@ type blockReader struct {
 	unanswered bool              // a member that was asked has not answered
 	fetched    shard.Blocks      // blocks from other members and from shards
 	reference  *meta.Reference   // the chunk's reference, or nil
+	inGap      bool              // blocks that rd.Lineage does not hold are lost
 	failed     *placement.Seals  // seals whose shards the previous attempt could not read
 }
 
@@ -75,7 +76,14 @@ func (x *blockReader) enterGate() bool {
 func (x *blockReader) issue() {
 	t := x.t
 	x.reference, x.rd.Lineage = t.d.referenceAt(t.op.Key.Chunk)
-	x.rd.Family, x.rd.Chunk, x.rd.Raw = t.op.Key.Family, t.op.Key.Chunk, x.reference != nil
+	var above []placement.Epoch
+	if above, x.inGap = t.d.gapAt(t.op.Key.Family, t.op.Key.Chunk); x.inGap { // all references are older than the gap
+		if x.reference, x.rd.Lineage = nil, above; len(above) == 0 {
+			x.endLost(x.mask())
+			return
+		}
+	}
+	x.rd.Family, x.rd.Chunk, x.rd.Raw = t.op.Key.Family, t.op.Key.Chunk, x.floor() != 0
 	t.s.meter.begin()
 	t.l.store.Read(&x.rd)
 }
@@ -206,7 +214,7 @@ func (x *blockReader) readShards() {
 	x.complete(0)
 }
 
-// endLost fails a read of blocks that are marked as lost.
+// endLost fails a read of blocks that are marked as lost, or that lie in a gap.
 func (x *blockReader) endLost(lost placement.Mask) {
 	t := x.t
 	x.dropFetched()
@@ -263,6 +271,8 @@ func (x *blockReader) endIncomplete() {
 		return
 	}
 	t.op.Bad = x.lacking
+	l, key := t.l, t.op.Key
+	l.runLocked(func() { l.suspicions.add(l, key) })
 	if t.op.Kind == Read {
 		x.merge()
 		t.op.Bufs, x.rd.Bufs = x.rd.Bufs, t.op.Bufs

@@ -106,7 +106,7 @@ func (s *Server) route(t *task) {
 		op.VVerHere = t.d.vver
 		t.reply(wire.OldVVer)
 		return
-	case t.d.readsHeld || t.d.held && op.Kind != Read:
+	case t.d.readsHeld || op.Kind != Read && (t.d.held || t.d.hidesWrites(op.Key)):
 		s.awaitState(t)
 		return
 	}

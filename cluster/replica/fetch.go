@@ -228,6 +228,9 @@ func (x *fetchReply) read() {
 		x.fail(wire.Failed)
 		return
 	}
+	if l, key := x.l, x.m.Key; lack&want != 0 && x.copies {
+		l.runLocked(func() { l.suspicions.add(l, key) })
+	}
 	lack |= x.rd.Missing
 	x.m.Bad = lack & want
 	if x.rd.Seals.Mask &= want; x.rd.Seals.Mask != 0 {

@@ -54,6 +54,8 @@ type linkMember struct {
 	fetches        []*fetch
 	watches        []*Watch
 	losses         losses
+	suspicions     suspicions
+	commits        uint64                       // see Head.Commits
 	changes        map[placement.Family]Changes // only for parity links
 	tag            uint64                       // tag of the last fetch
 	backfill       backfill
@@ -402,6 +404,7 @@ func (l *linkMember) commit(r link.Record) {
 	}
 	l.store.history.add(t.rec, l.now)
 	l.losses.note(t.rec)
+	l.commits++
 	if l.linkView.parity {
 		l.countChange(t.rec)
 	}

@@ -73,7 +73,7 @@ func (st *store) mapped(d *diskView, links *placement.Positions, key placement.K
 	if len(q.epochs) == 0 { // there is no younger epoch
 		return nil, false, nil
 	}
-	for c, err := range st.candidates(d, key, q, last) {
+	for c, err := range st.candidates(d, key, q, last, d.gapChunks(key.Family, q.layers, ours)) {
 		if err != nil {
 			return nil, false, err
 		}
@@ -95,16 +95,18 @@ func (st *store) mapped(d *diskView, links *placement.Positions, key placement.K
 }
 
 // candidates yields, in order, the chunks from key.Chunk to last that may match the query. It stops after an
-// error.
-func (st *store) candidates(d *diskView, key placement.Key, q mappedQuery, last placement.Chunk) iter.Seq2[placement.Chunk, error] {
+// error. nextLost is a result of gapChunks.
+func (st *store) candidates(d *diskView, key placement.Key, q mappedQuery, last placement.Chunk,
+	nextLost func(placement.Chunk) placement.Chunk) iter.Seq2[placement.Chunk, error] {
+	next := func(c placement.Chunk) placement.Chunk { return min(d.nextReferenced(q.layers, c), nextLost(c)) }
 	var only []placement.Epoch
 	if q.zeros {
 		only = q.epochs
 	}
 	return func(yield func(placement.Chunk, error) bool) {
 		at := key.Chunk
-		referencedBefore := func(end placement.Chunk) bool {
-			for c := d.nextReferenced(q.layers, at); c < end; c = d.nextReferenced(q.layers, c+1) {
+		unstoredBefore := func(end placement.Chunk) bool {
+			for c := next(at); c < end; c = next(c + 1) {
 				if !yield(c, nil) {
 					return false
 				}
@@ -112,23 +114,27 @@ func (st *store) candidates(d *diskView, key placement.Key, q mappedQuery, last 
 			return true
 		}
 		for c, err := range st.Mapped(key.Family, key.Chunk, last, only) {
-			if err == nil && !referencedBefore(c) || !yield(c, err) {
+			if err == nil && !unstoredBefore(c) || !yield(c, err) {
 				return
 			}
 			at = c + 1
 		}
-		referencedBefore(min(last, maxChunk) + 1)
+		unstoredBefore(min(last, maxChunk) + 1)
 	}
 }
 
 // maskOf returns the blocks of a chunk that match the query. A referenced block is reported as holding data,
-// although its source may have a hole there.
+// although its source may have a hole there. So is a lost block of a gap.
 func (st *store) maskOf(d *diskView, f placement.Family, q mappedQuery, c placement.Chunk) (placement.Mask, error) {
 	r, above := d.referenceAt(c)
+	ends := r != nil && len(above) <= q.layers // the epochs below do not decide what the chunk holds
+	if young, inGap := d.gapAt(f, c); inGap {
+		above, ends = young, len(young) < q.layers
+	}
 	switch {
-	case r == nil || len(above) > q.layers:
+	case !ends:
 		return st.Provisioned(f, q.epochs, c, q.zeros)
-	case q.zeros:
+	case q.zeros || len(above) == 0:
 		return placement.Full, nil
 	}
 	written, err := st.Provisioned(f, above, c, true)

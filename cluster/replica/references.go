@@ -64,9 +64,9 @@ func (s *Server) reads(disk placement.Key, epoch placement.Epoch) bool {
 	return d != nil && slices.Contains(d.lineage, epoch)
 }
 
-// floor returns the epoch whose reference ends the read, or 0 if the read covers the whole lineage.
+// floor returns the epoch whose reference or gap ends the read, or 0 if the read covers the whole lineage.
 func (x *blockReader) floor() placement.Epoch {
-	if x.reference == nil {
+	if x.reference == nil && !x.inGap {
 		return 0
 	}
 	return x.rd.Lineage[len(x.rd.Lineage)-1]
@@ -82,6 +82,10 @@ func (x *blockReader) readSource() {
 	}
 	if !t.s.reads(t.op.Key, x.floor()) {
 		t.reply(wire.NotReady)
+		return
+	}
+	if x.inGap {
+		x.endLost(absent)
 		return
 	}
 	x.readAbsent(absent, 0)

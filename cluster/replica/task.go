@@ -328,11 +328,11 @@ func (t *task) checkAge(now time.Duration) wire.Status {
 	return wire.OK
 }
 
-// diskChanged reports whether the disk's version has changed since the coordinator created the operation, so
+// diskChanged reports whether the disk's version or its gaps have changed since the operation arrived, so
 // that the operation may have become invalid (R1).
 func (t *task) diskChanged() bool {
 	d := t.s.view.Load().disk(t.op.Key)
-	return d == nil || d.vver != t.op.VVer
+	return d == nil || d.vver != t.op.VVer || d.gaps != t.d.gaps
 }
 
 // statusOf converts an error of the brick to a status.

@@ -82,11 +82,12 @@ type diskView struct {
 	readsHeld   bool              // reads wait too
 	lineage     []placement.Epoch // the current epoch and its ancestors, newest first
 	layers      []layer           // the references along the lineage, youngest first
-	own         int               // number of epochs in lineage that only this disk has written to
-	into        placement.Epoch   // epoch that receives the writes of a merge; 0 for other disks
-	merges      bool              // the target is a merge that removes the child epoch
-	lowPriority bool              // the writes are background work, and must leave a brick's last free space to hosts
-	over        []brick.Over      // for a merge that keeps the children: the epochs through which the parent is read
+	gaps        *meta.Gaps
+	own         int             // number of epochs in lineage that only this disk has written to
+	into        placement.Epoch // epoch that receives the writes of a merge; 0 for other disks
+	merges      bool            // the target is a merge that removes the child epoch
+	lowPriority bool            // the writes are background work, and must leave a brick's last free space to hosts
+	over        []brick.Over    // for a merge that keeps the children: the epochs through which the parent is read
 	family      *familyView
 	gmap        *placement.GMap
 	routes      routeTable

@@ -6,6 +6,7 @@
 //	schedules.go   job "schedule": takes the snapshots that are due and deletes expired ones (retention.go)
 //	merge.go       job "merge": frees the space of deleted snapshots whose blocks later snapshots or disks may share
 //	copy.go        job "copy": copies disks, also to change their scheme
+//	gaps.go        job "gap": makes the lost parts of disks writable
 //	cleanup.go     job "cleanup": deletes the snapshots that petal took for its own use
 //
 // All progress is in the cluster state or on the bricks. The first node that is up runs the jobs, and when it fails
@@ -33,6 +34,7 @@ const (
 	ScheduleJob = meta.ScheduleTrouble // the result of meta.State.ScheduleSubject
 	MergeJob    = meta.MergeTrouble    // the number of the family
 	CopyJob     = "copy"               // the ID of the new disk, in hexadecimal
+	GapJob      = "gap"                // the number of the placement
 	CleanupJob  = "cleanup"            // the ID of the snapshot's disk, in hexadecimal
 )
 
@@ -87,6 +89,10 @@ func (m *Manager) Start() {
 	m.c.Jobs.Add(job.Job{
 		Name: CopyJob, Items: m.copyItems, Every: lease, Scale: m.c.Times,
 		Pause: copyPauseLeases * lease, ReportAfter: 30 * lease, Gone: "has ended",
+	})
+	m.c.Jobs.Add(job.Job{
+		Name: GapJob, Items: m.gapItems, Every: lease / 2, Scale: m.c.Times,
+		Pause: lease / 2, MaxPause: 2 * lease, ReportAfter: 30 * lease, Gone: "has ended",
 	})
 	m.c.Jobs.Add(job.Job{
 		Name: CleanupJob, Items: m.cleanupItems, Every: lease, Scale: m.c.Times, Local: true,

@@ -156,6 +156,7 @@ func clusterRoutes(s api.Service) []route {
 		{admin, "POST /v1/links/{name}/force", "force link", action(func(ctx context.Context, in *byNameBody[api.ForceLink]) error {
 			return s.ForceLink(ctx, in.Name, in.Body)
 		})},
+		{admin, "POST /v1/loss", "accept loss", body(s.AcceptLoss)},
 		{viewer, "GET /v1/scrub", "show scrub", plain(s.Scrub)},
 		{operator, "POST /v1/scrub", "scrub now", plain(s.ScrubNow)},
 		{admin, "PATCH /v1/scrub", "change scrub", body(s.ChangeScrub)},

@@ -181,6 +181,9 @@ func (r *recorder) RemoveAccess(_ context.Context, name string) error {
 func (r *recorder) Links(context.Context) ([]api.Link, error) {
 	return []api.Link{aLink}, r.note("Links")
 }
+func (r *recorder) AcceptLoss(_ context.Context, x api.AcceptLoss) (api.AcceptedLoss, error) {
+	return api.AcceptedLoss{Nodes: x.Nodes}, r.note("AcceptLoss", x)
+}
 func (r *recorder) ForceLink(_ context.Context, id string, x api.ForceLink) error {
 	return r.note("ForceLink", id, x)
 }
@@ -320,6 +323,7 @@ func requests() []invocation {
 		{"Revoke", []any{api.Revoke{Confirm: true}}, api.Revocation{Revoked: true}},
 		{"ChangeCluster", []any{api.ClusterChange{TimeScale: 2.5}}, api.Cluster{ID: "c"}},
 		{"Links", nil, []api.Link{aLink}},
+		{"AcceptLoss", []any{api.AcceptLoss{Nodes: []string{"n2"}, DryRun: true}}, api.AcceptedLoss{Nodes: []string{"n2"}}},
 		{"ForceLink", []any{"1.3", api.ForceLink{Node: "n2", AcceptLoss: true}}, nil},
 		{"Events", []any{uint64(7)}, []api.Event{anEvent}},
 		{"Throttle", []any{int64(1 << 20)}, nil},

@@ -671,6 +671,7 @@ type State struct {
 	Deliveries          []*Delivery            `protobuf:"bytes,170,rep,name=deliveries,proto3" json:"deliveries,omitempty"`                                                 // by receiver
 	Troubles            []*Trouble             `protobuf:"bytes,260,rep,name=troubles,proto3" json:"troubles,omitempty"`                                                     // by kind and subject
 	Guards              []*Guard               `protobuf:"bytes,261,rep,name=guards,proto3" json:"guards,omitempty"`                                                         // by disk
+	LostBlocks          []*LostBlocks          `protobuf:"bytes,320,rep,name=lost_blocks,json=lostBlocks,proto3" json:"lost_blocks,omitempty"`                               // by link
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -1002,6 +1003,13 @@ func (x *State) GetTroubles() []*Trouble {
 func (x *State) GetGuards() []*Guard {
 	if x != nil {
 		return x.Guards
+	}
+	return nil
+}
+
+func (x *State) GetLostBlocks() []*LostBlocks {
+	if x != nil {
+		return x.LostBlocks
 	}
 	return nil
 }
@@ -2932,9 +2940,10 @@ type Family struct {
 	Gmap          uint32                 `protobuf:"varint,2,opt,name=gmap,proto3" json:"gmap,omitempty"`
 	NextEpoch     uint32                 `protobuf:"varint,3,opt,name=next_epoch,json=nextEpoch,proto3" json:"next_epoch,omitempty"`
 	Epochs        []*Epoch               `protobuf:"bytes,4,rep,name=epochs,proto3" json:"epochs,omitempty"`
-	Dropped       bool                   `protobuf:"varint,5,opt,name=dropped,proto3" json:"dropped,omitempty"`                     // no disk uses it; its space is being freed
-	Freed         []uint32               `protobuf:"varint,6,rep,packed,name=freed,proto3" json:"freed,omitempty"`                  // nodes that have freed their part
-	FrozenMs      int64                  `protobuf:"varint,150,opt,name=frozen_ms,json=frozenMs,proto3" json:"frozen_ms,omitempty"` // of the last Freeze
+	Dropped       bool                   `protobuf:"varint,5,opt,name=dropped,proto3" json:"dropped,omitempty"`                               // no disk uses it; its space is being freed
+	Freed         []uint32               `protobuf:"varint,6,rep,packed,name=freed,proto3" json:"freed,omitempty"`                            // nodes that have freed their part
+	FrozenMs      int64                  `protobuf:"varint,150,opt,name=frozen_ms,json=frozenMs,proto3" json:"frozen_ms,omitempty"`           // of the last Freeze
+	GapBounds     []uint32               `protobuf:"varint,320,rep,packed,name=gap_bounds,json=gapBounds,proto3" json:"gap_bounds,omitempty"` // the values of Gap.below in its disks and snapshots
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3016,6 +3025,13 @@ func (x *Family) GetFrozenMs() int64 {
 		return x.FrozenMs
 	}
 	return 0
+}
+
+func (x *Family) GetGapBounds() []uint32 {
+	if x != nil {
+		return x.GapBounds
+	}
+	return nil
 }
 
 type Epoch struct {
@@ -3303,6 +3319,7 @@ type DiskSnapshot struct {
 	Lost          []byte                 `protobuf:"bytes,10,opt,name=lost,proto3" json:"lost,omitempty"`     // see Disk.lost
 	LostMs        int64                  `protobuf:"varint,11,opt,name=lost_ms,json=lostMs,proto3" json:"lost_ms,omitempty"`
 	Ending        bool                   `protobuf:"varint,12,opt,name=ending,proto3" json:"ending,omitempty"` // it is deleted as soon as nothing refers to it
+	Gaps          []*Gap                 `protobuf:"bytes,320,rep,name=gaps,proto3" json:"gaps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3419,6 +3436,13 @@ func (x *DiskSnapshot) GetEnding() bool {
 		return x.Ending
 	}
 	return false
+}
+
+func (x *DiskSnapshot) GetGaps() []*Gap {
+	if x != nil {
+		return x.Gaps
+	}
+	return nil
 }
 
 // Schedule creates snapshots periodically and deletes old ones.
@@ -3818,6 +3842,7 @@ type Disk struct {
 	Limits        *Limits                `protobuf:"bytes,150,opt,name=limits,proto3" json:"limits,omitempty"`                            // absent: none
 	ByMap         bool                   `protobuf:"varint,151,opt,name=by_map,json=byMap,proto3" json:"by_map,omitempty"`                // offloaded copies may use references
 	HardResets    uint64                 `protobuf:"varint,160,opt,name=hard_resets,json=hardResets,proto3" json:"hard_resets,omitempty"` // number of resets that were of a whole target
+	Gaps          []*Gap                 `protobuf:"bytes,320,rep,name=gaps,proto3" json:"gaps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3997,6 +4022,13 @@ func (x *Disk) GetHardResets() uint64 {
 		return x.HardResets
 	}
 	return 0
+}
+
+func (x *Disk) GetGaps() []*Gap {
+	if x != nil {
+		return x.Gaps
+	}
+	return nil
 }
 
 // Limits caps the I/O of a disk, summed over all nodes. In a command, absent fields are left unchanged.
@@ -5158,6 +5190,8 @@ type Command struct {
 	//	*Command_RenameTarget
 	//	*Command_Reencrypt
 	//	*Command_SetDelivery
+	//	*Command_AcceptLoss
+	//	*Command_LostBlocks
 	//	*Command_SetTrouble
 	//	*Command_SetGuard
 	//	*Command_SetTimeScale
@@ -5804,6 +5838,24 @@ func (x *Command) GetSetDelivery() *Delivery {
 	return nil
 }
 
+func (x *Command) GetAcceptLoss() *AcceptLoss {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_AcceptLoss); ok {
+			return x.AcceptLoss
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetLostBlocks() *LostBlocks {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_LostBlocks); ok {
+			return x.LostBlocks
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetSetTrouble() *Trouble {
 	if x != nil {
 		if x, ok := x.Kind.(*Command_SetTrouble); ok {
@@ -6140,6 +6192,14 @@ type Command_SetDelivery struct {
 	SetDelivery *Delivery `protobuf:"bytes,240,opt,name=set_delivery,json=setDelivery,proto3,oneof"`
 }
 
+type Command_AcceptLoss struct {
+	AcceptLoss *AcceptLoss `protobuf:"bytes,320,opt,name=accept_loss,json=acceptLoss,proto3,oneof"`
+}
+
+type Command_LostBlocks struct {
+	LostBlocks *LostBlocks `protobuf:"bytes,321,opt,name=lost_blocks,json=lostBlocks,proto3,oneof"`
+}
+
 type Command_SetTrouble struct {
 	SetTrouble *Trouble `protobuf:"bytes,260,opt,name=set_trouble,json=setTrouble,proto3,oneof"`
 }
@@ -6295,6 +6355,10 @@ func (*Command_RenameTarget) isCommand_Kind() {}
 func (*Command_Reencrypt) isCommand_Kind() {}
 
 func (*Command_SetDelivery) isCommand_Kind() {}
+
+func (*Command_AcceptLoss) isCommand_Kind() {}
+
+func (*Command_LostBlocks) isCommand_Kind() {}
 
 func (*Command_SetTrouble) isCommand_Kind() {}
 
@@ -7193,6 +7257,334 @@ func (x *RemoveBrick) GetBrick() uint32 {
 	return 0
 }
 
+// Gap is a part of a disk or snapshot whose contents are unknown.
+type Gap struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Links         []byte                 `protobuf:"bytes,1,opt,name=links,proto3" json:"links,omitempty"`  // as in Disk.lost
+	Below         uint32                 `protobuf:"varint,2,opt,name=below,proto3" json:"below,omitempty"` // the epochs with lower numbers are hidden
+	Size          uint64                 `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`   // bytes that the disk had at the time of the loss
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Gap) Reset() {
+	*x = Gap{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Gap) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Gap) ProtoMessage() {}
+
+func (x *Gap) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Gap.ProtoReflect.Descriptor instead.
+func (*Gap) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{68}
+}
+
+func (x *Gap) GetLinks() []byte {
+	if x != nil {
+		return x.Links
+	}
+	return nil
+}
+
+func (x *Gap) GetBelow() uint32 {
+	if x != nil {
+		return x.Below
+	}
+	return 0
+}
+
+func (x *Gap) GetSize() uint64 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
+}
+
+// AcceptLoss gives up bricks that are out of service.
+type AcceptLoss struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Bricks        []*LinkMember          `protobuf:"bytes,1,rep,name=bricks,proto3" json:"bricks,omitempty"`
+	Over          []uint32               `protobuf:"varint,2,rep,packed,name=over,proto3" json:"over,omitempty"` // nodes that are known to hold no lease; set by the leader
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AcceptLoss) Reset() {
+	*x = AcceptLoss{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AcceptLoss) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AcceptLoss) ProtoMessage() {}
+
+func (x *AcceptLoss) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AcceptLoss.ProtoReflect.Descriptor instead.
+func (*AcceptLoss) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{69}
+}
+
+func (x *AcceptLoss) GetBricks() []*LinkMember {
+	if x != nil {
+		return x.Bricks
+	}
+	return nil
+}
+
+func (x *AcceptLoss) GetOver() []uint32 {
+	if x != nil {
+		return x.Over
+	}
+	return nil
+}
+
+// LostBlocks is a head's list of the blocks that disks and snapshots have lost in its link.
+type LostBlocks struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Gmap          uint32                 `protobuf:"varint,1,opt,name=gmap,proto3" json:"gmap,omitempty"`
+	Position      uint32                 `protobuf:"varint,2,opt,name=position,proto3" json:"position,omitempty"`
+	Ver           uint64                 `protobuf:"varint,3,opt,name=ver,proto3" json:"ver,omitempty"` // of the link
+	Parts         []*LostPart            `protobuf:"bytes,4,rep,name=parts,proto3" json:"parts,omitempty"`
+	Overwritten   []*OverwrittenGap      `protobuf:"bytes,5,rep,name=overwritten,proto3" json:"overwritten,omitempty"`
+	Prune         bool                   `protobuf:"varint,6,opt,name=prune,proto3" json:"prune,omitempty"` // a family has a bound that no gap has
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LostBlocks) Reset() {
+	*x = LostBlocks{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LostBlocks) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LostBlocks) ProtoMessage() {}
+
+func (x *LostBlocks) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LostBlocks.ProtoReflect.Descriptor instead.
+func (*LostBlocks) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{70}
+}
+
+func (x *LostBlocks) GetGmap() uint32 {
+	if x != nil {
+		return x.Gmap
+	}
+	return 0
+}
+
+func (x *LostBlocks) GetPosition() uint32 {
+	if x != nil {
+		return x.Position
+	}
+	return 0
+}
+
+func (x *LostBlocks) GetVer() uint64 {
+	if x != nil {
+		return x.Ver
+	}
+	return 0
+}
+
+func (x *LostBlocks) GetParts() []*LostPart {
+	if x != nil {
+		return x.Parts
+	}
+	return nil
+}
+
+func (x *LostBlocks) GetOverwritten() []*OverwrittenGap {
+	if x != nil {
+		return x.Overwritten
+	}
+	return nil
+}
+
+func (x *LostBlocks) GetPrune() bool {
+	if x != nil {
+		return x.Prune
+	}
+	return false
+}
+
+type LostPart struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Disk          []byte                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"`
+	Cut           []byte                 `protobuf:"bytes,2,opt,name=cut,proto3" json:"cut,omitempty"` // of a snapshot; 16 zero bytes for the disk itself
+	Blocks        uint64                 `protobuf:"varint,3,opt,name=blocks,proto3" json:"blocks,omitempty"`
+	Runs          []uint64               `protobuf:"varint,4,rep,packed,name=runs,proto3" json:"runs,omitempty"` // first block and number of blocks of each of the first runs
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LostPart) Reset() {
+	*x = LostPart{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LostPart) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LostPart) ProtoMessage() {}
+
+func (x *LostPart) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LostPart.ProtoReflect.Descriptor instead.
+func (*LostPart) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{71}
+}
+
+func (x *LostPart) GetDisk() []byte {
+	if x != nil {
+		return x.Disk
+	}
+	return nil
+}
+
+func (x *LostPart) GetCut() []byte {
+	if x != nil {
+		return x.Cut
+	}
+	return nil
+}
+
+func (x *LostPart) GetBlocks() uint64 {
+	if x != nil {
+		return x.Blocks
+	}
+	return 0
+}
+
+func (x *LostPart) GetRuns() []uint64 {
+	if x != nil {
+		return x.Runs
+	}
+	return nil
+}
+
+// OverwrittenGap names a disk that has overwritten all blocks of a link's gap.
+type OverwrittenGap struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Disk          []byte                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"`
+	Family        uint32                 `protobuf:"varint,2,opt,name=family,proto3" json:"family,omitempty"`
+	Epoch         uint32                 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"` // the disk's current epoch when its blocks were listed
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OverwrittenGap) Reset() {
+	*x = OverwrittenGap{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OverwrittenGap) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OverwrittenGap) ProtoMessage() {}
+
+func (x *OverwrittenGap) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OverwrittenGap.ProtoReflect.Descriptor instead.
+func (*OverwrittenGap) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{72}
+}
+
+func (x *OverwrittenGap) GetDisk() []byte {
+	if x != nil {
+		return x.Disk
+	}
+	return nil
+}
+
+func (x *OverwrittenGap) GetFamily() uint32 {
+	if x != nil {
+		return x.Family
+	}
+	return 0
+}
+
+func (x *OverwrittenGap) GetEpoch() uint32 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
 // Reopen gives the links of a node new versions after its lease has expired. With ver, it affects only one
 // link, and only if that link still has that version.
 type Reopen struct {
@@ -7209,7 +7601,7 @@ type Reopen struct {
 
 func (x *Reopen) Reset() {
 	*x = Reopen{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7221,7 +7613,7 @@ func (x *Reopen) String() string {
 func (*Reopen) ProtoMessage() {}
 
 func (x *Reopen) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7234,7 +7626,7 @@ func (x *Reopen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reopen.ProtoReflect.Descriptor instead.
 func (*Reopen) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{68}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Reopen) GetNode() uint32 {
@@ -7292,7 +7684,7 @@ type Reconfigure struct {
 
 func (x *Reconfigure) Reset() {
 	*x = Reconfigure{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7304,7 +7696,7 @@ func (x *Reconfigure) String() string {
 func (*Reconfigure) ProtoMessage() {}
 
 func (x *Reconfigure) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7317,7 +7709,7 @@ func (x *Reconfigure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reconfigure.ProtoReflect.Descriptor instead.
 func (*Reconfigure) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{69}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Reconfigure) GetLinks() []*LinkChange {
@@ -7355,7 +7747,7 @@ type LinkChange struct {
 
 func (x *LinkChange) Reset() {
 	*x = LinkChange{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7367,7 +7759,7 @@ func (x *LinkChange) String() string {
 func (*LinkChange) ProtoMessage() {}
 
 func (x *LinkChange) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7380,7 +7772,7 @@ func (x *LinkChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkChange.ProtoReflect.Descriptor instead.
 func (*LinkChange) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{70}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *LinkChange) GetGmap() uint32 {
@@ -7443,7 +7835,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7455,7 +7847,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7468,7 +7860,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{71}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Fence) GetGmap() uint32 {
@@ -7534,7 +7926,7 @@ type FenceConfirm struct {
 
 func (x *FenceConfirm) Reset() {
 	*x = FenceConfirm{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7546,7 +7938,7 @@ func (x *FenceConfirm) String() string {
 func (*FenceConfirm) ProtoMessage() {}
 
 func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7559,7 +7951,7 @@ func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceConfirm.ProtoReflect.Descriptor instead.
 func (*FenceConfirm) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{72}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *FenceConfirm) GetGmap() uint32 {
@@ -7611,7 +8003,7 @@ type Rejoined struct {
 
 func (x *Rejoined) Reset() {
 	*x = Rejoined{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7623,7 +8015,7 @@ func (x *Rejoined) String() string {
 func (*Rejoined) ProtoMessage() {}
 
 func (x *Rejoined) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7636,7 +8028,7 @@ func (x *Rejoined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rejoined.ProtoReflect.Descriptor instead.
 func (*Rejoined) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{73}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Rejoined) GetGmap() uint32 {
@@ -7689,7 +8081,7 @@ type Filled struct {
 
 func (x *Filled) Reset() {
 	*x = Filled{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7701,7 +8093,7 @@ func (x *Filled) String() string {
 func (*Filled) ProtoMessage() {}
 
 func (x *Filled) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7714,7 +8106,7 @@ func (x *Filled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filled.ProtoReflect.Descriptor instead.
 func (*Filled) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{74}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Filled) GetGmap() uint32 {
@@ -7775,7 +8167,7 @@ type AddMember struct {
 
 func (x *AddMember) Reset() {
 	*x = AddMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7787,7 +8179,7 @@ func (x *AddMember) String() string {
 func (*AddMember) ProtoMessage() {}
 
 func (x *AddMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7800,7 +8192,7 @@ func (x *AddMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMember.ProtoReflect.Descriptor instead.
 func (*AddMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{75}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *AddMember) GetGmap() uint32 {
@@ -7861,7 +8253,7 @@ type DropMember struct {
 
 func (x *DropMember) Reset() {
 	*x = DropMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7873,7 +8265,7 @@ func (x *DropMember) String() string {
 func (*DropMember) ProtoMessage() {}
 
 func (x *DropMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7886,7 +8278,7 @@ func (x *DropMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropMember.ProtoReflect.Descriptor instead.
 func (*DropMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{76}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *DropMember) GetGmap() uint32 {
@@ -7945,7 +8337,7 @@ type MoveShards struct {
 
 func (x *MoveShards) Reset() {
 	*x = MoveShards{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7957,7 +8349,7 @@ func (x *MoveShards) String() string {
 func (*MoveShards) ProtoMessage() {}
 
 func (x *MoveShards) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7970,7 +8362,7 @@ func (x *MoveShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShards.ProtoReflect.Descriptor instead.
 func (*MoveShards) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{77}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *MoveShards) GetGmap() uint32 {
@@ -8024,7 +8416,7 @@ type ShardsChecked struct {
 
 func (x *ShardsChecked) Reset() {
 	*x = ShardsChecked{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8036,7 +8428,7 @@ func (x *ShardsChecked) String() string {
 func (*ShardsChecked) ProtoMessage() {}
 
 func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8049,7 +8441,7 @@ func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardsChecked.ProtoReflect.Descriptor instead.
 func (*ShardsChecked) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ShardsChecked) GetGmap() uint32 {
@@ -8111,7 +8503,7 @@ type Freeze struct {
 
 func (x *Freeze) Reset() {
 	*x = Freeze{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8123,7 +8515,7 @@ func (x *Freeze) String() string {
 func (*Freeze) ProtoMessage() {}
 
 func (x *Freeze) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8136,7 +8528,7 @@ func (x *Freeze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freeze.ProtoReflect.Descriptor instead.
 func (*Freeze) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{79}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Freeze) GetFamily() uint32 {
@@ -8159,7 +8551,7 @@ type SetScrub struct {
 
 func (x *SetScrub) Reset() {
 	*x = SetScrub{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8171,7 +8563,7 @@ func (x *SetScrub) String() string {
 func (*SetScrub) ProtoMessage() {}
 
 func (x *SetScrub) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8184,7 +8576,7 @@ func (x *SetScrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScrub.ProtoReflect.Descriptor instead.
 func (*SetScrub) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{80}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *SetScrub) GetEveryS() uint32 {
@@ -8230,13 +8622,14 @@ type Scrubbed struct {
 	Partial       bool                   `protobuf:"varint,10,opt,name=partial,proto3" json:"partial,omitempty"`                // a copy or a place was unavailable
 	Findings      []*ScrubFinding        `protobuf:"bytes,11,rep,name=findings,proto3" json:"findings,omitempty"`               // the first 16
 	EndedMs       int64                  `protobuf:"varint,12,opt,name=ended_ms,json=endedMs,proto3" json:"ended_ms,omitempty"` // only in the state: the time of the command
+	Awaited       uint64                 `protobuf:"varint,320,opt,name=awaited,proto3" json:"awaited,omitempty"`               // the part of lost of which a brick out of service may have a good copy
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Scrubbed) Reset() {
 	*x = Scrubbed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8248,7 +8641,7 @@ func (x *Scrubbed) String() string {
 func (*Scrubbed) ProtoMessage() {}
 
 func (x *Scrubbed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8261,7 +8654,7 @@ func (x *Scrubbed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scrubbed.ProtoReflect.Descriptor instead.
 func (*Scrubbed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{81}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Scrubbed) GetGmap() uint32 {
@@ -8348,6 +8741,13 @@ func (x *Scrubbed) GetEndedMs() int64 {
 	return 0
 }
 
+func (x *Scrubbed) GetAwaited() uint64 {
+	if x != nil {
+		return x.Awaited
+	}
+	return 0
+}
+
 type ScrubFinding struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Kind          ScrubFindingKind       `protobuf:"varint,1,opt,name=kind,proto3,enum=petal.meta.ScrubFindingKind" json:"kind,omitempty"`
@@ -8356,13 +8756,14 @@ type ScrubFinding struct {
 	Chunk         uint64                 `protobuf:"varint,4,opt,name=chunk,proto3" json:"chunk,omitempty"`
 	Mask          uint32                 `protobuf:"varint,5,opt,name=mask,proto3" json:"mask,omitempty"`
 	Nodes         []uint32               `protobuf:"varint,6,rep,packed,name=nodes,proto3" json:"nodes,omitempty"`
+	Awaited       bool                   `protobuf:"varint,320,opt,name=awaited,proto3" json:"awaited,omitempty"` // see Scrubbed.awaited
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ScrubFinding) Reset() {
 	*x = ScrubFinding{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8374,7 +8775,7 @@ func (x *ScrubFinding) String() string {
 func (*ScrubFinding) ProtoMessage() {}
 
 func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8387,7 +8788,7 @@ func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubFinding.ProtoReflect.Descriptor instead.
 func (*ScrubFinding) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{82}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ScrubFinding) GetKind() ScrubFindingKind {
@@ -8432,6 +8833,13 @@ func (x *ScrubFinding) GetNodes() []uint32 {
 	return nil
 }
 
+func (x *ScrubFinding) GetAwaited() bool {
+	if x != nil {
+		return x.Awaited
+	}
+	return false
+}
+
 // Drain moves all data off a node.
 type Drain struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -8443,7 +8851,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8455,7 +8863,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8468,7 +8876,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{83}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Drain) GetName() string {
@@ -8496,7 +8904,7 @@ type Maintain struct {
 
 func (x *Maintain) Reset() {
 	*x = Maintain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8508,7 +8916,7 @@ func (x *Maintain) String() string {
 func (*Maintain) ProtoMessage() {}
 
 func (x *Maintain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8521,7 +8929,7 @@ func (x *Maintain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Maintain.ProtoReflect.Descriptor instead.
 func (*Maintain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{84}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Maintain) GetName() string {
@@ -8550,7 +8958,7 @@ type Rebalance struct {
 
 func (x *Rebalance) Reset() {
 	*x = Rebalance{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8562,7 +8970,7 @@ func (x *Rebalance) String() string {
 func (*Rebalance) ProtoMessage() {}
 
 func (x *Rebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8575,7 +8983,7 @@ func (x *Rebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rebalance.ProtoReflect.Descriptor instead.
 func (*Rebalance) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{85}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Rebalance) GetOff() bool {
@@ -8615,7 +9023,7 @@ type ForceLink struct {
 
 func (x *ForceLink) Reset() {
 	*x = ForceLink{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8627,7 +9035,7 @@ func (x *ForceLink) String() string {
 func (*ForceLink) ProtoMessage() {}
 
 func (x *ForceLink) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8640,7 +9048,7 @@ func (x *ForceLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceLink.ProtoReflect.Descriptor instead.
 func (*ForceLink) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{86}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ForceLink) GetGmap() uint32 {
@@ -8696,7 +9104,7 @@ type BumpVVer struct {
 
 func (x *BumpVVer) Reset() {
 	*x = BumpVVer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8708,7 +9116,7 @@ func (x *BumpVVer) String() string {
 func (*BumpVVer) ProtoMessage() {}
 
 func (x *BumpVVer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8721,7 +9129,7 @@ func (x *BumpVVer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BumpVVer.ProtoReflect.Descriptor instead.
 func (*BumpVVer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{87}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *BumpVVer) GetDisk() []byte {
@@ -8751,7 +9159,7 @@ type CompleteBarrier struct {
 
 func (x *CompleteBarrier) Reset() {
 	*x = CompleteBarrier{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8763,7 +9171,7 @@ func (x *CompleteBarrier) String() string {
 func (*CompleteBarrier) ProtoMessage() {}
 
 func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8776,7 +9184,7 @@ func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteBarrier.ProtoReflect.Descriptor instead.
 func (*CompleteBarrier) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *CompleteBarrier) GetDisk() []byte {
@@ -8819,7 +9227,7 @@ type BarrierAnswer struct {
 
 func (x *BarrierAnswer) Reset() {
 	*x = BarrierAnswer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8831,7 +9239,7 @@ func (x *BarrierAnswer) String() string {
 func (*BarrierAnswer) ProtoMessage() {}
 
 func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8844,7 +9252,7 @@ func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BarrierAnswer.ProtoReflect.Descriptor instead.
 func (*BarrierAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *BarrierAnswer) GetGmap() uint32 {
@@ -8886,7 +9294,7 @@ type CreateToken struct {
 
 func (x *CreateToken) Reset() {
 	*x = CreateToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8898,7 +9306,7 @@ func (x *CreateToken) String() string {
 func (*CreateToken) ProtoMessage() {}
 
 func (x *CreateToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8911,7 +9319,7 @@ func (x *CreateToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateToken.ProtoReflect.Descriptor instead.
 func (*CreateToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *CreateToken) GetHash() []byte {
@@ -8944,7 +9352,7 @@ type DeleteToken struct {
 
 func (x *DeleteToken) Reset() {
 	*x = DeleteToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8956,7 +9364,7 @@ func (x *DeleteToken) String() string {
 func (*DeleteToken) ProtoMessage() {}
 
 func (x *DeleteToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8969,7 +9377,7 @@ func (x *DeleteToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteToken.ProtoReflect.Descriptor instead.
 func (*DeleteToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *DeleteToken) GetHash() []byte {
@@ -8988,7 +9396,7 @@ type RemoveAccess struct {
 
 func (x *RemoveAccess) Reset() {
 	*x = RemoveAccess{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9000,7 +9408,7 @@ func (x *RemoveAccess) String() string {
 func (*RemoveAccess) ProtoMessage() {}
 
 func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9013,7 +9421,7 @@ func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveAccess.ProtoReflect.Descriptor instead.
 func (*RemoveAccess) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *RemoveAccess) GetName() string {
@@ -9040,7 +9448,7 @@ type SetCA struct {
 
 func (x *SetCA) Reset() {
 	*x = SetCA{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9052,7 +9460,7 @@ func (x *SetCA) String() string {
 func (*SetCA) ProtoMessage() {}
 
 func (x *SetCA) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9065,7 +9473,7 @@ func (x *SetCA) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCA.ProtoReflect.Descriptor instead.
 func (*SetCA) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *SetCA) GetCertificate() []byte {
@@ -9139,7 +9547,7 @@ type UpdateNode struct {
 
 func (x *UpdateNode) Reset() {
 	*x = UpdateNode{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9151,7 +9559,7 @@ func (x *UpdateNode) String() string {
 func (*UpdateNode) ProtoMessage() {}
 
 func (x *UpdateNode) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9164,7 +9572,7 @@ func (x *UpdateNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateNode.ProtoReflect.Descriptor instead.
 func (*UpdateNode) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *UpdateNode) GetNode() uint32 {
@@ -9226,7 +9634,7 @@ type SetTimeScale struct {
 
 func (x *SetTimeScale) Reset() {
 	*x = SetTimeScale{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9238,7 +9646,7 @@ func (x *SetTimeScale) String() string {
 func (*SetTimeScale) ProtoMessage() {}
 
 func (x *SetTimeScale) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9251,7 +9659,7 @@ func (x *SetTimeScale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeScale.ProtoReflect.Descriptor instead.
 func (*SetTimeScale) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *SetTimeScale) GetPermille() uint32 {
@@ -9271,7 +9679,7 @@ type AdvanceTimeScale struct {
 
 func (x *AdvanceTimeScale) Reset() {
 	*x = AdvanceTimeScale{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9283,7 +9691,7 @@ func (x *AdvanceTimeScale) String() string {
 func (*AdvanceTimeScale) ProtoMessage() {}
 
 func (x *AdvanceTimeScale) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9296,7 +9704,7 @@ func (x *AdvanceTimeScale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceTimeScale.ProtoReflect.Descriptor instead.
 func (*AdvanceTimeScale) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *AdvanceTimeScale) GetStep() uint64 {
@@ -9316,7 +9724,7 @@ type Hosts struct {
 
 func (x *Hosts) Reset() {
 	*x = Hosts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9328,7 +9736,7 @@ func (x *Hosts) String() string {
 func (*Hosts) ProtoMessage() {}
 
 func (x *Hosts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9341,7 +9749,7 @@ func (x *Hosts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hosts.ProtoReflect.Descriptor instead.
 func (*Hosts) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *Hosts) GetNames() []string {
@@ -9364,7 +9772,7 @@ type BrickFailed struct {
 
 func (x *BrickFailed) Reset() {
 	*x = BrickFailed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9376,7 +9784,7 @@ func (x *BrickFailed) String() string {
 func (*BrickFailed) ProtoMessage() {}
 
 func (x *BrickFailed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9389,7 +9797,7 @@ func (x *BrickFailed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickFailed.ProtoReflect.Descriptor instead.
 func (*BrickFailed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *BrickFailed) GetNode() uint32 {
@@ -9435,7 +9843,7 @@ type BrickSpace struct {
 
 func (x *BrickSpace) Reset() {
 	*x = BrickSpace{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9447,7 +9855,7 @@ func (x *BrickSpace) String() string {
 func (*BrickSpace) ProtoMessage() {}
 
 func (x *BrickSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9460,7 +9868,7 @@ func (x *BrickSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickSpace.ProtoReflect.Descriptor instead.
 func (*BrickSpace) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *BrickSpace) GetNode() uint32 {
@@ -9520,7 +9928,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9532,7 +9940,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9545,7 +9953,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *Note) GetKind() string {
@@ -9620,7 +10028,7 @@ type CreateDisk struct {
 
 func (x *CreateDisk) Reset() {
 	*x = CreateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9632,7 +10040,7 @@ func (x *CreateDisk) String() string {
 func (*CreateDisk) ProtoMessage() {}
 
 func (x *CreateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9645,7 +10053,7 @@ func (x *CreateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateDisk.ProtoReflect.Descriptor instead.
 func (*CreateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *CreateDisk) GetId() []byte {
@@ -9819,7 +10227,7 @@ type StepCopy struct {
 
 func (x *StepCopy) Reset() {
 	*x = StepCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9831,7 +10239,7 @@ func (x *StepCopy) String() string {
 func (*StepCopy) ProtoMessage() {}
 
 func (x *StepCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9844,7 +10252,7 @@ func (x *StepCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepCopy.ProtoReflect.Descriptor instead.
 func (*StepCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *StepCopy) GetDisk() []byte {
@@ -9913,7 +10321,7 @@ type ReleaseHold struct {
 
 func (x *ReleaseHold) Reset() {
 	*x = ReleaseHold{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9925,7 +10333,7 @@ func (x *ReleaseHold) String() string {
 func (*ReleaseHold) ProtoMessage() {}
 
 func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9938,7 +10346,7 @@ func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseHold.ProtoReflect.Descriptor instead.
 func (*ReleaseHold) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *ReleaseHold) GetCut() []byte {
@@ -9963,7 +10371,7 @@ type Cut struct {
 
 func (x *Cut) Reset() {
 	*x = Cut{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9975,7 +10383,7 @@ func (x *Cut) String() string {
 func (*Cut) ProtoMessage() {}
 
 func (x *Cut) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9988,7 +10396,7 @@ func (x *Cut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cut.ProtoReflect.Descriptor instead.
 func (*Cut) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *Cut) GetCut() []byte {
@@ -10042,7 +10450,7 @@ type CutDisk struct {
 
 func (x *CutDisk) Reset() {
 	*x = CutDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10054,7 +10462,7 @@ func (x *CutDisk) String() string {
 func (*CutDisk) ProtoMessage() {}
 
 func (x *CutDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10067,7 +10475,7 @@ func (x *CutDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutDisk.ProtoReflect.Descriptor instead.
 func (*CutDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *CutDisk) GetDisk() []byte {
@@ -10136,7 +10544,7 @@ type GMapVersions struct {
 
 func (x *GMapVersions) Reset() {
 	*x = GMapVersions{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10148,7 +10556,7 @@ func (x *GMapVersions) String() string {
 func (*GMapVersions) ProtoMessage() {}
 
 func (x *GMapVersions) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10161,7 +10569,7 @@ func (x *GMapVersions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GMapVersions.ProtoReflect.Descriptor instead.
 func (*GMapVersions) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *GMapVersions) GetGmap() uint32 {
@@ -10187,7 +10595,7 @@ type RemoveSchedule struct {
 
 func (x *RemoveSchedule) Reset() {
 	*x = RemoveSchedule{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10199,7 +10607,7 @@ func (x *RemoveSchedule) String() string {
 func (*RemoveSchedule) ProtoMessage() {}
 
 func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10212,7 +10620,7 @@ func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSchedule.ProtoReflect.Descriptor instead.
 func (*RemoveSchedule) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *RemoveSchedule) GetName() string {
@@ -10231,7 +10639,7 @@ type RemoveReplication struct {
 
 func (x *RemoveReplication) Reset() {
 	*x = RemoveReplication{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10243,7 +10651,7 @@ func (x *RemoveReplication) String() string {
 func (*RemoveReplication) ProtoMessage() {}
 
 func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10256,7 +10664,7 @@ func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplication.ProtoReflect.Descriptor instead.
 func (*RemoveReplication) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *RemoveReplication) GetDisk() []byte {
@@ -10278,7 +10686,7 @@ type NoteReplicated struct {
 
 func (x *NoteReplicated) Reset() {
 	*x = NoteReplicated{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10290,7 +10698,7 @@ func (x *NoteReplicated) String() string {
 func (*NoteReplicated) ProtoMessage() {}
 
 func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10303,7 +10711,7 @@ func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteReplicated.ProtoReflect.Descriptor instead.
 func (*NoteReplicated) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *NoteReplicated) GetDisk() []byte {
@@ -10340,7 +10748,7 @@ type MergeEpoch struct {
 
 func (x *MergeEpoch) Reset() {
 	*x = MergeEpoch{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10352,7 +10760,7 @@ func (x *MergeEpoch) String() string {
 func (*MergeEpoch) ProtoMessage() {}
 
 func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10365,7 +10773,7 @@ func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeEpoch.ProtoReflect.Descriptor instead.
 func (*MergeEpoch) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *MergeEpoch) GetFamily() uint32 {
@@ -10406,7 +10814,7 @@ type DeleteSnapshot struct {
 
 func (x *DeleteSnapshot) Reset() {
 	*x = DeleteSnapshot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10418,7 +10826,7 @@ func (x *DeleteSnapshot) String() string {
 func (*DeleteSnapshot) ProtoMessage() {}
 
 func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10431,7 +10839,7 @@ func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshot.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *DeleteSnapshot) GetDisk() string {
@@ -10466,7 +10874,7 @@ type UpdateDisk struct {
 
 func (x *UpdateDisk) Reset() {
 	*x = UpdateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10478,7 +10886,7 @@ func (x *UpdateDisk) String() string {
 func (*UpdateDisk) ProtoMessage() {}
 
 func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10491,7 +10899,7 @@ func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateDisk.ProtoReflect.Descriptor instead.
 func (*UpdateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *UpdateDisk) GetName() string {
@@ -10575,7 +10983,7 @@ type DeleteDisk struct {
 
 func (x *DeleteDisk) Reset() {
 	*x = DeleteDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10587,7 +10995,7 @@ func (x *DeleteDisk) String() string {
 func (*DeleteDisk) ProtoMessage() {}
 
 func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10600,7 +11008,7 @@ func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteDisk.ProtoReflect.Descriptor instead.
 func (*DeleteDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *DeleteDisk) GetName() string {
@@ -10635,7 +11043,7 @@ type FamilyFreed struct {
 
 func (x *FamilyFreed) Reset() {
 	*x = FamilyFreed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10647,7 +11055,7 @@ func (x *FamilyFreed) String() string {
 func (*FamilyFreed) ProtoMessage() {}
 
 func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10660,7 +11068,7 @@ func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FamilyFreed.ProtoReflect.Descriptor instead.
 func (*FamilyFreed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *FamilyFreed) GetFamily() uint32 {
@@ -10693,7 +11101,7 @@ type CreateTarget struct {
 
 func (x *CreateTarget) Reset() {
 	*x = CreateTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10705,7 +11113,7 @@ func (x *CreateTarget) String() string {
 func (*CreateTarget) ProtoMessage() {}
 
 func (x *CreateTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10718,7 +11126,7 @@ func (x *CreateTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTarget.ProtoReflect.Descriptor instead.
 func (*CreateTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *CreateTarget) GetName() string {
@@ -10738,7 +11146,7 @@ type DeleteTarget struct {
 
 func (x *DeleteTarget) Reset() {
 	*x = DeleteTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10750,7 +11158,7 @@ func (x *DeleteTarget) String() string {
 func (*DeleteTarget) ProtoMessage() {}
 
 func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10763,7 +11171,7 @@ func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTarget.ProtoReflect.Descriptor instead.
 func (*DeleteTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *DeleteTarget) GetName() string {
@@ -10797,7 +11205,7 @@ type MapLun struct {
 
 func (x *MapLun) Reset() {
 	*x = MapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10809,7 +11217,7 @@ func (x *MapLun) String() string {
 func (*MapLun) ProtoMessage() {}
 
 func (x *MapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10822,7 +11230,7 @@ func (x *MapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapLun.ProtoReflect.Descriptor instead.
 func (*MapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *MapLun) GetTarget() string {
@@ -10899,7 +11307,7 @@ type UnmapLun struct {
 
 func (x *UnmapLun) Reset() {
 	*x = UnmapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10911,7 +11319,7 @@ func (x *UnmapLun) String() string {
 func (*UnmapLun) ProtoMessage() {}
 
 func (x *UnmapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10924,7 +11332,7 @@ func (x *UnmapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmapLun.ProtoReflect.Descriptor instead.
 func (*UnmapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *UnmapLun) GetTarget() string {
@@ -10959,7 +11367,7 @@ type SetAcl struct {
 
 func (x *SetAcl) Reset() {
 	*x = SetAcl{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10971,7 +11379,7 @@ func (x *SetAcl) String() string {
 func (*SetAcl) ProtoMessage() {}
 
 func (x *SetAcl) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10984,7 +11392,7 @@ func (x *SetAcl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAcl.ProtoReflect.Descriptor instead.
 func (*SetAcl) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *SetAcl) GetTarget() string {
@@ -11020,7 +11428,7 @@ type SetChap struct {
 
 func (x *SetChap) Reset() {
 	*x = SetChap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11032,7 +11440,7 @@ func (x *SetChap) String() string {
 func (*SetChap) ProtoMessage() {}
 
 func (x *SetChap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11045,7 +11453,7 @@ func (x *SetChap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChap.ProtoReflect.Descriptor instead.
 func (*SetChap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *SetChap) GetTarget() string {
@@ -11074,7 +11482,7 @@ type SwapReservation struct {
 
 func (x *SwapReservation) Reset() {
 	*x = SwapReservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11086,7 +11494,7 @@ func (x *SwapReservation) String() string {
 func (*SwapReservation) ProtoMessage() {}
 
 func (x *SwapReservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11099,7 +11507,7 @@ func (x *SwapReservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwapReservation.ProtoReflect.Descriptor instead.
 func (*SwapReservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *SwapReservation) GetDisk() []byte {
@@ -11154,7 +11562,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11166,7 +11574,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11179,7 +11587,7 @@ func (x *Message) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Message.ProtoReflect.Descriptor instead.
 func (*Message) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *Message) GetKind() isMessage_Kind {
@@ -11375,7 +11783,7 @@ type Forgot struct {
 
 func (x *Forgot) Reset() {
 	*x = Forgot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11387,7 +11795,7 @@ func (x *Forgot) String() string {
 func (*Forgot) ProtoMessage() {}
 
 func (x *Forgot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11400,7 +11808,7 @@ func (x *Forgot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forgot.ProtoReflect.Descriptor instead.
 func (*Forgot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *Forgot) GetLast() uint64 {
@@ -11424,7 +11832,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11436,7 +11844,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11449,7 +11857,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *Renew) GetSentNs() int64 {
@@ -11504,7 +11912,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11516,7 +11924,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11529,7 +11937,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *Grant) GetSentNs() int64 {
@@ -11598,7 +12006,7 @@ type Propose struct {
 
 func (x *Propose) Reset() {
 	*x = Propose{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11610,7 +12018,7 @@ func (x *Propose) String() string {
 func (*Propose) ProtoMessage() {}
 
 func (x *Propose) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11623,7 +12031,7 @@ func (x *Propose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Propose.ProtoReflect.Descriptor instead.
 func (*Propose) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *Propose) GetProposal() []byte {
@@ -11648,7 +12056,7 @@ type Refused struct {
 
 func (x *Refused) Reset() {
 	*x = Refused{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11660,7 +12068,7 @@ func (x *Refused) String() string {
 func (*Refused) ProtoMessage() {}
 
 func (x *Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11673,7 +12081,7 @@ func (x *Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refused.ProtoReflect.Descriptor instead.
 func (*Refused) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *Refused) GetSession() uint64 {
@@ -11733,7 +12141,7 @@ type Piece struct {
 
 func (x *Piece) Reset() {
 	*x = Piece{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11745,7 +12153,7 @@ func (x *Piece) String() string {
 func (*Piece) ProtoMessage() {}
 
 func (x *Piece) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11758,7 +12166,7 @@ func (x *Piece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Piece.ProtoReflect.Descriptor instead.
 func (*Piece) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *Piece) GetId() uint64 {
@@ -11813,7 +12221,7 @@ type PieceAck struct {
 
 func (x *PieceAck) Reset() {
 	*x = PieceAck{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11825,7 +12233,7 @@ func (x *PieceAck) String() string {
 func (*PieceAck) ProtoMessage() {}
 
 func (x *PieceAck) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11838,7 +12246,7 @@ func (x *PieceAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PieceAck.ProtoReflect.Descriptor instead.
 func (*PieceAck) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{129}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *PieceAck) GetId() uint64 {
@@ -11870,7 +12278,7 @@ type Complaint struct {
 
 func (x *Complaint) Reset() {
 	*x = Complaint{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11882,7 +12290,7 @@ func (x *Complaint) String() string {
 func (*Complaint) ProtoMessage() {}
 
 func (x *Complaint) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11895,7 +12303,7 @@ func (x *Complaint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complaint.ProtoReflect.Descriptor instead.
 func (*Complaint) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{130}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *Complaint) GetGmap() uint32 {
@@ -11950,7 +12358,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11962,7 +12370,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11975,7 +12383,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{131}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *Release) GetIncarnation() uint64 {
@@ -11996,7 +12404,7 @@ type Death struct {
 
 func (x *Death) Reset() {
 	*x = Death{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12008,7 +12416,7 @@ func (x *Death) String() string {
 func (*Death) ProtoMessage() {}
 
 func (x *Death) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12021,7 +12429,7 @@ func (x *Death) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Death.ProtoReflect.Descriptor instead.
 func (*Death) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{132}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *Death) GetNode() uint32 {
@@ -12047,7 +12455,7 @@ type LimitTarget_Texts struct {
 
 func (x *LimitTarget_Texts) Reset() {
 	*x = LimitTarget_Texts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12059,7 +12467,7 @@ func (x *LimitTarget_Texts) String() string {
 func (*LimitTarget_Texts) ProtoMessage() {}
 
 func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12091,7 +12499,7 @@ type LimitTarget_Numbers struct {
 
 func (x *LimitTarget_Numbers) Reset() {
 	*x = LimitTarget_Numbers{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12103,7 +12511,7 @@ func (x *LimitTarget_Numbers) String() string {
 func (*LimitTarget_Numbers) ProtoMessage() {}
 
 func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12160,7 +12568,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12'\n" +
-	"\x05state\x18\x04 \x01(\v2\x11.petal.meta.StateR\x05state\"\xe2\x0e\n" +
+	"\x05state\x18\x04 \x01(\v2\x11.petal.meta.StateR\x05state\"\x9c\x0f\n" +
 	"\x05State\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12\x1f\n" +
@@ -12213,7 +12621,9 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"deliveries\x18\xaa\x01 \x03(\v2\x14.petal.meta.DeliveryR\n" +
 	"deliveries\x120\n" +
 	"\btroubles\x18\x84\x02 \x03(\v2\x13.petal.meta.TroubleR\btroubles\x12*\n" +
-	"\x06guards\x18\x85\x02 \x03(\v2\x11.petal.meta.GuardR\x06guards\"\xb6\x01\n" +
+	"\x06guards\x18\x85\x02 \x03(\v2\x11.petal.meta.GuardR\x06guards\x128\n" +
+	"\vlost_blocks\x18\xc0\x02 \x03(\v2\x16.petal.meta.LostBlocksR\n" +
+	"lostBlocks\"\xb6\x01\n" +
 	"\bDelivery\x12\x1a\n" +
 	"\breceiver\x18\x01 \x01(\tR\breceiver\x12\x12\n" +
 	"\x04turn\x18\x02 \x01(\x04R\x04turn\x12\x18\n" +
@@ -12386,7 +12796,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06copies\x18\x03 \x01(\rR\x06copies\x12\x12\n" +
 	"\x04ring\x18\x04 \x03(\rR\x04ring\x12\x14\n" +
 	"\x05table\x18\x05 \x01(\fR\x05table\x12\x14\n" +
-	"\x05links\x18\x06 \x01(\rR\x05links\"\xc4\x01\n" +
+	"\x05links\x18\x06 \x01(\rR\x05links\"\xe4\x01\n" +
 	"\x06Family\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04gmap\x18\x02 \x01(\rR\x04gmap\x12\x1d\n" +
@@ -12395,7 +12805,9 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06epochs\x18\x04 \x03(\v2\x11.petal.meta.EpochR\x06epochs\x12\x18\n" +
 	"\adropped\x18\x05 \x01(\bR\adropped\x12\x14\n" +
 	"\x05freed\x18\x06 \x03(\rR\x05freed\x12\x1c\n" +
-	"\tfrozen_ms\x18\x96\x01 \x01(\x03R\bfrozenMs\"\xde\x01\n" +
+	"\tfrozen_ms\x18\x96\x01 \x01(\x03R\bfrozenMs\x12\x1e\n" +
+	"\n" +
+	"gap_bounds\x18\xc0\x02 \x03(\rR\tgapBounds\"\xde\x01\n" +
 	"\x05Epoch\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x16\n" +
 	"\x06parent\x18\x02 \x01(\rR\x06parent\x12\x16\n" +
@@ -12420,7 +12832,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06family\x18\x02 \x01(\rR\x06family\x12\x14\n" +
 	"\x05epoch\x18\x03 \x01(\rR\x05epoch\x12\x12\n" +
 	"\x04vver\x18\x04 \x01(\x04R\x04vver\x123\n" +
-	"\treference\x18\x05 \x01(\v2\x15.petal.meta.ReferenceR\treference\"\x9c\x02\n" +
+	"\treference\x18\x05 \x01(\v2\x15.petal.meta.ReferenceR\treference\"\xc2\x02\n" +
 	"\fDiskSnapshot\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -12435,7 +12847,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04lost\x18\n" +
 	" \x01(\fR\x04lost\x12\x17\n" +
 	"\alost_ms\x18\v \x01(\x03R\x06lostMs\x12\x16\n" +
-	"\x06ending\x18\f \x01(\bR\x06ending\"\xe8\x01\n" +
+	"\x06ending\x18\f \x01(\bR\x06ending\x12$\n" +
+	"\x04gaps\x18\xc0\x02 \x03(\v2\x0f.petal.meta.GapR\x04gaps\"\xe8\x01\n" +
 	"\bSchedule\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05disks\x18\x02 \x03(\fR\x05disks\x12\x17\n" +
@@ -12469,7 +12882,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04Hold\x12\x10\n" +
 	"\x03cut\x18\x01 \x01(\fR\x03cut\x12\x14\n" +
 	"\x05disks\x18\x02 \x03(\fR\x05disks\x12\x14\n" +
-	"\x05reads\x18\x03 \x01(\bR\x05reads\"\xcb\x04\n" +
+	"\x05reads\x18\x03 \x01(\bR\x05reads\"\xf1\x04\n" +
 	"\x04Disk\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -12496,7 +12909,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06limits\x18\x96\x01 \x01(\v2\x12.petal.meta.LimitsR\x06limits\x12\x16\n" +
 	"\x06by_map\x18\x97\x01 \x01(\bR\x05byMap\x12 \n" +
 	"\vhard_resets\x18\xa0\x01 \x01(\x04R\n" +
-	"hardResets\"\x88\x01\n" +
+	"hardResets\x12$\n" +
+	"\x04gaps\x18\xc0\x02 \x03(\v2\x0f.petal.meta.GapR\x04gaps\"\x88\x01\n" +
 	"\x06Limits\x12\x17\n" +
 	"\x04iops\x18\x01 \x01(\x04H\x00R\x04iops\x88\x01\x01\x12!\n" +
 	"\tbandwidth\x18\x02 \x01(\x04H\x01R\tbandwidth\x88\x01\x01\x12\x1e\n" +
@@ -12586,7 +13000,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\aRetired\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\rR\x06number\x12\x12\n" +
-	"\x04disk\x18\x03 \x01(\fR\x04disk\"\xf0 \n" +
+	"\x04disk\x18\x03 \x01(\fR\x04disk\"\xe8!\n" +
 	"\aCommand\x12&\n" +
 	"\x04init\x18\x01 \x01(\v2\x10.petal.meta.InitH\x00R\x04init\x12)\n" +
 	"\x05start\x18\x02 \x01(\v2\x11.petal.meta.StartH\x00R\x05start\x129\n" +
@@ -12666,7 +13080,11 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\rset_chap_user\x18\xe9\x01 \x01(\v2\x17.petal.meta.SetChapUserH\x00R\vsetChapUser\x12@\n" +
 	"\rrename_target\x18\xea\x01 \x01(\v2\x18.petal.meta.RenameTargetH\x00R\frenameTarget\x126\n" +
 	"\treencrypt\x18\xeb\x01 \x01(\v2\x15.petal.meta.ReencryptH\x00R\treencrypt\x12:\n" +
-	"\fset_delivery\x18\xf0\x01 \x01(\v2\x14.petal.meta.DeliveryH\x00R\vsetDelivery\x127\n" +
+	"\fset_delivery\x18\xf0\x01 \x01(\v2\x14.petal.meta.DeliveryH\x00R\vsetDelivery\x12:\n" +
+	"\vaccept_loss\x18\xc0\x02 \x01(\v2\x16.petal.meta.AcceptLossH\x00R\n" +
+	"acceptLoss\x12:\n" +
+	"\vlost_blocks\x18\xc1\x02 \x01(\v2\x16.petal.meta.LostBlocksH\x00R\n" +
+	"lostBlocks\x127\n" +
 	"\vset_trouble\x18\x84\x02 \x01(\v2\x13.petal.meta.TroubleH\x00R\n" +
 	"setTrouble\x121\n" +
 	"\tset_guard\x18\x85\x02 \x01(\v2\x11.petal.meta.GuardH\x00R\bsetGuard\x12A\n" +
@@ -12758,7 +13176,32 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x03off\x18\x03 \x01(\bR\x03off\"7\n" +
 	"\vRemoveBrick\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
-	"\x05brick\x18\x02 \x01(\rR\x05brick\"\xa8\x01\n" +
+	"\x05brick\x18\x02 \x01(\rR\x05brick\"E\n" +
+	"\x03Gap\x12\x14\n" +
+	"\x05links\x18\x01 \x01(\fR\x05links\x12\x14\n" +
+	"\x05below\x18\x02 \x01(\rR\x05below\x12\x12\n" +
+	"\x04size\x18\x03 \x01(\x04R\x04size\"P\n" +
+	"\n" +
+	"AcceptLoss\x12.\n" +
+	"\x06bricks\x18\x01 \x03(\v2\x16.petal.meta.LinkMemberR\x06bricks\x12\x12\n" +
+	"\x04over\x18\x02 \x03(\rR\x04over\"\xce\x01\n" +
+	"\n" +
+	"LostBlocks\x12\x12\n" +
+	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
+	"\bposition\x18\x02 \x01(\rR\bposition\x12\x10\n" +
+	"\x03ver\x18\x03 \x01(\x04R\x03ver\x12*\n" +
+	"\x05parts\x18\x04 \x03(\v2\x14.petal.meta.LostPartR\x05parts\x12<\n" +
+	"\voverwritten\x18\x05 \x03(\v2\x1a.petal.meta.OverwrittenGapR\voverwritten\x12\x14\n" +
+	"\x05prune\x18\x06 \x01(\bR\x05prune\"\\\n" +
+	"\bLostPart\x12\x12\n" +
+	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x10\n" +
+	"\x03cut\x18\x02 \x01(\fR\x03cut\x12\x16\n" +
+	"\x06blocks\x18\x03 \x01(\x04R\x06blocks\x12\x12\n" +
+	"\x04runs\x18\x04 \x03(\x04R\x04runs\"R\n" +
+	"\x0eOverwrittenGap\x12\x12\n" +
+	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x16\n" +
+	"\x06family\x18\x02 \x01(\rR\x06family\x12\x14\n" +
+	"\x05epoch\x18\x03 \x01(\rR\x05epoch\"\xa8\x01\n" +
 	"\x06Reopen\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x12\n" +
@@ -12846,7 +13289,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x03now\x18\x04 \x01(\bR\x03nowB\n" +
 	"\n" +
 	"\b_every_sB\a\n" +
-	"\x05_rate\"\xda\x02\n" +
+	"\x05_rate\"\xf5\x02\n" +
 	"\bScrubbed\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\rR\bposition\x12\x14\n" +
@@ -12862,14 +13305,16 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\apartial\x18\n" +
 	" \x01(\bR\apartial\x124\n" +
 	"\bfindings\x18\v \x03(\v2\x18.petal.meta.ScrubFindingR\bfindings\x12\x19\n" +
-	"\bended_ms\x18\f \x01(\x03R\aendedMs\"\xae\x01\n" +
+	"\bended_ms\x18\f \x01(\x03R\aendedMs\x12\x19\n" +
+	"\aawaited\x18\xc0\x02 \x01(\x04R\aawaited\"\xc9\x01\n" +
 	"\fScrubFinding\x120\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1c.petal.meta.ScrubFindingKindR\x04kind\x12\x16\n" +
 	"\x06family\x18\x02 \x01(\rR\x06family\x12\x14\n" +
 	"\x05epoch\x18\x03 \x01(\rR\x05epoch\x12\x14\n" +
 	"\x05chunk\x18\x04 \x01(\x04R\x05chunk\x12\x12\n" +
 	"\x04mask\x18\x05 \x01(\rR\x04mask\x12\x14\n" +
-	"\x05nodes\x18\x06 \x03(\rR\x05nodes\"-\n" +
+	"\x05nodes\x18\x06 \x03(\rR\x05nodes\x12\x19\n" +
+	"\aawaited\x18\xc0\x02 \x01(\bR\aawaited\"-\n" +
 	"\x05Drain\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03off\x18\x02 \x01(\bR\x03off\"0\n" +
@@ -13191,7 +13636,7 @@ func file_cluster_meta_metapb_meta_proto_rawDescGZIP() []byte {
 }
 
 var file_cluster_meta_metapb_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 135)
+var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 140)
 var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(NodeKind)(0),               // 0: petal.meta.NodeKind
 	(ScrubFindingKind)(0),       // 1: petal.meta.ScrubFindingKind
@@ -13265,73 +13710,78 @@ var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(*OpenBrick)(nil),           // 69: petal.meta.OpenBrick
 	(*DrainBrick)(nil),          // 70: petal.meta.DrainBrick
 	(*RemoveBrick)(nil),         // 71: petal.meta.RemoveBrick
-	(*Reopen)(nil),              // 72: petal.meta.Reopen
-	(*Reconfigure)(nil),         // 73: petal.meta.Reconfigure
-	(*LinkChange)(nil),          // 74: petal.meta.LinkChange
-	(*Fence)(nil),               // 75: petal.meta.Fence
-	(*FenceConfirm)(nil),        // 76: petal.meta.FenceConfirm
-	(*Rejoined)(nil),            // 77: petal.meta.Rejoined
-	(*Filled)(nil),              // 78: petal.meta.Filled
-	(*AddMember)(nil),           // 79: petal.meta.AddMember
-	(*DropMember)(nil),          // 80: petal.meta.DropMember
-	(*MoveShards)(nil),          // 81: petal.meta.MoveShards
-	(*ShardsChecked)(nil),       // 82: petal.meta.ShardsChecked
-	(*Freeze)(nil),              // 83: petal.meta.Freeze
-	(*SetScrub)(nil),            // 84: petal.meta.SetScrub
-	(*Scrubbed)(nil),            // 85: petal.meta.Scrubbed
-	(*ScrubFinding)(nil),        // 86: petal.meta.ScrubFinding
-	(*Drain)(nil),               // 87: petal.meta.Drain
-	(*Maintain)(nil),            // 88: petal.meta.Maintain
-	(*Rebalance)(nil),           // 89: petal.meta.Rebalance
-	(*ForceLink)(nil),           // 90: petal.meta.ForceLink
-	(*BumpVVer)(nil),            // 91: petal.meta.BumpVVer
-	(*CompleteBarrier)(nil),     // 92: petal.meta.CompleteBarrier
-	(*BarrierAnswer)(nil),       // 93: petal.meta.BarrierAnswer
-	(*CreateToken)(nil),         // 94: petal.meta.CreateToken
-	(*DeleteToken)(nil),         // 95: petal.meta.DeleteToken
-	(*RemoveAccess)(nil),        // 96: petal.meta.RemoveAccess
-	(*SetCA)(nil),               // 97: petal.meta.SetCA
-	(*UpdateNode)(nil),          // 98: petal.meta.UpdateNode
-	(*SetTimeScale)(nil),        // 99: petal.meta.SetTimeScale
-	(*AdvanceTimeScale)(nil),    // 100: petal.meta.AdvanceTimeScale
-	(*Hosts)(nil),               // 101: petal.meta.Hosts
-	(*BrickFailed)(nil),         // 102: petal.meta.BrickFailed
-	(*BrickSpace)(nil),          // 103: petal.meta.BrickSpace
-	(*Note)(nil),                // 104: petal.meta.Note
-	(*CreateDisk)(nil),          // 105: petal.meta.CreateDisk
-	(*StepCopy)(nil),            // 106: petal.meta.StepCopy
-	(*ReleaseHold)(nil),         // 107: petal.meta.ReleaseHold
-	(*Cut)(nil),                 // 108: petal.meta.Cut
-	(*CutDisk)(nil),             // 109: petal.meta.CutDisk
-	(*GMapVersions)(nil),        // 110: petal.meta.GMapVersions
-	(*RemoveSchedule)(nil),      // 111: petal.meta.RemoveSchedule
-	(*RemoveReplication)(nil),   // 112: petal.meta.RemoveReplication
-	(*NoteReplicated)(nil),      // 113: petal.meta.NoteReplicated
-	(*MergeEpoch)(nil),          // 114: petal.meta.MergeEpoch
-	(*DeleteSnapshot)(nil),      // 115: petal.meta.DeleteSnapshot
-	(*UpdateDisk)(nil),          // 116: petal.meta.UpdateDisk
-	(*DeleteDisk)(nil),          // 117: petal.meta.DeleteDisk
-	(*FamilyFreed)(nil),         // 118: petal.meta.FamilyFreed
-	(*CreateTarget)(nil),        // 119: petal.meta.CreateTarget
-	(*DeleteTarget)(nil),        // 120: petal.meta.DeleteTarget
-	(*MapLun)(nil),              // 121: petal.meta.MapLun
-	(*UnmapLun)(nil),            // 122: petal.meta.UnmapLun
-	(*SetAcl)(nil),              // 123: petal.meta.SetAcl
-	(*SetChap)(nil),             // 124: petal.meta.SetChap
-	(*SwapReservation)(nil),     // 125: petal.meta.SwapReservation
-	(*Message)(nil),             // 126: petal.meta.Message
-	(*Forgot)(nil),              // 127: petal.meta.Forgot
-	(*Renew)(nil),               // 128: petal.meta.Renew
-	(*Grant)(nil),               // 129: petal.meta.Grant
-	(*Propose)(nil),             // 130: petal.meta.Propose
-	(*Refused)(nil),             // 131: petal.meta.Refused
-	(*Piece)(nil),               // 132: petal.meta.Piece
-	(*PieceAck)(nil),            // 133: petal.meta.PieceAck
-	(*Complaint)(nil),           // 134: petal.meta.Complaint
-	(*Release)(nil),             // 135: petal.meta.Release
-	(*Death)(nil),               // 136: petal.meta.Death
-	(*LimitTarget_Texts)(nil),   // 137: petal.meta.LimitTarget.Texts
-	(*LimitTarget_Numbers)(nil), // 138: petal.meta.LimitTarget.Numbers
+	(*Gap)(nil),                 // 72: petal.meta.Gap
+	(*AcceptLoss)(nil),          // 73: petal.meta.AcceptLoss
+	(*LostBlocks)(nil),          // 74: petal.meta.LostBlocks
+	(*LostPart)(nil),            // 75: petal.meta.LostPart
+	(*OverwrittenGap)(nil),      // 76: petal.meta.OverwrittenGap
+	(*Reopen)(nil),              // 77: petal.meta.Reopen
+	(*Reconfigure)(nil),         // 78: petal.meta.Reconfigure
+	(*LinkChange)(nil),          // 79: petal.meta.LinkChange
+	(*Fence)(nil),               // 80: petal.meta.Fence
+	(*FenceConfirm)(nil),        // 81: petal.meta.FenceConfirm
+	(*Rejoined)(nil),            // 82: petal.meta.Rejoined
+	(*Filled)(nil),              // 83: petal.meta.Filled
+	(*AddMember)(nil),           // 84: petal.meta.AddMember
+	(*DropMember)(nil),          // 85: petal.meta.DropMember
+	(*MoveShards)(nil),          // 86: petal.meta.MoveShards
+	(*ShardsChecked)(nil),       // 87: petal.meta.ShardsChecked
+	(*Freeze)(nil),              // 88: petal.meta.Freeze
+	(*SetScrub)(nil),            // 89: petal.meta.SetScrub
+	(*Scrubbed)(nil),            // 90: petal.meta.Scrubbed
+	(*ScrubFinding)(nil),        // 91: petal.meta.ScrubFinding
+	(*Drain)(nil),               // 92: petal.meta.Drain
+	(*Maintain)(nil),            // 93: petal.meta.Maintain
+	(*Rebalance)(nil),           // 94: petal.meta.Rebalance
+	(*ForceLink)(nil),           // 95: petal.meta.ForceLink
+	(*BumpVVer)(nil),            // 96: petal.meta.BumpVVer
+	(*CompleteBarrier)(nil),     // 97: petal.meta.CompleteBarrier
+	(*BarrierAnswer)(nil),       // 98: petal.meta.BarrierAnswer
+	(*CreateToken)(nil),         // 99: petal.meta.CreateToken
+	(*DeleteToken)(nil),         // 100: petal.meta.DeleteToken
+	(*RemoveAccess)(nil),        // 101: petal.meta.RemoveAccess
+	(*SetCA)(nil),               // 102: petal.meta.SetCA
+	(*UpdateNode)(nil),          // 103: petal.meta.UpdateNode
+	(*SetTimeScale)(nil),        // 104: petal.meta.SetTimeScale
+	(*AdvanceTimeScale)(nil),    // 105: petal.meta.AdvanceTimeScale
+	(*Hosts)(nil),               // 106: petal.meta.Hosts
+	(*BrickFailed)(nil),         // 107: petal.meta.BrickFailed
+	(*BrickSpace)(nil),          // 108: petal.meta.BrickSpace
+	(*Note)(nil),                // 109: petal.meta.Note
+	(*CreateDisk)(nil),          // 110: petal.meta.CreateDisk
+	(*StepCopy)(nil),            // 111: petal.meta.StepCopy
+	(*ReleaseHold)(nil),         // 112: petal.meta.ReleaseHold
+	(*Cut)(nil),                 // 113: petal.meta.Cut
+	(*CutDisk)(nil),             // 114: petal.meta.CutDisk
+	(*GMapVersions)(nil),        // 115: petal.meta.GMapVersions
+	(*RemoveSchedule)(nil),      // 116: petal.meta.RemoveSchedule
+	(*RemoveReplication)(nil),   // 117: petal.meta.RemoveReplication
+	(*NoteReplicated)(nil),      // 118: petal.meta.NoteReplicated
+	(*MergeEpoch)(nil),          // 119: petal.meta.MergeEpoch
+	(*DeleteSnapshot)(nil),      // 120: petal.meta.DeleteSnapshot
+	(*UpdateDisk)(nil),          // 121: petal.meta.UpdateDisk
+	(*DeleteDisk)(nil),          // 122: petal.meta.DeleteDisk
+	(*FamilyFreed)(nil),         // 123: petal.meta.FamilyFreed
+	(*CreateTarget)(nil),        // 124: petal.meta.CreateTarget
+	(*DeleteTarget)(nil),        // 125: petal.meta.DeleteTarget
+	(*MapLun)(nil),              // 126: petal.meta.MapLun
+	(*UnmapLun)(nil),            // 127: petal.meta.UnmapLun
+	(*SetAcl)(nil),              // 128: petal.meta.SetAcl
+	(*SetChap)(nil),             // 129: petal.meta.SetChap
+	(*SwapReservation)(nil),     // 130: petal.meta.SwapReservation
+	(*Message)(nil),             // 131: petal.meta.Message
+	(*Forgot)(nil),              // 132: petal.meta.Forgot
+	(*Renew)(nil),               // 133: petal.meta.Renew
+	(*Grant)(nil),               // 134: petal.meta.Grant
+	(*Propose)(nil),             // 135: petal.meta.Propose
+	(*Refused)(nil),             // 136: petal.meta.Refused
+	(*Piece)(nil),               // 137: petal.meta.Piece
+	(*PieceAck)(nil),            // 138: petal.meta.PieceAck
+	(*Complaint)(nil),           // 139: petal.meta.Complaint
+	(*Release)(nil),             // 140: petal.meta.Release
+	(*Death)(nil),               // 141: petal.meta.Death
+	(*LimitTarget_Texts)(nil),   // 142: petal.meta.LimitTarget.Texts
+	(*LimitTarget_Numbers)(nil), // 143: petal.meta.LimitTarget.Numbers
 }
 var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	5,   // 0: petal.meta.Record.hard:type_name -> petal.meta.Hard
@@ -13364,158 +13814,166 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	40,  // 27: petal.meta.State.replications:type_name -> petal.meta.Replication
 	25,  // 28: petal.meta.State.shards:type_name -> petal.meta.Shards
 	27,  // 29: petal.meta.State.scrub:type_name -> petal.meta.Scrub
-	85,  // 30: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
+	90,  // 30: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
 	11,  // 31: petal.meta.State.deliveries:type_name -> petal.meta.Delivery
 	12,  // 32: petal.meta.State.troubles:type_name -> petal.meta.Trouble
 	13,  // 33: petal.meta.State.guards:type_name -> petal.meta.Guard
-	32,  // 34: petal.meta.Trouble.about:type_name -> petal.meta.About
-	48,  // 35: petal.meta.Guard.target:type_name -> petal.meta.Target
-	18,  // 36: petal.meta.Trust.keys:type_name -> petal.meta.NodeKey
-	0,   // 37: petal.meta.Node.kind:type_name -> petal.meta.NodeKind
-	22,  // 38: petal.meta.Node.further:type_name -> petal.meta.Brick
-	24,  // 39: petal.meta.Link.members:type_name -> petal.meta.LinkMember
-	26,  // 40: petal.meta.Shards.places:type_name -> petal.meta.ShardPlace
-	24,  // 41: petal.meta.ShardPlace.at:type_name -> petal.meta.LinkMember
-	24,  // 42: petal.meta.ShardPlace.to:type_name -> petal.meta.LinkMember
-	28,  // 43: petal.meta.Scrub.window:type_name -> petal.meta.ScrubWindow
-	32,  // 44: petal.meta.Event.about:type_name -> petal.meta.About
-	35,  // 45: petal.meta.Family.epochs:type_name -> petal.meta.Epoch
-	36,  // 46: petal.meta.Epoch.references:type_name -> petal.meta.Reference
-	36,  // 47: petal.meta.AddReference.reference:type_name -> petal.meta.Reference
-	41,  // 48: petal.meta.Replication.now:type_name -> petal.meta.Replicated
-	45,  // 49: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
-	44,  // 50: petal.meta.Disk.limits:type_name -> petal.meta.Limits
-	46,  // 51: petal.meta.Target.luns:type_name -> petal.meta.Lun
-	47,  // 52: petal.meta.Target.chap:type_name -> petal.meta.Chap
-	50,  // 53: petal.meta.Target.users:type_name -> petal.meta.ChapUser
-	47,  // 54: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
-	137, // 55: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
-	138, // 56: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
-	138, // 57: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
-	50,  // 58: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
-	57,  // 59: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
-	57,  // 60: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
-	61,  // 61: petal.meta.Command.init:type_name -> petal.meta.Init
-	62,  // 62: petal.meta.Command.start:type_name -> petal.meta.Start
-	105, // 63: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
-	116, // 64: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
-	117, // 65: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
-	118, // 66: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
-	119, // 67: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
-	120, // 68: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
-	121, // 69: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
-	122, // 70: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
-	123, // 71: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
-	124, // 72: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
-	125, // 73: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
-	64,  // 74: petal.meta.Command.join:type_name -> petal.meta.Join
-	67,  // 75: petal.meta.Command.leave:type_name -> petal.meta.Leave
-	68,  // 76: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
-	72,  // 77: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
-	73,  // 78: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
-	75,  // 79: petal.meta.Command.fence:type_name -> petal.meta.Fence
-	76,  // 80: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
-	77,  // 81: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
-	78,  // 82: petal.meta.Command.filled:type_name -> petal.meta.Filled
-	90,  // 83: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
-	91,  // 84: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
-	92,  // 85: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
-	94,  // 86: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
-	95,  // 87: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
-	97,  // 88: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
-	98,  // 89: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
-	104, // 90: petal.meta.Command.note:type_name -> petal.meta.Note
-	102, // 91: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
-	103, // 92: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
-	79,  // 93: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
-	80,  // 94: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
-	87,  // 95: petal.meta.Command.drain:type_name -> petal.meta.Drain
-	89,  // 96: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
-	88,  // 97: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
-	69,  // 98: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
-	70,  // 99: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
-	71,  // 100: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
-	30,  // 101: petal.meta.Command.create_access:type_name -> petal.meta.Access
-	96,  // 102: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
-	42,  // 103: petal.meta.Command.hold:type_name -> petal.meta.Hold
-	107, // 104: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
-	108, // 105: petal.meta.Command.cut:type_name -> petal.meta.Cut
-	115, // 106: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
-	114, // 107: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
-	37,  // 108: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
-	39,  // 109: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
-	111, // 110: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
-	40,  // 111: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
-	112, // 112: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
-	113, // 113: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
-	106, // 114: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
-	81,  // 115: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
-	82,  // 116: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
-	83,  // 117: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
-	84,  // 118: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
-	85,  // 119: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
-	51,  // 120: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
-	52,  // 121: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
-	53,  // 122: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
-	54,  // 123: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
-	55,  // 124: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
-	56,  // 125: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
-	11,  // 126: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
-	12,  // 127: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
-	13,  // 128: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
-	99,  // 129: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
-	100, // 130: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
-	14,  // 131: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
-	65,  // 132: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
-	0,   // 133: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
-	63,  // 134: petal.meta.Start.links:type_name -> petal.meta.SeenLink
-	0,   // 135: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
-	64,  // 136: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
-	66,  // 137: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
-	63,  // 138: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
-	72,  // 139: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
-	74,  // 140: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
-	75,  // 141: petal.meta.Fence.more:type_name -> petal.meta.Fence
-	76,  // 142: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
-	77,  // 143: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
-	78,  // 144: petal.meta.Filled.more:type_name -> petal.meta.Filled
-	79,  // 145: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
-	80,  // 146: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
-	24,  // 147: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
-	81,  // 148: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
-	28,  // 149: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
-	86,  // 150: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
-	1,   // 151: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
-	93,  // 152: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
-	18,  // 153: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
-	101, // 154: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
-	63,  // 155: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
-	32,  // 156: petal.meta.Note.about:type_name -> petal.meta.About
-	3,   // 157: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
-	13,  // 158: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
-	109, // 159: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
-	110, // 160: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
-	2,   // 161: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
-	41,  // 162: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
-	44,  // 163: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
-	3,   // 164: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
-	13,  // 165: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
-	47,  // 166: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
-	128, // 167: petal.meta.Message.renew:type_name -> petal.meta.Renew
-	129, // 168: petal.meta.Message.grant:type_name -> petal.meta.Grant
-	130, // 169: petal.meta.Message.propose:type_name -> petal.meta.Propose
-	131, // 170: petal.meta.Message.refused:type_name -> petal.meta.Refused
-	132, // 171: petal.meta.Message.piece:type_name -> petal.meta.Piece
-	133, // 172: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
-	134, // 173: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
-	135, // 174: petal.meta.Message.release:type_name -> petal.meta.Release
-	136, // 175: petal.meta.Message.death:type_name -> petal.meta.Death
-	127, // 176: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
-	177, // [177:177] is the sub-list for method output_type
-	177, // [177:177] is the sub-list for method input_type
-	177, // [177:177] is the sub-list for extension type_name
-	177, // [177:177] is the sub-list for extension extendee
-	0,   // [0:177] is the sub-list for field type_name
+	74,  // 34: petal.meta.State.lost_blocks:type_name -> petal.meta.LostBlocks
+	32,  // 35: petal.meta.Trouble.about:type_name -> petal.meta.About
+	48,  // 36: petal.meta.Guard.target:type_name -> petal.meta.Target
+	18,  // 37: petal.meta.Trust.keys:type_name -> petal.meta.NodeKey
+	0,   // 38: petal.meta.Node.kind:type_name -> petal.meta.NodeKind
+	22,  // 39: petal.meta.Node.further:type_name -> petal.meta.Brick
+	24,  // 40: petal.meta.Link.members:type_name -> petal.meta.LinkMember
+	26,  // 41: petal.meta.Shards.places:type_name -> petal.meta.ShardPlace
+	24,  // 42: petal.meta.ShardPlace.at:type_name -> petal.meta.LinkMember
+	24,  // 43: petal.meta.ShardPlace.to:type_name -> petal.meta.LinkMember
+	28,  // 44: petal.meta.Scrub.window:type_name -> petal.meta.ScrubWindow
+	32,  // 45: petal.meta.Event.about:type_name -> petal.meta.About
+	35,  // 46: petal.meta.Family.epochs:type_name -> petal.meta.Epoch
+	36,  // 47: petal.meta.Epoch.references:type_name -> petal.meta.Reference
+	36,  // 48: petal.meta.AddReference.reference:type_name -> petal.meta.Reference
+	72,  // 49: petal.meta.DiskSnapshot.gaps:type_name -> petal.meta.Gap
+	41,  // 50: petal.meta.Replication.now:type_name -> petal.meta.Replicated
+	45,  // 51: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
+	44,  // 52: petal.meta.Disk.limits:type_name -> petal.meta.Limits
+	72,  // 53: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
+	46,  // 54: petal.meta.Target.luns:type_name -> petal.meta.Lun
+	47,  // 55: petal.meta.Target.chap:type_name -> petal.meta.Chap
+	50,  // 56: petal.meta.Target.users:type_name -> petal.meta.ChapUser
+	47,  // 57: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
+	142, // 58: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
+	143, // 59: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
+	143, // 60: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
+	50,  // 61: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
+	57,  // 62: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
+	57,  // 63: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
+	61,  // 64: petal.meta.Command.init:type_name -> petal.meta.Init
+	62,  // 65: petal.meta.Command.start:type_name -> petal.meta.Start
+	110, // 66: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
+	121, // 67: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
+	122, // 68: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
+	123, // 69: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
+	124, // 70: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
+	125, // 71: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
+	126, // 72: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
+	127, // 73: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
+	128, // 74: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
+	129, // 75: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
+	130, // 76: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
+	64,  // 77: petal.meta.Command.join:type_name -> petal.meta.Join
+	67,  // 78: petal.meta.Command.leave:type_name -> petal.meta.Leave
+	68,  // 79: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
+	77,  // 80: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
+	78,  // 81: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
+	80,  // 82: petal.meta.Command.fence:type_name -> petal.meta.Fence
+	81,  // 83: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
+	82,  // 84: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
+	83,  // 85: petal.meta.Command.filled:type_name -> petal.meta.Filled
+	95,  // 86: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
+	96,  // 87: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
+	97,  // 88: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
+	99,  // 89: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
+	100, // 90: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
+	102, // 91: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
+	103, // 92: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
+	109, // 93: petal.meta.Command.note:type_name -> petal.meta.Note
+	107, // 94: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
+	108, // 95: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
+	84,  // 96: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
+	85,  // 97: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
+	92,  // 98: petal.meta.Command.drain:type_name -> petal.meta.Drain
+	94,  // 99: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
+	93,  // 100: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
+	69,  // 101: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
+	70,  // 102: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
+	71,  // 103: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
+	30,  // 104: petal.meta.Command.create_access:type_name -> petal.meta.Access
+	101, // 105: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
+	42,  // 106: petal.meta.Command.hold:type_name -> petal.meta.Hold
+	112, // 107: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
+	113, // 108: petal.meta.Command.cut:type_name -> petal.meta.Cut
+	120, // 109: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
+	119, // 110: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
+	37,  // 111: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
+	39,  // 112: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
+	116, // 113: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
+	40,  // 114: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
+	117, // 115: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
+	118, // 116: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
+	111, // 117: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
+	86,  // 118: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
+	87,  // 119: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
+	88,  // 120: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
+	89,  // 121: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
+	90,  // 122: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
+	51,  // 123: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
+	52,  // 124: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
+	53,  // 125: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
+	54,  // 126: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
+	55,  // 127: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
+	56,  // 128: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
+	11,  // 129: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
+	73,  // 130: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
+	74,  // 131: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
+	12,  // 132: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
+	13,  // 133: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
+	104, // 134: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
+	105, // 135: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
+	14,  // 136: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
+	65,  // 137: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
+	0,   // 138: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
+	63,  // 139: petal.meta.Start.links:type_name -> petal.meta.SeenLink
+	0,   // 140: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
+	64,  // 141: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
+	66,  // 142: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
+	63,  // 143: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
+	24,  // 144: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
+	75,  // 145: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
+	76,  // 146: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
+	77,  // 147: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
+	79,  // 148: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
+	80,  // 149: petal.meta.Fence.more:type_name -> petal.meta.Fence
+	81,  // 150: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
+	82,  // 151: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
+	83,  // 152: petal.meta.Filled.more:type_name -> petal.meta.Filled
+	84,  // 153: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
+	85,  // 154: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
+	24,  // 155: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
+	86,  // 156: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
+	28,  // 157: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
+	91,  // 158: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
+	1,   // 159: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
+	98,  // 160: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
+	18,  // 161: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
+	106, // 162: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
+	63,  // 163: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
+	32,  // 164: petal.meta.Note.about:type_name -> petal.meta.About
+	3,   // 165: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
+	13,  // 166: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
+	114, // 167: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
+	115, // 168: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
+	2,   // 169: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
+	41,  // 170: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
+	44,  // 171: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
+	3,   // 172: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
+	13,  // 173: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
+	47,  // 174: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
+	133, // 175: petal.meta.Message.renew:type_name -> petal.meta.Renew
+	134, // 176: petal.meta.Message.grant:type_name -> petal.meta.Grant
+	135, // 177: petal.meta.Message.propose:type_name -> petal.meta.Propose
+	136, // 178: petal.meta.Message.refused:type_name -> petal.meta.Refused
+	137, // 179: petal.meta.Message.piece:type_name -> petal.meta.Piece
+	138, // 180: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
+	139, // 181: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
+	140, // 182: petal.meta.Message.release:type_name -> petal.meta.Release
+	141, // 183: petal.meta.Message.death:type_name -> petal.meta.Death
+	132, // 184: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
+	185, // [185:185] is the sub-list for method output_type
+	185, // [185:185] is the sub-list for method input_type
+	185, // [185:185] is the sub-list for extension type_name
+	185, // [185:185] is the sub-list for extension extendee
+	0,   // [0:185] is the sub-list for field type_name
 }
 
 func init() { file_cluster_meta_metapb_meta_proto_init() }
@@ -13591,6 +14049,8 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_RenameTarget)(nil),
 		(*Command_Reencrypt)(nil),
 		(*Command_SetDelivery)(nil),
+		(*Command_AcceptLoss)(nil),
+		(*Command_LostBlocks)(nil),
 		(*Command_SetTrouble)(nil),
 		(*Command_SetGuard)(nil),
 		(*Command_SetTimeScale)(nil),
@@ -13598,12 +14058,12 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_RenameSnapshot)(nil),
 		(*Command_ReplaceNode)(nil),
 	}
-	file_cluster_meta_metapb_meta_proto_msgTypes[75].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[76].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[80].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[94].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[112].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[122].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[81].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[85].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[99].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[117].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[127].OneofWrappers = []any{
 		(*Message_Raft)(nil),
 		(*Message_Renew)(nil),
 		(*Message_Grant)(nil),
@@ -13622,7 +14082,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_meta_metapb_meta_proto_rawDesc), len(file_cluster_meta_metapb_meta_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   135,
+			NumMessages:   140,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

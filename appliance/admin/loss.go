@@ -1,0 +1,60 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"petal/appliance/api"
+	"petal/cluster/meta"
+	"petal/placement"
+)
+
+// AcceptLoss gives up the bricks out of service of some nodes.
+func (a links) AcceptLoss(ctx context.Context, in api.AcceptLoss) (api.AcceptedLoss, error) {
+	s := a.node.State()
+	ids, err := nodesToGiveUp(s, in.Nodes)
+	if err != nil {
+		return api.AcceptedLoss{}, err
+	}
+	out := api.AcceptedLoss{Nodes: []string{}}
+	var bricks []placement.Brick
+	for _, id := range ids {
+		own := meta.OutOfService(s, id)
+		if len(own) == 0 {
+			return out, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("node %s has no data that is out of service", s.NameOf(id)),
+				Advice: "`petal cluster status` shows which nodes are down and which bricks have failed"}
+		}
+		out.Nodes, bricks = append(out.Nodes, s.NameOf(id)), append(bricks, own...)
+	}
+	out.GivenUp, out.Losses = append([]string{}, meta.BrickNames(s, bricks)...), append([]string{}, meta.ForecastLoss(s, bricks)...)
+	if in.DryRun || len(bricks) == 0 {
+		return out, nil
+	}
+	return out, a.commit(ctx, a.node.Submit(ctx, meta.AcceptLoss(bricks)), "loss accepted", "nodes", out.Nodes)
+}
+
+// nodesToGiveUp resolves the names of nodes, which include lost nodes that are still awaited. Without names, it returns all
+// nodes that are awaited.
+func nodesToGiveUp(s *meta.State, names []string) (ids []placement.NodeID, _ error) {
+	var awaited []placement.NodeID
+	for _, b := range meta.AwaitedBricks(s) {
+		awaited = append(awaited, b.Server)
+	}
+	if len(names) == 0 {
+		return slices.Compact(awaited), nil
+	}
+	for _, name := range names {
+		if i := slices.IndexFunc(awaited, func(id placement.NodeID) bool { return s.NameOf(id) == name }); i >= 0 {
+			ids = append(ids, awaited[i])
+			continue
+		}
+		node, err := findNode(s, name)
+		if err != nil {
+			return nil, err
+		}
+		ids = append(ids, node.ID)
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids), nil
+}

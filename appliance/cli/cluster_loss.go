@@ -1,0 +1,95 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"petal/appliance/api"
+	"petal/appliance/config"
+	"petal/cluster/phrase"
+)
+
+var clusterAcceptLossCommand = spec{
+	name: "accept-loss", usage: "stop waiting for nodes and drives that will never return", args: "[NODE...]",
+	description: `The cluster waits indefinitely for a node that is down, or a drive that has failed, if
+it may have the only good copy of some data. This command gives up the data on the named
+nodes, or on all nodes for which the cluster waits. Of a node that is up, it gives up only
+the bricks that are out of service. That cannot be undone: if they return, their data is
+discarded.
+
+The command first shows what will be lost. On a terminal it then asks for confirmation.
+
+Afterwards everything else is rebuilt, and drains and removals can complete. Hosts get an
+I/O error when they read a lost block, until they overwrite or discard it. "petal cluster
+status" lists the lost ranges. If an outdated copy remains, it is kept but not served;
+"petal disk set DISK --clear-loss" serves it.`,
+	flags: nodeFlags(
+		&cli.BoolFlag{Name: "dry-run", Usage: "only show what would be lost"},
+		&cli.BoolFlag{Name: "yes", Usage: "do not ask"},
+	),
+	run: runAcceptLoss,
+}
+
+func runAcceptLoss(c *call) error {
+	node := c.node()
+	plan, err := node.AcceptLoss(c.ctx(), api.AcceptLoss{Nodes: c.Args().Slice(), DryRun: true})
+	if err != nil || c.Bool("dry-run") || len(plan.Nodes) == 0 {
+		return show(c, plan, err, showAcceptedLoss)
+	}
+	if !c.Bool("json") {
+		showAcceptedLoss(c.out, plan)
+	}
+	if !c.Bool("yes") && isTerminal(c.in) && !c.confirm("\nType yes to give up the data on "+phrase.And(plan.GivenUp)+" permanently: ") {
+		return config.WithHint(errors.New("petal cluster accept-loss: nothing was changed"), "if you can, bring "+phrase.And(plan.GivenUp)+" back into service")
+	}
+	done, err := node.AcceptLoss(c.ctx(), api.AcceptLoss{Nodes: plan.Nodes})
+	return c.line(done, err, "gave up the data on %s; `petal cluster status` lists the lost ranges", phrase.And(done.GivenUp))
+}
+
+func showAcceptedLoss(w io.Writer, x api.AcceptedLoss) {
+	if len(x.Nodes) == 0 {
+		fmt.Fprintln(w, "no data is waiting for a node or drive that is out of service")
+		return
+	}
+	lines := []string{"give up", phrase.And(x.GivenUp)}
+	for _, text := range x.Losses {
+		lines = append(lines, "lose", text)
+	}
+	if len(x.Losses) == 0 {
+		lines = append(lines, "lose", "nothing that is known: other nodes have current copies")
+	}
+	facts(w, lines...)
+}
+
+// showLost prints the first lost ranges of the first disks and snapshots, after an empty line.
+func showLost(w io.Writer, lost []api.LostData) {
+	const mostRows, mostRanges = 20, 4
+	if len(lost) == 0 {
+		return
+	}
+	var rows [][]string
+	for _, x := range lost[:min(len(lost), mostRows)] {
+		var ranges []string
+		left := x.Bytes
+		for _, r := range x.Ranges[:min(len(x.Ranges), mostRanges)] {
+			ranges, left = append(ranges, fmt.Sprintf("%d+%d", r.Offset, r.Length)), left-min(left, r.Length)
+		}
+		if left > 0 {
+			ranges = append(ranges, "... (see --json)")
+		}
+		state := "lost"
+		if len(x.Awaited) > 0 {
+			state = "waiting for " + phrase.And(x.Awaited)
+		}
+		rows = append(rows, []string{strings.TrimSuffix(x.Disk+"@"+x.Snapshot, "@"), size(x.Bytes), state, spaced(ranges)})
+	}
+	fmt.Fprintln(w)
+	columns(w, []string{"unreadable", ">size", "state", "offset+length in bytes"}, rows)
+	if len(lost) > mostRows {
+		fmt.Fprintf(w, "and %d more (see --json)\n", len(lost)-mostRows)
+	}
+}

@@ -1,0 +1,123 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"petal/appliance/api"
+	"petal/cluster/meta"
+	"petal/cluster/phrase"
+	"petal/placement"
+)
+
+// Lost lists the unreadable ranges of all disks and snapshots.
+func Lost(s *meta.State) (out []api.LostData) {
+	for _, x := range meta.ListLost(s) {
+		one, size := api.LostData{Disk: x.Disk.Name, Ranges: []api.LostRange{}, Awaited: meta.BrickNames(s, x.Awaited)}, x.Disk.Size
+		if x.Snapshot != nil {
+			one.Snapshot, size = x.Snapshot.Name, x.Snapshot.Size
+		}
+		one.Bytes = min(size, x.Blocks*placement.BlockSize)
+		for _, r := range x.Runs {
+			if off := r.First * placement.BlockSize; off < size {
+				one.Ranges = append(one.Ranges, api.LostRange{Offset: off, Length: min(size-off, r.Count*placement.BlockSize)})
+			}
+		}
+		out = append(out, one)
+	}
+	return out
+}
+
+// acceptLoss returns the fix that gives up bricks that are out of service.
+func acceptLoss(s *meta.State, bricks []placement.Brick) api.Fix {
+	var nodes []string
+	for _, b := range bricks {
+		nodes = append(nodes, s.NameOf(b.Server))
+	}
+	slices.Sort(nodes)
+	return lossyFix(fmt.Sprintf("if %s will never return, give up that data, so that everything else is rebuilt; the command first shows what is lost",
+		phrase.And(slices.Sorted(slices.Values(meta.BrickNames(s, bricks))))), "petal cluster accept-loss "+strings.Join(slices.Compact(nodes), " "))
+}
+
+// checkAwaited reports the damaged blocks of which a brick out of service may have a good copy.
+func (c *checker) checkAwaited() {
+	var bricks []placement.Brick
+	blocks := uint64(0)
+	for _, id := range c.s.Links() {
+		if n := c.s.Scrubbed(id).Awaited; n > 0 && len(meta.AwaitedBy(c.s, id)) > 0 {
+			bricks, blocks = append(bricks, meta.AwaitedBy(c.s, id)...), blocks+n
+		}
+	}
+	if blocks == 0 {
+		return
+	}
+	who := meta.BrickNames(c.s, bricks)
+	c.add(copyAwaited, wholeCluster, fmt.Sprintf("only %s may have a good copy of some damaged data (%s): hosts get an I/O error when they read it, "+
+		"and rebuilds and drains wait for it", phrase.Or(who), phrase.Size(blocks*placement.BlockSize)),
+		fix("bring "+phrase.Or(who)+" back into service", ""), acceptLoss(c.s, bricks))
+}
+
+// checkGaps reports the disks and snapshots of which whole links were lost.
+func (c *checker) checkGaps() {
+	var names []string
+	var lost []api.LostData
+	for _, x := range c.Lost {
+		d := c.s.Disk(x.Disk)
+		if x.Snapshot != "" {
+			d = c.s.Snapshot(d.ID, x.Snapshot).AsDisk()
+		}
+		if d.Gaps != nil {
+			names, lost = append(names, lostName(x)), append(lost, x)
+		}
+	}
+	if len(lost) > 0 {
+		c.add(rangesLost, wholeCluster, fmt.Sprintf("parts of %s are permanently lost: hosts get an I/O error when they read them", phrase.Some(names)),
+			lossFixes(lost, "")...)
+	}
+}
+
+func lostName(x api.LostData) string { return strings.TrimSuffix(x.Disk+"@"+x.Snapshot, "@") }
+
+// lossFixes returns the fixes that end final losses. command is to be run after the disks' lost ranges have been overwritten.
+func lossFixes(lost []api.LostData, command string) (fixes []api.Fix) {
+	const mostSnapshots = 5
+	var deletes []string
+	for _, x := range lost {
+		if x.Snapshot != "" && len(x.Awaited) == 0 && len(deletes) < mostSnapshots {
+			deletes = append(deletes, "petal snapshot delete "+lostName(x))
+		}
+	}
+	if len(deletes) == 0 || lost[0].Snapshot == "" {
+		fixes = append(fixes, overwrite(command))
+	}
+	if len(deletes) > 0 {
+		fixes = append(fixes, lossyFix("a snapshot cannot be overwritten: save what you need from it, then delete it", strings.Join(deletes, "; ")))
+	}
+	return fixes
+}
+
+func overwrite(command string) api.Fix {
+	text := "on a host, overwrite the ranges that `petal status` lists, for example from a backup, or discard them"
+	if command != "" {
+		text += "; then check them"
+	}
+	return api.Fix{Description: text, Command: command, Needs: api.NeedsBackup}
+}
+
+// withGaps adds the links of a disk that were lost as a whole.
+func (a assessment) withGaps(s *meta.State, d *meta.Disk) assessment {
+	if d.Gaps == nil {
+		return a
+	}
+	buckets := 0
+	for _, p := range s.GMap(s.Family(d.Family).GMap).Table {
+		if d.Gaps.In(uint32(p)) != nil {
+			buckets++
+		}
+	}
+	loss := rangesLost.of(api.Subject{}, "was lost: hosts get an I/O error when they read blocks that have not been overwritten since", overwrite(""),
+		lossyFix("or let hosts read zeros or older data there, without an error", "petal disk set "+d.Name+" --clear-loss"))
+	a.findings = append(findings{{loss, max(buckets, 1)}}, a.findings...)
+	return a
+}

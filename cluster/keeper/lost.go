@@ -1,0 +1,224 @@
+package keeper
+
+import (
+	"cmp"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"petal/cluster/brick"
+	"petal/cluster/job"
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/cluster/shard"
+	"petal/placement"
+)
+
+// surveyed identifies the data and the cluster state of which the lost blocks were listed.
+type surveyed struct{ index, commits uint64 }
+
+// lossItem describes the link for LossJob.
+func lossItem(w *work) job.Item {
+	if !w.state.Supports(meta.ExactLoss) || len(meta.LostBlocks(w.state, w.ID)) == 0 && len(lossyFamilies(w)) == 0 {
+		return job.Item{Idle: true}
+	}
+	now := surveyed{w.state.Index(), w.head.Commits()}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return job.Item{Idle: w.notes.surveyed == now}
+}
+
+// lossyFamilies returns the families that may have a gap, or in which the last scrub of the link found lost blocks.
+func lossyFamilies(w *work) (out []*meta.Family) {
+	found := w.state.Scrubbed(w.ID).Findings
+	for _, f := range w.families() {
+		if len(f.GapBounds) > 0 || slices.ContainsFunc(found, func(x meta.Finding) bool { return x.Kind == meta.FoundLost && x.Family == f.ID }) {
+			out = append(out, f)
+		}
+	}
+	return out
+}
+
+// listLosses finds which blocks each disk and snapshot has lost in the link, and records the result in the cluster state if
+// it has changed. It reads only the brick's map.
+func listLosses(w *work) error {
+	began, now := w.task.Now(), surveyed{w.state.Index(), w.head.Commits()}
+	c := &metapb.LostBlocks{Gmap: w.ID.GMap, Position: w.ID.Position, Ver: w.head.Ver}
+	for _, f := range lossyFamilies(w) {
+		readers, unused := readersOf(w, f)
+		c.Prune = c.Prune || unused
+		if err := survey(w, f.ID, readers); err != nil {
+			return err
+		}
+		for _, r := range readers {
+			r.report(c)
+		}
+	}
+	slices.SortStableFunc(c.Parts, func(a, b *metapb.LostPart) int { return slices.Compare(a.Cut, b.Cut) }) // disks come first
+	c.Parts = c.Parts[:min(len(c.Parts), meta.MaxLostParts)]
+	same := slices.EqualFunc(c.Parts, meta.LostBlocks(w.state, w.ID), func(a, b *metapb.LostPart) bool { return proto.Equal(a, b) })
+	w.task.Postpone(max(w.c.Times.Current().Lease/2, 10*(w.task.Now()-began)))
+	if !same || c.Prune || len(c.Overwritten) > 0 {
+		if err := w.propose(meta.Command(c)); err != nil {
+			return err
+		}
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.notes.surveyed = now
+	return nil
+}
+
+// reader counts the blocks of one link that a disk or snapshot cannot read.
+type reader struct {
+	*meta.Disk         // the disk, or the snapshot as a disk
+	disk, cut  meta.ID // cut is zero for a disk
+	lineage    []placement.Epoch
+	gap        *meta.Gap // nil if the link is in no gap
+	next       func(placement.Chunk) placement.Chunk
+
+	at      placement.Chunk // the chunks before it have been counted
+	whole   uint64          // blocks of the link in the gap
+	written uint64          // those of them that can be read again
+	damaged uint64          // unreadable blocks outside the gap
+	runs    []meta.Run
+}
+
+// readersOf returns the disks and snapshots of a family whose losses in the link do not follow from the cluster state alone.
+// It also reports whether the family has a bound that no gap has.
+func readersOf(w *work, f *meta.Family) (readers []*reader, unusedBound bool) {
+	g, snapshots := w.state.GMap(w.ID.GMap), 0
+	next, bounds := g.Chunks(f.ID, w.ID.Position), slices.Clone(f.GapBounds)
+	damaged := slices.ContainsFunc(w.state.Scrubbed(w.ID).Findings, func(x meta.Finding) bool { return x.Family == f.ID })
+	add := func(as *meta.Disk, disk, cut meta.ID, listed bool) bool {
+		bounds = slices.DeleteFunc(bounds, as.Gaps.HasBound)
+		r := &reader{Disk: as, disk: disk, cut: cut, gap: as.Gaps.In(w.ID.Position), next: next}
+		if !listed || !damaged && (r.gap == nil || cut != meta.ID{} && as.Epoch < r.gap.Below) {
+			return false
+		}
+		if r.lineage = f.Lineage(as.Epoch); r.gap != nil {
+			r.whole = meta.BlocksIn(g, f.ID, r.gap.End(as.Size), func(p uint32) bool { return p == w.ID.Position })
+		}
+		readers = append(readers, r)
+		return true
+	}
+	for _, d := range w.state.Disks() {
+		if d.Family == f.ID {
+			add(d, d.ID, meta.ID{}, true)
+		}
+		for _, x := range w.state.Snapshots(d.ID) {
+			if x.Family == f.ID && add(x.AsDisk(), d.ID, x.Cut, !x.Internal() && snapshots < meta.MaxLostParts) {
+				snapshots++
+			}
+		}
+	}
+	return readers, len(bounds) > 0
+}
+
+// survey passes each chunk of a family that the head's brick has to the readers.
+func survey(w *work, f placement.Family, readers []*reader) error {
+	if len(readers) == 0 {
+		return nil
+	}
+	found := map[placement.Key]placement.Mask{}
+	for _, x := range w.state.Scrubbed(w.ID).Findings {
+		if x.Kind == meta.FoundLost {
+			found[x.Key] |= x.Mask
+		}
+	}
+	missingIsLost := w.head.MissesForGood()
+	var chunk []layer
+	flush := func() {
+		damaged := slices.ContainsFunc(chunk, func(v layer) bool { return v.lost != 0 })
+		for _, r := range readers {
+			if len(chunk) > 0 && (damaged || r.gap != nil) {
+				r.visit(chunk)
+			}
+		}
+		chunk = chunk[:0]
+	}
+	for after, more := (placement.Key{}), true; more; {
+		page, err := w.store.List(f, readers[0].next, after, shard.ListMax)
+		if err = cmp.Or(err, w.task.Sleep(0), w.current()); err != nil {
+			return err
+		}
+		for i := range page {
+			x := &page[i]
+			if x.Key.Chunk != after.Chunk {
+				flush()
+			}
+			v := layer{x.Key, x.Valid | x.Zero | x.Missing | x.Seals.Mask, x.Seals.Lost() | found[x.Key]}
+			if missingIsLost {
+				v.lost |= x.Missing
+			}
+			chunk, after = append(chunk, v), x.Key
+		}
+		more = len(page) == shard.ListMax
+	}
+	flush()
+	return nil
+}
+
+// layer is a chunk in one epoch.
+type layer struct {
+	placement.Key
+	held, lost placement.Mask
+}
+
+// visit counts a chunk. Its layers are ordered from the newest epoch to the oldest.
+func (r *reader) visit(layers []layer) {
+	c := layers[0].Chunk
+	r.skipTo(c)
+	inGap := r.gap.Covers(c)
+	var seen, lost placement.Mask
+	for _, v := range layers {
+		if (!inGap || v.Node >= r.gap.Below) && slices.Contains(r.lineage, v.Node) {
+			lost, seen = lost|v.lost&v.held&^seen, seen|v.held
+		}
+	}
+	if inGap {
+		lost |= ^seen
+		r.written += uint64((r.blocksOf(c) &^ lost).Len())
+	} else {
+		r.damaged += uint64((r.blocksOf(c) & lost).Len())
+	}
+	r.list(c, lost)
+	r.at = c + 1
+}
+
+// skipTo lists the chunks of the gap that precede a chunk and hold nothing.
+func (r *reader) skipTo(end placement.Chunk) {
+	const most = 1 << 16 // chunks; a link that has all buckets is a single run of any length
+	for c, n := r.next(r.at), 0; c < end && r.gap.Covers(c) && len(r.runs) <= meta.MaxLostRuns && n < most; c, n = r.next(c+1), n+1 {
+		r.list(c, placement.Full)
+	}
+}
+
+// blocksOf returns the blocks of a chunk that lie before the end of the disk.
+func (r *reader) blocksOf(c placement.Chunk) placement.Mask {
+	all := meta.BlocksOf(r.Size)
+	return placement.Mask(1<<min(all-min(all, uint64(c)*placement.BlocksPerChunk), placement.BlocksPerChunk) - 1)
+}
+
+// list adds lost blocks to the runs. It keeps one run more than is reported, so that the last reported run is complete.
+func (r *reader) list(c placement.Chunk, lost placement.Mask) {
+	for i := range (lost & r.blocksOf(c)).All() {
+		r.runs = meta.AppendRun(r.runs, meta.Run{First: uint64(c)*placement.BlocksPerChunk + uint64(i), Count: 1}, meta.MaxLostRuns+1)
+	}
+}
+
+// report adds the reader's result to the command.
+func (r *reader) report(c *metapb.LostBlocks) {
+	r.skipTo(brick.NoChunk)
+	if r.gap != nil && r.written == r.whole && r.cut == (meta.ID{}) {
+		c.Overwritten = append(c.Overwritten, &metapb.OverwrittenGap{Disk: r.disk[:], Family: uint32(r.Family), Epoch: uint32(r.Epoch)})
+	}
+	if r.written+r.damaged == 0 {
+		return
+	}
+	p := &metapb.LostPart{Disk: r.disk[:], Cut: r.cut[:], Blocks: r.whole - r.written + r.damaged}
+	for _, run := range r.runs[:min(len(r.runs), meta.MaxLostRuns)] {
+		p.Runs = append(p.Runs, run.First, run.Count)
+	}
+	c.Parts = append(c.Parts, p)
+}

@@ -1,0 +1,283 @@
+package cluster
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/cluster/snapshot"
+	"petal/cluster/volume"
+	"petal/cluster/volume/volumetest"
+	"petal/placement"
+)
+
+// until waits, in virtual time, for a state of the first node.
+func (d *modelled) until(what string, ok func(*meta.State) bool) {
+	d.t.Helper()
+	for began := time.Now(); !ok(d.nodes[0].State()); <-time.After(time.Second / 4) {
+		if time.Since(began) > 2*time.Minute {
+			d.t.Fatalf("%s: not after two minutes; lost: %s; links: %+v", what, lostText(d.nodes[0].State()), d.nodes[0].Links())
+		}
+	}
+}
+
+// die kills a node, and waits until the cluster reports it as down.
+func (d *modelled) die(i int) {
+	d.t.Helper()
+	d.kill(i)
+	d.until("the node is down", func(s *meta.State) bool { return !s.Node(d.nodes[i].id).Down.IsZero() })
+}
+
+// lostText describes the result of meta.ListLost.
+func lostText(s *meta.State) (text string) {
+	for _, x := range meta.ListLost(s) {
+		if text += x.Disk.Name; x.Snapshot != nil {
+			text += "@" + x.Snapshot.Name
+		}
+		text += fmt.Sprintf(" %d %v;", x.Blocks, x.Runs)
+	}
+	return text
+}
+
+// unreadable reads every block of a disk or snapshot, and returns the runs that fail with a medium error. All other blocks
+// must equal want.
+func (d *modelled) unreadable(name string, want []byte) (runs []meta.Run, blocks uint64) {
+	d.t.Helper()
+	s := d.nodes[0].State()
+	v := d.volume(0, "data")
+	if name != "data" {
+		var err error
+		v, err = d.nodes[0].SnapshotVolume(s.Snapshot(s.Disk("data").ID, name))
+		d.must(err)
+	}
+	for off := 0; off < len(want); {
+		r := <-volumetest.Read(v, uint64(off), min(placement.ChunkSize-off%placement.ChunkSize, len(want)-off))
+		bad, medium := errors.AsType[*volume.MediumError](r.Err)
+		if medium && int(bad.Off) > off {
+			r, medium = <-volumetest.Read(v, uint64(off), int(bad.Off)-off), false
+		}
+		switch {
+		case medium:
+			run := meta.Run{First: bad.Off / placement.BlockSize, Count: bad.N / placement.BlockSize}
+			runs, blocks, off = meta.AppendRun(runs, run, len(want)), blocks+run.Count, off+int(bad.N)
+		case r.Err != nil || !bytes.Equal(r.Data, want[off:][:len(r.Data)]):
+			d.t.Fatalf("%s has wrong data at offset %d: %v", name, off, r.Err)
+		default:
+			off += len(r.Data)
+		}
+	}
+	return runs, blocks
+}
+
+// listsExactly waits until the cluster state lists exactly the blocks of the disk that cannot be read, followed by rest. It
+// returns those blocks.
+func (d *modelled) listsExactly(rest string) []meta.Run {
+	d.t.Helper()
+	runs, blocks := d.unreadable("data", d.want)
+	if blocks > 0 {
+		rest = fmt.Sprintf("data %d %v;%s", blocks, runs, rest)
+	}
+	d.until("the lost blocks are "+rest, func(s *meta.State) bool { return lostText(s) == rest })
+	return runs
+}
+
+func (d *modelled) acceptLoss(want ...placement.NodeID) {
+	d.t.Helper()
+	s := d.nodes[0].State()
+	var got []placement.NodeID
+	for _, b := range meta.AwaitedBricks(s) {
+		got = append(got, b.Server)
+	}
+	if !slices.Equal(got, want) || meta.ForecastLoss(s, meta.AwaitedBricks(s)).Lossless() {
+		d.t.Fatalf("nodes %v are awaited, not %v; the forecast is %q", got, want, meta.ForecastLoss(s, meta.AwaitedBricks(s)))
+	}
+	d.propose(meta.AcceptLoss(meta.AwaitedBricks(s)))
+	d.until("the disk is writable", func(s *meta.State) bool { return !s.Disk("data").Gaps.Hide(s.Disk("data").Epoch) })
+}
+
+func (d *modelled) takeSnapshot(name string) []byte {
+	d.t.Helper()
+	_, err := d.nodes[0].Snapshots().Take(d.t.Context(), []snapshot.CutDisk{{Disk: "data", Snapshot: name}}, nil)
+	d.must(err)
+	return slices.Clone(d.want)
+}
+
+func (d *modelled) discard(r meta.Run) {
+	d.t.Helper()
+	d.must(<-volumetest.Zero(d.volume(0, "data"), r.First*placement.BlockSize, r.Count*placement.BlockSize))
+	clear(d.want[r.First*placement.BlockSize:][:r.Count*placement.BlockSize])
+}
+
+// TestLostLinks checks that the part of a striped disk on a lost node fails to read, is listed exactly, and becomes readable
+// block by block as it is overwritten or discarded. Snapshots keep their loss, and merges do not change what is readable.
+func TestLostLinks(t *testing.T) { virtual(t, lostLinks) }
+
+func lostLinks(t *testing.T) {
+	const size, block = 8 << 20, placement.BlockSize
+	d := newModelled(t, 3, "stripe", size, 0)
+	before := d.takeSnapshot("before")
+	d.die(2)
+	d.acceptLoss(3)
+	if parts := d.nodes[0].State().PartsOf(3); len(parts) > 0 {
+		t.Errorf("the node still has the links %v", parts)
+	}
+	all, blocks := d.unreadable("before", before)
+	if blocks == 0 || blocks > size/block/2 {
+		t.Fatalf("%d blocks of the snapshot are lost", blocks)
+	}
+	inSnapshot := fmt.Sprintf("data@before %d %v;", blocks, all)
+	if runs := d.listsExactly(inSnapshot); !slices.Equal(runs, all) {
+		t.Fatalf("the disk has lost %v, and its snapshot %v", runs, all)
+	}
+	first := all[0].First
+	if mapped, _, err := d.volume(1, "data").Provisioned(first*block, block); !mapped {
+		t.Errorf("a lost block is reported as unmapped, so hosts may assume zeros: %v", err)
+	}
+
+	d.write(int(first+1)*block, 2*block)
+	d.discard(meta.Run{First: first + 5, Count: 1})
+	runs := d.listsExactly(inSnapshot)
+	if want := []meta.Run{{First: first, Count: 1}, {First: first + 3, Count: 2}}; !slices.Equal(runs[:2], want) {
+		t.Fatalf("the lost runs begin with %v, not %v", runs[:2], want)
+	}
+
+	d.takeSnapshot("middle")
+	d.takeSnapshot("after")
+	d.propose(&metapb.DeleteSnapshot{Disk: "data", Name: "before"})
+	d.propose(&metapb.DeleteSnapshot{Disk: "data", Name: "middle"})
+	d.until("the merges are complete", func(s *meta.State) bool {
+		return !slices.ContainsFunc(s.Merges(s.Family(d.family)), meta.Merge.Moves)
+	})
+	if got, _ := d.unreadable("after", d.want); !slices.Equal(got, runs) {
+		t.Fatalf("after the merges, %v are lost, not %v", got, runs)
+	}
+	d.propose(&metapb.DeleteSnapshot{Disk: "data", Name: "after"})
+
+	d.discard(meta.Run{Count: size / block}) // so long that it lists the mapped chunks
+	if runs := d.listsExactly(""); runs != nil {
+		t.Fatalf("%v are still lost", runs)
+	}
+	d.until("no trace of the gap is left", func(s *meta.State) bool { return s.Disk("data").Gaps == nil && s.Family(d.family).GapBounds == nil })
+	d.holds("data", d.want)
+}
+
+// TestOutdatedCopyIsHidden checks that hosts read an outdated copy only after the administrator has cleared the loss.
+func TestOutdatedCopyIsHidden(t *testing.T) { virtual(t, outdatedCopyIsHidden) }
+
+func outdatedCopyIsHidden(t *testing.T) {
+	const size, block = 8 << 20, placement.BlockSize
+	d := newModelled(t, 5, "mirror", size, 0)
+	old := slices.Clone(d.want)
+	d.die(2)
+	d.without(2)
+	d.write(0, size)
+	d.die(3)
+	d.start(2)
+	d.until("only the links with the dead node lack a copy", func(s *meta.State) bool {
+		return !slices.ContainsFunc(s.LinksOf(3), func(id placement.LinkID) bool {
+			return !slices.Contains(s.LinkNodes(id), 4) && !s.LinkInfo(id).Degraded.IsZero()
+		})
+	})
+	d.acceptLoss(4)
+	runs := d.listsExactly("")
+	if len(runs) == 0 {
+		t.Fatal("nothing is lost")
+	}
+	d.write(int(runs[0].First)*block, block)
+	for _, r := range d.listsExactly("") {
+		copy(d.want[r.First*block:][:r.Count*block], old[r.First*block:])
+	}
+	d.propose(&metapb.UpdateDisk{Name: "data", ClearLoss: true})
+	d.until("nothing is listed", func(s *meta.State) bool { return lostText(s) == "" })
+	d.holds("data", d.want)
+}
+
+// TestDamageWhileOtherCopyIsAway checks that a corrupt block waits for the other copy's node. It is repaired if that node
+// returns, and the drain of that node completes if the loss is accepted.
+func TestDamageWhileOtherCopyIsAway(t *testing.T) {
+	for _, returns := range []bool{true, false} {
+		t.Run(fmt.Sprint("returns=", returns), func(t *testing.T) { virtual(t, func(t *testing.T) { damageWhileAway(t, returns) }) })
+	}
+}
+
+func damageWhileAway(t *testing.T, returns bool) {
+	const size = 1 << 20
+	d := newModelled(t, 3, "mirror", size, 0)
+	d.takes(2*size, 0)
+	members := d.nodes[0].State().LinkNodes(d.link())
+	stays, dead := slices.Min(members), slices.Max(members)
+	d.flip(d.nodes[stays-1], d.block(0, 3))
+	d.nodes[stays-1].cache.Clear()
+	d.die(int(dead) - 1)
+	d.drain(fmt.Sprint("n", dead), true)
+	d.until("the damage is listed without a request for a scrub", func(s *meta.State) bool { return lostText(s) == "data 1 [{3 1}];" })
+	<-time.After(time.Minute)
+	s := d.nodes[0].State()
+	if x := s.Scrubbed(d.link()); x.Lost != 1 || x.Awaited != 1 || x.Unrepaired != 0 || !slices.Equal(s.PartsOf(dead), []placement.LinkID{d.link()}) {
+		t.Fatalf("the scrub has found %+v, and the dead node has the links %v", x, s.PartsOf(dead))
+	}
+	if returns {
+		d.start(int(dead) - 1)
+	} else {
+		d.acceptLoss(dead)
+		d.until("the loss is final", func(s *meta.State) bool { return whole(s) && s.Scrubbed(d.link()).Awaited == 0 })
+		if runs := d.listsExactly(""); !slices.Equal(runs, []meta.Run{{First: 3, Count: 1}}) {
+			t.Fatalf("%v are lost", runs)
+		}
+		d.write(3*placement.BlockSize, placement.BlockSize)
+	}
+	d.until("nothing is lost", func(s *meta.State) bool {
+		return whole(s) && len(s.PartsOf(dead)) == 0 && lostText(s) == "" && s.Scrubbed(d.link()).Lost == 0
+	})
+	d.holds("data", d.want)
+}
+
+// TestTooFewShards checks that exactly the blocks without enough shards are lost, whether two nodes are lost, or one node is
+// lost and another has a corrupt shard.
+func TestTooFewShards(t *testing.T) {
+	for _, corrupt := range []bool{true, false} {
+		t.Run(fmt.Sprint("corrupt=", corrupt), func(t *testing.T) { virtual(t, func(t *testing.T) { tooFewShards(t, corrupt) }) })
+	}
+}
+
+func tooFewShards(t *testing.T, corrupt bool) {
+	const size = 8 << 20
+	d := newModelled(t, 5, "parity:2+1", size, 0)
+	d.seal()
+	d.takes(0, size*3/2)
+	s := d.nodes[0].State()
+	g := s.GMap(s.Family(d.family).GMap)
+	chunk, places := 0, []meta.ShardPlace(nil)
+	for ; places == nil || places[0].At.Server == 1 || places[2].At.Server == 1; chunk += 2 {
+		places = s.Shards(g.LinkOf(placement.BucketOf(d.family, placement.Chunk(chunk)))).Places
+	}
+	dead := []placement.NodeID{places[0].At.Server}
+	if corrupt {
+		d.flip(d.nodes[places[1].At.Server-1], d.block(chunk-1, 3))
+		d.nodes[places[1].At.Server-1].cache.Clear()
+	} else {
+		dead = append(dead, places[2].At.Server)
+	}
+	for _, id := range dead {
+		d.die(int(id) - 1)
+		d.drain(fmt.Sprint("n", id), corrupt)
+	}
+	if corrupt {
+		d.until("the scrub finds the damage", func(s *meta.State) bool { return len(meta.AwaitedBricks(s)) > 0 })
+	}
+	slices.Sort(dead)
+	d.acceptLoss(dead...)
+	d.until("the loss is listed before any host reads it", func(s *meta.State) bool { return lostText(s) != "" })
+	runs := d.listsExactly("")
+	first := uint64(chunk-2) * placement.BlocksPerChunk
+	if want := []meta.Run{{First: first + 3, Count: 1}, {First: first + 19, Count: 1}}; len(runs) == 0 || corrupt && !slices.Equal(runs, want) {
+		t.Fatalf("%v are lost", runs)
+	}
+	d.write(0, size)
+	d.listsExactly("")
+}

@@ -1,0 +1,331 @@
+package meta
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"petal/cluster/meta/metapb"
+	"petal/cluster/phrase"
+	"petal/placement"
+)
+
+// The cluster waits indefinitely for a brick that may have the only good copy of some blocks. Only an administrator ends
+// that wait, by giving the brick up or by replacing it with an empty one. See docs/internals/protocol.md, Giving up data.
+
+// AwaitedBricks returns the sorted bricks that are out of service and may have data that no brick in service has.
+func AwaitedBricks(s *State) (bricks []placement.Brick) {
+	for _, id := range s.Links() {
+		bricks = append(bricks, AwaitedBy(s, id)...)
+	}
+	return sortedBricks(bricks)
+}
+
+// AwaitedBy is AwaitedBricks for one link. The result is not sorted.
+func AwaitedBy(s *State, id placement.LinkID) (bricks []placement.Brick) {
+	l, at, damaged := s.LinkInfo(id), s.LinkBricks(id), s.Scrubbed(id).Awaited > 0
+	served := false
+	for m := range l.Members() {
+		served = served || l.whole().Has(m) && s.Serves(at[m])
+		if !l.Blank.Has(m) && !s.Serves(at[m]) {
+			bricks = append(bricks, at[m])
+		}
+	}
+	if served && !damaged {
+		bricks = nil
+	}
+	if x := s.shards.get(id); x != nil && (damaged || s.spareOf(id, s.Serves) < 0) {
+		for _, p := range x.Places {
+			if p.At.Server != 0 && !s.Serves(p.At) {
+				bricks = append(bricks, p.At)
+			}
+		}
+	}
+	return bricks
+}
+
+// OutOfService returns the sorted bricks of a node that hold data and do not serve it.
+func OutOfService(s *State, node placement.NodeID) (bricks []placement.Brick) {
+	for _, id := range s.PartsOf(node) {
+		bricks = append(bricks, bricksOfLink(s, id)...)
+	}
+	return slices.DeleteFunc(sortedBricks(bricks), func(b placement.Brick) bool { return b.Server != node || s.Serves(b) })
+}
+
+// bricksOfLink returns the bricks of a link's members and places, including zero values for empty ones.
+func bricksOfLink(s *State, id placement.LinkID) []placement.Brick {
+	bricks := s.LinkBricks(id)
+	if x := s.shards.get(id); x != nil {
+		for _, p := range x.Places {
+			bricks = append(bricks, p.At, p.To)
+		}
+	}
+	return bricks
+}
+
+func sortedBricks(bricks []placement.Brick) []placement.Brick {
+	slices.SortFunc(bricks, func(a, b placement.Brick) int {
+		return cmp.Or(cmp.Compare(a.Server, b.Server), cmp.Compare(a.Number, b.Number))
+	})
+	return slices.Compact(bricks)
+}
+
+// BrickNames names bricks for a message. A node that is down or has a single brick is named once, without a path.
+func BrickNames(s *State, bricks []placement.Brick) (names []string) {
+	for _, b := range bricks {
+		name := "node " + s.NameOf(b.Server)
+		if v := s.nodes[b.Server]; v != nil && v.Down.IsZero() {
+			name = brickThing(v, new(v.Brick(b.Number)))
+		}
+		if !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// AcceptLoss returns the command that gives bricks up. They leave all links and places, and their data is never used again.
+func AcceptLoss(bricks []placement.Brick) *metapb.AcceptLoss {
+	return &metapb.AcceptLoss{Bricks: mapAll(bricks, encodeBrick)}
+}
+
+func acceptLoss(n *State, c *metapb.AcceptLoss) error {
+	bricks := sortedBricks(mapAll(c.Bricks, decodeBrick))
+	if len(bricks) == 0 || bricks[0].Server == 0 {
+		return refuse(ErrInvalid, "command", "it names no brick to give up", "")
+	}
+	for _, b := range bricks {
+		v := n.nodes[b.Server]
+		if v != nil && !slices.Contains(c.Over, uint32(v.ID)) && !v.Absent(b.Number) && v.Brick(b.Number).Failed.IsZero() {
+			return refuse(ErrInUse, namedNodeThing(v.Name), "it may be alive and have the data", "see `petal cluster status`, and try again if the node stays down")
+		}
+	}
+	names := someOf(BrickNames(n, bricks))
+	n.event("member.given-up", About{}, "gave up the data on %s", names)
+	return giveUp(n, bricks, false)
+}
+
+// emptyBrick records that a brick was replaced by an empty one, which keeps its slots and places. The old brick must have
+// stopped serving. A link without another current copy gets a gap, so hosts never read zeros in place of its data.
+func emptyBrick(n *State, b placement.Brick) {
+	_ = giveUp(n, []placement.Brick{b}, true) // cannot fail, because b can hold every link that has no other member
+}
+
+// remainder describes the best copy that a link has left after some of its members were given up.
+type remainder uint8
+
+const (
+	completeCopy   remainder = iota
+	incompleteCopy           // lacks some blocks, and knows which
+	outdatedCopy             // has missed writes, and does not know which
+	noCopy
+)
+
+// remainder returns the best copy that a link has without the members in out.
+func (l *Link) remainder(out placement.Members) remainder {
+	switch {
+	case l.whole()&^out != 0:
+		return completeCopy
+	case l.InSync&^out != 0:
+		return incompleteCopy
+	case l.Slots&^out&^l.Blank != 0:
+		return outdatedCopy
+	}
+	return noCopy
+}
+
+// membersOn returns the members that are on any of the bricks.
+func (l *Link) membersOn(bricks []placement.Brick) (on placement.Members) {
+	for _, b := range bricks {
+		if m, ok := l.memberOn(b); ok {
+			on = on.With(m)
+		}
+	}
+	return on
+}
+
+// giveUp invalidates the data on some bricks. If they were replaced, they keep their slots and places; otherwise they
+// lose them.
+func giveUp(n *State, bricks []placement.Brick, replaced bool) error {
+	var unknown []placement.LinkID
+	held := map[uint32]map[placement.Brick]int{} // by gmap
+	for _, id := range n.Links() {
+		giveUpPlaces(n, id, bricks, replaced)
+		l := n.LinkInfo(id)
+		out := l.membersOn(bricks)
+		if out == 0 {
+			continue
+		}
+		left, others := l.remainder(out), l.Slots&^out
+		switch heirs := servingMembers(n, &l, others); {
+		case left <= incompleteCopy:
+			l.InSync, l.Blank = l.InSync&^out, l.Blank|out
+			if l.InSync&^l.Coming == 0 {
+				l.Coming &^= l.InSync
+			}
+			l.Head = l.headOf()
+		case left == outdatedCopy:
+			l.force(cmp.Or(heirs&^l.Blank, others&^l.Blank).First())
+		case replaced:
+			l.force(out.First())
+		case heirs != 0:
+			l.force(heirs.First())
+		default:
+			if held[id.GMap] == nil {
+				held[id.GMap] = n.linksPerBrick(id.GMap)
+			}
+			to, ok := homeFor(n, bricks, held[id.GMap])
+			if !ok {
+				return refuse(ErrInUse, "the cluster", "no other brick is in service, so the disks would have nowhere to continue",
+					"add a drive or a node first, or replace the one that has failed")
+			}
+			m := out.First()
+			l.Nodes = slices.Clone(l.Nodes)
+			l.Nodes[m], l.Bricks[m] = to.Server, to.Number
+			l.force(m)
+			out = l.Slots.Without(m) // the remaining members are blank and out of service
+		}
+		if left >= outdatedCopy {
+			l.Filling, unknown = 0, append(unknown, id)
+		}
+		if !replaced {
+			n.vacate(&l, out)
+		}
+		n.newVersion(&l)
+	}
+	if disks := n.disksOn(unknown); len(disks) > 0 {
+		n.event(RangesLost, About{}, "parts of disks %s are lost: hosts get an I/O error there until they are overwritten", someOf(disks))
+		addGaps(n, unknown)
+	}
+	n.dropAllFreed()
+	return nil
+}
+
+// servingMembers returns those of some members whose bricks are in service.
+func servingMembers(s *State, l *Link, some placement.Members) (out placement.Members) {
+	for m, node := range l.Members() {
+		if some.Has(m) && s.Serves(placement.Brick{Server: node, Number: l.Bricks[m]}) {
+			out = out.With(m)
+		}
+	}
+	return out
+}
+
+// homeFor chooses the brick on which an empty link continues. It prefers a brick that accepts new data, and then the one
+// with the fewest links. held counts the links of each brick, and is updated.
+func homeFor(s *State, but []placement.Brick, held map[placement.Brick]int) (best placement.Brick, ok bool) {
+	bestTakes := false
+	for _, v := range s.DataNodes() {
+		for _, b := range v.AllBricks() {
+			at, takes := placement.Brick{Server: v.ID, Number: b.Number}, v.Takes(&b)
+			if v.Leaving || !s.Serves(at) || slices.Contains(but, at) {
+				continue
+			}
+			if !ok || takes && !bestTakes || takes == bestTakes && held[at] < held[best] {
+				best, bestTakes, ok = at, takes, true
+			}
+		}
+	}
+	held[best]++
+	return best, ok
+}
+
+// giveUpPlaces is giveUp for the shard places of one link. The seals name every block that is in a stripe, so a scrub finds
+// exactly which blocks have too few shards left.
+func giveUpPlaces(n *State, id placement.LinkID, bricks []placement.Brick, replaced bool) {
+	old := n.shards.get(id)
+	if old == nil || !slices.ContainsFunc(old.Places, func(p ShardPlace) bool { return slices.Contains(bricks, p.At) || slices.Contains(bricks, p.To) }) {
+		return
+	}
+	x := old.next()
+	for i := range x.Places {
+		p := &x.Places[i]
+		if slices.Contains(bricks, p.To) {
+			p.To = placement.Brick{}
+		}
+		if !slices.Contains(bricks, p.At) {
+			continue
+		}
+		if p.Lacks = true; !replaced {
+			p.At = placement.Brick{}
+		}
+	}
+	n.shards.set(id, x)
+}
+
+// Forecast lists what would be lost if some bricks were given up, with one sentence for each loss.
+type Forecast []string
+
+// Lossless reports whether no loss is known. Damage that no read or scrub has found yet cannot be foreseen.
+func (f Forecast) Lossless() bool { return len(f) == 0 }
+
+// String returns the first few losses.
+func (f Forecast) String() string {
+	const most = 4
+	if len(f) > most {
+		return fmt.Sprintf("%s; and %d more", strings.Join(f[:most], "; "), len(f)-most)
+	}
+	return strings.Join(f, "; ")
+}
+
+// ForecastLoss returns what would be lost if the bricks were given up or replaced by empty ones.
+func ForecastLoss(s *State, bricks []placement.Brick) (out Forecast) {
+	var left [noCopy + 1][]placement.LinkID
+	var sealed, damaged []placement.LinkID
+	blocks := uint64(0)
+	given := func(b placement.Brick) bool { return slices.Contains(bricks, b) }
+	for _, id := range s.Links() {
+		l := s.LinkInfo(id)
+		if on := l.membersOn(bricks) &^ l.Blank; on != 0 {
+			left[l.remainder(on)] = append(left[l.remainder(on)], id)
+		}
+		if x := s.shards.get(id); x != nil && slices.ContainsFunc(x.Places, func(p ShardPlace) bool { return given(p.At) }) &&
+			!s.SealedSurvives(id, func(b placement.Brick) bool { return !given(b) }) {
+			sealed = append(sealed, id)
+		}
+		if n := s.Scrubbed(id).Awaited; n > 0 && slices.ContainsFunc(AwaitedBy(s, id), given) {
+			damaged, blocks = append(damaged, id), blocks+n
+		}
+	}
+	out = append(forecastGaps(s, left[noCopy], "no other copy exists"), forecastGaps(s, left[outdatedCopy], "only an outdated copy remains")...)
+	add := func(links []placement.LinkID, text string) {
+		if disks := s.disksOn(links); len(disks) > 0 {
+			out = append(out, fmt.Sprintf(text, phrase.Named("disk", disks)))
+		}
+	}
+	add(left[incompleteCopy], "the blocks of %s that the remaining nodes have not copied yet")
+	add(sealed, "the erasure-coded data of %s that has too few shards left")
+	add(damaged, phrase.Size(blocks*placement.BlockSize)+" of %s whose remaining copies are damaged")
+	return out
+}
+
+// forecastGaps describes the gaps that links would leave in each disk and its snapshots.
+func forecastGaps(s *State, links []placement.LinkID, why string) (out Forecast) {
+	if len(links) == 0 {
+		return nil
+	}
+	lost := positionsByGMap(links)
+	bytes := func(family placement.Family, size uint64) uint64 {
+		g := s.gmaps[s.families.get(family).GMap]
+		positions := lost[g.ID]
+		return BlocksIn(g, family, size, positions.Has) * placement.BlockSize
+	}
+	for _, d := range s.Disks() {
+		var parts []string
+		if n := min(bytes(d.Family, d.Size), d.Size); n > 0 {
+			parts = append(parts, fmt.Sprintf("%s of disk %s (%s)", phrase.Size(n), d.Name, phrase.Size(d.Size)))
+		}
+		snapshots := slices.DeleteFunc(s.Snapshots(d.ID), func(x *Snapshot) bool {
+			_, hit := lost[s.families.get(x.Family).GMap]
+			return !hit || x.Internal()
+		})
+		if len(snapshots) > 0 {
+			parts = append(parts, fmt.Sprintf("parts of %s of %s", phrase.Count(len(snapshots), "snapshot"), d.Name))
+		}
+		if len(parts) > 0 {
+			out = append(out, phrase.And(parts)+": "+why)
+		}
+	}
+	return out
+}

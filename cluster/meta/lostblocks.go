@@ -1,0 +1,215 @@
+package meta
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"petal/cluster/meta/metapb"
+	"petal/placement"
+)
+
+// The head of a link lists which blocks each disk and snapshot has lost there, and keeps the list in the cluster state up to
+// date while hosts overwrite them. The list leaves out a gap that nothing has overwritten, because its blocks follow from
+// the placement.
+
+const (
+	MaxLostParts = 64 // disks and snapshots in the list of one link
+	MaxLostRuns  = 16 // runs of each of them
+
+	// ListLost lists at most maxListedRuns runs for each of the first maxListed disks and snapshots.
+	maxListed, maxListedRuns = 64, 256
+)
+
+// Run is a range of 4 KiB blocks of a disk.
+type Run struct{ First, Count uint64 }
+
+// AppendRun appends a run that lies behind all others, or extends the last one. It drops the run if there would be more
+// than most.
+func AppendRun(runs []Run, r Run, most int) []Run {
+	if n := len(runs); n > 0 && runs[n-1].First+runs[n-1].Count == r.First {
+		runs[n-1].Count += r.Count
+	} else if n < most {
+		runs = append(runs, r)
+	}
+	return runs
+}
+
+// BlocksOf returns the number of 4 KiB blocks of a disk of size bytes, including a partial last block.
+func BlocksOf(size uint64) uint64 { return (size + placement.BlockSize - 1) / placement.BlockSize }
+
+// BlocksIn returns how many of the blocks in the first size bytes of a disk belong to the selected links.
+func BlocksIn(g *placement.GMap, f placement.Family, size uint64, selected func(position uint32) bool) (n uint64) {
+	const period = placement.Buckets * placement.BlocksPerChunk // blocks after which the buckets repeat
+	periods, rest := BlocksOf(size)/period, BlocksOf(size)%period
+	for c := range uint64(placement.Buckets) {
+		if selected(g.Position(placement.BucketOf(f, placement.Chunk(c)))) {
+			n += periods*placement.BlocksPerChunk + min(rest-min(rest, c*placement.BlocksPerChunk), placement.BlocksPerChunk)
+		}
+	}
+	return n
+}
+
+// End returns the offset in bytes at which the gap ends in a disk of size bytes.
+func (g *Gap) End(size uint64) uint64 {
+	return min(size, (g.Size+placement.ChunkSize-1)/placement.ChunkSize*placement.ChunkSize)
+}
+
+// LostBlocks returns the head's last list of a link's lost blocks, or nil. The caller must not modify it.
+func LostBlocks(s *State, id placement.LinkID) []*metapb.LostPart {
+	return s.lostBlocks.get(id).GetParts()
+}
+
+// setLostBlocks replaces the list of a link's lost blocks, and ends the gaps that have been overwritten completely.
+func setLostBlocks(n *State, c *metapb.LostBlocks) error {
+	l, err := n.linkAt(c.Gmap, c.Position, c.Ver)
+	if err != nil {
+		return err
+	}
+	if err := checkLostParts(c.Parts); err != nil {
+		return err
+	}
+	var link placement.Positions
+	link.Add(c.Position)
+	for _, x := range c.Overwritten {
+		id, err := idOf(x.Disk, "disk id")
+		if err != nil {
+			return err
+		}
+		// After a rollback, the disk is in another epoch and may have the gap again.
+		old := n.disks.get(id)
+		if old == nil || old.Gaps.In(c.Position) == nil || uint32(old.Family) != x.Family || uint32(old.Epoch) != x.Epoch {
+			continue
+		}
+		d := *old
+		d.Gaps = d.Gaps.without(link)
+		if n.disks.set(id, &d); d.Gaps == nil {
+			n.event("disk.gaps-overwritten", AboutDisk(&d), "the lost parts of disk %s have been overwritten", d.Name)
+		}
+	}
+	if n.lostBlocks.remove(l.ID); len(c.Parts) > 0 {
+		n.lostBlocks.set(l.ID, &metapb.LostBlocks{Gmap: c.Gmap, Position: c.Position, Parts: c.Parts})
+	}
+	if c.Prune {
+		pruneGapBounds(n)
+	}
+	return nil
+}
+
+func checkLostParts(parts []*metapb.LostPart) error {
+	bad := func(p *metapb.LostPart) bool {
+		return len(p.Disk) != len(ID{}) || len(p.Cut) != len(ID{}) || len(p.Runs) > 2*MaxLostRuns || len(p.Runs)%2 != 0
+	}
+	if len(parts) > MaxLostParts || slices.ContainsFunc(parts, bad) {
+		return refuse(ErrInvalid, "list of lost blocks", "it is too long or malformed", "")
+	}
+	return nil
+}
+
+// LostData describes the blocks of a disk or snapshot that cannot be read.
+type LostData struct {
+	Disk     *Disk
+	Snapshot *Snapshot // nil for the disk itself
+	Blocks   uint64
+	Runs     []Run             // sorted; they may cover fewer than Blocks
+	Awaited  []placement.Brick // bricks out of service that may have a good copy of some of the blocks
+}
+
+// lostKey identifies a disk, whose cut is zero, or a snapshot.
+type lostKey struct{ disk, cut ID }
+
+// lostPart is the entry of a disk or snapshot in the list of a link.
+type lostPart struct {
+	link placement.LinkID
+	*metapb.LostPart
+}
+
+// ListLost returns the disks and snapshots that have unreadable blocks: first the disks by name, then the snapshots. It omits
+// the snapshots that petal has taken for its own use.
+func ListLost(s *State) (disks []LostData) {
+	parts := map[lostKey][]lostPart{}
+	for id, x := range s.lostBlocks.all() {
+		for _, p := range x.Parts {
+			key := lostKey{ID(p.Disk), ID(p.Cut)}
+			parts[key] = append(parts[key], lostPart{id, p})
+		}
+	}
+	if len(parts) == 0 && !slices.ContainsFunc(s.Families(), func(f *Family) bool { return len(f.GapBounds) > 0 }) {
+		return nil
+	}
+	var snapshots []LostData
+	add := func(list *[]LostData, x LostData, as *Disk, listed []lostPart) {
+		if as.Gaps == nil && len(listed) == 0 {
+			return
+		}
+		most := maxListedRuns
+		if len(*list) >= maxListed {
+			most = 0
+		}
+		if countLost(s, &x, as, listed, most); x.Blocks > 0 {
+			*list = append(*list, x)
+		}
+	}
+	for _, d := range s.Disks() {
+		add(&disks, LostData{Disk: d}, d, parts[lostKey{disk: d.ID}])
+		for _, x := range s.Snapshots(d.ID) {
+			if !x.Internal() {
+				add(&snapshots, LostData{Disk: d, Snapshot: x}, x.AsDisk(), parts[lostKey{d.ID, x.Cut}])
+			}
+		}
+	}
+	return append(disks, snapshots...)
+}
+
+// countLost fills in x from the heads' lists, and from the gaps that those do not mention. It keeps at most most runs.
+func countLost(s *State, x *LostData, d *Disk, listed []lostPart, most int) {
+	g := s.gmaps[s.families.get(d.Family).GMap]
+	var known placement.Positions
+	var runs []Run
+	for _, p := range listed {
+		if p.link.GMap != g.ID { // the disk has switched to its copy
+			continue
+		}
+		known.Add(p.link.Position)
+		x.Blocks += p.Blocks
+		for pair := range slices.Chunk(p.Runs, 2) {
+			runs = append(runs, Run{pair[0], pair[1]})
+		}
+		if s.Scrubbed(p.link).Awaited > 0 {
+			x.Awaited = append(x.Awaited, AwaitedBy(s, p.link)...)
+		}
+	}
+	for _, gap := range d.Gaps.all() {
+		selected := func(position uint32) bool { return gap.Links.Has(position) && !known.Has(position) }
+		end := gap.End(d.Size)
+		blocks := BlocksIn(g, d.Family, end, selected)
+		x.Blocks += blocks
+		var some []Run
+		for first := uint64(0); blocks > 0 && len(some) < most; first += placement.BlocksPerChunk {
+			if first >= 16*maxListedRuns*placement.Buckets { // a gap in all links is a single run of any length
+				break
+			}
+			if selected(g.Position(placement.BucketOf(d.Family, placement.Chunk(first/placement.BlocksPerChunk)))) {
+				count := min(blocks, placement.BlocksPerChunk)
+				some, blocks = AppendRun(some, Run{first, count}, most), blocks-count
+			}
+		}
+		runs = append(runs, some...)
+	}
+	slices.SortFunc(runs, func(a, b Run) int { return cmp.Compare(a.First, b.First) })
+	for _, r := range runs {
+		x.Runs = AppendRun(x.Runs, r, most)
+	}
+	x.Awaited = sortedBricks(x.Awaited)
+}
+
+func decodeLostBlocks(s *State, p *metapb.State) error {
+	for _, x := range p.LostBlocks {
+		id := linkID(x.Gmap, x.Position)
+		if s.initialMembers(id) == nil || checkLostParts(x.Parts) != nil {
+			return fmt.Errorf("meta: the list of lost blocks of %s is invalid", linkThing(id))
+		}
+		s.lostBlocks.set(id, x)
+	}
+	return nil
+}

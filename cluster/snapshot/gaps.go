@@ -1,0 +1,42 @@
+package snapshot
+
+import (
+	"fmt"
+	"slices"
+
+	"petal/cluster/job"
+	"petal/cluster/meta"
+	"petal/cluster/phrase"
+)
+
+// gapItems lists, for each placement, the disks whose current epoch is hidden by a gap (meta.Gap). Writes to the gap wait
+// until a cut has given the disk a new epoch. A second cut by another node only adds an epoch, which is merged later. A
+// replica needs no cut, because it takes no writes.
+func (m *Manager) gapItems() (items []job.Item) {
+	s := m.c.State()
+	var gmaps []uint32
+	names := map[uint32][]string{}
+	for _, d := range s.Disks() {
+		if !d.Gaps.Hide(d.Epoch) || d.Replica || d.Held {
+			continue
+		}
+		gmap := s.Family(d.Family).GMap
+		if !slices.Contains(gmaps, gmap) {
+			gmaps = append(gmaps, gmap)
+		}
+		if len(names[gmap]) < meta.MaxCutDisks {
+			names[gmap] = append(names[gmap], d.Name)
+		}
+	}
+	for _, gmap := range gmaps {
+		var disks []CutDisk
+		for _, name := range names[gmap] {
+			disks = append(disks, CutDisk{Disk: name})
+		}
+		items = append(items, job.Item{
+			Subject: fmt.Sprint(gmap), Name: "making the lost parts of " + phrase.Named("disk", names[gmap]) + " writable",
+			Run: func(t *job.Task) error { return m.take(t, disks) },
+		})
+	}
+	return items
+}
