@@ -84,18 +84,20 @@ func TestMethodCounts(t *testing.T) {
 // timerUsers lists the functions in cluster and cluster/snapshot that may set timers, each with the reason why
 // it is not a job.
 var timerUsers = map[string]string{
-	"base.later":              "defers a call without a delay",
-	"base.retry":              "start: waits for a majority",
-	"Node.greetPeers":         "start: limits the wait for other nodes",
-	"Node.openFurtherBricks":  "start: limits the wait for the bricks",
-	"Node.openAndRecordStart": "start: logs a slow brick",
-	"Node.destage":            "start: replaces the brick's goroutine in a Manual node",
-	"Trust.renew":             "start: the certificate must be valid before the node connects",
-	"askToJoin":               "start: runs before there is a node",
-	"lastLease.record":        "lease: records the time of the last lease",
-	"Node.handOver":           "lease: limits the wait for the takeover",
-	"Node.closeRemoved":       "a single grace period before a removed brick is closed",
-	"Trust.awaitAuthority":    "a bounded wait within an admin request",
+	"base.later":                      "defers a call without a delay",
+	"base.retry":                      "start: waits for a majority",
+	"Node.greetPeers":                 "start: limits the wait for other nodes",
+	"base.awaitDrives":                "start: limits the wait for the bricks",
+	"brickList.awaitUnlessHanging":    "stop: limits the wait for the bricks",
+	"brickList.watch":                 "probes the drives, also while the node has no lease",
+	"openingBrick.openAndRecordStart": "start: logs a slow brick",
+	"Node.destage":                    "start: replaces the brick's goroutine in a Manual node",
+	"Trust.renew":                     "start: the certificate must be valid before the node connects",
+	"askToJoin":                       "start: runs before there is a node",
+	"lastLease.record":                "lease: records the time of the last lease",
+	"Node.handOver":                   "lease: limits the wait for the takeover",
+	"Node.closeRemoved":               "a single grace period before a removed brick is closed",
+	"Trust.awaitAuthority":            "a bounded wait within an admin request",
 }
 
 // TestTimers checks that the node's background work runs in package job, which reports its failures and

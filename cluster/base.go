@@ -38,7 +38,7 @@ type base struct {
 
 	readyGroup  atomic.Pointer[consensus.Group] // equals group once that is open; for the transport's callbacks, which may come earlier
 	state       atomic.Pointer[meta.State]
-	storage     atomic.Pointer[storage] // nil until the first brick is open, and on a witness
+	storage     atomic.Pointer[storage] // nil until the node has an incarnation, and on a witness
 	incarnation atomic.Uint64           // 0 until the node serves
 	syncs       sharedCall
 

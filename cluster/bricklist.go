@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"petal/cluster/meta"
@@ -18,12 +19,14 @@ type configuredBrick struct {
 	env BrickEnv
 
 	// The following fields are protected by brickList.mu.
-	tried  bool    // an attempt to open the brick has begun
-	id     meta.ID // the brick found at Path; zero until its superblock has been read
-	failed error   // reason why the brick could not be opened
+	unlisted bool    // the configuration has been reloaded without it
+	tried    bool    // an attempt to open the brick has begun
+	id       meta.ID // the brick found at Path; zero until its superblock has been read
+	failed   error   // reason why the brick could not be opened
 
 	closing   bool             // the brick was removed from the cluster state and from storage.bricks
 	successor *configuredBrick // brick to open at the same path after this one has closed
+	closed    bool             // the node has closed the brick while it stops
 }
 
 // brickList tracks the bricks that the configuration names, whether or not they are open.
@@ -32,18 +35,20 @@ type brickList struct {
 
 	mu   sync.Mutex
 	list []*configuredBrick // replaced, never modified
+
+	flushing atomic.Int32 // bricks that respond and are being closed
 }
 
 func newBrickList(b *base) *brickList {
 	l := &brickList{base: b}
 	for i, o := range b.opt.Bricks {
 		o.AcceptLoss = o.AcceptLoss || b.opt.AcceptLoss
-		l.list = append(l.list, &configuredBrick{BrickOptions: o, env: b.env.Bricks[i], tried: i == 0})
+		l.list = append(l.list, &configuredBrick{BrickOptions: o, env: b.env.Bricks[i]})
 	}
 	return l
 }
 
-// all returns the configured bricks, beginning with the node's first brick.
+// all returns the configured bricks.
 func (l *brickList) all() []*configuredBrick {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -92,7 +97,7 @@ func (l *brickList) update(list []BrickOptions, env func(*BrickOptions) BrickEnv
 	defer l.mu.Unlock()
 	used := slices.DeleteFunc(slices.Clone(l.list), func(c *configuredBrick) bool { return !l.isUsed(c) })
 	for _, c := range used {
-		c.successor = nil
+		c.successor, c.unlisted = nil, !slices.ContainsFunc(list, func(o BrickOptions) bool { return o.Path == c.Path })
 	}
 	for _, c := range wanted {
 		if at := slices.IndexFunc(used, func(o *configuredBrick) bool { return o.Path == c.Path }); at < 0 {
@@ -105,14 +110,14 @@ func (l *brickList) update(list []BrickOptions, env func(*BrickOptions) BrickEnv
 	return fresh
 }
 
-// whyNotOpen returns why a brick other than the first is not in service, or nil if it may open soon. It
+// whyNotOpen returns why a brick is not in service, or nil if it may open soon. It
 // ignores a configured path that now holds a different brick of this node.
 func (l *brickList) whyNotOpen(b *meta.Brick) error {
 	node := l.State().Node(l.self)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, c := range l.list {
-		if other := numberOf(node, c.id); c.Path == b.Path && (other == 0 || other == b.Number) {
+		if other, known := node.BrickWithID(c.id); c.Path == b.Path && (!known || other.Number == b.Number) {
 			return c.failed
 		}
 	}
@@ -147,6 +152,9 @@ func (l *brickList) markFailed(c *configuredBrick, why error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c.failed = why
+	if c.unlisted && !l.isUsed(c) { // it was replaced while its drive was hanging
+		l.list = slices.DeleteFunc(slices.Clone(l.list), func(o *configuredBrick) bool { return o == c })
+	}
 }
 
 func (l *brickList) markClosing(c *configuredBrick) {
@@ -170,11 +178,15 @@ func (l *brickList) status(s *storage) (out []BrickStatus) {
 	for _, c := range l.all() {
 		l.mu.Lock()
 		x := BrickStatus{Path: c.Path, Direct: c.env.FS.Direct(), Failed: cmp.Or(c.failed, ErrOpening)}
+		leaving := l.isLeaving(c)
 		l.mu.Unlock()
+		if leaving {
+			x.Failed = ErrOpening
+		}
 		for _, b := range s.bricks {
-			if b.conf == c {
+			if b.conf == c && !leaving {
 				journal, capacity := b.JournalFill()
-				x.Number, x.Failed, x.ChecksumErrors = b.number, b.Failed(), b.Stats().BadBlocks
+				x.Number, x.Failed, x.ChecksumErrors = b.number, l.outOfService(b), b.Stats().BadBlocks
 				x.Used, x.Available, x.Total = b.Space()
 				x.StateCopyStale = b.StateCopyStale()
 				x.JournalUsed, x.JournalCapacity = uint64(journal), uint64(capacity)
@@ -187,8 +199,8 @@ func (l *brickList) status(s *storage) (out []BrickStatus) {
 	return out
 }
 
-// ErrOpening is the value of BrickStatus.Failed while the brick is being opened.
-var ErrOpening = errors.New("it is being opened")
+// ErrOpening is the value of BrickStatus.Failed while the brick is being opened, or closed after its removal.
+var ErrOpening = errors.New("it is being opened or closed")
 
 // scrubbedSince reports whether every damaged chunk (see brick.Damage) has been deleted, or its link has been
 // scrubbed since the damage was last seen. A scrub that finds the damage updates that time.

@@ -24,7 +24,7 @@ func (c *memCluster) add(i int, path string, d memDisk) {
 	s := c.nodes[i]
 	s.opt.Bricks = append(s.opt.Bricks, BrickOptions{Path: path, Journal: 16 << 20, Capacity: 256 << 20})
 	s.more = append(s.more, d)
-	s.addBricks(s.opt.Bricks, func(o *BrickOptions) BrickEnv { return BrickEnv{FS: d.disk, MapFS: d.maps, Path: o.Path} })
+	s.AddBricksIn(s.opt.Bricks, func(o *BrickOptions) BrickEnv { return BrickEnv{FS: d.disk, MapFS: d.maps, Path: o.Path} })
 }
 
 // used waits until a node serves a brick.
@@ -93,7 +93,7 @@ func brickComesBackAtOnce(t *testing.T) {
 		}
 	}
 	c.add(0, "/second", d) // the configuration then omits it again
-	s.addBricks(s.opt.Bricks[:1], nil)
+	s.AddBricksIn(s.opt.Bricks[:1], nil)
 	for len(s.Status().Bricks) > 1 {
 		<-time.After(time.Second)
 	}
@@ -196,7 +196,7 @@ func failedBrickIsRetried(t *testing.T) {
 		t.Errorf("the bricks are %+v", b)
 	}
 	c.ends()
-	s.addBricks(s.opt.Bricks, func(o *BrickOptions) BrickEnv { return BrickEnv{FS: d.disk, MapFS: d.maps, Path: o.Path} })
+	s.AddBricksIn(s.opt.Bricks, func(o *BrickOptions) BrickEnv { return BrickEnv{FS: d.disk, MapFS: d.maps, Path: o.Path} })
 	c.used(0, 1)
 	if n := c.served(2); n != c.chunks {
 		t.Errorf("%d of %d chunks are readable again", n, c.chunks)

@@ -261,11 +261,11 @@ func brickIsMissing(t *testing.T) {
 	}
 }
 
-// TestFurtherBrickIsNotTheFirst checks that a further brick is refused as the first, even if a loss is
-// accepted, because its data would be discarded.
-func TestFurtherBrickIsNotTheFirst(t *testing.T) { virtual(t, furtherBrickIsNotTheFirst) }
+// TestOrderOfBricks checks that the order of the bricks in the configuration does not matter, even if a loss is
+// accepted.
+func TestOrderOfBricks(t *testing.T) { virtual(t, orderOfBricks) }
 
-func furtherBrickIsNotTheFirst(t *testing.T) {
+func orderOfBricks(t *testing.T) {
 	c := newScattered(t)
 	s := c.nodes[0]
 	swap := func() {
@@ -276,11 +276,6 @@ func furtherBrickIsNotTheFirst(t *testing.T) {
 	c.kill(0)
 	swap()
 	s.opt.AcceptLoss = true
-	if _, err := OpenWith(s.opt, c.env(s)); !errors.Is(err, meta.ErrInUse) {
-		t.Fatalf("the node started: %v", err)
-	}
-	swap()
-	s.opt.AcceptLoss = false
 	c.start(0)
 	if n := c.served(2); n != c.chunks {
 		t.Errorf("%d of %d chunks are left", n, c.chunks)

@@ -260,7 +260,7 @@ func (r *damageRig) judge(t *testing.T, dir, name, what string, row int) {
 			kind.older != "" && what == "copy: before" && strings.Contains(text, kind.older) ||
 			what == "directory deleted" && strings.Contains(text, path.Base(path.Dir(name)))
 	}
-	n, err := Open(damageOptions(t, dir, &log))
+	n, err := openWhole(damageOptions(t, dir, &log))
 	if err != nil {
 		t.Logf("refused: %v\nhint: %s", err, meta.HintOf(err))
 		if kind.harmless && what != "directory deleted" || !names(err.Error()) || meta.HintOf(err) == "" {

@@ -25,7 +25,7 @@ func openRefusesOthersBricks(t *testing.T) {
 		t.Helper()
 		c.open(i)
 		<-c.nodes[i].Ready()
-		if err := c.nodes[i].Failed(); !errors.Is(err, kind) {
+		if err := c.nodes[i].Status().Bricks[0].Failed; !errors.Is(err, kind) {
 			t.Errorf("%s: %v", what, err)
 		}
 		c.kill(i)
@@ -42,7 +42,7 @@ func openRefusesOthersBricks(t *testing.T) {
 	if err := brick.Create(o, brick.Identity{Cluster: s.ClusterID(), Server: uint32(a.id), Brick: [16]byte{7}}); err != nil {
 		t.Fatal(err)
 	}
-	refused("a different brick of the same node", 1, meta.ErrInvalid)
+	refused("a different brick of the same node", 1, meta.ErrNotFound)
 	a.disk, a.maps = own, maps
 	c.kill(2)
 	swap()

@@ -68,7 +68,7 @@ func spaceJob(n *Node) job.Job {
 }
 
 // spaceItems returns a job item for each brick whose fullness, capacity or path differs from the cluster
-// state. It also updates dataBytes, and closes the bricks that have been removed.
+// state, or whose drive has stopped or resumed responding. It also updates dataBytes, and closes the bricks that have been removed.
 func spaceItems(n *Node) (items []job.Item) {
 	st, s := n.storage.Load(), n.State()
 	self := s.Node(n.self)
@@ -85,6 +85,9 @@ func spaceItems(n *Node) (items []job.Item) {
 			continue
 		}
 		known, path, total := all[at], b.conf.Path, space.Total
+		if cmd := n.bricks.stallReport(s, b); cmd != nil {
+			items = append(items, proposalItem(n, fmt.Sprint("stall ", b.number), fmt.Sprintf("the report on the drive of brick %s of node %s", path, self.Name), cmd))
+		}
 		full := fullness(space.Used, total, known.Full)
 		resized := max(total, known.Capacity)-min(total, known.Capacity) > total/20 // other users of the file system can change the capacity
 		if b.Failed() != nil || full == known.Full && !resized && path == known.Path {
@@ -94,13 +97,18 @@ func spaceItems(n *Node) (items []job.Item) {
 			Node: uint32(n.self), Incarnation: n.incarnation.Load(), Brick: b.number, Path: path, FullPercent: uint32(full), Bytes: total,
 		})
 		name := fmt.Sprintf("the report of free space on brick %s of node %s", path, self.Name)
-		items = append(items, job.Item{Subject: fmt.Sprint(b.number), Name: name, Run: func(t *job.Task) error {
-			_, err := job.Call(t, func(done func(*meta.State, error)) { n.ProposeAsync(cmd, done) })
-			return err
-		}})
+		items = append(items, proposalItem(n, fmt.Sprint(b.number), name, cmd))
 	}
 	n.dataBytes.Store(held)
 	return items
+}
+
+// proposalItem returns a job item that proposes a command.
+func proposalItem(n *Node, subject, name string, cmd *metapb.Command) job.Item {
+	return job.Item{Subject: subject, Name: name, Run: func(t *job.Task) error {
+		_, err := job.Call(t, func(done func(*meta.State, error)) { n.ProposeAsync(cmd, done) })
+		return err
+	}}
 }
 
 // logSpace logs the bricks of all nodes that have passed a threshold between two states.
@@ -110,14 +118,13 @@ func (n *Node) logSpace(old, now *meta.State) {
 		if was == nil || was == srv {
 			continue
 		}
-		before := was.AllBricks()
-		for i, b := range srv.AllBricks() {
-			switch {
-			case i >= len(before) || before[i].Full == b.Full:
-			case b.Full > before[i].Full:
+		for _, b := range srv.AllBricks() {
+			switch before := was.Brick(b.Number); {
+			case before.Full == b.Full:
+			case b.Full > before.Full:
 				n.opt.Log.Warn("a brick is running out of space", "server", srv.Name, "brick", b.Number, "beyond_percent", b.Full)
 			default:
-				n.opt.Log.Info("a brick has space again", "server", srv.Name, "brick", b.Number, "below_percent", before[i].Full)
+				n.opt.Log.Info("a brick has space again", "server", srv.Name, "brick", b.Number, "below_percent", before.Full)
 			}
 		}
 	}

@@ -114,8 +114,8 @@ func refusedStartUndoesNothing(t *testing.T) {
 	for range 2 {
 		c.open(0)
 		<-s.Ready()
-		if err := s.Failed(); err == nil || !strings.Contains(err.Error(), "were damaged in the journal") {
-			t.Fatalf("the node starts: %v", err)
+		if err := s.Status().Bricks[0].Failed; err == nil || !strings.Contains(err.Error(), "were damaged in the journal") {
+			t.Fatalf("the brick is opened: %v", err)
 		}
 		c.kill(0)
 	}

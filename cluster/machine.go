@@ -19,13 +19,13 @@ import (
 var ErrNoCluster = errors.New("cluster: this node belongs to no cluster yet")
 
 // Open starts a node on its directory and bricks. If they are empty and the node has no cluster address, it
-// becomes a cluster by itself. Open fails if a brick belongs to another cluster or is newer than the cluster
-// state, if the state is damaged, or if another process uses the directories.
+// becomes a cluster by itself. Open fails if a brick is newer than the cluster state, if the state is damaged, or
+// if another process uses the node's directory. Status reports the bricks that could not be opened.
 //
 // A standalone node is already serving when Open returns. A node with peers begins to serve later, when it can
 // reach a majority of the voters (see Started and Ready). Failed reports an error in that later part of the start.
 func Open(opt Options) (*Node, error) {
-	env, id, err := realEnv(&opt)
+	env, id, err := lazyEnv(&opt)
 	if err != nil {
 		return nil, err
 	}
@@ -42,7 +42,16 @@ func Open(opt Options) (*Node, error) {
 }
 
 // realEnv checks and completes opt, and returns the Env of the real machine. id is nil if the node is standalone.
+// It fails if the directory of the first brick is unusable.
 func realEnv(opt *Options) (env Env, id *identity, err error) {
+	if env, id, err = lazyEnv(opt); err == nil && len(opt.Bricks) > 0 {
+		env.Bricks[0].FS, err = openBrickDir(opt.Bricks[0].Path, opt.Log)
+	}
+	return env, id, err
+}
+
+// lazyEnv is like realEnv, but does not access the drives of the bricks, any of which may hang.
+func lazyEnv(opt *Options) (env Env, id *identity, err error) {
 	if err := opt.check(); err != nil {
 		return env, nil, err
 	}
@@ -55,15 +64,7 @@ func realEnv(opt *Options) (env Env, id *identity, err error) {
 	}
 	env = Env{FS: dir, Clock: times.Real{}, Wall: time.Now, Rand: func(b []byte) { rand.Read(b) }}
 	for i := range opt.Bricks {
-		if i > 0 {
-			env.Bricks = append(env.Bricks, furtherBrickEnv(&opt.Bricks[i], opt.Log))
-			continue
-		}
-		b, err := realBrickEnv(&opt.Bricks[0], opt.Log)
-		if err != nil {
-			return env, nil, err
-		}
-		env.Bricks = append(env.Bricks, b)
+		env.Bricks = append(env.Bricks, lazyBrickEnv(&opt.Bricks[i], opt.Log))
 	}
 	if id, err = readIdentity(dir); id == nil && err == nil {
 		id, err = restoreIdentity(opt, dir)
@@ -71,29 +72,25 @@ func realEnv(opt *Options) (env Env, id *identity, err error) {
 	return env, id, err
 }
 
-// realBrickEnv opens the directory of a brick, and creates it if it is missing.
-func realBrickEnv(b *BrickOptions, log *slog.Logger) (BrickEnv, error) {
-	if err := os.MkdirAll(b.Path, 0o700); err != nil {
-		return BrickEnv{}, err
+// openBrickDir opens the directory of a brick, and creates it if it is missing.
+func openBrickDir(path string, log *slog.Logger) (vfs.FS, error) {
+	if err := os.MkdirAll(path, 0o700); err != nil {
+		return nil, err
 	}
-	bfs, err := vfs.NewOS(b.Path)
+	dir, err := vfs.NewOS(path)
 	if err != nil {
-		return BrickEnv{}, fmt.Errorf("brick %s: %w", b.Path, err)
+		return nil, fmt.Errorf("brick %s: %w", path, err)
 	}
-	if !bfs.Direct() {
-		log.Warn("the file system has no O_DIRECT: the brick goes through the page cache, with O_DSYNC", "brick", b.Path)
+	if !dir.Direct() {
+		log.Warn("the file system has no O_DIRECT: the brick goes through the page cache, with O_DSYNC", "brick", path)
 	}
-	return BrickEnv{FS: bfs, Path: b.Path}, nil
+	return dir, nil
 }
 
-// furtherBrickEnv is realBrickEnv for a brick that the node can start without. If the directory cannot be
-// opened, each use of the brick returns that error.
-func furtherBrickEnv(b *BrickOptions, log *slog.Logger) BrickEnv {
-	env, err := realBrickEnv(b, log)
-	if err != nil {
-		env = BrickEnv{FS: vfs.Unusable(err), Path: b.Path}
-	}
-	return env
+// lazyBrickEnv returns the storage of a brick whose directory is opened at its first use.
+func lazyBrickEnv(b *BrickOptions, log *slog.Logger) BrickEnv {
+	path := b.Path
+	return BrickEnv{FS: vfs.Lazy(func() (vfs.FS, error) { return openBrickDir(path, log) }), Path: path}
 }
 
 // restoreIdentity recreates a lost identity file from the node's certificate. It returns nil if the node has

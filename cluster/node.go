@@ -27,8 +27,8 @@ import (
 // Node is one node of the cluster, with its copy of the cluster state, its bricks, its members of links and
 // the volumes that it coordinates. It is safe for concurrent use. A start passes these steps:
 //
-//	OpenWith -> state up to date -> Start committed -> brick opened -> serving
-//	            (needs a majority)  (incarnation)      (records start)
+//	OpenWith -> state up to date -> Start committed -> bricks opened -> serving
+//	            (needs a majority)  (incarnation)      (record start)
 //
 // The parts drive each other through callbacks, so a Manual node needs no goroutine.
 type Node struct {
@@ -190,8 +190,8 @@ func (n *Node) openGroup() (err error) {
 	n.group, err = consensus.Open(consensus.Config{
 		FS: n.env.FS, Dir: "meta", Self: n.self, Generation: n.generation, Clock: n.env.Clock, Times: n.opt.Times, Wall: n.env.Wall,
 		Transport: raftTransport{&n.base}, Rand: n.env.random(), Manual: n.env.Manual, Log: n.opt.Log,
-		Healthy: n.healthy, Unreached: n.Isolation.unreached, Held: n.dataBytes.Load,
-		Witnessed: func(c meta.ID) uint64 { return highestIndexSeen(n.env.Bricks, c, n.self) },
+		Unreached: n.Isolation.unreached, Held: n.dataBytes.Load,
+		Witnessed: func(c meta.ID) uint64 { return highestIndexSeen(&n.base, c) },
 		OnLease:   n.leaseChanged, OnLive: n.Isolation.leasesChanged, OnFail: n.fail, OnReservation: n.reservations.changed,
 	})
 	if err != nil {

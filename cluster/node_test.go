@@ -240,9 +240,14 @@ func TestOpenRefusesForeignParts(t *testing.T) {
 	foreign := testOptions(dir)
 	foreign.Bricks[0].Path = filepath.Join(other, "brick")
 	wantRefusal(t, "another cluster's brick", foreign, meta.ErrInUse)
-	missing := testOptions(dir)
-	missing.Bricks[0].Path = filepath.Join(dir, "elsewhere")
-	wantRefusal(t, "a brick that is not mounted", missing, meta.ErrNotFound)
+	path, away := testOptions(dir).Bricks[0].Path, filepath.Join(dir, "elsewhere")
+	if err := os.Rename(path, away); err != nil {
+		t.Fatal(err)
+	}
+	wantRefusal(t, "a brick that is not mounted", testOptions(dir), meta.ErrNotFound)
+	if err := errors.Join(os.Remove(path), os.Rename(away, path)); err != nil {
+		t.Fatal(err)
+	}
 	fresh := testOptions(dir)
 	fresh.Dir = filepath.Join(t.TempDir(), "node")
 	wantRefusal(t, "a brick without its node's state", fresh, meta.ErrInUse)
@@ -267,12 +272,25 @@ func TestOpenRefusesOldState(t *testing.T) {
 	if err := os.Rename(filepath.Join(dir, "backup"), filepath.Join(dir, "node")); err != nil {
 		t.Fatal(err)
 	}
-	wantRefusal(t, "a state older than the brick", testOptions(dir), meta.ErrOld)
+	if _, err := Open(testOptions(dir)); !errors.Is(err, meta.ErrOld) {
+		t.Errorf("a state older than the brick: %v", err)
+	}
+}
+
+// openWhole is like Open, but also fails if the node cannot open its first brick.
+func openWhole(o Options) (*Node, error) {
+	n, err := Open(o)
+	if err == nil {
+		if err = n.Status().Bricks[0].Failed; err != nil {
+			n.Close(context.Background())
+		}
+	}
+	return n, err
 }
 
 func wantRefusal(t *testing.T, what string, o Options, kind error) {
 	t.Helper()
-	n, err := Open(o)
+	n, err := openWhole(o)
 	if err == nil {
 		n.Close(context.Background())
 		t.Errorf("%s: accepted", what)

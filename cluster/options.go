@@ -26,8 +26,8 @@ type Options struct {
 	Site string
 	// Witness makes the node a voter without data. It must have no bricks.
 	Witness bool
-	// Bricks lists one directory for each drive. The node needs the first to start, and opens the others if
-	// it can.
+	// Bricks lists one directory for each drive. A new node needs the first to start. Later it opens those
+	// that it can, and serves without the others.
 	Bricks []BrickOptions
 	// AcceptLoss opens a brick even if its journal has lost acknowledged writes, or if it is older than the
 	// cluster state records and holds the only copy of some data. Some blocks then hold older data, and it is

@@ -31,7 +31,7 @@ func (r *reclaimer) freeDropped(s, old *meta.State) {
 		if then != nil && now != nil && r.missedDrop(then, now) {
 			for _, b := range st.bricks {
 				if b.Failed() == nil {
-					r.freeForgottenEpochs(&b, now)
+					r.run(func() { r.freeForgottenEpochs(&b, now) }) // the caller must not wait for a drive
 				}
 			}
 		}
@@ -84,6 +84,14 @@ func (r *reclaimer) resume() {
 	s := r.State()
 	r.freeDropped(s, &meta.State{})
 	r.freeForgotten(s)
+}
+
+// restart begins all freeing again, because some of it may be waiting for a brick that has been removed.
+func (r *reclaimer) restart() {
+	r.mu.Lock()
+	clear(r.freeing)
+	r.mu.Unlock()
+	r.resume()
 }
 
 // free frees this node's part of a family, or of one epoch if the key names one, and records that in the

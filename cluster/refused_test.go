@@ -19,8 +19,8 @@ func hasEvent(s *meta.State, words ...string) bool {
 	})
 }
 
-// TestRefusedStartIsReported checks that a node without its brick stops and leaves the reason in the event log,
-// and that events about unknown nodes are limited.
+// TestRefusedStartIsReported checks that a node that refuses to start leaves the reason in the event log, and
+// that events about unknown nodes are limited.
 func TestRefusedStartIsReported(t *testing.T) { virtual(t, refusedStartIsReported) }
 
 func refusedStartIsReported(t *testing.T) {
@@ -29,16 +29,18 @@ func refusedStartIsReported(t *testing.T) {
 	c.kill(2)
 	disk, maps := s.disk, s.maps
 	s.disk, s.maps = vfs.NewMemory(1<<30), pebblefs.NewCrashableMem()
+	s.disk.Stop(meta.ErrNotFound)
+	s.opt.AcceptLoss = true // the node then needs the new brick
 	c.open(2)
 	<-s.Ready()
-	if err := s.Failed(); !errors.Is(err, meta.ErrNotFound) || meta.HintOf(err) == "" {
+	if err := s.Failed(); !errors.Is(err, meta.ErrNotFound) {
 		t.Errorf("without its brick the node starts, or fails with %v", err)
 	}
 	eventually(t, c.nodes[0].Node, func(s *meta.State) bool {
-		return hasEvent(s, "could not start", "the node has kept its data there before")
+		return hasEvent(s, "could not start", "brick /brick")
 	})
 	s.Close(t.Context())
-	s.disk, s.maps = disk, maps
+	s.disk, s.maps, s.opt.AcceptLoss = disk, maps, false
 	c.start(2)
 	for i := range 3 * refusedMax {
 		c.nodes[1].logRefusal(fmt.Sprintf("stranger %d was not let in", i%(2*refusedMax)))

@@ -76,7 +76,9 @@ func planReplacement(opt *Options, env Env, cluster meta.ID, name string, unused
 		}
 		r.Bricks = append(r.Bricks, found)
 	}
-	r.Reached = highestIndexSeen(env.Bricks, cluster, r.Owner)
+	for _, b := range env.Bricks {
+		r.Reached = max(r.Reached, indexSeen(b, cluster, r.Owner))
+	}
 	return r, nil
 }
 

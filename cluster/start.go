@@ -1,11 +1,9 @@
 package cluster
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"petal/cluster/brick"
@@ -45,20 +43,17 @@ func (n *Node) beginStart() {
 	})
 }
 
-// start examines the first brick and requests an incarnation.
+// start examines the bricks and requests an incarnation.
 func (n *Node) start(s *meta.State) {
 	cmd := &metapb.Start{Node: uint32(n.self), Release: meta.ReleaseToAnnounce(s, n.self), Addresses: n.opt.addresses(), Portals: n.opt.Portals,
-		TimesPermille: scaleToRecord(&n.base, s), AcceptLoss: n.opt.AcceptLoss || !n.opt.Witness && n.opt.Bricks[0].AcceptLoss}
+		TimesPermille: scaleToRecord(&n.base, s)}
 	claimAddresses(&n.base, s, cmd)
-	var id brick.Identity
-	if !n.opt.Witness {
-		var err error
-		if id, err = n.identify(s, cmd); err != nil {
-			n.failStart(fmt.Errorf("brick %s: %w", n.opt.Bricks[0].Path, err))
-			return
-		}
+	bricks := examineBricks(n)
+	if err := describeBricks(s, cmd, bricks); err != nil {
+		n.failStart(err)
+		return
 	}
-	n.requestIncarnation(cmd, id)
+	n.requestIncarnation(cmd, bricks)
 }
 
 // failStart records the reason in the event log, where all nodes show it, and then stops the node.
@@ -72,59 +67,15 @@ func (n *Node) failStart(err error) {
 
 // requestIncarnation obtains an incarnation for this process. The cluster state records it before the brick
 // does, so that a crash in between never makes the brick look newer.
-func (n *Node) requestIncarnation(cmd *metapb.Start, id brick.Identity) {
+func (n *Node) requestIncarnation(cmd *metapb.Start, bricks []*openingBrick) {
 	n.proposeUntilDecided(meta.Command(cmd), func(s *meta.State, err error) {
 		if err != nil {
 			n.fail(err)
 			return
 		}
 		incarnation := s.Node(n.self).Incarnation
-		n.run(func() { n.serve(incarnation, id) })
+		n.run(func() { n.serve(incarnation, bricks) })
 	})
-}
-
-// identify adds the first brick's ID and recorded versions to cmd, and creates the brick if the node is new.
-// It refuses a brick that is missing or foreign, which means that the drive was replaced or is not mounted.
-// Applying cmd checks the versions against the cluster state (R14).
-func (n *Node) identify(s *meta.State, cmd *metapb.Start) (id brick.Identity, err error) {
-	first := n.bricks.all()[0]
-	o := n.brickOptions(first, 0)
-	super, err := brick.Peek(o.FS)
-	if err != nil && !errors.Is(err, brick.ErrNoBrick) {
-		return id, err
-	}
-	node := s.Node(n.self)
-	id = brick.Identity{Cluster: s.ClusterID(), Server: uint32(n.self)}
-	switch {
-	case super != nil && (super.Cluster != id.Cluster || super.Server != id.Server):
-		return id, foreignBrickError(super, id)
-	case super != nil && numberOf(node, super.Brick) != 0: // a further brick is listed first; opening it as the first would discard its data
-		return id, &meta.Error{Kind: meta.ErrInUse, Thing: fmt.Sprintf("brick %x", super.Brick),
-			Why: fmt.Sprintf("it is one of this node's further bricks, and the first is %x", node.Bricks[0][:]),
-			Advice: "list the bricks in the configuration in their previous order; if the first is permanently lost, " +
-				"list an empty directory in its place and run `petal serve --accept-loss-of " + first.Path + "`"}
-	case super != nil && len(node.Bricks) > 0 && node.Bricks[0] != meta.ID(super.Brick) && !first.AcceptLoss:
-		return id, &meta.Error{Kind: meta.ErrInvalid, Thing: fmt.Sprintf("brick %x", super.Brick),
-			Why:    fmt.Sprintf("this node's brick is %x", node.Bricks[0][:]),
-			Advice: "correct the path in the configuration; to replace a lost brick with an empty one, run `petal serve --accept-loss-of " + first.Path + "`"}
-	case super != nil:
-		if err := checkNotOlder(s, o, super); err != nil {
-			return id, err
-		}
-		id.Brick = super.Brick
-		cmd.Witnessed, cmd.Links = uint64(super.Incarnation), seenLinks(super)
-	case len(node.Bricks) > 0 && !first.AcceptLoss:
-		return id, &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("brick %x", node.Bricks[0][:]), Why: "the node has kept its data there before",
-			Advice: "mount the drive that holds it, or correct the path in the configuration; if it is permanently lost, `petal serve --accept-loss-of " +
-				first.Path + "` starts with an empty brick (the lost one had the only complete copy of " + s.DisksOnlyOn(n.self) + ")"}
-	default:
-		id.Brick = n.env.newID()
-		if err := brick.Create(o, id); err != nil {
-			return id, err
-		}
-	}
-	cmd.Bricks, cmd.HasWitness = [][]byte{id.Brick[:]}, true
-	return id, nil
 }
 
 // brickOptions returns the options for the brick with the given number in the cluster state.
@@ -148,13 +99,13 @@ func (n *Node) brickOptions(b *configuredBrick, number uint32) brick.Options {
 }
 
 // serve opens the bricks under the given incarnation and begins to serve.
-func (n *Node) serve(incarnation uint64, id brick.Identity) {
+func (n *Node) serve(incarnation uint64, bricks []*openingBrick) {
 	if !n.opt.Witness {
-		if err := n.openStorage(incarnation, id); err != nil {
-			n.failStart(fmt.Errorf("brick %s: %w", n.opt.Bricks[0].Path, err))
+		n.openStorage(incarnation)
+		if err := openBricks(n, incarnation, bricks); err != nil {
+			n.failStart(err)
 			return
 		}
-		n.openFurtherBricks(incarnation)
 	}
 	<-n.introduced
 	if n.net != nil { // not earlier: peers send data as soon as they see the incarnation, so storage must be open
@@ -176,32 +127,24 @@ func (n *Node) serve(incarnation uint64, id brick.Identity) {
 	n.coord.Start(incarnation)
 	n.group.Serve(incarnation)
 	if st != nil {
-		n.destage(st.bricks[0].Brick)
+		n.bricks.watch()
 		for _, b := range st.bricks {
 			if err := b.Failed(); err != nil { // brickFailed cannot report a failure before the node serves
 				n.reportBrickFailed(incarnation, b.number, err)
 			}
 		}
 	}
-	n.confirmStart(incarnation)
 	n.jobs.Add(spaceJob(n))
 	n.snapshots.Start()
-	n.reclaimer.resume()
+	n.run(n.reclaimer.resume) // it reads the map of every brick
 	n.resumeTrims()
 }
 
-// openStorage opens the first brick and the services on it.
-func (n *Node) openStorage(incarnation uint64, id brick.Identity) error {
-	first := n.bricks.all()[0]
-	o := n.brickOptions(first, 0)
-	o.Cluster, o.Server = id.Cluster, id.Server
-	b, rec, err := n.openAndRecordStart(o, incarnation)
-	if err != nil {
-		return err
-	}
-	s := &storage{bricks: []openBrick{{Brick: b, conf: first, probed: new(atomic.Int64)}}}
+// openStorage starts the services that use the bricks. No brick is open yet.
+func (n *Node) openStorage(incarnation uint64) {
+	s := &storage{}
 	s.shards = n.newShards(incarnation)
-	c := replica.Config{FillRate: n.opt.ResyncRate, Self: n.self, Incarnation: incarnation, Store: b, Recovery: rec,
+	c := replica.Config{FillRate: n.opt.ResyncRate, Self: n.self, Incarnation: incarnation,
 		Pool: n.pool, Cache: n.cache, Clock: n.env.Clock, Times: n.times,
 		Shards: s.shards, ReadSource: n.snapshots.ReadSource, Propose: n.linkChanges.propose, Log: n.opt.Log}
 	if n.net != nil {
@@ -219,7 +162,6 @@ func (n *Node) openStorage(incarnation uint64, id brick.Identity) error {
 	if l := n.leaseNow(); l.until != 0 {
 		s.replica.SetLease(l.until, l.index)
 	}
-	return nil
 }
 
 // checkJournalLoss refuses a brick whose journal has lost acknowledged writes that no other node has. The
@@ -305,34 +247,4 @@ func (n *Node) destage(b *brick.Brick) {
 		_ = b.StepFlushMap() // an error marks the brick as failed
 		n.destage(b)
 	})
-}
-
-// confirmStart records in the cluster state that the superblock has recorded this start (R14).
-func (n *Node) confirmStart(incarnation uint64) {
-	if n.opt.Witness {
-		return
-	}
-	n.proposeUntilDecided(meta.Command(&metapb.Confirm{Node: uint32(n.self), Incarnation: incarnation}), func(_ *meta.State, err error) {
-		if err != nil {
-			n.opt.Log.Error("the start could not be confirmed", "error", err)
-		}
-	})
-}
-
-// healthy reports whether this node may renew its lease, which it may not while all its drives are stalled. A
-// drive is stalled if a flush or a lookup in the map takes 2 Times.Lease. If only some drives are stalled,
-// the node gives up just their links.
-func (n *Node) healthy() bool {
-	st, still := n.storage.Load(), 0
-	if st == nil {
-		return true
-	}
-	for _, b := range st.bricks {
-		silent := b.stalled(n.env.Clock.Now(), 2*n.times.Current().Lease)
-		if silent {
-			still++
-		}
-		st.replica.Silent(b.number, silent && len(st.bricks) > 1)
-	}
-	return still < len(st.bricks)
 }

@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"sync/atomic"
+
 	"petal/cluster/brick"
 	"petal/cluster/meta"
 	"petal/placement"
@@ -35,15 +37,28 @@ func (x stateSource) Lagging(why error) {
 }
 
 // highestIndexSeen returns the highest state index that any brick of a node has recorded. It skips unreadable
-// and foreign bricks, which are reported when they are opened.
-func highestIndexSeen(bricks []BrickEnv, cluster meta.ID, self placement.NodeID) (index uint64) {
-	for _, b := range bricks {
-		if super, err := brick.Peek(b.FS); err == nil && super.Cluster == cluster && super.Server == uint32(self) {
-			c, _ := brick.ReadState(b.FS, super.Brick)
-			index = max(index, c.Reached)
-		}
+// and foreign bricks, and those that do not respond. They are checked when they are opened.
+func highestIndexSeen(b *base, cluster meta.ID) (index uint64) {
+	reached := make([]atomic.Uint64, len(b.env.Bricks))
+	var reads []<-chan struct{}
+	for i, e := range b.env.Bricks {
+		reads = append(reads, b.onDrive(func() { reached[i].Store(indexSeen(e, cluster, b.self)) }))
+	}
+	b.awaitDrives(stallLeases, reads...)
+	for i := range reached {
+		index = max(index, reached[i].Load())
 	}
 	return index
+}
+
+// indexSeen returns the highest state index that a brick has recorded, or 0 unless it is a readable brick of the node.
+func indexSeen(b BrickEnv, cluster meta.ID, self placement.NodeID) uint64 {
+	super, err := brick.Peek(b.FS)
+	if err != nil || super.Cluster != cluster || super.Server != uint32(self) {
+		return 0
+	}
+	c, _ := brick.ReadState(b.FS, super.Brick)
+	return c.Reached
 }
 
 // closedBrick is a brick that is not open, with its copy of the cluster state.

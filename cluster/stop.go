@@ -13,15 +13,26 @@ import (
 // the journal and closes all files. The other nodes then need not wait for the lease to end, and the next
 // start needs no recovery. Once the sessions have ended, a node that exits without Close loses no
 // acknowledged write.
+//
+// Close does not wait for a drive that hangs, nor beyond the deadline of ctx. The rest of its work then
+// continues in the background.
 func (n *Node) Close(ctx context.Context) error {
 	if !n.markClosed() {
 		return nil
 	}
 	first := n.coord.CloseVolumes(ctx)
 	n.cancel()
-	n.busy.Wait()
+	idle := n.bricks.awaitUnlessHanging(ctx, n.busy.Wait)
 	n.handOver(ctx)
-	return cmp.Or(first, n.release())
+	released := make(chan error, 1)
+	release := func() { n.busy.Wait(); released <- n.release() }
+	if !idle {
+		go release()
+	} else if n.bricks.awaitUnlessHanging(ctx, release) {
+		return cmp.Or(first, <-released)
+	}
+	n.opt.Log.Warn("a drive does not respond, so the node stops without closing all bricks; the next start recovers them")
+	return cmp.Or(first, ctx.Err())
 }
 
 // handOver gives up the lease and the leadership, and waits briefly until other nodes have taken over the
@@ -101,9 +112,7 @@ func (n *Node) release() error {
 		err = errors.Join(err, n.group.Close())
 	}
 	if st != nil {
-		for _, b := range st.bricks {
-			err = errors.Join(err, b.Close())
-		}
+		err = errors.Join(err, n.bricks.closeAll(st.bricks))
 	}
 	if n.jobs != nil {
 		n.jobs.Close()

@@ -181,7 +181,8 @@ func (a moves) RemoveBrick(ctx context.Context, node string, brick uint32) error
 	if err != nil {
 		return err
 	}
-	return a.commit(ctx, a.node.Submit(ctx, &metapb.RemoveBrick{Node: member.Name, Brick: brick}), "brick removed", "node", member.Name, "brick", brick)
+	_, err = a.node.Propose(ctx, meta.RemoveBrick(a.node.State(), member, brick))
+	return a.commit(ctx, err, "brick removed", "node", member.Name, "brick", brick)
 }
 
 // links lists links, forces a link to use one of its copies, and throttles resyncs.

@@ -151,6 +151,7 @@ type Brick struct {
 	rebuildInventory bool                   // Open must rewrite the whole inventory
 
 	failure     atomic.Pointer[error]
+	spare       spareMeter
 	damage      damageLog
 	badBlockLog rate.Sometimes // limits logging, since an initiator may retry a bad block indefinitely
 	closed      atomic.Bool
@@ -194,6 +195,7 @@ func (b *Brick) start() {
 		}
 	})
 	run(b.o.Writers, func() { new(extentWriter).run(b) })
+	run(1, b.spare.prepare(&b.alloc, b.stop))
 	run(1, b.destageLoop)
 	run(1, b.punchInBackground)
 }
@@ -223,6 +225,9 @@ func (b *Brick) fail(cause error) {
 		b.o.OnFail(err)
 	}
 }
+
+// Fail takes a brick out of service permanently, as an error of its drive would. It does not wait for the drive.
+func Fail(b *Brick, cause error) { b.fail(cause) }
 
 // Close stops the brick. It destages all committed records and flushes the map, so that the next Open is
 // fast. No Append or Read may be in flight. If the brick has failed, Close only releases its resources.

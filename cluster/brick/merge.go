@@ -21,7 +21,10 @@ const (
 // records. It is cheap and does not wait for the drive.
 func (b *Brick) MergeRoom() uint64 {
 	a := &b.alloc
-	more := a.borrowable()
+	more := int64(0)
+	if !b.spare.late.Load() { // otherwise the file system does not respond
+		more = a.borrowable()
+	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return uint64(max(0, min(a.slackLocked(), 0)+a.borrowed+more)) * extentSize

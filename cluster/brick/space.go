@@ -40,9 +40,7 @@ func (b *Brick) Space() (used, avail, total uint64) {
 	free := a.free + int64(len(a.resting)) - a.reserved
 	room, refused, borrowed := a.limit-a.used-a.free, a.refused, a.borrowed
 	a.mu.Unlock()
-	if spare, err := a.spare(); err == nil {
-		room = min(room, spare/extentSize)
-	}
+	room = min(room, b.spare.get(a, b.stop)/extentSize)
 	if refused || room <= 0 {
 		free -= borrowed
 	} else {

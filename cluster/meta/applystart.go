@@ -32,6 +32,9 @@ func (n *State) start(c *metapb.Start) error {
 	if err != nil {
 		return err
 	}
+	if len(c.FirstPath) > maxPath {
+		return refuse(ErrInvalid, nodeThing(node.ID), fmt.Sprintf("the path of its brick has %d bytes", len(c.FirstPath)), "")
+	}
 	past, err := n.compareHistory(node, c, bricks)
 	if err != nil {
 		return err
@@ -49,7 +52,10 @@ func (n *State) start(c *metapb.Start) error {
 	for i := range node.Further {
 		node.Further[i].Failed = unixMs(0)
 	}
-	node.Bricks = bricks
+	if node.BricksFollow = c.BricksFollow; !c.BricksFollow {
+		node.Bricks, node.NoFirst = bricks, node.NoFirst && len(bricks) == 0
+		node.BrickPath = cmp.Or(c.FirstPath, node.BrickPath)
+	}
 	if len(c.Addresses) > 0 {
 		node.Addresses = slices.Clone(c.Addresses)
 	}
@@ -194,7 +200,7 @@ func (n *State) confirm(c *metapb.Confirm) error {
 	if err != nil {
 		return err
 	}
-	if c.Brick != 0 {
+	if c.Brick != 0 || node.BricksFollow {
 		return n.confirmBrick(node, c.Brick)
 	}
 	node.Confirmed = c.Incarnation
@@ -209,21 +215,19 @@ func (n *State) brickFailed(c *metapb.BrickFailed) error {
 	if err != nil {
 		return err
 	}
-	failed, which := &node.Failed, "the brick"
-	if c.Brick != 0 {
-		b, err := node.further(c.Brick)
-		if err != nil {
-			return err
-		}
-		failed, which = &b.Failed, "brick "+b.Path
+	b, err := node.knownBrick(c.Brick)
+	if err != nil || !b.Failed.IsZero() {
+		return err
 	}
-	if !failed.IsZero() {
-		return nil
-	}
-	*failed = unixMs(max(n.now, 1))
+	b.Failed = unixMs(max(n.now, 1))
+	node.setBrick(b)
 	n.nodes[node.ID] = node
-	n.event(BrickFailed, AboutBrick(node.ID, c.Brick, node.Brick(c.Brick).Path),
-		"%s of node %s has failed and is out of service until the node is restarted: %s", which, n.NameOf(node.ID), c.Why)
+	until := "the node is restarted"
+	if c.Stalled {
+		until = "its drive responds"
+	}
+	n.event(BrickFailed, AboutBrick(node.ID, b.Number, b.Path),
+		"%s of node %s has failed and is out of service until %s: %s", node.inEvent(&b), n.NameOf(node.ID), until, c.Why)
 	return nil
 }
 
@@ -240,27 +244,24 @@ func (n *State) brickSpace(c *metapb.BrickSpace) error {
 	if c.FullPercent > 100 {
 		return refuse(ErrInvalid, nodeThing(node.ID), fmt.Sprintf("its brick is more than %d%% full", c.FullPercent), "")
 	}
-	full, capacity, which := &node.Full, &node.Capacity, "the brick"
-	if c.Brick != 0 {
-		b, err := node.further(c.Brick)
-		if err != nil {
-			return err
-		}
-		full, capacity, which = &b.Full, &b.Capacity, "brick "+b.Path
+	b, err := node.knownBrick(c.Brick)
+	if err != nil {
+		return err
 	}
 	if c.Path != "" && c.Brick == 0 {
-		node.BrickPath = c.Path
+		b.Path = c.Path
 	}
-	was := *full
-	*full, *capacity = int(c.FullPercent), c.Bytes
+	was := b.Full
+	b.Full, b.Capacity = int(c.FullPercent), c.Bytes
+	node.setBrick(b)
 	n.nodes[node.ID] = node
-	about := AboutBrick(node.ID, c.Brick, node.Brick(c.Brick).Path)
+	about, which := AboutBrick(node.ID, b.Number, b.Path), node.inEvent(&b)
 	switch {
-	case *full > was:
-		n.event(SpaceLow, about, "%s of node %s is more than %d%% full", which, n.NameOf(node.ID), *full)
-	case *full == 0 && was > 0:
+	case b.Full > was:
+		n.event(SpaceLow, about, "%s of node %s is more than %d%% full", which, n.NameOf(node.ID), b.Full)
+	case b.Full == 0 && was > 0:
 		n.event(SpaceRecovered, about, "%s of node %s has room again", which, n.NameOf(node.ID))
-	case *full < was:
+	case b.Full < was:
 		n.event("space.eased", about, "%s of node %s is less than %d%% full again", which, n.NameOf(node.ID), was)
 	}
 	return nil

@@ -13,8 +13,8 @@ import (
 
 // Brick is petal's directory on one drive of a node. Each brick has its own journal and map.
 type Brick struct {
-	Number    uint32 // unique within the node, and not reused while it has links; the first brick is 0
-	ID        ID
+	Number    uint32    // unique within the node, and not reused while it has links; the node's first brick was 0
+	ID        ID        // zero until the brick has been created
 	Path      string    // its directory; empty if the node has not reported the path of its first brick
 	Confirmed uint64    // latest incarnation of the node that the brick has stored (R14)
 	Failed    time.Time // when the current process stopped serving it; zero if it has not failed
@@ -33,6 +33,9 @@ const (
 func (v *Node) AllBricks() []Brick {
 	if v.Kind == Witness {
 		return nil
+	}
+	if v.NoFirst {
+		return slices.Clone(v.Further)
 	}
 	return append([]Brick{v.firstBrick()}, v.Further...)
 }
@@ -70,20 +73,97 @@ func (v *Node) Fullest() (percent int) {
 	return percent
 }
 
-// Absent reports whether the node's latest process has not opened a brick, and so does not serve it. The
-// first brick is never absent.
+// Absent reports whether the node's latest process has not opened a brick, and so does not serve it. A process
+// that started together with its first brick does not run without it.
 func (v *Node) Absent(brick uint32) bool {
-	return brick != 0 && v.Brick(brick).Confirmed != v.Incarnation
+	return (brick != 0 || v.BricksFollow || v.NoFirst) && v.Brick(brick).Confirmed != v.Incarnation
 }
 
-// further returns a modifiable brick other than the first. v must be a modifiable copy.
-func (v *Node) further(number uint32) (*Brick, error) {
-	at := slices.IndexFunc(v.Further, func(b Brick) bool { return b.Number == number })
-	if at < 0 {
-		return nil, refuse(ErrNotFound, fmt.Sprintf("brick %d of %s", number, nodeThing(v.ID)), "", "")
+// BrickWithID returns the brick that has the given ID, if the node has one.
+func (v *Node) BrickWithID(id ID) (Brick, bool) {
+	return v.findBrick(func(b Brick) bool { return b.ID == id && id != ID{} })
+}
+
+// BrickAt returns the brick that was last seen at a path, if the node has one. If there are several, it
+// prefers one that is absent, because another brick has then been mounted in its place.
+func (v *Node) BrickAt(path string) (Brick, bool) {
+	if b, ok := v.findBrick(func(b Brick) bool { return b.Path == path && v.Absent(b.Number) }); ok {
+		return b, true
 	}
-	v.Further = slices.Clone(v.Further)
-	return &v.Further[at], nil
+	return v.findBrick(func(b Brick) bool { return b.Path == path })
+}
+
+func (v *Node) findBrick(match func(Brick) bool) (Brick, bool) {
+	all := v.AllBricks()
+	if at := slices.IndexFunc(all, match); at >= 0 {
+		return all[at], true
+	}
+	return Brick{}, false
+}
+
+// knownBrick is like Brick, but fails with ErrNotFound if there is no such brick.
+func (v *Node) knownBrick(number uint32) (Brick, error) {
+	if number == 0 && !v.NoFirst { // even for a witness, whose reports older releases have accepted
+		return v.firstBrick(), nil
+	}
+	if !v.has(number) {
+		return Brick{}, refuse(ErrNotFound, fmt.Sprintf("brick %d of %s", number, nodeThing(v.ID)), "", "")
+	}
+	return v.Brick(number), nil
+}
+
+// setBrick stores a changed brick, or adds one that has a new highest number. v must be a modifiable copy.
+func (v *Node) setBrick(b Brick) {
+	if b.Number != 0 {
+		v.Further = slices.Clone(v.Further)
+		if at := slices.IndexFunc(v.Further, func(o Brick) bool { return o.Number == b.Number }); at >= 0 {
+			v.Further[at] = b
+		} else {
+			v.Further = append(v.Further, b)
+		}
+		return
+	}
+	v.BrickPath, v.Confirmed, v.Failed, v.Full, v.Capacity, v.FirstDraining = b.Path, b.Confirmed, b.Failed, b.Full, b.Capacity, b.Draining
+	if b.ID != v.firstBrick().ID {
+		v.Bricks = []ID{b.ID}
+	}
+}
+
+// dropBrick removes a brick. v must be a modifiable copy.
+func (v *Node) dropBrick(number uint32) {
+	if number == 0 {
+		v.setBrick(Brick{})
+		v.Bricks, v.NoFirst = nil, true
+		return
+	}
+	v.Further = slices.DeleteFunc(slices.Clone(v.Further), func(o Brick) bool { return o.Number == number })
+	v.Numbered = max(v.Numbered, number)
+}
+
+// newBrick returns a brick with the next number, for setBrick.
+func (v *Node) newBrick(path string) (Brick, error) {
+	b, last := Brick{Path: path}, v.Numbered
+	for _, o := range v.Further {
+		last = max(last, o.Number)
+	}
+	const advice = "start a second node for more drives"
+	if last >= maxBrickNumber {
+		return b, refuse(ErrInvalid, brickThing(v, &b), fmt.Sprintf("the node has had %d bricks", last), advice)
+	}
+	if len(v.Further) >= maxBricks {
+		return b, refuse(ErrInvalid, brickThing(v, &b), fmt.Sprintf("the node already has %d other bricks", len(v.AllBricks())), advice)
+	}
+	b.Number = last + 1
+	return b, nil
+}
+
+// inEvent names a brick in an event. Older releases left out the path of the first brick, and the text of an
+// event must not change.
+func (v *Node) inEvent(b *Brick) string {
+	if b.Number == 0 && (!v.BricksFollow || len(v.Further) == 0) {
+		return "the brick"
+	}
+	return "brick " + b.Path
 }
 
 // LinksOn returns the links that have a member on a brick, sorted by gmap and position.
@@ -105,11 +185,10 @@ func (s *State) hasInitialMembers(l *Link) bool {
 	return l.Bricks == [placement.MaxSlots]uint32{} && slices.Equal(l.Nodes, s.initialMembers(l.ID))
 }
 
-// onFailedBrick reports whether a member's brick failed so long ago that its data should be rebuilt
-// elsewhere. That applies only to nodes with several bricks.
+// onFailedBrick reports whether a member's brick failed so long ago that its data should be rebuilt elsewhere.
 func (n *State) onFailedBrick(l *Link, m placement.Member, now int64) bool {
 	node := n.nodes[l.Nodes[m]]
-	return node != nil && len(node.Further) > 0 && n.failedForLong(node.Brick(l.Bricks[m]).Failed, now)
+	return node != nil && n.failedForLong(node.Brick(l.Bricks[m]).Failed, now)
 }
 
 // failedForLong reports whether a failure is at least goneAfter old, so that the cluster should stop waiting.
@@ -118,7 +197,7 @@ func (n *State) failedForLong(failed time.Time, now int64) bool {
 	return !failed.IsZero() && time.UnixMilli(now).Sub(failed).Abs() >= n.goneAfter()
 }
 
-// openBrick registers one of a node's bricks other than the first. The brick is not served until it is
+// openBrick registers a brick that was not part of the node's start. The brick is not served until it is
 // confirmed. A new brick gets a new number, or the number of a lost brick that had the same path.
 func (n *State) openBrick(c *metapb.OpenBrick) error {
 	node, err := n.processForChange(c.Node, c.Incarnation)
@@ -138,22 +217,21 @@ func (n *State) openBrick(c *metapb.OpenBrick) error {
 		return refuse(ErrInvalid, thing, "a witness holds no data", "")
 	case len(c.Path) > maxPath:
 		return refuse(ErrInvalid, "brick", fmt.Sprintf("its path has %d bytes", len(c.Path)), "")
-	case slices.Contains(node.Bricks, id):
+	case slices.Contains(node.Bricks, id) && !node.BricksFollow:
 		return refuse(ErrInUse, thing, "it is the node's first brick", "give each brick a separate directory")
 	}
-	node.Further = slices.Clone(node.Further)
-	at := slices.IndexFunc(node.Further, func(b Brick) bool { return b.ID == id })
+	b, known := node.BrickWithID(id)
 	past := asKnown
 	switch {
-	case at < 0:
-		if at, past, err = n.numberBrick(node, c, thing); err != nil {
+	case !known:
+		if b, past, err = n.numberBrick(node, c, thing); err != nil {
 			return err
 		}
-	case c.Witnessed < node.Further[at].Confirmed:
+	case c.Witnessed < b.Confirmed:
 		past = setBack
 	}
-	b := &node.Further[at]
 	b.ID, b.Path, b.Failed = id, c.Path, unixMs(0)
+	node.setBrick(b)
 	if past != asKnown {
 		if err := n.blankBrick(node, b.Number, past, c.AcceptLoss); err != nil {
 			return err
@@ -165,44 +243,36 @@ func (n *State) openBrick(c *metapb.OpenBrick) error {
 	return nil
 }
 
-// numberBrick assigns a number to an unknown brick, and returns its index in node.Further.
-func (n *State) numberBrick(node *Node, c *metapb.OpenBrick, thing string) (at int, past brickHistory, err error) {
-	last := node.Numbered
-	for i, b := range node.Further {
-		last = max(last, b.Number)
-		if b.Path != c.Path || b.Confirmed == node.Incarnation {
-			continue
+// numberBrick returns the entry for an unknown brick.
+func (n *State) numberBrick(node *Node, c *metapb.OpenBrick, thing string) (b Brick, past brickHistory, err error) {
+	b, lost := node.findBrick(func(b Brick) bool { return b.Path == c.Path && node.Absent(b.Number) })
+	if !lost {
+		if b, err = node.newBrick(c.Path); err == nil {
+			n.event("brick.added", AboutNode(node.ID), "added brick %s to node %s", c.Path, n.NameOf(node.ID))
 		}
-		node.Further[i].Confirmed, node.Further[i].Draining = 0, false
-		switch lie := len(n.PartsOn(node.ID, b.Number)) > 0; {
-		case !lie:
-			return i, asKnown, nil
-		case !c.AcceptLoss:
-			return 0, 0, refuse(ErrNotFound, thing, "the node has kept data there before, on another brick",
-				"mount the drive that holds the data, or correct the path in the configuration; if the drive is permanently lost, "+
-					"`petal serve --accept-loss-of "+c.Path+"` starts with an empty brick")
-		}
-		return i, empty, nil
+		return b, asKnown, err
 	}
-	if last >= maxBrickNumber {
-		return 0, 0, refuse(ErrInvalid, thing, fmt.Sprintf("the node has had %d bricks", last), "start a second node for more drives")
+	b.Confirmed, b.Draining = 0, false
+	switch {
+	case b.ID == ID{} || len(n.PartsOn(node.ID, b.Number)) == 0: // replaceBrick adds a brick before it is created
+		return b, asKnown, nil
+	case !c.AcceptLoss:
+		return b, 0, refuse(ErrNotFound, thing, "the node has kept data there before, on another brick",
+			"mount the drive that holds the data, or correct the path in the configuration; if the drive is permanently lost, "+
+				"run `petal brick replace "+c.Path+" --drive DRIVE`")
 	}
-	if len(node.Further) >= maxBricks {
-		return 0, 0, refuse(ErrInvalid, thing, fmt.Sprintf("the node already has %d other bricks", len(node.Further)+1), "start a second node for more drives")
-	}
-	node.Further = append(node.Further, Brick{Number: last + 1})
-	n.event("brick.added", AboutNode(node.ID), "added brick %s to node %s", c.Path, n.NameOf(node.ID))
-	return len(node.Further) - 1, asKnown, nil
+	return b, empty, nil
 }
 
-// confirmBrick lets a node serve a brick other than its first. The brick's links get new versions, because
-// until this moment the controller was free to exclude the brick from them.
+// confirmBrick lets a node serve a brick that openBrick has registered. The brick's links get new versions,
+// because until this moment the controller was free to exclude the brick from them.
 func (n *State) confirmBrick(node *Node, number uint32) error {
-	b, err := node.further(number)
+	b, err := node.knownBrick(number)
 	if err != nil {
 		return err
 	}
 	b.Confirmed = node.Incarnation
+	node.setBrick(b)
 	n.nodes[node.ID] = node
 	n.reopenLinks(node.ID, n.LinksOn(node.ID, number), false)
 	n.recheckShards(n.PlacesOn(node.ID, number))
@@ -324,19 +394,12 @@ func (n *State) drainBrick(c *metapb.DrainBrick) error {
 	if err != nil || b.Draining != c.Off {
 		return err
 	}
-	if len(node.Further) == 0 && !c.Off {
+	if len(node.AllBricks()) == 1 && !c.Off {
 		return refuse(ErrInvalid, brickThing(node, &b), "it is the node's only brick",
 			fmt.Sprintf("`petal node drain %s` moves all data of a node", node.Name))
 	}
-	if c.Brick == 0 {
-		node.FirstDraining = !c.Off
-	} else {
-		further, err := node.further(c.Brick)
-		if err != nil {
-			return err
-		}
-		further.Draining = !c.Off
-	}
+	b.Draining = !c.Off
+	node.setBrick(b)
 	n.nodes[node.ID] = node
 	if c.Off {
 		n.event("brick.drain-stopped", AboutBrick(node.ID, b.Number, b.Path), "drain of %s stopped: it accepts data again", brickThing(node, &b))
@@ -346,24 +409,26 @@ func (n *State) drainBrick(c *metapb.DrainBrick) error {
 	return nil
 }
 
-// removeBrick removes a brick that holds no data. A node's first brick cannot be removed.
+// removeBrick removes a brick that holds no data, unless it is the node's only one.
 func (n *State) removeBrick(c *metapb.RemoveBrick) error {
 	node, b, err := n.brickForChange(c.Node, c.Brick)
 	if err != nil {
 		return err
 	}
-	if c.Brick == 0 {
-		return refuse(ErrInvalid, brickThing(node, &b), "it is the first brick, which the node needs to start",
-			"drain it, stop the node, mount an empty drive in its place, and start with `petal serve --accept-loss-of "+b.Path+"`")
+	switch {
+	case len(node.AllBricks()) == 1:
+		return refuse(ErrInvalid, brickThing(node, &b), "it is the node's only brick", "`petal brick replace` puts another drive in its place")
+	case c.Brick == 0 && !c.MayBeFirst:
+		return refuse(ErrInvalid, brickThing(node, &b), "it is the first brick, which the node needs to start until all nodes are upgraded",
+			"`petal cluster status` shows how far the upgrade is")
 	}
 	if links := n.PartsOn(node.ID, c.Brick); len(links) > 0 {
 		return refuse(ErrInUse, brickThing(node, &b), fmt.Sprintf("it holds %d links of %s", len(links), n.disksText(links)),
 			fmt.Sprintf("`petal brick drain %s %d --wait` moves the data to other bricks; then remove it", node.Name, c.Brick))
 	}
-	kept := slices.DeleteFunc(slices.Clone(node.Further), func(o Brick) bool { return o.Number == c.Brick })
-	node.Further, node.Numbered = kept, max(node.Numbered, c.Brick)
+	node.dropBrick(c.Brick)
 	n.nodes[node.ID] = node
-	n.event("brick.removed", AboutBrick(node.ID, b.Number, b.Path), "removed %s", brickThing(node, &b))
+	n.event(BrickRemoved, AboutBrick(node.ID, b.Number, b.Path), "removed %s", brickThing(node, &b))
 	return nil
 }
 

@@ -89,6 +89,8 @@ var commands = commandTable(
 	row(4, (*State).setGuard),
 	row(4, setTimeScale),
 	row(4, advanceTimeScale),
+	row(4, replaceBrick),
+	row(4, brickResponds),
 	row(4, (*State).renameSnapshot),
 	row(4, replaceNode),
 )
@@ -112,9 +114,13 @@ func releaseOfFields(msg proto.Message) uint32 {
 	case *metapb.SetCA:
 		in4 = c.Revoke || len(c.AccessCertificate)+len(c.EncryptedAccessKey) > 0
 	case *metapb.Start:
-		in4 = c.TakeAddresses
+		in4 = c.TakeAddresses || c.BricksFollow || c.FirstPath != ""
 	case *metapb.Scrubbed:
 		in4 = c.Awaited > 0
+	case *metapb.RemoveBrick:
+		in4 = c.MayBeFirst
+	case *metapb.BrickFailed:
+		in4 = c.Stalled
 	case *metapb.BumpVVer:
 		in3 = c.Hard
 	case *metapb.UpdateNode:

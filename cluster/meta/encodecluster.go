@@ -30,6 +30,7 @@ func (s *State) encodeCluster(p *metapb.State) {
 			Draining: v.Draining, Maintenance: v.Maintenance, Bricks: encodeIDs(v.Bricks), Further: mapAll(v.Further, Brick.encode),
 			BrickBytes: v.Capacity, BrickPath: v.BrickPath, FirstDraining: v.FirstDraining, Numbered: v.Numbered, Hosts: v.Hosts}
 		node.Generation, node.Evicting = v.Generation, v.Evicting
+		node.BricksFollow, node.NoFirst = v.BricksFollow, v.NoFirst
 		p.Nodes = append(p.Nodes, node)
 	}
 	for _, g := range s.GMaps() {
@@ -92,6 +93,7 @@ func (s *State) decodeCluster(p *metapb.State) error {
 			Draining: v.Draining, Maintenance: v.Maintenance, Capacity: v.BrickBytes,
 			BrickPath: v.BrickPath, FirstDraining: v.FirstDraining, Numbered: v.Numbered, Hosts: v.Hosts}
 		node.Generation, node.Evicting = v.Generation, v.Evicting
+		node.BricksFollow, node.NoFirst = v.BricksFollow, v.NoFirst
 		var err error
 		if node.Bricks, err = idsOf(v.Bricks, "brick id"); err != nil {
 			return err

@@ -83,6 +83,7 @@ const (
 	NoDowngrade        Feature = 4 // a node cannot join or start with an older release than the cluster has
 	Replacements       Feature = 4 // another machine can take the place of a dead node
 	Checkups           Feature = 4 // a node examines its machine on request, and accepts probes of the network
+	EqualBricks        Feature = 4 // a node starts without its first brick, and any brick can be removed or replaced
 	JobLists           Feature = 4 // a node answers which background jobs it runs
 )
 

@@ -197,15 +197,9 @@ func putBrick(n *State, node *Node, b Brick, f *metapb.FoundBrick, acceptLoss bo
 		b.Confirmed, b.Full, b.Draining = 0, 0, false
 	}
 	b.ID, b.Path = ID(f.Id), f.Path
-	if b.Number == 0 {
-		node.Bricks, node.BrickPath, node.Confirmed, node.Full, node.FirstDraining = []ID{b.ID}, b.Path, b.Confirmed, b.Full, b.Draining
-		return nil
-	}
-	further, err := node.further(b.Number)
-	if err == nil {
-		*further = b
-	}
-	return err
+	node.setBrick(b)
+	node.BricksFollow = true // so that the machine may list its bricks in any order
+	return nil
 }
 
 func onlyCopyError(brick string, past brickHistory, disks string) error {

@@ -60,7 +60,9 @@ func New(c Config) *Server {
 	s.fill.set(c.FillRate)
 	s.earlyMarksRate.set(earlyMarksPerSecond)
 	s.view.Store(&view{})
-	s.addStore(0, c.Store, c.Recovery)
+	if c.Store != nil {
+		s.addStore(0, c.Store, c.Recovery)
+	}
 	return s
 }
 

@@ -66,12 +66,12 @@ type Shards interface {
 	Read(link placement.LinkID, key placement.Key, seals *placement.Seals, done func(got *shard.Blocks, sure bool))
 }
 
-// Config configures a Server. Self, Incarnation, Store, Pool, Clock, Times and Propose are required.
+// Config configures a Server. Self, Incarnation, Pool, Clock, Times and Propose are required.
 // Transport is required unless all links have a single member.
 type Config struct {
 	Self        placement.NodeID
 	Incarnation uint64
-	Store       Store
+	Store       Store           // brick 0; may be nil, because Add takes any brick
 	Recovery    *brick.Recovery // result of opening the brick; nil if nothing was found
 	Pool        *slab.Pool
 	Cache       *cache.Cache // the brick's cache, if any

@@ -15,7 +15,7 @@ import (
 type store struct {
 	Store
 	s              *Server
-	number         uint32 // the brick's number in the cluster state; 0 for the first
+	number         uint32 // the brick's number in the cluster state
 	lostRecords    bool   // records were lost from its journal
 	leftoversFound bool   // leftBehind has run; guarded by Server.mu
 
@@ -48,7 +48,7 @@ func (s *Server) addStore(number uint32, b Store, rec *brick.Recovery) {
 	st.meterSpace(s.now())
 }
 
-// Add starts serving the links of an additional brick. number identifies the brick in the cluster state, and
+// Add starts serving the links of a brick. number identifies the brick in the cluster state, and
 // rec is the result of its recovery. Call Add after, and not concurrently with, the Apply of a state that
 // confirms the brick.
 func (s *Server) Add(number uint32, b Store, rec *brick.Recovery) {
@@ -68,7 +68,7 @@ func (s *Server) Silent(number uint32, silent bool) {
 	}
 }
 
-// Remove forgets an additional brick, which must have no links and no discard in progress. The caller closes
+// Remove forgets a brick, which must have no links and no discard in progress. The caller closes
 // the brick.
 func (s *Server) Remove(number uint32) {
 	s.mu.Lock()
@@ -76,7 +76,7 @@ func (s *Server) Remove(number uint32) {
 	s.stores = slices.DeleteFunc(slices.Clone(s.stores), func(st *store) bool { return st.number == number })
 }
 
-// bricks returns all stores, starting with brick 0.
+// bricks returns all stores.
 func (s *Server) bricks() []*store {
 	s.mu.Lock()
 	defer s.mu.Unlock()

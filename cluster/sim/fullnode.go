@@ -131,6 +131,11 @@ func (w *fullNode) step() bool {
 		return false
 	case err != nil:
 		w.s.failf("machine %d: %v", w.m.id, err)
+	case w.m.rotten:
+		if b := w.node.Status().Bricks; len(b) > 0 && refusal(b[0].Failed) && !errors.Is(b[0].Failed, brick.ErrFailed) {
+			w.s.faults.replaceBrick(w.m, b[0].Failed)
+			return false
+		}
 	}
 	for _, b := range w.m.bricks() {
 		if b.blank && w.node.Started() && b.serves(w.m) {
@@ -141,7 +146,7 @@ func (w *fullNode) step() bool {
 	return w.node.Step()
 }
 
-// refusal reports whether a node has refused to start because of a corrupt journal, so that its drive must be
+// refusal reports whether a node has refused a brick because of a corrupt journal, so that its drive must be
 // replaced.
 func refusal(err error) bool {
 	return errors.Is(err, meta.ErrInvalid) || errors.Is(err, brick.ErrCorrupt) || errors.Is(err, journal.ErrUnreadable)

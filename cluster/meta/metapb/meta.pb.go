@@ -1762,6 +1762,8 @@ type Node struct {
 	Hosts         []string               `protobuf:"bytes,110,rep,name=hosts,proto3" json:"hosts,omitempty"`                                      // initiators located at its site
 	Generation    uint64                 `protobuf:"varint,300,opt,name=generation,proto3" json:"generation,omitempty"`                           // its incarnation when another machine last took its place; 0 if none has
 	Evicting      bool                   `protobuf:"varint,301,opt,name=evicting,proto3" json:"evicting,omitempty"`                               // raft's members still include the previous machine
+	BricksFollow  bool                   `protobuf:"varint,310,opt,name=bricks_follow,json=bricksFollow,proto3" json:"bricks_follow,omitempty"`   // of its latest Start
+	NoFirst       bool                   `protobuf:"varint,311,opt,name=no_first,json=noFirst,proto3" json:"no_first,omitempty"`                  // its first brick was removed
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1967,6 +1969,20 @@ func (x *Node) GetGeneration() uint64 {
 func (x *Node) GetEvicting() bool {
 	if x != nil {
 		return x.Evicting
+	}
+	return false
+}
+
+func (x *Node) GetBricksFollow() bool {
+	if x != nil {
+		return x.BricksFollow
+	}
+	return false
+}
+
+func (x *Node) GetNoFirst() bool {
+	if x != nil {
+		return x.NoFirst
 	}
 	return false
 }
@@ -5164,6 +5180,8 @@ type Command struct {
 	//	*Command_OpenBrick
 	//	*Command_DrainBrick
 	//	*Command_RemoveBrick
+	//	*Command_ReplaceBrick
+	//	*Command_BrickResponds
 	//	*Command_CreateAccess
 	//	*Command_RemoveAccess
 	//	*Command_Hold
@@ -5599,6 +5617,24 @@ func (x *Command) GetRemoveBrick() *RemoveBrick {
 	if x != nil {
 		if x, ok := x.Kind.(*Command_RemoveBrick); ok {
 			return x.RemoveBrick
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetReplaceBrick() *ReplaceBrick {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_ReplaceBrick); ok {
+			return x.ReplaceBrick
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetBrickResponds() *BrickResponds {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_BrickResponds); ok {
+			return x.BrickResponds
 		}
 	}
 	return nil
@@ -6088,6 +6124,14 @@ type Command_RemoveBrick struct {
 	RemoveBrick *RemoveBrick `protobuf:"bytes,92,opt,name=remove_brick,json=removeBrick,proto3,oneof"`
 }
 
+type Command_ReplaceBrick struct {
+	ReplaceBrick *ReplaceBrick `protobuf:"bytes,310,opt,name=replace_brick,json=replaceBrick,proto3,oneof"`
+}
+
+type Command_BrickResponds struct {
+	BrickResponds *BrickResponds `protobuf:"bytes,311,opt,name=brick_responds,json=brickResponds,proto3,oneof"`
+}
+
 type Command_CreateAccess struct {
 	CreateAccess *Access `protobuf:"bytes,110,opt,name=create_access,json=createAccess,proto3,oneof"`
 }
@@ -6304,6 +6348,10 @@ func (*Command_DrainBrick) isCommand_Kind() {}
 
 func (*Command_RemoveBrick) isCommand_Kind() {}
 
+func (*Command_ReplaceBrick) isCommand_Kind() {}
+
+func (*Command_BrickResponds) isCommand_Kind() {}
+
 func (*Command_CreateAccess) isCommand_Kind() {}
 
 func (*Command_RemoveAccess) isCommand_Kind() {}
@@ -6494,6 +6542,8 @@ type Start struct {
 	AcceptLoss    bool                   `protobuf:"varint,9,opt,name=accept_loss,json=acceptLoss,proto3" json:"accept_loss,omitempty"`            // accept the loss if the bricks were replaced or set back
 	HasWitness    bool                   `protobuf:"varint,10,opt,name=has_witness,json=hasWitness,proto3" json:"has_witness,omitempty"`           // witnessed is valid, because the bricks have a superblock
 	TakeAddresses bool                   `protobuf:"varint,330,opt,name=take_addresses,json=takeAddresses,proto3" json:"take_addresses,omitempty"` // other nodes give up these addresses; since petal 0.3
+	BricksFollow  bool                   `protobuf:"varint,310,opt,name=bricks_follow,json=bricksFollow,proto3" json:"bricks_follow,omitempty"`    // bricks is empty, and OpenBrick reports the first brick like any other
+	FirstPath     string                 `protobuf:"bytes,311,opt,name=first_path,json=firstPath,proto3" json:"first_path,omitempty"`              // of the brick in bricks; empty: as before
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6603,6 +6653,20 @@ func (x *Start) GetTakeAddresses() bool {
 		return x.TakeAddresses
 	}
 	return false
+}
+
+func (x *Start) GetBricksFollow() bool {
+	if x != nil {
+		return x.BricksFollow
+	}
+	return false
+}
+
+func (x *Start) GetFirstPath() string {
+	if x != nil {
+		return x.FirstPath
+	}
+	return ""
 }
 
 type SeenLink struct {
@@ -7050,7 +7114,7 @@ func (x *Confirm) GetBrick() uint32 {
 	return 0
 }
 
-// OpenBrick reports that a node is about to serve a further brick. An unknown brick gets a number.
+// OpenBrick reports that a node is about to serve a brick. An unknown brick gets a number.
 type OpenBrick struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
@@ -7209,6 +7273,7 @@ type RemoveBrick struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	Brick         uint32                 `protobuf:"varint,2,opt,name=brick,proto3" json:"brick,omitempty"`
+	MayBeFirst    bool                   `protobuf:"varint,310,opt,name=may_be_first,json=mayBeFirst,proto3" json:"may_be_first,omitempty"` // brick may be 0
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7257,6 +7322,152 @@ func (x *RemoveBrick) GetBrick() uint32 {
 	return 0
 }
 
+func (x *RemoveBrick) GetMayBeFirst() bool {
+	if x != nil {
+		return x.MayBeFirst
+	}
+	return false
+}
+
+// ReplaceBrick removes a brick that is out of service, and gives its copies and shard places to another brick of
+// the node, which rebuilds them.
+type ReplaceBrick struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Node          uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
+	Incarnation   uint64                 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	Brick         uint32                 `protobuf:"varint,3,opt,name=brick,proto3" json:"brick,omitempty"`                             // its number
+	Path          string                 `protobuf:"bytes,4,opt,name=path,proto3" json:"path,omitempty"`                                // of the brick that takes over; it is added if the node has no other brick there
+	AcceptLoss    bool                   `protobuf:"varint,5,opt,name=accept_loss,json=acceptLoss,proto3" json:"accept_loss,omitempty"` // accept the loss of the data that no brick in service has
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReplaceBrick) Reset() {
+	*x = ReplaceBrick{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplaceBrick) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplaceBrick) ProtoMessage() {}
+
+func (x *ReplaceBrick) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplaceBrick.ProtoReflect.Descriptor instead.
+func (*ReplaceBrick) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{68}
+}
+
+func (x *ReplaceBrick) GetNode() uint32 {
+	if x != nil {
+		return x.Node
+	}
+	return 0
+}
+
+func (x *ReplaceBrick) GetIncarnation() uint64 {
+	if x != nil {
+		return x.Incarnation
+	}
+	return 0
+}
+
+func (x *ReplaceBrick) GetBrick() uint32 {
+	if x != nil {
+		return x.Brick
+	}
+	return 0
+}
+
+func (x *ReplaceBrick) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *ReplaceBrick) GetAcceptLoss() bool {
+	if x != nil {
+		return x.AcceptLoss
+	}
+	return false
+}
+
+// BrickResponds withdraws the BrickFailed of a brick whose drive had only stopped responding.
+type BrickResponds struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Node          uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
+	Incarnation   uint64                 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	Brick         uint32                 `protobuf:"varint,3,opt,name=brick,proto3" json:"brick,omitempty"` // its number
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BrickResponds) Reset() {
+	*x = BrickResponds{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BrickResponds) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BrickResponds) ProtoMessage() {}
+
+func (x *BrickResponds) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BrickResponds.ProtoReflect.Descriptor instead.
+func (*BrickResponds) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{69}
+}
+
+func (x *BrickResponds) GetNode() uint32 {
+	if x != nil {
+		return x.Node
+	}
+	return 0
+}
+
+func (x *BrickResponds) GetIncarnation() uint64 {
+	if x != nil {
+		return x.Incarnation
+	}
+	return 0
+}
+
+func (x *BrickResponds) GetBrick() uint32 {
+	if x != nil {
+		return x.Brick
+	}
+	return 0
+}
+
 // Gap is a part of a disk or snapshot whose contents are unknown.
 type Gap struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -7269,7 +7480,7 @@ type Gap struct {
 
 func (x *Gap) Reset() {
 	*x = Gap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7281,7 +7492,7 @@ func (x *Gap) String() string {
 func (*Gap) ProtoMessage() {}
 
 func (x *Gap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7294,7 +7505,7 @@ func (x *Gap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gap.ProtoReflect.Descriptor instead.
 func (*Gap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{68}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Gap) GetLinks() []byte {
@@ -7329,7 +7540,7 @@ type AcceptLoss struct {
 
 func (x *AcceptLoss) Reset() {
 	*x = AcceptLoss{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7341,7 +7552,7 @@ func (x *AcceptLoss) String() string {
 func (*AcceptLoss) ProtoMessage() {}
 
 func (x *AcceptLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7354,7 +7565,7 @@ func (x *AcceptLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptLoss.ProtoReflect.Descriptor instead.
 func (*AcceptLoss) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{69}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *AcceptLoss) GetBricks() []*LinkMember {
@@ -7386,7 +7597,7 @@ type LostBlocks struct {
 
 func (x *LostBlocks) Reset() {
 	*x = LostBlocks{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7398,7 +7609,7 @@ func (x *LostBlocks) String() string {
 func (*LostBlocks) ProtoMessage() {}
 
 func (x *LostBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7411,7 +7622,7 @@ func (x *LostBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostBlocks.ProtoReflect.Descriptor instead.
 func (*LostBlocks) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{70}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *LostBlocks) GetGmap() uint32 {
@@ -7468,7 +7679,7 @@ type LostPart struct {
 
 func (x *LostPart) Reset() {
 	*x = LostPart{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7480,7 +7691,7 @@ func (x *LostPart) String() string {
 func (*LostPart) ProtoMessage() {}
 
 func (x *LostPart) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7493,7 +7704,7 @@ func (x *LostPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostPart.ProtoReflect.Descriptor instead.
 func (*LostPart) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{71}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *LostPart) GetDisk() []byte {
@@ -7536,7 +7747,7 @@ type OverwrittenGap struct {
 
 func (x *OverwrittenGap) Reset() {
 	*x = OverwrittenGap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7548,7 +7759,7 @@ func (x *OverwrittenGap) String() string {
 func (*OverwrittenGap) ProtoMessage() {}
 
 func (x *OverwrittenGap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7561,7 +7772,7 @@ func (x *OverwrittenGap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverwrittenGap.ProtoReflect.Descriptor instead.
 func (*OverwrittenGap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{72}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *OverwrittenGap) GetDisk() []byte {
@@ -7601,7 +7812,7 @@ type Reopen struct {
 
 func (x *Reopen) Reset() {
 	*x = Reopen{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7613,7 +7824,7 @@ func (x *Reopen) String() string {
 func (*Reopen) ProtoMessage() {}
 
 func (x *Reopen) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7626,7 +7837,7 @@ func (x *Reopen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reopen.ProtoReflect.Descriptor instead.
 func (*Reopen) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{73}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Reopen) GetNode() uint32 {
@@ -7684,7 +7895,7 @@ type Reconfigure struct {
 
 func (x *Reconfigure) Reset() {
 	*x = Reconfigure{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7696,7 +7907,7 @@ func (x *Reconfigure) String() string {
 func (*Reconfigure) ProtoMessage() {}
 
 func (x *Reconfigure) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7709,7 +7920,7 @@ func (x *Reconfigure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reconfigure.ProtoReflect.Descriptor instead.
 func (*Reconfigure) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{74}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Reconfigure) GetLinks() []*LinkChange {
@@ -7747,7 +7958,7 @@ type LinkChange struct {
 
 func (x *LinkChange) Reset() {
 	*x = LinkChange{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7759,7 +7970,7 @@ func (x *LinkChange) String() string {
 func (*LinkChange) ProtoMessage() {}
 
 func (x *LinkChange) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7772,7 +7983,7 @@ func (x *LinkChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkChange.ProtoReflect.Descriptor instead.
 func (*LinkChange) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{75}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *LinkChange) GetGmap() uint32 {
@@ -7835,7 +8046,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7847,7 +8058,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7860,7 +8071,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{76}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Fence) GetGmap() uint32 {
@@ -7926,7 +8137,7 @@ type FenceConfirm struct {
 
 func (x *FenceConfirm) Reset() {
 	*x = FenceConfirm{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7938,7 +8149,7 @@ func (x *FenceConfirm) String() string {
 func (*FenceConfirm) ProtoMessage() {}
 
 func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7951,7 +8162,7 @@ func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceConfirm.ProtoReflect.Descriptor instead.
 func (*FenceConfirm) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{77}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *FenceConfirm) GetGmap() uint32 {
@@ -8003,7 +8214,7 @@ type Rejoined struct {
 
 func (x *Rejoined) Reset() {
 	*x = Rejoined{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8015,7 +8226,7 @@ func (x *Rejoined) String() string {
 func (*Rejoined) ProtoMessage() {}
 
 func (x *Rejoined) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8028,7 +8239,7 @@ func (x *Rejoined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rejoined.ProtoReflect.Descriptor instead.
 func (*Rejoined) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Rejoined) GetGmap() uint32 {
@@ -8081,7 +8292,7 @@ type Filled struct {
 
 func (x *Filled) Reset() {
 	*x = Filled{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8093,7 +8304,7 @@ func (x *Filled) String() string {
 func (*Filled) ProtoMessage() {}
 
 func (x *Filled) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8106,7 +8317,7 @@ func (x *Filled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filled.ProtoReflect.Descriptor instead.
 func (*Filled) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{79}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Filled) GetGmap() uint32 {
@@ -8167,7 +8378,7 @@ type AddMember struct {
 
 func (x *AddMember) Reset() {
 	*x = AddMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8179,7 +8390,7 @@ func (x *AddMember) String() string {
 func (*AddMember) ProtoMessage() {}
 
 func (x *AddMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8192,7 +8403,7 @@ func (x *AddMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMember.ProtoReflect.Descriptor instead.
 func (*AddMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{80}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *AddMember) GetGmap() uint32 {
@@ -8253,7 +8464,7 @@ type DropMember struct {
 
 func (x *DropMember) Reset() {
 	*x = DropMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8265,7 +8476,7 @@ func (x *DropMember) String() string {
 func (*DropMember) ProtoMessage() {}
 
 func (x *DropMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8278,7 +8489,7 @@ func (x *DropMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropMember.ProtoReflect.Descriptor instead.
 func (*DropMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{81}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *DropMember) GetGmap() uint32 {
@@ -8337,7 +8548,7 @@ type MoveShards struct {
 
 func (x *MoveShards) Reset() {
 	*x = MoveShards{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8349,7 +8560,7 @@ func (x *MoveShards) String() string {
 func (*MoveShards) ProtoMessage() {}
 
 func (x *MoveShards) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8362,7 +8573,7 @@ func (x *MoveShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShards.ProtoReflect.Descriptor instead.
 func (*MoveShards) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{82}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *MoveShards) GetGmap() uint32 {
@@ -8416,7 +8627,7 @@ type ShardsChecked struct {
 
 func (x *ShardsChecked) Reset() {
 	*x = ShardsChecked{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8428,7 +8639,7 @@ func (x *ShardsChecked) String() string {
 func (*ShardsChecked) ProtoMessage() {}
 
 func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8441,7 +8652,7 @@ func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardsChecked.ProtoReflect.Descriptor instead.
 func (*ShardsChecked) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{83}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ShardsChecked) GetGmap() uint32 {
@@ -8503,7 +8714,7 @@ type Freeze struct {
 
 func (x *Freeze) Reset() {
 	*x = Freeze{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8515,7 +8726,7 @@ func (x *Freeze) String() string {
 func (*Freeze) ProtoMessage() {}
 
 func (x *Freeze) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8528,7 +8739,7 @@ func (x *Freeze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freeze.ProtoReflect.Descriptor instead.
 func (*Freeze) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{84}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Freeze) GetFamily() uint32 {
@@ -8551,7 +8762,7 @@ type SetScrub struct {
 
 func (x *SetScrub) Reset() {
 	*x = SetScrub{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8563,7 +8774,7 @@ func (x *SetScrub) String() string {
 func (*SetScrub) ProtoMessage() {}
 
 func (x *SetScrub) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8576,7 +8787,7 @@ func (x *SetScrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScrub.ProtoReflect.Descriptor instead.
 func (*SetScrub) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{85}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *SetScrub) GetEveryS() uint32 {
@@ -8629,7 +8840,7 @@ type Scrubbed struct {
 
 func (x *Scrubbed) Reset() {
 	*x = Scrubbed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8641,7 +8852,7 @@ func (x *Scrubbed) String() string {
 func (*Scrubbed) ProtoMessage() {}
 
 func (x *Scrubbed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8654,7 +8865,7 @@ func (x *Scrubbed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scrubbed.ProtoReflect.Descriptor instead.
 func (*Scrubbed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{86}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Scrubbed) GetGmap() uint32 {
@@ -8763,7 +8974,7 @@ type ScrubFinding struct {
 
 func (x *ScrubFinding) Reset() {
 	*x = ScrubFinding{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8775,7 +8986,7 @@ func (x *ScrubFinding) String() string {
 func (*ScrubFinding) ProtoMessage() {}
 
 func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8788,7 +8999,7 @@ func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubFinding.ProtoReflect.Descriptor instead.
 func (*ScrubFinding) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{87}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ScrubFinding) GetKind() ScrubFindingKind {
@@ -8851,7 +9062,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8863,7 +9074,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8876,7 +9087,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Drain) GetName() string {
@@ -8904,7 +9115,7 @@ type Maintain struct {
 
 func (x *Maintain) Reset() {
 	*x = Maintain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8916,7 +9127,7 @@ func (x *Maintain) String() string {
 func (*Maintain) ProtoMessage() {}
 
 func (x *Maintain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8929,7 +9140,7 @@ func (x *Maintain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Maintain.ProtoReflect.Descriptor instead.
 func (*Maintain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *Maintain) GetName() string {
@@ -8958,7 +9169,7 @@ type Rebalance struct {
 
 func (x *Rebalance) Reset() {
 	*x = Rebalance{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8970,7 +9181,7 @@ func (x *Rebalance) String() string {
 func (*Rebalance) ProtoMessage() {}
 
 func (x *Rebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8983,7 +9194,7 @@ func (x *Rebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rebalance.ProtoReflect.Descriptor instead.
 func (*Rebalance) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Rebalance) GetOff() bool {
@@ -9023,7 +9234,7 @@ type ForceLink struct {
 
 func (x *ForceLink) Reset() {
 	*x = ForceLink{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9035,7 +9246,7 @@ func (x *ForceLink) String() string {
 func (*ForceLink) ProtoMessage() {}
 
 func (x *ForceLink) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9048,7 +9259,7 @@ func (x *ForceLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceLink.ProtoReflect.Descriptor instead.
 func (*ForceLink) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ForceLink) GetGmap() uint32 {
@@ -9104,7 +9315,7 @@ type BumpVVer struct {
 
 func (x *BumpVVer) Reset() {
 	*x = BumpVVer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9116,7 +9327,7 @@ func (x *BumpVVer) String() string {
 func (*BumpVVer) ProtoMessage() {}
 
 func (x *BumpVVer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9129,7 +9340,7 @@ func (x *BumpVVer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BumpVVer.ProtoReflect.Descriptor instead.
 func (*BumpVVer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *BumpVVer) GetDisk() []byte {
@@ -9159,7 +9370,7 @@ type CompleteBarrier struct {
 
 func (x *CompleteBarrier) Reset() {
 	*x = CompleteBarrier{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9171,7 +9382,7 @@ func (x *CompleteBarrier) String() string {
 func (*CompleteBarrier) ProtoMessage() {}
 
 func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9184,7 +9395,7 @@ func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteBarrier.ProtoReflect.Descriptor instead.
 func (*CompleteBarrier) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *CompleteBarrier) GetDisk() []byte {
@@ -9227,7 +9438,7 @@ type BarrierAnswer struct {
 
 func (x *BarrierAnswer) Reset() {
 	*x = BarrierAnswer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9239,7 +9450,7 @@ func (x *BarrierAnswer) String() string {
 func (*BarrierAnswer) ProtoMessage() {}
 
 func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9252,7 +9463,7 @@ func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BarrierAnswer.ProtoReflect.Descriptor instead.
 func (*BarrierAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *BarrierAnswer) GetGmap() uint32 {
@@ -9294,7 +9505,7 @@ type CreateToken struct {
 
 func (x *CreateToken) Reset() {
 	*x = CreateToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9306,7 +9517,7 @@ func (x *CreateToken) String() string {
 func (*CreateToken) ProtoMessage() {}
 
 func (x *CreateToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9319,7 +9530,7 @@ func (x *CreateToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateToken.ProtoReflect.Descriptor instead.
 func (*CreateToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *CreateToken) GetHash() []byte {
@@ -9352,7 +9563,7 @@ type DeleteToken struct {
 
 func (x *DeleteToken) Reset() {
 	*x = DeleteToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9364,7 +9575,7 @@ func (x *DeleteToken) String() string {
 func (*DeleteToken) ProtoMessage() {}
 
 func (x *DeleteToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9377,7 +9588,7 @@ func (x *DeleteToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteToken.ProtoReflect.Descriptor instead.
 func (*DeleteToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *DeleteToken) GetHash() []byte {
@@ -9396,7 +9607,7 @@ type RemoveAccess struct {
 
 func (x *RemoveAccess) Reset() {
 	*x = RemoveAccess{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9408,7 +9619,7 @@ func (x *RemoveAccess) String() string {
 func (*RemoveAccess) ProtoMessage() {}
 
 func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9421,7 +9632,7 @@ func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveAccess.ProtoReflect.Descriptor instead.
 func (*RemoveAccess) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *RemoveAccess) GetName() string {
@@ -9448,7 +9659,7 @@ type SetCA struct {
 
 func (x *SetCA) Reset() {
 	*x = SetCA{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9460,7 +9671,7 @@ func (x *SetCA) String() string {
 func (*SetCA) ProtoMessage() {}
 
 func (x *SetCA) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9473,7 +9684,7 @@ func (x *SetCA) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCA.ProtoReflect.Descriptor instead.
 func (*SetCA) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *SetCA) GetCertificate() []byte {
@@ -9547,7 +9758,7 @@ type UpdateNode struct {
 
 func (x *UpdateNode) Reset() {
 	*x = UpdateNode{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9559,7 +9770,7 @@ func (x *UpdateNode) String() string {
 func (*UpdateNode) ProtoMessage() {}
 
 func (x *UpdateNode) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9572,7 +9783,7 @@ func (x *UpdateNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateNode.ProtoReflect.Descriptor instead.
 func (*UpdateNode) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *UpdateNode) GetNode() uint32 {
@@ -9634,7 +9845,7 @@ type SetTimeScale struct {
 
 func (x *SetTimeScale) Reset() {
 	*x = SetTimeScale{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9646,7 +9857,7 @@ func (x *SetTimeScale) String() string {
 func (*SetTimeScale) ProtoMessage() {}
 
 func (x *SetTimeScale) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9659,7 +9870,7 @@ func (x *SetTimeScale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeScale.ProtoReflect.Descriptor instead.
 func (*SetTimeScale) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *SetTimeScale) GetPermille() uint32 {
@@ -9679,7 +9890,7 @@ type AdvanceTimeScale struct {
 
 func (x *AdvanceTimeScale) Reset() {
 	*x = AdvanceTimeScale{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9691,7 +9902,7 @@ func (x *AdvanceTimeScale) String() string {
 func (*AdvanceTimeScale) ProtoMessage() {}
 
 func (x *AdvanceTimeScale) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9704,7 +9915,7 @@ func (x *AdvanceTimeScale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceTimeScale.ProtoReflect.Descriptor instead.
 func (*AdvanceTimeScale) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *AdvanceTimeScale) GetStep() uint64 {
@@ -9724,7 +9935,7 @@ type Hosts struct {
 
 func (x *Hosts) Reset() {
 	*x = Hosts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9736,7 +9947,7 @@ func (x *Hosts) String() string {
 func (*Hosts) ProtoMessage() {}
 
 func (x *Hosts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9749,7 +9960,7 @@ func (x *Hosts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hosts.ProtoReflect.Descriptor instead.
 func (*Hosts) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *Hosts) GetNames() []string {
@@ -9765,14 +9976,15 @@ type BrickFailed struct {
 	Node          uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
 	Incarnation   uint64                 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	Why           string                 `protobuf:"bytes,3,opt,name=why,proto3" json:"why,omitempty"`
-	Brick         uint32                 `protobuf:"varint,90,opt,name=brick,proto3" json:"brick,omitempty"` // its number; 0: the first
+	Brick         uint32                 `protobuf:"varint,90,opt,name=brick,proto3" json:"brick,omitempty"`      // its number; 0: the first
+	Stalled       bool                   `protobuf:"varint,310,opt,name=stalled,proto3" json:"stalled,omitempty"` // its drive does not respond, and may do so again
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *BrickFailed) Reset() {
 	*x = BrickFailed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9784,7 +9996,7 @@ func (x *BrickFailed) String() string {
 func (*BrickFailed) ProtoMessage() {}
 
 func (x *BrickFailed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9797,7 +10009,7 @@ func (x *BrickFailed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickFailed.ProtoReflect.Descriptor instead.
 func (*BrickFailed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *BrickFailed) GetNode() uint32 {
@@ -9828,6 +10040,13 @@ func (x *BrickFailed) GetBrick() uint32 {
 	return 0
 }
 
+func (x *BrickFailed) GetStalled() bool {
+	if x != nil {
+		return x.Stalled
+	}
+	return false
+}
+
 // BrickSpace reports the capacity of a brick, and that its usage has crossed a threshold.
 type BrickSpace struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -9843,7 +10062,7 @@ type BrickSpace struct {
 
 func (x *BrickSpace) Reset() {
 	*x = BrickSpace{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9855,7 +10074,7 @@ func (x *BrickSpace) String() string {
 func (*BrickSpace) ProtoMessage() {}
 
 func (x *BrickSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9868,7 +10087,7 @@ func (x *BrickSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickSpace.ProtoReflect.Descriptor instead.
 func (*BrickSpace) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *BrickSpace) GetNode() uint32 {
@@ -9928,7 +10147,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9940,7 +10159,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9953,7 +10172,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *Note) GetKind() string {
@@ -10028,7 +10247,7 @@ type CreateDisk struct {
 
 func (x *CreateDisk) Reset() {
 	*x = CreateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10040,7 +10259,7 @@ func (x *CreateDisk) String() string {
 func (*CreateDisk) ProtoMessage() {}
 
 func (x *CreateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10053,7 +10272,7 @@ func (x *CreateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateDisk.ProtoReflect.Descriptor instead.
 func (*CreateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *CreateDisk) GetId() []byte {
@@ -10227,7 +10446,7 @@ type StepCopy struct {
 
 func (x *StepCopy) Reset() {
 	*x = StepCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10239,7 +10458,7 @@ func (x *StepCopy) String() string {
 func (*StepCopy) ProtoMessage() {}
 
 func (x *StepCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10252,7 +10471,7 @@ func (x *StepCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepCopy.ProtoReflect.Descriptor instead.
 func (*StepCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *StepCopy) GetDisk() []byte {
@@ -10321,7 +10540,7 @@ type ReleaseHold struct {
 
 func (x *ReleaseHold) Reset() {
 	*x = ReleaseHold{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10333,7 +10552,7 @@ func (x *ReleaseHold) String() string {
 func (*ReleaseHold) ProtoMessage() {}
 
 func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10346,7 +10565,7 @@ func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseHold.ProtoReflect.Descriptor instead.
 func (*ReleaseHold) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *ReleaseHold) GetCut() []byte {
@@ -10371,7 +10590,7 @@ type Cut struct {
 
 func (x *Cut) Reset() {
 	*x = Cut{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10383,7 +10602,7 @@ func (x *Cut) String() string {
 func (*Cut) ProtoMessage() {}
 
 func (x *Cut) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10396,7 +10615,7 @@ func (x *Cut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cut.ProtoReflect.Descriptor instead.
 func (*Cut) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *Cut) GetCut() []byte {
@@ -10450,7 +10669,7 @@ type CutDisk struct {
 
 func (x *CutDisk) Reset() {
 	*x = CutDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10462,7 +10681,7 @@ func (x *CutDisk) String() string {
 func (*CutDisk) ProtoMessage() {}
 
 func (x *CutDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10475,7 +10694,7 @@ func (x *CutDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutDisk.ProtoReflect.Descriptor instead.
 func (*CutDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *CutDisk) GetDisk() []byte {
@@ -10544,7 +10763,7 @@ type GMapVersions struct {
 
 func (x *GMapVersions) Reset() {
 	*x = GMapVersions{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10556,7 +10775,7 @@ func (x *GMapVersions) String() string {
 func (*GMapVersions) ProtoMessage() {}
 
 func (x *GMapVersions) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10569,7 +10788,7 @@ func (x *GMapVersions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GMapVersions.ProtoReflect.Descriptor instead.
 func (*GMapVersions) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *GMapVersions) GetGmap() uint32 {
@@ -10595,7 +10814,7 @@ type RemoveSchedule struct {
 
 func (x *RemoveSchedule) Reset() {
 	*x = RemoveSchedule{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10607,7 +10826,7 @@ func (x *RemoveSchedule) String() string {
 func (*RemoveSchedule) ProtoMessage() {}
 
 func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10620,7 +10839,7 @@ func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSchedule.ProtoReflect.Descriptor instead.
 func (*RemoveSchedule) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *RemoveSchedule) GetName() string {
@@ -10639,7 +10858,7 @@ type RemoveReplication struct {
 
 func (x *RemoveReplication) Reset() {
 	*x = RemoveReplication{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10651,7 +10870,7 @@ func (x *RemoveReplication) String() string {
 func (*RemoveReplication) ProtoMessage() {}
 
 func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10664,7 +10883,7 @@ func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplication.ProtoReflect.Descriptor instead.
 func (*RemoveReplication) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *RemoveReplication) GetDisk() []byte {
@@ -10686,7 +10905,7 @@ type NoteReplicated struct {
 
 func (x *NoteReplicated) Reset() {
 	*x = NoteReplicated{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10698,7 +10917,7 @@ func (x *NoteReplicated) String() string {
 func (*NoteReplicated) ProtoMessage() {}
 
 func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10711,7 +10930,7 @@ func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteReplicated.ProtoReflect.Descriptor instead.
 func (*NoteReplicated) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *NoteReplicated) GetDisk() []byte {
@@ -10748,7 +10967,7 @@ type MergeEpoch struct {
 
 func (x *MergeEpoch) Reset() {
 	*x = MergeEpoch{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10760,7 +10979,7 @@ func (x *MergeEpoch) String() string {
 func (*MergeEpoch) ProtoMessage() {}
 
 func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10773,7 +10992,7 @@ func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeEpoch.ProtoReflect.Descriptor instead.
 func (*MergeEpoch) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *MergeEpoch) GetFamily() uint32 {
@@ -10814,7 +11033,7 @@ type DeleteSnapshot struct {
 
 func (x *DeleteSnapshot) Reset() {
 	*x = DeleteSnapshot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10826,7 +11045,7 @@ func (x *DeleteSnapshot) String() string {
 func (*DeleteSnapshot) ProtoMessage() {}
 
 func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10839,7 +11058,7 @@ func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshot.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *DeleteSnapshot) GetDisk() string {
@@ -10874,7 +11093,7 @@ type UpdateDisk struct {
 
 func (x *UpdateDisk) Reset() {
 	*x = UpdateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10886,7 +11105,7 @@ func (x *UpdateDisk) String() string {
 func (*UpdateDisk) ProtoMessage() {}
 
 func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10899,7 +11118,7 @@ func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateDisk.ProtoReflect.Descriptor instead.
 func (*UpdateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *UpdateDisk) GetName() string {
@@ -10983,7 +11202,7 @@ type DeleteDisk struct {
 
 func (x *DeleteDisk) Reset() {
 	*x = DeleteDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10995,7 +11214,7 @@ func (x *DeleteDisk) String() string {
 func (*DeleteDisk) ProtoMessage() {}
 
 func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11008,7 +11227,7 @@ func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteDisk.ProtoReflect.Descriptor instead.
 func (*DeleteDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *DeleteDisk) GetName() string {
@@ -11043,7 +11262,7 @@ type FamilyFreed struct {
 
 func (x *FamilyFreed) Reset() {
 	*x = FamilyFreed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11055,7 +11274,7 @@ func (x *FamilyFreed) String() string {
 func (*FamilyFreed) ProtoMessage() {}
 
 func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11068,7 +11287,7 @@ func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FamilyFreed.ProtoReflect.Descriptor instead.
 func (*FamilyFreed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *FamilyFreed) GetFamily() uint32 {
@@ -11101,7 +11320,7 @@ type CreateTarget struct {
 
 func (x *CreateTarget) Reset() {
 	*x = CreateTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11113,7 +11332,7 @@ func (x *CreateTarget) String() string {
 func (*CreateTarget) ProtoMessage() {}
 
 func (x *CreateTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11126,7 +11345,7 @@ func (x *CreateTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTarget.ProtoReflect.Descriptor instead.
 func (*CreateTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *CreateTarget) GetName() string {
@@ -11146,7 +11365,7 @@ type DeleteTarget struct {
 
 func (x *DeleteTarget) Reset() {
 	*x = DeleteTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11158,7 +11377,7 @@ func (x *DeleteTarget) String() string {
 func (*DeleteTarget) ProtoMessage() {}
 
 func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11171,7 +11390,7 @@ func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTarget.ProtoReflect.Descriptor instead.
 func (*DeleteTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *DeleteTarget) GetName() string {
@@ -11205,7 +11424,7 @@ type MapLun struct {
 
 func (x *MapLun) Reset() {
 	*x = MapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11217,7 +11436,7 @@ func (x *MapLun) String() string {
 func (*MapLun) ProtoMessage() {}
 
 func (x *MapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11230,7 +11449,7 @@ func (x *MapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapLun.ProtoReflect.Descriptor instead.
 func (*MapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *MapLun) GetTarget() string {
@@ -11307,7 +11526,7 @@ type UnmapLun struct {
 
 func (x *UnmapLun) Reset() {
 	*x = UnmapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11319,7 +11538,7 @@ func (x *UnmapLun) String() string {
 func (*UnmapLun) ProtoMessage() {}
 
 func (x *UnmapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11332,7 +11551,7 @@ func (x *UnmapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmapLun.ProtoReflect.Descriptor instead.
 func (*UnmapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *UnmapLun) GetTarget() string {
@@ -11367,7 +11586,7 @@ type SetAcl struct {
 
 func (x *SetAcl) Reset() {
 	*x = SetAcl{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11379,7 +11598,7 @@ func (x *SetAcl) String() string {
 func (*SetAcl) ProtoMessage() {}
 
 func (x *SetAcl) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11392,7 +11611,7 @@ func (x *SetAcl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAcl.ProtoReflect.Descriptor instead.
 func (*SetAcl) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *SetAcl) GetTarget() string {
@@ -11428,7 +11647,7 @@ type SetChap struct {
 
 func (x *SetChap) Reset() {
 	*x = SetChap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11440,7 +11659,7 @@ func (x *SetChap) String() string {
 func (*SetChap) ProtoMessage() {}
 
 func (x *SetChap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11453,7 +11672,7 @@ func (x *SetChap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChap.ProtoReflect.Descriptor instead.
 func (*SetChap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *SetChap) GetTarget() string {
@@ -11482,7 +11701,7 @@ type SwapReservation struct {
 
 func (x *SwapReservation) Reset() {
 	*x = SwapReservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11494,7 +11713,7 @@ func (x *SwapReservation) String() string {
 func (*SwapReservation) ProtoMessage() {}
 
 func (x *SwapReservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11507,7 +11726,7 @@ func (x *SwapReservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwapReservation.ProtoReflect.Descriptor instead.
 func (*SwapReservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *SwapReservation) GetDisk() []byte {
@@ -11562,7 +11781,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11574,7 +11793,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11587,7 +11806,7 @@ func (x *Message) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Message.ProtoReflect.Descriptor instead.
 func (*Message) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *Message) GetKind() isMessage_Kind {
@@ -11783,7 +12002,7 @@ type Forgot struct {
 
 func (x *Forgot) Reset() {
 	*x = Forgot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11795,7 +12014,7 @@ func (x *Forgot) String() string {
 func (*Forgot) ProtoMessage() {}
 
 func (x *Forgot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11808,7 +12027,7 @@ func (x *Forgot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forgot.ProtoReflect.Descriptor instead.
 func (*Forgot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *Forgot) GetLast() uint64 {
@@ -11832,7 +12051,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11844,7 +12063,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11857,7 +12076,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{129}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *Renew) GetSentNs() int64 {
@@ -11912,7 +12131,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11924,7 +12143,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11937,7 +12156,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{130}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *Grant) GetSentNs() int64 {
@@ -12006,7 +12225,7 @@ type Propose struct {
 
 func (x *Propose) Reset() {
 	*x = Propose{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12018,7 +12237,7 @@ func (x *Propose) String() string {
 func (*Propose) ProtoMessage() {}
 
 func (x *Propose) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12031,7 +12250,7 @@ func (x *Propose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Propose.ProtoReflect.Descriptor instead.
 func (*Propose) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{131}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *Propose) GetProposal() []byte {
@@ -12056,7 +12275,7 @@ type Refused struct {
 
 func (x *Refused) Reset() {
 	*x = Refused{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12068,7 +12287,7 @@ func (x *Refused) String() string {
 func (*Refused) ProtoMessage() {}
 
 func (x *Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12081,7 +12300,7 @@ func (x *Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refused.ProtoReflect.Descriptor instead.
 func (*Refused) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{132}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *Refused) GetSession() uint64 {
@@ -12141,7 +12360,7 @@ type Piece struct {
 
 func (x *Piece) Reset() {
 	*x = Piece{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12153,7 +12372,7 @@ func (x *Piece) String() string {
 func (*Piece) ProtoMessage() {}
 
 func (x *Piece) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12166,7 +12385,7 @@ func (x *Piece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Piece.ProtoReflect.Descriptor instead.
 func (*Piece) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{133}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *Piece) GetId() uint64 {
@@ -12221,7 +12440,7 @@ type PieceAck struct {
 
 func (x *PieceAck) Reset() {
 	*x = PieceAck{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12233,7 +12452,7 @@ func (x *PieceAck) String() string {
 func (*PieceAck) ProtoMessage() {}
 
 func (x *PieceAck) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12246,7 +12465,7 @@ func (x *PieceAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PieceAck.ProtoReflect.Descriptor instead.
 func (*PieceAck) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{134}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *PieceAck) GetId() uint64 {
@@ -12278,7 +12497,7 @@ type Complaint struct {
 
 func (x *Complaint) Reset() {
 	*x = Complaint{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12290,7 +12509,7 @@ func (x *Complaint) String() string {
 func (*Complaint) ProtoMessage() {}
 
 func (x *Complaint) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12303,7 +12522,7 @@ func (x *Complaint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complaint.ProtoReflect.Descriptor instead.
 func (*Complaint) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{135}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *Complaint) GetGmap() uint32 {
@@ -12358,7 +12577,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12370,7 +12589,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12383,7 +12602,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{136}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *Release) GetIncarnation() uint64 {
@@ -12404,7 +12623,7 @@ type Death struct {
 
 func (x *Death) Reset() {
 	*x = Death{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12416,7 +12635,7 @@ func (x *Death) String() string {
 func (*Death) ProtoMessage() {}
 
 func (x *Death) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12429,7 +12648,7 @@ func (x *Death) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Death.ProtoReflect.Descriptor instead.
 func (*Death) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{137}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *Death) GetNode() uint32 {
@@ -12455,7 +12674,7 @@ type LimitTarget_Texts struct {
 
 func (x *LimitTarget_Texts) Reset() {
 	*x = LimitTarget_Texts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12467,7 +12686,7 @@ func (x *LimitTarget_Texts) String() string {
 func (*LimitTarget_Texts) ProtoMessage() {}
 
 func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12499,7 +12718,7 @@ type LimitTarget_Numbers struct {
 
 func (x *LimitTarget_Numbers) Reset() {
 	*x = LimitTarget_Numbers{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12511,7 +12730,7 @@ func (x *LimitTarget_Numbers) String() string {
 func (*LimitTarget_Numbers) ProtoMessage() {}
 
 func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12679,7 +12898,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x14\n" +
 	"\x05floor\x18\x03 \x01(\x04R\x05floor\x12\x18\n" +
-	"\anumbers\x18\x04 \x03(\x04R\anumbers\"\xef\x05\n" +
+	"\anumbers\x18\x04 \x03(\x04R\anumbers\"\xb1\x06\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -12710,7 +12929,9 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\n" +
 	"generation\x18\xac\x02 \x01(\x04R\n" +
 	"generation\x12\x1b\n" +
-	"\bevicting\x18\xad\x02 \x01(\bR\bevicting\"\xd3\x01\n" +
+	"\bevicting\x18\xad\x02 \x01(\bR\bevicting\x12$\n" +
+	"\rbricks_follow\x18\xb6\x02 \x01(\bR\fbricksFollow\x12\x1a\n" +
+	"\bno_first\x18\xb7\x02 \x01(\bR\anoFirst\"\xd3\x01\n" +
 	"\x05Brick\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x12\n" +
@@ -13000,7 +13221,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\aRetired\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\rR\x06number\x12\x12\n" +
-	"\x04disk\x18\x03 \x01(\fR\x04disk\"\xe8!\n" +
+	"\x04disk\x18\x03 \x01(\fR\x04disk\"\xef\"\n" +
 	"\aCommand\x12&\n" +
 	"\x04init\x18\x01 \x01(\v2\x10.petal.meta.InitH\x00R\x04init\x12)\n" +
 	"\x05start\x18\x02 \x01(\v2\x11.petal.meta.StartH\x00R\x05start\x129\n" +
@@ -13052,7 +13273,9 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"open_brick\x18Z \x01(\v2\x15.petal.meta.OpenBrickH\x00R\topenBrick\x129\n" +
 	"\vdrain_brick\x18[ \x01(\v2\x16.petal.meta.DrainBrickH\x00R\n" +
 	"drainBrick\x12<\n" +
-	"\fremove_brick\x18\\ \x01(\v2\x17.petal.meta.RemoveBrickH\x00R\vremoveBrick\x129\n" +
+	"\fremove_brick\x18\\ \x01(\v2\x17.petal.meta.RemoveBrickH\x00R\vremoveBrick\x12@\n" +
+	"\rreplace_brick\x18\xb6\x02 \x01(\v2\x18.petal.meta.ReplaceBrickH\x00R\freplaceBrick\x12C\n" +
+	"\x0ebrick_responds\x18\xb7\x02 \x01(\v2\x19.petal.meta.BrickRespondsH\x00R\rbrickResponds\x129\n" +
 	"\rcreate_access\x18n \x01(\v2\x12.petal.meta.AccessH\x00R\fcreateAccess\x12?\n" +
 	"\rremove_access\x18o \x01(\v2\x18.petal.meta.RemoveAccessH\x00R\fremoveAccess\x12&\n" +
 	"\x04hold\x18x \x01(\v2\x10.petal.meta.HoldH\x00R\x04hold\x12<\n" +
@@ -13105,7 +13328,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\aportals\x18\x06 \x03(\tR\aportals\x12\x18\n" +
 	"\arelease\x18\a \x01(\rR\arelease\x12%\n" +
 	"\x0etimes_permille\x18\b \x01(\rR\rtimesPermille\x12(\n" +
-	"\x04kind\x18\t \x01(\x0e2\x14.petal.meta.NodeKindR\x04kind\"\xe0\x02\n" +
+	"\x04kind\x18\t \x01(\x0e2\x14.petal.meta.NodeKindR\x04kind\"\xa6\x03\n" +
 	"\x05Start\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x16\n" +
 	"\x06bricks\x18\x02 \x03(\fR\x06bricks\x12\x1c\n" +
@@ -13120,7 +13343,10 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\vhas_witness\x18\n" +
 	" \x01(\bR\n" +
 	"hasWitness\x12&\n" +
-	"\x0etake_addresses\x18\xca\x02 \x01(\bR\rtakeAddresses\"L\n" +
+	"\x0etake_addresses\x18\xca\x02 \x01(\bR\rtakeAddresses\x12$\n" +
+	"\rbricks_follow\x18\xb6\x02 \x01(\bR\fbricksFollow\x12\x1e\n" +
+	"\n" +
+	"first_path\x18\xb7\x02 \x01(\tR\tfirstPath\"L\n" +
 	"\bSeenLink\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\rR\bposition\x12\x10\n" +
@@ -13173,10 +13399,23 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"DrainBrick\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
 	"\x05brick\x18\x02 \x01(\rR\x05brick\x12\x10\n" +
-	"\x03off\x18\x03 \x01(\bR\x03off\"7\n" +
+	"\x03off\x18\x03 \x01(\bR\x03off\"Z\n" +
 	"\vRemoveBrick\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
-	"\x05brick\x18\x02 \x01(\rR\x05brick\"E\n" +
+	"\x05brick\x18\x02 \x01(\rR\x05brick\x12!\n" +
+	"\fmay_be_first\x18\xb6\x02 \x01(\bR\n" +
+	"mayBeFirst\"\x8f\x01\n" +
+	"\fReplaceBrick\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
+	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x14\n" +
+	"\x05brick\x18\x03 \x01(\rR\x05brick\x12\x12\n" +
+	"\x04path\x18\x04 \x01(\tR\x04path\x12\x1f\n" +
+	"\vaccept_loss\x18\x05 \x01(\bR\n" +
+	"acceptLoss\"[\n" +
+	"\rBrickResponds\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
+	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x14\n" +
+	"\x05brick\x18\x03 \x01(\rR\x05brick\"E\n" +
 	"\x03Gap\x12\x14\n" +
 	"\x05links\x18\x01 \x01(\fR\x05links\x12\x14\n" +
 	"\x05below\x18\x02 \x01(\rR\x05below\x12\x12\n" +
@@ -13381,12 +13620,13 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x10AdvanceTimeScale\x12\x12\n" +
 	"\x04step\x18\x01 \x01(\x04R\x04step\"\x1d\n" +
 	"\x05Hosts\x12\x14\n" +
-	"\x05names\x18\x01 \x03(\tR\x05names\"k\n" +
+	"\x05names\x18\x01 \x03(\tR\x05names\"\x86\x01\n" +
 	"\vBrickFailed\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x10\n" +
 	"\x03why\x18\x03 \x01(\tR\x03why\x12\x14\n" +
-	"\x05brick\x18Z \x01(\rR\x05brick\"\xa5\x01\n" +
+	"\x05brick\x18Z \x01(\rR\x05brick\x12\x19\n" +
+	"\astalled\x18\xb6\x02 \x01(\bR\astalled\"\xa5\x01\n" +
 	"\n" +
 	"BrickSpace\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
@@ -13636,7 +13876,7 @@ func file_cluster_meta_metapb_meta_proto_rawDescGZIP() []byte {
 }
 
 var file_cluster_meta_metapb_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 140)
+var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 142)
 var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(NodeKind)(0),               // 0: petal.meta.NodeKind
 	(ScrubFindingKind)(0),       // 1: petal.meta.ScrubFindingKind
@@ -13710,78 +13950,80 @@ var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(*OpenBrick)(nil),           // 69: petal.meta.OpenBrick
 	(*DrainBrick)(nil),          // 70: petal.meta.DrainBrick
 	(*RemoveBrick)(nil),         // 71: petal.meta.RemoveBrick
-	(*Gap)(nil),                 // 72: petal.meta.Gap
-	(*AcceptLoss)(nil),          // 73: petal.meta.AcceptLoss
-	(*LostBlocks)(nil),          // 74: petal.meta.LostBlocks
-	(*LostPart)(nil),            // 75: petal.meta.LostPart
-	(*OverwrittenGap)(nil),      // 76: petal.meta.OverwrittenGap
-	(*Reopen)(nil),              // 77: petal.meta.Reopen
-	(*Reconfigure)(nil),         // 78: petal.meta.Reconfigure
-	(*LinkChange)(nil),          // 79: petal.meta.LinkChange
-	(*Fence)(nil),               // 80: petal.meta.Fence
-	(*FenceConfirm)(nil),        // 81: petal.meta.FenceConfirm
-	(*Rejoined)(nil),            // 82: petal.meta.Rejoined
-	(*Filled)(nil),              // 83: petal.meta.Filled
-	(*AddMember)(nil),           // 84: petal.meta.AddMember
-	(*DropMember)(nil),          // 85: petal.meta.DropMember
-	(*MoveShards)(nil),          // 86: petal.meta.MoveShards
-	(*ShardsChecked)(nil),       // 87: petal.meta.ShardsChecked
-	(*Freeze)(nil),              // 88: petal.meta.Freeze
-	(*SetScrub)(nil),            // 89: petal.meta.SetScrub
-	(*Scrubbed)(nil),            // 90: petal.meta.Scrubbed
-	(*ScrubFinding)(nil),        // 91: petal.meta.ScrubFinding
-	(*Drain)(nil),               // 92: petal.meta.Drain
-	(*Maintain)(nil),            // 93: petal.meta.Maintain
-	(*Rebalance)(nil),           // 94: petal.meta.Rebalance
-	(*ForceLink)(nil),           // 95: petal.meta.ForceLink
-	(*BumpVVer)(nil),            // 96: petal.meta.BumpVVer
-	(*CompleteBarrier)(nil),     // 97: petal.meta.CompleteBarrier
-	(*BarrierAnswer)(nil),       // 98: petal.meta.BarrierAnswer
-	(*CreateToken)(nil),         // 99: petal.meta.CreateToken
-	(*DeleteToken)(nil),         // 100: petal.meta.DeleteToken
-	(*RemoveAccess)(nil),        // 101: petal.meta.RemoveAccess
-	(*SetCA)(nil),               // 102: petal.meta.SetCA
-	(*UpdateNode)(nil),          // 103: petal.meta.UpdateNode
-	(*SetTimeScale)(nil),        // 104: petal.meta.SetTimeScale
-	(*AdvanceTimeScale)(nil),    // 105: petal.meta.AdvanceTimeScale
-	(*Hosts)(nil),               // 106: petal.meta.Hosts
-	(*BrickFailed)(nil),         // 107: petal.meta.BrickFailed
-	(*BrickSpace)(nil),          // 108: petal.meta.BrickSpace
-	(*Note)(nil),                // 109: petal.meta.Note
-	(*CreateDisk)(nil),          // 110: petal.meta.CreateDisk
-	(*StepCopy)(nil),            // 111: petal.meta.StepCopy
-	(*ReleaseHold)(nil),         // 112: petal.meta.ReleaseHold
-	(*Cut)(nil),                 // 113: petal.meta.Cut
-	(*CutDisk)(nil),             // 114: petal.meta.CutDisk
-	(*GMapVersions)(nil),        // 115: petal.meta.GMapVersions
-	(*RemoveSchedule)(nil),      // 116: petal.meta.RemoveSchedule
-	(*RemoveReplication)(nil),   // 117: petal.meta.RemoveReplication
-	(*NoteReplicated)(nil),      // 118: petal.meta.NoteReplicated
-	(*MergeEpoch)(nil),          // 119: petal.meta.MergeEpoch
-	(*DeleteSnapshot)(nil),      // 120: petal.meta.DeleteSnapshot
-	(*UpdateDisk)(nil),          // 121: petal.meta.UpdateDisk
-	(*DeleteDisk)(nil),          // 122: petal.meta.DeleteDisk
-	(*FamilyFreed)(nil),         // 123: petal.meta.FamilyFreed
-	(*CreateTarget)(nil),        // 124: petal.meta.CreateTarget
-	(*DeleteTarget)(nil),        // 125: petal.meta.DeleteTarget
-	(*MapLun)(nil),              // 126: petal.meta.MapLun
-	(*UnmapLun)(nil),            // 127: petal.meta.UnmapLun
-	(*SetAcl)(nil),              // 128: petal.meta.SetAcl
-	(*SetChap)(nil),             // 129: petal.meta.SetChap
-	(*SwapReservation)(nil),     // 130: petal.meta.SwapReservation
-	(*Message)(nil),             // 131: petal.meta.Message
-	(*Forgot)(nil),              // 132: petal.meta.Forgot
-	(*Renew)(nil),               // 133: petal.meta.Renew
-	(*Grant)(nil),               // 134: petal.meta.Grant
-	(*Propose)(nil),             // 135: petal.meta.Propose
-	(*Refused)(nil),             // 136: petal.meta.Refused
-	(*Piece)(nil),               // 137: petal.meta.Piece
-	(*PieceAck)(nil),            // 138: petal.meta.PieceAck
-	(*Complaint)(nil),           // 139: petal.meta.Complaint
-	(*Release)(nil),             // 140: petal.meta.Release
-	(*Death)(nil),               // 141: petal.meta.Death
-	(*LimitTarget_Texts)(nil),   // 142: petal.meta.LimitTarget.Texts
-	(*LimitTarget_Numbers)(nil), // 143: petal.meta.LimitTarget.Numbers
+	(*ReplaceBrick)(nil),        // 72: petal.meta.ReplaceBrick
+	(*BrickResponds)(nil),       // 73: petal.meta.BrickResponds
+	(*Gap)(nil),                 // 74: petal.meta.Gap
+	(*AcceptLoss)(nil),          // 75: petal.meta.AcceptLoss
+	(*LostBlocks)(nil),          // 76: petal.meta.LostBlocks
+	(*LostPart)(nil),            // 77: petal.meta.LostPart
+	(*OverwrittenGap)(nil),      // 78: petal.meta.OverwrittenGap
+	(*Reopen)(nil),              // 79: petal.meta.Reopen
+	(*Reconfigure)(nil),         // 80: petal.meta.Reconfigure
+	(*LinkChange)(nil),          // 81: petal.meta.LinkChange
+	(*Fence)(nil),               // 82: petal.meta.Fence
+	(*FenceConfirm)(nil),        // 83: petal.meta.FenceConfirm
+	(*Rejoined)(nil),            // 84: petal.meta.Rejoined
+	(*Filled)(nil),              // 85: petal.meta.Filled
+	(*AddMember)(nil),           // 86: petal.meta.AddMember
+	(*DropMember)(nil),          // 87: petal.meta.DropMember
+	(*MoveShards)(nil),          // 88: petal.meta.MoveShards
+	(*ShardsChecked)(nil),       // 89: petal.meta.ShardsChecked
+	(*Freeze)(nil),              // 90: petal.meta.Freeze
+	(*SetScrub)(nil),            // 91: petal.meta.SetScrub
+	(*Scrubbed)(nil),            // 92: petal.meta.Scrubbed
+	(*ScrubFinding)(nil),        // 93: petal.meta.ScrubFinding
+	(*Drain)(nil),               // 94: petal.meta.Drain
+	(*Maintain)(nil),            // 95: petal.meta.Maintain
+	(*Rebalance)(nil),           // 96: petal.meta.Rebalance
+	(*ForceLink)(nil),           // 97: petal.meta.ForceLink
+	(*BumpVVer)(nil),            // 98: petal.meta.BumpVVer
+	(*CompleteBarrier)(nil),     // 99: petal.meta.CompleteBarrier
+	(*BarrierAnswer)(nil),       // 100: petal.meta.BarrierAnswer
+	(*CreateToken)(nil),         // 101: petal.meta.CreateToken
+	(*DeleteToken)(nil),         // 102: petal.meta.DeleteToken
+	(*RemoveAccess)(nil),        // 103: petal.meta.RemoveAccess
+	(*SetCA)(nil),               // 104: petal.meta.SetCA
+	(*UpdateNode)(nil),          // 105: petal.meta.UpdateNode
+	(*SetTimeScale)(nil),        // 106: petal.meta.SetTimeScale
+	(*AdvanceTimeScale)(nil),    // 107: petal.meta.AdvanceTimeScale
+	(*Hosts)(nil),               // 108: petal.meta.Hosts
+	(*BrickFailed)(nil),         // 109: petal.meta.BrickFailed
+	(*BrickSpace)(nil),          // 110: petal.meta.BrickSpace
+	(*Note)(nil),                // 111: petal.meta.Note
+	(*CreateDisk)(nil),          // 112: petal.meta.CreateDisk
+	(*StepCopy)(nil),            // 113: petal.meta.StepCopy
+	(*ReleaseHold)(nil),         // 114: petal.meta.ReleaseHold
+	(*Cut)(nil),                 // 115: petal.meta.Cut
+	(*CutDisk)(nil),             // 116: petal.meta.CutDisk
+	(*GMapVersions)(nil),        // 117: petal.meta.GMapVersions
+	(*RemoveSchedule)(nil),      // 118: petal.meta.RemoveSchedule
+	(*RemoveReplication)(nil),   // 119: petal.meta.RemoveReplication
+	(*NoteReplicated)(nil),      // 120: petal.meta.NoteReplicated
+	(*MergeEpoch)(nil),          // 121: petal.meta.MergeEpoch
+	(*DeleteSnapshot)(nil),      // 122: petal.meta.DeleteSnapshot
+	(*UpdateDisk)(nil),          // 123: petal.meta.UpdateDisk
+	(*DeleteDisk)(nil),          // 124: petal.meta.DeleteDisk
+	(*FamilyFreed)(nil),         // 125: petal.meta.FamilyFreed
+	(*CreateTarget)(nil),        // 126: petal.meta.CreateTarget
+	(*DeleteTarget)(nil),        // 127: petal.meta.DeleteTarget
+	(*MapLun)(nil),              // 128: petal.meta.MapLun
+	(*UnmapLun)(nil),            // 129: petal.meta.UnmapLun
+	(*SetAcl)(nil),              // 130: petal.meta.SetAcl
+	(*SetChap)(nil),             // 131: petal.meta.SetChap
+	(*SwapReservation)(nil),     // 132: petal.meta.SwapReservation
+	(*Message)(nil),             // 133: petal.meta.Message
+	(*Forgot)(nil),              // 134: petal.meta.Forgot
+	(*Renew)(nil),               // 135: petal.meta.Renew
+	(*Grant)(nil),               // 136: petal.meta.Grant
+	(*Propose)(nil),             // 137: petal.meta.Propose
+	(*Refused)(nil),             // 138: petal.meta.Refused
+	(*Piece)(nil),               // 139: petal.meta.Piece
+	(*PieceAck)(nil),            // 140: petal.meta.PieceAck
+	(*Complaint)(nil),           // 141: petal.meta.Complaint
+	(*Release)(nil),             // 142: petal.meta.Release
+	(*Death)(nil),               // 143: petal.meta.Death
+	(*LimitTarget_Texts)(nil),   // 144: petal.meta.LimitTarget.Texts
+	(*LimitTarget_Numbers)(nil), // 145: petal.meta.LimitTarget.Numbers
 }
 var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	5,   // 0: petal.meta.Record.hard:type_name -> petal.meta.Hard
@@ -13814,11 +14056,11 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	40,  // 27: petal.meta.State.replications:type_name -> petal.meta.Replication
 	25,  // 28: petal.meta.State.shards:type_name -> petal.meta.Shards
 	27,  // 29: petal.meta.State.scrub:type_name -> petal.meta.Scrub
-	90,  // 30: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
+	92,  // 30: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
 	11,  // 31: petal.meta.State.deliveries:type_name -> petal.meta.Delivery
 	12,  // 32: petal.meta.State.troubles:type_name -> petal.meta.Trouble
 	13,  // 33: petal.meta.State.guards:type_name -> petal.meta.Guard
-	74,  // 34: petal.meta.State.lost_blocks:type_name -> petal.meta.LostBlocks
+	76,  // 34: petal.meta.State.lost_blocks:type_name -> petal.meta.LostBlocks
 	32,  // 35: petal.meta.Trouble.about:type_name -> petal.meta.About
 	48,  // 36: petal.meta.Guard.target:type_name -> petal.meta.Target
 	18,  // 37: petal.meta.Trust.keys:type_name -> petal.meta.NodeKey
@@ -13833,147 +14075,149 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	35,  // 46: petal.meta.Family.epochs:type_name -> petal.meta.Epoch
 	36,  // 47: petal.meta.Epoch.references:type_name -> petal.meta.Reference
 	36,  // 48: petal.meta.AddReference.reference:type_name -> petal.meta.Reference
-	72,  // 49: petal.meta.DiskSnapshot.gaps:type_name -> petal.meta.Gap
+	74,  // 49: petal.meta.DiskSnapshot.gaps:type_name -> petal.meta.Gap
 	41,  // 50: petal.meta.Replication.now:type_name -> petal.meta.Replicated
 	45,  // 51: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
 	44,  // 52: petal.meta.Disk.limits:type_name -> petal.meta.Limits
-	72,  // 53: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
+	74,  // 53: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
 	46,  // 54: petal.meta.Target.luns:type_name -> petal.meta.Lun
 	47,  // 55: petal.meta.Target.chap:type_name -> petal.meta.Chap
 	50,  // 56: petal.meta.Target.users:type_name -> petal.meta.ChapUser
 	47,  // 57: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
-	142, // 58: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
-	143, // 59: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
-	143, // 60: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
+	144, // 58: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
+	145, // 59: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
+	145, // 60: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
 	50,  // 61: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
 	57,  // 62: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
 	57,  // 63: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
 	61,  // 64: petal.meta.Command.init:type_name -> petal.meta.Init
 	62,  // 65: petal.meta.Command.start:type_name -> petal.meta.Start
-	110, // 66: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
-	121, // 67: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
-	122, // 68: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
-	123, // 69: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
-	124, // 70: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
-	125, // 71: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
-	126, // 72: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
-	127, // 73: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
-	128, // 74: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
-	129, // 75: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
-	130, // 76: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
+	112, // 66: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
+	123, // 67: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
+	124, // 68: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
+	125, // 69: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
+	126, // 70: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
+	127, // 71: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
+	128, // 72: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
+	129, // 73: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
+	130, // 74: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
+	131, // 75: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
+	132, // 76: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
 	64,  // 77: petal.meta.Command.join:type_name -> petal.meta.Join
 	67,  // 78: petal.meta.Command.leave:type_name -> petal.meta.Leave
 	68,  // 79: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
-	77,  // 80: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
-	78,  // 81: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
-	80,  // 82: petal.meta.Command.fence:type_name -> petal.meta.Fence
-	81,  // 83: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
-	82,  // 84: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
-	83,  // 85: petal.meta.Command.filled:type_name -> petal.meta.Filled
-	95,  // 86: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
-	96,  // 87: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
-	97,  // 88: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
-	99,  // 89: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
-	100, // 90: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
-	102, // 91: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
-	103, // 92: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
-	109, // 93: petal.meta.Command.note:type_name -> petal.meta.Note
-	107, // 94: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
-	108, // 95: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
-	84,  // 96: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
-	85,  // 97: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
-	92,  // 98: petal.meta.Command.drain:type_name -> petal.meta.Drain
-	94,  // 99: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
-	93,  // 100: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
+	79,  // 80: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
+	80,  // 81: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
+	82,  // 82: petal.meta.Command.fence:type_name -> petal.meta.Fence
+	83,  // 83: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
+	84,  // 84: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
+	85,  // 85: petal.meta.Command.filled:type_name -> petal.meta.Filled
+	97,  // 86: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
+	98,  // 87: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
+	99,  // 88: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
+	101, // 89: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
+	102, // 90: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
+	104, // 91: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
+	105, // 92: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
+	111, // 93: petal.meta.Command.note:type_name -> petal.meta.Note
+	109, // 94: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
+	110, // 95: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
+	86,  // 96: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
+	87,  // 97: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
+	94,  // 98: petal.meta.Command.drain:type_name -> petal.meta.Drain
+	96,  // 99: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
+	95,  // 100: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
 	69,  // 101: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
 	70,  // 102: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
 	71,  // 103: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
-	30,  // 104: petal.meta.Command.create_access:type_name -> petal.meta.Access
-	101, // 105: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
-	42,  // 106: petal.meta.Command.hold:type_name -> petal.meta.Hold
-	112, // 107: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
-	113, // 108: petal.meta.Command.cut:type_name -> petal.meta.Cut
-	120, // 109: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
-	119, // 110: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
-	37,  // 111: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
-	39,  // 112: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
-	116, // 113: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
-	40,  // 114: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
-	117, // 115: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
-	118, // 116: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
-	111, // 117: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
-	86,  // 118: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
-	87,  // 119: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
-	88,  // 120: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
-	89,  // 121: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
-	90,  // 122: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
-	51,  // 123: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
-	52,  // 124: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
-	53,  // 125: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
-	54,  // 126: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
-	55,  // 127: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
-	56,  // 128: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
-	11,  // 129: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
-	73,  // 130: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
-	74,  // 131: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
-	12,  // 132: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
-	13,  // 133: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
-	104, // 134: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
-	105, // 135: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
-	14,  // 136: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
-	65,  // 137: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
-	0,   // 138: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
-	63,  // 139: petal.meta.Start.links:type_name -> petal.meta.SeenLink
-	0,   // 140: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
-	64,  // 141: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
-	66,  // 142: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
-	63,  // 143: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
-	24,  // 144: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
-	75,  // 145: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
-	76,  // 146: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
-	77,  // 147: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
-	79,  // 148: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
-	80,  // 149: petal.meta.Fence.more:type_name -> petal.meta.Fence
-	81,  // 150: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
-	82,  // 151: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
-	83,  // 152: petal.meta.Filled.more:type_name -> petal.meta.Filled
-	84,  // 153: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
-	85,  // 154: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
-	24,  // 155: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
-	86,  // 156: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
-	28,  // 157: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
-	91,  // 158: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
-	1,   // 159: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
-	98,  // 160: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
-	18,  // 161: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
-	106, // 162: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
-	63,  // 163: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
-	32,  // 164: petal.meta.Note.about:type_name -> petal.meta.About
-	3,   // 165: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
-	13,  // 166: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
-	114, // 167: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
-	115, // 168: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
-	2,   // 169: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
-	41,  // 170: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
-	44,  // 171: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
-	3,   // 172: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
-	13,  // 173: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
-	47,  // 174: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
-	133, // 175: petal.meta.Message.renew:type_name -> petal.meta.Renew
-	134, // 176: petal.meta.Message.grant:type_name -> petal.meta.Grant
-	135, // 177: petal.meta.Message.propose:type_name -> petal.meta.Propose
-	136, // 178: petal.meta.Message.refused:type_name -> petal.meta.Refused
-	137, // 179: petal.meta.Message.piece:type_name -> petal.meta.Piece
-	138, // 180: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
-	139, // 181: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
-	140, // 182: petal.meta.Message.release:type_name -> petal.meta.Release
-	141, // 183: petal.meta.Message.death:type_name -> petal.meta.Death
-	132, // 184: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
-	185, // [185:185] is the sub-list for method output_type
-	185, // [185:185] is the sub-list for method input_type
-	185, // [185:185] is the sub-list for extension type_name
-	185, // [185:185] is the sub-list for extension extendee
-	0,   // [0:185] is the sub-list for field type_name
+	72,  // 104: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
+	73,  // 105: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
+	30,  // 106: petal.meta.Command.create_access:type_name -> petal.meta.Access
+	103, // 107: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
+	42,  // 108: petal.meta.Command.hold:type_name -> petal.meta.Hold
+	114, // 109: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
+	115, // 110: petal.meta.Command.cut:type_name -> petal.meta.Cut
+	122, // 111: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
+	121, // 112: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
+	37,  // 113: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
+	39,  // 114: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
+	118, // 115: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
+	40,  // 116: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
+	119, // 117: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
+	120, // 118: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
+	113, // 119: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
+	88,  // 120: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
+	89,  // 121: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
+	90,  // 122: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
+	91,  // 123: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
+	92,  // 124: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
+	51,  // 125: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
+	52,  // 126: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
+	53,  // 127: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
+	54,  // 128: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
+	55,  // 129: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
+	56,  // 130: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
+	11,  // 131: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
+	75,  // 132: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
+	76,  // 133: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
+	12,  // 134: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
+	13,  // 135: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
+	106, // 136: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
+	107, // 137: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
+	14,  // 138: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
+	65,  // 139: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
+	0,   // 140: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
+	63,  // 141: petal.meta.Start.links:type_name -> petal.meta.SeenLink
+	0,   // 142: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
+	64,  // 143: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
+	66,  // 144: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
+	63,  // 145: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
+	24,  // 146: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
+	77,  // 147: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
+	78,  // 148: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
+	79,  // 149: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
+	81,  // 150: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
+	82,  // 151: petal.meta.Fence.more:type_name -> petal.meta.Fence
+	83,  // 152: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
+	84,  // 153: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
+	85,  // 154: petal.meta.Filled.more:type_name -> petal.meta.Filled
+	86,  // 155: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
+	87,  // 156: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
+	24,  // 157: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
+	88,  // 158: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
+	28,  // 159: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
+	93,  // 160: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
+	1,   // 161: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
+	100, // 162: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
+	18,  // 163: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
+	108, // 164: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
+	63,  // 165: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
+	32,  // 166: petal.meta.Note.about:type_name -> petal.meta.About
+	3,   // 167: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
+	13,  // 168: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
+	116, // 169: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
+	117, // 170: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
+	2,   // 171: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
+	41,  // 172: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
+	44,  // 173: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
+	3,   // 174: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
+	13,  // 175: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
+	47,  // 176: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
+	135, // 177: petal.meta.Message.renew:type_name -> petal.meta.Renew
+	136, // 178: petal.meta.Message.grant:type_name -> petal.meta.Grant
+	137, // 179: petal.meta.Message.propose:type_name -> petal.meta.Propose
+	138, // 180: petal.meta.Message.refused:type_name -> petal.meta.Refused
+	139, // 181: petal.meta.Message.piece:type_name -> petal.meta.Piece
+	140, // 182: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
+	141, // 183: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
+	142, // 184: petal.meta.Message.release:type_name -> petal.meta.Release
+	143, // 185: petal.meta.Message.death:type_name -> petal.meta.Death
+	134, // 186: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
+	187, // [187:187] is the sub-list for method output_type
+	187, // [187:187] is the sub-list for method input_type
+	187, // [187:187] is the sub-list for extension type_name
+	187, // [187:187] is the sub-list for extension extendee
+	0,   // [0:187] is the sub-list for field type_name
 }
 
 func init() { file_cluster_meta_metapb_meta_proto_init() }
@@ -14023,6 +14267,8 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_OpenBrick)(nil),
 		(*Command_DrainBrick)(nil),
 		(*Command_RemoveBrick)(nil),
+		(*Command_ReplaceBrick)(nil),
+		(*Command_BrickResponds)(nil),
 		(*Command_CreateAccess)(nil),
 		(*Command_RemoveAccess)(nil),
 		(*Command_Hold)(nil),
@@ -14058,12 +14304,12 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_RenameSnapshot)(nil),
 		(*Command_ReplaceNode)(nil),
 	}
-	file_cluster_meta_metapb_meta_proto_msgTypes[80].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[81].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[85].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[99].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[117].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[127].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[82].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[83].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[87].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[101].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[119].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[129].OneofWrappers = []any{
 		(*Message_Raft)(nil),
 		(*Message_Renew)(nil),
 		(*Message_Grant)(nil),
@@ -14082,7 +14328,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_meta_metapb_meta_proto_rawDesc), len(file_cluster_meta_metapb_meta_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   140,
+			NumMessages:   142,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

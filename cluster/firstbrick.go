@@ -1,0 +1,104 @@
+package cluster
+
+import (
+	"fmt"
+
+	"petal/cluster/brick"
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+)
+
+// describeBricks adds the history that the bricks have recorded to cmd. It refuses the start if any brick is
+// newer than the cluster state s (R14). That must be decided before the start is committed, because each start
+// advances the state and would eventually hide the evidence.
+func describeBricks(s *meta.State, cmd *metapb.Start, bricks []*openingBrick) error {
+	if len(bricks) == 0 {
+		return nil
+	}
+	if first := bricks[0]; startsWithFirstBrick(s, first) {
+		first.required = true
+		first.await(first.examined)
+		if err := describeFirstBrick(s, cmd, first); err != nil {
+			return fmt.Errorf("brick %s: %w", first.Path, err)
+		}
+		return nil
+	}
+	cmd.BricksFollow = true
+	for _, x := range bricks {
+		if !isClosed(x.examined) || !x.own() {
+			continue
+		}
+		if x.newer != nil {
+			return fmt.Errorf("brick %s: %w", x.Path, x.newer)
+		}
+		cmd.Witnessed, cmd.Links = max(cmd.Witnessed, uint64(x.super.Incarnation)), append(cmd.Links, seenLinks(x.super)...)
+	}
+	return nil
+}
+
+// startsWithFirstBrick reports whether the first brick of the configuration is a part of the command Start, so
+// that the node does not start without it. That is so in three cases:
+//
+//   - Some node runs petal 0.2, which assumes that a running node serves its brick 0.
+//   - The node is new, so an unusable directory is a mistake in its configuration.
+//   - The administrator has accepted the loss of that brick for this start, and is waiting for the outcome.
+func startsWithFirstBrick(s *meta.State, first *openingBrick) bool {
+	node := s.Node(first.n.self)
+	switch {
+	case !s.Supports(meta.EqualBricks):
+		return true
+	case node.NoFirst:
+		return false
+	}
+	return !node.BricksFollow && (node.Confirmed == 0 || node.BrickPath == "") || first.AcceptLoss && first.Path == node.BrickPath
+}
+
+// describeFirstBrick adds the first brick's ID and recorded versions to cmd, and creates the brick if the node is
+// new. It refuses a brick that is missing or foreign, which means that the drive was replaced or is not mounted.
+// Applying cmd checks the versions against the cluster state (R14).
+func describeFirstBrick(s *meta.State, cmd *metapb.Start, x *openingBrick) error {
+	if !isClosed(x.examined) {
+		return x.n.ctx.Err()
+	}
+	if x.unreadable != nil {
+		return x.unreadable
+	}
+	node, super := s.Node(x.n.self), x.super
+	accept := "`petal serve --accept-loss-of " + x.Path + "`"
+	switch {
+	case super == nil && len(node.Bricks) > 0 && !x.AcceptLoss:
+		return &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("brick %x", node.Bricks[0][:]), Why: "the node has kept its data there before",
+			Advice: "mount the drive that holds it, or correct the path in the configuration; if it is permanently lost, " + accept +
+				" starts with an empty brick (the lost one had the only complete copy of " + s.DisksOnlyOn(node.ID) + ")"}
+	case super == nil:
+		x.id.Brick = x.n.env.newID()
+		if err := brick.Create(x.n.brickOptions(x.configuredBrick, 0), x.id); err != nil {
+			return err
+		}
+	case !x.own():
+		return foreignBrickError(super, x.id)
+	case isFurther(node, super.Brick): // opening it as the first would discard its data
+		return &meta.Error{Kind: meta.ErrInUse, Thing: fmt.Sprintf("brick %x", super.Brick),
+			Why: fmt.Sprintf("it is one of this node's further bricks, and the first is %x", node.Bricks[0][:]),
+			Advice: "list the bricks in the configuration in their previous order; if the first is permanently lost, " +
+				"list an empty directory in its place and run " + accept}
+	case len(node.Bricks) > 0 && node.Bricks[0] != meta.ID(super.Brick) && !x.AcceptLoss:
+		return &meta.Error{Kind: meta.ErrInvalid, Thing: fmt.Sprintf("brick %x", super.Brick), Why: fmt.Sprintf("this node's brick is %x", node.Bricks[0][:]),
+			Advice: "correct the path in the configuration; to replace a lost brick with an empty one, run " + accept}
+	case x.newer != nil:
+		return x.newer
+	default:
+		x.id.Brick = super.Brick
+		cmd.Witnessed, cmd.Links = uint64(super.Incarnation), seenLinks(super)
+	}
+	cmd.Bricks, cmd.HasWitness, cmd.AcceptLoss = [][]byte{x.id.Brick[:]}, true, x.AcceptLoss
+	if s.Supports(meta.EqualBricks) {
+		cmd.FirstPath = x.Path
+	}
+	return x.n.bricks.claimID(x.configuredBrick, x.id.Brick)
+}
+
+func isFurther(node *meta.Node, id meta.ID) bool {
+	b, known := node.BrickWithID(id)
+	return known && b.Number != 0
+}

@@ -1,0 +1,151 @@
+package meta
+
+import (
+	"fmt"
+	"slices"
+
+	"petal/cluster/meta/metapb"
+	"petal/cluster/phrase"
+	"petal/placement"
+)
+
+// A brick that works is replaced by a drain. A brick that is out of service has nothing to contribute to a
+// drain, so replaceBrick removes it in one step. Its successor takes over its slots and shard places as a blank
+// member, and rebuilds them from the other nodes (R9). The successor has another number, so nothing that the
+// running node still holds for the old brick can be mistaken for the successor's.
+
+// OnlyOnBrick returns the names of the disks that may lose data if a brick is given up, because no other brick in
+// service has a complete copy of that data, or enough shards. A copy on a node that is down does not count: the
+// node may never return, while the brick may only be unmounted.
+func OnlyOnBrick(s *State, at placement.Brick) (disks []string) {
+	other := func(b placement.Brick) bool { return b != at && s.Serves(b) }
+	copies := slices.DeleteFunc(s.LinksOn(at.Server, at.Number), func(id placement.LinkID) bool {
+		l, bricks := s.LinkInfo(id), s.LinkBricks(id)
+		for m := range l.Members() {
+			if bricks[m] == at && l.Blank.Has(m) || other(bricks[m]) && l.whole().Has(m) {
+				return true
+			}
+		}
+		return false
+	})
+	places := slices.DeleteFunc(s.PlacesOn(at.Server, at.Number), func(id placement.LinkID) bool { return s.SealedSurvives(id, other) })
+	return s.disksOn(unionOf(copies, places))
+}
+
+// CheckReplaceable returns an error of kind ErrInUse if OnlyOnBrick names any disk.
+func CheckReplaceable(s *State, at placement.Brick) error {
+	disks := OnlyOnBrick(s, at)
+	if len(disks) == 0 {
+		return nil
+	}
+	node := s.Node(at.Server)
+	return refuse(ErrInUse, brickThing(node, new(node.Brick(at.Number))),
+		fmt.Sprintf("it has data of %s that no brick in service has", phrase.Named("disk", disks)),
+		"start the nodes that are down, or bring the drive back and restart the node; if that is impossible, give up the data with --accept-loss")
+}
+
+func replaceBrick(n *State, c *metapb.ReplaceBrick) error {
+	node, err := n.processForChange(c.Node, c.Incarnation)
+	if err != nil {
+		return err
+	}
+	old, err := node.knownBrick(c.Brick)
+	if err != nil {
+		return err
+	}
+	from := placement.Brick{Server: node.ID, Number: old.Number}
+	if old.Failed.IsZero() && !node.Absent(old.Number) {
+		return refuse(ErrInUse, brickThing(node, &old), "it is in service", "run the command again, so that its data is moved")
+	}
+	if err := CheckReplaceable(n, from); err != nil && !c.AcceptLoss {
+		return err
+	}
+	next, err := successor(node, old.Number, c.Path)
+	if err != nil {
+		return err
+	}
+	emptyBrick(n, from)
+	node.setBrick(next)
+	node.dropBrick(old.Number)
+	n.nodes[node.ID] = node
+	to := placement.Brick{Server: node.ID, Number: next.Number}
+	passOnSlots(n, from, to)
+	passOnPlaces(n, from, to)
+	n.event(BrickReplaced, AboutBrick(node.ID, old.Number, old.Path), "replaced %s by an empty brick at %s", brickThing(node, &old), next.Path)
+	return nil
+}
+
+// successor returns the node's brick at a path, other than the brick old, or a new brick if there is none.
+func successor(node *Node, old uint32, path string) (Brick, error) {
+	b, known := node.findBrick(func(b Brick) bool { return b.Path == path && b.Number != old })
+	switch {
+	case path == "" || len(path) > maxPath:
+		return b, refuse(ErrInvalid, "brick", fmt.Sprintf("its path has %d bytes", len(path)), "")
+	case !known:
+		return node.newBrick(path)
+	case node.unsuitability(b) > 1:
+		return b, refuse(ErrInvalid, brickThing(node, &b), "it accepts no data, because it is out of service or being drained", "choose another drive")
+	}
+	return b, nil
+}
+
+// passOnSlots gives the slots of an emptied brick to another brick of its node. If a link was moving between the
+// two, one of its two slots is vacated.
+func passOnSlots(n *State, from, to placement.Brick) {
+	for _, id := range n.LinksOn(from.Server, from.Number) {
+		l := n.LinkInfo(id)
+		m, _ := l.memberOn(from)
+		twin, moving := l.memberOn(to)
+		l.Bricks[m] = to.Number
+		switch {
+		case moving && l.InSync.Has(m): // the loss was accepted, and no other copy is valid
+			n.vacate(&l, placement.Members(0).With(twin))
+		case moving:
+			n.vacate(&l, placement.Members(0).With(m))
+		}
+		n.newVersion(&l)
+	}
+}
+
+// passOnPlaces gives the shard places of an emptied brick to another brick of its node, and cancels the moves to
+// the emptied brick.
+func passOnPlaces(n *State, from, to placement.Brick) {
+	for _, id := range n.PlacesOn(from.Server, from.Number) {
+		x := n.shards.get(id).next()
+		for i := range x.Places {
+			p := &x.Places[i]
+			if p.At == from {
+				p.At, p.Lacks = to, true
+			}
+			if p.To == from || p.To == p.At {
+				p.To = placement.Brick{}
+			}
+		}
+		n.shards.set(id, x)
+	}
+}
+
+func brickResponds(n *State, c *metapb.BrickResponds) error {
+	node, err := n.processForChange(c.Node, c.Incarnation)
+	if err != nil {
+		return err
+	}
+	b, err := node.knownBrick(c.Brick)
+	if err != nil || b.Failed.IsZero() {
+		return err
+	}
+	b.Failed = unixMs(0)
+	node.setBrick(b)
+	n.nodes[node.ID] = node
+	n.recheckShards(n.PlacesOn(node.ID, b.Number))
+	n.event(BrickResponds, AboutBrick(node.ID, b.Number, b.Path), "%s responds again", brickThing(node, &b))
+	return nil
+}
+
+// RemoveBrick returns the command that removes an empty brick of a node.
+func RemoveBrick(s *State, node *Node, number uint32) *metapb.Command {
+	return Command(&metapb.RemoveBrick{Node: node.Name, Brick: number, MayBeFirst: number == 0 && s.Supports(EqualBricks)})
+}
+
+// CheckSupported returns an error that names the nodes to upgrade, unless all members have the feature.
+func CheckSupported(s *State, f Feature) error { return s.checkRelease(uint32(f), "") }

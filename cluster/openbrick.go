@@ -1,0 +1,307 @@
+package cluster
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"petal/cluster/brick"
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+)
+
+// openingBrick is a brick that is being opened. Each brick passes these steps independently of the others:
+//
+//	examined -> OpenBrick committed -> brick opened -> Confirm committed -> links served
+//	            (assigns a number)     (records start)  (new link versions)
+//
+// A brick that cannot be opened stays out of service until AddBricks is called, while the node serves the others.
+type openingBrick struct {
+	*configuredBrick
+	n        *Node
+	required bool // the command Start has registered the brick, and the node does not start without it
+
+	examined   <-chan struct{} // closed when the next three fields are set
+	super      *brick.Super    // nil if the directory holds no brick
+	unreadable error
+	newer      error // why the brick is newer than the cluster state (R14)
+
+	id          brick.Identity
+	incarnation uint64
+	done        chan struct{} // closed by finish, when the brick serves or has failed
+	finish      func()
+}
+
+// examineBricks reads the superblocks of the bricks that have not been tried yet. It does not wait for a drive
+// that is stalled.
+func examineBricks(n *Node) (list []*openingBrick) {
+	var reads []<-chan struct{}
+	for _, c := range n.bricks.takeUntried() {
+		x := &openingBrick{configuredBrick: c, n: n, id: brick.Identity{Cluster: n.State().ClusterID(), Server: uint32(n.self)}, done: make(chan struct{})}
+		x.finish = sync.OnceFunc(func() { close(x.done) })
+		x.examined = n.onDrive(x.examine)
+		list, reads = append(list, x), append(reads, x.examined)
+	}
+	n.awaitDrives(stallLeases, reads...)
+	return list
+}
+
+func (x *openingBrick) examine() {
+	super, err := brick.Peek(x.env.FS)
+	if err != nil {
+		if !errors.Is(err, brick.ErrNoBrick) {
+			x.unreadable = err
+		}
+		return
+	}
+	if x.super = super; x.own() {
+		x.newer = checkNotOlder(x.n.State(), x.n.brickOptions(x.configuredBrick, 0), super)
+	}
+}
+
+// own reports whether the directory holds a brick of this node.
+func (x *openingBrick) own() bool {
+	return x.super != nil && x.super.Cluster == x.id.Cluster && x.super.Server == x.id.Server
+}
+
+// await waits until a channel is closed or the node closes. A Manual node does not wait.
+func (x *openingBrick) await(done <-chan struct{}) {
+	if !x.n.env.Manual {
+		select {
+		case <-done:
+		case <-x.n.ctx.Done():
+		}
+	}
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
+
+// openBricks opens the bricks that examineBricks has returned. It waits for them only for a limited time, and the
+// rest continue in the background. It fails only if a required brick cannot be opened.
+func openBricks(n *Node, incarnation uint64, list []*openingBrick) error {
+	var known, empty []*openingBrick
+	var opened []<-chan struct{}
+	for _, x := range list {
+		x.incarnation = incarnation
+		switch {
+		case x.required:
+			if err := x.open(0); err != nil {
+				return fmt.Errorf("brick %s: %w", x.Path, err)
+			}
+			x.await(x.done)
+		case !isClosed(x.examined):
+			n.opt.Log.Warn("the drive of a brick does not respond; the node serves the others", "path", x.Path)
+			n.run(x.resumeLate)
+			continue
+		case !x.identify():
+		case x.super != nil:
+			known = append(known, x)
+		default:
+			empty = append(empty, x)
+		}
+		opened = append(opened, x.done)
+	}
+	// Known bricks come first, because an empty brick may be at the former path of a known one.
+	registerBricks(append(known, empty...), func() { reportUnnamedBricks(n, incarnation) })
+	if len(n.State().DataNodes()) > 1 {
+		n.awaitDrives(stallLeases, opened...)
+	} else {
+		n.awaitDrives(aloneLeases, opened...)
+	}
+	return nil
+}
+
+// resumeLate opens the brick once its drive has responded.
+func (x *openingBrick) resumeLate() {
+	if x.await(x.examined); x.n.ctx.Err() == nil && x.identify() {
+		registerBricks([]*openingBrick{x}, func() {})
+	}
+}
+
+// identify checks that the brick belongs to this node, or assigns an ID if the directory is empty. It reports
+// whether the brick may be opened, and otherwise takes it out of service.
+func (x *openingBrick) identify() bool {
+	err := x.unreadable
+	switch {
+	case err != nil:
+	case x.super == nil:
+		x.id.Brick = x.n.env.newID()
+	case !x.own():
+		err = foreignBrickError(x.super, x.id)
+	default:
+		x.id.Brick = x.super.Brick
+		if _, known := x.n.State().Node(x.n.self).BrickWithID(x.id.Brick); !known && len(x.super.Links) > 0 {
+			err = &meta.Error{Kind: meta.ErrInUse, Thing: fmt.Sprintf("brick %x", x.id.Brick),
+				Why:    "it holds data of this node, but the node has continued without it",
+				Advice: "remove it from petal.toml, or replace it with an empty directory; keep it for as long as its data may be needed"}
+		}
+	}
+	if err == nil {
+		err = cmp.Or(x.n.bricks.claimID(x.configuredBrick, x.id.Brick), x.newer)
+	}
+	if err != nil {
+		x.fail(err)
+	}
+	return err == nil
+}
+
+// registerBricks records the bricks in the cluster state, one after the other, and begins to open each. It calls
+// then after the last.
+func registerBricks(list []*openingBrick, then func()) {
+	if len(list) == 0 {
+		then()
+		return
+	}
+	x, n := list[0], list[0].n
+	cmd := &metapb.OpenBrick{Node: uint32(n.self), Incarnation: x.incarnation, Id: x.id.Brick[:], Path: x.Path, AcceptLoss: x.AcceptLoss}
+	if x.super != nil {
+		cmd.Witnessed, cmd.Links = uint64(x.super.Incarnation), seenLinks(x.super)
+	}
+	n.proposeUntilDecided(meta.Command(cmd), func(s *meta.State, err error) {
+		if err != nil {
+			x.fail(err)
+		} else if b, known := s.Node(n.self).BrickWithID(x.id.Brick); !known {
+			x.fail(errors.New("it was removed while it was being opened"))
+		} else {
+			n.run(func() {
+				if err := x.open(b.Number); err != nil {
+					x.fail(err)
+				}
+			})
+		}
+		registerBricks(list[1:], then)
+	})
+}
+
+// reportUnnamedBricks reports bricks as failed if they hold data but are missing from the configuration.
+func reportUnnamedBricks(n *Node, incarnation uint64) {
+	s := n.State()
+	node := s.Node(n.self)
+	for _, b := range node.AllBricks() {
+		if node.Absent(b.Number) && len(s.PartsOn(n.self, b.Number)) > 0 && n.bricks.whyNotOpen(&b) == errNotNamed {
+			n.reportBrickFailed(incarnation, b.Number, errNotNamed)
+		}
+	}
+}
+
+// open opens the brick and records this start on it (R14). The brick serves its links once that is confirmed.
+func (x *openingBrick) open(number uint32) error {
+	n, o := x.n, x.n.brickOptions(x.configuredBrick, number)
+	if x.super == nil && !x.required {
+		if err := brick.Create(o, x.id); err != nil {
+			return err
+		}
+	}
+	o.Cluster, o.Server = x.id.Cluster, x.id.Server
+	b, rec, err := x.openAndRecordStart(o)
+	if err != nil {
+		return err
+	}
+	n.applying.Lock() // once the brick is in n.storage, Close closes it with the others
+	st := *n.storage.Load()
+	st.bricks = append(slices.Clone(st.bricks), openBrick{b, x.configuredBrick, number, new(driveProbe)})
+	slices.SortFunc(st.bricks, func(a, b openBrick) int { return cmp.Compare(a.number, b.number) })
+	n.storage.Store(&st)
+	n.applying.Unlock()
+	serve := sync.OnceFunc(func() {
+		n.applying.Lock()
+		st.replica.Add(number, b, rec)
+		n.applying.Unlock()
+		n.destage(b)
+	})
+	if x.required { // Start has given its links their new versions
+		serve()
+	}
+	n.proposeUntilDecided(meta.Command(&metapb.Confirm{Node: uint32(n.self), Incarnation: x.incarnation, Brick: number}), func(_ *meta.State, err error) {
+		if err != nil {
+			brick.Fail(b, err) // if the brick was replaced meanwhile, this lets closeRemoved close it
+			x.fail(err)
+			return
+		}
+		n.run(func() {
+			serve()
+			x.finish()
+			if n.Started() {
+				n.reclaimer.resume()
+			}
+		})
+	})
+	return nil
+}
+
+// fail takes the brick out of service until it is tried again.
+func (x *openingBrick) fail(err error) {
+	defer x.finish()
+	n, s := x.n, x.n.State()
+	n.bricks.markFailed(x.configuredBrick, err)
+	n.opt.Log.Error("a brick could not be opened; the node serves the others", "path", x.Path, "error", err, "hint", meta.HintOf(err))
+	node := s.Node(n.self)
+	if node == nil {
+		return
+	}
+	b, known := node.BrickWithID(x.configuredBrick.id)
+	if !known {
+		b, known = node.BrickAt(x.Path)
+	}
+	switch {
+	case !known || !node.Absent(b.Number):
+	case b.Confirmed != 0 || len(s.PartsOn(n.self, b.Number)) > 0:
+		n.reportBrickFailed(x.incarnation, b.Number, err)
+		return
+	default: // it has never served
+		n.proposeUntilDecided(meta.RemoveBrick(s, node, b.Number), func(*meta.State, error) {})
+	}
+	n.logEvent(meta.BrickNotOpened, fmt.Sprintf("brick %s of node %s could not be opened: %v", x.Path, node.Name, err), nil)
+}
+
+// openingLate is how long a brick may take to open before the delay is logged.
+const openingLate = 5 * time.Second
+
+// openAndRecordStart opens the brick, and stores the cluster state and the incarnation on it before it serves
+// (R14).
+func (x *openingBrick) openAndRecordStart(o brick.Options) (*brick.Brick, *brick.Recovery, error) {
+	log := x.n.opt.Log
+	late := x.n.env.Clock.AfterFunc(openingLate, func() { log.Info("a brick is taking a long time to open", "path", o.Path) })
+	b, rec, err := brick.Open(o)
+	late.Stop()
+	if err != nil {
+		return nil, nil, err
+	}
+	log.Info("brick open", "path", o.Path, "took", rec.Took, "replayed", rec.Replayed, "verified", rec.Verified, "torn", rec.Torn, "lost", len(rec.Lost),
+		"prepared", len(rec.Prepared), "extents", rec.Extents, "map read", rec.EntriesRead, "behind", rec.ScanDeferred)
+	if err = b.KeepState(stateSource{x.n, o.Path}); err == nil {
+		err = b.UpdateSuper(func(s *brick.Super) error { s.Incarnation = uint32(x.incarnation); return nil })
+	}
+	if err != nil {
+		b.Close()
+		return nil, nil, err
+	}
+	return b, rec, nil
+}
+
+func foreignBrickError(super *brick.Super, own brick.Identity) error {
+	why := fmt.Sprintf("it belongs to node %d, but this is node %d", super.Server, own.Server)
+	if super.Cluster != own.Cluster {
+		why = fmt.Sprintf("it belongs to cluster %x, but this node belongs to cluster %x", super.Cluster, own.Cluster)
+	}
+	return &meta.Error{Kind: meta.ErrInUse, Thing: fmt.Sprintf("brick %x", super.Brick), Why: why,
+		Advice: "correct the path in the configuration, or give the node an empty directory"}
+}
+
+// seenLinks returns the link versions that a superblock has recorded.
+func seenLinks(super *brick.Super) (seen []*metapb.SeenLink) {
+	for _, link := range sortedKeys(super.Links) {
+		seen = append(seen, &metapb.SeenLink{Gmap: link.GMap, Position: link.Position, Ver: super.Links[link].Ver})
+	}
+	return seen
+}

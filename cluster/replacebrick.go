@@ -1,0 +1,107 @@
+package cluster
+
+import (
+	"fmt"
+	"slices"
+
+	"petal/cluster/brick"
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/placement"
+)
+
+// BrickReplacement asks a node to put one of its bricks in the place of another.
+type BrickReplacement struct {
+	// Old and New are paths. The brick at New should be in service already. If the paths are equal, the
+	// directory must be empty, and AddBricks creates the new brick afterwards.
+	Old, New string
+	// AcceptLoss gives up the data that only the old brick has, if that brick is out of service.
+	AcceptLoss bool
+	// Check only reports whether the replacement would be refused. New may then be empty.
+	Check  bool
+	Caller string // for the events; may be empty
+}
+
+// ReplaceBrick takes the next step of a replacement, and calls done with whether the old brick has been removed.
+// The caller repeats the call until then, and afterwards takes the old brick out of the configuration.
+//
+// A brick that is in service is drained and then removed, so nothing is lost. A brick that has failed, hangs or
+// is missing is removed immediately, and the new brick rebuilds its data from the other nodes. Without
+// AcceptLoss, that fails with meta.ErrInUse if meta.OnlyOnBrick names any disk.
+func (n *Node) ReplaceBrick(r BrickReplacement, done func(finished bool, err error)) {
+	cmds, finished, err := planBrickReplacement(n, r)
+	var next func(*meta.State, error)
+	next = func(_ *meta.State, err error) {
+		if err != nil || len(cmds) == 0 {
+			done(finished && err == nil, err)
+			return
+		}
+		cmd := cmds[0]
+		if cmds = cmds[1:]; n.State().Supports(meta.Callers) {
+			cmd.Caller = r.Caller
+		}
+		n.ProposeAsync(cmd, next)
+	}
+	next(nil, err)
+}
+
+// planBrickReplacement returns the commands of the next step, and whether they remove the old brick.
+func planBrickReplacement(n *Node, r BrickReplacement) (cmds []*metapb.Command, last bool, err error) {
+	s, st := n.State(), n.storage.Load()
+	node := s.Node(n.self)
+	if !n.Started() || node == nil {
+		return nil, false, &meta.Error{Kind: meta.ErrNoQuorum, Why: "the node has not started yet", Advice: "see `petal status`"}
+	}
+	old, known := node.BrickAt(r.Old)
+	thing := fmt.Sprintf("brick %s of node %s", r.Old, node.Name)
+	if !known {
+		return nil, false, &meta.Error{Kind: meta.ErrNotFound, Thing: thing, Advice: "see `petal brick list`"}
+	}
+	if err := meta.CheckSupported(s, meta.EqualBricks); err != nil {
+		return nil, false, err
+	}
+	var open openBrick
+	if at := slices.IndexFunc(st.bricks, func(b openBrick) bool { return b.number == old.Number }); at >= 0 {
+		open = st.bricks[at]
+	}
+	// A brick accesses its files by their paths, so the directory must not be reused while a call is pending.
+	working := open.Brick != nil && open.Failed() == nil || open.Brick == nil && n.bricks.whyNotOpen(&old) == nil
+	switch {
+	case r.New == r.Old && working:
+		return nil, false, &meta.Error{Kind: meta.ErrInUse, Thing: thing, Why: "the node is still using that directory",
+			Advice: "name a new drive with --drive, or another directory with --with"}
+	case open.Brick != nil && n.bricks.outOfService(open) == nil:
+		if r.Check {
+			return nil, false, nil
+		}
+		return planDrain(s, node, old, r.New)
+	}
+	if err := meta.CheckReplaceable(s, placement.Brick{Server: n.self, Number: old.Number}); err != nil && !r.AcceptLoss {
+		return nil, false, err
+	}
+	if r.Check {
+		return nil, false, nil
+	}
+	self, incarnation := uint32(n.self), n.incarnation.Load()
+	if open.Brick != nil { // the brick must not resume serving if its drive responds again (R6)
+		brick.Fail(open.Brick, errHangs)
+		cmds = append(cmds, meta.Command(&metapb.BrickFailed{Node: self, Incarnation: incarnation, Brick: old.Number, Why: "it is being replaced"}))
+	}
+	replace := &metapb.ReplaceBrick{Node: self, Incarnation: incarnation, Brick: old.Number, Path: r.New, AcceptLoss: r.AcceptLoss}
+	return append(cmds, meta.Command(replace)), true, nil
+}
+
+// planDrain is planBrickReplacement for a brick that is in service.
+func planDrain(s *meta.State, node *meta.Node, old meta.Brick, to string) (cmds []*metapb.Command, last bool, err error) {
+	next, known := node.BrickAt(to)
+	switch {
+	case len(s.PartsOn(node.ID, old.Number)) == 0 && old.Draining:
+		return append(cmds, meta.RemoveBrick(s, node, old.Number)), true, nil
+	case !known || next.Draining || !s.Serves(placement.Brick{Server: node.ID, Number: next.Number}):
+		return nil, false, &meta.Error{Kind: meta.ErrInvalid, Thing: fmt.Sprintf("brick %s of node %s", to, node.Name),
+			Why: "it accepts no data, because it is out of service or being drained", Advice: "`petal status` shows its state"}
+	case !old.Draining:
+		cmds = append(cmds, meta.Command(&metapb.DrainBrick{Node: node.Name, Brick: old.Number}))
+	}
+	return cmds, false, nil
+}
