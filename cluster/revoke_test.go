@@ -109,3 +109,37 @@ func TestRevoke(t *testing.T) {
 	c.start(2)
 	wantSecrets(t, c.nodes[2])
 }
+
+// TestReplacedMachineKnowsNothing checks that the replacement of a machine is followed by new keys as soon as no
+// join token can be used, and that access tokens survive that.
+func TestReplacedMachineKnowsNothing(t *testing.T) {
+	c := newTestCluster(t, 3) // its join token has one use left
+	ctx, one, old := t.Context(), c.nodes[0], c.nodes[2]
+	eventually(t, one, func(s *meta.State) bool { return len(s.Conf().Voters) == 3 && s.PublicKey(1) != nil })
+	spare, pinned := one.State().Tokens()[0], one.Trust.Authority()
+	first, _ := one.State().CA()
+	token, _, err := one.Trust.CreateToken(ctx, time.Hour, 1)
+	if err := errors.Join(err, old.Close(ctx)); err != nil {
+		t.Fatal(err)
+	}
+	c.opts[2].Dir, c.opts[2].Listener = t.TempDir(), listen(t, 2)
+	if err := Replace(ctx, c.opts[2], token, "n3"); err != nil {
+		t.Fatal(err)
+	}
+	c.start(2)
+	if now, _ := one.State().CA(); !bytes.Equal(now, first) {
+		t.Error("the authority has changed while a join token could be used")
+	}
+	if err := one.Submit(ctx, &metapb.DeleteToken{Hash: spare.Hash[:]}); err != nil {
+		t.Fatal(err)
+	}
+	n := c.nodes[2]
+	eventually(t, n, func(s *meta.State) bool { now, _ := s.CA(); return !bytes.Equal(now, first) })
+	_, key := n.State().CA()
+	if _, err := old.Trust.ring.decrypt(caOwner, key); err == nil {
+		t.Error("the replaced machine decrypts the key of the new authority")
+	}
+	if _, err := n.Trust.AdminTLS().GetCertificate(nil); err != nil || n.Trust.Authority() != pinned {
+		t.Errorf("the holder of an access token does not recognize the new machine: %v", err)
+	}
+}

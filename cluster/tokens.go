@@ -117,7 +117,7 @@ func (x *Trust) awaitAuthority(ctx context.Context) {
 	tick := time.NewTicker(x.times.Current().Tick)
 	defer tick.Stop()
 	leaving := func(node *meta.Node) bool { return node.Leaving }
-	for s := x.State(); ctx.Err() == nil && (replaceable(s) || slices.ContainsFunc(s.Nodes(), leaving)); s = x.State() {
+	for s := x.State(); ctx.Err() == nil && (replaceable(s, x.env.Wall()) || slices.ContainsFunc(s.Nodes(), leaving)); s = x.State() {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():

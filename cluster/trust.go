@@ -124,7 +124,7 @@ func (x *Trust) applyAuthority(s *meta.State) {
 		x.later(func() { x.run(x.renewIfDue) })
 		x.later(x.reencrypt)
 	}
-	if replaceable(s) || x.publicKey(s) != nil && !x.publishing.Load() { // the last node of petal 0.1 may just have been upgraded
+	if replaceable(s, x.env.Wall()) || x.publicKey(s) != nil && !x.publishing.Load() { // the last node of petal 0.1 may just have been upgraded
 		x.later(x.maintainKeys)
 	}
 }
@@ -184,7 +184,7 @@ func (x *Trust) maintainKeys() {
 // does this.
 func (x *Trust) replaceAuthority() {
 	s := x.State()
-	if x.ctx.Err() != nil || !replaceable(s) || x.group.Status().Leader != x.self || !x.replacing.CompareAndSwap(false, true) {
+	if x.ctx.Err() != nil || !replaceable(s, x.env.Wall()) || x.group.Status().Leader != x.self || !x.replacing.CompareAndSwap(false, true) {
 		return
 	}
 	cmd, err := x.nextAuthority(s)
@@ -203,10 +203,17 @@ func (x *Trust) replaceAuthority() {
 }
 
 // replaceable reports whether the authority is due for replacement and the public keys of all members are
-// known.
-func replaceable(s *meta.State) bool {
-	return s.AuthorityDue() && s.Supports(meta.NodeKeys) &&
+// known. Machines are often replaced several at a time, so a replacement does not interrupt joins.
+func replaceable(s *meta.State, now time.Time) bool {
+	return s.AuthorityDue() && s.Supports(meta.NodeKeys) && (meta.RemovedNodeKnowsKey(s) || !expectsNodes(s, now)) &&
 		!slices.ContainsFunc(s.Nodes(), func(node *meta.Node) bool { return s.PublicKey(node.ID) == nil })
+}
+
+// expectsNodes reports whether a join token can still be used, or a machine has joined but not started. Such a
+// machine has no cluster state, and trusts only the present authority.
+func expectsNodes(s *meta.State, now time.Time) bool {
+	return slices.ContainsFunc(s.Tokens(), func(t meta.Token) bool { return t.UsesLeft > 0 && now.Before(t.Expires) }) ||
+		slices.ContainsFunc(s.Nodes(), func(node *meta.Node) bool { return node.Incarnation == 0 || node.Awaited() })
 }
 
 // nextAuthority returns the command that replaces the authority after a removal. It keeps the authority for

@@ -29,7 +29,7 @@ func (a tokens) Revoke(ctx context.Context, r api.Revoke) (api.Revocation, error
 
 func (a tokens) describeRevocation(s *meta.State) api.Revocation {
 	out := api.Revocation{AccessTokens: []api.Access{}, CHAPTargets: []string{}, CHAPDisks: []string{}, Replications: []string{}, Absent: []string{},
-		Discovery: s.Discovery().Enabled()}
+		Unstarted: []string{}, Discovery: s.Discovery().Enabled()}
 	for _, t := range s.Access() {
 		if x := a.describeAccess(t); x.State == "good" {
 			out.AccessTokens = append(out.AccessTokens, x)
@@ -54,7 +54,9 @@ func (a tokens) describeRevocation(s *meta.State) api.Revocation {
 		out.Replications = append(out.Replications, s.DiskByID(r.Disks[0]).Name)
 	}
 	for _, node := range s.Nodes() {
-		if !node.Down.IsZero() || node.Incarnation == 0 || a.node.Silent(node.ID) {
+		if node.Incarnation == 0 || node.Awaited() {
+			out.Unstarted = append(out.Unstarted, node.Name)
+		} else if !node.Down.IsZero() || a.node.Silent(node.ID) {
 			out.Absent = append(out.Absent, node.Name)
 		}
 	}

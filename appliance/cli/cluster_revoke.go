@@ -54,6 +54,9 @@ func showRevocation(w io.Writer, r api.Revocation) {
 		fmt.Fprintf(w, "\nWARNING: members that are not up get the new keys when they return: %s.\n"+
 			"If one of them was stolen, remove or replace it, and then revoke again.\n", phrase.And(r.Absent))
 	}
+	if len(r.Unstarted) > 0 {
+		fmt.Fprintf(w, "\nWARNING: machines that have joined but never started must join again, with an empty directory: %s.\n", phrase.And(r.Unstarted))
+	}
 	if len(r.AccessTokens) > 0 {
 		fmt.Fprintln(w, "\nCreate the tokens that you recognize again, and give them to their users, such as Kubernetes and other clusters:")
 		for _, t := range r.AccessTokens {

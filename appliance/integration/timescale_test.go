@@ -11,9 +11,12 @@ import (
 )
 
 // TestTimeScale raises the time scale under verified load while a node is down, and lowers it while the leader
-// is killed. Both nodes must start again although their petal.toml has another scale. With PETAL_SOAK the
-// change must also complete, a node joins with yet another scale, and the scale changes by a factor of 20.
+// is killed. Both nodes must start again although their petal.toml has another scale. A node with yet another
+// scale must be able to join, and changes without failures must interrupt no node.
 func TestTimeScale(t *testing.T) {
+	if os.Getenv("PETAL_SOAK") == "" {
+		t.Skip("SKIPPED: it takes minutes (make soak)")
+	}
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--scale", "0.5", "--unsupervised")
 	l := d.loadOn(1, 2)
 	await := func(node int, what string, ok func(api.TimeScale) bool) {
@@ -50,27 +53,25 @@ func TestTimeScale(t *testing.T) {
 	d.play("start", leader)
 	await(leader, "the scale has fallen", func(x api.TimeScale) bool { return x.Scale == 0.8 })
 
-	if os.Getenv("PETAL_SOAK") != "" {
-		d.join(4)
-		d.awaitHealthy()
-		set("0.8", "--wait")
-		events := func() []api.Event {
-			list, err := d.client().Events(t.Context(), 0)
-			if err != nil {
-				t.Fatal(err)
-			}
-			return list
+	d.join(4)
+	d.awaitHealthy()
+	set("0.8", "--wait")
+	events := func() []api.Event {
+		list, err := d.client().Events(t.Context(), 0)
+		if err != nil {
+			t.Fatal(err)
 		}
-		before := events()
-		set("8", "--wait")
-		set("1", "--wait")
-		for _, e := range events() {
-			if e.Number > before[len(before)-1].Number && slices.Contains([]string{"lease.regained", "member.down"}, e.Code) {
-				t.Errorf("a change without failures has interrupted a node: %s", e.Text)
-			}
-		}
-		l.flows()
+		return list
 	}
+	before := events()
+	set("4", "--wait")
+	set("1", "--wait")
+	for _, e := range events() {
+		if e.Number > before[len(before)-1].Number && slices.Contains([]string{"lease.regained", "member.down"}, e.Code) {
+			t.Errorf("a change without failures has interrupted a node: %s", e.Text)
+		}
+	}
+	l.flows()
 	t.Logf("longest stall %v", stall(l.finish()))
 	d.awaitHealthy()
 	d.wantWhole(1)

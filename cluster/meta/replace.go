@@ -231,9 +231,11 @@ func endEvictions(n *State) {
 	}
 }
 
-// forget deletes the key of a node's machine. The next machine receives the cluster key when it joins.
+// forget deletes the key of a node's machine. The next machine receives the cluster key when it joins. The
+// previous machine knows that key too, so a new authority becomes due.
 func (t *trust) forget(id placement.NodeID) {
 	t.keys = cloneMap(t.keys)
 	delete(t.keys, id)
 	t.knew = slices.DeleteFunc(slices.Clone(t.knew), func(o placement.NodeID) bool { return o == id })
+	t.knew = append(t.knew, id)
 }

@@ -31,7 +31,7 @@ import (
 // trust holds the keys that identify nodes, and records which nodes know the cluster key.
 type trust struct {
 	keys   map[placement.NodeID]nodeKey // replaced, not modified
-	knew   []placement.NodeID           // the members when the current cluster key was created
+	knew   []placement.NodeID           // the members when the current cluster key was created, and those replaced since
 	next   placement.NodeID             // State.nextNode at that time; 0 for the first key
 	former []byte                       // all earlier keys, encrypted with the current one
 
@@ -84,18 +84,21 @@ func AccessAuthority(s *State) (cert, encryptedKey []byte) {
 	return s.trust.accessCert, s.trust.accessKey
 }
 
-// AuthorityDue reports whether the cluster needs a new authority, because a removed node knows the current
-// key or a member does not.
+// AuthorityDue reports whether the cluster needs a new authority, because a removed node or a replaced machine
+// knows the current key, or a member does not.
 func (s *State) AuthorityDue() bool {
-	if len(s.caCert) == 0 {
-		return false
-	}
+	unwrapped := func(id placement.NodeID) bool { return s.trust.keys[id].wrapped == nil }
+	return len(s.caCert) > 0 && (RemovedNodeKnowsKey(s) || slices.ContainsFunc(s.trust.knew, unwrapped))
+}
+
+// RemovedNodeKnowsKey reports whether a node has been removed since the cluster key was created.
+func RemovedNodeKnowsKey(s *State) bool {
 	for id := max(s.trust.next, 1); id < s.nextNode; id++ {
 		if s.Gone(id) {
 			return true
 		}
 	}
-	return slices.ContainsFunc(s.trust.knew, func(id placement.NodeID) bool { return s.Gone(id) || s.trust.keys[id].wrapped == nil })
+	return slices.ContainsFunc(s.trust.knew, s.Gone)
 }
 
 // replaceCA replaces the certificate authority and the cluster key.
@@ -152,7 +155,7 @@ func revokeTokens(n *State) {
 
 // encode returns nil if there are no keys, as in the states of older releases.
 func (t *trust) encode() *metapb.Trust {
-	if len(t.keys) == 0 && t.next == 0 && len(t.former) == 0 {
+	if len(t.keys) == 0 && t.next == 0 && len(t.former)+len(t.knew) == 0 {
 		return nil
 	}
 	p := &metapb.Trust{Knew: encodeNodes(t.knew), NextNode: uint32(t.next), FormerKeys: t.former,
