@@ -78,7 +78,9 @@ func (a *appliance) reload(read func() (*config.Config, error)) error {
 	}
 	a.refused.Store(nil)
 	for _, key := range config.Changes(a.conf, next) {
-		if needsRestart(key) {
+		if key == "time.scale" {
+			a.log.Warn("this configuration change applies only to a new cluster", "key", key, "hint", "run `petal cluster set --time-scale N`")
+		} else if needsRestart(key) {
 			a.log.Warn(needsRestartMessage, "key", key)
 		}
 	}
