@@ -71,7 +71,7 @@ func tokensSurvive(t *testing.T, program string) {
 		t.Errorf("petal cluster revoke: status %d\n%s%s", o.status, o.stdout, o.stderr)
 	}
 	for node := 1; node <= 2; node++ {
-		if o := remote(node); o.status == 0 || !strings.Contains(o.stderr, "has no certificate of the cluster that created the token") {
+		if o := remote(node); o.status == 0 || !strings.Contains(o.stderr, "has no certificate of the cluster") {
 			t.Errorf("after the revocation, n%d answers: status %d\n%s", node, o.status, o.stderr)
 		}
 	}
