@@ -67,7 +67,7 @@ func readIdentity(fsys vfs.FS) (*identity, error) {
 	if err := json.Unmarshal(b, id); err != nil || id.Node == 0 || id.Cluster == (hexID{}) {
 		return nil, &meta.Error{Kind: meta.ErrInvalid, Thing: identityName, Why: fmt.Sprintf("not readable (%v)", err),
 			Advice: "remove the file, and it is recreated from the node's certificate; without a certificate, " +
-				"restore the file from a backup, or let the node join again with an empty directory"}
+				meta.AdviceRetake}
 	}
 	return id, nil
 }
@@ -93,9 +93,8 @@ func (n *Node) refuseWithoutState(id *identity) error {
 		return nil
 	}
 	return &meta.Error{Kind: meta.ErrNotFound, Thing: "the cluster state in the directory meta",
-		Why: fmt.Sprintf("%s says that this is node %d of cluster %x", identityName, id.Node, id.Cluster),
-		Advice: "if the node is alone, run `petal cluster recover`, which takes the state from the bricks; " +
-			"otherwise run `petal node remove` on another node, and let this one join again with an empty directory and brick"}
+		Why:    fmt.Sprintf("%s says that this is node %d of cluster %x", identityName, id.Node, id.Cluster),
+		Advice: meta.AdviceRetake}
 }
 
 // lostState reports whether the directory has no cluster state although the first brick has been used.
@@ -195,5 +194,5 @@ func (n *Node) handleExpelled(by placement.NodeID) {
 
 func (n *Node) notMemberError(by string) error {
 	return &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("node %d", n.self), Why: "it is no longer a member of the cluster" + by,
-		Advice: "let it join again, with an empty directory and brick"}
+		Advice: "let it join again, with an empty directory and brick; if another machine has taken its place, give this one a new name"}
 }

@@ -203,9 +203,7 @@ func (n *Node) openGroup() (err error) {
 	return nil
 }
 
-const adviceEmpty = "start the node with the directory it had before (dir), or with a backup of it; otherwise, on a node that is alone, " +
-	"`petal cluster recover` takes the state from the bricks; a member of a working cluster has to be removed (`petal node remove`) " +
-	"and join again; a new or rejoining node needs an empty brick directory"
+const adviceEmpty = "start the node with the directory it had before (dir); if that is lost, " + meta.AdviceRetake + "; a new node needs an empty brick directory"
 
 // bootstrap creates a cluster if the node is new and has not joined one.
 func (n *Node) bootstrap(id *identity) error {

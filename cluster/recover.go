@@ -49,7 +49,9 @@ type Recovery struct {
 	Secrets LostSecrets
 	// Expelled names the node, if any, that reported the removal of this node.
 	Expelled string
-	Disks    []Outlook
+	// ReplaceCommands holds the command that takes the place of each node in Replace.
+	ReplaceCommands []string
+	Disks           []Outlook
 
 	env      Env
 	id       *identity
@@ -57,6 +59,15 @@ type Recovery struct {
 	survivor *consensus.Survivor
 	change   meta.Recovery
 }
+
+// IntactError means that there is nothing to recover, because the node's state is current and the remaining nodes
+// have a majority.
+type IntactError struct {
+	Node string // name of the node
+	error
+}
+
+func (e IntactError) Unwrap() error { return e.error }
 
 // Outlook describes what will remain of a disk after a recovery.
 type Outlook struct {
@@ -178,8 +189,8 @@ func (r *Recovery) inspect(opt *Options, self placement.NodeID, keep []string, b
 	r.compareBricks(s, node, bricks)
 	left := append([]placement.NodeID{self}, r.change.Keep...)
 	if s.Majority(left) && !r.Restored && r.Expelled == "" {
-		return &meta.Error{Kind: meta.ErrInvalid, Thing: "the cluster of node " + r.Server, Why: "it has a majority without the lost nodes",
-			Advice: "start the remaining nodes, which continue by themselves, and check `petal cluster status`"}
+		return IntactError{r.Server, &meta.Error{Kind: meta.ErrInvalid, Thing: "the cluster of node " + r.Server, Why: "it has a majority without the lost nodes",
+			Advice: "start the remaining nodes, which continue by themselves, and check `petal cluster status`"}}
 	}
 	r.Term, r.Entry = s.Term(), s.Index()
 	if e := s.Events(); len(e) > 0 {
@@ -214,7 +225,7 @@ func (r *Recovery) resolveNames(s *meta.State, self placement.NodeID) error {
 		case slices.Contains(r.Keep, name):
 			return &meta.Error{Kind: meta.ErrInvalid, Thing: thing, Why: "it cannot be both kept and replaced", Advice: "name it only once"}
 		default:
-			r.change.Replace = append(r.change.Replace, o.ID)
+			r.change.Replace, r.ReplaceCommands = append(r.change.Replace, o.ID), append(r.ReplaceCommands, meta.ReplaceCommand(o))
 		}
 	}
 	for _, id := range append([]placement.NodeID{self}, r.change.Keep...) {
@@ -341,8 +352,7 @@ func (r *Recovery) errAnswers() error {
 	advice := "start it if it is not serving; to give it up anyway, first switch it off permanently"
 	if s.Majority(running) {
 		advice = "the nodes that answer have a majority, so the cluster needs no recovery; if this node does not start because its state is " +
-			"lost or old, restore its directory from a backup, or run `petal node remove " + r.Server + "` on another node and let this one " +
-			"join again with an empty directory and empty bricks; keep the bricks as they are until the removal has succeeded"
+			"lost or old, run `petal node join --token TOKEN --replace " + r.Server + "`, which keeps the data on its bricks"
 	}
 	return &meta.Error{Kind: meta.ErrInUse, Thing: "node " + strings.Join(r.Answer, " and "), Advice: advice,
 		Why: "it answers, so it is not lost: if both halves of a cluster served, each would miss the writes of the other"}

@@ -69,7 +69,7 @@ func TestRecoverInWorkingCluster(t *testing.T) {
 		r, err := openRecovery(&opt, x.env(s), nil, nil)
 		x.must(err)
 		defer r.Close()
-		for answer, want := range map[string]string{"n1 n2": "from a backup, or run `petal node remove n3`", "n2": "switch it off permanently"} {
+		for answer, want := range map[string]string{"n1 n2": "--replace n3`", "n2": "switch it off permanently"} {
 			r.Answer = strings.Fields(answer)
 			if err := r.Do("test"); !errors.Is(err, meta.ErrInUse) || !strings.Contains(meta.HintOf(err), want) {
 				t.Errorf("%s answer: error %v with hint %q, want %q", answer, err, meta.HintOf(err), want)

@@ -140,7 +140,8 @@ func readGeneration(fsys vfs.FS) (uint64, error) {
 	}
 	generation, unreadable := strconv.ParseUint(strings.TrimSpace(string(b)), 10, 64)
 	if err = cmp.Or(err, unreadable); err != nil {
-		return 0, &meta.Error{Kind: meta.ErrInvalid, Thing: "the file " + generationFile + " in the node's directory", Why: err.Error(), Advice: adviceRetake}
+		return 0, &meta.Error{Kind: meta.ErrInvalid, Thing: "the file " + generationFile + " in the node's directory", Why: err.Error(),
+			Advice: meta.AdviceRetake}
 	}
 	return generation, nil
 }
@@ -154,10 +155,6 @@ func writeGeneration(fsys vfs.FS, generation uint64) error {
 	}
 	return nil
 }
-
-// adviceRetake is the advice for a member whose directory is lost or unusable.
-const adviceRetake = "`petal node join --token TOKEN --replace NAME` recreates the node's directory and keeps the data on its bricks " +
-	"(get the token with `petal cluster token` on another node)"
 
 // openNewDirectory plans a replacement on a machine that is not a member of the cluster. The machine may have run
 // as an empty standalone node, because the service starts one when it is installed.
@@ -223,3 +220,9 @@ func moveStateAside(dir string, fsys vfs.FS) error {
 }
 
 const oldState = "meta.old"
+
+// HasBrick reports whether a directory holds a brick, which may be damaged or inaccessible.
+func HasBrick(dir string) bool {
+	_, err := os.Stat(filepath.Join(dir, "super"))
+	return !errors.Is(err, fs.ErrNotExist)
+}

@@ -129,8 +129,11 @@ func (a moves) RebalanceNow(ctx context.Context) error {
 func (a moves) checkDrain(ctx context.Context, s *meta.State, member *meta.Node) error {
 	homes := health.HomesWithout(s, member, time.Now())
 	if why := health.DrainObstacle(s, member, homes); why != "" {
-		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("node %q cannot be drained: %s", member.Name, why),
-			Advice: "add a node (`petal cluster token`), start one that is down, or give these disks a scheme for fewer nodes (`petal disk set NAME --scheme`)"}
+		advice := "add a node (`petal cluster token`), start one that is down, or give these disks a scheme for fewer nodes (`petal disk set NAME --scheme`)"
+		if !member.Down.IsZero() {
+			advice = meta.AdviceReplace(member) + ", without a drain; otherwise " + advice
+		}
+		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("node %q cannot be drained: %s", member.Name, why), Advice: advice}
 	}
 	ctx, cancel := context.WithTimeout(ctx, copyingTimeout)
 	defer cancel()

@@ -32,12 +32,17 @@ The lost nodes must stay off permanently. If both parts of a cluster served, eac
 miss the other's writes. The command is refused while a lost node responds. If one
 returns later, the cluster rejects it and it does not serve.
 
+Lost nodes are removed, and their bricks cannot be used again. Those that you name with
+--replace stay members instead, so that "petal setup --replace" can put new machines in
+their places, with the old bricks or with empty ones.
+
 If several nodes remain, run the command on the one with the highest "position", name
 the others with --keep, and start them after this one. They keep their data. If the only
 remaining copy of some data lacks writes, it is not served until you run "petal link
 force"; petal prints the exact command.`,
 	flags: offlineFlags(
 		&cli.StringFlag{Name: "keep", Usage: "other `NODES` that remain, separated by commas"},
+		&cli.StringFlag{Name: "replace", Usage: "lost `NODES` whose places new machines will take, separated by commas"},
 		&cli.BoolFlag{Name: "accept-loss",
 			Usage: "confirm that all other nodes are off permanently, and accept the loss of data that only they or absent bricks had"}),
 	run: runClusterRecover,
@@ -49,7 +54,7 @@ func runClusterRecover(c *call) (err error) {
 		return err
 	}
 	keep := config.Words(c.String("keep"))
-	p, err := offline.PlanRecovery(c.ctx(), conf, keep, c.err)
+	p, err := offline.PlanRecovery(c.ctx(), conf, keep, config.Words(c.String("replace")), c.err)
 	if err != nil {
 		return err
 	}
@@ -74,6 +79,9 @@ func runClusterRecover(c *call) (err error) {
 	return c.result(p, func(w io.Writer) {
 		for _, next := range p.Next {
 			fmt.Fprintf(w, "then, to serve the data that lacks writes: %s\n", next)
+		}
+		for _, next := range p.Replacements {
+			fmt.Fprintf(w, "then, on a new or reinstalled machine: %s\n", next)
 		}
 	})
 }
@@ -114,7 +122,11 @@ func showRecovery(w io.Writer, p *offline.RecoverPlan) {
 		columns(w, []string{"disk", "state after recovery"}, rows)
 	}
 	fmt.Fprintln(w)
-	for _, text := range p.Warnings {
+	showNotes(w, p.Warnings)
+}
+
+func showNotes(w io.Writer, notes []string) {
+	for _, text := range notes {
 		fmt.Fprintf(w, "note: %s\n", text)
 	}
 }

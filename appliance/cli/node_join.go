@@ -40,13 +40,27 @@ var nodeJoinCommand = spec{
 	description: `Sends the token to the node that created it, and stores the reply in this node's
 directory: an ID, a certificate and the addresses of the other nodes. This node must be
 stopped and must have no disks. When run as root, the command switches to the user who
-owns that directory. Start the node afterwards.`,
-	flags: offlineFlags(tokenFlag),
+owns that directory. Start the node afterwards.
+
+With --replace, this node takes the place of a dead one, at the same address or another.
+It gets that node's name unless it has a configured one. Bricks of the dead node are
+adopted, and only what they have missed is copied. Empty bricks are filled from the other
+copies. The command is refused if the node is up, or if a missing brick has the only
+copy of some data. The old machine is refused if it returns. If the command is
+interrupted, run it again with the same token.
+
+With --replace and without a token, a node that was alone is restored from its bricks.`,
+	flags: offlineFlags(tokenFlag, replaceFlag, replaceLossFlag),
 	run:   func(c *call) error { return runJoin(c, false) },
 }
 
 var tokenFlag = &cli.StringFlag{Name: "token", Usage: "`TOKEN` from petal cluster token; - reads it from standard input",
 	EnvVars: []string{"PETAL_TOKEN"}}
+
+var (
+	replaceFlag     = &cli.StringFlag{Name: "replace", Usage: "take the place of the dead node `NAME`"}
+	replaceLossFlag = &cli.BoolFlag{Name: "accept-loss", Usage: "with --replace: give up the data that only missing bricks have"}
+)
 
 func runJoin(c *call, witness bool) error {
 	conf, err := nodeConfig(c)
@@ -56,17 +70,37 @@ func runJoin(c *call, witness bool) error {
 	if witness {
 		conf.MakeWitness()
 	}
+	replace := c.String("replace")
+	if conf.AcceptLoss = c.Bool("accept-loss"); replace == "" && (conf.AcceptLoss || c.IsSet("replace")) {
+		return c.misuse("--replace needs the name of a node", "`petal node list` on a node of the cluster shows the names")
+	}
+	if replace != "" && !conf.Node.Named && !c.IsSet("name") {
+		conf.Node.Name = replace
+	}
+	if replace != "" && c.String("token") == "" && !conf.Cluster.Witness {
+		return runRestore(c, conf, replace)
+	}
 	token, err := c.token()
 	if err != nil {
 		return err
 	}
 	ctx, cancel := c.within(joinTimeout)
 	defer cancel()
-	if err := offline.JoinCluster(ctx, conf, token, c.err); err != nil {
+	if err := offline.JoinCluster(ctx, conf, token, replace, c.err); err != nil {
 		return err
 	}
 	c.say("joined; %s", startAdvice(c))
 	return c.done("joined", conf.Node.Name, nil)
+}
+
+// runRestore restores a node that was alone from its bricks.
+func runRestore(c *call, conf *config.Config, name string) error {
+	notes, err := offline.RestoreNode(c.ctx(), conf, name, c.err)
+	if err != nil {
+		return err
+	}
+	c.say("restored; %s", startAdvice(c))
+	return c.result(map[string]any{"restored": name, "warnings": append([]string{}, notes...)}, func(w io.Writer) { showNotes(w, notes) })
 }
 
 func (c *call) token() (string, error) {
@@ -92,11 +126,12 @@ var witnessCommand = spec{
 witness votes, but holds no data and serves no disks, so any small machine is
 sufficient. If possible, place it at a third site.
 
-With --token, the node first joins the cluster. Otherwise the command is the same as
-"petal serve" with cluster.witness = true.`,
-	flags: offlineFlags(tokenFlag),
+With --token, the node first joins the cluster, or with --replace takes the place of a
+dead witness. Otherwise the command is the same as "petal serve" with
+cluster.witness = true.`,
+	flags: offlineFlags(tokenFlag, replaceFlag),
 	run: func(c *call) error {
-		if c.String("token") != "" {
+		if c.String("token") != "" || c.IsSet("replace") {
 			if err := runJoin(c, true); err != nil {
 				return err
 			}

@@ -34,11 +34,18 @@ added. An empty node that the service created by itself is replaced.
 File systems are created only on empty drives. Any other drive is refused, unless you
 name it by its serial number. In that case everything on it is erased.
 
+--replace puts this machine in the place of a dead node, under that node's name unless
+you give --name. Drives that setup has formatted before are mounted and not formatted,
+and the node copies only what they lack. With --disk or --dir, only the places that you
+name are used. A node of a cluster needs --token. Without it, a node that was alone is
+restored from its drives.
+
 --undo removes the service, the mounts and petal.toml, and keeps the data. To take a
 node out of a cluster permanently, first use "petal node drain" and "petal node remove".`,
 	flags: []cli.Flag{
 		&cli.BoolFlag{Name: "yes", Usage: "use the defaults and do not ask"},
 		&cli.StringFlag{Name: "token", Usage: "join a cluster with the token in `FILE`; - reads standard input"},
+		replaceFlag, replaceLossFlag,
 		&cli.BoolFlag{Name: "single", Usage: "set up a standalone node; it can become a cluster later"},
 		&cli.StringSliceFlag{Name: "disk", Usage: "store data on the drive with this `PATH` or serial number (may be repeated)"},
 		&cli.StringFlag{Name: "dir", Usage: "store data in `DIR`, on an existing file system"},
@@ -90,7 +97,7 @@ func runSetup(c *call) error {
 }
 
 func (c *call) setupOptions(ctx context.Context) (o *setup.Options, err error) {
-	o = &setup.Options{Name: c.String("name"), Replace: c.Bool("replace-config"),
+	o = &setup.Options{Name: c.String("name"), ReplaceConfig: c.Bool("replace-config"), Replace: c.String("replace"), AcceptLoss: c.Bool("accept-loss"),
 		Nodes: api.WithPort(c.String("nodes"), setup.PeerPort), Admin: api.WithPort(c.String("dashboard"), api.DefaultPort)}
 	if h := c.String("hosts"); h != "" {
 		o.Hosts = []string{api.WithPort(h, setup.ISCSIPort)}
@@ -121,6 +128,8 @@ func (c *call) setupOptions(ctx context.Context) (o *setup.Options, err error) {
 		}
 	case o.Nodes != "":
 		o.Role = setup.RoleNew
+	case o.Replace != "":
+		o.Role = setup.RoleSingle
 	}
 	return o, o.Check()
 }
@@ -130,7 +139,7 @@ func (c *call) setupToken(ctx context.Context) (string, error) {
 	name := c.String("token")
 	if strings.HasPrefix(name, "petal-") {
 		return "", c.misuse("--token takes a file and not the token itself, because all users of this machine can see command lines",
-			"run `petal setup --token -`, and paste the token when it asks")
+			"run the same command with `--token -`, and paste the token when it asks")
 	}
 	if tty := c.terminal(); name == "-" && tty != nil {
 		return c.asker(ctx)("The token", "")

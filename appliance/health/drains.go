@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"petal/appliance/api"
 	"petal/cluster/meta"
 	"petal/cluster/phrase"
 	"petal/placement"
@@ -29,9 +30,17 @@ func (c *checker) checkDrains() {
 		}
 		if why := DrainObstacle(c.s, node, HomesWithout(c.s, node, c.Now)); why != "" {
 			c.add(drainBlocked, subjectOf(c.s, meta.AboutNode(node.ID)), fmt.Sprintf("the drain of %s cannot finish: %s", node.Name, why),
-				addNode, fix("or stop the drain", "petal node drain "+node.Name+" --off"))
+				roomFor(c.s, node, addNode), fix("or stop the drain", "petal node drain "+node.Name+" --off"))
 		}
 	}
+}
+
+// roomFor returns the fix that ends the blocked drain of a node: add, or the node's replacement if it is down.
+func roomFor(s *meta.State, node *meta.Node, add api.Fix) api.Fix {
+	if node.Down.IsZero() {
+		return add
+	}
+	return viewBrick(s, placement.Brick{Server: node.ID}).replaceFix()
 }
 
 // BrickDrainObstacle returns why the data of a brick has nowhere to go, or "" if it can move.

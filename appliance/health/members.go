@@ -44,6 +44,7 @@ type memberView struct {
 	node      api.Subject // the node
 	down      time.Time   // when the node went down; zero if it is up
 	replaced  time.Time   // when other nodes will get its copies if it stays down; zero if it is up or in maintenance
+	replace   string      // the command that puts another machine in its place; empty if it is up
 	lost      bool        // the node is no longer a member of the cluster
 	failed    time.Time   // when the brick failed; zero if it works
 	brick     api.Subject // set only if the brick has failed, so that views of working bricks are equal
@@ -74,6 +75,9 @@ func viewBrick(s *meta.State, b placement.Brick) memberView {
 		return view
 	}
 	view.down, view.failed = node.Down, node.Brick(b.Number).Failed
+	if !node.Down.IsZero() {
+		view.replace = meta.ReplaceCommand(node)
+	}
 	if !node.Down.IsZero() && !node.Maintenance {
 		view.replaced = replaced(s, node)
 	}
@@ -95,10 +99,10 @@ func (m memberView) outage(source, spare bool) api.Condition {
 		return BrickFailed.of(m.brick, m.brickName+" failed at "+localTime(m.failed)+": the node is up, but does not serve the data on that brick",
 			brickFixes(m.brick)...)
 	}
-	c := NodeDown.of(m.node, fmt.Sprintf("node %s is down or unreachable (since %s)", m.name, localTime(m.down)), startNode(m.name))
+	c := NodeDown.of(m.node, fmt.Sprintf("node %s is down or unreachable (since %s)", m.name, localTime(m.down)), startNode(m.name), m.replaceFix())
 	switch {
 	case m.replaced.IsZero():
-		c = NodeInMaintenance.of(m.node, fmt.Sprintf("node %s is down for maintenance (since %s)", m.name, localTime(m.down)), startNode(m.name))
+		c = NodeInMaintenance.of(m.node, fmt.Sprintf("node %s is down for maintenance (since %s)", m.name, localTime(m.down)), startNode(m.name), m.replaceFix())
 		if source {
 			c.Fixes = append(c.Fixes, fix("if "+m.name+" will not return, let other nodes rebuild its copies", "petal node maintenance "+m.name+" off"))
 		}
@@ -106,6 +110,12 @@ func (m memberView) outage(source, spare bool) api.Condition {
 		c.Fixes = append(c.Fixes, fix("or wait: if "+m.name+" is still down at "+localTime(m.replaced)+", other nodes will rebuild its copies", ""))
 	}
 	return c
+}
+
+// replaceFix returns the fix that puts another machine in the place of a member's node, which is down.
+func (m memberView) replaceFix() api.Fix {
+	return api.Fix{Command: m.replace, Needs: api.NeedsMachine, Description: "if " + m.name + " or its system drive is lost, run on a new or " +
+		"reinstalled machine, with any drives of " + m.name + " that are left and a token from `petal cluster token`"}
 }
 
 func startNode(name string) api.Fix {

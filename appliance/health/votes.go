@@ -71,11 +71,14 @@ func (c *checker) checkVotes() {
 // quorumFixes returns the ways to regain a quorum. A recovery keeps the nodes that the reporting node hears from.
 // They all name the same node for it, and prefer a voter, because a voter's log is the most likely to be complete.
 func (c *checker) quorumFixes() (fixes []api.Fix) {
-	var voters, others []string
+	var voters, others, lost []string
+	replaceable := true
 	for _, node := range c.s.Nodes() {
+		silent := slices.Contains(c.Silent, node.ID)
+		replaceable = replaceable && (silent || meta.Replacements.In(node.Release))
 		switch {
-		case slices.Contains(c.Silent, node.ID):
-			fixes = append(fixes, startNode(node.Name))
+		case silent:
+			fixes, lost = append(fixes, startNode(node.Name)), append(lost, node.Name)
 		case c.s.Conf().Voter(node.ID):
 			voters = append(voters, node.Name)
 		default:
@@ -94,6 +97,9 @@ func (c *checker) quorumFixes() (fixes []api.Fix) {
 	command := "petal cluster recover --accept-loss"
 	if len(left) > 1 {
 		command += " --keep " + strings.Join(left[1:], ",")
+	}
+	if replaceable && len(lost) > 0 { // their drives may have survived
+		command += " --replace " + strings.Join(lost, ",")
 	}
 	return append(fixes, api.Fix{Description: "if the nodes that do not answer are permanently lost, recover the cluster on " + left[0] +
 		" (without --accept-loss, the command first shows what would be lost)",

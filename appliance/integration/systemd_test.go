@@ -135,6 +135,37 @@ load --check
 	m.step(t, "restart of the machine", booted+`journalctl -b -1 -o cat >before
 grep msg=stopped before
 fails grep 'Failed unmounting' before`)
+
+	m.step(t, "the node is restored from its drives after a reinstallation", `systemctl disable --now petal
+chown -R 12345:12345 /var/lib/petal/disk1 /var/lib/petal/disk2 # the user had another ID
+umount /var/lib/petal/disk1 /var/lib/petal/disk2
+xfs_admin -L petal-brick /dev/ubdc # as if setup had formatted it
+sed -i '\|/var/lib/petal|d' /etc/fstab
+systemctl daemon-reload
+rm -rf /var/lib/petal/* /etc/petal/*
+fails petal setup --yes --hosts 127.0.0.1 --replace other 2>said
+grep 'belong to node petal-1' said
+petal setup --yes --hosts 127.0.0.1 --replace petal-1 2>said || { cat said; false; }
+fails grep 'create an' said
+[ "$(grep -c x-petal.setup /etc/fstab)" = 2 ]
+load --check`)
+	m.step(t, "the node takes its place in a cluster after a reinstallation", `petal setup --yes --nodes 127.0.0.1
+for i in 2 3; do
+	node="--dir /root/n$i --name n$i --listen 127.0.0.$i:3259"
+	petal cluster token | petal node join $node --token -
+	systemd-run --unit n$i petal serve $node --portal 127.0.0.$i:3260
+done
+until [ "$(petal node list --json | grep -c '"voter"')" = 3 ]; do sleep 1; done
+systemctl disable --now petal
+umount /var/lib/petal/disk1 /var/lib/petal/disk2
+sed -i '\|/var/lib/petal|d' /etc/fstab
+systemctl daemon-reload
+rm -rf /var/lib/petal/* /etc/petal/*
+until petal cluster token --admin /root/n2/admin.sock >token; do sleep 1; done
+petal setup --yes --hosts 127.0.0.1 --nodes 127.0.0.4 --token token --replace petal-1
+petal events | grep 'with 2 of its 2 bricks'
+load --check
+systemctl stop n2 n3`)
 }
 
 // step runs a script in which every command must succeed, except those that are expected to fail.

@@ -24,13 +24,18 @@ func InitCluster(ctx context.Context, conf *config.Config, name string, logTo io
 }
 
 // JoinCluster makes the node of conf a member of the cluster that created the token. The node
-// must not be running, and must never have been in a cluster.
-func JoinCluster(ctx context.Context, conf *config.Config, token string, logTo io.Writer) error {
+// must not be running, and must never have been in another cluster. If replace is not
+// empty, the node takes the place of the dead member with that name.
+func JoinCluster(ctx context.Context, conf *config.Config, token, replace string, logTo io.Writer) error {
 	opt, err := clusterOptions(conf, logTo)
 	if err != nil {
 		return err
 	}
-	err = cluster.Join(ctx, opt, token)
+	if replace == "" {
+		err = cluster.Join(ctx, opt, token)
+	} else {
+		err = cluster.Replace(ctx, opt, token, replace)
+	}
 	if _, unreachable := errors.AsType[*net.OpError](err); unreachable || errors.Is(err, context.DeadlineExceeded) {
 		err = config.WithHint(fmt.Errorf("no node of the cluster has answered: %w", err),
 			"check that the cluster's nodes are up, and that this machine can reach their cluster.listen addresses")

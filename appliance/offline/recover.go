@@ -31,8 +31,10 @@ type RecoverPlan struct {
 	Disks    []RecoverDisk `json:"disks"`
 	Warnings []string      `json:"warnings"`
 	Next     []string      `json:"next"` // commands to run when the node runs again
-	Done     bool          `json:"recovered"`
-	recovery *cluster.Recovery
+	// Replacements holds the commands that put new machines in the places that were kept.
+	Replacements []string `json:"replacements,omitempty"`
+	Done         bool     `json:"recovered"`
+	recovery     *cluster.Recovery
 }
 
 // RecoverDisk describes what is left of a disk. Left describes its worst part, and is "whole", "absent"
@@ -45,8 +47,8 @@ type RecoverDisk struct {
 }
 
 // PlanRecovery determines what would be left if all nodes except this one and those in keep were permanently
-// lost. It changes nothing. The caller must close the plan.
-func PlanRecovery(ctx context.Context, conf *config.Config, keep []string, logTo io.Writer) (*RecoverPlan, error) {
+// lost. The lost nodes in replace stay members. It changes nothing. The caller must close the plan.
+func PlanRecovery(ctx context.Context, conf *config.Config, keep, replace []string, logTo io.Writer) (*RecoverPlan, error) {
 	if err := CheckConfig(conf, "configuration"); err != nil {
 		return nil, err
 	}
@@ -56,13 +58,13 @@ func PlanRecovery(ctx context.Context, conf *config.Config, keep []string, logTo
 	if err := checkOwner(stateOwner(conf)); err != nil {
 		return nil, err
 	}
-	r, err := cluster.OpenRecovery(ctx, NodeOptions(conf, logging.New(conf.Log, logTo)), keep)
+	r, err := cluster.OpenRecovery(ctx, NodeOptions(conf, logging.New(conf.Log, logTo)), keep, replace...)
 	if err != nil {
 		return nil, ExplainOpen(err)
 	}
 	p := &RecoverPlan{Node: r.Server, Lost: append([]string{}, r.Lost...), Keep: append([]string{}, r.Keep...), Answer: append([]string{}, r.Answer...),
 		Position: fmt.Sprintf("%d.%d", r.Term, r.Entry), Restored: r.Restored, Source: r.Source, Absent: r.Absent,
-		Disks: []RecoverDisk{}, Next: []string{}, recovery: r}
+		Disks: []RecoverDisk{}, Next: []string{}, Replacements: r.ReplaceCommands, recovery: r}
 	if !r.Leased.IsZero() {
 		p.Leased = &r.Leased
 	}

@@ -77,8 +77,8 @@ func (m *Machine) inspect(ctx context.Context, o *Options) (*facts, error) {
 			return !strings.HasPrefix(f.config, headerPrefix) && !m.exists(filepath.Join(b.Path, "super"))
 		})
 	}
-	_, err := m.node(f.config).Status(ctx)
-	f.running = err == nil
+	st, err := m.node(f.config).Status(ctx)
+	f.running, f.name = err == nil, st.Node
 	if f.systemd && !f.running { // the service may be starting and not respond yet
 		state, _ := m.run(ctx, "", "systemctl", "show", "--property=ActiveState", "petal")
 		f.running = !slices.Contains([]string{"ActiveState=inactive", "ActiveState=failed"}, strings.TrimSpace(state))
@@ -166,7 +166,8 @@ func (m *Machine) apply(ctx context.Context, steps []step, progress func(string)
 			progress(s.description)
 		}
 		stopped = stopped || slices.Equal(s.run, stopNode)
-		if _, err := m.run(ctx, s.input, s.run...); err != nil {
+		output, err := m.run(ctx, s.input, s.run...)
+		if err != nil {
 			if stopped {
 				m.run(context.WithoutCancel(ctx), "", "systemctl", "start", "petal") // if this fails, the node's log has the reason
 			}
@@ -175,6 +176,11 @@ func (m *Machine) apply(ctx context.Context, steps []step, progress func(string)
 				hint = first + "; " + hint
 			}
 			return config.WithHint(err, hint)
+		}
+		if s.reports {
+			for line := range strings.Lines(output) {
+				progress(strings.TrimSpace(line))
+			}
 		}
 	}
 	return nil

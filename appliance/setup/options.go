@@ -14,15 +14,18 @@ import (
 
 // Options describe the node to set up. An empty field has not been specified.
 type Options struct {
-	Role    string   // RoleNew, RoleJoin or RoleSingle
-	Token   string   // join token
-	Name    string   // of the node
-	Hosts   []string // ADDRESS:PORT of the portals
-	Nodes   string   // ADDRESS:PORT for other nodes; a single node has none
-	Admin   string   // ADDRESS:PORT of the dashboard and the API
-	Disks   []string // paths or serial numbers of drives for the data
-	Dir     string   // directory for the data, instead of drives
-	Replace bool     // replace a petal.toml that was edited by hand
+	Role  string   // RoleNew, RoleJoin or RoleSingle
+	Token string   // join token
+	Name  string   // of the node
+	Hosts []string // ADDRESS:PORT of the portals
+	Nodes string   // ADDRESS:PORT for other nodes; a single node has none
+	Admin string   // ADDRESS:PORT of the dashboard and the API
+	Disks []string // paths or serial numbers of drives for the data
+	Dir   string   // directory for the data, instead of drives
+
+	ReplaceConfig bool   // replace a petal.toml that was edited by hand
+	Replace       string // name of the dead node whose place the machine takes
+	AcceptLoss    bool   // with Replace: give up data that only missing bricks have
 
 	keep bool // the user has named an existing brick as a place for data
 }
@@ -212,6 +215,14 @@ func (o *Options) Check() error {
 	if o.Admin != "" {
 		if err := config.CheckPortal(o.Admin); err != nil {
 			return bad("--dashboard", o.Admin, err)
+		}
+	}
+	if o.AcceptLoss && o.Replace == "" {
+		return config.Usage("petal setup: --accept-loss needs --replace", "leave it out")
+	}
+	if o.Replace != "" {
+		if err := config.CheckNodeName(o.Replace); err != nil {
+			return bad("--replace", o.Replace, err)
 		}
 	}
 	if o.Name != "" {

@@ -27,10 +27,11 @@ const (
 type facts struct {
 	user         string // runs the service
 	systemd      bool
-	running      bool // the node is running
-	member       bool // the node is a member of a cluster
-	xfs          bool // mkfs.xfs is installed
-	kept         bool // keptConfig exists
+	running      bool   // the node is running
+	name         string // of the running node; empty if it does not answer
+	member       bool   // the node is a member of a cluster
+	xfs          bool   // mkfs.xfs is installed
+	kept         bool   // keptConfig exists
 	config       string
 	fstab        string
 	devices      []device
@@ -58,6 +59,7 @@ func (f *facts) hasBrick(path string) bool {
 type step struct {
 	description string // empty if the step is a part of the previous one
 	erases      bool   // the step destroys data
+	reports     bool   // the lines of its output are shown to the user
 	run         []string
 	input       string
 }
@@ -95,7 +97,11 @@ var stopNode = []string{"systemctl", "stop", "petal"}
 
 // planSetup returns the steps that make the machine match the options. It omits work that is already done.
 func planSetup(f *facts, o *Options) (steps []step, err error) {
-	if f.member && o.Role == RoleSingle {
+	replaces, err := o.replaces(f)
+	if err != nil {
+		return nil, err
+	}
+	if f.member && o.Role == RoleSingle && o.Replace == "" {
 		return nil, config.WithHint(errors.New("this node is in a cluster"),
 			"to take it out of the cluster, use `petal node drain` and `petal node remove`")
 	}
@@ -138,19 +144,22 @@ func planSetup(f *facts, o *Options) (steps []step, err error) {
 		}
 	}
 	text := o.toml(f, bricks)
-	write, err := f.mayWrite(text, o.Replace)
+	write, err := f.mayWrite(text, o.ReplaceConfig)
 	if err != nil {
 		return nil, err
 	}
-	joinOrInit := !f.member && o.Role != RoleSingle
-	if write || joinOrInit { // write is always true for a discarded node, because its bricks change
+	membership := o.planMembership(f)
+	if replaces {
+		membership = o.planReplace(f, bricks)
+	}
+	if write || len(membership) > 0 { // write is always true for a discarded node, because its bricks change
 		if f.running && !f.systemd {
 			return nil, config.WithHint(errors.New("the node is running"), "stop it, then run `petal setup` again")
 		}
 		if f.running {
 			steps = slices.Insert(steps, 0, step{description: "stop the node", run: stopNode})
 		}
-		steps = append(steps, f.planConfig(o, text, joinOrInit)...)
+		steps = append(steps, f.planConfig(text, membership)...)
 	}
 	if !f.systemd {
 		return steps, nil
@@ -160,22 +169,26 @@ func planSetup(f *facts, o *Options) (steps []step, err error) {
 	return steps, nil
 }
 
+// planMembership returns the step that joins or creates a cluster, if one is needed.
+func (o *Options) planMembership(f *facts) []step {
+	switch {
+	case f.member || o.Role == RoleSingle:
+		return nil
+	case o.Role == RoleJoin:
+		return []step{{description: "join the cluster", run: []string{"petal", "node", "join", "--config", nextConfig, "--token", "-"}, input: o.Token}}
+	}
+	return []step{{description: "create a cluster with this node as its first member", run: []string{"petal", "cluster", "init", "--config", nextConfig}}}
+}
+
 // planConfig returns the steps that write petal.toml. They install the file only after the node has joined or
 // created its cluster, so that a setup that fails earlier asks the same questions when it is run again.
-func (f *facts) planConfig(o *Options, text string, joinOrInit bool) []step {
+func (f *facts) planConfig(text string, membership []step) []step {
 	steps := []step{
 		{description: "write " + config.DefaultFile,
 			run: []string{"install", "-D", "-m", "640", "-o", "root", "-g", f.user, "/dev/stdin", nextConfig}, input: text},
 		{run: []string{"runuser", "-u", f.user, "--", "petal", "config", "check", nextConfig}},
 	}
-	switch {
-	case joinOrInit && o.Role == RoleJoin:
-		steps = append(steps, step{description: "join the cluster",
-			run: []string{"petal", "node", "join", "--config", nextConfig, "--token", "-"}, input: o.Token})
-	case joinOrInit:
-		steps = append(steps, step{description: "create a cluster with this node as its first member",
-			run: []string{"petal", "cluster", "init", "--config", nextConfig}})
-	}
+	steps = append(steps, membership...)
 	if f.config != "" && !f.kept {
 		steps = append(steps, step{description: "keep the old file as " + keptConfig, run: []string{"cp", "-a", config.DefaultFile, keptConfig}})
 	}

@@ -66,6 +66,7 @@ func (m *Machine) Setup(ctx context.Context, o *Options, dialog Dialog) (*Result
 	if err != nil {
 		return nil, err
 	}
+	o.adopt(f)
 	o.recall(f)
 	if dialog.Ask != nil {
 		err = o.interview(f, dialog.Ask)

@@ -120,8 +120,20 @@ func TestPlanSetup(t *testing.T) {
 		{name: "a directory with files", machine: func(f *facts) { f.entries = []string{"letters"} },
 			wish: Options{Dir: "/srv"}, err: "/srv is not empty: letters"},
 		{name: "an edited petal.toml", machine: changed, wish: Options{Role: RoleSingle, Dir: "/srv/petal"}, err: "edited by hand"},
-		{name: "an edited petal.toml, replaced", machine: changed, wish: Options{Role: RoleSingle, Dir: "/srv/petal", Replace: true},
+		{name: "an edited petal.toml, replaced", machine: changed, wish: Options{Role: RoleSingle, Dir: "/srv/petal", ReplaceConfig: true},
 			has: []string{"cp -a /etc/petal/petal.toml /etc/petal/petal.toml.before-setup", "mv -f"}},
+		{name: "a replacement finds its drives", machine: started, wish: Options{Role: RoleJoin, Token: "T", Nodes: "192.0.2.11:3259", Replace: "n3"},
+			has: []string{"systemctl stop petal", "--unused-node discard", "UUID=OLD", "mount /var/lib/petal/disk1", `name = "n3"`,
+				"chown -R -h petal:petal /var/lib/petal/disk1", "--replace n3 --token -", "mv -f"}, hasNot: "mkfs"},
+		{name: "a replacement with a named drive", wish: Options{Role: RoleJoin, Nodes: "192.0.2.11:3259", Replace: "n3", Name: "n4", Disks: []string{"EMPTY"}},
+			has: []string{"mkfs", `name = "n4"`, "--replace n3"}, hasNot: "UUID=OLD"},
+		{name: "a stopped member replaces itself", machine: func(f *facts) { f.member = true },
+			wish: Options{Role: RoleJoin, Nodes: "192.0.2.11:3259", Replace: "n3"}, has: []string{"--replace n3"}},
+		{name: "a finished replacement", machine: func(f *facts) { f.member, f.running, f.name = true, true, "n3" },
+			wish: Options{Role: RoleJoin, Nodes: "192.0.2.11:3259", Replace: "n3"}, hasNot: "--replace"},
+		{name: "a replacement on another node", machine: func(f *facts) { f.member, f.running, f.name = true, true, "n1" },
+			wish: Options{Role: RoleJoin, Nodes: "192.0.2.11:3259", Replace: "n3"}, err: "already runs node n1"},
+		{name: "a lone node is restored", wish: Options{Role: RoleSingle, Replace: "n1"}, has: []string{"mount", "--replace n1\n"}, hasNot: "--token"},
 		{name: "a member alone", machine: func(f *facts) { f.member = true }, wish: Options{Role: RoleSingle, Dir: "/srv/petal"}, err: "in a cluster"},
 	} {
 		f, o := aMachine(), c.wish
@@ -129,6 +141,7 @@ func TestPlanSetup(t *testing.T) {
 			c.machine(f)
 		}
 		o.Hosts = hosts
+		o.adopt(f)
 		steps, err := planSetup(f, &o)
 		if c.err != "" {
 			if err == nil || !strings.Contains(err.Error(), c.err) {

@@ -18,7 +18,7 @@ func (d damaged) Unwrap() error { return d.error }
 
 func (damaged) Hint() string {
 	return "if this is the only node, move the directory meta away and run `petal cluster recover`; " +
-		"otherwise run `petal node remove` on another node, and let this one join again with an empty directory and brick"
+		"otherwise run `petal node join --token TOKEN --replace NAME` with this node's name, which keeps the data on its bricks"
 }
 
 // explain adds advice to an error of load that indicates damage.

@@ -85,7 +85,7 @@ func (n *State) join(c *metapb.Join) error {
 	old := n.NodeByName(c.Name)
 	if old != nil && (old.Incarnation > 0 || old.Leaving) {
 		return refuse(ErrExists, thing, fmt.Sprintf("it is node %d of this cluster", old.ID),
-			"give the new node another name, or remove the old one first: `petal node remove`")
+			"give the new node another name; "+AdviceReplace(old))
 	}
 	// A node that never received the answer may repeat its request. It is recognized by its addresses, so
 	// that two machines with the same name, such as cloned ones, do not become one node.
@@ -127,7 +127,7 @@ func (n *State) checkAddressesFree(self *Node, addrs []string) error {
 		}
 		for _, a := range addrs {
 			if slices.Contains(v.Addresses, a) {
-				return refuse(ErrInUse, "address "+a, "node "+v.Name+" has it", "give each node a unique address (listen, advertise)")
+				return refuse(ErrInUse, "address "+a, "node "+v.Name+" has it", "give each node a unique address (listen, advertise); "+AdviceReplace(v))
 			}
 		}
 	}
@@ -227,10 +227,13 @@ func (n *State) checkRemovable(v *Node, thing string) error {
 		why = fmt.Sprintf("it holds shards of disks %s", someOf(disks))
 	}
 	advice := fmt.Sprintf("`petal node drain %s --wait` moves its data to the others; then remove it", v.Name)
-	if len(last) > 0 && !v.Down.IsZero() {
-		advice = "the node is down, so its data cannot be moved: start it, with a backup of its directory if that is lost, and then drain it; " +
-			"if it is permanently lost, run the `petal link force` that `petal cluster status` shows for disks with an older copy, " +
-			"delete the disks that have no other copy (`petal disk delete`), and then remove the node"
+	switch {
+	case v.Down.IsZero():
+	case len(last) > 0:
+		advice = "the node is down, so its data cannot be moved: start it and then drain it; " + AdviceReplace(v) + " and adopts its drives; " +
+			"if its drives are lost too, run `petal cluster accept-loss`, and then remove the node"
+	default:
+		advice = AdviceReplace(v) + "; to continue with fewer nodes, " + advice
 	}
 	if len(last) > 0 {
 		why = fmt.Sprintf("it has the last copy of %d of its %d links: data of %s would be lost", len(last), len(n.LinksOf(v.ID)), n.disksText(last))

@@ -80,7 +80,7 @@ func OlderThanBricks(evidence string) error {
 }
 
 const adviceOlder = "put back the newer state if you have it; otherwise run `petal cluster recover` on this node while it is stopped, " +
-	"which takes the state from the bricks; if other nodes still serve the disks, remove this node and let it join again instead"
+	"which takes the state from the bricks; if other nodes still serve the disks, run `petal node join --token TOKEN --replace NAME` instead"
 
 // CheckNotOlder returns an error of kind ErrOld unless s can be a successor of copied, the state that a brick
 // holds. Comparing indexes is not enough, because restored nodes keep electing leaders and so extend their

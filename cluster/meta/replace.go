@@ -37,8 +37,12 @@ func ReplaceCommand(v *Node) string {
 	return "petal setup --token TOKEN --replace " + v.Name
 }
 
-// adviceReplace describes how to replace a dead node.
-func adviceReplace(v *Node) string {
+// AdviceRetake is the advice for a node whose directory is lost or unusable.
+const AdviceRetake = "`petal node join --token TOKEN --replace NAME`, with this node's name and a token from another node, " +
+	"recreates its directory and keeps the data on its bricks; on a node that is alone, `petal cluster recover` does that"
+
+// AdviceReplace describes how to replace a dead node.
+func AdviceReplace(v *Node) string {
 	return fmt.Sprintf("if %s is permanently lost, `%s` puts a new or reinstalled machine in its place", v.Name, ReplaceCommand(v))
 }
 

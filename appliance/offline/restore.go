@@ -1,0 +1,67 @@
+package offline
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"petal/appliance/config"
+	"petal/cluster"
+	"petal/cluster/phrase"
+)
+
+// RestoreNode recreates the directory of a node that was alone, from the copy of the cluster state on its bricks. It
+// returns notes for the administrator, such as the secrets that must be set again. Without conf.AcceptLoss, it
+// refuses if any data may be missing. It changes nothing if the directory is intact, so it can be repeated.
+func RestoreNode(ctx context.Context, conf *config.Config, name string, logTo io.Writer) (notes []string, err error) {
+	if !slices.ContainsFunc(conf.Bricks, func(b config.Brick) bool { return cluster.HasBrick(b.Path) }) {
+		return nil, config.WithHint(fmt.Errorf("this machine has no brick from which to restore %s", name),
+			"attach and name the node's drives; to take the place of a node of a cluster, add --token")
+	}
+	notes, err = restoreState(ctx, conf, name, logTo)
+	if intact, ok := errors.AsType[cluster.IntactError](err); ok {
+		err = checkName(intact.Node, name, conf)
+	}
+	if err == nil && conf.Cluster.Listen != "" && !Member(conf.Node.Dir) { // the node was standalone
+		err = InitCluster(ctx, conf, "", logTo)
+	}
+	return notes, err
+}
+
+func restoreState(ctx context.Context, conf *config.Config, name string, logTo io.Writer) (notes []string, err error) {
+	p, err := PlanRecovery(ctx, conf, nil, nil, logTo)
+	if err != nil {
+		return nil, err
+	}
+	defer p.Close()
+	if err := checkName(p.Node, name, conf); err != nil {
+		return nil, err
+	}
+	switch r := p.recovery; {
+	case len(p.Lost) > 0:
+		return nil, config.WithHint(fmt.Errorf("%s was not alone: its cluster also has %s", p.Node, phrase.Named("node", p.Lost)),
+			"add --token, with a token from `petal cluster token` on one of them; if they have no quorum, first follow `petal cluster status` there; "+
+				"if they are all lost, give this node an address for other nodes (cluster.listen, or --nodes in setup), "+
+				"and run `petal cluster recover --replace "+strings.Join(p.Lost, ",")+" --config "+conf.Source.File+"`")
+	case conf.AcceptLoss:
+	case len(p.Absent) > 0:
+		return nil, config.WithHint(fmt.Errorf("%s also had %s, which this machine lacks", p.Node, phrase.Named("brick", p.Absent)),
+			"attach and name all its drives; to continue without that data, add --accept-loss")
+	case r.Stale:
+		return nil, config.WithHint(errors.New("no brick has a current copy of the cluster state, so the latest changes to disks would be lost"),
+			"`petal cluster recover --config "+conf.Source.File+"` shows what would be left; to continue, add --accept-loss")
+	}
+	return append(stateWarnings(p.recovery), secretWarnings(p.recovery.Secrets)...), p.Recover()
+}
+
+// checkName refuses bricks that belong to a node other than the named one. That node may also have its new name
+// already.
+func checkName(found, name string, conf *config.Config) error {
+	if found == name || conf.Node.Named && found == conf.Node.Name {
+		return nil
+	}
+	return config.WithHint(fmt.Errorf("the bricks belong to node %s, and not to %s", found, name), "use --replace "+found+", or attach the drives of "+name)
+}
