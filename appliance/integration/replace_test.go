@@ -11,15 +11,15 @@ import (
 	"petal/appliance/api"
 )
 
-// site is a cluster of real processes whose machines can lose their system drives and data drives separately.
-type site struct {
+// rack is a cluster of real processes whose machines can lose their system drives and data drives separately.
+type rack struct {
 	t    *testing.T
 	port int
 }
 
-// box is a machine of a site.
+// box is a machine of a rack.
 type box struct {
-	*site
+	*rack
 	name       string
 	address    int // last byte of its addresses
 	dir, brick string
@@ -28,9 +28,9 @@ type box struct {
 	log        *syncBuffer
 }
 
-// newSite starts a cluster of data nodes, which are called n1, n2 and so on.
-func newSite(t *testing.T, nodes int) (s *site, all []*box) {
-	s = &site{t, freePort(t)}
+// newRack starts a cluster of data nodes, which are called n1, n2 and so on.
+func newRack(t *testing.T, nodes int) (s *rack, all []*box) {
+	s = &rack{t, freePort(t)}
 	for i := 1; i <= nodes; i++ {
 		b := s.newBox(fmt.Sprint("n", i), i)
 		if all = append(all, b); i == 1 {
@@ -43,8 +43,8 @@ func newSite(t *testing.T, nodes int) (s *site, all []*box) {
 	return s, all
 }
 
-func (s *site) newBox(name string, address int) *box {
-	return &box{site: s, name: name, address: address, dir: s.t.TempDir(), brick: s.t.TempDir()}
+func (s *rack) newBox(name string, address int) *box {
+	return &box{rack: s, name: name, address: address, dir: s.t.TempDir(), brick: s.t.TempDir()}
 }
 
 // reinstalled returns the same machine with an empty system drive.
@@ -82,7 +82,7 @@ func (b *box) petal(args ...string) outcome {
 }
 
 // want checks that a command has succeeded or, if refusal is not empty, that it has failed with that text.
-func (s *site) want(o outcome, refusal string) string {
+func (s *rack) want(o outcome, refusal string) string {
 	s.t.Helper()
 	if (o.status != 0) != (refusal != "") || !strings.Contains(o.stderr, refusal) {
 		s.t.Fatalf("status %d, want the refusal %q\n%s%s", o.status, refusal, o.stdout, ends(o.stderr))
@@ -163,22 +163,20 @@ func (b *box) load(scheme string) *background {
 }
 
 // copied returns the bytes that a node has copied from others since its start.
-func (b *box) copied() (bytes uint64) {
-	st, err := b.client().Status(b.t.Context())
-	if err != nil {
+func (b *box) copied() uint64 {
+	_, rest, _ := strings.Cut(fetch(b.t, overSocket(b.dir), "http://petal/metrics"), "\npetal_resynced_bytes ")
+	var bytes float64
+	if _, err := fmt.Sscan(rest, &bytes); err != nil {
 		b.t.Fatal(err)
 	}
-	for _, l := range st.Links {
-		bytes += l.Copied
-	}
-	return bytes
+	return uint64(bytes)
 }
 
 // TestReplaceDestroyedNode destroys one of three nodes whose disks need all three, under load. Every refusal must
 // name the way out, and a new machine with the same name and address must take its place. The old machine must be
 // refused, and the new one must then stand in for another node.
 func TestReplaceDestroyedNode(t *testing.T) {
-	s, n := newSite(t, 3)
+	s, n := newRack(t, 3)
 	n[1].awaitHealthy(3)
 	mirrored, coded := n[1].fill("mirrored", "mirror3", "8MiB"), n[1].fill("coded", "parity:2+1", "8MiB")
 	s.want(n[1].petal("disk", "seal", "coded"), "")
@@ -211,7 +209,7 @@ func TestReplaceDestroyedNode(t *testing.T) {
 // TestReplaceReinstalledNode reinstalls a node under load, and gives it a new name and address. Its bricks must be
 // adopted, so that a disk with one copy is available again and only the missed writes are copied.
 func TestReplaceReinstalledNode(t *testing.T) {
-	s, n := newSite(t, 3)
+	s, n := newRack(t, 3)
 	n[0].awaitHealthy(3)
 	mirrored, striped := n[0].fill("mirrored", "mirror3", "32MiB"), n[0].fill("striped", "stripe", "8MiB")
 	l := n[0].load("mirror3")
@@ -241,7 +239,7 @@ func TestReplaceReinstalledNode(t *testing.T) {
 // TestReplaceInPair replaces each machine of a mirrored pair: the only voter with the sequence that the status
 // prints, and then, with a witness, a data node and the witness under load.
 func TestReplaceInPair(t *testing.T) {
-	s, n := newSite(t, 2)
+	s, n := newRack(t, 2)
 	mirrored, striped := n[1].fill("mirrored", "mirror", "8MiB"), n[1].fill("striped", "stripe", "8MiB")
 	n[0].kill()
 	n[1].awaitFix("petal cluster recover --accept-loss --replace n1")
@@ -263,7 +261,7 @@ func TestReplaceInPair(t *testing.T) {
 		return
 	}
 	s.want(n[1].petal("disk", "delete", "striped"), "")
-	newWitness := func() *box { return &box{site: s, name: "w", address: 3, dir: t.TempDir(), witness: true} }
+	newWitness := func() *box { return &box{rack: s, name: "w", address: 3, dir: t.TempDir(), witness: true} }
 	w := newWitness()
 	s.want(w.offline("node", "join", "--token", n[1].token()), "")
 	w.start()

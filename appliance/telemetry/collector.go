@@ -13,6 +13,7 @@ import (
 	"petal/appliance/health"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/placement"
 )
 
 // Source supplies the figures of a node that are read at each scrape.
@@ -57,6 +58,7 @@ var (
 	descMoves           = desc("petal_moves", "Copies and shards that have yet to move for repair, draining or rebalancing, in the whole cluster.")
 	descResyncLeft      = desc("petal_resync_left_bytes", "Data that this node still has to resync.", "link")
 	descResyncCopied    = desc("petal_resync_copied_bytes", "Data that this node has copied since the resync began.", "link")
+	descResynced        = desc("petal_resynced_bytes", "Data that the copies on this node have received in their latest resyncs.")
 	descResyncRate      = desc("petal_resync_bytes_per_second", "Rate of this node's resync.", "link")
 	descResyncETA       = desc("petal_resync_seconds_left", "Remaining time of the resync; absent while nothing is copied.", "link")
 	descUnrecovered     = desc("petal_unrecoverable_bytes", "Data that this node lacks and no other node has; reads of it fail.", "link")
@@ -127,6 +129,7 @@ func (c nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	for _, x := range state.AllSchedules() {
 		gauge(descSchedule, one(health.ScheduleProblem(state, x, st.Started, time.Now()) != ""), state.ScheduleSubject(x))
 	}
+	gauge(descResynced, float64(c.resynced()))
 	for _, r := range st.Resync {
 		gauge(descResyncLeft, float64(r.Left), r.Link)
 		gauge(descResyncCopied, float64(r.Copied), r.Link)
@@ -173,6 +176,14 @@ func (c nodeCollector) collectWork(counter func(*prometheus.Desc, uint64, ...str
 		counter(descUpkeep, n, what)
 	}
 	counter(descDegraded, upkeep.DegradedReads)
+}
+
+// resynced returns the bytes that this node's members have copied since they last rejoined their links.
+func (c nodeCollector) resynced() (bytes uint64) {
+	for _, l := range c.Node.Links() {
+		bytes += l.Copied * placement.BlockSize
+	}
+	return bytes
 }
 
 func collectScrub(gauge func(*prometheus.Desc, float64, ...string), x *api.Scrub) {
