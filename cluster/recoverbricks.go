@@ -15,7 +15,7 @@ import (
 func (r *Recovery) readBricks(opt *Options) (bricks []closedBrick, err error) {
 	for i, e := range r.env.Bricks {
 		super, err := brick.Peek(e.FS)
-		if i > 0 && errors.Is(err, brick.ErrNoBrick) { // the node can start without this brick
+		if len(r.env.Bricks) > 1 && errors.Is(err, brick.ErrNoBrick) { // the node can start without this brick
 			r.Unread = append(r.Unread, fmt.Errorf("brick %s is empty or not mounted", e.Path))
 			continue
 		}
@@ -79,8 +79,8 @@ func (r *Recovery) findAbsent(node *meta.Node, bricks []closedBrick) (absent []p
 	for _, known := range node.AllBricks() {
 		at := placement.Brick{Server: node.ID, Number: known.Number}
 		all = append(all, at)
-		if known.Number == 0 || slices.ContainsFunc(bricks, func(b closedBrick) bool { return b.super.Brick == known.ID }) {
-			continue // the first brick is present, or readBricks would have failed
+		if known.ID == (meta.ID{}) || slices.ContainsFunc(bricks, func(b closedBrick) bool { return b.super.Brick == known.ID }) {
+			continue
 		}
 		absent = append(absent, at)
 		if !slices.Contains(r.Absent, known.Path) {

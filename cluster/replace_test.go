@@ -163,7 +163,7 @@ func TestReplaceRefusals(t *testing.T) {
 		x.refused(x.replace(2, 0, "n2"), meta.ErrNotYet, "node n2 is up")
 		x.refused(x.replace(2, 1, "n1"), meta.ErrNotYet, "node n1 is up")
 		x.refused(x.replace(2, 0, "n9"), meta.ErrNotFound, "petal node list")
-		x.refused(x.replace(2, 0, "n3"), meta.ErrOld, "only current copy of data of disks data, and this machine does not have it")
+		x.refused(x.replace(2, 0, "n3"), meta.ErrOld, "this machine does not have it")
 		m.disk, m.maps = older, olderMaps
 		x.refused(x.replace(2, 0, "n3"), meta.ErrOld, "an older copy")
 		m.disk, m.maps = sound, soundMaps
@@ -179,6 +179,32 @@ func TestReplaceRefusals(t *testing.T) {
 		x.nodes[1].disk = older
 		x.reinstall(1, false)
 		x.refused(x.replace(1, 0, "n2"), meta.ErrInUse, "use --replace n3")
+	})
+}
+
+// TestReplaceAcceptsLoss checks that data which was given up with a replacement fails to read, and does not read
+// as zeros.
+func TestReplaceAcceptsLoss(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		x := newReplaceTest(t, 3, "stripe", unchanged)
+		m := x.nodes[2]
+		x.kill(2)
+		x.reinstall(2, true)
+		m.opt.AcceptLoss = true
+		x.must(x.replace(2, 0, "n3"))
+		m.opt.AcceptLoss = false
+		x.start(2)
+		failed, v := 0, x.volume(0, "data")
+		for k, pattern := range x.want {
+			if got := <-volumetest.Read(v, k*placement.ChunkSize, placement.ChunkSize); got.Err != nil {
+				failed++
+			} else if !slices.Equal(got.Data, volumetest.Pattern(pattern, placement.ChunkSize)) {
+				t.Fatalf("chunk %d is wrong", k)
+			}
+		}
+		if failed == 0 || failed == replaceChunks {
+			t.Errorf("%d of %d chunks fail to read", failed, replaceChunks)
+		}
 	})
 }
 

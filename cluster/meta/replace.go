@@ -1,7 +1,6 @@
 package meta
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -184,19 +183,17 @@ func adoptBricks(n *State, node *Node, c *metapb.ReplaceNode) (adopted int, err 
 // putBrick puts f in the place of the node's brick b. It invalidates the data of b unless f is that brick in its
 // latest state.
 func putBrick(n *State, node *Node, b Brick, f *metapb.FoundBrick, acceptLoss bool) error {
-	past := asKnown
-	switch {
-	case ID(f.Id) != b.ID:
-		past = empty
-	case f.Witnessed < b.Confirmed:
-		past = setBack
-	}
-	if past != asKnown {
-		disks := n.disksText(irreplaceable(n, placement.Brick{Server: node.ID, Number: b.Number}))
-		if err := n.blankBrick(node, b.Number, past, acceptLoss); errors.Is(err, ErrOld) && !acceptLoss {
-			return onlyCopyError(brickThing(node, &b), past, disks)
-		} else if err != nil {
-			return err
+	if other := ID(f.Id) != b.ID; other || f.Witnessed < b.Confirmed {
+		at := placement.Brick{Server: node.ID, Number: b.Number}
+		switch lost := ForecastLoss(n, []placement.Brick{at}); {
+		case !lost.Lossless() && !acceptLoss:
+			return onlyCopyError(brickThing(node, &b), other, lost)
+		case other:
+			emptyBrick(n, at)
+		default:
+			if err := n.blankBrick(node, b.Number, setBack, true); err != nil {
+				return err
+			}
 		}
 		b.Confirmed, b.Full, b.Draining = 0, 0, false
 	}
@@ -206,22 +203,14 @@ func putBrick(n *State, node *Node, b Brick, f *metapb.FoundBrick, acceptLoss bo
 	return nil
 }
 
-func onlyCopyError(brick string, past brickHistory, disks string) error {
-	why := "this machine does not have it"
-	if past == setBack {
-		why = "this machine has an older copy of it"
+func onlyCopyError(brick string, missing bool, lost Forecast) error {
+	why := "this machine has an older copy of it"
+	if missing {
+		why = "this machine does not have it"
 	}
-	return refuse(ErrOld, "", fmt.Sprintf("%s has the only current copy of data of %s, and %s", brick, disks, why),
-		"attach the original drive and repeat the command; if that drive is permanently lost, repeat it with --accept-loss")
-}
-
-// irreplaceable returns the links that lose data if a brick is lost.
-func irreplaceable(s *State, b placement.Brick) []placement.LinkID {
-	return slices.DeleteFunc(s.PartsOn(b.Server, b.Number), func(id placement.LinkID) bool {
-		l := s.LinkInfo(id)
-		m, member := s.MemberOn(id, b)
-		return (!member || l.Blank.Has(m) || l.whole().Without(m) != 0) && s.SealedSurvives(id, func(o placement.Brick) bool { return o != b })
-	})
+	return refuse(ErrOld, "", fmt.Sprintf("%s has the only current copy of some data, and %s; this would be lost: %s", brick, why, lost),
+		"attach the original drive and repeat the command; if that drive is permanently lost, add --accept-loss, "+
+			"or first run `petal cluster accept-loss` on a node that is up")
 }
 
 // endEvictions clears Node.Evicting of the nodes that have left raft.
