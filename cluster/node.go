@@ -203,7 +203,8 @@ func (n *Node) openGroup() (err error) {
 	return nil
 }
 
-const adviceEmpty = "start the node with the directory it had before (dir); if that is lost, " + meta.AdviceRetake + "; a new node needs an empty brick directory"
+const adviceEmpty = "start the node with the directory it had before (dir); if that is lost, " + meta.AdviceRetake +
+	"; a new node needs an empty brick directory"
 
 // bootstrap creates a cluster if the node is new and has not joined one.
 func (n *Node) bootstrap(id *identity) error {

@@ -189,7 +189,8 @@ func (r *Recovery) inspect(opt *Options, self placement.NodeID, keep []string, b
 	r.compareBricks(s, node, bricks)
 	left := append([]placement.NodeID{self}, r.change.Keep...)
 	if s.Majority(left) && !r.Restored && r.Expelled == "" {
-		return IntactError{r.Server, &meta.Error{Kind: meta.ErrInvalid, Thing: "the cluster of node " + r.Server, Why: "it has a majority without the lost nodes",
+		return IntactError{r.Server, &meta.Error{Kind: meta.ErrInvalid, Thing: "the cluster of node " + r.Server,
+			Why:    "it has a majority without the lost nodes",
 			Advice: "start the remaining nodes, which continue by themselves, and check `petal cluster status`"}}
 	}
 	r.Term, r.Entry = s.Term(), s.Index()
@@ -230,7 +231,8 @@ func (r *Recovery) resolveNames(s *meta.State, self placement.NodeID) error {
 	}
 	for _, id := range append([]placement.NodeID{self}, r.change.Keep...) {
 		if v := s.Node(id); len(r.Replace) > 0 && !meta.Replacements.In(v.Release) {
-			return &meta.Error{Kind: meta.ErrInvalid, Thing: "node " + v.Name, Why: "it last ran petal " + meta.Version(v.Release) + ", which cannot replace nodes",
+			return &meta.Error{Kind: meta.ErrInvalid, Thing: "node " + v.Name,
+				Why:    "it last ran petal " + meta.Version(v.Release) + ", which cannot replace nodes",
 				Advice: "recover without --replace; the lost nodes are then removed, and new machines join with empty bricks"}
 		}
 	}

@@ -102,7 +102,8 @@ func (m memberView) outage(source, spare bool) api.Condition {
 	c := NodeDown.of(m.node, fmt.Sprintf("node %s is down or unreachable (since %s)", m.name, localTime(m.down)), startNode(m.name), m.replaceFix())
 	switch {
 	case m.replaced.IsZero():
-		c = NodeInMaintenance.of(m.node, fmt.Sprintf("node %s is down for maintenance (since %s)", m.name, localTime(m.down)), startNode(m.name), m.replaceFix())
+		c = NodeInMaintenance.of(m.node, fmt.Sprintf("node %s is down for maintenance (since %s)", m.name, localTime(m.down)),
+			startNode(m.name), m.replaceFix())
 		if source {
 			c.Fixes = append(c.Fixes, fix("if "+m.name+" will not return, let other nodes rebuild its copies", "petal node maintenance "+m.name+" off"))
 		}

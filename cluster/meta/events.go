@@ -245,7 +245,9 @@ func (n *State) refusalText(cmd *metapb.Command, e *Error) (EventCode, placement
 	case *metapb.Command_Join:
 		return JoinRefused, 0, fmt.Sprintf("node %q was not let in", k.Join.Name)
 	case *metapb.Command_ReplaceNode:
-		return JoinRefused, 0, fmt.Sprintf("node %q was not replaced", k.ReplaceNode.Name)
+		if n.Supports(Replacements) { // a node of petal 0.2 may yet return, and must reach the same state
+			return JoinRefused, 0, fmt.Sprintf("node %q was not replaced", k.ReplaceNode.Name)
+		}
 	case *metapb.Command_Start:
 		id := placement.NodeID(k.Start.Node)
 		return StartRefused, id, fmt.Sprintf("node %s may not start", n.NameOf(id))

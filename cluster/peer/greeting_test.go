@@ -42,6 +42,10 @@ func TestGreeting(t *testing.T) {
 		}
 	}
 	g := someGreeting()
+	g.Generation = 7
+	if got, err := parseGreeting(g.append(nil)); err != nil || got != g {
+		t.Errorf("with a generation: %+v, %v", got, err)
+	}
 	g.Release = strings.Repeat("x", 100)
 	if got, err := parseGreeting(g.append(nil)); err != nil || len(got.Release) != releaseMax {
 		t.Errorf("long release: %q, %v", got.Release, err)
