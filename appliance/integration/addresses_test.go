@@ -46,11 +46,13 @@ func TestAddressesChange(t *testing.T) {
 	t.Run("all are new", func(t *testing.T) {
 		m := startMovable(t, 3)
 		m.move(moves{1: 7, 2: 8, 3: 9})
-		if o := m.nodes[0].petal(t, "cluster", "status"); !strings.Contains(o.stdout, "petal config peers") {
-			t.Errorf("the status does not name the fix:\n%s%s", o.stdout, o.stderr)
+		for i, n := range m.nodes {
+			if o := n.petal(t, "cluster", "status"); !strings.Contains(o.stdout, "petal config peers") {
+				t.Errorf("the status of n%d does not name the fix:\n%s%s", i+1, o.stdout, o.stderr)
+			}
+			must(t, runLimit, binary, "config", "peers", "--config", n.file(), m.address(7+(i+1)%3), m.address(7+(i+2)%3))
 		}
-		must(t, runLimit, binary, "config", "peers", "--config", m.nodes[0].file(), m.address(8), m.address(9))
-		m.move(moves{1: 7})
+		m.move(moves{1: 7, 2: 8, 3: 9})
 		m.awaitRecorded()
 	})
 }
