@@ -117,7 +117,7 @@ soak: build ## run long upgrade and fault tests under verified load (SOAKTIME=1h
 	PETAL_BIN=$(CURDIR)/bin/petal PETAL_SOAK=$(SOAKTIME) go test -count=1 -timeout 0 -v -run 'TestUpgrade|TestDowngrade|TestNodeDeath|TestWithoutQuorum|TestKillUnderLoad|TestKills$$|TestSlowDisk|TestParity|TestNodesComeAndGo|TestReplaceInPair|TestAddressesChange|TestTimeScale|TestChains|TestModel$$|TestLimits|TestHostProfiles|OnePath|TestShared|TestManyDisks|TestPrometheus|TellsOfDeath|TestCSISoak|Figures' ./appliance/integration
 	$(MAKE) sim SIMTIME=$(SOAKTIME)
 	PETAL_SOAK=1 go test -count=1 -timeout 0 -v -run 'TestLarge|TestEachStep' ./cluster/explore ./cluster/sim
-	PETAL_SOAK=1 go test -count=1 -timeout 0 -run TestTree ./cluster ./cluster/brick
+	PETAL_SOAK=1 go test -count=1 -timeout 0 -run 'TestTree|TestMoveCrash' ./cluster ./cluster/brick
 	PETAL_SOAK=1 go test -count=1 -run TestFormats ./appliance/image
 	packaging/bare.sh
 	$(MAKE) trial

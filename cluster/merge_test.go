@@ -6,14 +6,17 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
+	"petal/cluster/brick"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/volume"
 	"petal/cluster/volume/volumetest"
+	"petal/journal/vfs"
 	"petal/placement"
 )
 
@@ -76,6 +79,7 @@ func (d *modelled) merged(nodes, extra int) {
 }
 
 // TestMergeOnFullBricks deletes a snapshot whose successor holds nearly all data, when hosts cannot write any more.
+// One node of the mirror is down, so its merge has to copy the blocks.
 func TestMergeOnFullBricks(t *testing.T) {
 	for scheme, nodes := range map[string]int{"stripe": 1, "mirror3": 3} {
 		t.Run(scheme, func(t *testing.T) {
@@ -87,14 +91,19 @@ func TestMergeOnFullBricks(t *testing.T) {
 				d.snapshot("one")
 				d.fill(placement.ChunkSize, func(i int) int { return first + i*placement.ChunkSize })
 				d.snapshot("two")
+				if nodes > 1 {
+					d.kill(2)
+					d.without(2)
+				}
+				gmap := d.nodes[0].State().Family(d.family).GMap
+				versions, began := d.nodes[0].State().Versions(gmap), time.Now()
 				d.deleteSnapshots("one")
-				began := time.Now()
-				d.merged(2, nodes*4<<20)
+				d.merged(2, (nodes-1)*4<<20)
 				if took := time.Since(began); nodes > 1 && took < 25*time.Second {
 					t.Errorf("the merge moved a whole brick in %v, so it held much of the space that hosts need", took)
 				}
 				d.holds("data", d.want)
-				if !whole(d.nodes[0].State()) {
+				if d.nodes[0].State().Versions(gmap) != versions {
 					t.Error("a member has left a link")
 				}
 				if n := d.fill(placement.ChunkSize, func(i int) int { return 64<<20 + i*placement.ChunkSize }); n > 2 {
@@ -133,6 +142,60 @@ func mergeOfScatteredBlocks(t *testing.T) {
 	d.kill(0)
 	d.start(0)
 	d.holds("data", d.want)
+}
+
+// TestMergeMovesEntries bounds the bytes that a merge reads and writes in the journals and data files, for each copy.
+func TestMergeMovesEntries(t *testing.T) {
+	const chunks, block = 256, placement.BlockSize
+	for name, c := range map[string]struct{ changed, most int }{
+		"whole chunks":     {placement.ChunkSize, chunks * block * 3 / 2},
+		"scattered blocks": {block, chunks * block * 7 / 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			virtual(t, func(t *testing.T) {
+				var journal, data atomic.Int64
+				count := func(op vfs.Op) error {
+					if op.Kind != vfs.OpRead && op.Kind != vfs.OpWrite {
+						return nil
+					}
+					if strings.HasPrefix(op.Name, "journal/") {
+						journal.Add(op.Len)
+					} else if strings.HasPrefix(op.Name, "data/") {
+						data.Add(op.Len)
+					}
+					return nil
+				}
+				d := &modelled{want: make([]byte, chunks*placement.ChunkSize)}
+				d.memCluster = newMemClusterWith(t, 2, 1, func(_ int, o *Options) {
+					usual := o.brick
+					o.brick = func(o *brick.Options) {
+						usual(o)
+						counted := vfs.NewFault(o.FS, nil, 1)
+						counted.OnOp, o.FS = count, counted
+					}
+				})
+				disk := &metapb.CreateDisk{Id: []byte{15: 1}, Name: "data", Size: uint64(len(d.want)), BlockSize: 512, Scheme: "mirror", Links: modelledLinks}
+				d.family = d.propose(disk).Disk("data").Family
+				d.write(0, len(d.want))
+				d.snapshot("one")
+				for i := range chunks {
+					d.write(i*placement.ChunkSize, c.changed)
+				}
+				d.snapshot("two")
+				d.takes(2*(len(d.want)+chunks*c.changed), 0)
+				journal.Store(0)
+				data.Store(0)
+				d.deleteSnapshots("one")
+				d.hasEpochs(2)
+				d.takes(2*len(d.want), 0)
+				t.Logf("journals: %d bytes, data files: %d bytes", journal.Load(), data.Load())
+				if sum := int(journal.Load()+data.Load()) / 2; sum > c.most {
+					t.Errorf("the merge has cost each copy %d bytes, more than %d", sum, c.most)
+				}
+				d.holds("data", d.want)
+			})
+		})
+	}
 }
 
 // TestMergeKeepsShards checks that sealed blocks are merged without being copied.
@@ -207,12 +270,11 @@ func lossMovesWithTheBlock(t *testing.T) {
 	d.deleteSnapshots("two")
 	d.hasEpochs(3)
 	d.lacksOnly("data", bad)
-	d.reportsLost(1)
+	d.scrub(0, "LOST chunk 2 blocks [7]")
 
-	d.kill(2) // it misses the second merge
-	d.without(2)
 	d.deleteSnapshots("one")
 	d.hasEpochs(2)
+	d.kill(2)
 	d.start(2)
 	d.whole(0)
 	d.takes(3*size, 0)

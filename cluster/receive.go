@@ -73,7 +73,7 @@ func (n *Node) Receive(from placement.NodeID, incarnation uint64, m *wire.Messag
 func (n *Node) answerNotReady(from placement.NodeID, m *wire.Message) {
 	reply := wire.Message{Op: m.Op, Status: wire.NotReady, Link: m.Link, Key: m.Key}
 	switch m.Kind {
-	case wire.Write, wire.Read, wire.Zero, wire.CompareAndWrite, wire.Erase, wire.MoveSeals, wire.Lose:
+	case wire.Write, wire.Read, wire.Zero, wire.CompareAndWrite, wire.Erase, wire.MoveSeals, wire.Lose, wire.Move:
 		reply.Kind = wire.Reply
 	case wire.Cancel:
 		reply.Kind = wire.CancelReply

@@ -1,6 +1,7 @@
 package integration
 
 import (
+	"bytes"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -25,14 +26,22 @@ func TestSnapshotFigures(t *testing.T) {
 	t.Run("pause-32", func(t *testing.T) { measurePause(startGauged(t), 32) })
 	t.Run("full-256MiB", func(t *testing.T) { measureFull(startGauged(t), 256<<20) })
 	t.Run("full-4GiB", func(t *testing.T) { measureFull(startGauged(t), 4<<30) })
+	for _, nodes := range []int{1, 4} {
+		t.Run(fmt.Sprint("merge-", nodes), func(t *testing.T) {
+			measureMerge(gauged{startDemo(t, t.TempDir(), "--nodes", fmt.Sprint(nodes), "--set", `cache.size="64MiB"`), nodes})
+		})
+	}
 	t.Run("reads", func(t *testing.T) { measureReads(startGauged(t, "--set", `cache.size="64MiB"`)) })
 }
 
 // gauged is a cluster that is measured.
-type gauged struct{ *demo }
+type gauged struct {
+	*demo
+	nodes int
+}
 
 func startGauged(t *testing.T, args ...string) gauged {
-	return gauged{startCluster(t, t.TempDir(), args...)}
+	return gauged{startCluster(t, t.TempDir(), args...), 4}
 }
 
 // timed returns the duration of an operation that must succeed.
@@ -81,7 +90,7 @@ func (g gauged) deviceBytes() (sum int) {
 	for last := -1 << 20; sum-last > 64<<10; {
 		time.Sleep(8 * time.Second)
 		last, sum = sum, 0
-		for node := 1; node <= 4; node++ {
+		for node := 1; node <= g.nodes; node++ {
 			text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/io", g.pidOf(node)))
 			_, rest, _ := strings.Cut(string(text), "read_bytes:")
 			var read, written int
@@ -187,6 +196,25 @@ func measureFull(g gauged, size int) {
 		clone = append(clone, g.timed(func() (any, error) { return g.client().CreateDisk(ctx, api.NewDisk{Name: name, From: "full@" + name}) }))
 	}
 	g.t.Logf("create: %s; clone: %s", spread(create), spread(clone))
+}
+
+// measureMerge finds the I/O that follows the deletion of a snapshot, after scattered writes and after whole chunks.
+func measureMerge(g gauged) {
+	const size = 1 << 30
+	disk, chunks := g.full("full", size), rand.Perm(size>>16)
+	merge := func(what, before, after string) {
+		g.snapshot(after, "full")
+		last := g.deviceBytes()
+		g.timed(func() (any, error) { return nil, g.client().DeleteSnapshot(g.t.Context(), "full", before) })
+		g.t.Logf("%s: %d bytes in the background", what, g.deviceBytes()-last)
+	}
+	g.snapshot("s0", "full")
+	g.scatter(disk, chunks[:4096], 1, 32)
+	merge("4,096 scattered blocks", "s0", "s1")
+	for _, chunk := range chunks[:1024] {
+		retryTimeouts(g.t, func() error { return disk.Write(g.t.Context(), uint64(chunk)*128, bytes.Repeat(blockOf("new"), 16)) })
+	}
+	merge("1,024 whole chunks", "s1", "s2")
 }
 
 // measureReads compares a disk without snapshots with two that have 8. After each snapshot one block

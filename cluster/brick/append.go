@@ -18,6 +18,7 @@ const (
 	Zero               // the blocks read as zeros; their space is freed if possible
 	Absent             // the blocks are removed from this epoch, so reads continue at its parent
 	Seal               // the blocks are read from shards; their local space is freed
+	Move               // the blocks take their state in the epoch Child, which loses the whole chunk (move.go)
 )
 
 // OpID identifies an initiator's command. It stays the same when the command is retried (R12).
@@ -42,6 +43,7 @@ type Record struct {
 	Buf      *slab.Buf                        // Write: the blocks of Mask, packed in order; must not be modified before Done
 	Sum      [placement.BlocksPerChunk]uint32 // Write: CRC32C of the blocks of Mask, in order
 	Seals    *placement.Seals                 // Seal: the seals of the blocks of Mask; must never be modified
+	Child    placement.Epoch                  // Move: a younger epoch than that of Key
 	Link     LinkID
 	Bucket   placement.Bucket
 	Ver, Seq uint64 // the record's stamp; if zero, BucketProgress ignores the record
@@ -85,6 +87,9 @@ func (r *Record) valid() bool {
 	if r.Kind == Seal {
 		return r.Seals != nil && r.Seals.Mask == r.Mask
 	}
+	if r.Kind == Move {
+		return r.Child > k.Node && !k.Family.IsShards() && !r.Lazy
+	}
 	return r.Kind == Zero || r.Kind == Absent && !root(k) || r.ownType != 0
 }
 
@@ -120,6 +125,9 @@ func (b *Brick) accept(r *Record, journalled bool) (*pendingRecord, error) {
 		return nil, err
 	}
 	b.progress.addStale(p)
+	if p.typ == typeMove {
+		addTwin(b, p, r.Child)
+	}
 	if r.Kind == Write {
 		b.pending.holdBuffer(p, r.Buf)
 	}
@@ -143,6 +151,10 @@ func (b *Brick) newPendingRecord(r *Record, journalled bool) *pendingRecord {
 		p.typ = typeSeal
 	case r.Kind == Absent:
 		p.typ = typeErase
+	case r.Kind == Move && b.moves.enter(b, r.Key, r.ChildKey()):
+		p.typ = typeMove
+	case r.Kind == Move: // the merge is over, so the parent needs nothing from the child
+		p.typ, p.key, p.mask = typeErase, r.ChildKey(), placement.Full
 	default:
 		p.typ = typeWrite
 	}
@@ -162,7 +174,7 @@ func (b *Brick) submit(r *Record, p *pendingRecord) {
 }
 
 func (b *Brick) encode(r *Record, p *pendingRecord) {
-	h := header{Type: p.typ, Mask: r.Mask, Key: r.Key, Link: r.Link, Bucket: r.Bucket,
+	h := header{Type: p.typ, Mask: p.mask, Key: p.key, Link: r.Link, Bucket: r.Bucket,
 		Ver: p.stamp.Ver, Seq: p.stamp.Seq, Op: r.Op, Excluded: p.excluded, Seals: p.seals}
 	b.setWatermarks(&h)
 	r.b, r.p = b, p
@@ -173,6 +185,8 @@ func (b *Brick) encode(r *Record, p *pendingRecord) {
 	case p.typ.extent():
 		h.Target, h.Sum = p.extent, r.Sum
 		r.parts.Store(2)
+	case p.typ == typeMove:
+		h.Target = uint64(r.Child)
 	case p.typ.data():
 		r.vec[0] = r.Buf.Bytes()
 		r.Record.Data, r.Record.CRC = r.vec[:], p.sums()
@@ -320,6 +334,13 @@ func (b *Brick) Commit(r *Record) {
 	s.mu.Lock()
 	newest := s.chunks[p.key].commit(p)
 	b.pending.countZero(p)
+	if p.typ == typeMove {
+		s.chunks[p.twin.key].commit(p.twin)
+		b.pending.countZero(p.twin)
+		if b.o.Cache != nil {
+			b.o.Cache.Drop(p.twin.key, p.twin.mask)
+		}
+	}
 	if l := p.LSN(); l != 0 {
 		r.LSN = l
 	}
@@ -381,9 +402,23 @@ func (b *Brick) Abandon(r *Record, done func(error)) {
 // removeAbandoned takes an abandoned record out of the indexes.
 func (b *Brick) removeAbandoned(p *pendingRecord) {
 	b.order.undoDurable(p)
+	if p.typ == typeMove {
+		removeOpen(b, p.twin)
+		defer b.moves.leave(p)
+	}
+	removeOpen(b, p)
+	if p.typ == typeExtent {
+		b.alloc.rest(p.extent, false)
+	}
+	b.order.skip(p.LSN())
+}
+
+// removeOpen takes an open record out of the pending index and the stale index.
+func removeOpen(b *Brick, p *pendingRecord) {
 	b.progress.removeStale(p)
 	s := b.pending.shard(p.key)
 	s.mu.Lock()
+	defer s.mu.Unlock()
 	c := s.chunks[p.key]
 	c.removeOpen(p)
 	p.abandoned = true
@@ -397,9 +432,4 @@ func (b *Brick) removeAbandoned(p *pendingRecord) {
 		}
 		delete(s.chunks, p.key)
 	}
-	s.mu.Unlock()
-	if p.typ == typeExtent {
-		b.alloc.rest(p.extent, false)
-	}
-	b.order.skip(p.LSN())
 }

@@ -116,6 +116,7 @@ type Brick struct {
 	alloc      allocator
 	pending    pendingIndex
 	discards   discards
+	moves      moveGate
 	order      order
 	recordPool recordPool
 	progress   progressTable

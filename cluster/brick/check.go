@@ -189,8 +189,11 @@ func (c *checker) pending(log []loggedRecord) {
 			copy(e.Sum[:], h.Sum[:])
 			c.compare(h.Key, &e)
 		}
-		if h.Type.hides() || h.Type == typeRepair {
+		if h.Type.hides() || h.Type == typeRepair || h.Type == typeMove {
 			c.inJournal[h.Key] |= h.Mask
+		}
+		if h.Type == typeMove { // later records of the parent may have been destaged into the child's extent
+			c.inJournal[h.childKey()] = placement.Full
 		}
 	}
 }

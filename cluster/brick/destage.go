@@ -51,6 +51,7 @@ type destager struct {
 	value    []byte
 	refs     cache.Refs             // scratch space for cached
 	chosen   map[placement.Key]bool // the chunks of the batch
+	moves    []*pendingRecord       // the moves that chooseChunks has found
 	done     []*pendingRecord       // the records of the batch
 
 	extentWrites uint64 // value of the extent-write counter when dueAge last returned zero
@@ -82,6 +83,7 @@ func (b *Brick) flushMap() error {
 	}
 	b.stats.mapFlushes.Add(1)
 	d.flushed, d.flushAt = applied, b.o.Now()
+	defer b.moves.flushed()
 	if err := b.alloc.release(extents, slots); err != nil {
 		return err
 	}
@@ -140,7 +142,6 @@ func (b *Brick) destageBatch(upTo int64) (n int, err error) {
 		d.writes = d.writes[:0]
 	}()
 	for _, p := range d.batch {
-		n += len(p.records)
 		if err := b.plan(p); err != nil {
 			return 0, err
 		}
@@ -155,7 +156,7 @@ func (b *Brick) destageBatch(upTo int64) (n int, err error) {
 		return 0, err
 	}
 	b.stats.batches.Add(1)
-	return n, nil
+	return len(d.done), nil
 }
 
 // chooseChunks fills the batch with the chunks of the oldest ready records. It stops at the first control
@@ -182,13 +183,16 @@ func (b *Brick) chooseChunks(upTo int64) (control *pendingRecord) {
 		}
 		records++
 		bytes += p.dataBytes()
-		if !d.chosen[p.key] {
+		if p.typ == typeMove {
+			d.moves, bytes = append(d.moves, p), bytes+moveBytes
+		} else if !d.chosen[p.key] {
 			d.chosen[p.key] = true
 			d.addPlan(p.key)
 		}
 		return true
 	})
 	d.collect(b, before)
+	d.collectMoves(b, before)
 	return control
 }
 
@@ -217,13 +221,14 @@ func (d *destager) collect(b *Brick, before journal.LSN) {
 	d.batch = d.batch[:n]
 }
 
-func (d *destager) addPlan(k placement.Key) {
+func (d *destager) addPlan(k placement.Key) *chunkPlan {
 	n := len(d.batch)
 	if d.batch = slices.Grow(d.batch, 1)[:n+1]; d.batch[n] == nil {
 		d.batch[n] = new(chunkPlan)
 	}
 	p := d.batch[n]
 	*p = chunkPlan{key: k, records: p.records[:0], bufs: p.bufs[:0], freed: p.freed[:0], slots: p.slots[:0], temp: p.temp[:0]}
+	return p
 }
 
 // writeBlocks writes the queued blocks, sorted and coalesced, and syncs them.
@@ -346,7 +351,9 @@ func (b *Brick) applyBatch() error {
 	d.done = d.done[:0]
 	stale := newStaleBatch(b, batch)
 	for _, p := range d.batch {
-		d.done = append(d.done, p.records...)
+		if len(p.records) > 0 && !p.records[0].isTwin() {
+			d.done = append(d.done, p.records...)
+		}
 		if err := stale.add(p); err != nil {
 			return err
 		}
@@ -369,7 +376,7 @@ func (b *Brick) applyBatch() error {
 		}
 	}
 	stale.end()
-	for _, p := range d.batch {
+	for _, p := range slices.Backward(d.batch) { // a child gives up its places before the parent takes them
 		b.addUsage(epochOf(p.key), p.after.blocks()-p.before.blocks())
 		b.addUsage(sealsOf(p.key), int64(p.after.Sealed.Len()-p.before.Sealed.Len()))
 		b.alloc.replaceMapped(&p.before, &p.after)
@@ -379,6 +386,9 @@ func (b *Brick) applyBatch() error {
 	}
 	for _, p := range d.batch {
 		b.pmap.hot.set(p.key, &p.after)
+		if p.child != nil && len(p.records) > 0 {
+			b.moves.leave(p.records[0])
+		}
 		b.finishChunk(p)
 	}
 	return nil
@@ -434,13 +444,14 @@ func (b *Brick) finishChunk(p *chunkPlan) {
 	s.mu.Lock()
 	c := s.chunks[p.key]
 	gone := b.pending.remove(c, len(p.records))
+	s.finished++
 	switch {
 	case c.idle():
 		if c.reserved {
 			b.alloc.unreserve(1)
 		}
 		delete(s.chunks, p.key)
-	case p.after.Kind != kindExtent && len(p.freed)+len(p.slots) > 0 && !c.reserved:
+	case p.after.Kind != kindExtent && (len(p.freed)+len(p.slots) > 0 || p.after.blocks() < p.before.blocks()) && !c.reserved:
 		// A later record may have no reservation because it was to be written in
 		// place. That place has been freed, so the record needs a reservation.
 		c.reserved = true

@@ -97,7 +97,8 @@ var dropEpochEntries = 1 << 13
 // the whole epoch is durably erased, which takes several destage batches. done must not block, and may be
 // called before DropEpoch returns if the brick has failed. A crash may leave part of the epoch; the caller
 // must then call DropEpoch again. No read may need the epoch any more, and its number must never be reused.
-// Its records may still be prepared or arrive late, as with DropFamily.
+// Its records may still be prepared or arrive late, as with DropFamily. The drop begins only when the moves
+// from and into the epoch that were appended earlier are abandoned, or destaged and flushed.
 //
 // DropEpoch works in pieces so that other work can continue. It does not wait for the drive.
 func (b *Brick) DropEpoch(f placement.Family, epoch placement.Epoch, done func(error)) {
@@ -105,7 +106,13 @@ func (b *Brick) DropEpoch(f placement.Family, epoch placement.Epoch, done func(e
 		done(fmt.Errorf("brick: epoch %d of family %d cannot be dropped by itself", epoch, f))
 		return
 	}
-	b.dropChunks(placement.Key{Family: f, Node: epoch}, 0, done) // the destager determines the later pieces
+	k := placement.Key{Family: f, Node: epoch}
+	b.moves.drop(k, func() {
+		b.dropChunks(k, 0, func(err error) { // the destager determines the later pieces
+			b.moves.dropped(k)
+			done(err)
+		})
+	})
 }
 
 // dropChunks erases an epoch's chunks from from.Chunk through last, and then continues with the next piece.

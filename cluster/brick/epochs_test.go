@@ -15,6 +15,7 @@ import (
 // parent is the previous one.
 type epochTree struct {
 	grows   bool // act changes the tree
+	merges  bool // act takes snapshots, and moves chunks to their parents
 	parents map[placement.Epoch]placement.Epoch
 	erased  map[placement.Epoch]bool         // dropped epochs, and whether the drop has completed; under model.mu
 	unnamed map[placement.Epoch]bool         // read only through others
@@ -271,7 +272,7 @@ func TestTreeCrashAtEveryCall(t *testing.T) {
 			stride = 1
 		}
 		for at := 1 + int(seed); ; at += stride {
-			more, err := treeLives(seed, at)
+			more, err := treeLives(seed, at, epochTree{grows: true})
 			if err != nil {
 				t.Fatalf("seed %d, crash at call %d: %v", seed, at, err)
 			}
@@ -282,9 +283,9 @@ func TestTreeCrashAtEveryCall(t *testing.T) {
 	}
 }
 
-func treeLives(seed uint64, at int) (more bool, err error) {
+func treeLives(seed uint64, at int, tree epochTree) (more bool, err error) {
 	g := newRig(seed, nil)
-	g.tree.grows = true
+	g.tree = tree
 	if err := g.start(); err != nil {
 		return false, err
 	}

@@ -293,7 +293,12 @@ func (s *pendingShard) dropFamily(b *Brick, f placement.Family) (gone []*pending
 			b.pending.uncountZero(p)
 			b.pending.dropBuffer(p)
 			b.progress.removeStale(p)
-			gone = append(gone, p)
+			if p.typ == typeMove {
+				b.moves.leave(p)
+			}
+			if !p.isTwin() {
+				gone = append(gone, p)
+			}
 		}
 		c.newest = nil
 		if c.idle() {

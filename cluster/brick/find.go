@@ -120,9 +120,16 @@ func (at *places) ofKind(k placeKind) (m placement.Mask) {
 func (b *Brick) findAt(key placement.Key, want placement.Mask, at *places) (placement.Mask, error) {
 	s := b.pending.shard(key)
 	for {
-		left, gone, above, destages := s.find(key, want, at)
-		if left == 0 {
-			return gone, nil
+		search := pendingSearch{left: want}
+		s.mu.Lock()
+		move, destages := search.from(s.newest(key), at), s.destages
+		s.mu.Unlock()
+		if move != nil {
+			at.forget(want)
+			return findMoved(b, key, want, at)
+		}
+		if search.left == 0 {
+			return search.gone, nil
 		}
 		var e entry
 		if err := b.pmap.lookup(key, &e); err != nil {
@@ -131,44 +138,48 @@ func (b *Brick) findAt(key placement.Key, want placement.Mask, at *places) (plac
 		s.mu.Lock()
 		stable := s.destages == destages
 		if stable {
-			gone |= above.fromMap(&e, left, at)
+			search.gone |= search.above.fromMap(&e, search.left, at)
 		}
 		s.mu.Unlock()
 		if stable {
-			return gone, nil
+			return search.gone, nil
 		}
 		at.forget(want)
 	}
 }
 
-// find searches the pending records of a chunk. It returns the blocks to look up in the map, the blocks that
-// are absent at this epoch, the fills and repairs to apply to the map's entry, and the shard's destage count.
-func (s *pendingShard) find(key placement.Key, want placement.Mask, at *places) (left, gone placement.Mask, above *overlay, destages uint64) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	c := s.chunks[key]
-	if c == nil {
-		return want, 0, nil, s.destages
-	}
-	for p := c.newest; p != nil && want != 0; p = p.older {
-		hit := want & p.mask
+// pendingSearch is the state of a search in the pending records of a chunk.
+type pendingSearch struct {
+	left  placement.Mask // blocks that are not found yet
+	gone  placement.Mask // blocks that are absent at this epoch
+	above *overlay       // fills and repairs to apply to the blocks of left
+}
+
+// from searches p and the older records of its chunk. If it reaches a move of blocks that are not found yet, it stops
+// and returns the move. The caller holds the shard's lock.
+func (x *pendingSearch) from(p *pendingRecord, at *places) (move *pendingRecord) {
+	for ; p != nil && x.left != 0; p = p.older {
+		hit := x.left & p.mask
+		if p.typ == typeMove && hit != 0 {
+			return p
+		}
 		if !p.typ.hides() {
-			above = above.add(p, hit)
+			x.above = x.above.add(p, hit)
 			continue
 		}
 		for i := range at {
 			if hit>>i&1 != 0 {
-				at[i] = above.over(i, p.place(i))
+				at[i] = x.above.over(i, p.place(i))
 			}
 		}
 		if p.typ == typeMissing {
-			gone |= above.absent(hit)
+			x.gone |= x.above.absent(hit)
 		} else if p.typ == typeErase {
-			gone |= hit
+			x.gone |= hit
 		}
-		want &^= hit
+		x.left &^= hit
 	}
-	return want, gone, above, s.destages
+	return nil
 }
 
 // place returns the location of block i of a pending record. The caller holds the shard's lock.

@@ -48,6 +48,17 @@ func (t *fragTable) close(extent uint64) {
 	}
 }
 
+// closeEpoch closes the open extent of an epoch whose slots are moving to its parent. Nothing writes to the epoch
+// any more, so the extent's free slots would otherwise stay unused.
+func (t *fragTable) closeEpoch(a *allocator, epoch placement.Key) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if x, ok := t.open[epoch]; ok {
+		t.close(x)
+		t.roomy = append(t.roomy, x)
+	}
+}
+
 // roomy reports whether the extent is in use but has room for the slots of another chunk.
 func (u *slotUse) roomy() bool {
 	return u.used != 0 && blocks(u.used) <= placement.BlocksPerChunk-fragsMax

@@ -3,6 +3,7 @@ package brick
 import (
 	"encoding/binary"
 	"fmt"
+	"math"
 
 	"petal/journal"
 	"petal/placement"
@@ -11,7 +12,7 @@ import (
 // The brick stores a record header in the opaque Head field of each journal record. The format is
 // little-endian and frozen.
 //
-//	 0  version   u8   4 for typeErase, 3 for typeFillExtent to typeFillSeal, otherwise 2; a reader rejects unknown versions
+//	 0  version   u8   4 for typeErase and typeMove, 3 for typeFillExtent to typeFillSeal, otherwise 2; a reader rejects unknown versions
 //	 1  type      u8   recordType
 //	 2  mask      u16  affected blocks of the chunk; typeAbort: the void blocks of a typeFillExtent, or 0 for all
 //	 4  family    u32
@@ -26,7 +27,7 @@ import (
 //	64  committed u64  every record up to this LSN was committed when this one was appended
 //	72  settled   u64  the extents of all records up to this LSN were complete
 //	80  target    u64  typeExtent, typeFillExtent: extent number (40 bits); typeAbort: the void LSN;
-//	                   typeHistory: a version; typeDropEpoch: the last chunk; otherwise 0
+//	                   typeHistory: a version; typeDropEpoch: the last chunk; typeMove: the child epoch; otherwise 0
 //	88  gmap      u32  the link: gmap, and position on its ring
 //	92  position  u32
 //	96  crc       16 x u32, typeExtent and typeFillExtent only
@@ -78,6 +79,7 @@ const (
 	typeFillSeal   recordType = 22 // like typeSeal, but only for blocks that are missing at this point
 
 	typeErase recordType = 23 // remove the blocks of mask from the epoch, so reads continue at its parent
+	typeMove  recordType = 24 // the blocks of mask take their state in the epoch that target names, which loses the whole chunk
 )
 
 var recordTypeNames = [...]string{
@@ -86,7 +88,7 @@ var recordTypeNames = [...]string{
 	typeMissing: "missing", typeFill: "fill", typeFillZero: "fill with zeros", typeFillAbsent: "fill as absent",
 	typeRepair: "repair", typeDropMarks: "unmark", typeDiscard: "discard", typeSyncPoint: "cut", typeHistory: "history",
 	typeFillExtent: "extent-fill", typeDropEpoch: "epoch drop", typeSeal: "seal", typeFillSeal: "fill with seals",
-	typeErase: "erase",
+	typeErase: "erase", typeMove: "move",
 }
 
 func (t recordType) String() string {
@@ -98,7 +100,7 @@ func (t recordType) String() string {
 
 // version returns the header version that is written for this type.
 func (t recordType) version() byte {
-	if t == typeErase {
+	if t == typeErase || t == typeMove {
 		return 4
 	}
 	if t >= typeFillExtent && t <= typeFillSeal {
@@ -116,7 +118,9 @@ func (t recordType) extent() bool { return t == typeExtent || t == typeFillExten
 func (t recordType) ordered() bool { return t == typeWrite || t == typeExtent || t.frees() }
 
 // frees reports whether the record may free space.
-func (t recordType) frees() bool { return t == typeZero || t == typeSeal || t == typeErase }
+func (t recordType) frees() bool {
+	return t == typeZero || t == typeSeal || t == typeErase || t == typeMove
+}
 
 func (t recordType) seals() bool { return t == typeSeal || t == typeFillSeal }
 
@@ -129,6 +133,8 @@ func (t recordType) kind() Kind {
 		return Seal
 	case typeErase:
 		return Absent
+	case typeMove:
+		return Move
 	}
 	return Write
 }
@@ -142,7 +148,9 @@ func (t recordType) stores() bool {
 func (t recordType) data() bool { return t == typeWrite || t == typeFill || t == typeRepair }
 
 // hides reports whether the record unconditionally replaces older contents of its blocks.
-func (t recordType) hides() bool { return t.ordered() || t == typeMissing || t == typeFillExtent }
+func (t recordType) hides() bool {
+	return t.ordered() && t != typeMove || t == typeMissing || t == typeFillExtent
+}
 
 // control reports whether the record affects more than one chunk. Each control record is destaged alone,
 // after all earlier records.
@@ -172,6 +180,11 @@ type header struct {
 }
 
 func (h *header) stamp() placement.Stamp { return placement.Stamp{Ver: h.Ver, Seq: h.Seq} }
+
+// childKey returns the key of the chunk that a move empties.
+func (h *header) childKey() placement.Key {
+	return placement.Key{Family: h.Key.Family, Node: placement.Epoch(h.Target), Chunk: h.Key.Chunk}
+}
 
 // sums returns the checksums of the blocks of mask, in order.
 func (h *header) sums() (s []uint32) {
@@ -326,7 +339,7 @@ func (h *header) parseRest(b []byte) error {
 func (h *header) check() error {
 	switch h.Type {
 	case typeWrite, typeZero, typeExtent, typeMarks, typeMissing, typeFill, typeFillZero, typeFillAbsent, typeRepair,
-		typeFillExtent, typeSeal, typeFillSeal, typeErase:
+		typeFillExtent, typeSeal, typeFillSeal, typeErase, typeMove:
 		if h.Mask == 0 || h.Key.Family == 0 || h.Key.Node == 0 {
 			return corrupt("record header", "of type %s has a zero field: family %d epoch %d mask %#x", h.Type, h.Key.Family, h.Key.Node, h.Mask)
 		}
@@ -339,7 +352,7 @@ func (h *header) check() error {
 		if h.Type.extent() && (h.Mask != placement.Full || h.Target > maxExtent) {
 			return corrupt("record header", "of an extent-write has mask %#x and extent %d", h.Mask, h.Target)
 		}
-		if !h.Type.extent() && h.Target != 0 {
+		if child := h.Type == typeMove; child && (h.Target <= uint64(h.Key.Node) || h.Target > math.MaxUint32) || !child && !h.Type.extent() && h.Target != 0 {
 			return corrupt("record header", "of type %s has target %d", h.Type, h.Target)
 		}
 	case typeAbort:
@@ -366,7 +379,7 @@ func (h *header) check() error {
 		}
 	case typeMarker:
 	default:
-		return newer("record header", int(h.Type), int(typeErase))
+		return newer("record header", int(h.Type), int(typeMove))
 	}
 	return nil
 }

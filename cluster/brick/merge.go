@@ -6,10 +6,10 @@ import (
 	"petal/placement"
 )
 
-// A merge moves blocks from an epoch to its parent by writing them to the parent and then erasing them from
-// the epoch. A merge therefore needs a little temporary space, even on a full brick. That space is borrowed
-// from the file system's reserve, beyond the brick's capacity. Other records cannot use borrowed extents, so
-// they remain available for the next step of the merge.
+// Where a merge cannot use a move (move.go), it writes the blocks to the parent and then erases them from the
+// child. It then needs a little temporary space, even on a full brick. That space is borrowed from the file
+// system's reserve, beyond the brick's capacity. Other records cannot use borrowed extents, so they remain
+// available for the next step of the merge.
 
 // Bounds of borrowing, in extents.
 const (
@@ -89,6 +89,12 @@ func (a *allocator) repay() {
 	a.borrowed = 0
 }
 
+// prefersSlots reports whether the brick is so full that a merge must not turn slots into extents.
+func prefersSlots(b *Brick) bool {
+	_, avail, total := b.Space()
+	return avail <= total/5+scarceExtents*extentSize
+}
+
 // mergesIntoSlots reports whether a chunk that would normally get an extent takes slots instead, because a
 // merge wrote it and the brick is nearly full. The blocks may have come from slots, and an extent would take
 // several times their space. alone is true if the plan includes all pending records of the chunk; otherwise
@@ -97,7 +103,7 @@ func (b *Brick) mergesIntoSlots(p *chunkPlan, alone bool) bool {
 	if !p.records[0].merge || p.after.Valid == placement.Full {
 		return false
 	}
-	if _, avail, total := b.Space(); avail > total/5+scarceExtents*extentSize {
+	if !prefersSlots(b) {
 		return false
 	}
 	if alone {

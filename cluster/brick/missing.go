@@ -182,13 +182,13 @@ func (b *Brick) nextMissingBucket(link LinkID, from placement.Bucket) (next plac
 	return next, ok, err
 }
 
-// nextMissing returns the first bucket at or after from that has pending typeMissing records.
+// nextMissing returns the first bucket at or after from whose pending records may leave blocks missing.
 func (x *progressTable) nextMissing(link LinkID, from placement.Bucket) (placement.Bucket, bool) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	t := x.links[link]
 	for bucket := from; t != nil && bucket < placement.Buckets; bucket++ {
-		if l := t[bucket]; l != nil && slices.ContainsFunc(l.staleRecords, func(p *pendingRecord) bool { return p.typ == typeMissing }) {
+		if l := t[bucket]; l != nil && slices.ContainsFunc(l.staleRecords, (*pendingRecord).mayLeaveMissing) {
 			return bucket, true
 		}
 	}

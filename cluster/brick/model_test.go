@@ -48,6 +48,7 @@ type modelRecord struct {
 	set   state // of the blocks of mask
 	whole bool  // may be an extent-write, which can be lost while later records survive
 	done  bool
+	child *modelChunk // for a move: the chunk whose last record at the time is the other half
 }
 
 func newModel() *model { return &model{chunks: map[placement.Key]*modelChunk{}, next: 1} }
@@ -351,8 +352,8 @@ func (g *rig) commitDone() {
 	for _, r := range g.open {
 		k := r.r.Key
 		c := g.model.chunk(k)
-		if !r.done || blocked[k] {
-			blocked[k] = true
+		if !r.done || blocked[k] || r.child != nil && blocked[r.r.ChildKey()] {
+			blocked[k], blocked[r.r.ChildKey()] = true, true
 			kept = append(kept, r)
 			continue
 		}
@@ -362,6 +363,10 @@ func (g *rig) commitDone() {
 		}
 		g.model.mu.Lock()
 		c.acked++
+		if r.child != nil {
+			r.child.seen++
+			r.child.acked++
+		}
 		g.model.mu.Unlock()
 	}
 	g.open = kept
@@ -417,6 +422,9 @@ func (g *rig) verify(n placement.Epoch, c placement.Chunk) error {
 // act does one random thing.
 func (g *rig) act() error {
 	g.clock = g.clock.Add(100 * time.Millisecond)
+	if g.tree.merges && g.rng.IntN(5) == 0 {
+		return g.mergeStep()
+	}
 	if g.tree.grows && g.rng.IntN(10) == 0 {
 		return g.changeTree()
 	}

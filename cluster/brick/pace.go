@@ -96,7 +96,7 @@ func (b *Brick) dueAge() time.Duration {
 	used, capacity := b.journal.Fill()
 	switch extents := b.stats.extentWrites.Load(); {
 	case used >= capacity/4*3 || b.pending.bytes.Load() > b.o.PendingBytes/2 || b.alloc.slack() < scarceExtents,
-		extents-d.extentWrites >= stepExtents:
+		extents-d.extentWrites >= stepExtents, b.moves.len() >= MovesMax/2:
 		d.extentWrites = extents
 		return 0
 	case used >= capacity/2:
@@ -106,9 +106,12 @@ func (b *Brick) dueAge() time.Duration {
 }
 
 // mapFlushDue reports whether the map should be flushed: the journal needs room, resting extents are needed
-// or numerous, or there are changes and the last flush was long ago.
+// or numerous, a drop is waiting for moves, or there are changes and the last flush was long ago.
 func (b *Brick) mapFlushDue() bool {
 	d := &b.destager
+	if b.moves.needsFlush() {
+		return true
+	}
 	resting, slots := b.alloc.restingCount()
 	if journal.LSN(b.order.applied.Load()) == d.flushed && resting+slots == 0 {
 		return false

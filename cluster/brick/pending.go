@@ -33,9 +33,11 @@ type pendingRecord struct {
 	extent    uint64 // typeExtent, typeFillExtent: the extent; typeDropEpoch: the last chunk
 	buf       *slab.Buf
 	older     *pendingRecord
+	twin      *pendingRecord // the other half of a move; nil for other records
 	moreSums  *[placement.BlocksPerChunk]uint32
 	fewSums   [4]uint32
 	created   int64 // nanoseconds of Options.Now
+	failedAt  int64 // typeMove: time of the first read error in its destage, or 0
 	state     atomic.Uint32
 	mask      placement.Mask
 	typ       recordType
@@ -64,6 +66,9 @@ func (p *pendingRecord) origin() journal.LSN { return journal.LSN(p.originLSN.Lo
 func (p *pendingRecord) setLSN(lsn, ord journal.LSN) {
 	p.lsn.Store(uint64(lsn))
 	p.originLSN.Store(uint64(ord))
+	if p.typ == typeMove && p.twin != nil {
+		p.twin.setLSN(lsn, ord)
+	}
 }
 
 // isAfter reports whether the record is ordered after the durable record with LSN x. A record that is not
@@ -199,7 +204,8 @@ type pendingShard struct {
 	mu       sync.Mutex
 	chunks   map[placement.Key]*pendingChunk
 	destages uint64   // number of destages begun in this shard; see Brick.find
-	_        [32]byte // keeps shards in different cache lines
+	finished uint64   // number of times that destaged records were removed; see findMoved
+	_        [24]byte // keeps shards in different cache lines
 }
 
 func (x *pendingIndex) init() {
@@ -232,7 +238,7 @@ func (s *pendingShard) get(k placement.Key) *pendingChunk {
 
 // collect returns the chunk's records that may be destaged, oldest first. It stops at the first that may not,
 // because a record must never reach the map before an older record of its chunk or an older control record.
-// The caller holds the shard's lock.
+// It also stops at a move, which collectMoves handles. The caller holds the shard's lock.
 func (c *pendingChunk) collect(dst []*pendingRecord, before journal.LSN) []*pendingRecord {
 	for p := c.open; p != nil; p = p.older {
 		if l := p.origin(); l != 0 {
@@ -244,7 +250,7 @@ func (c *pendingChunk) collect(dst []*pendingRecord, before journal.LSN) []*pend
 	}
 	slices.Reverse(dst)
 	for i, p := range dst {
-		if p.state.Load()&stateReady != stateReady || p.relocating || p.origin() >= before {
+		if p.state.Load()&stateReady != stateReady || p.relocating || p.origin() >= before || p.twin != nil {
 			return dst[:i]
 		}
 	}

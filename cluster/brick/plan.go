@@ -20,6 +20,8 @@ type chunkPlan struct {
 	temp          []*slab.Buf
 	touched       placement.Mask // blocks that records changed
 	dropped       bool           // the chunk's family or epoch was dropped, so nothing is kept
+	child         *chunkPlan     // for a move: the plan of the child epoch
+	copyFrom      *places        // for a move: the locations of the blocks that are copied
 }
 
 // source locates the data of a block that is to be destaged.
@@ -58,6 +60,12 @@ func (p *chunkPlan) release() {
 
 // plan computes the chunk's new entry and queues the writes of its blocks.
 func (b *Brick) plan(p *chunkPlan) error {
+	switch {
+	case p.child != nil:
+		return planMove(b, p)
+	case p.records[0].isTwin():
+		return nil // it was planned with the parent
+	}
 	if err := b.pmap.lookup(p.key, &p.before); err != nil {
 		return err
 	}

@@ -57,7 +57,8 @@ type Recovery struct {
 }
 
 // Recent describes a record that was found in the journal. An entry with an empty Mask is a sync point (see
-// AddMissing): the bucket's records up to its Stamp are not all listed.
+// AddMissing): the bucket's records up to its Stamp are not all listed. A move has two entries with the
+// same stamp, one for each epoch.
 type Recent struct {
 	Link     LinkID
 	Bucket   placement.Bucket

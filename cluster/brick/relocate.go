@@ -24,7 +24,8 @@ import (
 // that are below the mark. The map therefore lists each destaged copy under the key below until the mark
 // passes it, and recovery skips the listed copies. The exception is a chunk with an older record to replay:
 // all its newer records are then replayed, including the copy. The map also lists the records of a dropped
-// family, because they left no data and their extents may belong to other chunks by now.
+// family, because they left no data and their extents may belong to other chunks by now. It lists moves,
+// too (see skipBeforeMoves).
 //
 //	'c' | LSN u64, big-endian -> empty value
 //
@@ -93,6 +94,8 @@ func (b *Brick) relocateOne(p *pendingRecord) int64 {
 	case p.typ == typeExtent:
 		h.Target = p.extent
 		copy(h.Sum[:], p.sums())
+	case p.typ == typeMove:
+		h.Target = uint64(p.twin.key.Node)
 	case p.typ == typeWrite:
 		r.Data, r.CRC = [][]byte{buf.Bytes()}, p.sums()
 		size = int64(buf.Len())

@@ -18,6 +18,7 @@ type loggedRecord struct {
 	pos           journal.Position
 	crc           []uint32
 	superseded    bool // it was relocated, and the copy replaces it
+	aborted       bool // an abort record names it
 	destaged      bool // its effect is in the map
 	committed     bool // it is known to be committed
 	void          bool // it has no effect, or a later record has removed its effect
@@ -40,7 +41,8 @@ type loggedRecord struct {
 //	epoch dropped, record committed        no, for the same reason; but its operation is
 //	                                         remembered, since its disk still exists (R12)
 //	link discarded                         as in the rows below, but its marks are void
-//	write, zero                            yes: the journal has all of it
+//	before a move that is in the map       no: the map has its effect (see skipBeforeMoves)
+//	write, zero, move                      yes: the journal has all of it
 //	extent-write, all blocks covered       no: its extent may have been reused; its marks
 //	  by later records                       are valid
 //	..., not above the Settled watermark   yes: its extent was complete
@@ -141,20 +143,29 @@ func (b *Brick) readLog(applied journal.LSN, rec *Recovery) (log []loggedRecord,
 		return nil
 	})
 	log = sortByOrigin(log)
+	markAborted(log)
+	skipBeforeMoves(log)
 	b.markCommitted(log, max(committed, applied))
 	return log, settled, err
 }
 
-// markCommitted marks the records that are known to be committed. If a record is committed, so are the
-// earlier records of its bucket, even if the watermark has not passed them because they were relocated.
-// Records before a sync point are considered committed too.
-func (b *Brick) markCommitted(log []loggedRecord, watermark journal.LSN) {
+// markAborted marks the records that an abort record undoes completely.
+func markAborted(log []loggedRecord) {
 	aborted := map[journal.LSN]bool{}
 	for i := range log {
 		if h := &log[i].header; h.Type == typeAbort && h.Mask == 0 {
 			aborted[journal.LSN(h.Target)] = true
 		}
 	}
+	for i := range log {
+		log[i].aborted = aborted[log[i].origin]
+	}
+}
+
+// markCommitted marks the records that are known to be committed. If a record is committed, so are the
+// earlier records of its bucket, even if the watermark has not passed them because they were relocated.
+// Records before a sync point are considered committed too.
+func (b *Brick) markCommitted(log []loggedRecord, watermark journal.LSN) {
 	greatest := map[bucketID]placement.Stamp{}
 	inDoubt := 0
 	for i := range log {
@@ -171,7 +182,7 @@ func (b *Brick) markCommitted(log []loggedRecord, watermark journal.LSN) {
 			inDoubt++
 		case h.Type == typeSyncPoint && greatest[id].Before(h.stamp()):
 			greatest[id] = h.stamp()
-		case h.Type.ordered() && !r.superseded && !aborted[r.origin] && greatest[id].Before(h.stamp()):
+		case h.Type.ordered() && !r.superseded && !r.aborted && greatest[id].Before(h.stamp()):
 			greatest[id] = h.stamp()
 		}
 	}
@@ -186,7 +197,7 @@ func (b *Brick) markCommitted(log []loggedRecord, watermark journal.LSN) {
 	again := map[placement.Key]bool{}
 	for i := range log {
 		r := &log[i]
-		if r.superseded || aborted[r.origin] || r.header.Mask == 0 {
+		if r.superseded || r.aborted || r.header.Mask == 0 {
 			continue
 		}
 		if r.destaged && r.header.Origin != 0 && again[r.header.Key] {
@@ -325,6 +336,9 @@ func (b *Brick) markVoid(log []loggedRecord, settled journal.LSN, rec *Recovery)
 		switch h.Type {
 		case typeWrite:
 			above.overwritten |= h.Mask
+		case typeMove: // it needs the child's earlier records, and the parent's later ones may have reached the child's extent
+			above.overwritten |= h.Mask
+			covered[h.childKey()] = cover{overwritten: placement.Full}
 		case typeFill: // a fill affects only missing blocks
 			above.fills |= h.Mask
 		case typeMissing:
@@ -396,6 +410,10 @@ func (b *Brick) restoreRecord(r *loggedRecord, known journal.LSN, rec *Recovery)
 	}
 	if r.committed && !r.linkDiscarded && !h.Key.Family.IsShards() && (h.Type == typeSyncPoint || h.Type.ordered() && (!r.void || r.covered)) {
 		rec.Recent = append(rec.Recent, r.recent())
+		if child := r.recent(); h.Type == typeMove {
+			child.Kind, child.Key, child.Mask = Absent, h.childKey(), placement.Full
+			rec.Recent = append(rec.Recent, child)
+		}
 	}
 	if r.corrupt && !r.destaged && !r.void {
 		rec.Corrupt = append(rec.Corrupt, r.recent())
@@ -439,6 +457,10 @@ func (b *Brick) restoreRecord(r *loggedRecord, known journal.LSN, rec *Recovery)
 	b.progress.addStale(p)
 	p.state.Store(stateDurable | stateSettled)
 	c.addOpen(p)
+	if p.typ == typeMove {
+		addTwin(b, p, h.childKey().Node)
+		b.moves.restore(p)
+	}
 	if !r.committed {
 		rec.Prepared = append(rec.Prepared, b.prepared(p, h))
 		return nil
@@ -446,6 +468,10 @@ func (b *Brick) restoreRecord(r *loggedRecord, known journal.LSN, rec *Recovery)
 	p.state.Store(stateReady)
 	c.commit(p)
 	b.pending.countZero(p)
+	if p.typ == typeMove {
+		b.pending.shard(p.key).chunks[p.twin.key].commit(p.twin)
+		b.pending.countZero(p.twin)
+	}
 	return nil
 }
 
@@ -491,6 +517,9 @@ func (b *Brick) prepared(p *pendingRecord, h *header) *Record {
 	r.LSN, r.Position = p.LSN(), p.pos
 	if r.Kind == Write {
 		copy(r.Sum[:], p.sums())
+	}
+	if r.Kind == Move {
+		r.Child = p.twin.key.Node
 	}
 	return r
 }

@@ -12,7 +12,7 @@ import (
 
 // reread describes the blocks of a chunk that must be destaged but are not in memory. They are in the journal
 // if their records released their buffers, or in slots if the chunk is moving to an extent and no record
-// overwrites them.
+// overwrites them. A move reads the blocks that it copies.
 type reread struct {
 	plan        *chunkPlan
 	blocks, bad placement.Mask
@@ -44,6 +44,9 @@ func (b *Brick) queueWrites(p *chunkPlan) {
 
 // from returns the current location on the drive of a block that must be destaged.
 func (p *chunkPlan) from(i int) place {
+	if p.copyFrom != nil {
+		return p.copyFrom[i]
+	}
 	if s := &p.src[i]; s.rec != nil {
 		return place{kind: placeJournal, pos: s.rec.pos, rank: s.rank, sum: s.rec.sums()[s.rank]}
 	}
@@ -80,6 +83,12 @@ func (b *Brick) queueRereads() error {
 		p := x.plan
 		p.temp = append(p.temp, x.buf)
 		err = errors.Join(err, x.err)
+		if p.child != nil && x.bad != 0 {
+			if x.cause != nil && postponeMove(b, p) {
+				continue
+			}
+			x.zeroDamaged(b)
+		}
 		for i := range x.blocks.All() {
 			if x.bad>>i&1 == 0 {
 				d.writes = append(d.writes, blockWrite{p.after.place(i), block(x.buf.Bytes(), rank(x.blocks, i))})
@@ -93,6 +102,20 @@ func (b *Brick) queueRereads() error {
 	return err
 }
 
+// zeroDamaged replaces the damaged blocks of a move by zeros, which are then written like the other blocks. The
+// destination must not keep the parent's older data, because that can have the same checksum.
+func (x *reread) zeroDamaged(b *Brick) {
+	for i := range x.bad.All() {
+		clear(block(x.buf.Bytes(), rank(x.blocks, i)))
+	}
+	b.stats.lostBlocks.Add(uint64(x.bad.Len()))
+	b.damage.add(x.plan.key, b.o.Now())
+	b.badBlockLog.Do(func() {
+		b.o.Log.Error("a merge has found damaged blocks", "key", fmt.Sprint(x.plan.key), "blocks", x.bad, "cause", x.cause)
+	})
+	x.bad = 0
+}
+
 func (x *reread) read(b *Brick) {
 	var at places
 	var to target
@@ -101,6 +124,9 @@ func (x *reread) read(b *Brick) {
 		at[i], to[i] = x.plan.from(i), x.buf.Bytes()[rank(x.blocks, i)*placement.BlockSize:]
 	}
 	x.bad, x.cause, x.err = b.fetchOrFail(&at, x.blocks, &to)
+	if x.bad != 0 && x.cause == nil { // as in serve, one mismatch does not prove that a block is damaged
+		x.bad, x.cause, x.err = b.fetchOrFail(&at, x.blocks, &to)
+	}
 }
 
 // fetchOrFail is like fetch, for a caller that treats unreadable blocks as lost. Reads also fail on a drive

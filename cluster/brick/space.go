@@ -157,7 +157,7 @@ func (x *pendingIndex) mapped(f placement.Family, from, last placement.Chunk, ze
 // a zeroing of the whole chunk.
 func (c *pendingChunk) writes() bool {
 	for p := c.newest; p != nil; p = p.older {
-		if p.typ.stores() || p.typ.seals() || p.typ == typeMissing {
+		if p.typ.stores() || p.typ.seals() || p.typ == typeMissing || p.typ == typeMove {
 			return true
 		}
 		if p.typ == typeZero && p.mask == placement.Full {

@@ -141,9 +141,9 @@ func (b *Brick) appendStale(typ recordType, link LinkID, members placement.Membe
 	b.appendOwn(*last, func(err error) { g.recordDone(nil, err) })
 }
 
-// addStale adds a record to the stale index if it has marks or missing blocks.
+// addStale adds a record to the stale index if it has marks or may leave blocks missing.
 func (x *progressTable) addStale(p *pendingRecord) {
-	if p.excluded == 0 && p.typ != typeMissing {
+	if p.excluded == 0 && !p.mayLeaveMissing() {
 		return
 	}
 	x.mu.Lock()
@@ -151,6 +151,9 @@ func (x *progressTable) addStale(p *pendingRecord) {
 	p.progress.staleRecords = append(p.progress.staleRecords, p)
 	x.mu.Unlock()
 }
+
+// mayLeaveMissing reports whether the record can make blocks of its chunk missing. A move does so if the child lacks them.
+func (p *pendingRecord) mayLeaveMissing() bool { return p.typ == typeMissing || p.typ == typeMove }
 
 // removeStale removes a record from the stale index. It must be called before the struct is reused.
 func (x *progressTable) removeStale(p *pendingRecord) {
@@ -194,7 +197,7 @@ func (x *progressTable) pendingStale(l *bucketProgress, m placement.Member, miss
 	void := x.voidMarks[memberKey{l.link, m}]
 	all := map[placement.Key]placement.Mask{}
 	for _, p := range l.staleRecords {
-		if missing != (p.typ == typeMissing) || !missing && !p.marksMember(m, void) {
+		if missing && !p.mayLeaveMissing() || !missing && !p.marksMember(m, void) {
 			continue
 		}
 		if after.Family == 0 || placement.CompareKeys(p.key, after) > 0 {

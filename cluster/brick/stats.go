@@ -13,9 +13,10 @@ type Stats struct {
 	MediumErrors  uint64 // reads that failed with a MediumError
 	BadBlocks     uint64 // bad blocks, counted each time they are read
 	Relocated     uint64 // records copied to the end of the journal because they were not committed
-	LostBlocks    uint64 // blocks that were corrupt in the journal when they were destaged
+	LostBlocks    uint64 // blocks that were corrupt when the destager had to copy them
 	PendingBytes  int64  // memory of data that is not destaged yet
 	PendingChunks int
+	PendingMoves  int // records of kind Move that are not destaged yet
 }
 
 type counters struct {
@@ -29,7 +30,7 @@ func (b *Brick) Stats() Stats {
 	s := Stats{
 		Reads: c.reads.Load(), ExtentWrites: c.extentWrites.Load(), DestageWrites: c.destageWrites.Load(), DestageBlocks: c.destageBlocks.Load(),
 		Batches: c.batches.Load(), MapFlushes: c.mapFlushes.Load(), MediumErrors: c.mediumErrors.Load(), BadBlocks: c.badBlocks.Load(),
-		LostBlocks: c.lostBlocks.Load(), Relocated: c.relocated.Load(), PendingBytes: b.pending.bytes.Load(),
+		LostBlocks: c.lostBlocks.Load(), Relocated: c.relocated.Load(), PendingBytes: b.pending.bytes.Load(), PendingMoves: b.moves.len(),
 	}
 	for i := range b.pending.shards {
 		p := &b.pending.shards[i]

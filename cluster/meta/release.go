@@ -75,7 +75,7 @@ const (
 	Troubles           Feature = 4 // the state records failures of background work
 	SnapshotRenames    Feature = 4 // a snapshot can be renamed
 	TemporarySnapshots Feature = 4 // a temporary snapshot stays for as long as its node uses it
-	MovingMerges       Feature = 4 // a merge erases each block from the child, so it needs no extra space; blocks can be marked as lost
+	MovingMerges       Feature = 4 // a merge moves map entries, or erases each block that it has copied; blocks can be marked as lost
 	ExactLoss          Feature = 4 // bricks can be given up, disks have gaps, and heads list the lost blocks
 	LazyEpochs         Feature = 4 // deleted epochs are removed even while a node is down
 	DiskHistories      Feature = 4 // MaxSnapshots applies to each disk, not to a family, and deleted snapshots do not count

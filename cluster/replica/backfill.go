@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"slices"
 	"syscall"
 	"time"
 
@@ -28,6 +29,7 @@ type backfill struct {
 	full          bool          // the brick has no space for the copies
 	copied        uint64        // blocks copied since the last rejoin
 	left          uint64        // blocks left to copy, as of the last listing; notListed before the first
+	moves         uint64        // moves that this member has committed
 	rate          rateMeter
 	unanswered    int           // marks in this pass for which some member did not answer
 	absent        uint64        // blocks in this pass that no member in sync has
@@ -262,20 +264,20 @@ func (p *backfill) copyChunk(m brick.Mark, sources placement.Members, allAnswere
 	if sources.Has(head) {
 		from = head // the head is the least likely to be missing the blocks too
 	}
-	ver := l.ver
-	done := func(f *fetch) { p.receive(m, f, ver, sources.Without(from), allAnswered && f.status == wire.OK) }
+	ver, moves := l.ver, p.moves
+	done := func(f *fetch) { p.receive(m, f, ver, moves, sources.Without(from), allAnswered && f.status == wire.OK) }
 	l.sendFetch(&fetch{l: l, to: from, key: m.Key, mask: m.Mask, raw: true, done: done})
 }
 
 // receive appends the blocks that a source has sent and asks the remaining sources for the rest. It ignores
 // the reply if the link's version has changed since the request, because a later sync point may have made the
-// blocks missing again.
-func (p *backfill) receive(m brick.Mark, f *fetch, ver uint64, left placement.Members, allAnswered bool) {
+// blocks missing again. A move since the request may have done the same.
+func (p *backfill) receive(m brick.Mark, f *fetch, ver, moves uint64, left placement.Members, allAnswered bool) {
 	l := p.l
 	l.lock()
 	defer l.unlockAndRun()
 	p.end()
-	current := ver == l.ver && l.m.State() == link.Open && !l.closed
+	current := ver == l.ver && l.m.State() == link.Open && !l.closed && moves == p.moves && !slices.ContainsFunc(l.tasks, (*task).isMove)
 	switch {
 	case current && f.status == wire.OK:
 		present := f.data | f.zeros | f.seals.Mask

@@ -95,7 +95,7 @@ func TestBackfillAnswers(t *testing.T) {
 	} {
 		p.inFlight, p.backoff, p.unanswered, p.absent = 1, backfillIdle, 0, 0
 		x.f.l, x.f.key, x.f.mask = l, m.Key, m.Mask
-		p.receive(m, &x.f, l.ver, 0, x.heard)
+		p.receive(m, &x.f, l.ver, 0, 0, x.heard)
 		if p.backoff != x.retry || p.unanswered != x.failed || p.absent != x.gone {
 			t.Errorf("%s: retry %v, %d failed, %d gone; want %v, %d, %d", x.what, p.backoff, p.unanswered, p.absent, x.retry, x.failed, x.gone)
 		}

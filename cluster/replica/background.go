@@ -9,7 +9,7 @@ import (
 	"petal/placement"
 )
 
-// background performs an Erase, MoveSeals or Lose (docs/internals/protocol.md, Merging). The task holds
+// background performs a Move, Erase, MoveSeals or Lose (docs/internals/protocol.md, Merging). The task holds
 // the block lock.
 func (t *task) background() {
 	op, d, r := t.op, t.d, t.rec
@@ -20,6 +20,11 @@ func (t *task) background() {
 	r.Kind, r.Key, r.Mask, r.Link, r.Bucket, r.Op = brick.Seal, op.Key, op.mask(), t.l.id, t.bucket, op.ID
 	r.Key.Node, r.Merge = d.target(), d.merges
 	switch op.Kind {
+	case Move:
+		if st := prepareMove(t); st != wire.OK || op.Bad == 0 {
+			t.reply(st)
+			return
+		}
 	case Erase:
 		r.Kind, r.Key.Node = brick.Absent, d.lineage[0]
 	case Lose:
@@ -69,9 +74,9 @@ func (t *task) childKey() placement.Key {
 	return k
 }
 
-// sealsChanged reports whether the blocks were written in the child epoch since findSeals, in which case
-// their stripes may have been deleted. The mutex is held.
-func (t *task) sealsChanged() bool { return t.watch.written[t.childKey()]&t.rec.Mask != 0 }
+// childChanged reports whether the operation's blocks were written in the child epoch since the task examined it. A
+// move's list of blocks may then be incomplete, and the stripes of seals may have been deleted. The mutex is held.
+func (t *task) childChanged() bool { return t.watch.written[t.childKey()]&t.op.mask() != 0 }
 
 // mergesInto reports whether a merge may be moving blocks into the key's epoch.
 func (v *view) mergesInto(k placement.Key) bool {
@@ -112,7 +117,8 @@ type losses struct {
 
 // note checks whether a committed record changes the set of lost blocks.
 func (x *losses) note(r *brick.Record) {
-	if len(x.known) > 0 && x.known[r.Key]&r.Mask != 0 || r.Kind == brick.Seal && r.Seals.Lost() != 0 {
+	if len(x.known) > 0 && (x.known[r.Key]&r.Mask != 0 || r.Kind == brick.Move && x.known[r.ChildKey()] != 0) ||
+		r.Kind == brick.Seal && r.Seals.Lost() != 0 {
 		x.changed = true
 	}
 }

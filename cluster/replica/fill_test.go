@@ -50,7 +50,7 @@ func TestLateFetchIsIgnored(t *testing.T) {
 	m := brick.Mark{Key: placement.Key{Family: testFamily, Node: testEpoch, Chunk: c}, Bucket: placement.BucketOf(testFamily, c), Mask: 1}
 	for _, ver := range []uint64{l.ver - 1, l.ver} {
 		l.backfill.inFlight, l.backfill.unanswered = 1, 0
-		l.backfill.receive(m, &fetch{l: l, key: m.Key, mask: 1, status: wire.OK, zeros: 1}, ver, 0, true)
+		l.backfill.receive(m, &fetch{l: l, key: m.Key, mask: 1, status: wire.OK, zeros: 1}, ver, 0, 0, true)
 		if taken := l.backfill.inFlight > 0; taken != (ver == l.ver) {
 			t.Errorf("asked for under version %d, at %d: taken: %t", ver, l.ver, taken)
 		}

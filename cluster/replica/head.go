@@ -78,6 +78,8 @@ func (l *linkMember) countChange(r *brick.Record) {
 		c.Writes++
 	case brick.Zero, brick.Absent:
 		c.Zeros++
+	case brick.Move:
+		c.Writes, c.Zeros = c.Writes+1, c.Zeros+1
 	}
 	l.changes[r.Key.Family] = c
 }
@@ -135,6 +137,9 @@ func (w *Watch) add(r *brick.Record) {
 	case r.Key.Family != w.family:
 	case w.written != nil:
 		w.written[r.Key] |= r.Mask
+		if r.Kind == brick.Move {
+			w.written[r.ChildKey()] = placement.Full
+		}
 	case r.Kind == brick.Seal:
 		w.moved = append(w.moved, r.Seals)
 	}

@@ -133,6 +133,9 @@ func (h *history) drop(gmap uint32, buckets func(placement.Bucket) bool) {
 func (h *history) add(r *brick.Record, now time.Duration) {
 	h.mu.Lock()
 	h.put(committedRecord{stamp: r.Stamp(), op: r.Op, key: r.Key, mask: r.Mask, gmap: r.Link.GMap, bucket: r.Bucket, at: now})
+	if r.Kind == brick.Move { // a second entry with the same stamp lists the child's blocks
+		h.put(committedRecord{stamp: r.Stamp(), op: r.Op, key: r.ChildKey(), mask: placement.Full, gmap: r.Link.GMap, bucket: r.Bucket, at: now})
+	}
 	h.mu.Unlock()
 }
 

@@ -405,6 +405,9 @@ func (l *linkMember) commit(r link.Record) {
 	l.store.history.add(t.rec, l.now)
 	l.losses.note(t.rec)
 	l.commits++
+	if t.rec.Kind == brick.Move {
+		l.backfill.moves++
+	}
 	if l.linkView.parity {
 		l.countChange(t.rec)
 	}

@@ -30,6 +30,7 @@ type rangeRecord struct {
 	excluded placement.Members
 	zero     bool // the record has no data
 	seals    *placement.Seals
+	child    placement.Epoch // for a move in doubt
 	flags    wire.Flags
 	task     *task // holds the data of a record in doubt; nil for a committed record
 	sum      [placement.BlocksPerChunk]uint32
@@ -44,7 +45,9 @@ const rangeMax = 256
 // commits nor admits records in the range while they are being sent.
 func (l *linkMember) sendRange(e link.Effect) {
 	x := &logSender{l: l, e: e}
+	moved := false // the range has a committed move, which cannot be rebuilt from the current contents
 	known := l.store.history.since(l.id.GMap, e.Bucket, e.Prev, e.Stamp, func(p *committedRecord) {
+		moved = moved || len(x.recs) > 0 && x.recs[len(x.recs)-1].stamp == p.stamp
 		x.recs = append(x.recs, rangeRecord{stamp: p.stamp, op: p.op, key: p.key, mask: p.mask, excluded: e.Members})
 	})
 	for _, t := range l.tasks {
@@ -55,7 +58,7 @@ func (l *linkMember) sendRange(e link.Effect) {
 			t.users.Add(1) // dropped by release
 			x.recs = append(x.recs, rangeRecord{
 				stamp: s, op: t.rec.Op, key: t.rec.Key, mask: t.rec.Mask, excluded: t.rec.Excluded | e.Members,
-				zero: t.rec.Kind != brick.Write, seals: t.rec.Seals, task: t, sum: t.rec.Sum, flags: flagsOf(t.rec),
+				zero: t.rec.Kind != brick.Write, seals: t.rec.Seals, child: t.rec.Child, task: t, sum: t.rec.Sum, flags: flagsOf(t.rec),
 			})
 		}
 	}
@@ -63,7 +66,7 @@ func (l *linkMember) sendRange(e link.Effect) {
 		return cmp.Or(cmp.Compare(a.stamp.Ver, b.stamp.Ver), cmp.Compare(a.stamp.Seq, b.stamp.Seq))
 	})
 	x.rd.Done = func(*brick.ReadOp) { x.read() }
-	if !known || len(x.recs) == 0 || len(x.recs) > rangeMax {
+	if !known || moved || len(x.recs) == 0 || len(x.recs) > rangeMax {
 		l.afterUnlock = append(l.afterUnlock, x.sendSyncPoint)
 		return
 	}
@@ -157,7 +160,7 @@ func (x *logSender) send() {
 			msg := link.Msg{
 				Kind: link.MsgRecover, Ver: x.e.Ver, Bucket: x.e.Bucket, Stamp: r.stamp, Prev: prev, Excluded: r.excluded,
 			}
-			p := &payload{key: r.key, mask: r.mask, sum: &r.sum, refs: r.refs, seals: r.seals, flags: r.flags}
+			p := &payload{key: r.key, mask: r.mask, sum: &r.sum, refs: r.refs, seals: r.seals, child: r.child, flags: r.flags}
 			if r.zero {
 				p.refs = nil
 			}
@@ -189,7 +192,7 @@ func (x *logSender) sendSyncPoint() {
 	defer x.release()
 	marks := make([]brick.Mark, 0, len(x.recs))
 	for _, r := range x.recs {
-		marks = append(marks, brick.Mark{Key: r.key, Bucket: x.e.Bucket, Mask: r.mask})
+		marks = append(marks, changedBy(&brick.Record{Key: r.key, Child: r.child, Bucket: x.e.Bucket, Mask: r.mask})...)
 	}
 	l.lock()
 	known := l.store.history.since(l.id.GMap, x.e.Bucket, x.e.Prev, x.e.Stamp, func(*committedRecord) {})

@@ -12,7 +12,7 @@ import (
 // The messages of package link are encoded as follows. A message's list becomes Progress elements. A value that has
 // no field in wire.Message is stored in a field that its kind does not use.
 //
-//	Replicate            Replicate, with the record's data
+//	Replicate            Replicate, with the record's data; for a move, VVer holds the child epoch
 //	Recover              Replicate with FlagRecovery; Committed holds Prev
 //	SyncPoint            Missing, with the marks; Index holds Session, Committed holds Prev
 //	Want                 Want; Committed holds Prev
@@ -47,7 +47,7 @@ var wireKinds = [...]wire.Kind{
 func (l *linkMember) send(e *link.Effect) {
 	if e.Msg.Kind == link.MsgReplicate {
 		t := l.tasks[e.Rec.Ref-1]
-		p := payload{key: t.rec.Key, mask: t.rec.Mask, sum: &t.rec.Sum, buf: t.buf, seals: t.rec.Seals, flags: flagsOf(t.rec)}
+		p := payload{key: t.rec.Key, mask: t.rec.Mask, sum: &t.rec.Sum, buf: t.buf, seals: t.rec.Seals, child: t.rec.Child, flags: flagsOf(t.rec)}
 		l.sendRecord(e.Member, &e.Msg, t.rec.Op, &p)
 		return
 	}
@@ -107,6 +107,7 @@ type payload struct {
 	sum   *[placement.BlocksPerChunk]uint32
 	buf   *slab.Buf // nil for zeros, for seals, and if refs holds the data
 	seals *placement.Seals
+	child placement.Epoch // the epoch that a move empties; 0 for other records
 	refs  cache.Refs
 	flags wire.Flags
 }
@@ -119,6 +120,9 @@ func flagsOf(r *brick.Record) (f wire.Flags) {
 	if r.Kind == brick.Absent {
 		f |= wire.FlagErase
 	}
+	if r.Kind == brick.Move {
+		f |= wire.FlagMove
+	}
 	return f
 }
 
@@ -129,6 +133,7 @@ func (l *linkMember) sendRecord(to placement.Member, msg *link.Msg, op placement
 		m.Flags |= wire.FlagRecovery
 	}
 	m.Op, m.Key, m.Mask, m.Seals, m.Flags = op, p.key, p.mask, p.seals, m.Flags|p.flags
+	m.VVer = uint64(p.child)
 	switch {
 	case p.buf != nil:
 		m.Sum = *p.sum

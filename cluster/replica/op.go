@@ -22,10 +22,12 @@ const (
 	Erase     // erases the blocks in the child epoch of a merge; the parent must have them
 	MoveSeals // copies the blocks' seals from the child epoch of a merge to the parent; Bad returns those that the parent already had
 	Lose      // marks the blocks as lost in a merge or a copy; reads return a medium error until they are rewritten
+	Move      // moves the chunk from the child epoch of a merge to the parent; Bad is empty if the head has declined
 )
 
 var opKindNames = [...]string{
 	Read: "read", Write: "write", Zero: "zero", CompareAndWrite: "compare-and-write", Erase: "erase", MoveSeals: "move-seals", Lose: "lose",
+	Move: "move",
 }
 
 func (k OpKind) String() string {
@@ -132,7 +134,7 @@ func (op *Op) valid() bool {
 		return false
 	}
 	switch op.Kind {
-	case Read, Zero, Erase, MoveSeals, Lose:
+	case Read, Zero, Erase, MoveSeals, Lose, Move:
 		return true
 	case Write:
 		return op.Buf != nil && op.Buf.Len() == op.count()*placement.BlockSize

@@ -100,7 +100,7 @@ func (l *linkMember) awaited() placement.Members {
 // for replies to a coordinator (Reply, CancelReply, MappedReply, FlushReply). It does not retain m.
 func (s *Server) Receive(from placement.NodeID, incarnation uint64, m *wire.Message) {
 	switch m.Kind {
-	case wire.Write, wire.Read, wire.Zero, wire.CompareAndWrite, wire.Erase, wire.MoveSeals, wire.Lose:
+	case wire.Write, wire.Read, wire.Zero, wire.CompareAndWrite, wire.Erase, wire.MoveSeals, wire.Lose, wire.Move:
 		s.request(from, m)
 		return
 	case wire.Cancel:
@@ -226,6 +226,11 @@ func (l *linkMember) appendRecord(from placement.Member, m *wire.Message, msg *l
 		r.Kind, r.Seals = brick.Seal, m.Seals
 	} else if m.Flags&wire.FlagErase != 0 {
 		r.Kind = brick.Absent
+	} else if m.Flags&wire.FlagMove != 0 {
+		r.Kind, r.Child = brick.Move, placement.Epoch(m.VVer)
+		if m.Flags&wire.FlagRecovery != 0 {
+			hideIfMerged(l, r)
+		}
 	}
 	r.Merge = m.Flags&wire.FlagMerge != 0
 	s.view.Load().noteEpoch(r.Key)

@@ -52,6 +52,8 @@ func (s *Server) request(from placement.NodeID, m *wire.Message) {
 		r.Kind = MoveSeals
 	case wire.Lose:
 		r.Kind = Lose
+	case wire.Move:
+		r.Kind = Move
 	case wire.Write:
 		r.Kind = Write
 		r.Buf = m.Data.Join(s.c.Pool, int(m.From%placement.BlockSize), r.count()*placement.BlockSize)

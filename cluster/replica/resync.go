@@ -17,7 +17,7 @@ const marksMax = 4096
 // R8).
 func (l *linkMember) addMarks(r link.Record, members placement.Members) {
 	rec := l.tasks[r.Ref-1].rec
-	l.store.AddMarks(l.id, members, []brick.Mark{markOf(rec)}, l.ver, func(err error) {
+	l.store.AddMarks(l.id, members, changedBy(rec), l.ver, func(err error) {
 		if err != nil {
 			return // the brick has failed, which will stop this member
 		}
@@ -25,8 +25,13 @@ func (l *linkMember) addMarks(r link.Record, members placement.Members) {
 	})
 }
 
-func markOf(r *brick.Record) brick.Mark {
-	return brick.Mark{Key: r.Key, Bucket: r.Bucket, Mask: r.Mask}
+// changedBy returns the blocks that a record changes.
+func changedBy(r *brick.Record) []brick.Mark {
+	marks := []brick.Mark{{Key: r.Key, Bucket: r.Bucket, Mask: r.Mask}}
+	if r.Child != 0 {
+		marks = append(marks, brick.Mark{Key: r.ChildKey(), Bucket: r.Bucket, Mask: placement.Full})
+	}
+	return marks
 }
 
 // discardTail abandons the records in doubt of a member that was excluded (R9), newest first, and passes

@@ -31,6 +31,7 @@ type Store interface {
 	Space() (used, avail, total uint64)
 	MergeRoom() uint64
 	Freeing() bool
+	Stats() brick.Stats
 	Failed() error
 	Super() *brick.Super
 	UpdateSuper(func(*brick.Super) error) error

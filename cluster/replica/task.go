@@ -43,7 +43,7 @@ type task struct {
 	ref        uint64    // index in linkMember.tasks + 1
 	ackedEarly bool      // committed in the brick before it was durable (write-back)
 	mapped     bool      // the blocks that it writes are already allocated
-	watch      *Watch    // for MoveSeals; started before the seals were read
+	watch      *Watch    // for Move and MoveSeals; started before the child epoch was examined
 	users      atomic.Int32
 
 	reader blockReader
@@ -75,7 +75,7 @@ func (t *task) recycle() {
 	if t.buf != nil {
 		t.buf.Release()
 	}
-	t.ownRec.Merge = false
+	t.ownRec.Merge, t.ownRec.Child = false, 0
 	t.s, t.l, t.d, t.op, t.buf, t.ownRec.Buf, t.rec = nil, nil, nil, nil, nil, nil, &t.ownRec
 	t.next, t.retry, t.cancels, t.ownRec.Seals = nil, nil, nil, nil
 	t.result, t.arrived, t.parkedSince, t.ref, t.vver, t.held, t.ackedEarly, t.mapped = wire.OK, 0, 0, 0, 0, false, false, false
@@ -248,7 +248,7 @@ func (t *task) admitLocked(now time.Duration) wire.Status {
 	if t.rec.Kind == brick.Write && !t.mapped && l.peerLowOnSpace(t.rec.Merge) {
 		return lowOnSpace
 	}
-	if t.watch != nil && t.sealsChanged() {
+	if t.watch != nil && t.childChanged() {
 		return wire.NotReady
 	}
 	lazy := op.Lazy && l.alone() && s.lazy.take(t.buf)

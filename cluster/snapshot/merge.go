@@ -17,7 +17,10 @@ import (
 )
 
 const (
-	// movesInFlight is how many runs of blocks move out of a child epoch concurrently. A merge needs free
+	// entriesInFlight is how many chunks move out of a child epoch concurrently without their data. Their
+	// records share the blocks of the journal.
+	entriesInFlight = 128
+	// movesInFlight is how many runs of blocks are copied out of a child epoch concurrently. A merge needs free
 	// space for that many chunks.
 	movesInFlight = 16
 	// runsInFlight is the same for the other kinds of merges.
@@ -28,6 +31,8 @@ const (
 	// brickMergeTime limits the rate of a merge, while a brick is filling up, to the brick's capacity in this
 	// time.
 	brickMergeTime = 50 * time.Second
+	// catchUpPause is the wait before a chunk is offered again to a brick that has too many moves to destage.
+	catchUpPause = 50 * time.Millisecond
 )
 
 // mergeItems lists the merges that are due (see meta.Merge). They run one at a time. If two nodes run the
@@ -197,19 +202,25 @@ func (x *merge) endingReferences(from placement.Chunk) (page, error) {
 }
 
 // sweep calls do for all listed runs from the current position on, in batches of n, and then resets the position.
+// It omits the chunks that moveEntries has moved.
 func (x *merge) sweep(list lister, n int, do func(*job.Task, blockRun) error) error {
 	for {
 		p, err := list(x.at)
 		if err != nil {
 			return err
 		}
+		if len(p.found) == 0 && p.next <= x.at {
+			x.at = 0
+			return nil
+		}
+		if x.Moves() && x.m.c.State().Supports(meta.MovingMerges) {
+			if p.found, err = x.moveEntries(p.found); err != nil {
+				return err
+			}
+		}
 		var runs []blockRun
 		for _, c := range p.found {
 			runs = append(runs, runsOf(c, x.from.Size())...)
-		}
-		if len(runs) == 0 && p.next <= x.at {
-			x.at = 0
-			return nil
 		}
 		for batch := range slices.Chunk(runs, n) {
 			if err := x.batch(batch, do); err != nil {
@@ -217,6 +228,46 @@ func (x *merge) sweep(list lister, n int, do func(*job.Task, blockRun) error) er
 			}
 		}
 		x.at = p.next
+	}
+}
+
+// moveEntries moves chunks from the child into the epoch without their data, and returns those that the heads have
+// declined. After each batch it pauses for as long as the batch took.
+func (x *merge) moveEntries(chunks []replica.MappedChunk) (left []replica.MappedChunk, err error) {
+	for batch := range slices.Chunk(chunks, entriesInFlight) {
+		began, moved := x.task.Now(), make([]bool, len(batch))
+		err := x.task.Each(len(batch), len(batch), func(t *job.Task, i int) (err error) {
+			moved[i], err = x.moveEntry(t, batch[i].Chunk)
+			return err
+		})
+		if err != nil {
+			return nil, err
+		}
+		for i, c := range batch {
+			if !moved[i] {
+				left = append(left, c)
+			}
+		}
+		if len(left) == 0 && x.skipped == nil {
+			x.task.Recovered()
+		}
+		if err := x.task.Sleep(x.task.Now() - began); err != nil {
+			return nil, err
+		}
+	}
+	return left, nil
+}
+
+// moveEntry asks the head to move a chunk, and waits while the head's brick is catching up with earlier moves.
+func (x *merge) moveEntry(t *job.Task, c placement.Chunk) (bool, error) {
+	for {
+		moved, err := job.Call(t, func(done func(bool, error)) { volume.Move(x.to, c, done) })
+		if !errors.Is(err, syscall.ENOSPC) {
+			return moved, err
+		}
+		if err := t.Sleep(catchUpPause); err != nil {
+			return false, err
+		}
 	}
 }
 
@@ -270,7 +321,7 @@ func (x *merge) leastRest(bytes int) (rest time.Duration) {
 // rewrite reads blocks through the child or through references, and writes them into the epoch.
 func (x *merge) rewrite(t *job.Task, r blockRun) error { return x.copy(t, &r) }
 
-// move moves blocks from the child into the epoch. Sealed blocks keep their shards, and only their seals move.
+// move copies blocks from the child into the epoch, and erases them in the child. Sealed blocks keep their shards, and only their seals move.
 func (x *merge) move(t *job.Task, r blockRun) (err error) {
 	if !x.m.c.State().Supports(meta.MovingMerges) {
 		return x.rewrite(t, r)

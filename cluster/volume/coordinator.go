@@ -313,7 +313,7 @@ func (c *Coordinator) sendRemote(p *chunkOp, r *route, to placement.NodeID) {
 
 var kindOf = [...]wire.Kind{
 	replica.Read: wire.Read, replica.Write: wire.Write, replica.Zero: wire.Zero, replica.CompareAndWrite: wire.CompareAndWrite,
-	replica.Erase: wire.Erase, replica.MoveSeals: wire.MoveSeals, replica.Lose: wire.Lose,
+	replica.Erase: wire.Erase, replica.MoveSeals: wire.MoveSeals, replica.Lose: wire.Lose, replica.Move: wire.Move,
 }
 
 // track adds an op in flight to its shard. The goroutine that removes it becomes its owner.

@@ -68,6 +68,7 @@ const (
 	Erase     Kind = 27 // erase the blocks in the child epoch of a merge
 	MoveSeals Kind = 28 // copy the blocks' seals from the child epoch of a merge to the parent; Bad of the Reply: blocks that already had them
 	Lose      Kind = 29 // mark the blocks as lost
+	Move      Kind = 30 // move the chunk from the child epoch of a merge to the parent; Bad of the Reply: all blocks if it has moved
 
 	// Between members of one link. All carry Link and Ver. Index identifies the rejoin attempt, and package
 	// replica defines Code.
@@ -177,6 +178,7 @@ var kinds = [256]row{
 	Erase:     {"erase", ClassRequest, formNone, fieldKey | fieldLink | fieldSpan, 0},
 	MoveSeals: {"move-seals", ClassRequest, formNone, fieldKey | fieldLink | fieldSpan, 0},
 	Lose:      {"lose", ClassRequest, formNone, fieldKey | fieldLink | fieldSpan, 0},
+	Move:      {"move", ClassRequest, formNone, fieldKey | fieldLink | fieldSpan, 0},
 
 	Replicate:   {"replicate", ClassReplicate, formBlocks, fieldKey | fieldLink | fieldMasks | fieldStamp | fieldCommitted | fieldSums | fieldSeals, 0},
 	Ack:         {"ack", ClassReplicate, formNone, fieldLink | fieldMasks | fieldStamp | fieldCommitted | fieldLoad, 0},

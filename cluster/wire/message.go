@@ -270,6 +270,7 @@ const (
 	FlagLocal    Flags = 1 << 4 // Read: serve only from this node; otherwise reply Redirect
 	FlagMerge    Flags = 1 << 5 // Replicate: a record of a merge, which may use the brick's reserve; since petal 0.3
 	FlagErase    Flags = 1 << 6 // Replicate, with FlagZero: remove the blocks from the epoch; since petal 0.3
+	FlagMove     Flags = 1 << 7 // Replicate, with FlagZero: move the blocks here from the epoch in VVer; since petal 0.3
 
-	flagsKnown = FlagLazy | FlagZero | FlagRecovery | FlagMore | FlagLocal | FlagMerge | FlagErase
+	flagsKnown = FlagLazy | FlagZero | FlagRecovery | FlagMore | FlagLocal | FlagMerge | FlagErase | FlagMove
 )

@@ -1,0 +1,162 @@
+package brick
+
+import (
+	"time"
+
+	"petal/journal"
+	"petal/placement"
+)
+
+const (
+	// moveBytes is what a move adds to the size of a batch: the most that it copies between two extents.
+	moveBytes = placement.ChunkSize / 2
+
+	// moveRetryFor is how long a move is postponed while the drive fails to read the blocks that it copies.
+	moveRetryFor = 5 * time.Second
+)
+
+// collectMoves adds two plans to the batch for each chosen move that is the oldest record of both its epochs: the
+// parent's plan, and then the child's. The batch has no other plans for these keys, because collect stops at a move.
+func (d *destager) collectMoves(b *Brick, before journal.LSN) {
+	for _, move := range d.moves {
+		s := b.pending.shard(move.key)
+		s.mu.Lock()
+		if !move.relocating && move.origin() < before && s.isOldest(move) && s.isOldest(move.twin) {
+			s.destages++
+			parent, child := d.addPlan(move.key), d.addPlan(move.twin.key)
+			parent.records, child.records, parent.child = append(parent.records, move), append(child.records, move.twin), child
+		}
+		s.mu.Unlock()
+	}
+	clear(d.moves)
+	d.moves = d.moves[:0]
+}
+
+// isOldest reports whether a committed, durable record precedes all other records of its chunk. The caller holds
+// s.mu.
+func (s *pendingShard) isOldest(p *pendingRecord) bool {
+	for q := s.chunks[p.key].open; q != nil; q = q.older {
+		if !q.isAfter(p.origin()) {
+			return false
+		}
+	}
+	return p.older == nil
+}
+
+// planMove computes the entries of both epochs after a move, and queues the blocks that must be copied.
+func planMove(b *Brick, p *chunkPlan) error {
+	child, e := &p.child.before, &p.after
+	if err := b.pmap.lookup(p.key, &p.before); err != nil {
+		return err
+	}
+	if err := b.pmap.lookup(p.child.key, child); err != nil {
+		return err
+	}
+	p.dropped, p.child.dropped = b.isDropped(p.key), b.isDropped(p.key) // the family's drop erases the result
+	moved := p.records[0].mask & (child.held() | child.Zero)
+	*e = entry{
+		Valid:   p.before.Valid&^moved | child.Valid&moved,
+		Zero:    p.before.Zero&^moved | child.Zero&moved,
+		Missing: p.before.Missing&^moved | child.Missing&moved,
+		Sealed:  p.before.Sealed&^moved | child.Sealed&moved,
+	}
+	for i := range (e.Valid | e.Sealed).All() {
+		from := &p.before
+		if moved>>i&1 != 0 {
+			from = child
+		}
+		if e.Sum[i], e.Slot[i] = from.Sum[i], from.Slot[i]; e.Valid>>i&1 != 0 {
+			e.Slot[i] = from.place(i)
+		}
+	}
+	if err := placeMoved(b, p, e.Valid&^moved, e.Valid&moved); err != nil {
+		return err
+	}
+	if e.Kind == kindExtent {
+		queueCopies(b, p)
+	}
+	p.freeUnused(e)
+	p.child.freeUnused(e)
+	b.alloc.frags.closeEpoch(&b.alloc, epochOf(p.child.key))
+	return nil
+}
+
+// placeMoved chooses the parent's place after a move. kept are the valid blocks from the parent, and moved are
+// those from the child. If either side has an extent, the result takes the extent that holds more of these blocks.
+// Otherwise it takes over the slots, unless there are too many and the brick has room for an extent.
+func placeMoved(b *Brick, p *chunkPlan, kept, moved placement.Mask) (err error) {
+	parent, child, e := &p.before, &p.child.before, &p.after
+	if parent.Kind != kindExtent {
+		kept = 0
+	}
+	if child.Kind != kindExtent {
+		moved = 0
+	}
+	switch {
+	case e.Valid == 0:
+		if e.Kind = kindZero; root(p.key) {
+			e.Zero = 0
+		}
+	case moved.Len() > kept.Len():
+		e.Kind, e.Extent = kindExtent, child.Extent
+	case kept != 0:
+		e.Kind, e.Extent = kindExtent, parent.Extent
+	case e.Valid.Len() > fragsMax && !prefersSlots(b) && b.alloc.reserve(1) == nil:
+		e.Kind = kindExtent
+		e.Extent, err = b.takeExtent(p.key, true)
+	default:
+		e.Kind = kindFrags
+	}
+	return err
+}
+
+// queueCopies queues the blocks that are not in the parent's new extent yet. On entry, p.after.Slot holds the
+// present location of each valid block.
+func queueCopies(b *Brick, p *chunkPlan) {
+	e := &p.after
+	var copies placement.Mask
+	for i := range e.Valid.All() {
+		if e.Slot[i] != e.place(i) {
+			if p.copyFrom == nil {
+				p.copyFrom = new(places)
+			}
+			p.copyFrom[i] = place{kind: placeExtent, slot: e.Slot[i], sum: e.Sum[i]}
+			copies |= 1 << i
+		}
+		e.Slot[i] = 0
+	}
+	if copies != 0 {
+		b.destager.rereads = append(b.destager.rereads, reread{plan: p, blocks: copies})
+	}
+}
+
+// freeUnused frees the extent or the slots of the plan's old entry that the parent does not use after a move.
+func (p *chunkPlan) freeUnused(parent *entry) {
+	if p.before.Kind == kindExtent && !parent.in(p.before.Extent) {
+		p.freed = append(p.freed, restingExtent{p.before.Extent, true})
+	}
+	for i := range p.before.Valid.All() {
+		if p.before.Kind == kindFrags && (parent.Valid>>i&1 == 0 || parent.place(i) != p.before.Slot[i]) {
+			p.slots = append(p.slots, p.before.Slot[i])
+		}
+	}
+}
+
+// postponeMove reduces the two plans of a move to no change, so that a brief failure of the drive loses no
+// block. It returns false if the reads have been failing for moveRetryFor.
+func postponeMove(b *Brick, p *chunkPlan) bool {
+	move := p.records[0]
+	if move.failedAt == 0 {
+		move.failedAt = b.now()
+	}
+	if b.now()-move.failedAt >= moveRetryFor.Nanoseconds() {
+		return false
+	}
+	if x := p.after.Extent; !p.before.in(x) && !p.child.before.in(x) {
+		b.alloc.rest(x, false)
+	}
+	for _, q := range [...]*chunkPlan{p, p.child} {
+		q.after, q.records, q.freed, q.slots = q.before, q.records[:0], q.freed[:0], q.slots[:0]
+	}
+	return true
+}

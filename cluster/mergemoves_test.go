@@ -1,0 +1,96 @@
+package cluster
+
+import (
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"petal/cluster/wire"
+	"petal/placement"
+)
+
+const mergeableSize = 8 << 20
+
+// newMergeable creates a mirror3 disk with the snapshots "one" and "two". In between, 1, 6, 11 or 16 blocks of each
+// chunk were overwritten.
+func newMergeable(t *testing.T) *modelled {
+	d := newModelled(t, 3, "mirror3", mergeableSize, 0)
+	d.snapshot("one")
+	for c := range mergeableSize / placement.ChunkSize {
+		d.write(c*placement.ChunkSize, (1+c%4*5)*placement.BlockSize)
+	}
+	d.snapshot("two")
+	return d
+}
+
+// mergedEverywhere waits for the end of the merge, and checks that all copies are equal and correct.
+func (d *modelled) mergedEverywhere() {
+	d.t.Helper()
+	d.hasEpochs(2)
+	d.whole(0)
+	d.takes(3*mergeableSize, 0)
+	d.scrub(0)
+	d.holds("data", d.want)
+}
+
+func isMove(m *wire.Message) bool { return m.Kind == wire.Replicate && m.Flags&wire.FlagMove != 0 }
+
+// TestNodeFailsDuringMoves checks that the copies stay equal when a node fails while moves are in doubt, because
+// either their records or their acknowledgements were lost. The node returns before or after it is excluded.
+func TestNodeFailsDuringMoves(t *testing.T) {
+	for _, lost := range []wire.Kind{wire.Replicate, wire.Ack} {
+		for _, excluded := range []bool{false, true} {
+			t.Run(fmt.Sprint(lost, "-excluded-", excluded), func(t *testing.T) {
+				virtual(t, func(t *testing.T) {
+					d := newMergeable(t)
+					var moves atomic.Int64
+					d.net.lose(func(from, to placement.NodeID, m *wire.Message) bool {
+						if isMove(m) {
+							moves.Add(1)
+						}
+						return moves.Load() > 0 && m.Kind == lost && (from == 3 || to == 3)
+					})
+					d.deleteSnapshots("one")
+					d.reaches("nodes, once moves are sent", 3, func(*memMachine) int { return int(min(1, moves.Load())) })
+					d.kill(2)
+					d.net.lose(nil)
+					if excluded {
+						d.without(2)
+						d.hasEpochs(2)
+					}
+					d.start(2)
+					d.mergedEverywhere()
+				})
+			})
+		}
+	}
+}
+
+// TestNoMovesWhileAMemberCatchesUp checks that a merge copies the blocks while a member in sync is missing some.
+func TestNoMovesWhileAMemberCatchesUp(t *testing.T) { virtual(t, noMovesWhileAMemberCatchesUp) }
+
+func noMovesWhileAMemberCatchesUp(t *testing.T) {
+	d := newModelled(t, 3, "mirror3", mergeableSize, 0)
+	d.snapshot("one")
+	d.kill(2)
+	d.without(2)
+	d.write(0, mergeableSize)
+	d.snapshot("two")
+	var moves atomic.Int64
+	d.net.lose(func(_, _ placement.NodeID, m *wire.Message) bool {
+		if isMove(m) {
+			moves.Add(1)
+		}
+		return m.Kind == wire.Fetched
+	})
+	d.start(2)
+	<-time.After(5 * time.Second) // virtual time, in which the node rejoins
+	d.deleteSnapshots("one")
+	d.hasEpochs(2)
+	if n := moves.Load(); n != 0 {
+		t.Errorf("%d moves were sent", n)
+	}
+	d.net.lose(nil)
+	d.mergedEverywhere()
+}

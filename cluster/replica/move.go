@@ -1,0 +1,55 @@
+package replica
+
+import (
+	"petal/cluster/brick"
+	"petal/cluster/wire"
+	"petal/placement"
+)
+
+// prepareMove makes the task's record a move of its chunk, which each member performs on its own map
+// (docs/internals/protocol.md, Merging). It sets op.Bad to all blocks if the record is ready, and leaves it empty
+// if the blocks must be copied instead.
+//
+// A move carries no data, but like any record it makes the copy of an absent member obsolete. It is therefore
+// allowed only while every member is in sync and complete. Otherwise it could hide the only good copy of a block.
+// Seals are left to MoveSeals, whose records a tally can watch.
+func prepareMove(t *task) wire.Status {
+	l, r := t.l, t.rec
+	l.lock()
+	st := l.mayServe(t.s.now(), true)
+	complete := l.m.Config().InSync == l.slots() && l.filling == 0
+	t.watch = l.watch(r.Key.Family)
+	l.unlockAndRun()
+	switch {
+	case st != wire.OK || !complete:
+		return st
+	case t.op.mask() != placement.Full:
+		return wire.Invalid
+	case l.store.Stats().PendingMoves >= brick.MovesMax:
+		return wire.NoSpace
+	}
+	var child brick.Sums
+	if err := l.store.Sums(t.childKey(), &child); err != nil {
+		return t.s.statusOf(err)
+	}
+	if r.Mask = child.Valid | child.Zero; r.Mask != 0 && child.Missing|child.Seals.Mask == 0 {
+		r.Kind, r.Child, t.op.Bad = brick.Move, t.childKey().Node, placement.Full
+	}
+	return wire.OK
+}
+
+// isMove reports whether the task has the record of a move. t may be nil.
+func (t *task) isMove() bool { return t != nil && t.rec.Kind == brick.Move }
+
+// hideIfMerged prepares this member for a move that it lacks when the link opens. If the merge is complete, the
+// member has lost the record, and may have dropped the child since. The parent's blocks are then recorded as
+// missing, because the move would leave their older data in place. The mutex is held.
+func hideIfMerged(l *linkMember, r *brick.Record) {
+	s := l.s.view.Load().state
+	if s == nil {
+		return
+	}
+	if f := s.Family(r.Key.Family); f != nil && r.Child < f.NextEpoch && (!f.Has(r.Child) || f.Epoch(r.Child).Dropped) {
+		l.store.AddMissing(l.id, r.Bucket, changedBy(r)[:1], placement.Stamp{}, func(error) {}) // a failure fails the record too
+	}
+}
