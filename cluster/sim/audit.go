@@ -31,6 +31,7 @@ func (s *Sim) gmap() *placement.GMap {
 	return st.GMap(st.Family(st.Disk(diskName).Family).GMap)
 }
 
+// state returns the newest cluster state that a running node has, or nil if all machines are off.
 func (s *Sim) state() (st *meta.State) {
 	for _, m := range s.machines {
 		if m.proc != nil {

@@ -122,7 +122,7 @@ func (x *mapper) try(send func(w *fullNode, end func(error)), then func(error)) 
 
 // insist sends a request to an area until it succeeds, or the area's snapshot is gone.
 func (x *mapper) insist(a *area, send func(v fullVolume, end func(error)), then func()) {
-	if a.snapshot != "" && x.s.state().Snapshot(a.disk, a.snapshot) == nil {
+	if st := x.s.state(); a.snapshot != "" && st != nil && st.Snapshot(a.disk, a.snapshot) == nil {
 		then()
 		return
 	}
