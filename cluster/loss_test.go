@@ -10,7 +10,6 @@ import (
 
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
-	"petal/cluster/snapshot"
 	"petal/cluster/volume"
 	"petal/cluster/volume/volumetest"
 	"petal/placement"
@@ -49,8 +48,10 @@ func lostText(s *meta.State) (text string) {
 func (d *modelled) unreadable(name string, want []byte) (runs []meta.Run, blocks uint64) {
 	d.t.Helper()
 	s := d.nodes[0].State()
-	v := d.volume(0, "data")
-	if name != "data" {
+	var v *volume.Volume
+	if s.Disk(name) != nil {
+		v = d.volume(0, name)
+	} else {
 		var err error
 		v, err = d.nodes[0].SnapshotVolume(s.Snapshot(s.Disk("data").ID, name))
 		d.must(err)
@@ -100,13 +101,6 @@ func (d *modelled) acceptLoss(want ...placement.NodeID) {
 	d.until("the disk is writable", func(s *meta.State) bool { return !s.Disk("data").Gaps.Hide(s.Disk("data").Epoch) })
 }
 
-func (d *modelled) takeSnapshot(name string) []byte {
-	d.t.Helper()
-	_, err := d.nodes[0].Snapshots().Take(d.t.Context(), []snapshot.CutDisk{{Disk: "data", Snapshot: name}}, nil)
-	d.must(err)
-	return slices.Clone(d.want)
-}
-
 func (d *modelled) discard(r meta.Run) {
 	d.t.Helper()
 	d.must(<-volumetest.Zero(d.volume(0, "data"), r.First*placement.BlockSize, r.Count*placement.BlockSize))
@@ -114,13 +108,14 @@ func (d *modelled) discard(r meta.Run) {
 }
 
 // TestLostLinks checks that the part of a striped disk on a lost node fails to read, is listed exactly, and becomes readable
-// block by block as it is overwritten or discarded. Snapshots keep their loss, and merges do not change what is readable.
+// block by block as it is overwritten or discarded. Snapshots and copies keep the loss, and merges do not change what is readable.
 func TestLostLinks(t *testing.T) { virtual(t, lostLinks) }
 
 func lostLinks(t *testing.T) {
 	const size, block = 8 << 20, placement.BlockSize
 	d := newModelled(t, 3, "stripe", size, 0)
-	before := d.takeSnapshot("before")
+	before := slices.Clone(d.want)
+	d.snapshot("before")
 	d.die(2)
 	d.acceptLoss(3)
 	if parts := d.nodes[0].State().PartsOf(3); len(parts) > 0 {
@@ -146,8 +141,8 @@ func lostLinks(t *testing.T) {
 		t.Fatalf("the lost runs begin with %v, not %v", runs[:2], want)
 	}
 
-	d.takeSnapshot("middle")
-	d.takeSnapshot("after")
+	d.snapshot("middle")
+	d.snapshot("after")
 	d.propose(&metapb.DeleteSnapshot{Disk: "data", Name: "before"})
 	d.propose(&metapb.DeleteSnapshot{Disk: "data", Name: "middle"})
 	d.until("the merges are complete", func(s *meta.State) bool {
@@ -156,6 +151,12 @@ func lostLinks(t *testing.T) {
 	if got, _ := d.unreadable("after", d.want); !slices.Equal(got, runs) {
 		t.Fatalf("after the merges, %v are lost, not %v", got, runs)
 	}
+	d.propose(&metapb.CreateDisk{Id: []byte{15: 2}, Name: "copy", FromDisk: "data", FromSnapshot: "after", Copy: true, Scheme: "mirror"})
+	d.until("the copy is complete", func(s *meta.State) bool { return len(s.Copies()) == 0 })
+	if got, _ := d.unreadable("copy", d.want); !slices.Equal(got, runs) {
+		t.Fatalf("the copy has lost %v, not %v", got, runs)
+	}
+	d.propose(&metapb.DeleteDisk{Name: "copy"})
 	d.propose(&metapb.DeleteSnapshot{Disk: "data", Name: "after"})
 
 	d.discard(meta.Run{Count: size / block}) // so long that it lists the mapped chunks
@@ -280,4 +281,24 @@ func tooFewShards(t *testing.T, corrupt bool) {
 	}
 	d.write(0, size)
 	d.listsExactly("")
+}
+
+// TestMergeWaitsForFailingDrive checks that a merge loses nothing if the only drive fails its reads for a minute.
+func TestMergeWaitsForFailingDrive(t *testing.T) { virtual(t, mergeWaitsForFailingDrive) }
+
+func mergeWaitsForFailingDrive(t *testing.T) {
+	const size = 256 << 10
+	d := newModelled(t, 1, "stripe", size, 0)
+	d.snapshot("one")
+	d.write(0, size)
+	d.snapshot("two")
+	d.takes(2*size, 0)
+	d.nodes[0].cache.Clear()
+	d.nodes[0].unreadable.Store(true)
+	d.deleteSnapshots("one")
+	<-time.After(time.Minute)
+	d.nodes[0].unreadable.Store(false)
+	d.hasEpochs(2)
+	d.holds("data", d.want)
+	d.until("nothing is reported as lost", func(s *meta.State) bool { return lostText(s) == "" && s.Scrubbed(d.link()).Lost == 0 })
 }

@@ -33,17 +33,18 @@ type memCluster struct {
 
 // memMachine is a machine of a memCluster. It outlives the processes of its node.
 type memMachine struct {
-	*Node // nil while the node is down
-	id    placement.NodeID
-	opt   Options
-	dir   *vfs.Memory
-	disk  *vfs.Memory
-	maps  *pebblefs.MemFS
-	more  []memDisk // drives of the further bricks
-	rng   *rand.Rand
-	tell  atomic.Pointer[func(kind vfs.Kind, bytes int)] // see spy
-	ahead atomic.Int64                                   // error of the wall clock, in nanoseconds
-	mu    sync.Mutex
+	*Node      // nil while the node is down
+	id         placement.NodeID
+	opt        Options
+	dir        *vfs.Memory
+	disk       *vfs.Memory
+	maps       *pebblefs.MemFS
+	more       []memDisk // drives of the further bricks
+	rng        *rand.Rand
+	tell       atomic.Pointer[func(kind vfs.Kind, bytes int)] // see spy
+	unreadable atomic.Bool
+	ahead      atomic.Int64 // error of the wall clock, in nanoseconds
+	mu         sync.Mutex
 }
 
 type memDisk struct {
@@ -107,7 +108,7 @@ func newMemClusterWith(t *testing.T, n int, scale float64, change func(i int, o 
 }
 
 func (c *memCluster) env(s *memMachine) Env {
-	bricks := []BrickEnv{{FS: spyFS{s.disk, &s.tell}, MapFS: s.maps, Path: s.opt.Bricks[0].Path}}
+	bricks := []BrickEnv{{FS: spyFS{s.disk, &s.tell, &s.unreadable}, MapFS: s.maps, Path: s.opt.Bricks[0].Path}}
 	for i, d := range s.more {
 		bricks = append(bricks, BrickEnv{FS: d.disk, MapFS: d.maps, Path: s.opt.Bricks[i+1].Path})
 	}

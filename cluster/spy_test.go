@@ -3,6 +3,7 @@ package cluster
 import (
 	"slices"
 	"sync/atomic"
+	"syscall"
 
 	"petal/journal/vfs"
 )
@@ -10,7 +11,8 @@ import (
 // spyFS calls a function before each read and write of a brick's first data file.
 type spyFS struct {
 	vfs.FS
-	tell *atomic.Pointer[func(kind vfs.Kind, bytes int)]
+	tell       *atomic.Pointer[func(kind vfs.Kind, bytes int)]
+	unreadable *atomic.Bool // reads of the file fail
 }
 
 const firstDataFile = "data/00000000"
@@ -40,7 +42,9 @@ func (f spyFile) before(kind vfs.Kind, vec [][]byte) {
 func (f spyFile) ReadAt(p []byte, off int64) (int, error) { return f.ReadVec([][]byte{p}, off) }
 
 func (f spyFile) ReadVec(vec [][]byte, off int64) (int, error) {
-	f.before(vfs.OpRead, vec)
+	if f.before(vfs.OpRead, vec); f.fs.unreadable.Load() {
+		return 0, syscall.EIO
+	}
 	return f.File.ReadVec(vec, off)
 }
 

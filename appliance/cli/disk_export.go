@@ -23,8 +23,9 @@ also be a block device, a pipe, or - for standard output.
 
 If you do not name a snapshot, the node creates a temporary one, so hosts can keep
 writing. It is deleted afterwards, even if the command fails.`,
-	flags: nodeFlags(&cli.StringFlag{Name: "format", Usage: "image `FORMAT`, raw or qcow2", DefaultText: "determined by the file name"}),
-	run:   runDiskExport,
+	flags: nodeFlags(&cli.BoolFlag{Name: "zero-lost", Usage: "write zeros in place of blocks that are permanently lost, instead of failing"},
+		&cli.StringFlag{Name: "format", Usage: "image `FORMAT`, raw or qcow2", DefaultText: "determined by the file name"}),
+	run: runDiskExport,
 }
 
 // export is one run of petal disk export.
@@ -122,6 +123,13 @@ func (x *export) write(p *checkedStream, out *destination) error {
 			return streamError(err)
 		}
 		for _, extent := range list {
+			if extent.Lost && !x.c.Bool("zero-lost") {
+				return &api.Error{Kind: api.Internal, Advice: "overwrite them from a host, or add --zero-lost to export zeros in their place",
+					Message: fmt.Sprintf("%d bytes at offset %d of disk %q cannot be read: they are permanently lost", extent.Length, extent.Offset, x.disk)}
+			}
+			if extent.Lost {
+				continue // an image has zeros wherever nothing is written
+			}
 			if err := w.Write(extent.Offset, extent.Data); err != nil {
 				return err
 			}

@@ -129,7 +129,7 @@ func viewLinks(s *meta.State, gmap uint32) []linkView {
 			view.inSync, view.filling, view.blank, view.coming = l.InSync.Has(m), l.Filling.Has(m), l.Blank.Has(m), l.Coming.Has(m)
 			v.members = append(v.members, view)
 		}
-		if awaited := meta.AwaitedBy(s, v.id); len(awaited) > 0 {
+		if awaited := meta.AwaitedBy(s, v.id); len(awaited) > 0 && s.Supports(meta.ExactLoss) {
 			v.giveUp = acceptLoss(s, awaited)
 		}
 		v.spare = slices.ContainsFunc(homes, func(h *meta.Node) bool { return !slices.Contains(l.Nodes, h.ID) })

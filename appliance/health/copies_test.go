@@ -32,6 +32,9 @@ func ring(n, copies int, change func(p, node int, m *memberView)) []linkView {
 				l.copies++
 			}
 		}
+		if !slices.ContainsFunc(l.members, memberView.serves) && slices.ContainsFunc(l.members, func(m memberView) bool { return m.gone() && !m.blank }) {
+			l.giveUp = lossyFix("give up", "petal cluster accept-loss")
+		}
 		links = append(links, l)
 	}
 	return links
@@ -99,16 +102,16 @@ func TestHealth(t *testing.T) {
 			if node == 2 || node == 3 {
 				m.down, m.inSync, m.blank = noon, node == 3 && p == 1, node == 2
 			}
-		}), "unavailable", 75, unavailable, "only current copy is on n3", "if n3 will never return, this data is lost", "n1 25 lost; n4 25 lost"},
+		}), "unavailable", 75, unavailable, "only current copy is on n3", "petal cluster accept-loss", "n1 25 lost; n4 25 lost"},
 		{"a node is lost", ring(2, 2, func(_, node int, m *memberView) { m.lost, m.inSync = node == 1, node == 2 }),
 			"degraded", 100, "disk-missing-copies node-lost", "n1 is permanently lost", "petal cluster token", "n2 100 lost"},
 		{"the node with the current copy is lost", ring(2, 2, func(_, node int, m *memberView) { m.lost, m.inSync = node == 1, node == 1 }),
 			"unavailable", 0, "disk-part-lost node-catching-up node-lost",
 			`100% of disk "data" has lost its latest writes, which were only on n1`, "serve the older copy on n2", ""},
 		{"the source of a copy is lost", ring(2, 2, func(_, node int, m *memberView) { m.lost, m.inSync, m.filling = node == 1, node == 2, node == 2 }),
-			"unavailable", 0, "disk-missing-copies disk-part-lost node-lost", "were only on n1", "`petal link force 1.0 1.1 --node n2 --accept-loss`", ""},
+			"unavailable", 0, "disk-part-lost node-lost", "were only on n1", "`petal link force 1.0 1.1 --node n2 --accept-loss`", ""},
 		{"the only copy is lost", ring(3, 1, func(_, node int, m *memberView) { m.lost = node == 1 }),
-			"unavailable", 67, "disk-part-lost node-lost", `33% of disk "data" is lost`, "restore the disk from a backup", "n2 33 lost; n3 33 lost"},
+			"unavailable", 67, "disk-part-lost node-lost", `33% of disk "data" is lost`, "petal cluster accept-loss", "n2 33 lost; n3 33 lost"},
 		{"down, but not yet excluded", ring(4, 2, func(_, node int, m *memberView) {
 			if node == 3 {
 				m.down = noon
@@ -164,7 +167,7 @@ func TestHealth(t *testing.T) {
 		}
 		for _, x := range h.Conditions {
 			for _, f := range x.Fixes {
-				if f.LosesData != strings.Contains(f.Command, "--accept-loss") {
+				if f.LosesData != strings.Contains(f.Command, "accept-loss") {
 					t.Errorf("%s: the fix is marked wrongly: %+v", c.name, f)
 				}
 			}

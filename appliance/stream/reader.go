@@ -181,6 +181,9 @@ func (f Frame) Extents() ([]Extent, error) {
 		}
 		length := binary.LittleEndian.Uint64(plain[8:])
 		x := Extent{Offset: binary.LittleEndian.Uint64(plain), Length: length &^ zeros}
+		if x.Lost = length&(zeros|lost) == zeros|lost; x.Lost {
+			x.Length &^= lost
+		}
 		plain = plain[16:]
 		block := uint64(f.header.BlockSize)
 		switch {

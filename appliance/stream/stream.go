@@ -25,6 +25,7 @@ const (
 	prefixSize = 16
 	frameSize  = 32
 	zeros      = 1 << 63 // flag in an extent's length: the extent is all zeros
+	lost       = 1 << 62 // flag together with zeros: the contents of the extent are lost
 
 	maxPlain = MaxData + 16*MaxExtents // size limit of a frame's body, decompressed
 	maxBody  = 2 * MaxData             // size limit of a frame's body as stored
@@ -81,7 +82,8 @@ func (h Header) String() string {
 // Extent is a range of a disk with its contents.
 type Extent struct {
 	Offset, Length uint64 // bytes
-	Data           []byte // nil: zeros
+	Data           []byte // nil: zeros, unless Lost is set
+	Lost           bool   // the sender cannot read the range, and neither may the receiver
 }
 
 // Damage is the error for a corrupt or truncated stream.
@@ -191,6 +193,9 @@ func Pack(list []Extent) Packed {
 		length := x.Length
 		if x.Data == nil {
 			length |= zeros
+		}
+		if x.Lost {
+			length |= lost
 		}
 		plain = binary.LittleEndian.AppendUint64(plain, x.Offset)
 		plain = binary.LittleEndian.AppendUint64(plain, length)

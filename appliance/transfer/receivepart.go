@@ -52,7 +52,7 @@ func (in *receiving) writePart(ctx context.Context, s *stream.Reader) error {
 	if resumed {
 		earlier = &contents{node: in.Node, disk: part, since: in.base, volume: v}
 	}
-	switch err := writeStream(ctx, v, s, earlier); {
+	switch err := writeStream(ctx, v, s, earlier, in.Node.State().Supports(meta.MovingMerges)); {
 	case errors.Is(err, errPartChanged):
 		return cmp.Or(in.DropParts(ctx, in.name, ""), err)
 	case errors.Is(err, volume.ErrClosed) && in.Node.State().DiskByID(part.ID) == nil:
@@ -135,9 +135,9 @@ func chunksOf(offset, length uint64) uint64 {
 	return (offset+length-1)/placement.ChunkSize - offset/placement.ChunkSize + 1
 }
 
-// writeStream writes a stream to a part. The last argument selects the data that an earlier attempt wrote,
-// and is nil for a new part.
-func writeStream(ctx context.Context, v *volume.Volume, s *stream.Reader, earlier *contents) error {
+// writeStream writes a stream to a part. The argument earlier selects the data that an earlier attempt wrote,
+// and is nil for a new part. marksLost reports whether the cluster can mark blocks as lost.
+func writeStream(ctx context.Context, v *volume.Volume, s *stream.Reader, earlier *contents, marksLost bool) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	w := &streamWriter{do: func(x stream.Extent) error { return writeExtent(v, x) }, fail: fail, ahead: make(chan struct{}, chunksAhead)}
@@ -149,6 +149,9 @@ func writeStream(ctx context.Context, v *volume.Volume, s *stream.Reader, earlie
 	}
 	err := inOrder(ctx, framesAhead, frames(s), stream.Frame.Extents, func(list []stream.Extent) error {
 		for _, x := range list {
+			if x.Lost && !marksLost {
+				return errCannotLose
+			}
 			if err := write(ctx, x); err != nil {
 				return err
 			}
@@ -186,7 +189,7 @@ type streamWriter struct {
 func (w *streamWriter) write(ctx context.Context, x stream.Extent) error {
 	const most = chunksAhead / 4 * placement.ChunkSize // bytes of one write
 	for x.Length > 0 {
-		part := stream.Extent{Offset: x.Offset, Length: min(x.Length, most)}
+		part := stream.Extent{Offset: x.Offset, Length: min(x.Length, most), Lost: x.Lost}
 		if x.Data != nil {
 			part.Data, x.Data = x.Data[:part.Length], x.Data[part.Length:]
 		}
@@ -223,6 +226,9 @@ func (w *streamWriter) write(ctx context.Context, x stream.Extent) error {
 }
 
 func writeExtent(v *volume.Volume, x stream.Extent) error {
+	if x.Lost {
+		return loseExtent(v, x)
+	}
 	done := make(chan error, 1)
 	if x.Data == nil {
 		v.Zero(x.Offset, x.Length, true, func(err error) { done <- err })

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -89,8 +90,13 @@ func unreadable(c *contents, bad *volume.MediumError) error {
 		return &api.Error{Kind: api.Unavailable, Message: what + ": their only copy is on a drive that is out of service",
 			Advice: "`petal cluster status` names the drive; try again when it is back"}
 	}
+	if bad.Final {
+		return &api.Error{Kind: api.Internal, Message: what + ": they are lost, and the receiver may have the only good copy of them",
+			Advice: "`petal status` lists the lost ranges; overwrite them from a host, then send a new snapshot"}
+	}
 	return &api.Error{Kind: api.Internal, Message: what + ": they are damaged, and no node that is up has a good copy",
-		Advice: "`petal scrub now --wait` lists all damaged blocks; overwrite them from a host, then use the disk or a new snapshot of it"}
+		Advice: "`petal scrub now --wait` lists all damaged blocks; overwrite them from a host, then use the disk or a new snapshot of it, " +
+			"or try again once `petal status` lists them as lost"}
 }
 
 // batches groups and splits ranges so that each batch fits into one frame.
@@ -124,23 +130,22 @@ func batches(in iter.Seq2[api.Range, error]) iter.Seq2[[]api.Range, error] {
 // pack reads and packs ranges. A full stream omits zeros, so nothing may be left to send; pack then returns
 // nil.
 func (c *contents) pack(ctx context.Context, batch []api.Range) (*stream.Packed, error) {
-	var data []byte
-	err := retry(ctx, streamTimeout, func() (err error) {
-		data, err = c.read(batch)
+	var list []stream.Extent
+	err := retry(ctx, streamTimeout, func() error {
+		data, err := c.read(batch)
+		if _, unreadable := errors.AsType[*volume.MediumError](err); unreadable {
+			list, err = c.extentsAround(batch...)
+			return err
+		}
+		for i := 0; err == nil && i < len(batch); i++ {
+			list, data = slices.AppendSeq(list, stream.Split(batch[i].Offset, data[:batch[i].Length])), data[batch[i].Length:]
+		}
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	var list []stream.Extent
-	for _, r := range batch {
-		for x := range stream.Split(r.Offset, data[:r.Length]) {
-			if x.Data != nil || c.since != nil {
-				list = append(list, x)
-			}
-		}
-		data = data[r.Length:]
-	}
+	list = slices.DeleteFunc(list, func(x stream.Extent) bool { return x.Data == nil && !x.Lost && c.since == nil })
 	if len(list) == 0 {
 		return nil, nil
 	}

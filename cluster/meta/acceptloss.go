@@ -98,7 +98,7 @@ func acceptLoss(n *State, c *metapb.AcceptLoss) error {
 	for _, b := range bricks {
 		v := n.nodes[b.Server]
 		if v != nil && !slices.Contains(c.Over, uint32(v.ID)) && !v.Absent(b.Number) && v.Brick(b.Number).Failed.IsZero() {
-			return refuse(ErrInUse, namedNodeThing(v.Name), "it may be alive and have the data", "see `petal cluster status`, and try again if the node stays down")
+			return refuse(ErrInUse, namedNodeThing(v.Name), "it may be alive and have the data", "try again if `petal cluster status` shows it as down")
 		}
 	}
 	names := someOf(BrickNames(n, bricks))

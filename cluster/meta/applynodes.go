@@ -235,6 +235,10 @@ func (n *State) checkRemovable(v *Node, thing string) error {
 	default:
 		advice = AdviceReplace(v) + "; to continue with fewer nodes, " + advice
 	}
+	if awaited := AwaitedBricks(n); n.Supports(ExactLoss) && slices.ContainsFunc(awaited, func(b placement.Brick) bool { return b.Server == v.ID }) {
+		advice = fmt.Sprintf("it may have the only good copy of some data, so bring it back into service and drain it; if it is permanently lost, "+
+			"run `petal cluster accept-loss %s`, and then remove it", v.Name)
+	}
 	if len(last) > 0 {
 		why = fmt.Sprintf("it has the last copy of %d of its %d links: data of %s would be lost", len(last), len(n.LinksOf(v.ID)), n.disksText(last))
 	}

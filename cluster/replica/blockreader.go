@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"errors"
 	"time"
 
 	"petal/cluster/brick"
@@ -223,7 +224,7 @@ func (x *blockReader) endLost(lost placement.Mask) {
 		x.restart()
 		return
 	}
-	t.op.Bad = lost
+	t.op.Bad, t.op.Cause = lost, Declared
 	t.reply(wire.Medium)
 }
 
@@ -271,6 +272,9 @@ func (x *blockReader) endIncomplete() {
 		return
 	}
 	t.op.Bad = x.lacking
+	if bad, ok := errors.AsType[*brick.MediumError](x.rd.Err); ok && bad.Cause != nil {
+		t.op.Cause = DriveError
+	}
 	l, key := t.l, t.op.Key
 	l.runLocked(func() { l.suspicions.add(l, key) })
 	if t.op.Kind == Read {

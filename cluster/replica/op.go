@@ -81,6 +81,15 @@ type Op struct {
 	Result
 }
 
+// Cause is the reason for the status Medium. It travels in the Code of a reply, where petal 0.2 sends Corrupt.
+type Cause uint8
+
+const (
+	Corrupt    Cause = iota // no copy matches its checksum
+	DriveError              // the head's drive has failed to read the blocks
+	Declared                // the blocks have lost seals, or lie in a gap
+)
+
 // Result is the outcome of an Op.
 type Result struct {
 	// Status is OK, or the reason for the failure:
@@ -100,9 +109,10 @@ type Result struct {
 	// some member. To learn the outcome, call Do again with the same ID, or call Cancel.
 	Status wire.Status
 	// Bufs holds the whole blocks that a Read touches, in order. The caller releases them.
-	Bufs cache.Refs
-	Bad  placement.Mask
-	At   uint32
+	Bufs  cache.Refs
+	Bad   placement.Mask
+	Cause Cause // why the blocks in Bad cannot be read
+	At    uint32
 	// Head and VerHere are set for Redirect. Head is the node to ask instead, or 0 if unknown. VerHere is the
 	// link's version on this node.
 	Head    placement.NodeID

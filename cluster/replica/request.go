@@ -82,7 +82,7 @@ func (r *request) answer() {
 	m := &r.reply
 	*m = wire.Message{
 		Kind: wire.Reply, Status: r.Status, Op: r.ID, Ver: r.VerHere, VVer: r.VVerHere, From: r.From, To: r.To, Bad: r.Bad,
-		Load: r.Load, Head: r.Head, Data: m.Data[:0],
+		Code: uint8(r.Cause), Load: r.Load, Head: r.Head, Data: m.Data[:0],
 	}
 	if r.Status == wire.Miscompare {
 		m.From = r.At

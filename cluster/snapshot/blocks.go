@@ -74,7 +74,8 @@ type blockCopier struct {
 
 // copy copies a run, and removes blocks from r as they become durable. Blocks without a good copy are marked
 // as lost in the destination, so that the work can continue. However, copy returns the volume.MediumError
-// while an unavailable node may have the block, or while a node is too old to mark blocks.
+// while an unavailable node may have the block, until a drive has been failing to read it for
+// Times.Replace, or while a node is too old to mark blocks.
 func (c *blockCopier) copy(t *job.Task, r *blockRun) error {
 	for r.len > 0 {
 		err := c.copyPrefix(t, r)
@@ -85,7 +86,10 @@ func (c *blockCopier) copy(t *job.Task, r *blockRun) error {
 			before := blockRun{r.off, int(bad.Off - r.off)}
 			err = c.copy(t, &before)
 			r.advance(int(before.off - r.off))
-		case s.Supports(meta.MovingMerges) && !s.AwaitsCopies(c.gmap):
+		case bad.Final:
+			err = c.lose(t, r, bad)
+		case !s.Supports(meta.MovingMerges) || s.AwaitsCopies(c.gmap):
+		case !bad.Drive || c.m.driveErrors.lasted(failingBlock{c.gmap, bad.Off}, t.Now(), c.m.c.Times.Current().Replace):
 			err = c.confirmLoss(t, s, r)
 		}
 		if err != nil {
@@ -110,11 +114,16 @@ func (c *blockCopier) confirmLoss(t *job.Task, before *meta.State, r *blockRun) 
 	if bad.Off > r.off || c.m.c.State().Versions(c.gmap) != before.Versions(c.gmap) { // a member may have left meanwhile
 		return nil
 	}
+	c.m.c.Log.Error("blocks without a good copy stay unreadable after a merge or a copy", "offset", r.off, "bytes", min(int(bad.N), r.len))
+	return c.lose(t, r, bad)
+}
+
+// lose marks the unreadable blocks at the beginning of a run as lost in the destination, and removes them from the run.
+func (c *blockCopier) lose(t *job.Task, r *blockRun, bad *volume.MediumError) error {
 	lost := min(int(bad.N), r.len)
 	if err := t.Await(func(done func(error)) { c.to.Lose(r.off, lost, done) }); err != nil {
 		return err
 	}
-	c.m.c.Log.Error("blocks without a good copy stay unreadable after a merge or a copy", "offset", r.off, "bytes", lost)
 	if c.onLoss != nil {
 		if err := c.onLoss(t); err != nil {
 			return err

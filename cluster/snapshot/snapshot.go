@@ -67,6 +67,8 @@ type Manager struct {
 	reserved sync.Map      // the names of the temporary snapshots that requests to this node are using
 	merged   mergePosition // belongs to the merge that is running
 
+	driveErrors driveErrors
+
 	mu         sync.Mutex
 	sourceCuts map[meta.ID][]func() // for each disk, the offloaded copies that wait for a new snapshot to read from
 }

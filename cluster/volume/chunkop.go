@@ -286,7 +286,9 @@ func (p *chunkOp) mediumError() error {
 	first := bits.TrailingZeros16(bad)
 	count := bits.TrailingZeros16(^(bad >> first))
 	return &MediumError{
-		Off: uint64(p.span.chunk)*placement.ChunkSize + uint64(first)*placement.BlockSize,
-		N:   uint64(count) * placement.BlockSize,
+		Off:   uint64(p.span.chunk)*placement.ChunkSize + uint64(first)*placement.BlockSize,
+		N:     uint64(count) * placement.BlockSize,
+		Final: p.Cause == replica.Declared,
+		Drive: p.Cause == replica.DriveError,
 	}
 }

@@ -33,9 +33,14 @@ func (busyError) Busy() bool { return true }
 type MediumError struct {
 	Off, N  uint64 // byte range on the disk
 	Offline bool   // the brick with the only copy is not open, so the data may come back
+	Drive   bool   // a drive has failed to read the data, which may be temporary
+	Final   bool   // the data has been declared lost
 }
 
 func (e *MediumError) Error() string {
+	if e.Final {
+		return fmt.Sprintf("cluster: %d bytes at offset %d cannot be read: they are permanently lost", e.N, e.Off)
+	}
 	return fmt.Sprintf("cluster: %d bytes at offset %d cannot be read: they do not match their checksum", e.N, e.Off)
 }
 
@@ -50,7 +55,7 @@ func (e *MediumError) BadRange() (off, n uint64) { return e.Off, e.N }
 func clip(err error, from uint64) error {
 	e, ok := err.(*MediumError)
 	if ok && e.Off < from && from-e.Off < e.N {
-		return &MediumError{Off: from, N: e.N - (from - e.Off), Offline: e.Offline}
+		return &MediumError{Off: from, N: e.N - (from - e.Off), Offline: e.Offline, Drive: e.Drive, Final: e.Final}
 	}
 	return err
 }

@@ -358,8 +358,8 @@ func TestRoundTrip(t *testing.T) {
 			}
 		}
 	}
-	if n := reflect.TypeFor[api.Service]().NumMethod(); n != 66 {
-		t.Errorf("Service has %d methods; the list above was written for 66", n)
+	if n := reflect.TypeFor[api.Service]().NumMethod(); n != 67 {
+		t.Errorf("Service has %d methods; the list above was written for 67", n)
 	}
 }
 

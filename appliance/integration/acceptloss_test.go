@@ -1,0 +1,132 @@
+package integration
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"petal/appliance/api"
+	"petal/target/initiator"
+)
+
+// isMediumError reports whether a read of 4 KiB at an offset fails with MEDIUM ERROR.
+func isMediumError(t *testing.T, disk *initiator.Disk, offset uint64) bool {
+	t.Helper()
+	err := disk.Read(t.Context(), offset/512, make([]byte, 4096))
+	if err != nil && !strings.Contains(strings.ToUpper(err.Error()), "MEDIUM ERROR") {
+		t.Fatal(err)
+	}
+	return err != nil
+}
+
+// lossReport is the part of `petal cluster status --json` that concerns losses.
+type lossReport struct {
+	Lost       []api.LostData
+	Conditions []api.Condition
+	Scrub      api.Scrub
+}
+
+func (d *demo) awaitLoss(what string, ok func(lossReport) bool) (r lossReport) {
+	d.t.Helper()
+	eventually(d.t, healLimit, what, func() bool {
+		r = lossReport{}
+		return json.Unmarshal([]byte(d.at(1, "cluster", "status", "--json").stdout), &r) == nil && ok(r)
+	})
+	return r
+}
+
+// TestAcceptLoss corrupts a block of a mirror on one node and loses the node with its other copy, together with a part of a
+// striped disk. It follows the advice of the status, under a verified load, until the node is removed and the cluster is healthy.
+func TestAcceptLoss(t *testing.T) {
+	const size, every = 8 << 20, 1 << 20
+	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--scale", "0.5", "--unsupervised")
+	d.well("disk", "create", "data", "--size", "8MiB", "--scheme", "mirror", "--open")
+	d.well("disk", "create", "single", "--size", "8MiB", "--scheme", "stripe", "--open")
+	data, single := d.diskNamed(1, "data"), d.diskNamed(1, "single")
+	content := func(offset uint64) []byte { return bytes.Repeat(fmt.Appendf(nil, "offset %08d ", offset), 256) }
+	var damaged []api.LostRange
+	for offset := uint64(0); offset < size; offset += every {
+		if err := data.Write(t.Context(), offset/512, content(offset)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	d.play("stop", 2) // it destages the blocks, and forgets its cache
+	holds := func(node int, offset uint64) bool {
+		text, _ := os.ReadFile(filepath.Join(d.dir, fmt.Sprint("n", node), "brick", "data", "00000000"))
+		return bytes.Contains(text, content(offset))
+	}
+	for offset := uint64(0); offset < size; offset += every { // those that n1 does not have stay lost
+		if holds(2, offset) {
+			flipBit(t, filepath.Join(d.dir, "n2", "brick"), content(offset))
+			damaged = append(damaged, api.LostRange{Offset: offset, Length: 4096})
+		}
+	}
+	d.play("start", 2)
+	d.awaitHealthy()
+	l := d.loadOn(1, 2)
+	d.play("kill", 3)
+	d.awaitHealth(1, "n3 is down", func(h api.Health) bool { return h.State == api.DiskDegraded })
+	d.well("node", "drain", "n3")
+
+	var awaited api.Condition
+	d.awaitLoss("the status reports the damage", func(r lossReport) bool {
+		i := slices.IndexFunc(r.Conditions, func(c api.Condition) bool { return c.Code == "copy-awaited" })
+		if i >= 0 {
+			awaited = r.Conditions[i]
+		}
+		return i >= 0 && r.Scrub.Lost > 0 && len(r.Lost) > 0 && slices.Equal(r.Lost[0].Awaited, []string{"node n3"})
+	})
+	if text := d.at(1, "cluster", "status").stdout; strings.Contains(text, "replace its drive") || !strings.Contains(text, "waiting for node n3") {
+		t.Errorf("the status is\n%s", text)
+	}
+	command := strings.Fields(awaited.Fixes[len(awaited.Fixes)-1].Command)[1:]
+	if plan := d.well(append(command, "--dry-run")...); !strings.Contains(plan, "of disk single (8") || !strings.Contains(plan, "copies are damaged") {
+		t.Errorf("the forecast is\n%s", plan)
+	}
+	d.refuses(1, 5, []string{"no data that is out of service"}, "cluster", "accept-loss", "n2")
+	d.well(command...)
+	d.well("node", "drain", "n3", "--wait")
+	d.well("node", "remove", "n3")
+	l.flows()
+
+	data, single = d.diskNamed(1, "data"), d.diskNamed(1, "single")
+	lost := slices.DeleteFunc(damaged, func(r api.LostRange) bool { return !isMediumError(t, data, r.Offset) })
+	r := d.awaitLoss("the status lists the final loss", func(r lossReport) bool {
+		return len(r.Lost) == 2 && r.Lost[0].Awaited == nil && slices.Equal(r.Lost[0].Ranges, lost) && r.Scrub.Awaited == 0
+	})
+	d.well("snapshot", "create", "data@lossy")
+	file := filepath.Join(t.TempDir(), "stream")
+	eventually(t, healLimit, "the snapshot is sent", func() bool { return d.at(1, "snapshot", "send", "data@lossy", "--output", file).status == 0 })
+	d.well("snapshot", "receive", file, "received", "--open")
+	received := d.diskNamed(1, "received")
+	for offset := uint64(0); offset < size; offset += every {
+		if isMediumError(t, received, offset) != slices.Contains(lost, api.LostRange{Offset: offset, Length: 4096}) {
+			t.Errorf("the received disk differs at offset %d", offset)
+		}
+	}
+	d.refuses(1, 1, []string{"--zero-lost"}, "disk", "export", "single", filepath.Join(t.TempDir(), "single.img"))
+	d.well("disk", "export", "single", filepath.Join(t.TempDir(), "single.img"), "--zero-lost")
+	d.well("disk", "delete", "received", "--snapshots", "--force")
+	d.well("snapshot", "delete", "data@lossy")
+
+	for i, disk := range []*initiator.Disk{data, single} {
+		for _, x := range r.Lost[i].Ranges {
+			if !isMediumError(t, disk, x.Offset) {
+				t.Errorf("disk %s is readable at offset %d", r.Lost[i].Disk, x.Offset)
+			}
+			for at := x.Offset; at < x.Offset+x.Length; at += every / 4 {
+				if err := disk.Write(t.Context(), at/512, make([]byte, min(every/4, x.Offset+x.Length-at))); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+	}
+	d.awaitLoss("nothing is lost", func(r lossReport) bool { return len(r.Lost) == 0 && r.Scrub.Lost == 0 })
+	l.finish()
+	eventually(t, healLimit, "all disks are healthy", func() bool { return len(d.status().Unhealthy) == 0 })
+}

@@ -1,0 +1,49 @@
+package snapshot
+
+import (
+	"maps"
+	"sync"
+	"time"
+)
+
+const (
+	driveErrorsMax = 4096
+	// driveErrorsKept is the time after which a block that has not failed again is forgotten, as a multiple of the wait.
+	driveErrorsKept = 12
+)
+
+// driveErrors remembers since when drives have been failing to read blocks. Unlike a wrong checksum, such an error often ends,
+// for example when a cable is replaced. The zero value is ready for use, and is safe for concurrent use.
+type driveErrors struct {
+	mu     sync.Mutex
+	blocks map[failingBlock]failures
+}
+
+type failingBlock struct {
+	gmap uint32
+	off  uint64 // bytes
+}
+
+type failures struct{ first, last time.Duration }
+
+// lasted records a failed read, and reports whether the block has been failing for at least wait.
+func (x *driveErrors) lasted(b failingBlock, now, wait time.Duration) bool {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	maps.DeleteFunc(x.blocks, func(_ failingBlock, f failures) bool { return now-f.last > driveErrorsKept*wait })
+	f, known := x.blocks[b]
+	if !known {
+		f.first = now
+	}
+	if f.last = now; x.blocks == nil {
+		x.blocks = map[failingBlock]failures{}
+	}
+	if now-f.first >= wait {
+		delete(x.blocks, b)
+		return true
+	}
+	if known || len(x.blocks) < driveErrorsMax {
+		x.blocks[b] = f
+	}
+	return false
+}
