@@ -5,6 +5,7 @@ import (
 
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/peer"
 )
 
 // claimAddresses adjusts the Start command of a node whose address differs from the recorded one. The address
@@ -18,7 +19,7 @@ func claimAddresses(b *base, s *meta.State, cmd *metapb.Start) {
 	holds := func(v *meta.Node) bool { return v.ID != b.self && slices.Contains(v.Addresses, addr) }
 	recorded := slices.ContainsFunc(s.Nodes(), holds)
 	if t, ok := b.net.(*tcp); ok && recorded {
-		if v := s.Node(t.Identify(b.ctx, addr)); v != nil && holds(v) {
+		if v := s.Node(peer.Identify(b.ctx, t.Peers, addr)); v != nil && holds(v) {
 			return
 		}
 	}

@@ -14,7 +14,7 @@ import (
 // locateAlways finds members that have swapped or rotated their addresses. The cluster state records a new
 // address only when a majority is connected, so the nodes must find each other without it. While a member is
 // not connected, locateAlways asks who answers at the other addresses that the cluster has recorded.
-func (p *Peers) locateAlways() {
+func locateAlways(p *Peers) {
 	for {
 		tick := make(chan struct{})
 		timer := p.opt.Clock.AfterFunc(p.opt.inquiry(), func() { close(tick) })
@@ -26,7 +26,7 @@ func (p *Peers) locateAlways() {
 		}
 		var wg sync.WaitGroup
 		for _, addr := range unexplained(p) {
-			wg.Go(func() { recordFound(p, p.Identify(p.ctx, addr), addr) })
+			wg.Go(func() { recordFound(p, Identify(p.ctx, p, addr), addr) })
 		}
 		wg.Wait()
 	}
@@ -69,7 +69,7 @@ func recordFound(p *Peers, id placement.NodeID, addr string) {
 
 // Identify returns the node of this cluster that answers at an address, or 0 if none does. It sends a Hello
 // that is addressed to this node itself, which every node refuses with its own number.
-func (p *Peers) Identify(ctx context.Context, addr string) placement.NodeID {
+func Identify(ctx context.Context, p *Peers, addr string) placement.NodeID {
 	ctx, cancel := context.WithTimeout(ctx, p.opt.handshake())
 	defer cancel()
 	raw, err := p.opt.Dial(ctx, addr)
