@@ -182,7 +182,8 @@ func (r *report) judgeDrive(d drive) {
 		r.add(notDurable, advice(remount("nobarrier or barrier=0")),
 			"%s is mounted without barriers, so a power failure can lose acknowledged writes", d.path)
 	case has("data=journal"):
-		r.add(fileSystemUnusual, advice(remount("data=journal")), "%s is mounted with data=journal, which writes all data twice and disables direct I/O", d.path)
+		r.add(fileSystemUnusual, advice(remount("data=journal")),
+			"%s is mounted with data=journal, which writes all data twice and disables direct I/O", d.path)
 	case kind != "" && kind != "xfs" && kind != "ext4":
 		r.add(fileSystemUnusual, advice(move), "%s is on %s, on which petal has not been tested", d.path, kind)
 	}
