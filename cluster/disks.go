@@ -36,7 +36,8 @@ type DiskSpec struct {
 
 	// Copy creates an independent copy instead of a clone. FromSnapshot may then be empty, and Scheme
 	// applies. The data is copied in the background; see meta.DiskCopy. With Replaces, the disk FromDisk
-	// switches to the copy when that is complete, and the new disk disappears.
+	// switches to the copy when that is complete, and the new disk disappears. Its snapshots switch too, if
+	// all nodes have meta.Conversions.
 	Copy, Replaces bool
 }
 
@@ -47,6 +48,7 @@ func (n *Node) CreateDisk(ctx context.Context, spec DiskSpec) (*meta.Disk, error
 		ReadOnly: spec.ReadOnly, CreatedUnix: n.env.Wall().Unix(), Target: spec.Target, AutoLun: spec.LUN == nil,
 		Scheme: spec.Scheme, Links: n.State().NewLinks(),
 		FromDisk: spec.FromDisk, FromSnapshot: spec.FromSnapshot, Acl: spec.ACL, Replica: spec.Replica, Copy: spec.Copy, Replaces: spec.Replaces}
+	cmd.WithSnapshots = spec.Replaces && n.State().Supports(meta.Conversions)
 	if spec.LUN != nil {
 		cmd.Lun = uint32(*spec.LUN)
 	}

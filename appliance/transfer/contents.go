@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"time"
 
 	"petal/appliance/api"
 	"petal/appliance/apierr"
@@ -64,15 +65,10 @@ func (c *contents) sinceEpoch() (placement.Epoch, error) {
 	if d == nil || since == nil || since.Cut != c.since.Cut {
 		return 0, apierr.NoSnapshot(c.disk.Name, c.since.Name)
 	}
-	family, at := d.Family, d.Epoch
-	if c.snapshot != nil {
-		if now := state.Snapshot(d.ID, c.snapshot.Name); now != nil {
-			family, at = now.Family, now.Epoch
-		}
-	}
+	family, at := c.location(state)
 	if since.Family != family {
 		return 0, &api.Error{Kind: api.Invalid,
-			Message: fmt.Sprintf("the changes since %s@%s are unknown: the disk was flattened or got another scheme after that snapshot", d.Name, since.Name),
+			Message: fmt.Sprintf("the changes since %s@%s are unknown: the disk was flattened or got another scheme without that snapshot", d.Name, since.Name),
 			Advice:  "send the whole snapshot, or name a later base snapshot from `petal snapshot list`"}
 	}
 	if !slices.Contains(state.Family(family).Lineage(at), since.Epoch) {
@@ -83,6 +79,44 @@ func (c *contents) sinceEpoch() (placement.Epoch, error) {
 	return since.Epoch, nil
 }
 
+// location returns the family and the epoch of the selected snapshot or disk. They are 0 if the disk is deleted.
+func (c *contents) location(s *meta.State) (placement.Family, placement.Epoch) {
+	if c.snapshot != nil {
+		if now := s.Snapshot(c.disk.ID, c.snapshot.Name); now != nil {
+			return now.Family, now.Epoch
+		}
+	}
+	if d := s.DiskByID(c.disk.ID); d != nil {
+		return d.Family, d.Epoch
+	}
+	return 0, 0
+}
+
+var errConverted = errors.New("the disk is switching to another scheme or placement")
+
+// query calls ask, which reads or lists c.volume, and repeats it while it fails temporarily, until the timeout.
+// It also repeats ask if a conversion has moved the contents to another family in the meantime. Epochs have
+// other numbers there, and a node that is not aware of the switch may have answered from epochs that are
+// already being merged.
+func (c *contents) query(ctx context.Context, timeout time.Duration, ask func() error) error {
+	return retry(ctx, timeout, func() error {
+		before, _ := c.location(c.node.State())
+		opened := c.volume.Family()
+		if err := ask(); err != nil {
+			return err
+		}
+		if c.node.State().CopyOf(c.disk.ID) != nil {
+			if err := c.node.Sync(ctx); err != nil {
+				return err
+			}
+		}
+		if after, _ := c.location(c.node.State()); after != before || opened != before {
+			return errConverted
+		}
+		return nil
+	})
+}
+
 // changed lists the selected ranges in ascending order, beginning at offset from. Ranges consist of whole 4
 // KiB blocks, except at the end of the disk. Adjacent ranges are not always joined.
 func (c *contents) changed(ctx context.Context, from uint64) iter.Seq2[api.Range, error] {
@@ -91,7 +125,7 @@ func (c *contents) changed(ctx context.Context, from uint64) iter.Seq2[api.Range
 		for at := placement.Chunk(from / placement.ChunkSize); uint64(at)*placement.ChunkSize < size; {
 			var blocks iter.Seq[api.Range]
 			var next placement.Chunk
-			err := retry(ctx, listTimeout, func() (err error) {
+			err := c.query(ctx, listTimeout, func() (err error) {
 				blocks, next, err = c.changedBlocks(ctx, at, size)
 				return err
 			})
@@ -171,7 +205,7 @@ func Changes(ctx context.Context, node *cluster.Node, disk string, of api.Conten
 		return err
 	}
 	zeros := func(r api.Range) (list []api.Range, err error) {
-		err = retry(ctx, listTimeout, func() (err error) {
+		err = c.query(ctx, listTimeout, func() (err error) {
 			list, err = c.zeros(r)
 			return err
 		})

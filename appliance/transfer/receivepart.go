@@ -33,6 +33,11 @@ func (in *receiving) writePart(ctx context.Context, s *stream.Reader) error {
 			return err
 		}
 	}
+	if in.predatesConversion(in.Node.State().Disk(in.part)) {
+		if err := in.DropParts(ctx, in.name, ""); err != nil {
+			return err
+		}
+	}
 	part := in.Node.State().Disk(in.part)
 	if part != nil && !in.isImport() && (in.Node.State().Snapshot(part.ID, cmp.Or(in.h.Snapshot, completeName)) != nil || in.alreadyReceived()) {
 		return nil
@@ -71,6 +76,12 @@ func (in *receiving) writePart(ctx context.Context, s *stream.Reader) error {
 	return err
 }
 
+// predatesConversion reports whether a part, which may be nil, was cloned from the base snapshot before that
+// moved to another family. The disk cannot take over the contents of such a part.
+func (in *receiving) predatesConversion(part *meta.Disk) bool {
+	return part != nil && in.base != nil && part.Family != in.base.Family
+}
+
 func (in *receiving) resizePart(ctx context.Context, size uint64) error {
 	part := in.Node.State().Disk(in.part)
 	if part == nil {
@@ -96,7 +107,7 @@ func (r *Receiver) Reached(ctx context.Context, disk string, of api.Reached) (ap
 	if of.Since != "" && d != nil {
 		in.base = in.findBase(state, d)
 	}
-	if part == nil || of.Since != "" && in.base == nil {
+	if part == nil || of.Since != "" && in.base == nil || in.predatesConversion(part) {
 		return api.Offset{}, nil
 	}
 	if len(state.Snapshots(part.ID)) > 0 {

@@ -131,7 +131,8 @@ func batches(in iter.Seq2[api.Range, error]) iter.Seq2[[]api.Range, error] {
 // nil.
 func (c *contents) pack(ctx context.Context, batch []api.Range) (*stream.Packed, error) {
 	var list []stream.Extent
-	err := retry(ctx, streamTimeout, func() error {
+	err := c.query(ctx, streamTimeout, func() error {
+		list = nil
 		data, err := c.read(batch)
 		if _, unreadable := errors.AsType[*volume.MediumError](err); unreadable {
 			list, err = c.extentsAround(batch...)

@@ -93,6 +93,7 @@ var commands = commandTable(
 	row(4, brickResponds),
 	row(4, (*State).renameSnapshot),
 	row(4, replaceNode),
+	row(4, advanceConversion),
 )
 
 // releaseOfFields returns the release that introduced the newest field which msg sets. It returns 0 if msg sets
@@ -102,7 +103,7 @@ func releaseOfFields(msg proto.Message) uint32 {
 	switch c := msg.(type) {
 	case *metapb.CreateDisk:
 		in3 = len(c.Acl) > 0 || c.Copy || strings.HasPrefix(c.Scheme, "parity")
-		in4 = c.Guard != nil || len(c.Mask) > 0 || c.TargetExists
+		in4 = c.Guard != nil || len(c.Mask) > 0 || c.TargetExists || c.WithSnapshots
 	case *metapb.MapLun:
 		in3, in4 = c.Make || len(c.Mask) > 0, c.Guard != nil
 	case *metapb.UpdateDisk:

@@ -26,10 +26,12 @@ type DiskCopy struct {
 	Replaces bool
 	ReadOnly bool // the disk becomes read-only when it is complete
 
-	Run   uint64 // incremented when a node takes over the copy; only the latest run may continue
+	Run   uint64 // incremented when a node takes over the copy or a conversion advances; only the latest run may continue
 	Pass  uint32 // starts at 1
 	At    uint64 // progress of the pass, as an offset in bytes
 	Waits string // why the copy is waiting; empty if it is running
+
+	Conversion *Conversion // nil if the snapshots of Of stay in their family; replaced, not modified
 }
 
 // copyLabel is the prefix of the labels of snapshots that a copy creates.
@@ -54,6 +56,9 @@ func (d *Disk) PassSnapshot(pass uint32) string {
 
 // reads reports whether the current pass of the copy d reads the snapshot or the changes since it.
 func (d *Disk) reads(snapshot string) bool {
+	if at := d.Copy.Conversion; at != nil && (snapshot == at.Base || snapshot == at.Next) {
+		return true
+	}
 	return snapshot == d.PassSnapshot(d.Copy.Pass) || d.Copy.Pass > 1 && snapshot == d.PassSnapshot(d.Copy.Pass-1)
 }
 
@@ -93,10 +98,10 @@ func (s *State) NeedlessSnapshots(now time.Time) (out []*Snapshot) {
 	return out
 }
 
-// readByCopy reports whether a copy of the snapshot's disk still needs the snapshot.
+// readByCopy reports whether a copy of the snapshot's disk still needs the snapshot, or the snapshot is a twin.
 func (s *State) readByCopy(x *Snapshot) bool {
 	d := s.CopyOf(x.Disk)
-	return d != nil && d.reads(x.Name)
+	return d != nil && d.reads(x.Name) || s.disks.get(x.Disk).Copy != nil
 }
 
 // TakenOver reports whether the node that began to copy in state x must stop writing, because another node
@@ -146,6 +151,9 @@ func (n *State) copyDisk(c *metapb.CreateDisk) (*Disk, error) {
 		}
 	}
 	d.Copy = &DiskCopy{Of: from.ID, Snapshot: c.FromSnapshot, Replaces: c.Replaces, ReadOnly: c.ReadOnly, Pass: 1}
+	if c.WithSnapshots && c.Replaces && c.FromSnapshot == "" {
+		beginConversion(n, d)
+	}
 	return d, nil
 }
 
@@ -165,7 +173,7 @@ func (n *State) resizeReplacement(d *Disk, size uint64) error {
 		return beingCopied(diskThing(d.Name), x)
 	}
 	nd := *x
-	nd.Size = size
+	nd.Size = max(x.Size, size)
 	n.disks.set(nd.ID, &nd)
 	return nil
 }
@@ -178,15 +186,24 @@ func (d *Disk) checkWhole() error {
 	return refuse(ErrNotYet, diskThing(d.Name), "it is still being copied", "`petal disk show "+d.Name+"` shows the progress")
 }
 
+// copyInRun returns a modifiable copy of an unfinished copy, provided that run is its current run.
+func copyInRun(n *State, disk []byte, run uint64) (*Disk, error) {
+	id, err := idOf(disk, "disk id")
+	if err != nil {
+		return nil, err
+	}
+	d := n.disks.get(id)
+	if d == nil || d.Copy == nil || d.Copy.Run != run {
+		return nil, refuse(ErrStale, fmt.Sprintf("disk copy %x", id), "it is complete or deleted, or another node has taken it over", "")
+	}
+	return new(*d), nil
+}
+
 // stepCopy records the start, the progress or the completion of a copy.
 func (n *State) stepCopy(c *metapb.StepCopy) error {
-	id, err := idOf(c.Disk, "disk id")
+	old, err := copyInRun(n, c.Disk, c.Run)
 	if err != nil {
 		return err
-	}
-	old := n.disks.get(id)
-	if old == nil || old.Copy == nil || old.Copy.Run != c.Run {
-		return refuse(ErrStale, fmt.Sprintf("disk copy %x", id), "it is complete or deleted, or another node has taken it over", "")
 	}
 	d, x := *old, *old.Copy
 	d.Copy = &x
@@ -207,7 +224,7 @@ func (n *State) stepCopy(c *metapb.StepCopy) error {
 			n.event("disk.copy-waiting", AboutDisk(&d), "the copy to disk %s is waiting: %s", d.Name, c.Waits)
 		}
 		x.Pass, x.At, x.Waits = max(1, c.Pass), min(c.At, d.Size), truncate(c.Waits)
-		n.disks.set(id, &d)
+		n.disks.set(d.ID, &d)
 		if x.Pass > old.Copy.Pass || x.Waits != "" { // a waiting copy must not keep slowing hosts
 			n.slowWrites(x.Of, slowedOf(c.SlowedUs))
 		}
@@ -244,14 +261,16 @@ func (x *DiskCopy) encode() *metapb.DiskCopy {
 	if x == nil {
 		return nil
 	}
-	return &metapb.DiskCopy{Of: x.Of[:], Snapshot: x.Snapshot, Replaces: x.Replaces, ReadOnly: x.ReadOnly, Run: x.Run, Pass: x.Pass, At: x.At, Waits: x.Waits}
+	return &metapb.DiskCopy{Of: x.Of[:], Snapshot: x.Snapshot, Replaces: x.Replaces, ReadOnly: x.ReadOnly, Run: x.Run, Pass: x.Pass, At: x.At, Waits: x.Waits,
+		Conversion: x.Conversion.encode()}
 }
 
 func (s *State) decodeCopy(d *Disk, p *metapb.DiskCopy) (err error) {
 	if p == nil {
 		return nil
 	}
-	x := &DiskCopy{Snapshot: p.Snapshot, Replaces: p.Replaces, ReadOnly: p.ReadOnly, Run: p.Run, Pass: p.Pass, At: p.At, Waits: p.Waits}
+	x := &DiskCopy{Snapshot: p.Snapshot, Replaces: p.Replaces, ReadOnly: p.ReadOnly, Run: p.Run, Pass: p.Pass, At: p.At, Waits: p.Waits,
+		Conversion: conversionOf(p.Conversion)}
 	if x.Of, err = idOf(p.Of, "disk id"); err != nil {
 		return err
 	}
@@ -298,7 +317,7 @@ func (s *State) TemporarySnapshots() (out []*Snapshot) {
 //	barriers          again
 //	Cut, become       the disk takes over the family and the epoch of the copy
 //
-// The old family remains for the disk's snapshots. See docs/internals/protocol.md, Disk copies.
+// The old family remains for clones, and for the snapshots that are not converted. See docs/internals/protocol.md, Disk copies.
 
 // CheckSwitch checks that the disk d can switch to the data of the disk to.
 func (n *State) CheckSwitch(d, to *Disk) error {
@@ -309,12 +328,12 @@ func (n *State) CheckSwitch(d, to *Disk) error {
 		return RefuseReplica(d)
 	case to.Replica:
 		return RefuseReplica(to)
-	case to.Size != d.Size || to.BlockSize != d.BlockSize:
+	case to.Size < d.Size || to.Size > d.Size && !to.converts(d.ID) || to.BlockSize != d.BlockSize:
 		why := fmt.Sprintf("it has %d bytes in blocks of %d, and %s has %d in blocks of %d", to.Size, to.BlockSize, diskThing(d.Name), d.Size, d.BlockSize)
 		return refuse(ErrInvalid, diskThing(to.Name), why, "give the copy the same size as the disk")
 	case len(n.Exports(to.ID)) > 0:
 		return refuse(ErrInUse, diskThing(to.Name), "it is exported to hosts", "unmap it: `petal target unmap`")
-	case len(n.Snapshots(to.ID)) > 0:
+	case len(n.Snapshots(to.ID)) > 0 && !to.converts(d.ID):
 		return refuse(ErrInUse, diskThing(to.Name), "it has snapshots", "delete them: `petal snapshot delete`")
 	case !d.LostSince.IsZero():
 		return refuse(ErrInvalid, diskThing(d.Name), "it has lost data permanently, and a copy would hide that",
@@ -338,6 +357,11 @@ func (n *State) switchDisk(d *Disk, other []byte, h Hold) error {
 	}
 	if err := n.CheckSwitch(d, to); err != nil {
 		return err
+	}
+	if to.converts(d.ID) {
+		if err := finishConversion(n, to); err != nil {
+			return err
+		}
 	}
 	n.dropSnapshots(d.asSnapshot())
 	d.Family, d.Epoch, d.FirstEpoch, d.VVer = to.Family, to.Epoch, to.FirstEpoch, max(d.VVer, to.VVer)+1

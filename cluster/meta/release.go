@@ -79,6 +79,7 @@ const (
 	ExactLoss          Feature = 4 // bricks can be given up, disks have gaps, and heads list the lost blocks
 	LazyEpochs         Feature = 4 // deleted epochs are removed even while a node is down
 	DiskHistories      Feature = 4 // MaxSnapshots applies to each disk, not to a family, and deleted snapshots do not count
+	Conversions        Feature = 4 // a change of scheme or a flatten includes the disk's snapshots
 	ClockChecks        Feature = 4 // a time in the future is taken to come from a wrong clock
 	NoDowngrade        Feature = 4 // a node cannot join or start with an older release than the cluster has
 	Replacements       Feature = 4 // another machine can take the place of a dead node

@@ -1,7 +1,6 @@
 package meta
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -150,9 +149,7 @@ func (x *Schedule) Command() *metapb.Schedule {
 func (s *State) Scheduled(disk ID, name string) []*Snapshot {
 	label := ScheduleLabel + name
 	all := slices.DeleteFunc(s.Snapshots(disk), func(x *Snapshot) bool { return !slices.Contains(x.Labels, label) })
-	slices.SortFunc(all, func(a, b *Snapshot) int {
-		return cmp.Or(cmp.Compare(b.Family, a.Family), cmp.Compare(cmp.Or(b.First, b.Epoch), cmp.Or(a.First, a.Epoch)))
-	})
+	slices.SortFunc(all, func(a, b *Snapshot) int { return byCreation(b, a) })
 	return all
 }
 

@@ -304,18 +304,21 @@ func (n *State) CheckCut(d *Disk, snapshot, backTo string) error {
 		case back == nil:
 			return noSnapshot(d.Name, backTo)
 		case back.Family != d.Family:
+			advice := "clone the snapshot instead: `petal snapshot clone`"
+			if back.Convertible() && !d.Replica && n.Supports(Conversions) {
+				advice = fmt.Sprintf("first convert it with `petal disk set %s --scheme %s`, or %s", d.Name, n.gmaps[n.Family(d.Family).GMap].Scheme, advice)
+			}
 			return refuse(ErrInvalid, snapshotThing(d.Name, backTo),
-				"the disk has since been copied to another scheme or placement, and cannot be rolled back to it",
-				"clone the snapshot instead: `petal snapshot clone`")
+				"the disk was flattened or got another scheme without this snapshot, and cannot be rolled back to it", advice)
 		}
 	}
 	if x := n.replacement(d.ID); x != nil && backTo != "" {
 		return beingCopied(diskThing(d.Name), x)
 	}
-	if snapshot == "" {
+	if snapshot == "" && backTo == "" {
 		return nil
 	}
-	if err := d.checkWhole(); err != nil {
+	if err := d.checkWhole(); err != nil || snapshot == "" {
 		return err
 	}
 	if n.Snapshot(d.ID, snapshot) != nil {
@@ -324,7 +327,7 @@ func (n *State) CheckCut(d *Disk, snapshot, backTo string) error {
 	return CheckSnapshotName(snapshot)
 }
 
-// cutDisk ends the current epoch of a disk and starts a new one.
+// cutDisk checks and performs the part of a cut that concerns one disk.
 func (n *State) cutDisk(d *Disk, c *metapb.CutDisk, cut ID, labels []string) error {
 	if err := n.adoptSnapshot(d, c); err != nil {
 		return err
@@ -341,6 +344,11 @@ func (n *State) cutDisk(d *Disk, c *metapb.CutDisk, cut ID, labels []string) err
 			return err
 		}
 	}
+	return endEpoch(n, d, c, cut, labels)
+}
+
+// endEpoch ends the current epoch of d, which must be a modifiable copy, and starts a new one.
+func endEpoch(n *State, d *Disk, c *metapb.CutDisk, cut ID, labels []string) error {
 	parent, old := d.Epoch, *d
 	if c.BackTo != "" {
 		back := n.Snapshot(d.ID, c.BackTo)
@@ -376,7 +384,7 @@ func (n *State) adoptSnapshot(d *Disk, c *metapb.CutDisk) error {
 		return err
 	}
 	old := n.Snapshot(id, c.BackTo)
-	if old == nil || old.Family != d.Family {
+	if old == nil || old.Family != d.Family || n.disks.get(id).Copy != nil || n.CopyOf(id).converts(id) {
 		return refuse(ErrNotFound, fmt.Sprintf("snapshot %q for disk %q", c.BackTo, d.Name), "", "")
 	}
 	if err := n.CheckCut(d, c.BackTo, ""); err != nil {
@@ -416,13 +424,18 @@ func (n *State) deleteSnapshot(c *metapb.DeleteSnapshot) error {
 		return refuse(ErrInUse, snapshotThing(d.Name, c.Name), "the next snapshot that is sent to "+x.To[0]+" builds on it",
 			"wait until a later snapshot has been replicated, or run `petal replicate delete "+d.Name+"`")
 	}
-	if x := n.CopyOf(d.ID); x != nil && x.reads(c.Name) {
+	switch x := n.CopyOf(d.ID); {
+	case d.Copy != nil: // the snapshot is a twin
+		return d.checkWhole()
+	case x.converts(d.ID) && !snap.Internal():
+		withdrawSnapshot(n, x, snap)
+	case x != nil && x.reads(c.Name):
 		return beingCopied(snapshotThing(d.Name, c.Name), x)
-	}
-	if n.endReferences(snap) {
+	case n.endReferences(snap):
 		return nil
+	default:
+		n.dropSnapshots(snap)
 	}
-	n.dropSnapshots(snap)
 	if !slices.ContainsFunc(snap.Labels, IsAutomatic) {
 		n.event("snapshot.deleted", AboutDisk(d), "deleted snapshot %s of disk %s", c.Name, d.Name)
 	}
@@ -524,7 +537,7 @@ func (n *State) renameSnapshot(c *metapb.RenameSnapshot) error {
 		return err
 	}
 	switch copied := n.CopyOf(d.ID); {
-	case copied != nil && copied.reads(c.Name):
+	case copied != nil && copied.reads(c.Name), copied.converts(d.ID):
 		return beingCopied(snapshotThing(d.Name, c.Name), copied)
 	case old.Internal():
 		return refuse(ErrInUse, snapshotThing(d.Name, c.Name), "petal uses it for a copy", "wait until the copy is complete")

@@ -207,19 +207,45 @@ func passSnapshot(s *meta.State, d *meta.Disk, pass uint32) (*meta.Snapshot, err
 	return nil, fmt.Errorf("snapshot %s has been deleted: delete the copy, and start it again", d.PassSnapshot(pass))
 }
 
-// pass copies the data of a pass's snapshot, starting at the offset begin. Passes after the first copy only
-// the changes since the previous one. The position is recorded every 1.5 Times.Lease, so that another node
-// can continue.
+// reading returns the current state, and two snapshots in it: the copy has the contents of base, and is to get
+// those of next. base is nil for the first snapshot.
+func (c *copier) reading(pass uint32) (s *meta.State, base, next *meta.Snapshot, err error) {
+	s = c.m.c.State()
+	d := s.DiskByID(c.id)
+	switch {
+	case d == nil || d.Copy == nil || d.Copy.Run != c.run:
+		return nil, nil, nil, job.ErrInterrupted
+	case d.Copy.Conversion != nil:
+		return s, s.Snapshot(d.Copy.Of, d.Copy.Conversion.Base), s.Snapshot(d.Copy.Of, d.Copy.Conversion.Next), nil
+	case pass > 1:
+		if base, err = passSnapshot(s, d, pass-1); err != nil {
+			return nil, nil, nil, err
+		}
+	}
+	next, err = passSnapshot(s, d, pass)
+	return s, base, next, err
+}
+
+// pass gives the copy the contents of a pass's snapshot. begin is the offset that an earlier attempt has reached.
 func (c *copier) pass(t *job.Task, d *meta.Disk, pass uint32, begin uint64) error {
-	blocks, err := c.open(d, pass)
+	c.copied.Store(0)
+	if d.Copy.Conversion != nil {
+		return c.convert(t, pass)
+	}
+	return c.copyChanges(t, pass, begin)
+}
+
+// copyChanges copies the differences between the snapshots that reading returns, starting at the offset begin.
+// The position is recorded every 1.5 Times.Lease, so that another node can continue.
+func (c *copier) copyChanges(t *job.Task, pass uint32, begin uint64) error {
+	blocks, err := c.open(pass)
 	if err != nil {
 		return err
 	}
-	c.copied.Store(0)
 	interval, size := 3*c.m.c.Times.Current().Lease/2, blocks.from.Size()
 	due := t.Now() + interval
 	for p := (page{next: placement.Chunk(begin / placement.ChunkSize)}); uint64(p.next)*placement.ChunkSize < size; {
-		if p, err = c.list(t, blocks, d, pass, p.next); err != nil {
+		if p, err = c.list(t, blocks, pass, p.next); err != nil {
 			return err
 		}
 		for left := p.found; len(left) > 0; {
@@ -238,9 +264,8 @@ func (c *copier) pass(t *job.Task, d *meta.Disk, pass uint32, begin uint64) erro
 	return nil
 }
 
-func (c *copier) open(d *meta.Disk, pass uint32) (*blockCopier, error) {
-	s := c.m.c.State()
-	snap, err := passSnapshot(s, d, pass)
+func (c *copier) open(pass uint32) (*blockCopier, error) {
+	s, _, snap, err := c.reading(pass)
 	if err != nil {
 		return nil, err
 	}
@@ -252,17 +277,12 @@ func (c *copier) open(d *meta.Disk, pass uint32) (*blockCopier, error) {
 }
 
 // list returns the next chunks of a pass.
-func (c *copier) list(t *job.Task, blocks *blockCopier, d *meta.Disk, pass uint32, from placement.Chunk) (p page, err error) {
-	err = c.retry(t, func() (err error) {
-		var since placement.Epoch
-		if pass > 1 {
-			previous, err := passSnapshot(c.m.c.State(), d, pass-1)
-			if err != nil {
-				return err
-			}
-			since = previous.Epoch
+func (c *copier) list(t *job.Task, blocks *blockCopier, pass uint32, from placement.Chunk) (p page, err error) {
+	err = c.retry(t, func() error {
+		s, base, next, err := c.reading(pass)
+		if err == nil {
+			p, err = c.differences(t, s, base, next, blocks.from, from)
 		}
-		p, err = changed(t, blocks.from, since, from)
 		return err
 	})
 	return p, err
@@ -335,6 +355,9 @@ func (c *copier) retry(t *job.Task, do func() error) error {
 		err := do()
 		if _, _, over := c.disks(); over != nil {
 			return over
+		}
+		if errors.Is(err, volume.ErrClosed) { // the snapshot was deleted, and the conversion keeps it under another name
+			return job.ErrInterrupted
 		}
 		return err
 	})

@@ -145,7 +145,7 @@ func (p *chunkOp) prepare(st *volumeState, lazy bool) {
 
 // refresh updates the op to the volume's current state. It fails if that state forbids the op.
 func (p *chunkOp) refresh(st *volumeState) error {
-	if st.vver == p.VVer {
+	if st.vver == p.VVer && st.family == p.Key.Family { // a snapshot changes its family without a new version
 		return nil
 	}
 	if st.revoked > p.VVer { // some host's rights were revoked; only the SCSI layer can tell whether this op is affected

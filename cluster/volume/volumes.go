@@ -72,8 +72,11 @@ func (c *Coordinator) Snapshot(s *meta.State, x *meta.Snapshot) (*Volume, error)
 	if v := vs.open[d.ID]; v != nil {
 		return v, nil
 	}
-	if now := vs.now.Load().Snapshot(x.Disk, x.Name); s.Index() < vs.now.Load().Index() && (now == nil || now.AsDisk().ID != d.ID) {
-		return nil, &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("snapshot %q", x.Name)}
+	if now := vs.now.Load(); s.Index() < now.Index() {
+		id := d.ID
+		if s, d = now.State, now.Snapshot(x.Disk, x.Name).AsDisk(); d == nil || d.ID != id {
+			return nil, &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("snapshot %q", x.Name)}
+		}
 	}
 	v := vs.openDisk(c, s, d)
 	v.snapshot = d
@@ -129,6 +132,9 @@ func (c *Coordinator) Apply(s *meta.State) {
 	update := func(d *meta.Disk) {
 		if v := vs.open[d.ID]; v != nil {
 			v.update(d, vs.routesOf(d.Family))
+			if v.snapshot != nil {
+				v.snapshot = d // a conversion moves snapshots to another family
+			}
 		}
 	}
 	change := func(then, now *meta.Disk) {

@@ -4117,8 +4117,9 @@ type DiskCopy struct {
 	ReadOnly      bool                   `protobuf:"varint,4,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"` // the disk becomes read-only when it is complete
 	Run           uint64                 `protobuf:"varint,5,opt,name=run,proto3" json:"run,omitempty"`                           // incremented when a node takes over the copy; only the latest run may continue
 	Pass          uint32                 `protobuf:"varint,6,opt,name=pass,proto3" json:"pass,omitempty"`
-	At            uint64                 `protobuf:"varint,7,opt,name=at,proto3" json:"at,omitempty"`      // progress of the pass, as an offset in bytes
-	Waits         string                 `protobuf:"bytes,8,opt,name=waits,proto3" json:"waits,omitempty"` // why the copy is waiting; empty if it is running
+	At            uint64                 `protobuf:"varint,7,opt,name=at,proto3" json:"at,omitempty"`                  // progress of the pass, as an offset in bytes
+	Waits         string                 `protobuf:"bytes,8,opt,name=waits,proto3" json:"waits,omitempty"`             // why the copy is waiting; empty if it is running
+	Conversion    *Conversion            `protobuf:"bytes,340,opt,name=conversion,proto3" json:"conversion,omitempty"` // present if the snapshots are copied too
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4209,6 +4210,66 @@ func (x *DiskCopy) GetWaits() string {
 	return ""
 }
 
+func (x *DiskCopy) GetConversion() *Conversion {
+	if x != nil {
+		return x.Conversion
+	}
+	return nil
+}
+
+// Conversion names snapshots of the original disk.
+type Conversion struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Base          string                 `protobuf:"bytes,1,opt,name=base,proto3" json:"base,omitempty"` // the copy has its contents, except for some of the blocks in which next differs
+	Next          string                 `protobuf:"bytes,2,opt,name=next,proto3" json:"next,omitempty"` // it is being copied
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Conversion) Reset() {
+	*x = Conversion{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[42]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Conversion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Conversion) ProtoMessage() {}
+
+func (x *Conversion) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[42]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Conversion.ProtoReflect.Descriptor instead.
+func (*Conversion) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{42}
+}
+
+func (x *Conversion) GetBase() string {
+	if x != nil {
+		return x.Base
+	}
+	return ""
+}
+
+func (x *Conversion) GetNext() string {
+	if x != nil {
+		return x.Next
+	}
+	return ""
+}
+
 type Lun struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Number        uint32                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
@@ -4220,7 +4281,7 @@ type Lun struct {
 
 func (x *Lun) Reset() {
 	*x = Lun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[42]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4232,7 +4293,7 @@ func (x *Lun) String() string {
 func (*Lun) ProtoMessage() {}
 
 func (x *Lun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[42]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4245,7 +4306,7 @@ func (x *Lun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lun.ProtoReflect.Descriptor instead.
 func (*Lun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{42}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Lun) GetNumber() uint32 {
@@ -4283,7 +4344,7 @@ type Chap struct {
 
 func (x *Chap) Reset() {
 	*x = Chap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[43]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4295,7 +4356,7 @@ func (x *Chap) String() string {
 func (*Chap) ProtoMessage() {}
 
 func (x *Chap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[43]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4308,7 +4369,7 @@ func (x *Chap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Chap.ProtoReflect.Descriptor instead.
 func (*Chap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{43}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Chap) GetUser() string {
@@ -4356,7 +4417,7 @@ type Target struct {
 
 func (x *Target) Reset() {
 	*x = Target{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[44]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4368,7 +4429,7 @@ func (x *Target) String() string {
 func (*Target) ProtoMessage() {}
 
 func (x *Target) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[44]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4381,7 +4442,7 @@ func (x *Target) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Target.ProtoReflect.Descriptor instead.
 func (*Target) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{44}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Target) GetName() string {
@@ -4457,7 +4518,7 @@ type InitiatorGroup struct {
 
 func (x *InitiatorGroup) Reset() {
 	*x = InitiatorGroup{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[45]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4469,7 +4530,7 @@ func (x *InitiatorGroup) String() string {
 func (*InitiatorGroup) ProtoMessage() {}
 
 func (x *InitiatorGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[45]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4482,7 +4543,7 @@ func (x *InitiatorGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitiatorGroup.ProtoReflect.Descriptor instead.
 func (*InitiatorGroup) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{45}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *InitiatorGroup) GetName() string {
@@ -4510,7 +4571,7 @@ type ChapUser struct {
 
 func (x *ChapUser) Reset() {
 	*x = ChapUser{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[46]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4522,7 +4583,7 @@ func (x *ChapUser) String() string {
 func (*ChapUser) ProtoMessage() {}
 
 func (x *ChapUser) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[46]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4535,7 +4596,7 @@ func (x *ChapUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChapUser.ProtoReflect.Descriptor instead.
 func (*ChapUser) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{46}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ChapUser) GetWho() string {
@@ -4565,7 +4626,7 @@ type ChangeGroup struct {
 
 func (x *ChangeGroup) Reset() {
 	*x = ChangeGroup{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4577,7 +4638,7 @@ func (x *ChangeGroup) String() string {
 func (*ChangeGroup) ProtoMessage() {}
 
 func (x *ChangeGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4590,7 +4651,7 @@ func (x *ChangeGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeGroup.ProtoReflect.Descriptor instead.
 func (*ChangeGroup) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{47}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ChangeGroup) GetName() string {
@@ -4634,7 +4695,7 @@ type LimitTarget struct {
 
 func (x *LimitTarget) Reset() {
 	*x = LimitTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4646,7 +4707,7 @@ func (x *LimitTarget) String() string {
 func (*LimitTarget) ProtoMessage() {}
 
 func (x *LimitTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4659,7 +4720,7 @@ func (x *LimitTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget.ProtoReflect.Descriptor instead.
 func (*LimitTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{48}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *LimitTarget) GetTarget() string {
@@ -4702,7 +4763,7 @@ type MaskLun struct {
 
 func (x *MaskLun) Reset() {
 	*x = MaskLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4714,7 +4775,7 @@ func (x *MaskLun) String() string {
 func (*MaskLun) ProtoMessage() {}
 
 func (x *MaskLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4727,7 +4788,7 @@ func (x *MaskLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MaskLun.ProtoReflect.Descriptor instead.
 func (*MaskLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{49}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *MaskLun) GetTarget() string {
@@ -4769,7 +4830,7 @@ type SetChapUser struct {
 
 func (x *SetChapUser) Reset() {
 	*x = SetChapUser{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4781,7 +4842,7 @@ func (x *SetChapUser) String() string {
 func (*SetChapUser) ProtoMessage() {}
 
 func (x *SetChapUser) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4794,7 +4855,7 @@ func (x *SetChapUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChapUser.ProtoReflect.Descriptor instead.
 func (*SetChapUser) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{50}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *SetChapUser) GetTarget() string {
@@ -4831,7 +4892,7 @@ type RenameTarget struct {
 
 func (x *RenameTarget) Reset() {
 	*x = RenameTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4843,7 +4904,7 @@ func (x *RenameTarget) String() string {
 func (*RenameTarget) ProtoMessage() {}
 
 func (x *RenameTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4856,7 +4917,7 @@ func (x *RenameTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameTarget.ProtoReflect.Descriptor instead.
 func (*RenameTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{51}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *RenameTarget) GetName() string {
@@ -4904,7 +4965,7 @@ type Reencrypt struct {
 
 func (x *Reencrypt) Reset() {
 	*x = Reencrypt{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4916,7 +4977,7 @@ func (x *Reencrypt) String() string {
 func (*Reencrypt) ProtoMessage() {}
 
 func (x *Reencrypt) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4929,7 +4990,7 @@ func (x *Reencrypt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reencrypt.ProtoReflect.Descriptor instead.
 func (*Reencrypt) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{52}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Reencrypt) GetSecrets() []*Reencrypted {
@@ -4952,7 +5013,7 @@ type Reencrypted struct {
 
 func (x *Reencrypted) Reset() {
 	*x = Reencrypted{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4964,7 +5025,7 @@ func (x *Reencrypted) String() string {
 func (*Reencrypted) ProtoMessage() {}
 
 func (x *Reencrypted) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4977,7 +5038,7 @@ func (x *Reencrypted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reencrypted.ProtoReflect.Descriptor instead.
 func (*Reencrypted) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{53}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Reencrypted) GetTarget() string {
@@ -5026,7 +5087,7 @@ type Reservation struct {
 
 func (x *Reservation) Reset() {
 	*x = Reservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5038,7 +5099,7 @@ func (x *Reservation) String() string {
 func (*Reservation) ProtoMessage() {}
 
 func (x *Reservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5051,7 +5112,7 @@ func (x *Reservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reservation.ProtoReflect.Descriptor instead.
 func (*Reservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{54}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Reservation) GetDisk() []byte {
@@ -5087,7 +5148,7 @@ type Retired struct {
 
 func (x *Retired) Reset() {
 	*x = Retired{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5099,7 +5160,7 @@ func (x *Retired) String() string {
 func (*Retired) ProtoMessage() {}
 
 func (x *Retired) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5112,7 +5173,7 @@ func (x *Retired) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retired.ProtoReflect.Descriptor instead.
 func (*Retired) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{55}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Retired) GetTarget() string {
@@ -5216,6 +5277,7 @@ type Command struct {
 	//	*Command_AdvanceTimeScale
 	//	*Command_RenameSnapshot
 	//	*Command_ReplaceNode
+	//	*Command_AdvanceConversion
 	Kind   isCommand_Kind `protobuf_oneof:"kind"`
 	UnixMs int64          `protobuf:"varint,100,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"` // time of the proposal; apply uses no other clock
 	// The requester; empty if a node proposes the command by itself. Since petal 0.3. It affects only
@@ -5227,7 +5289,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5239,7 +5301,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5252,7 +5314,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{56}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Command) GetKind() isCommand_Kind {
@@ -5946,6 +6008,15 @@ func (x *Command) GetReplaceNode() *ReplaceNode {
 	return nil
 }
 
+func (x *Command) GetAdvanceConversion() *AdvanceConversion {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_AdvanceConversion); ok {
+			return x.AdvanceConversion
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetUnixMs() int64 {
 	if x != nil {
 		return x.UnixMs
@@ -6268,6 +6339,10 @@ type Command_ReplaceNode struct {
 	ReplaceNode *ReplaceNode `protobuf:"bytes,300,opt,name=replace_node,json=replaceNode,proto3,oneof"`
 }
 
+type Command_AdvanceConversion struct {
+	AdvanceConversion *AdvanceConversion `protobuf:"bytes,340,opt,name=advance_conversion,json=advanceConversion,proto3,oneof"`
+}
+
 func (*Command_Init) isCommand_Kind() {}
 
 func (*Command_Start) isCommand_Kind() {}
@@ -6420,6 +6495,8 @@ func (*Command_RenameSnapshot) isCommand_Kind() {}
 
 func (*Command_ReplaceNode) isCommand_Kind() {}
 
+func (*Command_AdvanceConversion) isCommand_Kind() {}
+
 type Init struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     []byte                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
@@ -6437,7 +6514,7 @@ type Init struct {
 
 func (x *Init) Reset() {
 	*x = Init{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6449,7 +6526,7 @@ func (x *Init) String() string {
 func (*Init) ProtoMessage() {}
 
 func (x *Init) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6462,7 +6539,7 @@ func (x *Init) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Init.ProtoReflect.Descriptor instead.
 func (*Init) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{57}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Init) GetClusterId() []byte {
@@ -6550,7 +6627,7 @@ type Start struct {
 
 func (x *Start) Reset() {
 	*x = Start{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6562,7 +6639,7 @@ func (x *Start) String() string {
 func (*Start) ProtoMessage() {}
 
 func (x *Start) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6575,7 +6652,7 @@ func (x *Start) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Start.ProtoReflect.Descriptor instead.
 func (*Start) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{58}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Start) GetNode() uint32 {
@@ -6680,7 +6757,7 @@ type SeenLink struct {
 
 func (x *SeenLink) Reset() {
 	*x = SeenLink{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6692,7 +6769,7 @@ func (x *SeenLink) String() string {
 func (*SeenLink) ProtoMessage() {}
 
 func (x *SeenLink) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6705,7 +6782,7 @@ func (x *SeenLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeenLink.ProtoReflect.Descriptor instead.
 func (*SeenLink) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{59}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *SeenLink) GetGmap() uint32 {
@@ -6747,7 +6824,7 @@ type Join struct {
 
 func (x *Join) Reset() {
 	*x = Join{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6759,7 +6836,7 @@ func (x *Join) String() string {
 func (*Join) ProtoMessage() {}
 
 func (x *Join) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6772,7 +6849,7 @@ func (x *Join) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Join.ProtoReflect.Descriptor instead.
 func (*Join) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{60}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Join) GetTokenHash() []byte {
@@ -6855,7 +6932,7 @@ type ReplaceNode struct {
 
 func (x *ReplaceNode) Reset() {
 	*x = ReplaceNode{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6867,7 +6944,7 @@ func (x *ReplaceNode) String() string {
 func (*ReplaceNode) ProtoMessage() {}
 
 func (x *ReplaceNode) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6880,7 +6957,7 @@ func (x *ReplaceNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceNode.ProtoReflect.Descriptor instead.
 func (*ReplaceNode) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{61}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ReplaceNode) GetName() string {
@@ -6952,7 +7029,7 @@ type FoundBrick struct {
 
 func (x *FoundBrick) Reset() {
 	*x = FoundBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6964,7 +7041,7 @@ func (x *FoundBrick) String() string {
 func (*FoundBrick) ProtoMessage() {}
 
 func (x *FoundBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6977,7 +7054,7 @@ func (x *FoundBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundBrick.ProtoReflect.Descriptor instead.
 func (*FoundBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{62}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *FoundBrick) GetId() []byte {
@@ -7018,7 +7095,7 @@ type Leave struct {
 
 func (x *Leave) Reset() {
 	*x = Leave{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7030,7 +7107,7 @@ func (x *Leave) String() string {
 func (*Leave) ProtoMessage() {}
 
 func (x *Leave) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7043,7 +7120,7 @@ func (x *Leave) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leave.ProtoReflect.Descriptor instead.
 func (*Leave) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{63}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Leave) GetName() string {
@@ -7065,7 +7142,7 @@ type Confirm struct {
 
 func (x *Confirm) Reset() {
 	*x = Confirm{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7077,7 +7154,7 @@ func (x *Confirm) String() string {
 func (*Confirm) ProtoMessage() {}
 
 func (x *Confirm) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7090,7 +7167,7 @@ func (x *Confirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Confirm.ProtoReflect.Descriptor instead.
 func (*Confirm) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{64}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Confirm) GetNode() uint32 {
@@ -7130,7 +7207,7 @@ type OpenBrick struct {
 
 func (x *OpenBrick) Reset() {
 	*x = OpenBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7142,7 +7219,7 @@ func (x *OpenBrick) String() string {
 func (*OpenBrick) ProtoMessage() {}
 
 func (x *OpenBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7155,7 +7232,7 @@ func (x *OpenBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenBrick.ProtoReflect.Descriptor instead.
 func (*OpenBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{65}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *OpenBrick) GetNode() uint32 {
@@ -7219,7 +7296,7 @@ type DrainBrick struct {
 
 func (x *DrainBrick) Reset() {
 	*x = DrainBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7231,7 +7308,7 @@ func (x *DrainBrick) String() string {
 func (*DrainBrick) ProtoMessage() {}
 
 func (x *DrainBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7244,7 +7321,7 @@ func (x *DrainBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainBrick.ProtoReflect.Descriptor instead.
 func (*DrainBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{66}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *DrainBrick) GetNode() string {
@@ -7280,7 +7357,7 @@ type RemoveBrick struct {
 
 func (x *RemoveBrick) Reset() {
 	*x = RemoveBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7292,7 +7369,7 @@ func (x *RemoveBrick) String() string {
 func (*RemoveBrick) ProtoMessage() {}
 
 func (x *RemoveBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7305,7 +7382,7 @@ func (x *RemoveBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBrick.ProtoReflect.Descriptor instead.
 func (*RemoveBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{67}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *RemoveBrick) GetNode() string {
@@ -7344,7 +7421,7 @@ type ReplaceBrick struct {
 
 func (x *ReplaceBrick) Reset() {
 	*x = ReplaceBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7356,7 +7433,7 @@ func (x *ReplaceBrick) String() string {
 func (*ReplaceBrick) ProtoMessage() {}
 
 func (x *ReplaceBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7369,7 +7446,7 @@ func (x *ReplaceBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceBrick.ProtoReflect.Descriptor instead.
 func (*ReplaceBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{68}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ReplaceBrick) GetNode() uint32 {
@@ -7419,7 +7496,7 @@ type BrickResponds struct {
 
 func (x *BrickResponds) Reset() {
 	*x = BrickResponds{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7431,7 +7508,7 @@ func (x *BrickResponds) String() string {
 func (*BrickResponds) ProtoMessage() {}
 
 func (x *BrickResponds) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7444,7 +7521,7 @@ func (x *BrickResponds) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickResponds.ProtoReflect.Descriptor instead.
 func (*BrickResponds) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{69}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *BrickResponds) GetNode() uint32 {
@@ -7480,7 +7557,7 @@ type Gap struct {
 
 func (x *Gap) Reset() {
 	*x = Gap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7492,7 +7569,7 @@ func (x *Gap) String() string {
 func (*Gap) ProtoMessage() {}
 
 func (x *Gap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7505,7 +7582,7 @@ func (x *Gap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gap.ProtoReflect.Descriptor instead.
 func (*Gap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{70}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Gap) GetLinks() []byte {
@@ -7540,7 +7617,7 @@ type AcceptLoss struct {
 
 func (x *AcceptLoss) Reset() {
 	*x = AcceptLoss{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7552,7 +7629,7 @@ func (x *AcceptLoss) String() string {
 func (*AcceptLoss) ProtoMessage() {}
 
 func (x *AcceptLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7565,7 +7642,7 @@ func (x *AcceptLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptLoss.ProtoReflect.Descriptor instead.
 func (*AcceptLoss) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{71}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *AcceptLoss) GetBricks() []*LinkMember {
@@ -7597,7 +7674,7 @@ type LostBlocks struct {
 
 func (x *LostBlocks) Reset() {
 	*x = LostBlocks{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7609,7 +7686,7 @@ func (x *LostBlocks) String() string {
 func (*LostBlocks) ProtoMessage() {}
 
 func (x *LostBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7622,7 +7699,7 @@ func (x *LostBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostBlocks.ProtoReflect.Descriptor instead.
 func (*LostBlocks) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{72}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *LostBlocks) GetGmap() uint32 {
@@ -7679,7 +7756,7 @@ type LostPart struct {
 
 func (x *LostPart) Reset() {
 	*x = LostPart{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7691,7 +7768,7 @@ func (x *LostPart) String() string {
 func (*LostPart) ProtoMessage() {}
 
 func (x *LostPart) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7704,7 +7781,7 @@ func (x *LostPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostPart.ProtoReflect.Descriptor instead.
 func (*LostPart) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{73}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *LostPart) GetDisk() []byte {
@@ -7747,7 +7824,7 @@ type OverwrittenGap struct {
 
 func (x *OverwrittenGap) Reset() {
 	*x = OverwrittenGap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7759,7 +7836,7 @@ func (x *OverwrittenGap) String() string {
 func (*OverwrittenGap) ProtoMessage() {}
 
 func (x *OverwrittenGap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7772,7 +7849,7 @@ func (x *OverwrittenGap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverwrittenGap.ProtoReflect.Descriptor instead.
 func (*OverwrittenGap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{74}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *OverwrittenGap) GetDisk() []byte {
@@ -7812,7 +7889,7 @@ type Reopen struct {
 
 func (x *Reopen) Reset() {
 	*x = Reopen{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7824,7 +7901,7 @@ func (x *Reopen) String() string {
 func (*Reopen) ProtoMessage() {}
 
 func (x *Reopen) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7837,7 +7914,7 @@ func (x *Reopen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reopen.ProtoReflect.Descriptor instead.
 func (*Reopen) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{75}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Reopen) GetNode() uint32 {
@@ -7895,7 +7972,7 @@ type Reconfigure struct {
 
 func (x *Reconfigure) Reset() {
 	*x = Reconfigure{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7907,7 +7984,7 @@ func (x *Reconfigure) String() string {
 func (*Reconfigure) ProtoMessage() {}
 
 func (x *Reconfigure) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7920,7 +7997,7 @@ func (x *Reconfigure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reconfigure.ProtoReflect.Descriptor instead.
 func (*Reconfigure) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{76}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Reconfigure) GetLinks() []*LinkChange {
@@ -7958,7 +8035,7 @@ type LinkChange struct {
 
 func (x *LinkChange) Reset() {
 	*x = LinkChange{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7970,7 +8047,7 @@ func (x *LinkChange) String() string {
 func (*LinkChange) ProtoMessage() {}
 
 func (x *LinkChange) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7983,7 +8060,7 @@ func (x *LinkChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkChange.ProtoReflect.Descriptor instead.
 func (*LinkChange) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{77}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *LinkChange) GetGmap() uint32 {
@@ -8046,7 +8123,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8058,7 +8135,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8071,7 +8148,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Fence) GetGmap() uint32 {
@@ -8137,7 +8214,7 @@ type FenceConfirm struct {
 
 func (x *FenceConfirm) Reset() {
 	*x = FenceConfirm{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8149,7 +8226,7 @@ func (x *FenceConfirm) String() string {
 func (*FenceConfirm) ProtoMessage() {}
 
 func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8162,7 +8239,7 @@ func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceConfirm.ProtoReflect.Descriptor instead.
 func (*FenceConfirm) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{79}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *FenceConfirm) GetGmap() uint32 {
@@ -8214,7 +8291,7 @@ type Rejoined struct {
 
 func (x *Rejoined) Reset() {
 	*x = Rejoined{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8226,7 +8303,7 @@ func (x *Rejoined) String() string {
 func (*Rejoined) ProtoMessage() {}
 
 func (x *Rejoined) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8239,7 +8316,7 @@ func (x *Rejoined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rejoined.ProtoReflect.Descriptor instead.
 func (*Rejoined) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{80}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Rejoined) GetGmap() uint32 {
@@ -8292,7 +8369,7 @@ type Filled struct {
 
 func (x *Filled) Reset() {
 	*x = Filled{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8304,7 +8381,7 @@ func (x *Filled) String() string {
 func (*Filled) ProtoMessage() {}
 
 func (x *Filled) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8317,7 +8394,7 @@ func (x *Filled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filled.ProtoReflect.Descriptor instead.
 func (*Filled) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{81}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Filled) GetGmap() uint32 {
@@ -8378,7 +8455,7 @@ type AddMember struct {
 
 func (x *AddMember) Reset() {
 	*x = AddMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8390,7 +8467,7 @@ func (x *AddMember) String() string {
 func (*AddMember) ProtoMessage() {}
 
 func (x *AddMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8403,7 +8480,7 @@ func (x *AddMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMember.ProtoReflect.Descriptor instead.
 func (*AddMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{82}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *AddMember) GetGmap() uint32 {
@@ -8464,7 +8541,7 @@ type DropMember struct {
 
 func (x *DropMember) Reset() {
 	*x = DropMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8476,7 +8553,7 @@ func (x *DropMember) String() string {
 func (*DropMember) ProtoMessage() {}
 
 func (x *DropMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8489,7 +8566,7 @@ func (x *DropMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropMember.ProtoReflect.Descriptor instead.
 func (*DropMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{83}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *DropMember) GetGmap() uint32 {
@@ -8548,7 +8625,7 @@ type MoveShards struct {
 
 func (x *MoveShards) Reset() {
 	*x = MoveShards{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8560,7 +8637,7 @@ func (x *MoveShards) String() string {
 func (*MoveShards) ProtoMessage() {}
 
 func (x *MoveShards) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8573,7 +8650,7 @@ func (x *MoveShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShards.ProtoReflect.Descriptor instead.
 func (*MoveShards) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{84}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *MoveShards) GetGmap() uint32 {
@@ -8627,7 +8704,7 @@ type ShardsChecked struct {
 
 func (x *ShardsChecked) Reset() {
 	*x = ShardsChecked{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8639,7 +8716,7 @@ func (x *ShardsChecked) String() string {
 func (*ShardsChecked) ProtoMessage() {}
 
 func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8652,7 +8729,7 @@ func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardsChecked.ProtoReflect.Descriptor instead.
 func (*ShardsChecked) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{85}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ShardsChecked) GetGmap() uint32 {
@@ -8714,7 +8791,7 @@ type Freeze struct {
 
 func (x *Freeze) Reset() {
 	*x = Freeze{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8726,7 +8803,7 @@ func (x *Freeze) String() string {
 func (*Freeze) ProtoMessage() {}
 
 func (x *Freeze) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8739,7 +8816,7 @@ func (x *Freeze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freeze.ProtoReflect.Descriptor instead.
 func (*Freeze) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{86}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Freeze) GetFamily() uint32 {
@@ -8762,7 +8839,7 @@ type SetScrub struct {
 
 func (x *SetScrub) Reset() {
 	*x = SetScrub{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8774,7 +8851,7 @@ func (x *SetScrub) String() string {
 func (*SetScrub) ProtoMessage() {}
 
 func (x *SetScrub) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8787,7 +8864,7 @@ func (x *SetScrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScrub.ProtoReflect.Descriptor instead.
 func (*SetScrub) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{87}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *SetScrub) GetEveryS() uint32 {
@@ -8840,7 +8917,7 @@ type Scrubbed struct {
 
 func (x *Scrubbed) Reset() {
 	*x = Scrubbed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8852,7 +8929,7 @@ func (x *Scrubbed) String() string {
 func (*Scrubbed) ProtoMessage() {}
 
 func (x *Scrubbed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8865,7 +8942,7 @@ func (x *Scrubbed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scrubbed.ProtoReflect.Descriptor instead.
 func (*Scrubbed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Scrubbed) GetGmap() uint32 {
@@ -8974,7 +9051,7 @@ type ScrubFinding struct {
 
 func (x *ScrubFinding) Reset() {
 	*x = ScrubFinding{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8986,7 +9063,7 @@ func (x *ScrubFinding) String() string {
 func (*ScrubFinding) ProtoMessage() {}
 
 func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8999,7 +9076,7 @@ func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubFinding.ProtoReflect.Descriptor instead.
 func (*ScrubFinding) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ScrubFinding) GetKind() ScrubFindingKind {
@@ -9062,7 +9139,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9074,7 +9151,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9087,7 +9164,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *Drain) GetName() string {
@@ -9115,7 +9192,7 @@ type Maintain struct {
 
 func (x *Maintain) Reset() {
 	*x = Maintain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9127,7 +9204,7 @@ func (x *Maintain) String() string {
 func (*Maintain) ProtoMessage() {}
 
 func (x *Maintain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9140,7 +9217,7 @@ func (x *Maintain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Maintain.ProtoReflect.Descriptor instead.
 func (*Maintain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Maintain) GetName() string {
@@ -9169,7 +9246,7 @@ type Rebalance struct {
 
 func (x *Rebalance) Reset() {
 	*x = Rebalance{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9181,7 +9258,7 @@ func (x *Rebalance) String() string {
 func (*Rebalance) ProtoMessage() {}
 
 func (x *Rebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9194,7 +9271,7 @@ func (x *Rebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rebalance.ProtoReflect.Descriptor instead.
 func (*Rebalance) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Rebalance) GetOff() bool {
@@ -9234,7 +9311,7 @@ type ForceLink struct {
 
 func (x *ForceLink) Reset() {
 	*x = ForceLink{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9246,7 +9323,7 @@ func (x *ForceLink) String() string {
 func (*ForceLink) ProtoMessage() {}
 
 func (x *ForceLink) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9259,7 +9336,7 @@ func (x *ForceLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceLink.ProtoReflect.Descriptor instead.
 func (*ForceLink) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ForceLink) GetGmap() uint32 {
@@ -9315,7 +9392,7 @@ type BumpVVer struct {
 
 func (x *BumpVVer) Reset() {
 	*x = BumpVVer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9327,7 +9404,7 @@ func (x *BumpVVer) String() string {
 func (*BumpVVer) ProtoMessage() {}
 
 func (x *BumpVVer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9340,7 +9417,7 @@ func (x *BumpVVer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BumpVVer.ProtoReflect.Descriptor instead.
 func (*BumpVVer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *BumpVVer) GetDisk() []byte {
@@ -9370,7 +9447,7 @@ type CompleteBarrier struct {
 
 func (x *CompleteBarrier) Reset() {
 	*x = CompleteBarrier{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9382,7 +9459,7 @@ func (x *CompleteBarrier) String() string {
 func (*CompleteBarrier) ProtoMessage() {}
 
 func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9395,7 +9472,7 @@ func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteBarrier.ProtoReflect.Descriptor instead.
 func (*CompleteBarrier) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *CompleteBarrier) GetDisk() []byte {
@@ -9438,7 +9515,7 @@ type BarrierAnswer struct {
 
 func (x *BarrierAnswer) Reset() {
 	*x = BarrierAnswer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9450,7 +9527,7 @@ func (x *BarrierAnswer) String() string {
 func (*BarrierAnswer) ProtoMessage() {}
 
 func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9463,7 +9540,7 @@ func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BarrierAnswer.ProtoReflect.Descriptor instead.
 func (*BarrierAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *BarrierAnswer) GetGmap() uint32 {
@@ -9505,7 +9582,7 @@ type CreateToken struct {
 
 func (x *CreateToken) Reset() {
 	*x = CreateToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9517,7 +9594,7 @@ func (x *CreateToken) String() string {
 func (*CreateToken) ProtoMessage() {}
 
 func (x *CreateToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9530,7 +9607,7 @@ func (x *CreateToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateToken.ProtoReflect.Descriptor instead.
 func (*CreateToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *CreateToken) GetHash() []byte {
@@ -9563,7 +9640,7 @@ type DeleteToken struct {
 
 func (x *DeleteToken) Reset() {
 	*x = DeleteToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9575,7 +9652,7 @@ func (x *DeleteToken) String() string {
 func (*DeleteToken) ProtoMessage() {}
 
 func (x *DeleteToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9588,7 +9665,7 @@ func (x *DeleteToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteToken.ProtoReflect.Descriptor instead.
 func (*DeleteToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *DeleteToken) GetHash() []byte {
@@ -9607,7 +9684,7 @@ type RemoveAccess struct {
 
 func (x *RemoveAccess) Reset() {
 	*x = RemoveAccess{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9619,7 +9696,7 @@ func (x *RemoveAccess) String() string {
 func (*RemoveAccess) ProtoMessage() {}
 
 func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9632,7 +9709,7 @@ func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveAccess.ProtoReflect.Descriptor instead.
 func (*RemoveAccess) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *RemoveAccess) GetName() string {
@@ -9659,7 +9736,7 @@ type SetCA struct {
 
 func (x *SetCA) Reset() {
 	*x = SetCA{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9671,7 +9748,7 @@ func (x *SetCA) String() string {
 func (*SetCA) ProtoMessage() {}
 
 func (x *SetCA) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9684,7 +9761,7 @@ func (x *SetCA) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCA.ProtoReflect.Descriptor instead.
 func (*SetCA) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *SetCA) GetCertificate() []byte {
@@ -9758,7 +9835,7 @@ type UpdateNode struct {
 
 func (x *UpdateNode) Reset() {
 	*x = UpdateNode{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9770,7 +9847,7 @@ func (x *UpdateNode) String() string {
 func (*UpdateNode) ProtoMessage() {}
 
 func (x *UpdateNode) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9783,7 +9860,7 @@ func (x *UpdateNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateNode.ProtoReflect.Descriptor instead.
 func (*UpdateNode) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *UpdateNode) GetNode() uint32 {
@@ -9845,7 +9922,7 @@ type SetTimeScale struct {
 
 func (x *SetTimeScale) Reset() {
 	*x = SetTimeScale{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9857,7 +9934,7 @@ func (x *SetTimeScale) String() string {
 func (*SetTimeScale) ProtoMessage() {}
 
 func (x *SetTimeScale) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9870,7 +9947,7 @@ func (x *SetTimeScale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeScale.ProtoReflect.Descriptor instead.
 func (*SetTimeScale) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *SetTimeScale) GetPermille() uint32 {
@@ -9890,7 +9967,7 @@ type AdvanceTimeScale struct {
 
 func (x *AdvanceTimeScale) Reset() {
 	*x = AdvanceTimeScale{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9902,7 +9979,7 @@ func (x *AdvanceTimeScale) String() string {
 func (*AdvanceTimeScale) ProtoMessage() {}
 
 func (x *AdvanceTimeScale) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9915,7 +9992,7 @@ func (x *AdvanceTimeScale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceTimeScale.ProtoReflect.Descriptor instead.
 func (*AdvanceTimeScale) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *AdvanceTimeScale) GetStep() uint64 {
@@ -9935,7 +10012,7 @@ type Hosts struct {
 
 func (x *Hosts) Reset() {
 	*x = Hosts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9947,7 +10024,7 @@ func (x *Hosts) String() string {
 func (*Hosts) ProtoMessage() {}
 
 func (x *Hosts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9960,7 +10037,7 @@ func (x *Hosts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hosts.ProtoReflect.Descriptor instead.
 func (*Hosts) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *Hosts) GetNames() []string {
@@ -9984,7 +10061,7 @@ type BrickFailed struct {
 
 func (x *BrickFailed) Reset() {
 	*x = BrickFailed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9996,7 +10073,7 @@ func (x *BrickFailed) String() string {
 func (*BrickFailed) ProtoMessage() {}
 
 func (x *BrickFailed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10009,7 +10086,7 @@ func (x *BrickFailed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickFailed.ProtoReflect.Descriptor instead.
 func (*BrickFailed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *BrickFailed) GetNode() uint32 {
@@ -10062,7 +10139,7 @@ type BrickSpace struct {
 
 func (x *BrickSpace) Reset() {
 	*x = BrickSpace{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10074,7 +10151,7 @@ func (x *BrickSpace) String() string {
 func (*BrickSpace) ProtoMessage() {}
 
 func (x *BrickSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10087,7 +10164,7 @@ func (x *BrickSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickSpace.ProtoReflect.Descriptor instead.
 func (*BrickSpace) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *BrickSpace) GetNode() uint32 {
@@ -10147,7 +10224,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10159,7 +10236,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10172,7 +10249,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *Note) GetKind() string {
@@ -10236,18 +10313,19 @@ type CreateDisk struct {
 	FromDisk      string                 `protobuf:"bytes,120,opt,name=from_disk,json=fromDisk,proto3" json:"from_disk,omitempty"` // clone a snapshot of this disk, with its size and block size
 	FromSnapshot  string                 `protobuf:"bytes,121,opt,name=from_snapshot,json=fromSnapshot,proto3" json:"from_snapshot,omitempty"`
 	Replica       bool                   `protobuf:"varint,140,opt,name=replica,proto3" json:"replica,omitempty"`
-	Copy          bool                   `protobuf:"varint,122,opt,name=copy,proto3" json:"copy,omitempty"`                                     // copy the data in the background instead of cloning; from_snapshot is optional, and scheme applies
-	Replaces      bool                   `protobuf:"varint,123,opt,name=replaces,proto3" json:"replaces,omitempty"`                             // from_disk will switch to the copied data
-	Guard         *Guard                 `protobuf:"bytes,260,opt,name=guard,proto3" json:"guard,omitempty"`                                    // see MapLun; without a target it is stored for the disk
-	Mask          []string               `protobuf:"bytes,261,rep,name=mask,proto3" json:"mask,omitempty"`                                      // of the LUN
-	TargetExists  bool                   `protobuf:"varint,262,opt,name=target_exists,json=targetExists,proto3" json:"target_exists,omitempty"` // the target is not created if it is missing
+	Copy          bool                   `protobuf:"varint,122,opt,name=copy,proto3" json:"copy,omitempty"`                                        // copy the data in the background instead of cloning; from_snapshot is optional, and scheme applies
+	Replaces      bool                   `protobuf:"varint,123,opt,name=replaces,proto3" json:"replaces,omitempty"`                                // from_disk will switch to the copied data
+	WithSnapshots bool                   `protobuf:"varint,340,opt,name=with_snapshots,json=withSnapshots,proto3" json:"with_snapshots,omitempty"` // with replaces: the snapshots of from_disk are copied and switched too
+	Guard         *Guard                 `protobuf:"bytes,260,opt,name=guard,proto3" json:"guard,omitempty"`                                       // see MapLun; without a target it is stored for the disk
+	Mask          []string               `protobuf:"bytes,261,rep,name=mask,proto3" json:"mask,omitempty"`                                         // of the LUN
+	TargetExists  bool                   `protobuf:"varint,262,opt,name=target_exists,json=targetExists,proto3" json:"target_exists,omitempty"`    // the target is not created if it is missing
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CreateDisk) Reset() {
 	*x = CreateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10259,7 +10337,7 @@ func (x *CreateDisk) String() string {
 func (*CreateDisk) ProtoMessage() {}
 
 func (x *CreateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10272,7 +10350,7 @@ func (x *CreateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateDisk.ProtoReflect.Descriptor instead.
 func (*CreateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *CreateDisk) GetId() []byte {
@@ -10408,6 +10486,13 @@ func (x *CreateDisk) GetReplaces() bool {
 	return false
 }
 
+func (x *CreateDisk) GetWithSnapshots() bool {
+	if x != nil {
+		return x.WithSnapshots
+	}
+	return false
+}
+
 func (x *CreateDisk) GetGuard() *Guard {
 	if x != nil {
 		return x.Guard
@@ -10446,7 +10531,7 @@ type StepCopy struct {
 
 func (x *StepCopy) Reset() {
 	*x = StepCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10458,7 +10543,7 @@ func (x *StepCopy) String() string {
 func (*StepCopy) ProtoMessage() {}
 
 func (x *StepCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10471,7 +10556,7 @@ func (x *StepCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepCopy.ProtoReflect.Descriptor instead.
 func (*StepCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *StepCopy) GetDisk() []byte {
@@ -10530,6 +10615,67 @@ func (x *StepCopy) GetSlowedUs() uint64 {
 	return 0
 }
 
+// AdvanceConversion records that a copy has completed Conversion.next, and chooses the following snapshot.
+type AdvanceConversion struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Disk          []byte                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"`
+	Run           uint64                 `protobuf:"varint,2,opt,name=run,proto3" json:"run,omitempty"`   // must be the copy's current run
+	Pass          uint32                 `protobuf:"varint,3,opt,name=pass,proto3" json:"pass,omitempty"` // no snapshot later than that of this pass is chosen
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AdvanceConversion) Reset() {
+	*x = AdvanceConversion{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AdvanceConversion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AdvanceConversion) ProtoMessage() {}
+
+func (x *AdvanceConversion) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AdvanceConversion.ProtoReflect.Descriptor instead.
+func (*AdvanceConversion) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
+}
+
+func (x *AdvanceConversion) GetDisk() []byte {
+	if x != nil {
+		return x.Disk
+	}
+	return nil
+}
+
+func (x *AdvanceConversion) GetRun() uint64 {
+	if x != nil {
+		return x.Run
+	}
+	return 0
+}
+
+func (x *AdvanceConversion) GetPass() uint32 {
+	if x != nil {
+		return x.Pass
+	}
+	return 0
+}
+
 // ReleaseHold cancels a hold, so that the waiting writes continue.
 type ReleaseHold struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -10540,7 +10686,7 @@ type ReleaseHold struct {
 
 func (x *ReleaseHold) Reset() {
 	*x = ReleaseHold{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10552,7 +10698,7 @@ func (x *ReleaseHold) String() string {
 func (*ReleaseHold) ProtoMessage() {}
 
 func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10565,7 +10711,7 @@ func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseHold.ProtoReflect.Descriptor instead.
 func (*ReleaseHold) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *ReleaseHold) GetCut() []byte {
@@ -10590,7 +10736,7 @@ type Cut struct {
 
 func (x *Cut) Reset() {
 	*x = Cut{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10602,7 +10748,7 @@ func (x *Cut) String() string {
 func (*Cut) ProtoMessage() {}
 
 func (x *Cut) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10615,7 +10761,7 @@ func (x *Cut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cut.ProtoReflect.Descriptor instead.
 func (*Cut) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *Cut) GetCut() []byte {
@@ -10669,7 +10815,7 @@ type CutDisk struct {
 
 func (x *CutDisk) Reset() {
 	*x = CutDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10681,7 +10827,7 @@ func (x *CutDisk) String() string {
 func (*CutDisk) ProtoMessage() {}
 
 func (x *CutDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10694,7 +10840,7 @@ func (x *CutDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutDisk.ProtoReflect.Descriptor instead.
 func (*CutDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *CutDisk) GetDisk() []byte {
@@ -10763,7 +10909,7 @@ type GMapVersions struct {
 
 func (x *GMapVersions) Reset() {
 	*x = GMapVersions{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10775,7 +10921,7 @@ func (x *GMapVersions) String() string {
 func (*GMapVersions) ProtoMessage() {}
 
 func (x *GMapVersions) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10788,7 +10934,7 @@ func (x *GMapVersions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GMapVersions.ProtoReflect.Descriptor instead.
 func (*GMapVersions) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *GMapVersions) GetGmap() uint32 {
@@ -10814,7 +10960,7 @@ type RemoveSchedule struct {
 
 func (x *RemoveSchedule) Reset() {
 	*x = RemoveSchedule{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10826,7 +10972,7 @@ func (x *RemoveSchedule) String() string {
 func (*RemoveSchedule) ProtoMessage() {}
 
 func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10839,7 +10985,7 @@ func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSchedule.ProtoReflect.Descriptor instead.
 func (*RemoveSchedule) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *RemoveSchedule) GetName() string {
@@ -10858,7 +11004,7 @@ type RemoveReplication struct {
 
 func (x *RemoveReplication) Reset() {
 	*x = RemoveReplication{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10870,7 +11016,7 @@ func (x *RemoveReplication) String() string {
 func (*RemoveReplication) ProtoMessage() {}
 
 func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10883,7 +11029,7 @@ func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplication.ProtoReflect.Descriptor instead.
 func (*RemoveReplication) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *RemoveReplication) GetDisk() []byte {
@@ -10905,7 +11051,7 @@ type NoteReplicated struct {
 
 func (x *NoteReplicated) Reset() {
 	*x = NoteReplicated{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10917,7 +11063,7 @@ func (x *NoteReplicated) String() string {
 func (*NoteReplicated) ProtoMessage() {}
 
 func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10930,7 +11076,7 @@ func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteReplicated.ProtoReflect.Descriptor instead.
 func (*NoteReplicated) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *NoteReplicated) GetDisk() []byte {
@@ -10967,7 +11113,7 @@ type MergeEpoch struct {
 
 func (x *MergeEpoch) Reset() {
 	*x = MergeEpoch{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10979,7 +11125,7 @@ func (x *MergeEpoch) String() string {
 func (*MergeEpoch) ProtoMessage() {}
 
 func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10992,7 +11138,7 @@ func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeEpoch.ProtoReflect.Descriptor instead.
 func (*MergeEpoch) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *MergeEpoch) GetFamily() uint32 {
@@ -11033,7 +11179,7 @@ type DeleteSnapshot struct {
 
 func (x *DeleteSnapshot) Reset() {
 	*x = DeleteSnapshot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11045,7 +11191,7 @@ func (x *DeleteSnapshot) String() string {
 func (*DeleteSnapshot) ProtoMessage() {}
 
 func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11058,7 +11204,7 @@ func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshot.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *DeleteSnapshot) GetDisk() string {
@@ -11093,7 +11239,7 @@ type UpdateDisk struct {
 
 func (x *UpdateDisk) Reset() {
 	*x = UpdateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11105,7 +11251,7 @@ func (x *UpdateDisk) String() string {
 func (*UpdateDisk) ProtoMessage() {}
 
 func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11118,7 +11264,7 @@ func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateDisk.ProtoReflect.Descriptor instead.
 func (*UpdateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *UpdateDisk) GetName() string {
@@ -11202,7 +11348,7 @@ type DeleteDisk struct {
 
 func (x *DeleteDisk) Reset() {
 	*x = DeleteDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11214,7 +11360,7 @@ func (x *DeleteDisk) String() string {
 func (*DeleteDisk) ProtoMessage() {}
 
 func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11227,7 +11373,7 @@ func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteDisk.ProtoReflect.Descriptor instead.
 func (*DeleteDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *DeleteDisk) GetName() string {
@@ -11262,7 +11408,7 @@ type FamilyFreed struct {
 
 func (x *FamilyFreed) Reset() {
 	*x = FamilyFreed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11274,7 +11420,7 @@ func (x *FamilyFreed) String() string {
 func (*FamilyFreed) ProtoMessage() {}
 
 func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11287,7 +11433,7 @@ func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FamilyFreed.ProtoReflect.Descriptor instead.
 func (*FamilyFreed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *FamilyFreed) GetFamily() uint32 {
@@ -11320,7 +11466,7 @@ type CreateTarget struct {
 
 func (x *CreateTarget) Reset() {
 	*x = CreateTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11332,7 +11478,7 @@ func (x *CreateTarget) String() string {
 func (*CreateTarget) ProtoMessage() {}
 
 func (x *CreateTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11345,7 +11491,7 @@ func (x *CreateTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTarget.ProtoReflect.Descriptor instead.
 func (*CreateTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *CreateTarget) GetName() string {
@@ -11365,7 +11511,7 @@ type DeleteTarget struct {
 
 func (x *DeleteTarget) Reset() {
 	*x = DeleteTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11377,7 +11523,7 @@ func (x *DeleteTarget) String() string {
 func (*DeleteTarget) ProtoMessage() {}
 
 func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11390,7 +11536,7 @@ func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTarget.ProtoReflect.Descriptor instead.
 func (*DeleteTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *DeleteTarget) GetName() string {
@@ -11424,7 +11570,7 @@ type MapLun struct {
 
 func (x *MapLun) Reset() {
 	*x = MapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11436,7 +11582,7 @@ func (x *MapLun) String() string {
 func (*MapLun) ProtoMessage() {}
 
 func (x *MapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11449,7 +11595,7 @@ func (x *MapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapLun.ProtoReflect.Descriptor instead.
 func (*MapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *MapLun) GetTarget() string {
@@ -11526,7 +11672,7 @@ type UnmapLun struct {
 
 func (x *UnmapLun) Reset() {
 	*x = UnmapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11538,7 +11684,7 @@ func (x *UnmapLun) String() string {
 func (*UnmapLun) ProtoMessage() {}
 
 func (x *UnmapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11551,7 +11697,7 @@ func (x *UnmapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmapLun.ProtoReflect.Descriptor instead.
 func (*UnmapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *UnmapLun) GetTarget() string {
@@ -11586,7 +11732,7 @@ type SetAcl struct {
 
 func (x *SetAcl) Reset() {
 	*x = SetAcl{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11598,7 +11744,7 @@ func (x *SetAcl) String() string {
 func (*SetAcl) ProtoMessage() {}
 
 func (x *SetAcl) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11611,7 +11757,7 @@ func (x *SetAcl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAcl.ProtoReflect.Descriptor instead.
 func (*SetAcl) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *SetAcl) GetTarget() string {
@@ -11647,7 +11793,7 @@ type SetChap struct {
 
 func (x *SetChap) Reset() {
 	*x = SetChap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11659,7 +11805,7 @@ func (x *SetChap) String() string {
 func (*SetChap) ProtoMessage() {}
 
 func (x *SetChap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11672,7 +11818,7 @@ func (x *SetChap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChap.ProtoReflect.Descriptor instead.
 func (*SetChap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *SetChap) GetTarget() string {
@@ -11701,7 +11847,7 @@ type SwapReservation struct {
 
 func (x *SwapReservation) Reset() {
 	*x = SwapReservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11713,7 +11859,7 @@ func (x *SwapReservation) String() string {
 func (*SwapReservation) ProtoMessage() {}
 
 func (x *SwapReservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11726,7 +11872,7 @@ func (x *SwapReservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwapReservation.ProtoReflect.Descriptor instead.
 func (*SwapReservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *SwapReservation) GetDisk() []byte {
@@ -11781,7 +11927,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11793,7 +11939,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11806,7 +11952,7 @@ func (x *Message) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Message.ProtoReflect.Descriptor instead.
 func (*Message) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{129}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *Message) GetKind() isMessage_Kind {
@@ -12002,7 +12148,7 @@ type Forgot struct {
 
 func (x *Forgot) Reset() {
 	*x = Forgot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12014,7 +12160,7 @@ func (x *Forgot) String() string {
 func (*Forgot) ProtoMessage() {}
 
 func (x *Forgot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12027,7 +12173,7 @@ func (x *Forgot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forgot.ProtoReflect.Descriptor instead.
 func (*Forgot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{130}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *Forgot) GetLast() uint64 {
@@ -12051,7 +12197,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12063,7 +12209,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12076,7 +12222,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{131}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *Renew) GetSentNs() int64 {
@@ -12131,7 +12277,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12143,7 +12289,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12156,7 +12302,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{132}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *Grant) GetSentNs() int64 {
@@ -12225,7 +12371,7 @@ type Propose struct {
 
 func (x *Propose) Reset() {
 	*x = Propose{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12237,7 +12383,7 @@ func (x *Propose) String() string {
 func (*Propose) ProtoMessage() {}
 
 func (x *Propose) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12250,7 +12396,7 @@ func (x *Propose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Propose.ProtoReflect.Descriptor instead.
 func (*Propose) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{133}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *Propose) GetProposal() []byte {
@@ -12275,7 +12421,7 @@ type Refused struct {
 
 func (x *Refused) Reset() {
 	*x = Refused{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12287,7 +12433,7 @@ func (x *Refused) String() string {
 func (*Refused) ProtoMessage() {}
 
 func (x *Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12300,7 +12446,7 @@ func (x *Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refused.ProtoReflect.Descriptor instead.
 func (*Refused) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{134}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *Refused) GetSession() uint64 {
@@ -12360,7 +12506,7 @@ type Piece struct {
 
 func (x *Piece) Reset() {
 	*x = Piece{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12372,7 +12518,7 @@ func (x *Piece) String() string {
 func (*Piece) ProtoMessage() {}
 
 func (x *Piece) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12385,7 +12531,7 @@ func (x *Piece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Piece.ProtoReflect.Descriptor instead.
 func (*Piece) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{135}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *Piece) GetId() uint64 {
@@ -12440,7 +12586,7 @@ type PieceAck struct {
 
 func (x *PieceAck) Reset() {
 	*x = PieceAck{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12452,7 +12598,7 @@ func (x *PieceAck) String() string {
 func (*PieceAck) ProtoMessage() {}
 
 func (x *PieceAck) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12465,7 +12611,7 @@ func (x *PieceAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PieceAck.ProtoReflect.Descriptor instead.
 func (*PieceAck) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{136}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *PieceAck) GetId() uint64 {
@@ -12497,7 +12643,7 @@ type Complaint struct {
 
 func (x *Complaint) Reset() {
 	*x = Complaint{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12509,7 +12655,7 @@ func (x *Complaint) String() string {
 func (*Complaint) ProtoMessage() {}
 
 func (x *Complaint) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12522,7 +12668,7 @@ func (x *Complaint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complaint.ProtoReflect.Descriptor instead.
 func (*Complaint) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{137}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *Complaint) GetGmap() uint32 {
@@ -12577,7 +12723,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12589,7 +12735,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12602,7 +12748,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{138}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *Release) GetIncarnation() uint64 {
@@ -12623,7 +12769,7 @@ type Death struct {
 
 func (x *Death) Reset() {
 	*x = Death{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12635,7 +12781,7 @@ func (x *Death) String() string {
 func (*Death) ProtoMessage() {}
 
 func (x *Death) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12648,7 +12794,7 @@ func (x *Death) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Death.ProtoReflect.Descriptor instead.
 func (*Death) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{139}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *Death) GetNode() uint32 {
@@ -12674,7 +12820,7 @@ type LimitTarget_Texts struct {
 
 func (x *LimitTarget_Texts) Reset() {
 	*x = LimitTarget_Texts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12686,7 +12832,7 @@ func (x *LimitTarget_Texts) String() string {
 func (*LimitTarget_Texts) ProtoMessage() {}
 
 func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12699,7 +12845,7 @@ func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget_Texts.ProtoReflect.Descriptor instead.
 func (*LimitTarget_Texts) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{48, 0}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{49, 0}
 }
 
 func (x *LimitTarget_Texts) GetAll() []string {
@@ -12718,7 +12864,7 @@ type LimitTarget_Numbers struct {
 
 func (x *LimitTarget_Numbers) Reset() {
 	*x = LimitTarget_Numbers{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12730,7 +12876,7 @@ func (x *LimitTarget_Numbers) String() string {
 func (*LimitTarget_Numbers) ProtoMessage() {}
 
 func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12743,7 +12889,7 @@ func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget_Numbers.ProtoReflect.Descriptor instead.
 func (*LimitTarget_Numbers) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{48, 1}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{49, 1}
 }
 
 func (x *LimitTarget_Numbers) GetAll() []uint32 {
@@ -13139,7 +13285,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05_iopsB\f\n" +
 	"\n" +
 	"_bandwidthB\v\n" +
-	"\t_burst_ms\"\xbb\x01\n" +
+	"\t_burst_ms\"\xf4\x01\n" +
 	"\bDiskCopy\x12\x0e\n" +
 	"\x02of\x18\x01 \x01(\fR\x02of\x12\x1a\n" +
 	"\bsnapshot\x18\x02 \x01(\tR\bsnapshot\x12\x1a\n" +
@@ -13148,7 +13294,14 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x03run\x18\x05 \x01(\x04R\x03run\x12\x12\n" +
 	"\x04pass\x18\x06 \x01(\rR\x04pass\x12\x0e\n" +
 	"\x02at\x18\a \x01(\x04R\x02at\x12\x14\n" +
-	"\x05waits\x18\b \x01(\tR\x05waits\"E\n" +
+	"\x05waits\x18\b \x01(\tR\x05waits\x127\n" +
+	"\n" +
+	"conversion\x18\xd4\x02 \x01(\v2\x16.petal.meta.ConversionR\n" +
+	"conversion\"4\n" +
+	"\n" +
+	"Conversion\x12\x12\n" +
+	"\x04base\x18\x01 \x01(\tR\x04base\x12\x12\n" +
+	"\x04next\x18\x02 \x01(\tR\x04next\"E\n" +
 	"\x03Lun\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x12\n" +
 	"\x04disk\x18\x02 \x01(\fR\x04disk\x12\x12\n" +
@@ -13221,7 +13374,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\aRetired\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\rR\x06number\x12\x12\n" +
-	"\x04disk\x18\x03 \x01(\fR\x04disk\"\xef\"\n" +
+	"\x04disk\x18\x03 \x01(\fR\x04disk\"\xc0#\n" +
 	"\aCommand\x12&\n" +
 	"\x04init\x18\x01 \x01(\v2\x10.petal.meta.InitH\x00R\x04init\x12)\n" +
 	"\x05start\x18\x02 \x01(\v2\x11.petal.meta.StartH\x00R\x05start\x129\n" +
@@ -13314,7 +13467,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x0eset_time_scale\x18\xca\x02 \x01(\v2\x18.petal.meta.SetTimeScaleH\x00R\fsetTimeScale\x12M\n" +
 	"\x12advance_time_scale\x18\xcb\x02 \x01(\v2\x1c.petal.meta.AdvanceTimeScaleH\x00R\x10advanceTimeScale\x12F\n" +
 	"\x0frename_snapshot\x18\x86\x02 \x01(\v2\x1a.petal.meta.RenameSnapshotH\x00R\x0erenameSnapshot\x12=\n" +
-	"\freplace_node\x18\xac\x02 \x01(\v2\x17.petal.meta.ReplaceNodeH\x00R\vreplaceNode\x12\x17\n" +
+	"\freplace_node\x18\xac\x02 \x01(\v2\x17.petal.meta.ReplaceNodeH\x00R\vreplaceNode\x12O\n" +
+	"\x12advance_conversion\x18\xd4\x02 \x01(\v2\x1d.petal.meta.AdvanceConversionH\x00R\x11advanceConversion\x12\x17\n" +
 	"\aunix_ms\x18d \x01(\x03R\x06unixMs\x12\x16\n" +
 	"\x06caller\x18e \x01(\tR\x06callerB\x06\n" +
 	"\x04kind\"\x8d\x02\n" +
@@ -13641,7 +13795,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04text\x18\x03 \x01(\tR\x04text\x12(\n" +
 	"\x04lost\x18\x04 \x03(\v2\x14.petal.meta.SeenLinkR\x04lost\x12\x12\n" +
 	"\x04code\x18\x05 \x01(\tR\x04code\x12'\n" +
-	"\x05about\x18\x06 \x01(\v2\x11.petal.meta.AboutR\x05about\"\xe9\x04\n" +
+	"\x05about\x18\x06 \x01(\v2\x11.petal.meta.AboutR\x05about\"\x91\x05\n" +
 	"\n" +
 	"CreateDisk\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
@@ -13665,7 +13819,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\rfrom_snapshot\x18y \x01(\tR\ffromSnapshot\x12\x19\n" +
 	"\areplica\x18\x8c\x01 \x01(\bR\areplica\x12\x12\n" +
 	"\x04copy\x18z \x01(\bR\x04copy\x12\x1a\n" +
-	"\breplaces\x18{ \x01(\bR\breplaces\x12(\n" +
+	"\breplaces\x18{ \x01(\bR\breplaces\x12&\n" +
+	"\x0ewith_snapshots\x18\xd4\x02 \x01(\bR\rwithSnapshots\x12(\n" +
 	"\x05guard\x18\x84\x02 \x01(\v2\x11.petal.meta.GuardR\x05guard\x12\x13\n" +
 	"\x04mask\x18\x85\x02 \x03(\tR\x04mask\x12$\n" +
 	"\rtarget_exists\x18\x86\x02 \x01(\bR\ftargetExists\"\xb3\x01\n" +
@@ -13677,7 +13832,11 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x02at\x18\x05 \x01(\x04R\x02at\x12\x14\n" +
 	"\x05waits\x18\x06 \x01(\tR\x05waits\x12\x14\n" +
 	"\x05whole\x18\a \x01(\bR\x05whole\x12\x1b\n" +
-	"\tslowed_us\x18\b \x01(\x04R\bslowedUs\"\x1f\n" +
+	"\tslowed_us\x18\b \x01(\x04R\bslowedUs\"M\n" +
+	"\x11AdvanceConversion\x12\x12\n" +
+	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x10\n" +
+	"\x03run\x18\x02 \x01(\x04R\x03run\x12\x12\n" +
+	"\x04pass\x18\x03 \x01(\rR\x04pass\"\x1f\n" +
 	"\vReleaseHold\x12\x10\n" +
 	"\x03cut\x18\x01 \x01(\fR\x03cut\"\xa9\x01\n" +
 	"\x03Cut\x12\x10\n" +
@@ -13876,7 +14035,7 @@ func file_cluster_meta_metapb_meta_proto_rawDescGZIP() []byte {
 }
 
 var file_cluster_meta_metapb_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 142)
+var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 144)
 var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(NodeKind)(0),               // 0: petal.meta.NodeKind
 	(ScrubFindingKind)(0),       // 1: petal.meta.ScrubFindingKind
@@ -13924,121 +14083,123 @@ var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(*Disk)(nil),                // 43: petal.meta.Disk
 	(*Limits)(nil),              // 44: petal.meta.Limits
 	(*DiskCopy)(nil),            // 45: petal.meta.DiskCopy
-	(*Lun)(nil),                 // 46: petal.meta.Lun
-	(*Chap)(nil),                // 47: petal.meta.Chap
-	(*Target)(nil),              // 48: petal.meta.Target
-	(*InitiatorGroup)(nil),      // 49: petal.meta.InitiatorGroup
-	(*ChapUser)(nil),            // 50: petal.meta.ChapUser
-	(*ChangeGroup)(nil),         // 51: petal.meta.ChangeGroup
-	(*LimitTarget)(nil),         // 52: petal.meta.LimitTarget
-	(*MaskLun)(nil),             // 53: petal.meta.MaskLun
-	(*SetChapUser)(nil),         // 54: petal.meta.SetChapUser
-	(*RenameTarget)(nil),        // 55: petal.meta.RenameTarget
-	(*Reencrypt)(nil),           // 56: petal.meta.Reencrypt
-	(*Reencrypted)(nil),         // 57: petal.meta.Reencrypted
-	(*Reservation)(nil),         // 58: petal.meta.Reservation
-	(*Retired)(nil),             // 59: petal.meta.Retired
-	(*Command)(nil),             // 60: petal.meta.Command
-	(*Init)(nil),                // 61: petal.meta.Init
-	(*Start)(nil),               // 62: petal.meta.Start
-	(*SeenLink)(nil),            // 63: petal.meta.SeenLink
-	(*Join)(nil),                // 64: petal.meta.Join
-	(*ReplaceNode)(nil),         // 65: petal.meta.ReplaceNode
-	(*FoundBrick)(nil),          // 66: petal.meta.FoundBrick
-	(*Leave)(nil),               // 67: petal.meta.Leave
-	(*Confirm)(nil),             // 68: petal.meta.Confirm
-	(*OpenBrick)(nil),           // 69: petal.meta.OpenBrick
-	(*DrainBrick)(nil),          // 70: petal.meta.DrainBrick
-	(*RemoveBrick)(nil),         // 71: petal.meta.RemoveBrick
-	(*ReplaceBrick)(nil),        // 72: petal.meta.ReplaceBrick
-	(*BrickResponds)(nil),       // 73: petal.meta.BrickResponds
-	(*Gap)(nil),                 // 74: petal.meta.Gap
-	(*AcceptLoss)(nil),          // 75: petal.meta.AcceptLoss
-	(*LostBlocks)(nil),          // 76: petal.meta.LostBlocks
-	(*LostPart)(nil),            // 77: petal.meta.LostPart
-	(*OverwrittenGap)(nil),      // 78: petal.meta.OverwrittenGap
-	(*Reopen)(nil),              // 79: petal.meta.Reopen
-	(*Reconfigure)(nil),         // 80: petal.meta.Reconfigure
-	(*LinkChange)(nil),          // 81: petal.meta.LinkChange
-	(*Fence)(nil),               // 82: petal.meta.Fence
-	(*FenceConfirm)(nil),        // 83: petal.meta.FenceConfirm
-	(*Rejoined)(nil),            // 84: petal.meta.Rejoined
-	(*Filled)(nil),              // 85: petal.meta.Filled
-	(*AddMember)(nil),           // 86: petal.meta.AddMember
-	(*DropMember)(nil),          // 87: petal.meta.DropMember
-	(*MoveShards)(nil),          // 88: petal.meta.MoveShards
-	(*ShardsChecked)(nil),       // 89: petal.meta.ShardsChecked
-	(*Freeze)(nil),              // 90: petal.meta.Freeze
-	(*SetScrub)(nil),            // 91: petal.meta.SetScrub
-	(*Scrubbed)(nil),            // 92: petal.meta.Scrubbed
-	(*ScrubFinding)(nil),        // 93: petal.meta.ScrubFinding
-	(*Drain)(nil),               // 94: petal.meta.Drain
-	(*Maintain)(nil),            // 95: petal.meta.Maintain
-	(*Rebalance)(nil),           // 96: petal.meta.Rebalance
-	(*ForceLink)(nil),           // 97: petal.meta.ForceLink
-	(*BumpVVer)(nil),            // 98: petal.meta.BumpVVer
-	(*CompleteBarrier)(nil),     // 99: petal.meta.CompleteBarrier
-	(*BarrierAnswer)(nil),       // 100: petal.meta.BarrierAnswer
-	(*CreateToken)(nil),         // 101: petal.meta.CreateToken
-	(*DeleteToken)(nil),         // 102: petal.meta.DeleteToken
-	(*RemoveAccess)(nil),        // 103: petal.meta.RemoveAccess
-	(*SetCA)(nil),               // 104: petal.meta.SetCA
-	(*UpdateNode)(nil),          // 105: petal.meta.UpdateNode
-	(*SetTimeScale)(nil),        // 106: petal.meta.SetTimeScale
-	(*AdvanceTimeScale)(nil),    // 107: petal.meta.AdvanceTimeScale
-	(*Hosts)(nil),               // 108: petal.meta.Hosts
-	(*BrickFailed)(nil),         // 109: petal.meta.BrickFailed
-	(*BrickSpace)(nil),          // 110: petal.meta.BrickSpace
-	(*Note)(nil),                // 111: petal.meta.Note
-	(*CreateDisk)(nil),          // 112: petal.meta.CreateDisk
-	(*StepCopy)(nil),            // 113: petal.meta.StepCopy
-	(*ReleaseHold)(nil),         // 114: petal.meta.ReleaseHold
-	(*Cut)(nil),                 // 115: petal.meta.Cut
-	(*CutDisk)(nil),             // 116: petal.meta.CutDisk
-	(*GMapVersions)(nil),        // 117: petal.meta.GMapVersions
-	(*RemoveSchedule)(nil),      // 118: petal.meta.RemoveSchedule
-	(*RemoveReplication)(nil),   // 119: petal.meta.RemoveReplication
-	(*NoteReplicated)(nil),      // 120: petal.meta.NoteReplicated
-	(*MergeEpoch)(nil),          // 121: petal.meta.MergeEpoch
-	(*DeleteSnapshot)(nil),      // 122: petal.meta.DeleteSnapshot
-	(*UpdateDisk)(nil),          // 123: petal.meta.UpdateDisk
-	(*DeleteDisk)(nil),          // 124: petal.meta.DeleteDisk
-	(*FamilyFreed)(nil),         // 125: petal.meta.FamilyFreed
-	(*CreateTarget)(nil),        // 126: petal.meta.CreateTarget
-	(*DeleteTarget)(nil),        // 127: petal.meta.DeleteTarget
-	(*MapLun)(nil),              // 128: petal.meta.MapLun
-	(*UnmapLun)(nil),            // 129: petal.meta.UnmapLun
-	(*SetAcl)(nil),              // 130: petal.meta.SetAcl
-	(*SetChap)(nil),             // 131: petal.meta.SetChap
-	(*SwapReservation)(nil),     // 132: petal.meta.SwapReservation
-	(*Message)(nil),             // 133: petal.meta.Message
-	(*Forgot)(nil),              // 134: petal.meta.Forgot
-	(*Renew)(nil),               // 135: petal.meta.Renew
-	(*Grant)(nil),               // 136: petal.meta.Grant
-	(*Propose)(nil),             // 137: petal.meta.Propose
-	(*Refused)(nil),             // 138: petal.meta.Refused
-	(*Piece)(nil),               // 139: petal.meta.Piece
-	(*PieceAck)(nil),            // 140: petal.meta.PieceAck
-	(*Complaint)(nil),           // 141: petal.meta.Complaint
-	(*Release)(nil),             // 142: petal.meta.Release
-	(*Death)(nil),               // 143: petal.meta.Death
-	(*LimitTarget_Texts)(nil),   // 144: petal.meta.LimitTarget.Texts
-	(*LimitTarget_Numbers)(nil), // 145: petal.meta.LimitTarget.Numbers
+	(*Conversion)(nil),          // 46: petal.meta.Conversion
+	(*Lun)(nil),                 // 47: petal.meta.Lun
+	(*Chap)(nil),                // 48: petal.meta.Chap
+	(*Target)(nil),              // 49: petal.meta.Target
+	(*InitiatorGroup)(nil),      // 50: petal.meta.InitiatorGroup
+	(*ChapUser)(nil),            // 51: petal.meta.ChapUser
+	(*ChangeGroup)(nil),         // 52: petal.meta.ChangeGroup
+	(*LimitTarget)(nil),         // 53: petal.meta.LimitTarget
+	(*MaskLun)(nil),             // 54: petal.meta.MaskLun
+	(*SetChapUser)(nil),         // 55: petal.meta.SetChapUser
+	(*RenameTarget)(nil),        // 56: petal.meta.RenameTarget
+	(*Reencrypt)(nil),           // 57: petal.meta.Reencrypt
+	(*Reencrypted)(nil),         // 58: petal.meta.Reencrypted
+	(*Reservation)(nil),         // 59: petal.meta.Reservation
+	(*Retired)(nil),             // 60: petal.meta.Retired
+	(*Command)(nil),             // 61: petal.meta.Command
+	(*Init)(nil),                // 62: petal.meta.Init
+	(*Start)(nil),               // 63: petal.meta.Start
+	(*SeenLink)(nil),            // 64: petal.meta.SeenLink
+	(*Join)(nil),                // 65: petal.meta.Join
+	(*ReplaceNode)(nil),         // 66: petal.meta.ReplaceNode
+	(*FoundBrick)(nil),          // 67: petal.meta.FoundBrick
+	(*Leave)(nil),               // 68: petal.meta.Leave
+	(*Confirm)(nil),             // 69: petal.meta.Confirm
+	(*OpenBrick)(nil),           // 70: petal.meta.OpenBrick
+	(*DrainBrick)(nil),          // 71: petal.meta.DrainBrick
+	(*RemoveBrick)(nil),         // 72: petal.meta.RemoveBrick
+	(*ReplaceBrick)(nil),        // 73: petal.meta.ReplaceBrick
+	(*BrickResponds)(nil),       // 74: petal.meta.BrickResponds
+	(*Gap)(nil),                 // 75: petal.meta.Gap
+	(*AcceptLoss)(nil),          // 76: petal.meta.AcceptLoss
+	(*LostBlocks)(nil),          // 77: petal.meta.LostBlocks
+	(*LostPart)(nil),            // 78: petal.meta.LostPart
+	(*OverwrittenGap)(nil),      // 79: petal.meta.OverwrittenGap
+	(*Reopen)(nil),              // 80: petal.meta.Reopen
+	(*Reconfigure)(nil),         // 81: petal.meta.Reconfigure
+	(*LinkChange)(nil),          // 82: petal.meta.LinkChange
+	(*Fence)(nil),               // 83: petal.meta.Fence
+	(*FenceConfirm)(nil),        // 84: petal.meta.FenceConfirm
+	(*Rejoined)(nil),            // 85: petal.meta.Rejoined
+	(*Filled)(nil),              // 86: petal.meta.Filled
+	(*AddMember)(nil),           // 87: petal.meta.AddMember
+	(*DropMember)(nil),          // 88: petal.meta.DropMember
+	(*MoveShards)(nil),          // 89: petal.meta.MoveShards
+	(*ShardsChecked)(nil),       // 90: petal.meta.ShardsChecked
+	(*Freeze)(nil),              // 91: petal.meta.Freeze
+	(*SetScrub)(nil),            // 92: petal.meta.SetScrub
+	(*Scrubbed)(nil),            // 93: petal.meta.Scrubbed
+	(*ScrubFinding)(nil),        // 94: petal.meta.ScrubFinding
+	(*Drain)(nil),               // 95: petal.meta.Drain
+	(*Maintain)(nil),            // 96: petal.meta.Maintain
+	(*Rebalance)(nil),           // 97: petal.meta.Rebalance
+	(*ForceLink)(nil),           // 98: petal.meta.ForceLink
+	(*BumpVVer)(nil),            // 99: petal.meta.BumpVVer
+	(*CompleteBarrier)(nil),     // 100: petal.meta.CompleteBarrier
+	(*BarrierAnswer)(nil),       // 101: petal.meta.BarrierAnswer
+	(*CreateToken)(nil),         // 102: petal.meta.CreateToken
+	(*DeleteToken)(nil),         // 103: petal.meta.DeleteToken
+	(*RemoveAccess)(nil),        // 104: petal.meta.RemoveAccess
+	(*SetCA)(nil),               // 105: petal.meta.SetCA
+	(*UpdateNode)(nil),          // 106: petal.meta.UpdateNode
+	(*SetTimeScale)(nil),        // 107: petal.meta.SetTimeScale
+	(*AdvanceTimeScale)(nil),    // 108: petal.meta.AdvanceTimeScale
+	(*Hosts)(nil),               // 109: petal.meta.Hosts
+	(*BrickFailed)(nil),         // 110: petal.meta.BrickFailed
+	(*BrickSpace)(nil),          // 111: petal.meta.BrickSpace
+	(*Note)(nil),                // 112: petal.meta.Note
+	(*CreateDisk)(nil),          // 113: petal.meta.CreateDisk
+	(*StepCopy)(nil),            // 114: petal.meta.StepCopy
+	(*AdvanceConversion)(nil),   // 115: petal.meta.AdvanceConversion
+	(*ReleaseHold)(nil),         // 116: petal.meta.ReleaseHold
+	(*Cut)(nil),                 // 117: petal.meta.Cut
+	(*CutDisk)(nil),             // 118: petal.meta.CutDisk
+	(*GMapVersions)(nil),        // 119: petal.meta.GMapVersions
+	(*RemoveSchedule)(nil),      // 120: petal.meta.RemoveSchedule
+	(*RemoveReplication)(nil),   // 121: petal.meta.RemoveReplication
+	(*NoteReplicated)(nil),      // 122: petal.meta.NoteReplicated
+	(*MergeEpoch)(nil),          // 123: petal.meta.MergeEpoch
+	(*DeleteSnapshot)(nil),      // 124: petal.meta.DeleteSnapshot
+	(*UpdateDisk)(nil),          // 125: petal.meta.UpdateDisk
+	(*DeleteDisk)(nil),          // 126: petal.meta.DeleteDisk
+	(*FamilyFreed)(nil),         // 127: petal.meta.FamilyFreed
+	(*CreateTarget)(nil),        // 128: petal.meta.CreateTarget
+	(*DeleteTarget)(nil),        // 129: petal.meta.DeleteTarget
+	(*MapLun)(nil),              // 130: petal.meta.MapLun
+	(*UnmapLun)(nil),            // 131: petal.meta.UnmapLun
+	(*SetAcl)(nil),              // 132: petal.meta.SetAcl
+	(*SetChap)(nil),             // 133: petal.meta.SetChap
+	(*SwapReservation)(nil),     // 134: petal.meta.SwapReservation
+	(*Message)(nil),             // 135: petal.meta.Message
+	(*Forgot)(nil),              // 136: petal.meta.Forgot
+	(*Renew)(nil),               // 137: petal.meta.Renew
+	(*Grant)(nil),               // 138: petal.meta.Grant
+	(*Propose)(nil),             // 139: petal.meta.Propose
+	(*Refused)(nil),             // 140: petal.meta.Refused
+	(*Piece)(nil),               // 141: petal.meta.Piece
+	(*PieceAck)(nil),            // 142: petal.meta.PieceAck
+	(*Complaint)(nil),           // 143: petal.meta.Complaint
+	(*Release)(nil),             // 144: petal.meta.Release
+	(*Death)(nil),               // 145: petal.meta.Death
+	(*LimitTarget_Texts)(nil),   // 146: petal.meta.LimitTarget.Texts
+	(*LimitTarget_Numbers)(nil), // 147: petal.meta.LimitTarget.Numbers
 }
 var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	5,   // 0: petal.meta.Record.hard:type_name -> petal.meta.Hard
 	6,   // 1: petal.meta.Record.entries:type_name -> petal.meta.LogEntry
 	7,   // 2: petal.meta.Record.snapshot:type_name -> petal.meta.Mark
-	60,  // 3: petal.meta.Proposal.command:type_name -> petal.meta.Command
+	61,  // 3: petal.meta.Proposal.command:type_name -> petal.meta.Command
 	10,  // 4: petal.meta.Snapshot.state:type_name -> petal.meta.State
 	21,  // 5: petal.meta.State.nodes:type_name -> petal.meta.Node
 	33,  // 6: petal.meta.State.gmaps:type_name -> petal.meta.GMap
 	34,  // 7: petal.meta.State.families:type_name -> petal.meta.Family
 	43,  // 8: petal.meta.State.disks:type_name -> petal.meta.Disk
-	48,  // 9: petal.meta.State.targets:type_name -> petal.meta.Target
-	47,  // 10: petal.meta.State.discovery:type_name -> petal.meta.Chap
-	58,  // 11: petal.meta.State.reservations:type_name -> petal.meta.Reservation
-	59,  // 12: petal.meta.State.retired:type_name -> petal.meta.Retired
+	49,  // 9: petal.meta.State.targets:type_name -> petal.meta.Target
+	48,  // 10: petal.meta.State.discovery:type_name -> petal.meta.Chap
+	59,  // 11: petal.meta.State.reservations:type_name -> petal.meta.Reservation
+	60,  // 12: petal.meta.State.retired:type_name -> petal.meta.Retired
 	23,  // 13: petal.meta.State.links:type_name -> petal.meta.Link
 	19,  // 14: petal.meta.State.conf:type_name -> petal.meta.Conf
 	20,  // 15: petal.meta.State.sessions:type_name -> petal.meta.Session
@@ -14047,22 +14208,22 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	17,  // 18: petal.meta.State.trust:type_name -> petal.meta.Trust
 	15,  // 19: petal.meta.State.recovered:type_name -> petal.meta.Recovered
 	16,  // 20: petal.meta.State.former:type_name -> petal.meta.Former
-	59,  // 21: petal.meta.State.remembered:type_name -> petal.meta.Retired
+	60,  // 21: petal.meta.State.remembered:type_name -> petal.meta.Retired
 	30,  // 22: petal.meta.State.access:type_name -> petal.meta.Access
-	49,  // 23: petal.meta.State.initiator_groups:type_name -> petal.meta.InitiatorGroup
+	50,  // 23: petal.meta.State.initiator_groups:type_name -> petal.meta.InitiatorGroup
 	38,  // 24: petal.meta.State.snapshots:type_name -> petal.meta.DiskSnapshot
 	42,  // 25: petal.meta.State.holds:type_name -> petal.meta.Hold
 	39,  // 26: petal.meta.State.schedules:type_name -> petal.meta.Schedule
 	40,  // 27: petal.meta.State.replications:type_name -> petal.meta.Replication
 	25,  // 28: petal.meta.State.shards:type_name -> petal.meta.Shards
 	27,  // 29: petal.meta.State.scrub:type_name -> petal.meta.Scrub
-	92,  // 30: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
+	93,  // 30: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
 	11,  // 31: petal.meta.State.deliveries:type_name -> petal.meta.Delivery
 	12,  // 32: petal.meta.State.troubles:type_name -> petal.meta.Trouble
 	13,  // 33: petal.meta.State.guards:type_name -> petal.meta.Guard
-	76,  // 34: petal.meta.State.lost_blocks:type_name -> petal.meta.LostBlocks
+	77,  // 34: petal.meta.State.lost_blocks:type_name -> petal.meta.LostBlocks
 	32,  // 35: petal.meta.Trouble.about:type_name -> petal.meta.About
-	48,  // 36: petal.meta.Guard.target:type_name -> petal.meta.Target
+	49,  // 36: petal.meta.Guard.target:type_name -> petal.meta.Target
 	18,  // 37: petal.meta.Trust.keys:type_name -> petal.meta.NodeKey
 	0,   // 38: petal.meta.Node.kind:type_name -> petal.meta.NodeKind
 	22,  // 39: petal.meta.Node.further:type_name -> petal.meta.Brick
@@ -14075,149 +14236,151 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	35,  // 46: petal.meta.Family.epochs:type_name -> petal.meta.Epoch
 	36,  // 47: petal.meta.Epoch.references:type_name -> petal.meta.Reference
 	36,  // 48: petal.meta.AddReference.reference:type_name -> petal.meta.Reference
-	74,  // 49: petal.meta.DiskSnapshot.gaps:type_name -> petal.meta.Gap
+	75,  // 49: petal.meta.DiskSnapshot.gaps:type_name -> petal.meta.Gap
 	41,  // 50: petal.meta.Replication.now:type_name -> petal.meta.Replicated
 	45,  // 51: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
 	44,  // 52: petal.meta.Disk.limits:type_name -> petal.meta.Limits
-	74,  // 53: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
-	46,  // 54: petal.meta.Target.luns:type_name -> petal.meta.Lun
-	47,  // 55: petal.meta.Target.chap:type_name -> petal.meta.Chap
-	50,  // 56: petal.meta.Target.users:type_name -> petal.meta.ChapUser
-	47,  // 57: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
-	144, // 58: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
-	145, // 59: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
-	145, // 60: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
-	50,  // 61: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
-	57,  // 62: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
-	57,  // 63: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
-	61,  // 64: petal.meta.Command.init:type_name -> petal.meta.Init
-	62,  // 65: petal.meta.Command.start:type_name -> petal.meta.Start
-	112, // 66: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
-	123, // 67: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
-	124, // 68: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
-	125, // 69: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
-	126, // 70: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
-	127, // 71: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
-	128, // 72: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
-	129, // 73: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
-	130, // 74: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
-	131, // 75: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
-	132, // 76: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
-	64,  // 77: petal.meta.Command.join:type_name -> petal.meta.Join
-	67,  // 78: petal.meta.Command.leave:type_name -> petal.meta.Leave
-	68,  // 79: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
-	79,  // 80: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
-	80,  // 81: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
-	82,  // 82: petal.meta.Command.fence:type_name -> petal.meta.Fence
-	83,  // 83: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
-	84,  // 84: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
-	85,  // 85: petal.meta.Command.filled:type_name -> petal.meta.Filled
-	97,  // 86: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
-	98,  // 87: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
-	99,  // 88: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
-	101, // 89: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
-	102, // 90: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
-	104, // 91: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
-	105, // 92: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
-	111, // 93: petal.meta.Command.note:type_name -> petal.meta.Note
-	109, // 94: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
-	110, // 95: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
-	86,  // 96: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
-	87,  // 97: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
-	94,  // 98: petal.meta.Command.drain:type_name -> petal.meta.Drain
-	96,  // 99: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
-	95,  // 100: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
-	69,  // 101: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
-	70,  // 102: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
-	71,  // 103: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
-	72,  // 104: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
-	73,  // 105: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
-	30,  // 106: petal.meta.Command.create_access:type_name -> petal.meta.Access
-	103, // 107: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
-	42,  // 108: petal.meta.Command.hold:type_name -> petal.meta.Hold
-	114, // 109: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
-	115, // 110: petal.meta.Command.cut:type_name -> petal.meta.Cut
-	122, // 111: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
-	121, // 112: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
-	37,  // 113: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
-	39,  // 114: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
-	118, // 115: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
-	40,  // 116: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
-	119, // 117: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
-	120, // 118: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
-	113, // 119: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
-	88,  // 120: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
-	89,  // 121: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
-	90,  // 122: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
-	91,  // 123: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
-	92,  // 124: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
-	51,  // 125: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
-	52,  // 126: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
-	53,  // 127: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
-	54,  // 128: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
-	55,  // 129: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
-	56,  // 130: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
-	11,  // 131: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
-	75,  // 132: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
-	76,  // 133: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
-	12,  // 134: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
-	13,  // 135: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
-	106, // 136: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
-	107, // 137: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
-	14,  // 138: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
-	65,  // 139: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
-	0,   // 140: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
-	63,  // 141: petal.meta.Start.links:type_name -> petal.meta.SeenLink
-	0,   // 142: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
-	64,  // 143: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
-	66,  // 144: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
-	63,  // 145: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
-	24,  // 146: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
-	77,  // 147: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
-	78,  // 148: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
-	79,  // 149: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
-	81,  // 150: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
-	82,  // 151: petal.meta.Fence.more:type_name -> petal.meta.Fence
-	83,  // 152: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
-	84,  // 153: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
-	85,  // 154: petal.meta.Filled.more:type_name -> petal.meta.Filled
-	86,  // 155: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
-	87,  // 156: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
-	24,  // 157: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
-	88,  // 158: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
-	28,  // 159: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
-	93,  // 160: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
-	1,   // 161: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
-	100, // 162: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
-	18,  // 163: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
-	108, // 164: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
-	63,  // 165: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
-	32,  // 166: petal.meta.Note.about:type_name -> petal.meta.About
-	3,   // 167: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
-	13,  // 168: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
-	116, // 169: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
-	117, // 170: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
-	2,   // 171: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
-	41,  // 172: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
-	44,  // 173: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
-	3,   // 174: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
-	13,  // 175: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
-	47,  // 176: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
-	135, // 177: petal.meta.Message.renew:type_name -> petal.meta.Renew
-	136, // 178: petal.meta.Message.grant:type_name -> petal.meta.Grant
-	137, // 179: petal.meta.Message.propose:type_name -> petal.meta.Propose
-	138, // 180: petal.meta.Message.refused:type_name -> petal.meta.Refused
-	139, // 181: petal.meta.Message.piece:type_name -> petal.meta.Piece
-	140, // 182: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
-	141, // 183: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
-	142, // 184: petal.meta.Message.release:type_name -> petal.meta.Release
-	143, // 185: petal.meta.Message.death:type_name -> petal.meta.Death
-	134, // 186: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
-	187, // [187:187] is the sub-list for method output_type
-	187, // [187:187] is the sub-list for method input_type
-	187, // [187:187] is the sub-list for extension type_name
-	187, // [187:187] is the sub-list for extension extendee
-	0,   // [0:187] is the sub-list for field type_name
+	75,  // 53: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
+	46,  // 54: petal.meta.DiskCopy.conversion:type_name -> petal.meta.Conversion
+	47,  // 55: petal.meta.Target.luns:type_name -> petal.meta.Lun
+	48,  // 56: petal.meta.Target.chap:type_name -> petal.meta.Chap
+	51,  // 57: petal.meta.Target.users:type_name -> petal.meta.ChapUser
+	48,  // 58: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
+	146, // 59: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
+	147, // 60: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
+	147, // 61: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
+	51,  // 62: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
+	58,  // 63: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
+	58,  // 64: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
+	62,  // 65: petal.meta.Command.init:type_name -> petal.meta.Init
+	63,  // 66: petal.meta.Command.start:type_name -> petal.meta.Start
+	113, // 67: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
+	125, // 68: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
+	126, // 69: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
+	127, // 70: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
+	128, // 71: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
+	129, // 72: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
+	130, // 73: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
+	131, // 74: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
+	132, // 75: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
+	133, // 76: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
+	134, // 77: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
+	65,  // 78: petal.meta.Command.join:type_name -> petal.meta.Join
+	68,  // 79: petal.meta.Command.leave:type_name -> petal.meta.Leave
+	69,  // 80: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
+	80,  // 81: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
+	81,  // 82: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
+	83,  // 83: petal.meta.Command.fence:type_name -> petal.meta.Fence
+	84,  // 84: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
+	85,  // 85: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
+	86,  // 86: petal.meta.Command.filled:type_name -> petal.meta.Filled
+	98,  // 87: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
+	99,  // 88: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
+	100, // 89: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
+	102, // 90: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
+	103, // 91: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
+	105, // 92: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
+	106, // 93: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
+	112, // 94: petal.meta.Command.note:type_name -> petal.meta.Note
+	110, // 95: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
+	111, // 96: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
+	87,  // 97: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
+	88,  // 98: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
+	95,  // 99: petal.meta.Command.drain:type_name -> petal.meta.Drain
+	97,  // 100: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
+	96,  // 101: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
+	70,  // 102: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
+	71,  // 103: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
+	72,  // 104: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
+	73,  // 105: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
+	74,  // 106: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
+	30,  // 107: petal.meta.Command.create_access:type_name -> petal.meta.Access
+	104, // 108: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
+	42,  // 109: petal.meta.Command.hold:type_name -> petal.meta.Hold
+	116, // 110: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
+	117, // 111: petal.meta.Command.cut:type_name -> petal.meta.Cut
+	124, // 112: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
+	123, // 113: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
+	37,  // 114: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
+	39,  // 115: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
+	120, // 116: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
+	40,  // 117: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
+	121, // 118: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
+	122, // 119: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
+	114, // 120: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
+	89,  // 121: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
+	90,  // 122: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
+	91,  // 123: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
+	92,  // 124: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
+	93,  // 125: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
+	52,  // 126: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
+	53,  // 127: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
+	54,  // 128: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
+	55,  // 129: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
+	56,  // 130: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
+	57,  // 131: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
+	11,  // 132: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
+	76,  // 133: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
+	77,  // 134: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
+	12,  // 135: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
+	13,  // 136: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
+	107, // 137: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
+	108, // 138: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
+	14,  // 139: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
+	66,  // 140: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
+	115, // 141: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
+	0,   // 142: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
+	64,  // 143: petal.meta.Start.links:type_name -> petal.meta.SeenLink
+	0,   // 144: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
+	65,  // 145: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
+	67,  // 146: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
+	64,  // 147: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
+	24,  // 148: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
+	78,  // 149: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
+	79,  // 150: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
+	80,  // 151: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
+	82,  // 152: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
+	83,  // 153: petal.meta.Fence.more:type_name -> petal.meta.Fence
+	84,  // 154: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
+	85,  // 155: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
+	86,  // 156: petal.meta.Filled.more:type_name -> petal.meta.Filled
+	87,  // 157: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
+	88,  // 158: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
+	24,  // 159: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
+	89,  // 160: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
+	28,  // 161: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
+	94,  // 162: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
+	1,   // 163: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
+	101, // 164: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
+	18,  // 165: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
+	109, // 166: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
+	64,  // 167: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
+	32,  // 168: petal.meta.Note.about:type_name -> petal.meta.About
+	3,   // 169: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
+	13,  // 170: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
+	118, // 171: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
+	119, // 172: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
+	2,   // 173: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
+	41,  // 174: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
+	44,  // 175: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
+	3,   // 176: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
+	13,  // 177: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
+	48,  // 178: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
+	137, // 179: petal.meta.Message.renew:type_name -> petal.meta.Renew
+	138, // 180: petal.meta.Message.grant:type_name -> petal.meta.Grant
+	139, // 181: petal.meta.Message.propose:type_name -> petal.meta.Propose
+	140, // 182: petal.meta.Message.refused:type_name -> petal.meta.Refused
+	141, // 183: petal.meta.Message.piece:type_name -> petal.meta.Piece
+	142, // 184: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
+	143, // 185: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
+	144, // 186: petal.meta.Message.release:type_name -> petal.meta.Release
+	145, // 187: petal.meta.Message.death:type_name -> petal.meta.Death
+	136, // 188: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
+	189, // [189:189] is the sub-list for method output_type
+	189, // [189:189] is the sub-list for method input_type
+	189, // [189:189] is the sub-list for extension type_name
+	189, // [189:189] is the sub-list for extension extendee
+	0,   // [0:189] is the sub-list for field type_name
 }
 
 func init() { file_cluster_meta_metapb_meta_proto_init() }
@@ -14226,7 +14389,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		return
 	}
 	file_cluster_meta_metapb_meta_proto_msgTypes[40].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[56].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[57].OneofWrappers = []any{
 		(*Command_Init)(nil),
 		(*Command_Start)(nil),
 		(*Command_CreateDisk)(nil),
@@ -14303,13 +14466,14 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_AdvanceTimeScale)(nil),
 		(*Command_RenameSnapshot)(nil),
 		(*Command_ReplaceNode)(nil),
+		(*Command_AdvanceConversion)(nil),
 	}
-	file_cluster_meta_metapb_meta_proto_msgTypes[82].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[83].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[87].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[101].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[119].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[129].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[84].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[88].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[102].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[121].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[131].OneofWrappers = []any{
 		(*Message_Raft)(nil),
 		(*Message_Renew)(nil),
 		(*Message_Grant)(nil),
@@ -14328,7 +14492,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_meta_metapb_meta_proto_rawDesc), len(file_cluster_meta_metapb_meta_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   142,
+			NumMessages:   144,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,211 @@
+package meta
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"petal/cluster/meta/metapb"
+	"petal/placement"
+)
+
+// A conversion is a copy that replaces a disk and takes the disk's snapshots along. It copies the snapshots in
+// the order of their creation, each as its differences from an earlier one. Each copied snapshot becomes a
+// snapshot of the copy with the same name, called its twin. At the switch, the snapshots take over the epochs
+// of their twins. See docs/internals/protocol.md, Converting snapshots.
+
+// Conversion is the position of a conversion. The fields name snapshots of the original disk. The copy has the
+// contents of Base, except for some of the blocks in which Next differs.
+type Conversion struct {
+	Base string // empty until the first snapshot is complete
+	Next string // empty between two passes
+}
+
+// Convertible reports whether a conversion moves the snapshot. A snapshot that has lost data stays in its
+// family, because a copy would hide the loss.
+func (x *Snapshot) Convertible() bool { return !x.Internal() && x.LostSince.IsZero() }
+
+// byCreation orders the snapshots of one disk by their creation, without relying on clocks.
+func byCreation(a, b *Snapshot) int {
+	return cmp.Or(cmp.Compare(a.Family, b.Family), cmp.Compare(a.firstEpoch(), b.firstEpoch()))
+}
+
+// CommonEpoch returns the youngest epoch that two snapshots both read, or 0 if there is none.
+func (x *Snapshot) CommonEpoch(s *State, other *Snapshot) placement.Epoch {
+	if x.Family != other.Family {
+		return 0
+	}
+	f, a, b := s.Family(x.Family), x.Epoch, other.Epoch
+	for a != b {
+		a, b = f.Epoch(max(a, b)).Parent, min(a, b)
+	}
+	return a
+}
+
+// Unconverted returns the snapshots that are in another family than their disks or have lost data, sorted by
+// disk and name. It omits internal snapshots.
+func Unconverted(s *State) (out []*Snapshot) {
+	var d *Disk
+	for _, x := range s.snapshots.all() {
+		if d == nil || d.ID != x.Disk {
+			d = s.disks.get(x.Disk)
+		}
+		if (x.Family != d.Family || !x.LostSince.IsZero()) && !x.Internal() {
+			out = append(out, x)
+		}
+	}
+	return out
+}
+
+// converts reports whether d is the copy in a conversion of the given disk. d may be nil.
+func (d *Disk) converts(disk ID) bool {
+	return d != nil && d.Copy != nil && d.Copy.Conversion != nil && d.Copy.Of == disk
+}
+
+// beginConversion makes a conversion of the new copy d. The copy must be as large as the largest snapshot.
+func beginConversion(n *State, d *Disk) {
+	d.Copy.Conversion = &Conversion{}
+	for _, x := range n.Snapshots(d.Copy.Of) {
+		d.Size = max(d.Size, x.Size)
+	}
+}
+
+// advanceConversion records that the snapshot Next is complete in the copy, and chooses the following one. It
+// begins a new run, so that neither writes nor reports of progress for one snapshot count for another.
+func advanceConversion(n *State, c *metapb.AdvanceConversion) error {
+	d, err := copyInRun(n, c.Disk, c.Run)
+	if err != nil {
+		return err
+	}
+	if d.Copy.Conversion == nil {
+		return refuse(ErrInvalid, diskThing(d.Name), "it is a copy without snapshots", "")
+	}
+	source, at := n.disks.get(d.Copy.Of), *d.Copy.Conversion
+	last := n.Snapshot(source.ID, d.PassSnapshot(c.Pass))
+	if last == nil {
+		return noSnapshot(source.Name, d.PassSnapshot(c.Pass))
+	}
+	for _, name := range []string{at.Base, at.Next} {
+		if x := n.Snapshot(source.ID, name); x != nil && !x.LostSince.IsZero() { // the copy may have blocks that x does not list
+			return refuse(ErrInvalid, diskThing(source.Name), "it has lost data while it was being copied",
+				fmt.Sprintf("run `petal disk delete %s`, and start again", d.Name))
+		}
+	}
+	if done := n.Snapshot(source.ID, at.Next); done != nil {
+		if at.Base = done.Name; done.Convertible() {
+			if err := endEpoch(n, d, &metapb.CutDisk{Snapshot: done.Name}, done.Cut, []string{d.CopyLabel()}); err != nil {
+				return err
+			}
+		}
+	}
+	at.Next = ""
+	base := n.Snapshot(source.ID, at.Base)
+	if next := nextToConvert(n, d, base, last); next != nil {
+		at.Next = next.Name
+		if from := branchPoint(n, d, base, next); from != nil {
+			at.Base, d = from.Name, new(*d)
+			size, loss := d.Size, d.Loss
+			if err := endEpoch(n, d, &metapb.CutDisk{BackTo: from.Name}, ID{}, []string{d.CopyLabel()}); err != nil {
+				return err
+			}
+			d.Size, d.Loss = size, loss // these apply to all twins
+		}
+	}
+	d = new(*d)
+	d.Copy = new(*d.Copy)
+	d.Copy.Conversion, d.Copy.Run, d.Copy.At, d.Copy.Waits = &at, d.Copy.Run+1, 0, ""
+	n.revoke(d)
+	return nil
+}
+
+// nextToConvert returns the oldest snapshot that the copy d lacks, up to the snapshot last of the current pass.
+// It returns nil if the pass is complete. base is Conversion.Base, or nil.
+func nextToConvert(s *State, d *Disk, base, last *Snapshot) *Snapshot {
+	if base != nil && byCreation(base, last) >= 0 {
+		return nil
+	}
+	next := last
+	for _, x := range s.Snapshots(d.Copy.Of) {
+		if x.Convertible() && s.Snapshot(d.ID, x.Name) == nil && byCreation(x, next) < 0 {
+			next = x
+		}
+	}
+	return next
+}
+
+// branchPoint returns the snapshot to whose twin the copy d must be rolled back, so that next keeps its place
+// in the tree of snapshots. It returns nil if next descends from base, or from no snapshot that has a twin.
+func branchPoint(s *State, d *Disk, base, next *Snapshot) *Snapshot {
+	f := s.Family(next.Family)
+	for _, epoch := range f.Lineage(next.Epoch) {
+		switch x := f.SnapshotAt(s, epoch); {
+		case x == nil || x.Disk != next.Disk:
+		case x == base:
+			return nil
+		case x.Convertible() && s.Snapshot(d.ID, x.Name) != nil:
+			return x
+		}
+	}
+	return nil
+}
+
+// withdrawSnapshot removes a snapshot that is being deleted from the conversion to the copy d. If the conversion
+// is reading the snapshot, it is kept as an internal snapshot under another name, so that the deletion need
+// not wait and no progress is lost.
+func withdrawSnapshot(n *State, d *Disk, x *Snapshot) {
+	if twin := n.Snapshot(d.ID, x.Name); twin != nil {
+		n.dropSnapshots(twin)
+	}
+	kept, at := *x, *d.Copy.Conversion
+	if x.Name != at.Base && x.Name != at.Next {
+		n.dropSnapshots(x)
+		return
+	}
+	kept.Name, kept.Labels = n.UnusedSnapshotName(fmt.Sprintf("copy-%x-deleted", d.ID[:4]), x.Disk), []string{d.CopyLabel()}
+	for i := range kept.Cut { // replications find the snapshots of several disks by their cut
+		kept.Cut[i] ^= d.ID[i]
+	}
+	n.snapshots.remove(snapshotKey{x.Disk, x.Name})
+	n.snapshots.set(snapshotKey{x.Disk, kept.Name}, &kept)
+	if at.Base == x.Name {
+		at.Base = kept.Name
+	} else {
+		at.Next = kept.Name
+	}
+	d = new(*d)
+	d.Copy = new(*d.Copy)
+	d.Copy.Conversion = &at
+	n.disks.set(d.ID, d)
+}
+
+// finishConversion moves the snapshots of a disk to the epochs of their twins in the copy d. They keep their
+// names, labels and cuts, and so the identity of their contents in other clusters.
+func finishConversion(n *State, d *Disk) error {
+	all := slices.DeleteFunc(n.Snapshots(d.Copy.Of), func(x *Snapshot) bool { return !x.Convertible() })
+	if d.Copy.Conversion.Next != "" || slices.ContainsFunc(all, func(x *Snapshot) bool { return n.Snapshot(d.ID, x.Name) == nil }) {
+		return refuse(ErrStale, diskThing(d.Name), "it does not have all snapshots yet", "")
+	}
+	for _, old := range all {
+		twin, moved := n.Snapshot(d.ID, old.Name), *old
+		moved.Family, moved.Epoch, moved.First = twin.Family, twin.Epoch, twin.First
+		n.dropSnapshots(old)
+		n.snapshots.remove(snapshotKey{d.ID, old.Name})
+		n.snapshots.set(snapshotKey{old.Disk, old.Name}, &moved)
+	}
+	n.dropSnapshots(n.Snapshots(d.ID)...) // the twins of snapshots that have lost data since they were copied
+	return nil
+}
+
+func (x *Conversion) encode() *metapb.Conversion {
+	if x == nil {
+		return nil
+	}
+	return &metapb.Conversion{Base: x.Base, Next: x.Next}
+}
+
+func conversionOf(p *metapb.Conversion) *Conversion {
+	if p == nil {
+		return nil
+	}
+	return &Conversion{Base: p.Base, Next: p.Next}
+}
