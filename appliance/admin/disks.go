@@ -256,6 +256,11 @@ func describeCopy(s *meta.State, d *meta.Disk) *api.Copy {
 	if x := s.Snapshot(d.Copy.Of, d.Copy.Snapshot); x != nil && !x.ForCopy() {
 		out.Snapshot = x.Name
 	}
+	if at := d.Copy.Conversion; at != nil {
+		if x := s.Snapshot(d.Copy.Of, at.Next); x != nil && !x.ForCopy() {
+			out.Snapshot = x.Name
+		}
+	}
 	return out
 }
 
@@ -279,39 +284,6 @@ func copiedTo(s *meta.State, d *meta.Disk) string {
 		return x.Name
 	}
 	return ""
-}
-
-// rewrite flattens a clone or changes the scheme of a disk, if c asks for that. It starts a copy, which
-// replaces the disk's data when it is complete.
-func (a disks) rewrite(ctx context.Context, d *meta.Disk, c api.DiskChange) error {
-	s := a.node.State()
-	_, clone := cloneSource(s, d)
-	scheme := gmapOf(s, d).Scheme.String()
-	if c.Scheme != nil {
-		c.Scheme = new(a.scheme(ctx, *c.Scheme))
-	}
-	switch {
-	case c.Flatten && !clone:
-		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("disk %q is not a clone, so there is nothing to flatten", d.Name),
-			Advice: "`petal disk list` shows the origin of each clone"}
-	case c.Scheme != nil && *c.Scheme != scheme:
-		scheme = *c.Scheme
-	case !c.Flatten:
-		return nil
-	}
-	if err := a.checkCopySpace(ctx, d.Name, scheme); err != nil {
-		return err
-	}
-	_, err := a.node.CreateDisk(ctx, cluster.DiskSpec{Name: fmt.Sprintf("%s.copy-%x", d.Name[:min(len(d.Name), 50)], d.ID[:3]),
-		FromDisk: d.Name, Copy: true, Replaces: true, Scheme: scheme})
-	if err := a.commit(ctx, err, "disk rewrite started", "disk", d.Name, "scheme", scheme); err != nil {
-		return err
-	}
-	if s.Replication(d.ID) != nil {
-		api.Warn(ctx, fmt.Sprintf("disk %s is replicated: after this change it must be sent in full to a new replica; "+
-			"`petal replicate list` will show how", d.Name))
-	}
-	return nil
 }
 
 // checkCopySpace returns an error if the nodes have no space for a copy of a disk or snapshot.

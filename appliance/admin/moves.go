@@ -114,6 +114,9 @@ func (a moves) DrainNode(ctx context.Context, name string, on bool) error {
 			return err
 		}
 	}
+	if on {
+		warnOfSnapshots(ctx, s, member)
+	}
 	return a.commit(ctx, a.node.Submit(ctx, &metapb.Drain{Name: member.Name, Off: !on}), "drain", "node", member.Name, "on", on)
 }
 

@@ -45,7 +45,7 @@ func (a nodes) Nodes(context.Context) ([]api.Node, error) {
 	out := []api.Node{}
 	for _, member := range s.Nodes() {
 		n := api.Node{Bricks: bricksOf(s, member), Full: member.Fullest(), Draining: member.Draining,
-			Maintenance: member.Maintenance, Links: len(s.PartsOf(member.ID)), Shards: len(s.PlacesOf(member.ID)),
+			Maintenance: member.Maintenance, Links: len(partsToDrain(s, member)), Shards: len(s.PlacesOf(member.ID)),
 			Needed: slices.Contains(needed, member.Name), ID: uint32(member.ID), Name: member.Name,
 			Kind: member.Kind.String(), Site: member.Site, State: "up", Vote: "none", Leader: member.ID == agreed.Leader,
 			Self: member.ID == a.node.Self(), Incarnation: member.Incarnation, Release: member.Release,
@@ -115,7 +115,7 @@ func (a nodes) RemoveNode(ctx context.Context, name string) error {
 		return err
 	}
 	if err := a.commit(ctx, a.node.Submit(ctx, &metapb.Leave{Name: member.Name}), "node removed", "name", member.Name); err != nil {
-		return err
+		return explainRemoval(a.node.State(), member, err)
 	}
 	s := a.node.State()
 	older := func(v *meta.Node) bool { return v.ID != member.ID && !meta.LastingTokens.In(v.Release) }

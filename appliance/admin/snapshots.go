@@ -54,8 +54,10 @@ func (a snapshots) describeSnapshots(state *meta.State, list ...*meta.Snapshot) 
 		families[i] = s.Family
 	}
 	tree := treeAmong(state, a.families.disksIn(state, families...))
+	states := health.NewDisks(state, a.hasQuorum())
 	for i, s := range list {
 		out[i] = a.describeSnapshot(tree, state.DiskByID(s.Disk), s)
+		out[i].Scheme, out[i].Health = state.GMap(state.Family(s.Family).GMap).Scheme.String(), states.OfSnapshot(s)
 	}
 	return out
 }

@@ -22,9 +22,16 @@ type Snapshot struct {
 
 	Contents string `json:"contents" doc:"ID of the contents, which is the same for copies of the snapshot in any cluster"`
 
+	Scheme string `json:"scheme,omitempty" doc:"the disk's scheme, unless a change of scheme has left the snapshot behind; absent before petal 0.3"`
+	Health string `json:"health,omitempty" doc:"healthy, degraded, unavailable, lost or unknown; absent before petal 0.3"`
+
 	Referenced uint64 `json:"referenced,omitempty" doc:"bytes of it that offloaded copies refer to"`
 	Deleting   bool   `json:"deleting,omitempty" doc:"it is deleted as soon as these copies have their own data"`
 }
+
+// SnapshotLost is the Snapshot.Health of a snapshot that has permanently lost data. The other values are those
+// of Health.State.
+const SnapshotLost = "lost"
 
 // String returns DISK@NAME.
 func (s Snapshot) String() string { return s.Disk + "@" + s.Name }

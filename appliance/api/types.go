@@ -43,7 +43,7 @@ type Disk struct {
 // Copy is the progress of a disk that is being copied from another one.
 type Copy struct {
 	Of       string `json:"of" doc:"the source disk"`
-	Snapshot string `json:"snapshot,omitempty" doc:"the source snapshot; empty: the disk as it was when the copy started"`
+	Snapshot string `json:"snapshot,omitempty" doc:"the snapshot that is being copied; empty: the disk itself"`
 	Percent  int    `json:"percent" doc:"progress of the current pass"`
 	Replaces bool   `json:"replaces,omitempty" doc:"the copied data will replace that of the source, and this disk will disappear"`
 	Pass     int    `json:"pass" doc:"passes after the first copy the changes made during the previous pass"`

@@ -40,9 +40,6 @@ func (c *call) awaitReplacement(d api.Disk) (api.Disk, error) {
 	if d.CopiedTo == "" || c.Bool("no-wait") {
 		return d, nil
 	}
-	if d.Snapshots > 0 {
-		c.say("petal: the existing snapshots of %s are not changed, and keep their space until they are deleted", d.Name)
-	}
 	to, err := c.node().Disk(c.ctx(), d.CopiedTo)
 	if err == nil {
 		_, err = c.awaitCopy(to)
@@ -98,7 +95,9 @@ func (c *call) awaitCopy(d api.Disk) (api.Disk, error) {
 
 func copyProgress(x *api.Copy) string {
 	text := fmt.Sprintf("%d%% copied", x.Percent)
-	if x.Pass > 1 {
+	if x.Replaces && x.Snapshot != "" {
+		text += " of snapshot " + x.Snapshot
+	} else if x.Pass > 1 {
 		text += " of the changes since the previous pass"
 	}
 	if x.Waits != "" {
@@ -110,8 +109,8 @@ func copyProgress(x *api.Copy) string {
 var diskFlattenCommand = spec{
 	name: "flatten", usage: "make a clone independent of its origin", args: "CLONE",
 	description: `A clone shares data with the disk that it was created from. This command copies the
-shared data, so that deleting the other disk frees its space. Hosts can keep using the
-clone.`,
+shared data and the clone's snapshots, so that deleting the other disk frees its space.
+Hosts can keep using the clone.`,
 	flags: nodeFlags(noWaitFlag),
 	run: func(c *call) error {
 		d, err := c.node().ChangeDisk(c.ctx(), c.arg(0), api.DiskChange{Flatten: true})

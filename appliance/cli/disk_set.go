@@ -19,7 +19,7 @@ var diskSetCommand = spec{
 	flags: nodeFlags(append([]cli.Flag{
 		&cli.StringFlag{Name: "write", Usage: "write `MODE`: through acknowledges writes when they are durable, back acknowledges them earlier"},
 		&cli.StringFlag{Name: "read-only", Usage: "refuse writes (`yes|no`)"},
-		&cli.StringFlag{Name: "scheme", Usage: schemeUsage + "; the data is converted while hosts use it"},
+		&cli.StringFlag{Name: "scheme", Usage: schemeUsage + "; the data and the snapshots are converted while hosts use the disk"},
 		&cli.StringFlag{Name: "offload",
 			Usage: "perform offloaded copies by `data|map`; map is instant, keeps a snapshot, and must be set on both disks"},
 		noWaitFlag,

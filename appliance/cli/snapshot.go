@@ -54,9 +54,9 @@ func showSnapshots(w io.Writer, list []api.Snapshot, branches map[string]string)
 	for i, s := range list {
 		moment, _, _ := strings.Cut(s.Cut, "-")
 		rows[i] = []string{branches[s.String()] + s.String(), size(s.Size), size(s.Own),
-			size(s.Shared), age(s.Created), moment, labelsText(s.Labels), clonesOf(s)}
+			size(s.Shared), age(s.Created), orDash(s.Scheme), orDash(s.Health), moment, labelsText(s.Labels), clonesOf(s)}
 	}
-	columns(w, []string{"snapshot", ">size", ">own", ">shared", ">age", "moment", "labels", "clones"}, rows)
+	columns(w, []string{"snapshot", ">size", ">own", ">shared", ">age", "scheme", "health", "moment", "labels", "clones"}, rows)
 }
 
 // clonesOf lists the clones of a snapshot, and the amount of data that offloaded copies read from it.
@@ -187,6 +187,8 @@ func runSnapshotShow(c *call) error {
 			"size", fmt.Sprintf("%s (%d bytes)", size(s.Size), s.Size),
 			"own", size(s.Own),
 			"shared", size(s.Shared),
+			"scheme", orDash(s.Scheme),
+			"health", orDash(s.Health),
 			"builds on", orDash(s.Parent),
 			"created", fmt.Sprintf("%s (%s ago)", s.Created.Local().Format(time.RFC3339), age(s.Created)),
 			"labels", labelsText(s.Labels),

@@ -52,6 +52,10 @@ var (
 	copyAwaited     = declare("copy-awaited", critical, byEvent)
 	CopyDamaged     = declare("copy-damaged", critical, onlyEvent)
 
+	snapshotDegraded    = declare("snapshot-degraded", warning, noAlert) // the failure that caused it already alerts
+	snapshotUnavailable = declare("snapshot-unavailable", warning, recorded)
+	snapshotLost        = declare("snapshot-lost", critical, recorded)
+
 	scrubDataLost     = declare("scrub-data-lost", critical, byEvent)
 	scrubCopiesDiffer = declare("scrub-copies-differ", critical, byEvent)
 	scrubRepairFailed = declare("scrub-repair-failed", warning, byEvent)

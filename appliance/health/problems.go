@@ -57,6 +57,7 @@ func Problems(s *meta.State, f Facts) []api.Condition {
 	c.checkAwaited()
 	c.checkSpace()
 	c.checkBricks()
+	c.checkSnapshots()
 	c.checkDrains()
 	c.checkVotes()
 	c.checkResync()

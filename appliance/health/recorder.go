@@ -23,7 +23,7 @@ const (
 
 // worsensTo maps a condition to the worse one that can replace it. Such a replacement does not resolve the
 // alert.
-var worsensTo = map[Code]Code{replicationLate: replicationFailing, diskUnavailable: diskPartLost}
+var worsensTo = map[Code]Code{replicationLate: replicationFailing, diskUnavailable: diskPartLost, snapshotUnavailable: snapshotLost}
 
 // Recorder turns lasting conditions that have no event of their own into troubles, so that they alert. Each node has
 // one. The zero value is ready for use. It is not safe for concurrent use.

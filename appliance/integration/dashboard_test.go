@@ -183,20 +183,8 @@ func TestDashboardForms(t *testing.T) {
 	b.says("#pager", "1 to 2 of 2")
 	b.until("document.activeElement.value == 'we'")
 
-	// A snapshot keeps its scheme, and so its risks.
-	_, err := c.CreateDisk(ctx, api.NewDisk{Name: "old", Size: 1 << 20, Scheme: "stripe"})
-	if err == nil {
-		_, err = c.CreateSnapshots(ctx, api.NewSnapshots{Disks: []string{"old"}})
-	}
-	if err == nil {
-		_, err = c.ChangeDisk(ctx, "old", api.DiskChange{Scheme: new("mirror")})
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
 	b.choose("Nodes")
 	b.choose("n3")
-	b.says("#fate", "snapshots of 1 disk, from before a change of scheme")
 	send("Drain", "Drain", "The drain of n3 has begun")
 	b.choose("Jobs")
 	b.says("main", "it is empty: petal node remove n3")

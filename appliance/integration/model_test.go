@@ -90,7 +90,6 @@ var modelOps = []modelOp{
 	{"refused: export of a lost block", 1, opRefuseExportOfLoss},
 	{"refused: delete a disk with snapshots", 1, opRefuseDelete},
 	{"refused: rollback of a disk in use", 1, opRefuseRollbackInUse},
-	{"refused: rollback across a change of scheme", 1, opRefuseOldRollback},
 	{"refused: delete the base of a replication", 1, opRefuseDeleteBase},
 	{"refused: resize a replica", 1, opRefuseResizeReplica},
 }

@@ -29,7 +29,7 @@ func (m *modelRun) awaitJobs() {
 	}
 	for _, d := range m.disks {
 		if d.becomes != "" {
-			d.scheme = d.becomes
+			d.setScheme(d.becomes)
 		}
 		d.filling, d.copied, d.becomes = false, false, ""
 		if d.lent && !d.byMap {
@@ -91,6 +91,10 @@ func (m *modelRun) checkLists(site *modelSite) {
 	}
 	for _, x := range snapshots {
 		line := fmt.Sprint(x, " of ", x.Size, " bytes")
+		at := slices.IndexFunc(m.disks, func(d *shadowDisk) bool { return d.name == x.Disk })
+		if at >= 0 && m.disks[at].becomes == "" && !petalsOwn(x) && x.Scheme != m.disks[at].scheme {
+			m.fatalf("snapshot %s has the scheme %s, want %s", x, x.Scheme, m.disks[at].scheme)
+		}
 		// A `petal replicate now` that had to be repeated has made one more snapshot.
 		repeated := x.Labels["schedule"] == "replicate" && !slices.Contains(want, line)
 		if !petalsOwn(x) && !repeated && !isFiller(x.Disk) {

@@ -182,27 +182,27 @@ func opGiveUpCopy(m *modelRun) bool {
 	return from != nil
 }
 
-// renew makes a disk switch to a copy of its data. Until that is known to be complete, the disk is treated as
-// a stripe if either scheme is one.
+// renew makes a disk and its snapshots switch to a copy of their data. Until that is known to be complete, they
+// are treated as a stripe if either scheme is one.
 func (m *modelRun) renew(d *shadowDisk, scheme string, args ...string) bool {
-	if !m.afford(d.site, 3*len(d.data)) {
+	if !m.afford(d.site, 3*(len(d.data)+len(d.snapshots)*modelMaxSize)) {
 		return false
 	}
 	m.do(d.site, append(args, "--no-wait")...)
-	d.copied, d.becomes, d.clone, d.generation = true, scheme, false, m.newGeneration()
+	d.copied, d.becomes, d.clone = true, scheme, false
 	if scheme == "stripe" {
-		d.scheme = scheme
+		d.setScheme(scheme)
 	}
 	return true
 }
 
 func opFlatten(m *modelRun) bool {
-	d := m.pickDisk(func(d *shadowDisk) bool { return d.clone && d.idle() })
+	d := m.pickDisk(func(d *shadowDisk) bool { return d.clone && !d.copied })
 	return d != nil && m.renew(d, d.scheme, "disk", "flatten", d.name)
 }
 
 func opSetScheme(m *modelRun) bool {
-	d := m.pickDisk(func(d *shadowDisk) bool { return d.site == m.home && d.idle() })
+	d := m.pickDisk(func(d *shadowDisk) bool { return d.site == m.home && !d.copied })
 	if d == nil {
 		return false
 	}
@@ -309,8 +309,8 @@ func (m *modelRun) clone(x *shadowSnapshot, command string, flags ...string) *sh
 	return d
 }
 
-// hasKnownScheme is false for a snapshot that was made while its disk changed the scheme.
-func (x *shadowSnapshot) hasKnownScheme() bool { return x.generation != 0 }
+// hasKnownScheme is false while the snapshot's disk changes its scheme.
+func (x *shadowSnapshot) hasKnownScheme() bool { return x.disk.becomes == "" }
 
 func opClone(m *modelRun) bool {
 	x := m.pickSnapshot((*shadowSnapshot).hasKnownScheme)
@@ -341,7 +341,7 @@ func (x *shadowSnapshot) mayGoBack() bool {
 	if d.pair != nil && (d.pair.behind() || !d.pair.needs(x)) {
 		return false
 	}
-	return !d.replica && !d.readOnly && d.becomes == "" && x.generation == d.generation
+	return !d.replica && !d.readOnly && d.becomes == ""
 }
 
 func (m *modelRun) rollback(x *shadowSnapshot) {
@@ -392,19 +392,9 @@ func opRefuseRollbackInUse(m *modelRun) bool {
 	return true
 }
 
-func opRefuseOldRollback(m *modelRun) bool {
-	x := m.pickSnapshot(func(x *shadowSnapshot) bool {
-		return x.hasKnownScheme() && x.generation != x.disk.generation && x.disk.becomes == "" && !x.disk.replica && m.usable(x.disk)
-	})
-	if x != nil {
-		m.refused(api.Invalid, x.disk.site, "snapshot", "rollback", x.String(), "--yes", "--force")
-	}
-	return x != nil
-}
-
 // opDiff acts as a backup program: the earlier snapshot and the listed ranges must give the later contents.
 func opDiff(m *modelRun) bool {
-	since := m.pickSnapshot(func(x *shadowSnapshot) bool { return !x.disk.replica && x.disk.descendsFrom(x) && x.disk.becomes == "" })
+	since := m.pickSnapshot(func(x *shadowSnapshot) bool { return !x.disk.replica && x.disk.descendsFrom(x) })
 	if since == nil {
 		return false
 	}

@@ -111,8 +111,7 @@ func drainNode(m *modelRun) {
 func loseNode(m *modelRun) {
 	m.awaitJobs()
 	for _, d := range slices.Clone(m.disks) {
-		oneCopy := d.scheme == "stripe" || slices.ContainsFunc(d.snapshots, func(x *shadowSnapshot) bool { return x.scheme == "stripe" })
-		if d.site == m.home && oneCopy {
+		if d.site == m.home && d.scheme == "stripe" {
 			if d.pair != nil {
 				m.endReplication(d.pair)
 			}

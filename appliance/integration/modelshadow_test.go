@@ -30,11 +30,7 @@ type shadow struct {
 	lost []int // offsets of the blocks of which no good copy is left
 
 	scheme string
-	// generation changes when a disk switches to a copy of its data. Rollbacks and differences stay within
-	// one generation. It is 0 for a snapshot that was taken during such a switch, because the snapshot may
-	// belong to either.
-	generation int
-	parent     *shadowSnapshot // the latest snapshot from which these contents were made; it may be deleted
+	parent *shadowSnapshot // the latest snapshot from which these contents were made; it may be deleted
 }
 
 func (s shadow) copy() shadow {
@@ -49,7 +45,7 @@ func (s *shadow) intact() bool { return len(s.lost) == 0 }
 func (s *shadow) descendsFrom(x *shadowSnapshot) bool {
 	for at := s.parent; at != nil; at = at.parent {
 		if at == x {
-			return s.generation != 0 && s.generation == x.generation
+			return true
 		}
 	}
 	return false
@@ -92,24 +88,24 @@ func (x *shadowSnapshot) String() string { return x.disk.name + "@" + x.name }
 // idle reports whether no copy or replication depends on the disk.
 func (d *shadowDisk) idle() bool { return !d.copied && d.pair == nil }
 
-// addDisk adds a disk that begins a generation with a copy of some data.
+// addDisk adds a disk with a copy of some data.
 func (m *modelRun) addDisk(site *modelSite, name, scheme string, block int, data []byte) *shadowDisk {
 	d := &shadowDisk{site: site, name: name, block: block, sessions: map[*node]*initiator.Disk{}}
-	d.shadow = shadow{data: bytes.Clone(data), scheme: scheme, generation: m.newGeneration()}
+	d.shadow = shadow{data: bytes.Clone(data), scheme: scheme}
 	m.disks = append(m.disks, d)
 	return d
 }
 
-func (m *modelRun) newGeneration() int {
-	m.names++
-	return m.names
+// setScheme records the scheme of a disk, which is also that of its snapshots.
+func (d *shadowDisk) setScheme(scheme string) {
+	d.scheme = scheme
+	for _, x := range d.snapshots {
+		x.scheme = scheme
+	}
 }
 
 func (d *shadowDisk) addSnapshot(name string) *shadowSnapshot {
 	x := &shadowSnapshot{shadow: d.copy(), disk: d, name: name}
-	if d.becomes != "" {
-		x.generation = 0
-	}
 	d.parent, d.snapshots = x, append(d.snapshots, x)
 	return x
 }

@@ -112,7 +112,7 @@ func opSendChanges(m *modelRun) bool {
 			return false
 		}
 		from := x.received.disk
-		return m.usable(from) && from.intact() && !from.replica && from.becomes == "" && from.descendsFrom(x.received)
+		return m.usable(from) && from.intact() && !from.replica && from.descendsFrom(x.received)
 	})
 	if base == nil || !m.roomForSnapshot() || !m.afford(base.disk.site, 2*modelMaxSize) {
 		return false
@@ -267,6 +267,7 @@ func opFailBack(m *modelRun) bool {
 	if p == nil || m.disturbed() {
 		return false
 	}
+	m.awaitJobs() // a disk cannot yield while it is being converted
 	m.reverse(p)
 	m.takeOver(p)
 	m.reverse(p)

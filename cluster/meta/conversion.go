@@ -23,7 +23,7 @@ type Conversion struct {
 
 // Convertible reports whether a conversion moves the snapshot. A snapshot that has lost data stays in its
 // family, because a copy would hide the loss.
-func (x *Snapshot) Convertible() bool { return !x.Internal() && x.LostSince.IsZero() }
+func (x *Snapshot) Convertible() bool { return !x.Internal() && x.Loss == Loss{} }
 
 // byCreation orders the snapshots of one disk by their creation, without relying on clocks.
 func byCreation(a, b *Snapshot) int {

@@ -134,7 +134,7 @@ func (q *barrierRequest) begin(v *view) (gmap *placement.GMap) {
 			return nil
 		}
 		gmap = d.gmap
-		for _, epoch := range d.lineage[:d.own] {
+		for _, epoch := range d.lineage[:cmp.Or(d.own, len(d.lineage))] { // a received disk does not descend from its first epoch
 			k := diskKey{x.Family, epoch}
 			vvers[k] = max(vvers[k], x.VVer)
 		}

@@ -63,10 +63,12 @@ func (c *copier) differences(t *job.Task, s *meta.State, base, next *meta.Snapsh
 		return changed(t, v, 0, from)
 	}
 	common := next.CommonEpoch(s, base)
-	if common == base.Epoch {
+	switch {
+	case (base.Gaps == nil) != (next.Gaps == nil): // only one of them can read the common data
+		common = 0
+	case common == base.Epoch:
 		return changed(t, v, common, from)
-	}
-	if base.Size < next.Size { // the copy lacks the common data beyond the end of base
+	case base.Size < next.Size: // the copy lacks the common data beyond the end of base
 		common = 0
 	}
 	p, err := changed(t, v, common, from)

@@ -6,8 +6,8 @@
 //	schedules.go   job "schedule": takes the snapshots that are due and deletes expired ones (retention.go)
 //	merge.go       job "merge": frees the space of deleted snapshots whose blocks later snapshots or disks may share
 //	copy.go        job "copy": copies disks, also to change their scheme
-//	gaps.go        job "gap": makes the lost parts of disks writable
 //	conversion.go  the part of that job which takes a disk's snapshots along
+//	gaps.go        job "gap": makes the lost parts of disks writable
 //	cleanup.go     job "cleanup": deletes the snapshots that petal took for its own use
 //
 // All progress is in the cluster state or on the bricks. The first node that is up runs the jobs, and when it fails

@@ -81,8 +81,8 @@ func (v *Volume) update(d *meta.Disk, r *routes) {
 // Size returns the disk's current size in bytes.
 func (v *Volume) Size() uint64 { return v.state.Load().size }
 
-// Family returns the family in which the volume currently reads and writes.
-func (v *Volume) Family() placement.Family { return v.state.Load().family }
+// FamilyOf returns the family in which a volume currently reads and writes.
+func FamilyOf(v *Volume) placement.Family { return v.state.Load().family }
 
 // BlockSize returns the logical block length in bytes. It never changes.
 func (v *Volume) BlockSize() int { return v.blockSize }

@@ -1,0 +1,104 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"petal/appliance/api"
+	"petal/appliance/health"
+	"petal/cluster"
+	"petal/cluster/meta"
+	"petal/cluster/phrase"
+	"petal/placement"
+)
+
+// rewrite flattens a clone or changes the scheme of a disk, if c asks for that. It starts a copy, which
+// replaces the data of the disk and its snapshots when it is complete. A request for the disk's present scheme
+// starts a copy only if an earlier one has left snapshots behind.
+func (a disks) rewrite(ctx context.Context, d *meta.Disk, c api.DiskChange) error {
+	s := a.node.State()
+	_, clone := cloneSource(s, d)
+	scheme := gmapOf(s, d).Scheme.String()
+	if c.Scheme != nil {
+		c.Scheme = new(a.scheme(ctx, *c.Scheme))
+	}
+	moving := slices.DeleteFunc(s.Snapshots(d.ID), func(x *meta.Snapshot) bool { return !x.Convertible() || !s.Supports(meta.Conversions) })
+	switch {
+	case c.Flatten && !clone:
+		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("disk %q is not a clone, so there is nothing to flatten", d.Name),
+			Advice: "`petal disk list` shows the origin of each clone"}
+	case c.Scheme != nil && *c.Scheme != scheme:
+		scheme = *c.Scheme
+	case c.Scheme != nil && !d.Replica && s.CopyOf(d.ID) == nil && len(moving) > 0 && moving[0].Family != d.Family:
+	case !c.Flatten:
+		return nil
+	}
+	if err := a.checkSnapshotsMove(ctx, s, d, moving, scheme); err != nil {
+		return err
+	}
+	if err := a.checkCopySpace(ctx, d.Name, scheme); err != nil {
+		return err
+	}
+	_, err := a.node.CreateDisk(ctx, cluster.DiskSpec{Name: fmt.Sprintf("%s.copy-%x", d.Name[:min(len(d.Name), 50)], d.ID[:3]),
+		FromDisk: d.Name, Copy: true, Replaces: true, Scheme: scheme})
+	if err := a.commit(ctx, err, "disk rewrite started", "disk", d.Name, "scheme", scheme); err != nil {
+		return err
+	}
+	warnLeftBehind(ctx, s, d, moving)
+	return nil
+}
+
+// checkSnapshotsMove returns an error if the snapshots of a disk cannot be copied to a scheme, because one is
+// unreadable or there is not enough space.
+func (a disks) checkSnapshotsMove(ctx context.Context, s *meta.State, d *meta.Disk, moving []*meta.Snapshot, scheme string) error {
+	kind, err := placement.ParseScheme(scheme)
+	if err != nil || len(moving) == 0 {
+		return nil // the cluster refuses an invalid scheme
+	}
+	states, stored := health.NewDisks(s, true), a.node.Stored(d.Family, d.Epoch)
+	for _, x := range moving {
+		stored += a.node.Stored(x.Family, x.Epoch)
+		if state := states.OfSnapshot(x); x.Family != d.Family && (state == api.DiskUnavailable || state == api.SnapshotLost) {
+			return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("disk %q cannot be converted: its snapshot %s is %s", d.Name, x.Name, state),
+				Advice: "`petal cluster status` shows how to restore or delete the snapshot"}
+		}
+	}
+	if free := a.freeSpace(ctx, s); stored*uint64(kind.Copies()) > free {
+		return &api.Error{Kind: api.NoSpace,
+			Message: fmt.Sprintf("there is not enough space for a copy of %s and its snapshots: the nodes have only %s left", d.Name, phrase.Size(free)),
+			Advice:  "add a node, add a drive (`petal brick add`), or delete unneeded snapshots or other data"}
+	}
+	return nil
+}
+
+// warnLeftBehind warns about the snapshots and clones that keep their scheme when a disk is rewritten.
+func warnLeftBehind(ctx context.Context, s *meta.State, d *meta.Disk, moving []*meta.Snapshot) {
+	var left, cloned []string
+	for _, x := range s.Snapshots(d.ID) {
+		if !x.Internal() && !slices.Contains(moving, x) {
+			left = append(left, x.Name)
+		}
+		f := s.Family(x.Family)
+		for child := range f.Children(x.Epoch) {
+			if other := f.DiskFrom(s, child.ID); other != nil && other != d {
+				cloned = append(cloned, other.Name)
+			}
+		}
+	}
+	why := "because of lost data"
+	if !s.Supports(meta.Conversions) {
+		why = "because not all nodes run petal 0.3"
+		if s.Replication(d.ID) != nil {
+			api.Warn(ctx, fmt.Sprintf("disk %s is replicated: after this change it must be sent in full to a new replica, %s; "+
+				"`petal replicate list` will show how", d.Name, why))
+		}
+	}
+	if len(left) > 0 {
+		api.Warn(ctx, fmt.Sprintf("%s of disk %s will keep the old scheme and %s space, %s; the disk cannot be rolled back to %s",
+			phrase.Named("snapshot", left), d.Name, phrase.Pick(len(left), "its", "their"), why, phrase.Pick(len(left), "it", "them")))
+	}
+	if len(cloned) > 0 {
+		api.Warn(ctx, fmt.Sprintf("%s of disk %s will keep the old scheme, and the old copy of the shared data", phrase.Named("clone", cloned), d.Name))
+	}
+}

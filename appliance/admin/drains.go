@@ -1,0 +1,56 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"petal/appliance/api"
+	"petal/appliance/health"
+	"petal/cluster/meta"
+	"petal/placement"
+)
+
+// partsToDrain returns the links and places that a drain has to take off a node. A node that is down cannot free
+// the data of deleted disks and snapshots, but that data does not prevent its removal.
+func partsToDrain(s *meta.State, node *meta.Node) []placement.LinkID {
+	parts := s.PartsOf(node.ID)
+	if node.Down.IsZero() {
+		return parts
+	}
+	used := map[uint32]bool{}
+	for _, f := range s.Families() {
+		used[f.GMap] = used[f.GMap] || !f.Dropped
+	}
+	return slices.DeleteFunc(parts, func(id placement.LinkID) bool { return !used[id.GMap] })
+}
+
+// warnOfSnapshots warns if snapshots keep the drain of a node from finishing.
+func warnOfSnapshots(ctx context.Context, s *meta.State, node *meta.Node) {
+	if why, fixes := health.SnapshotObstacle(s, node, time.Now()); why != "" {
+		api.Warn(ctx, fmt.Sprintf("the drain of %s cannot finish: %s; %s", node.Name, why, fixesText(fixes)))
+	}
+}
+
+// explainRemoval names the snapshots that are the reason why a node cannot be removed. It returns other errors
+// unchanged.
+func explainRemoval(s *meta.State, node *meta.Node, err error) error {
+	if !api.IsKind(err, api.InUse) {
+		return err
+	}
+	why, fixes := health.SnapshotObstacle(s, node, time.Now())
+	if why == "" {
+		return err
+	}
+	return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("node %q cannot be removed: %s", node.Name, why), Advice: fixesText(fixes)}
+}
+
+func fixesText(fixes []api.Fix) string {
+	var texts []string
+	for _, f := range fixes {
+		texts = append(texts, f.String())
+	}
+	return strings.Join(texts, "; ")
+}

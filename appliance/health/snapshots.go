@@ -1,0 +1,194 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"petal/appliance/api"
+	"petal/cluster/meta"
+	"petal/cluster/phrase"
+	"petal/placement"
+)
+
+// A snapshot normally shares the placement of its disk, whose conditions then apply to both. This file reports
+// the other snapshots: those that a change of scheme has left in an earlier placement, and those that have lost
+// data.
+
+// OfSnapshot returns the value of api.Snapshot.Health.
+func (j Disks) OfSnapshot(x *meta.Snapshot) string {
+	a := j.placed(j.gmapOf(x.Family))
+	switch {
+	case x.Loss != meta.Loss{} || slices.ContainsFunc(a.findings, func(f finding) bool { return Code(f.Code) == diskPartLost }):
+		return api.SnapshotLost
+	case !j.quorum:
+		return api.DiskUnknown
+	}
+	return a.state()
+}
+
+// snapshotSet is a list of snapshots, sorted by disk.
+type snapshotSet []*meta.Snapshot
+
+// separateSnapshots returns the snapshots whose health is not that of their disks. It omits those with gaps,
+// which checkGaps reports.
+func separateSnapshots(j Disks) snapshotSet {
+	return slices.DeleteFunc(meta.Unconverted(j.s), func(x *meta.Snapshot) bool {
+		d := j.s.DiskByID(x.Disk)
+		return x.Gaps != nil || j.gmapOf(x.Family) == j.gmapOf(d.Family) && (x.LostSince.IsZero() || !d.LostSince.IsZero())
+	})
+}
+
+// names returns the snapshots as DISK@NAME.
+func (all snapshotSet) names(s *meta.State) (out []string) {
+	for _, x := range all {
+		out = append(out, s.DiskByID(x.Disk).Name+"@"+x.Name)
+	}
+	return out
+}
+
+// causes returns what is wrong with the placements of the snapshots, and the fixes that restore them.
+func (all snapshotSet) causes(j Disks) (why []string, fixes []api.Fix) {
+	seen := map[uint32]bool{}
+	for _, x := range all {
+		gmap := j.gmapOf(x.Family)
+		if seen[gmap] {
+			continue
+		}
+		seen[gmap] = true
+		for _, f := range j.placed(gmap).findings {
+			text := f.Message
+			if f.buckets > 0 {
+				text = fmt.Sprintf("%d%% of the data %s", Percent(f.buckets), text)
+			}
+			why, fixes = append(why, text), union(fixes, f.Fixes)
+		}
+	}
+	return why, fixes
+}
+
+// conversions returns the fixes that give the snapshots the schemes of their disks.
+func (all snapshotSet) conversions(s *meta.State) (fixes []api.Fix) {
+	for _, x := range all {
+		d := s.DiskByID(x.Disk)
+		switch scheme := s.GMap(s.Family(d.Family).GMap).Scheme; {
+		case !s.Supports(meta.Conversions) || !x.Convertible() || d.Replica || !d.LostSince.IsZero():
+		case s.CopyOf(d.ID) != nil:
+			fixes = union(fixes, []api.Fix{fix("wait until the copy of disk "+d.Name+" is complete", "")})
+		default:
+			fixes = union(fixes, []api.Fix{fix(fmt.Sprintf("give the snapshots of disk %s its present scheme", d.Name),
+				fmt.Sprintf("petal disk set %s --scheme %s", d.Name, scheme))})
+		}
+	}
+	return fixes
+}
+
+// deletion returns the fix that deletes the snapshots. A replication that builds on one of them cannot
+// continue, and must be deleted first.
+func (all snapshotSet) deletion(s *meta.State) api.Fix {
+	description, command := "if nobody needs "+phrase.Pick(len(all), "it, delete the snapshot", "them, delete the snapshots"), ""
+	var ended []*meta.Replication
+	for _, x := range all {
+		if r := s.Replication(x.Disk); s.Replicates(x) && !slices.Contains(ended, r) {
+			ended, command = append(ended, r), command+"petal replicate delete "+s.DiskByID(x.Disk).Name+" && "
+		}
+	}
+	if len(ended) > 0 {
+		description += ", and the replication that depends on " + phrase.Pick(len(all), "it", "them")
+	}
+	return lossyFix(description, command+"petal snapshot delete "+strings.Join(all.names(s), " "))
+}
+
+// checkSnapshots reports the snapshots that are less healthy than their disks, and the drains that they block.
+func (c *checker) checkSnapshots() {
+	if !c.Cluster.Quorum { // the state may be outdated
+		return
+	}
+	j := NewDisks(c.s, true)
+	all := separateSnapshots(j)
+	for rest := all; len(rest) > 0; {
+		d, byState := c.s.DiskByID(rest[0].Disk), map[string]snapshotSet{}
+		for ; len(rest) > 0 && rest[0].Disk == d.ID; rest = rest[1:] {
+			state := j.OfSnapshot(rest[0])
+			byState[state] = append(byState[state], rest[0])
+		}
+		for _, state := range []string{api.SnapshotLost, api.DiskUnavailable, api.DiskDegraded} {
+			if set := byState[state]; len(set) > 0 {
+				c.found = append(c.found, set.condition(j, d, state))
+			}
+		}
+	}
+	for _, node := range c.s.Nodes() {
+		if !node.Draining {
+			continue
+		}
+		if why, fixes := all.obstacle(j, node, c.Now); why != "" {
+			c.add(drainBlocked, subjectOf(c.s, meta.AboutNode(node.ID)), fmt.Sprintf("the drain of %s cannot finish: %s", node.Name, why), fixes...)
+		}
+	}
+}
+
+// condition describes snapshots of the disk d that all have the given health.
+func (all snapshotSet) condition(j Disks, d *meta.Disk, state string) api.Condition {
+	subject, which := subjectOf(j.s, meta.AboutDisk(d)), phrase.Named("snapshot", all.names(j.s))
+	why, fixes := all.causes(j)
+	because := ", from before the disk's change of scheme, " + phrase.Pick(len(all), "is ", "are ") + state + ": " + strings.Join(why, "; ")
+	switch {
+	case state == api.DiskDegraded:
+		return snapshotDegraded.of(subject, which+because, union(fixes, all.conversions(j.s))...)
+	case state == api.DiskUnavailable:
+		return snapshotUnavailable.of(subject, which+because, append(fixes, all.deletion(j.s))...)
+	case slices.ContainsFunc(all, func(x *meta.Snapshot) bool { return x.LostSince.IsZero() }):
+		return snapshotLost.of(subject, which+because, append(fixes, all.deletion(j.s))...)
+	}
+	return snapshotLost.of(subject, which+phrase.Pick(len(all), " has", " have")+" permanently lost data, and so would a clone or a rollback",
+		all.deletion(j.s))
+}
+
+// SnapshotObstacle returns why snapshots from before a change of scheme keep a node from becoming empty, and
+// the ways out. why is "" if no such snapshot does.
+func SnapshotObstacle(s *meta.State, node *meta.Node, now time.Time) (why string, fixes []api.Fix) {
+	j := NewDisks(s, true)
+	return separateSnapshots(j).obstacle(j, node, now)
+}
+
+func (all snapshotSet) obstacle(j Disks, node *meta.Node, now time.Time) (why string, fixes []api.Fix) {
+	if len(all) == 0 {
+		return "", nil
+	}
+	parts, homes := j.s.PartsOf(node.ID), len(HomesWithout(j.s, node, now))
+	held, unserved := map[uint32]bool{}, map[uint32]bool{}
+	for _, id := range parts {
+		if !held[id.GMap] {
+			held[id.GMap], unserved[id.GMap] = true, anyUnserved(j.s, id.GMap, parts)
+		}
+	}
+	var unreadable, tooWide snapshotSet
+	for _, x := range all {
+		switch gmap := j.gmapOf(x.Family); {
+		case !held[gmap] || gmap == j.gmapOf(j.s.DiskByID(x.Disk).Family):
+		case unserved[gmap]:
+			unreadable = append(unreadable, x)
+		case j.s.GMap(gmap).Scheme.Width() > homes:
+			tooWide = append(tooWide, x)
+		}
+	}
+	switch {
+	case len(unreadable) > 0:
+		_, fixes = unreadable.causes(j)
+		return fmt.Sprintf("it holds a part of %s, from before a change of scheme, that no node can read", phrase.Named("snapshot", unreadable.names(j.s))),
+			append(fixes, unreadable.deletion(j.s))
+	case len(tooWide) > 0:
+		return "too few nodes would remain for the earlier scheme of " + phrase.Named("snapshot", tooWide.names(j.s)),
+			append(tooWide.conversions(j.s), newNode("start a node that is down, or add one"), tooWide.deletion(j.s))
+	}
+	return "", nil
+}
+
+// anyUnserved reports whether any link of a placement that is in the list cannot be read.
+func anyUnserved(s *meta.State, gmap uint32, list []placement.LinkID) bool {
+	return slices.ContainsFunc(viewLinks(s, gmap), func(l linkView) bool {
+		return (!l.isServed("") || !l.shards.isServed("")) && slices.Contains(list, l.id)
+	})
+}
