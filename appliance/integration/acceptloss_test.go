@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"petal/appliance/api"
@@ -55,14 +56,16 @@ func TestAcceptLoss(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	d.play("stop", 2) // it destages the blocks, and forgets its cache
+	pid := d.pidOf(2)
+	syscall.Kill(pid, syscall.SIGTERM) // it destages the blocks, and forgets its cache
+	eventually(t, healLimit, "n2 stops", func() bool { return syscall.Kill(pid, 0) != nil })
 	holds := func(node int, offset uint64) bool {
 		text, _ := os.ReadFile(filepath.Join(d.dir, fmt.Sprint("n", node), "brick", "data", "00000000"))
 		return bytes.Contains(text, content(offset))
 	}
 	for offset := uint64(0); offset < size; offset += every { // those that n1 does not have stay lost
 		if holds(2, offset) {
-			flipBit(t, filepath.Join(d.dir, "n2", "brick"), content(offset))
+			flipBit(t, filepath.Join(d.dir, "n2", "brick", "data"), content(offset))
 			damaged = append(damaged, api.LostRange{Offset: offset, Length: 4096})
 		}
 	}
@@ -99,7 +102,7 @@ func TestAcceptLoss(t *testing.T) {
 	r := d.awaitLoss("the status lists the final loss", func(r lossReport) bool {
 		return len(r.Lost) == 2 && r.Lost[0].Awaited == nil && slices.Equal(r.Lost[0].Ranges, lost) && r.Scrub.Awaited == 0
 	})
-	d.well("snapshot", "create", "data@lossy")
+	d.well("snapshot", "create", "data", "--name", "lossy")
 	file := filepath.Join(t.TempDir(), "stream")
 	eventually(t, healLimit, "the snapshot is sent", func() bool { return d.at(1, "snapshot", "send", "data@lossy", "--output", file).status == 0 })
 	d.well("snapshot", "receive", file, "received", "--open")
