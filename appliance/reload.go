@@ -157,18 +157,21 @@ func (a *appliance) applyConfig(next *config.Config) error {
 // start.
 func (a *appliance) applyBricks(next []config.Brick) {
 	now := a.live.Load().Bricks
-	first := len(now) > 0 && len(next) > 0 && now[0].Path == next[0].Path
+	// A file that keeps none of the bricks describes another node, or has a new node.dir with its default brick.
+	related := slices.ContainsFunc(now, func(b config.Brick) bool {
+		return slices.ContainsFunc(next, func(o config.Brick) bool { return o.Path == b.Path })
+	})
 	var list []cluster.BrickOptions
 	for _, b := range next {
 		list = append(list, offline.BrickOptions(b, a.log))
 	}
-	if first {
+	if related {
 		a.node.AddBricks(list)
 	}
 	member := a.node.State().Node(a.node.Self())
 	for _, b := range now {
 		removed := member != nil && !slices.ContainsFunc(member.AllBricks(), func(k meta.Brick) bool { return k.Path == b.Path })
-		if !slices.Contains(next, b) && !removed || !first {
+		if !slices.Contains(next, b) && !removed || !related {
 			a.log.Warn(needsRestartMessage, "key", "brick", "path", b.Path)
 		}
 	}

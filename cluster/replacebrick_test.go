@@ -150,7 +150,7 @@ func replaceKeepsOnlyCopy(t *testing.T) {
 	if err := c.replaceOnly(0, BrickReplacement{Old: "/brick", New: "/new", AcceptLoss: true}); err != nil {
 		t.Fatal(err)
 	}
-	if s.State().Disk("data").LostSince.IsZero() {
+	if s.State().Disk("data").Gaps == nil {
 		t.Error("the loss is not recorded")
 	}
 	data := volumetest.Pattern(1, placement.ChunkSize)

@@ -13,6 +13,8 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/apierr"
 	"petal/appliance/health"
+	"petal/cluster"
+	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/phrase"
@@ -189,6 +191,21 @@ func (a moves) RemoveBrick(ctx context.Context, node string, brick uint32) error
 	}
 	_, err = a.node.Propose(ctx, meta.RemoveBrick(a.node.State(), member, brick))
 	return a.commit(ctx, err, "brick removed", "node", member.Name, "brick", brick)
+}
+
+func (a moves) ReplaceBrick(ctx context.Context, r api.BrickReplacement) (out api.BrickReplaced, err error) {
+	out.Finished, err = job.Wait(ctx, func(done func(bool, error)) {
+		a.node.ReplaceBrick(cluster.BrickReplacement{Old: r.Old, New: r.New, AcceptLoss: r.AcceptLoss, Check: r.Check, Caller: meta.CallerOf(ctx)}, done)
+	})
+	if err != nil || out.Finished {
+		return out, a.commit(ctx, err, "brick replaced", "path", r.Old)
+	}
+	s := a.node.State()
+	if self := s.Node(a.node.Self()); self != nil {
+		b, _ := self.BrickAt(r.Old)
+		out.Links = len(s.PartsOn(self.ID, b.Number))
+	}
+	return out, nil
 }
 
 // links lists links, forces a link to use one of its copies, and throttles resyncs.

@@ -75,6 +75,7 @@ type NodeService interface {
 type BrickService interface {
 	DrainBrick(ctx context.Context, node string, brick uint32, on bool) error
 	RemoveBrick(ctx context.Context, node string, brick uint32) error
+	ReplaceBrick(ctx context.Context, r BrickReplacement) (BrickReplaced, error)
 }
 
 // ClusterService reports the state of the cluster and controls where it stores data.

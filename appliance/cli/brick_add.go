@@ -20,72 +20,156 @@ import (
 )
 
 var brickAddCommand = spec{
-	name: "add", usage: "add a brick to the local node", args: "PATH",
-	description: `PATH is a directory on the new drive. It must be empty, and is created if it does not
-exist. The command adds a [[brick]] table to the node's petal.toml, and the node starts
-to use the brick without a restart. Data from other bricks then moves to it.
+	name: "add", usage: "add a drive or a directory to the local node as a brick", args: "[PATH]",
+	description: `With --drive, the command creates a file system on an empty drive, adds it to /etc/fstab
+and mounts it, as "petal setup" does. Otherwise PATH is an empty directory on a drive that
+you have mounted, and is created if it does not exist.
+
+The command adds a [[brick]] table to the node's petal.toml, and the node starts to use
+the brick without a restart. Data from other bricks then moves to it.
 
 Run the command as root on the node's machine. If PATH is outside ` + config.DefaultDir + `,
 the command also allows the service to write there.`,
-	flags: nodeFlags(
+	flags: newBrickFlags(),
+	run:   runBrickAdd,
+}
+
+// newBrickFlags returns the flags that beginNewBrick reads, and the given ones.
+func newBrickFlags(more ...cli.Flag) []cli.Flag {
+	return nodeFlags(append(more,
+		&cli.StringFlag{Name: "drive", Usage: "the empty `DRIVE` for the new brick: a path such as /dev/sdb, or a serial number"},
 		&cli.StringFlag{Name: "journal", Usage: "`SIZE` of the brick's journal", DefaultText: "1GiB"},
 		&cli.StringFlag{Name: "capacity", Usage: "maximum `SIZE` of the brick, including its journal", DefaultText: "the whole file system"},
 		&cli.BoolFlag{Name: "force", Usage: "add it even if it shares a file system with another brick, or no drive is mounted there"},
-	),
-	run: runBrickAdd,
+	)...)
 }
 
 func runBrickAdd(c *call) error {
-	path, err := filepath.Abs(c.arg(0))
+	if (c.arg(0) == "") == (c.String("drive") == "") {
+		return c.misuse("it needs either PATH or --drive", "name an empty drive with --drive, or a directory on a drive that is mounted")
+	}
+	x, err := beginNewBrick(c, c.arg(0))
 	if err != nil {
 		return err
 	}
-	b := config.Brick{Path: path}
-	for name, size := range map[string]*int64{"journal": &b.Journal, "capacity": &b.Capacity} {
+	err = x.add()
+	return c.line(map[string]string{"added": x.Path}, err, "%s is in use; data moves there in the background, as `petal cluster status` shows", x.Path)
+}
+
+// newBrick is a brick that is being added to the local node.
+type newBrick struct {
+	config.Brick
+	c        *call
+	node     *api.Client
+	file     *configFile
+	conf     *config.Config // the contents of file
+	replaces string         // path of the brick that it replaces, if any
+}
+
+// beginNewBrick reads the flags and the node's configuration, and changes nothing. --drive overrides dir.
+func beginNewBrick(c *call, dir string) (x *newBrick, err error) {
+	x = &newBrick{c: c, node: c.node()}
+	if c.String("drive") == "" {
+		if x.Path, err = filepath.Abs(dir); err != nil {
+			return nil, err
+		}
+	}
+	for name, size := range map[string]*int64{"journal": &x.Journal, "capacity": &x.Capacity} {
 		if text := c.String(name); text != "" {
 			n, err := config.ParseSize(text)
 			if err != nil || n > 1<<62 {
-				return c.misuse(fmt.Sprintf("--%s %s: this is not a size", name, text), "write a size such as 10GiB")
+				return nil, c.misuse(fmt.Sprintf("--%s %s: this is not a size", name, text), "write a size such as 10GiB")
 			}
 			*size = int64(n)
 		}
 	}
-	node := c.node()
-	if err := checkNewBrick(c.ctx(), node, path); err != nil {
-		return err
+	if err := checkNewBrick(c.ctx(), x.node, x.Path); err != nil {
+		return nil, err
 	}
-	f, err := configOf(c.ctx(), node)
-	if err != nil {
-		return err
+	if x.file, err = configOf(c.ctx(), x.node); err != nil {
+		return nil, err
 	}
-	next, err := config.AddBrick(f.name, f.text, b)
-	if err != nil {
-		return err
-	}
-	conf, err := config.Parse(f.name, f.text)
-	if err != nil {
-		return err
-	}
-	byHand := fmt.Sprintf("add these lines to it, then `systemctl reload petal`:\n\n%s\n", strings.Join(config.BrickLines(b), "\n"))
-	if err := f.writable(); err != nil {
-		return config.WithHint(err, "run the command as root, or "+byHand)
-	}
-	if err := setup.Local().PrepareBrick(c.ctx(), conf, b, f.pid, c.Bool("force")); err != nil {
-		return err
-	}
-	if err := f.write(next); err != nil {
-		return config.WithHint(err, byHand)
-	}
-	ctx, cancel := c.within(openTimeout)
-	defer cancel()
-	err = useBrick(ctx, node, path)
-	if err != nil && !errors.Is(err, errStillOpening) { // restore the configuration
-		if err := f.write(f.text); err != nil {
+	x.conf, err = config.Parse(x.file.name, x.file.text)
+	return x, err
+}
+
+// add mounts the drive, if one is named, and puts the brick into service.
+func (x *newBrick) add() error {
+	if drive := x.c.String("drive"); drive != "" {
+		if err := x.mount(drive); err != nil {
 			return err
 		}
-		node.Reload(context.Background()) // the error is ignored, because the node has loaded this file successfully before
 	}
-	return c.line(map[string]string{"added": path}, err, "%s is in use; data moves there in the background, as `petal cluster status` shows", path)
+	if x.Path == x.replaces {
+		return config.WithHint(fmt.Errorf("that drive holds the brick %s itself", x.Path), "name the new drive")
+	}
+	edited, err := x.list()
+	if err != nil {
+		return err
+	}
+	if err = x.use(); err != nil && edited && !errors.Is(err, errStillOpening) { // restore the configuration
+		if err := x.file.write(x.file.text); err != nil {
+			return err
+		}
+		x.node.Reload(context.Background()) // the error is ignored, because the node has loaded this file successfully before
+	}
+	return err
+}
+
+// mount creates and mounts a file system on a drive, and sets the brick's path.
+func (x *newBrick) mount(drive string) error {
+	if os.Geteuid() != 0 {
+		return config.WithHint(errors.New("only root can prepare a drive"), "run the command as root")
+	}
+	st, err := x.node.Status(x.c.ctx())
+	if err != nil {
+		return err
+	}
+	if len(x.conf.Bricks) == 0 {
+		return config.WithHint(fmt.Errorf("%s is a witness, which holds no data", st.Node), "add the drive to another node")
+	}
+	node := setup.RunningNode{PID: st.PID, Bricks: []string{x.replaces}}
+	for _, b := range st.Bricks {
+		node.Bricks = append(node.Bricks, b.Path)
+	}
+	if node.User, err = offline.NodeUser(x.conf); err != nil {
+		return err
+	}
+	x.Path, err = setup.Local().MountDrive(x.c.ctx(), setup.RealPath(drive), node, func(step string) { x.c.say("petal: %s", step) })
+	return err
+}
+
+// list prepares the brick's directory, and adds it to petal.toml unless an interrupted run of a command with
+// several steps has done that.
+func (x *newBrick) list() (edited bool, err error) {
+	isNew := func(b config.Brick) bool { return b.Path == x.Path }
+	repeatable := x.replaces != "" || x.c.String("drive") != ""
+	next := x.file.text
+	if edited = !repeatable || !slices.ContainsFunc(x.conf.Bricks, isNew); edited {
+		if next, err = config.AddBrick(x.file.name, x.file.text, x.Brick); err != nil {
+			return false, err
+		}
+	}
+	byHand := fmt.Sprintf("add these lines to it, then `systemctl reload petal`:\n\n%s\n", strings.Join(config.BrickLines(x.Brick), "\n"))
+	if err := x.file.writable(); err != nil {
+		return false, config.WithHint(err, "run the command as root, or "+byHand)
+	}
+	others := *x.conf
+	others.Bricks = slices.DeleteFunc(slices.Clone(others.Bricks), isNew)
+	if err := setup.Local().PrepareBrick(x.c.ctx(), &others, x.Brick, x.file.pid, x.c.Bool("force")); err != nil || !edited {
+		return false, err
+	}
+	if err := x.file.write(next); err != nil {
+		return false, config.WithHint(err, byHand)
+	}
+	return true, nil
+}
+
+// use makes the node open the brick.
+func (x *newBrick) use() error {
+	ctx, cancel := x.c.within(openTimeout)
+	defer cancel()
+	return useBrick(ctx, x.node, x.Path)
 }
 
 // checkNewBrick refuses a new brick while any node runs a version that supports only one brick per node. It

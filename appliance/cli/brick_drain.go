@@ -56,9 +56,6 @@ func runBrickDrain(c *call) error {
 		return fmt.Sprintf("%v: %s left", b, phrase.Count(now.Links, "link")), now.Links == 0, err
 	})
 	when := fmt.Sprintf("after `petal brick remove %s %d`", b.Node, b.Number)
-	if b.Number == 0 { // the node needs this brick to start
-		when = fmt.Sprintf("when the node is stopped; with an empty drive in its place, start it with `petal serve --accept-loss-of %s`", b.Path)
-	}
 	return c.line(map[string]string{"drained": b.String()}, err, "%v holds no data: safe to pull %s", b, when)
 }
 
@@ -66,8 +63,8 @@ var brickRemoveCommand = spec{
 	name: "remove", usage: "remove an empty or lost brick from a node", args: "NODE PATH|NUMBER",
 	description: brickArgs + `The command is refused while the brick holds data; use "petal brick drain"
 first. The running node closes the brick. If you run the command on the node's machine,
-it waits for that and also removes the [[brick]] table from petal.toml. A node's first
-brick cannot be removed, because the node needs it to start.`,
+it waits for that and also removes the [[brick]] table from petal.toml. A node's only
+brick cannot be removed; see "petal brick replace".`,
 	flags: nodeFlags(),
 	run:   runBrickRemove,
 }
@@ -75,13 +72,18 @@ brick cannot be removed, because the node needs it to start.`,
 func runBrickRemove(c *call) error {
 	ctx, node := c.ctx(), c.node()
 	b, err := findBrick(ctx, node, c.arg(0), c.arg(1))
+	if api.IsKind(err, api.NotFound) {
+		b, err = findUnopened(ctx, node, c.arg(0), c.arg(1), err)
+	} else if err == nil {
+		err = node.RemoveBrick(ctx, b.Node, b.Number)
+	}
 	if err != nil {
 		return err
 	}
-	if err := node.RemoveBrick(ctx, b.Node, b.Number); err != nil {
-		return err
+	if err = fmt.Errorf("the file is on the machine of %s", b.Node); b.own {
+		err = forgetBrick(ctx, node, b.Path)
 	}
-	if err := forgetBrick(ctx, node, b); err != nil {
+	if err != nil {
 		c.say("petal: take its [[brick]] out of petal.toml of %s, or that node creates a new brick in %s at its next start: %v", b.Node, b.Path, err)
 	}
 	when := " when `petal status` on that node no longer lists it"
@@ -91,9 +93,9 @@ func runBrickRemove(c *call) error {
 	return c.line(map[string]string{"removed": b.String()}, nil, "%v is removed: safe to pull%s", b, when)
 }
 
-// awaitClosed reports whether the node closes a brick within 30 seconds.
+// awaitClosed reports whether the node closes a brick within 15 seconds.
 func (c *call) awaitClosed(node *api.Client, path string) bool {
-	ctx, cancel := c.within(30 * time.Second)
+	ctx, cancel := c.within(15 * time.Second)
 	defer cancel()
 	err := poll(ctx, pollInterval, func() (bool, error) {
 		st, err := node.Status(ctx)
@@ -102,16 +104,26 @@ func (c *call) awaitClosed(node *api.Client, path string) bool {
 	return err == nil
 }
 
-// forgetBrick removes a brick from petal.toml, if that file is on this machine.
-func forgetBrick(ctx context.Context, node *api.Client, b listedBrick) error {
-	if !b.own {
-		return fmt.Errorf("the file is on the machine of %s", b.Node)
+// findUnopened returns a brick that only the petal.toml of the local node lists, or else the error notFound.
+func findUnopened(ctx context.Context, node *api.Client, name, brick string, notFound error) (listedBrick, error) {
+	st, err := node.Status(ctx)
+	path, _ := filepath.Abs(brick) // findBrick has reported any error
+	if err != nil || st.Node != name || !slices.ContainsFunc(st.Bricks, func(b api.Brick) bool { return b.Path == path && b.State != "ok" }) {
+		return listedBrick{}, notFound
 	}
+	return listedBrick{Node: name, NodeBrick: api.NodeBrick{Path: path}, own: true}, nil
+}
+
+// forgetBrick removes a brick from the petal.toml of a node on this machine, if the file lists it.
+func forgetBrick(ctx context.Context, node *api.Client, path string) error {
 	f, err := configOf(ctx, node)
 	if err != nil {
 		return err
 	}
-	next, err := config.DropBrick(f.name, f.text, b.Path)
+	if conf, err := config.Parse(f.name, f.text); err != nil || !slices.ContainsFunc(conf.Bricks, func(b config.Brick) bool { return b.Path == path }) {
+		return err
+	}
+	next, err := config.DropBrick(f.name, f.text, path)
 	if err != nil {
 		return err
 	}

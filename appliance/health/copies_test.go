@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petal/appliance/api"
+	"petal/cluster/meta"
 	"petal/placement"
 )
 
@@ -27,6 +28,7 @@ func ring(n, copies int, change func(p, node int, m *memberView)) []linkView {
 			}
 			if !m.failed.IsZero() {
 				m.brick, m.brickName = api.Subject{Kind: "brick", Name: "/b", Node: m.name}, "the brick of "+m.name
+				m.state = &meta.State{} // as in a cluster that is not upgraded yet
 			}
 			if l.members = append(l.members, m); !m.coming {
 				l.copies++

@@ -21,7 +21,7 @@ func (c *checker) checkDrains() {
 			}
 			if why := BrickDrainObstacle(c.s, node, b.Number, c.Now); why != "" {
 				c.add(drainBlocked, brickSubject(c.s, node, b.Number), fmt.Sprintf("the drain of brick %s of %s cannot finish: %s", b.Path, node.Name, why),
-					fix("add a drive to "+node.Name, "petal brick add PATH"), addNode,
+					addDrive(node.Name), addNode,
 					fix("or stop the drain", fmt.Sprintf("petal brick drain %s %d --off", node.Name, b.Number)))
 			}
 		}

@@ -26,11 +26,13 @@ func Members(s *meta.State, f Facts) (out []api.Condition) {
 				startNode(node.Name)))
 		default:
 			for _, b := range node.AllBricks() {
-				if !b.Failed.IsZero() && node.ID != f.Self {
+				listed := node.ID == f.Self && slices.ContainsFunc(f.Bricks, func(o Brick) bool { return o.Path == b.Path || b.Path == "" })
+				if !b.Failed.IsZero() && !listed {
 					out = append(out, viewBrick(s, placement.Brick{Server: node.ID, Number: b.Number}).outage(false, false))
 				} else if b.Failed.IsZero() && node.Absent(b.Number) {
-					out = append(out, BrickMissing.of(brickSubject(s, node, b.Number), brickName(node, b.Number)+" is not open",
-						look("see why, on "+node.Name, "petal status"), restartNode(node.Name, "if it does not open")))
+					subject := brickSubject(s, node, b.Number)
+					out = append(out, BrickMissing.of(subject, brickName(node, b.Number)+" is not open",
+						append([]api.Fix{look("see why, on "+node.Name, "petal status")}, brickFixes(s, subject)...)...))
 				}
 			}
 		}
@@ -49,6 +51,7 @@ type memberView struct {
 	failed    time.Time   // when the brick failed; zero if it works
 	brick     api.Subject // set only if the brick has failed, so that views of working bricks are equal
 	brickName string      // also set only if the brick has failed
+	state     *meta.State // also set only if the brick has failed
 
 	inSync  bool
 	filling bool // in sync, but blocks are missing
@@ -82,7 +85,7 @@ func viewBrick(s *meta.State, b placement.Brick) memberView {
 		view.replaced = replaced(s, node)
 	}
 	if !view.failed.IsZero() {
-		view.brick, view.brickName = brickSubject(s, node, b.Number), brickName(node, b.Number)
+		view.brick, view.brickName, view.state = brickSubject(s, node, b.Number), brickName(node, b.Number), s
 	}
 	return view
 }
@@ -97,7 +100,7 @@ func replaced(s *meta.State, node *meta.Node) time.Time {
 func (m memberView) outage(source, spare bool) api.Condition {
 	if m.down.IsZero() {
 		return BrickFailed.of(m.brick, m.brickName+" failed at "+localTime(m.failed)+": the node is up, but does not serve the data on that brick",
-			brickFixes(m.brick)...)
+			brickFixes(m.state, m.brick)...)
 	}
 	c := NodeDown.of(m.node, fmt.Sprintf("node %s is down or unreachable (since %s)", m.name, localTime(m.down)), startNode(m.name), m.replaceFix())
 	switch {
@@ -128,24 +131,13 @@ func restartNode(name, when string) api.Fix {
 	return fixOn(name, when+", restart "+name, "systemctl restart petal")
 }
 
-func brickFixes(brick api.Subject) []api.Fix {
-	command := "petal serve --accept-loss" // a node of petal 0.1 has one brick, and has not reported its path
-	if brick.Name != "" {
-		command += "-of " + brick.Name
-	}
-	return []api.Fix{
-		restartNode(brick.Node, "if the drive works again"),
-		lossyFix("if the drive is lost, stop "+brick.Node+", mount an empty drive in its place, and start the node once by hand", command),
-	}
-}
-
 func brickSubject(s *meta.State, node *meta.Node, number uint32) api.Subject {
 	return subjectOf(s, meta.AboutBrick(node.ID, number, node.Brick(number).Path))
 }
 
 // brickName names a brick in a sentence. The path is left out if the node has only one.
 func brickName(node *meta.Node, number uint32) string {
-	if len(node.Further) == 0 {
+	if len(node.AllBricks()) == 1 {
 		return "the brick of " + node.Name
 	}
 	return fmt.Sprintf("brick %s of %s", node.Brick(number).Path, node.Name)

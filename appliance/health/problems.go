@@ -150,14 +150,12 @@ func (c *checker) checkLoss() {
 	}
 }
 
-var freeSpace = fix("delete disks or snapshots, discard unused blocks on hosts, or add a drive", "petal brick add PATH")
-
 func (c *checker) checkSpace() {
 	for _, node := range c.s.Nodes() {
 		for _, b := range node.AllBricks() {
 			if b.Full > 0 {
 				c.add(brickFilling, brickSubject(c.s, node, b.Number), fmt.Sprintf("%s is more than %d%% full: when it is full, writes that need "+
-					"new space will fail on all disks with data there (%s)", brickName(node, b.Number), b.Full, c.s.DisksOn(node.ID)), freeSpace)
+					"new space will fail on all disks with data there (%s)", brickName(node, b.Number), b.Full, c.s.DisksOn(node.ID)), freeSpace(node.Name))
 			}
 		}
 	}
@@ -167,13 +165,17 @@ func (c *checker) checkSpace() {
 func (c *checker) checkBricks() {
 	for _, b := range c.Bricks {
 		if node := c.s.Node(c.Self); node != nil { // a brick that could not be opened does not know its number
-			if i := slices.IndexFunc(node.Further, func(x meta.Brick) bool { return x.Path == b.Path }); i >= 0 {
-				b.Number = node.Further[i].Number
+			if known, ok := node.BrickAt(b.Path); ok {
+				b.Number = known.Number
 			}
 		}
 		subject := subjectOf(c.s, meta.AboutBrick(c.Self, b.Number, b.Path))
 		if b.Failed != nil {
-			c.add(BrickFailed, subject, fmt.Sprintf("brick %s has failed and serves nothing: %v", b.Path, b.Failed), brickFixes(subject)...)
+			fixes := brickFixes(c.s, subject)
+			if hint := meta.HintOf(b.Failed); hint != "" {
+				fixes = slices.Insert(fixes, 0, fix(hint, ""))
+			}
+			c.add(BrickFailed, subject, fmt.Sprintf("brick %s has failed and serves nothing: %v", b.Path, b.Failed), fixes...)
 		}
 		if b.ChecksumErrors > 0 {
 			c.add(brickChecksums, subject, fmt.Sprintf("brick %s has returned %s with a wrong checksum since the node started",
@@ -181,7 +183,8 @@ func (c *checker) checkBricks() {
 				fix("repair the damage and list what is lost; a scrub that finds nothing ends this condition", "petal scrub now --wait"))
 		}
 		if b.Total > 0 && b.Available < b.Kept+(b.Total-b.Kept)/50 {
-			c.add(brickFull, subject, fmt.Sprintf("brick %s is full: writes that need new space fail, while reads and overwrites continue", b.Path), freeSpace)
+			c.add(brickFull, subject, fmt.Sprintf("brick %s is full: writes that need new space fail, while reads and overwrites continue", b.Path),
+				freeSpace(c.self.Name))
 		}
 		if b.StateCopyStale {
 			c.add(brickStateCopy, subject, fmt.Sprintf("brick %s has no room for its copy of the cluster state, which a recovery would need", b.Path),
@@ -201,7 +204,7 @@ func (c *checker) checkResync() {
 			lossFixes(c.Lost, "")...)
 	}
 	if slices.ContainsFunc(c.Resync, func(r api.Resync) bool { return r.Full }) {
-		c.add(resyncLacksSpace, c.self, "this node cannot catch up, because its brick is full", freeSpace)
+		c.add(resyncLacksSpace, c.self, "this node cannot catch up, because its brick is full", freeSpace(c.self.Name))
 	}
 }
 

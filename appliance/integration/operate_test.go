@@ -305,10 +305,9 @@ func TestOldState(t *testing.T) {
 	if err := os.RemoveAll(path(3, "brick")); err != nil {
 		t.Fatal(err)
 	}
-	if o := run(t, runLimit, binary, "demo", "start", "--dir", dir, "3"); o.status == 0 ||
-		!strings.Contains(o.stderr, "has kept its data there before") || !strings.Contains(o.stderr, "--accept-loss") {
-		t.Errorf("without its brick: status %d\n%s", o.status, o.stderr)
-	}
+	d.play("start", 3)
+	d.told(1, "n3", "has kept data there before")
+	d.play("kill", 3)
 	serve := command(t, binary, "serve", "--config", path(3, "petal.toml"), "--accept-loss")
 	if err := serve.Start(); err != nil {
 		t.Fatal(err)

@@ -90,6 +90,20 @@ findmnt --types xfs /var/lib/petal/disk1
 systemctl is-enabled petal
 petal disk create data --size 64MiB
 load --time 1s`},
+		{"a drive is added and replaced under the running service", `node=$(main)
+wipefs --all /dev/ubdc
+fails petal brick add --drive /dev/ubda
+petal brick replace /var/lib/petal/disk1 --drive /dev/ubdc
+fails findmnt /dev/ubdb
+fails grep disk1 /etc/fstab /etc/petal/petal.toml
+wipefs --all /dev/ubdb
+petal brick add --drive /dev/ubdb
+petal brick replace /var/lib/petal/disk2 --drive /dev/ubdb
+[ $node = $(main) ]
+systemctl restart petal
+load --check
+wipefs --all /dev/ubdc
+rmdir /var/lib/petal/disk2`},
 		{"one more disk, mounted under the running service", `mkfs.xfs -q /dev/ubdc
 mkdir /var/lib/petal/disk2
 echo '/dev/ubdc /var/lib/petal/disk2 xfs nofail,x-systemd.before=petal.service 0 0' >>/etc/fstab

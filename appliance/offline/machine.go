@@ -66,6 +66,19 @@ func CheckMachine(conf *config.Config) (warnings config.Errors, err error) {
 	return warnings, nil
 }
 
+// NodeUser returns the name of the user that runs a node.
+func NodeUser(conf *config.Config) (string, error) {
+	owner, known := ownerOf(conf.Node.Dir)
+	if !known {
+		return "", fmt.Errorf("cannot find the owner of %s", conf.Node.Dir)
+	}
+	u, err := user.LookupId(strconv.Itoa(int(owner.Uid)))
+	if err != nil {
+		return "", err
+	}
+	return u.Username, nil
+}
+
 // ownerOf returns the owner of dir. That user runs the node. known is false if dir cannot be
 // examined, as before the first start.
 func ownerOf(dir string) (owner *syscall.Stat_t, known bool) {

@@ -34,7 +34,12 @@ func NodeOptions(conf *config.Config, log *slog.Logger) cluster.Options {
 }
 
 func BrickOptions(b config.Brick, log *slog.Logger) cluster.BrickOptions {
-	warnVolatile(b.Path, log)
+	checked := make(chan struct{})
+	go func() { defer close(checked); warnVolatile(b.Path, log) }()
+	select {
+	case <-checked:
+	case <-time.After(time.Second): // the drive hangs, which must not delay a start or a reload
+	}
 	return cluster.BrickOptions{Path: b.Path, Journal: b.Journal, Capacity: b.Capacity}
 }
 

@@ -127,6 +127,13 @@ func (m *Machine) node(text string) *api.Client {
 
 // devices returns the block devices with their signatures.
 func (m *Machine) devices(ctx context.Context) ([]device, error) {
+	all, err := m.listDevices(ctx)
+	m.readSignatures(ctx, all)
+	return all, err
+}
+
+// listDevices returns the block devices, without reading from them.
+func (m *Machine) listDevices(ctx context.Context) ([]device, error) {
 	text, err := m.run(ctx, "", "lsblk", "--json", "--bytes", "--paths", "--output", "NAME,KNAME,TYPE,SIZE,SERIAL,MODEL,MOUNTPOINT")
 	if err != nil {
 		return nil, err
@@ -135,7 +142,6 @@ func (m *Machine) devices(ctx context.Context) ([]device, error) {
 	if err != nil {
 		return nil, fmt.Errorf("lsblk: %w", err)
 	}
-	m.readSignatures(ctx, all)
 	return all, nil
 }
 
@@ -244,8 +250,8 @@ func awaitServing(ctx context.Context, node *api.Client) error {
 	}
 }
 
-// If the service is started before setup, it creates a node with a brick on the system drive. A node cannot remove
-// its first brick, so setup discards such a node if it has never been used.
+// If the service is started before setup, it creates a node with a brick on the system drive. Setup
+// discards such a node if it has never been used.
 
 // These commands run in a separate process, because a process that opens the node's files must give up root.
 var (

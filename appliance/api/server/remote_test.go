@@ -110,7 +110,7 @@ func TestRoles(t *testing.T) {
 			"MaskLUN", "LimitTarget", "RenameTarget", "SetCHAPUser", "ClearCHAP", "ChangeGroup", "DeleteGroup", "ShareDisk",
 			"SetSchedule", "DeleteSchedule", "CreateSnapshots", "DeleteSnapshot", "RollBack", "MaintainNode",
 			"Rebalance", "RebalanceNow", "Throttle", "ScrubNow", "SealDisk"},
-		api.Admin: {"RemoveNode", "DrainNode", "DrainBrick", "RemoveBrick", "Reload",
+		api.Admin: {"RemoveNode", "DrainNode", "DrainBrick", "RemoveBrick", "ReplaceBrick", "Reload",
 			"ChangeCluster", "CreateToken", "CreateAccess", "RemoveAccess", "ForceLink", "AcceptLoss", "ChangeScrub"},
 		onSocket: {"ReportEnd", "Cut", "Revoke"},
 	}

@@ -135,6 +135,7 @@ func nodeRoutes(s api.Service) []route {
 		{admin, "DELETE /v1/nodes/{name}/bricks/{brick}", "remove brick", action(func(ctx context.Context, in *byBrick) error {
 			return s.RemoveBrick(ctx, in.Name, in.Brick)
 		})},
+		{admin, "POST /v1/bricks/replace", "replace brick", body(s.ReplaceBrick)},
 		{admin, "POST /v1/reload", "reload", plainAction(s.Reload)},
 		{operator, "PUT /v1/throttle", "set resync rate", bodyAction(func(ctx context.Context, b protocol.ThrottleBody) error {
 			return s.Throttle(ctx, b.Rate)

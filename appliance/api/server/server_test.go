@@ -150,6 +150,9 @@ func (r *recorder) MaintainNode(_ context.Context, name string, on bool) (api.Ma
 func (r *recorder) DrainBrick(_ context.Context, node string, brick uint32, on bool) error {
 	return r.note("DrainBrick", node, brick, on)
 }
+func (r *recorder) ReplaceBrick(_ context.Context, x api.BrickReplacement) (api.BrickReplaced, error) {
+	return api.BrickReplaced{Links: 3}, r.note("ReplaceBrick", x)
+}
 func (r *recorder) RemoveBrick(_ context.Context, node string, brick uint32) error {
 	return r.note("RemoveBrick", node, brick)
 }
@@ -261,6 +264,7 @@ func requests() []invocation {
 		{"MaintainNode", []any{odd, true}, api.Maintenance{Node: odd, On: true, Stops: []string{"a"}}},
 		{"DrainNode", []any{"n1", false}, nil},
 		{"DrainBrick", []any{odd, uint32(3), true}, nil},
+		{"ReplaceBrick", []any{api.BrickReplacement{Old: "/a", New: "/b", AcceptLoss: true}}, api.BrickReplaced{Links: 3}},
 		{"RemoveBrick", []any{odd, uint32(0)}, nil},
 		{"Reload", nil, nil},
 		{"Rebalance", []any{true}, nil},

@@ -1,0 +1,114 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/urfave/cli/v2"
+
+	"petal/appliance/api"
+	"petal/appliance/config"
+	"petal/appliance/setup"
+	"petal/cluster/phrase"
+)
+
+var brickReplaceCommand = spec{
+	name: "replace", usage: "put a new drive in the place of a brick of the local node", args: "PATH",
+	description: `PATH is the old brick, from "petal brick list". The node keeps running. Name the new
+drive with --drive, or an empty directory with --with. Without either, an empty drive
+must already be mounted at PATH.
+
+If the old drive has failed, hangs or is missing, the command returns immediately, and
+the new brick rebuilds the data from the other nodes. It is refused if some data exists
+nowhere else. If the old drive works, the command waits while its data is moved.
+
+The command updates petal.toml, and unmounts the old drive if petal has mounted it. Run it
+as root on the node's machine. If it is interrupted, run it again.`,
+	flags: newBrickFlags(
+		&cli.StringFlag{Name: "with", Usage: "use the empty directory `DIR` instead of a drive"},
+		&cli.BoolFlag{Name: "accept-loss", Usage: "give up the data that only the old brick has; hosts get an I/O error when they read it"},
+	),
+	run: runBrickReplace,
+}
+
+func runBrickReplace(c *call) error {
+	if c.String("drive") != "" && c.String("with") != "" {
+		return c.misuse("--with contradicts --drive", "leave one of them out")
+	}
+	old, err := filepath.Abs(c.arg(0))
+	if err != nil {
+		return err
+	}
+	x, err := beginNewBrick(c, cmp.Or(c.String("with"), old))
+	if err != nil {
+		return err
+	}
+	r := api.BrickReplacement{Old: old, New: x.Path, AcceptLoss: c.Bool("accept-loss"), Check: true}
+	if c.String("drive") != "" {
+		r.New = ""
+	}
+	listed := slices.IndexFunc(x.conf.Bricks, func(b config.Brick) bool { return b.Path == old })
+	_, err = x.node.ReplaceBrick(c.ctx(), r)
+	removed := api.IsKind(err, api.NotFound) && listed >= 0 // an earlier run has removed it, or it has never served
+	if err != nil && !removed {
+		return err
+	}
+	if listed >= 0 && x.Journal == 0 && x.conf.Bricks[listed].Journal != config.DefaultJournal {
+		x.Journal = x.conf.Bricks[listed].Journal
+	}
+	if x.replaces = old; r.New == old {
+		err = x.prepareInPlace()
+	} else {
+		err = x.add()
+	}
+	if err == nil && !removed {
+		r.New, r.Check = x.Path, false
+		err = awaitBrickReplaced(c, x.node, r)
+	}
+	if err == nil && x.Path == old {
+		err = x.use()
+	} else if err == nil {
+		err = retireBrick(c, x.node, old)
+	}
+	return c.line(map[string]string{"replaced": old, "added": x.Path}, err,
+		"replaced brick %s by a new brick at %s; `petal cluster status` shows whether data is still being copied", old, x.Path)
+}
+
+// prepareInPlace checks that an empty drive is mounted at the path of the brick that it replaces.
+func (x *newBrick) prepareInPlace() error {
+	if _, err := os.Stat(filepath.Join(x.Path, "super")); err == nil {
+		return config.WithHint(fmt.Errorf("%s still holds a brick", x.Path), "name a new drive with --drive, or an empty directory with --with")
+	}
+	_, err := x.list()
+	return err
+}
+
+// awaitBrickReplaced repeats a request until the node has removed the old brick.
+func awaitBrickReplaced(c *call, node *api.Client, r api.BrickReplacement) error {
+	return c.await("the drain of brick "+r.Old, "run the same command again to finish", func(ctx context.Context) (string, bool, error) {
+		step, err := node.ReplaceBrick(ctx, r)
+		return fmt.Sprintf("brick %s: %s left", r.Old, phrase.Count(step.Links, "link")), step.Finished, err
+	})
+}
+
+// retireBrick takes a replaced brick out of petal.toml, and unmounts its drive.
+func retireBrick(c *call, node *api.Client, path string) error {
+	if err := forgetBrick(c.ctx(), node, path); err != nil {
+		return config.WithHint(err, "remove the [[brick]] of "+path+" from petal.toml, and run `systemctl reload petal`")
+	}
+	if !c.awaitClosed(node, path) {
+		c.say("petal: the node cannot close brick %s while its drive hangs, but does not use it", path)
+	}
+	own, err := setup.Local().UnmountDrive(c.ctx(), path, func(step string) { c.say("petal: %s", step) })
+	if err != nil {
+		return config.WithHint(err, "the brick is replaced; unmount "+path+" and remove it from /etc/fstab")
+	}
+	if !own {
+		c.say("petal: if a drive is mounted at %s, unmount it and remove it from /etc/fstab", path)
+	}
+	return nil
+}

@@ -1,0 +1,50 @@
+package health
+
+import (
+	"fmt"
+
+	"petal/appliance/api"
+	"petal/cluster/meta"
+	"petal/cluster/phrase"
+	"petal/placement"
+)
+
+// brickFixes returns the fixes for a brick that has failed or is missing.
+func brickFixes(s *meta.State, brick api.Subject) []api.Fix {
+	restart, node := restartNode(brick.Node, "if the drive works again"), s.NodeByName(brick.Node)
+	path := phrase.ShellWord(brick.Name)
+	if node == nil || brick.Name == "" || !s.Supports(meta.EqualBricks) {
+		command := "petal serve --accept-loss" // a node of petal 0.1 has one brick, and has not reported its path
+		if brick.Name != "" {
+			command += "-of " + path
+		}
+		return []api.Fix{restart,
+			lossyFix("if the drive is lost, stop "+brick.Node+", mount an empty drive in its place, and start the node once by hand", command)}
+	}
+	replace := fixOn(node.Name, "if the drive is lost, replace it", "petal brick replace "+path+" --drive DRIVE")
+	replace.Needs = api.NeedsDrive
+	b, known := node.BrickAt(brick.Name)
+	if !known || len(s.PartsOn(node.ID, b.Number)) == 0 && len(node.AllBricks()) > 1 {
+		remove := fmt.Sprintf("petal brick remove %s %s", phrase.ShellWord(node.Name), path)
+		return []api.Fix{restart, fixOn(node.Name, "the node needs no data from this brick, so it can be removed", remove), replace}
+	}
+	if disks := meta.OnlyOnBrick(s, placement.Brick{Server: node.ID, Number: b.Number}); len(disks) > 0 {
+		replace.Description += ", and give up the data of " + phrase.Named("disk", disks) + " that no brick in service has"
+		replace.Command, replace.LosesData = replace.Command+" --accept-loss", true
+	}
+	return []api.Fix{restart, replace}
+}
+
+// addDrive returns the fix that gives a node one more brick.
+func addDrive(node string) api.Fix {
+	add := fixOn(node, "add a drive to "+node, "petal brick add --drive DRIVE")
+	add.Needs = api.NeedsDrive
+	return add
+}
+
+// freeSpace returns the fix for a node whose brick is running out of space.
+func freeSpace(node string) api.Fix {
+	add := addDrive(node)
+	add.Description = "delete disks or snapshots, discard unused blocks on hosts, or " + add.Description
+	return add
+}
