@@ -18,7 +18,7 @@ import (
 // starts a copy only if an earlier one has left snapshots behind.
 func (a disks) rewrite(ctx context.Context, d *meta.Disk, c api.DiskChange) error {
 	s := a.node.State()
-	_, clone := cloneSource(s, d)
+	_, clone := originOf(s, d)
 	scheme := gmapOf(s, d).Scheme.String()
 	if c.Scheme != nil {
 		c.Scheme = new(a.scheme(ctx, *c.Scheme))

@@ -7,7 +7,6 @@ import (
 	"math"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"petal/appliance/api"
@@ -28,10 +27,9 @@ type disks struct{ *core }
 func (a disks) Disks(ctx context.Context) ([]api.Disk, error) {
 	state, sessions := a.node.State(), a.exports.SessionCounts()
 	disks, withParity := health.NewDisks(state, a.hasQuorum()), a.parities(ctx, state, 0)
-	tree := sync.OnceValue(func() tree { return treeOf(state) })
 	out := []api.Disk{}
 	for _, d := range state.Disks() {
-		out = append(out, withParity(d, a.describeDisk(state, d, sessions, tree, disks)))
+		out = append(out, withParity(d, a.describeDisk(state, d, sessions, disks)))
 	}
 	return out, nil
 }
@@ -43,12 +41,10 @@ func (a disks) Disk(ctx context.Context, name string) (api.Disk, error) {
 		return api.Disk{}, apierr.NoDisk(name)
 	}
 	withParity := a.parities(ctx, state, d.Family)
-	family := func() tree { return treeAmong(state, a.families.disksIn(state, d.Family)) }
-	return withParity(d, a.describeDisk(state, d, a.exports.SessionCounts(), family, health.NewDisks(state, a.hasQuorum()))), nil
+	return withParity(d, a.describeDisk(state, d, a.exports.SessionCounts(), health.NewDisks(state, a.hasQuorum()))), nil
 }
 
-// describeDisk describes a disk. Calling tree is expensive, so it does that only for a clone.
-func (a disks) describeDisk(state *meta.State, d *meta.Disk, sessions map[string]int, tree func() tree, disks health.Disks) api.Disk {
+func (a disks) describeDisk(state *meta.State, d *meta.Disk, sessions map[string]int, disks health.Disks) api.Disk {
 	snapshots := slices.DeleteFunc(state.Snapshots(d.ID), (*meta.Snapshot).ForCopy)
 	out := api.Disk{ID: meta.UUID(d.ID), Name: d.Name, WWID: fmt.Sprintf("%x", lun.NAA(d.ID)), Size: d.Size, Used: a.usage(d),
 		Own: a.node.Stored(d.Family, d.Epoch), BlockSize: d.BlockSize,
@@ -56,9 +52,7 @@ func (a disks) describeDisk(state *meta.State, d *meta.Disk, sessions map[string
 		Health: disks.Of(d), Earlier: disks.Earlier(d, snapshots), Exports: []api.Export{}, URLs: []string{},
 		Snapshots: len(snapshots), SnapshotsLeft: state.SnapshotsLeft(d), Replica: d.Replica,
 		Part: meta.IsPart(d.Name), Copy: describeCopy(state, d), CopiedTo: copiedTo(state, d)}
-	if _, out.Clone = cloneSource(state, d); out.Clone {
-		out.From = tree().origin(state, d)
-	}
+	out.From, out.Clone = originOf(state, d)
 	out.Limits, out.OffloadByMap, out.StoredAccess = describeLimits(d.Limits), d.ByMap, storedRules(a.node, state, d)
 	for _, x := range state.Exports(d.ID) {
 		out.Exports = append(out.Exports, api.Export{Target: x.Target, LUN: x.LUN})

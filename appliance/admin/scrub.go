@@ -147,23 +147,18 @@ func addFindings(out *api.Scrub, s *meta.State, findings []meta.Finding) {
 // readers returns a function that names the disks and snapshots that can read an epoch's data: first the disk
 // or snapshot nearest to the epoch, then all other disks that descend from it.
 func readers(s *meta.State) func(epoch) []string {
-	snapshots, disks, children, known := treeOf(s).snapshots, map[epoch]string{}, map[epoch][]epoch{}, map[epoch][]string{}
-	for _, d := range s.Disks() {
-		disks[epoch{d.Family, d.Epoch}] = d.Name
-	}
-	for _, f := range s.Families() {
-		for n := range f.Epochs() {
-			parent := epoch{f.ID, n.Parent}
-			children[parent] = append(children[parent], epoch{f.ID, n.ID})
-		}
-	}
+	known := map[epoch][]string{}
 	return func(of epoch) []string {
 		who, seen := known[of]
-		for next := []epoch{of}; !seen && len(next) > 0; next = append(next[1:], children[next[0]]...) {
-			if name := disks[next[0]]; name != "" {
+		f := s.Family(of.family)
+		for next := []placement.Epoch{of.epoch}; !seen && f != nil && len(next) > 0; next = next[1:] {
+			if d := f.DiskAt(s, next[0]); d != nil {
+				who = append(who, d.Name)
+			} else if name := snapshotAt(s, f, next[0]); name != "" && len(who) == 0 {
 				who = append(who, name)
-			} else if name := snapshots[next[0]]; name != "" && len(who) == 0 {
-				who = append(who, name)
+			}
+			for _, child := range slices.Backward(slices.Collect(f.Children(next[0]))) {
+				next = append(next, child.ID)
 			}
 		}
 		known[of] = who

@@ -119,7 +119,6 @@ type core struct {
 	auditLog *slog.Logger
 	process  Process
 	conf     *config.Config // the configuration at startup; process.Config returns the current one
-	families familyIndex
 }
 
 // publish completes a request that has tried to change the state; err is the result of that attempt. On

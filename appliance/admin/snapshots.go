@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"encoding/hex"
 	"fmt"
 	"slices"
 	"strings"
@@ -16,7 +17,6 @@ import (
 	"petal/cluster/meta/metapb"
 	"petal/cluster/phrase"
 	"petal/cluster/snapshot"
-	"petal/placement"
 )
 
 // snapshots creates, deletes and describes snapshots, and rolls disks back.
@@ -25,17 +25,49 @@ type snapshots struct{ *core }
 func (a snapshots) Snapshots(_ context.Context, disk string) ([]api.Snapshot, error) {
 	state := a.node.State()
 	if disk == "" {
-		all := make([]*meta.Snapshot, 0, state.SnapshotCount())
-		for _, d := range state.Disks() {
-			all = append(all, state.Snapshots(d.ID)...)
-		}
-		return a.describeSnapshots(state, all...), nil
+		return a.listSnapshots(state, func(d *meta.Disk) []*meta.Snapshot { return state.Snapshots(d.ID) })
 	}
 	d := state.Disk(disk)
 	if d == nil {
 		return nil, apierr.NoDisk(disk)
 	}
 	return a.describeSnapshots(state, state.Snapshots(d.ID)...), nil
+}
+
+func (a snapshots) FindSnapshots(_ context.Context, q api.SnapshotSearch) ([]api.Snapshot, error) {
+	state := a.node.State()
+	if q == (api.SnapshotSearch{}) {
+		return nil, &api.Error{Kind: api.Invalid, Message: "the search has neither a name nor a cut", Advice: "give at least one of them"}
+	}
+	var cut meta.ID
+	id, err := hex.DecodeString(strings.ReplaceAll(q.Cut, "-", ""))
+	if q.Cut != "" && (err != nil || len(id) != len(cut)) {
+		return nil, &api.Error{Kind: api.Invalid, Message: "the cut is not a UUID", Advice: "use the field `cut` of a snapshot"}
+	}
+	copy(cut[:], id)
+	return a.listSnapshots(state, func(d *meta.Disk) []*meta.Snapshot {
+		found := []*meta.Snapshot{state.Snapshot(d.ID, q.Name)}
+		if q.Name == "" {
+			found = state.Snapshots(d.ID)
+		}
+		return slices.DeleteFunc(found, func(x *meta.Snapshot) bool { return x == nil || q.Cut != "" && x.Cut != cut })
+	})
+}
+
+// maxListed limits a list of the snapshots of several disks, so that it fits into an answer that clients accept.
+// Tests lower it.
+var maxListed = 150_000
+
+// listSnapshots describes the snapshots that pick returns for each disk, in the order of the disks' names.
+func (a snapshots) listSnapshots(state *meta.State, pick func(*meta.Disk) []*meta.Snapshot) ([]api.Snapshot, error) {
+	var all []*meta.Snapshot
+	for _, d := range state.Disks() {
+		if all = append(all, pick(d)...); len(all) > maxListed {
+			return nil, &api.Error{Kind: api.Invalid, Advice: "list the snapshots of one disk: `petal snapshot list DISK`",
+				Message: fmt.Sprintf("the cluster has %d snapshots, and one list can hold at most %d", state.SnapshotCount(), maxListed)}
+		}
+	}
+	return a.describeSnapshots(state, all...), nil
 }
 
 func (a snapshots) Snapshot(_ context.Context, disk, name string) (api.Snapshot, error) {
@@ -49,11 +81,7 @@ func (a snapshots) Snapshot(_ context.Context, disk, name string) (api.Snapshot,
 }
 
 func (a snapshots) describeSnapshots(state *meta.State, list ...*meta.Snapshot) []api.Snapshot {
-	out, families := make([]api.Snapshot, len(list)), make([]placement.Family, len(list))
-	for i, s := range list {
-		families[i] = s.Family
-	}
-	tree := treeAmong(state, a.families.disksIn(state, families...))
+	out, tree := make([]api.Snapshot, len(list)), newTree(state, a.node.Stored, len(list))
 	states := health.NewDisks(state, a.hasQuorum())
 	for i, s := range list {
 		out[i] = a.describeSnapshot(tree, state.DiskByID(s.Disk), s)
@@ -64,14 +92,14 @@ func (a snapshots) describeSnapshots(state *meta.State, list ...*meta.Snapshot) 
 
 func (a snapshots) describeSnapshot(t tree, d *meta.Disk, s *meta.Snapshot) api.Snapshot {
 	out := api.Snapshot{Disk: d.Name, Name: s.Name, Size: s.Size, Own: a.node.Stored(s.Family, s.Epoch), Created: s.Created,
-		Labels: map[string]string{}, Cut: meta.UUID(s.Cut), Clones: t.clones[epoch{s.Family, s.Epoch}], Contents: transfer.ContentsID(s)}
-	on := a.baseOf(t, epoch{s.Family, s.Epoch})
+		Labels: map[string]string{}, Cut: meta.UUID(s.Cut), Clones: clonesOf(t.state, s), Contents: transfer.ContentsID(s)}
+	f := t.state.Family(s.Family)
+	on := t.including(f, f.Epoch(s.Epoch).Parent)
 	out.Parent, out.Shared = on.snapshot, on.bytes
+	// In a list, the child of s usually comes next.
+	t.upTo[epoch{s.Family, s.Epoch}] = base{out.String(), on.bytes + out.Own}
 	if out.Deleting = s.Ending; s.IsSource() { // only sources are referenced
 		out.Referenced = t.referenced()[meta.Source{Disk: s.Disk, Snapshot: s.Name}]
-	}
-	if out.Clones == nil {
-		out.Clones = []string{}
 	}
 	for _, l := range s.Labels {
 		key, value, _ := strings.Cut(l, "=")

@@ -3,15 +3,16 @@ package admin
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"petal/appliance/api"
 	"petal/cluster"
-	"petal/cluster/meta"
 )
 
 // TestDescribeAmongMany checks that describing one disk or snapshot does not get more expensive with the
-// number of others, measured in allocations, and that lists give the same description.
+// number of others, measured in allocations, that lists give the same description, and that a
+// search works if there are too many to list.
 func TestDescribeAmongMany(t *testing.T) {
 	const disks, snapshots = 50, 20
 	a, ctx := loneService(t), t.Context()
@@ -56,17 +57,16 @@ func TestDescribeAmongMany(t *testing.T) {
 		t.Errorf("%d snapshots, and none is %+v", len(all), snapshot)
 	}
 
-	with, family := a.node.State(), a.node.State().Disk("d7").Family
-	must(nil, a.node.DeleteDisk(ctx, "clone", false, false))
-	for i, c := range []struct {
-		state *meta.State
-		disks int
-	}{{a.node.State(), 1}, {with, 2}, {&meta.State{}, 0}} {
-		if got := a.families.disksIn(c.state, family); len(got) != c.disks {
-			t.Errorf("state %d: the family has %d disks, want %d", i, len(got), c.disks)
-		}
+	defer func(was int) { maxListed = was }(maxListed)
+	maxListed = disks
+	if _, err := a.api.Snapshots(ctx, ""); err == nil || !strings.Contains(err.(*api.Error).Advice, "snapshot list DISK") {
+		t.Errorf("a list that is too long: %v", err)
 	}
-	if len(a.families.parts) > 0 {
-		t.Errorf("the index of no disks has %d families", len(a.families.parts))
+	searches := map[api.SnapshotSearch]int{{Name: "s3"}: disks, {Cut: snapshot.Cut}: disks, {Name: "s4", Cut: snapshot.Cut}: 0, {Cut: "x"}: -1, {}: -1}
+	for q, want := range searches {
+		found, err := a.api.FindSnapshots(ctx, q)
+		if (err != nil) != (want < 0) || len(found) != max(want, 0) || want > 0 && found[0].String() != "d0@s3" {
+			t.Errorf("%+v finds %d snapshots, want %d: %v", q, len(found), want, err)
+		}
 	}
 }

@@ -92,9 +92,12 @@ func (c *Client) call(ctx context.Context, method, path string, body, answer any
 			c.OnWarning(text)
 		}
 	}
-	text, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
+	text, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer+1))
 	if err != nil {
 		return c.connectionError(ctx, err)
+	}
+	if len(text) > maxAnswer {
+		return &Error{Kind: Invalid, Message: "the answer is larger than 64 MiB", Advice: "ask for less, such as the snapshots of one disk"}
 	}
 	if resp.StatusCode >= 300 {
 		return restore(answeredError(resp, text), body)

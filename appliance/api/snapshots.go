@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 )
@@ -36,6 +37,12 @@ const SnapshotLost = "lost"
 // String returns DISK@NAME.
 func (s Snapshot) String() string { return s.Disk + "@" + s.Name }
 
+// SnapshotSearch selects snapshots among those of all disks. At least one field must be set.
+type SnapshotSearch struct {
+	Name string // if not empty, only snapshots of this name
+	Cut  string // if not empty, only snapshots with this Snapshot.Cut
+}
+
 // NewSnapshots is a request for snapshots of disks, all at the same moment.
 type NewSnapshots struct {
 	Disks  []string          `json:"disks" minItems:"1" maxItems:"256"`
@@ -53,6 +60,7 @@ type Rollback struct {
 // SnapshotService manages snapshots.
 type SnapshotService interface {
 	Snapshots(ctx context.Context, disk string) ([]Snapshot, error)
+	FindSnapshots(ctx context.Context, q SnapshotSearch) ([]Snapshot, error)
 	Snapshot(ctx context.Context, disk, name string) (Snapshot, error)
 	CreateSnapshots(ctx context.Context, n NewSnapshots) ([]Snapshot, error)
 	DeleteSnapshot(ctx context.Context, disk, name string) error
@@ -76,6 +84,14 @@ func snapshotPath(disk, name string) string {
 // Snapshots lists the snapshots of a disk, oldest first, or those of all disks if disk is empty.
 func (c *Client) Snapshots(ctx context.Context, disk string) ([]Snapshot, error) {
 	return get[[]Snapshot](ctx, c, "GET", "/v1/snapshots?disk="+url.QueryEscape(disk), nil)
+}
+
+// FindSnapshots lists the snapshots that match a search. It also works if the cluster has too many snapshots
+// to list them all.
+func (c *Client) FindSnapshots(ctx context.Context, q SnapshotSearch) ([]Snapshot, error) {
+	found, err := get[[]Snapshot](ctx, c, "GET", "/v1/snapshots?"+url.Values{"name": {q.Name}, "cut": {q.Cut}}.Encode(), nil)
+	// A node of petal 0.2 ignores the search, and sends all snapshots.
+	return slices.DeleteFunc(found, func(s Snapshot) bool { return q.Name != "" && s.Name != q.Name || q.Cut != "" && s.Cut != q.Cut }), err
 }
 
 // Snapshot returns one snapshot.

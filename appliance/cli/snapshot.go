@@ -171,12 +171,12 @@ func runSnapshotShow(c *call) error {
 	}
 	var with []string
 	if !c.Bool("json") {
-		all, err := node.Snapshots(c.ctx(), "")
+		all, err := node.FindSnapshots(c.ctx(), api.SnapshotSearch{Cut: s.Cut})
 		if err != nil {
 			return err
 		}
 		for _, other := range all {
-			if other.Cut == s.Cut && other.String() != s.String() {
+			if other.String() != s.String() {
 				with = append(with, other.String())
 			}
 		}

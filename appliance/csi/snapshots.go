@@ -59,16 +59,17 @@ func (c *controller) snapshot(ctx context.Context, petal *api.Client, id string)
 	return api.Snapshot{}, &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("snapshot %q was not created by this driver", id)}
 }
 
-// snapshots returns the driver's snapshots that match, sorted by ID.
-func (c *controller) snapshots(ctx context.Context, petal *api.Client, match func(api.Snapshot) bool) ([]api.Snapshot, error) {
-	list, err := petal.Snapshots(ctx, "")
+// own returns those of some snapshots that the driver has created and that match, sorted by ID.
+func own(c *controller, list []api.Snapshot, match func(api.Snapshot) bool) []api.Snapshot {
 	list = slices.DeleteFunc(list, func(s api.Snapshot) bool { return !match(s) || !c.knows(s) })
 	slices.SortFunc(list, func(a, b api.Snapshot) int { return cmp.Compare(snapshotID(a), snapshotID(b)) })
-	return list, err
+	return list
 }
 
-func named(kind, name string) func(api.Snapshot) bool {
-	return func(s api.Snapshot) bool { return s.Name == name && s.Labels[kindLabel] == kind }
+// named returns the driver's snapshots of a kind and a name, sorted by ID.
+func (c *controller) named(ctx context.Context, petal *api.Client, kind, name string) ([]api.Snapshot, error) {
+	list, err := petal.FindSnapshots(ctx, api.SnapshotSearch{Name: name})
+	return own(c, list, func(s api.Snapshot) bool { return s.Labels[kindLabel] == kind }), err
 }
 
 func describeSnapshot(s api.Snapshot) *spec.Snapshot {
@@ -85,7 +86,7 @@ func (c *controller) takeSnapshots(ctx context.Context, kind, name string, volum
 	volumes = slices.Compact(slices.Sorted(slices.Values(volumes)))
 	short := shortName(name, maxSnapshotName)
 	return ask(ctx, c.cluster, func(petal *api.Client) ([]api.Snapshot, error) {
-		made, err := c.snapshots(ctx, petal, named(kind, short))
+		made, err := c.named(ctx, petal, kind, short)
 		if err != nil {
 			return nil, err
 		}
@@ -155,9 +156,14 @@ func (c *controller) GetSnapshot(ctx context.Context, r *spec.GetSnapshotRequest
 // ListSnapshots lists snapshots in order of ID, including those of deleted volumes.
 func (c *controller) ListSnapshots(ctx context.Context, r *spec.ListSnapshotsRequest) (*spec.ListSnapshotsResponse, error) {
 	list, err := ask(ctx, c.cluster, func(petal *api.Client) ([]api.Snapshot, error) {
-		return c.snapshots(ctx, petal, func(s api.Snapshot) bool {
+		volume, _, _ := strings.Cut(cmp.Or(r.SourceVolumeId, r.SnapshotId), "@")
+		if r.SourceVolumeId+r.SnapshotId != "" && !c.owns(volume) {
+			return nil, nil
+		}
+		list, err := atDisk(volume, func(disk string) ([]api.Snapshot, error) { return petal.Snapshots(ctx, disk) })
+		return own(c, list, func(s api.Snapshot) bool {
 			return (r.SnapshotId == "" || r.SnapshotId == snapshotID(s)) && (r.SourceVolumeId == "" || r.SourceVolumeId == volumeOf(s.Disk))
-		})
+		}), unlessMissing(err)
 	})
 	if err != nil {
 		return nil, err
@@ -203,7 +209,7 @@ func (c *controller) CreateVolumeGroupSnapshot(ctx context.Context, r *spec.Crea
 
 // members returns the snapshots of a group. It fails if listed is not empty and omits one of them.
 func (c *controller) members(ctx context.Context, petal *api.Client, group string, listed []string) ([]api.Snapshot, error) {
-	members, err := c.snapshots(ctx, petal, named(kindGroup, group))
+	members, err := c.named(ctx, petal, kindGroup, group)
 	for _, s := range members {
 		if len(listed) > 0 && !slices.Contains(listed, snapshotID(s)) {
 			return nil, invalid("group snapshot %s also has the snapshot %s, which the request leaves out", group, snapshotID(s))

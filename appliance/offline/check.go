@@ -103,7 +103,9 @@ func (n *DiskNames) Update(s *meta.State) {
 func (n *DiskNames) Flush(s *meta.State) {
 	changed := n.written == nil
 	if !changed {
-		s.DisksSince(n.written, func(_, _ *meta.Disk) { changed = true })
+		s.DisksSince(n.written, func(then, now *meta.Disk) {
+			changed = changed || then == nil || now == nil || then.Name != now.Name || then.Family != now.Family
+		})
 	}
 	if !changed {
 		return

@@ -1,6 +1,7 @@
 package brick
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -32,7 +33,7 @@ func (b *Brick) Covered(from placement.Key, over []Over, last placement.Chunk, o
 	var path []placement.Epoch // the youngest epoch, followed by its ancestors in over
 	for _, o := range over {
 		epochs = append(epochs, o.Epoch)
-		if len(path) == 0 || over[slices.Index(epochs, path[len(path)-1])].Parent == o.Epoch {
+		if len(path) == 0 || over[indexOfEpoch(epochs, path[len(path)-1])].Parent == o.Epoch {
 			path = append(path, o.Epoch)
 		}
 	}
@@ -56,7 +57,7 @@ func (b *Brick) Covered(from placement.Key, over []Over, last placement.Chunk, o
 func (b *Brick) coveredAt(k placement.Key, epochs []placement.Epoch, over []Over, others bool) (placement.Mask, error) {
 	has, extent := make([]placement.Mask, len(epochs)), false
 	err := b.pmap.lookupAlong(k, epochs, func(n placement.Epoch, e *entry) bool {
-		has[slices.Index(epochs, n)] = e.Valid | e.Sealed | e.Zero
+		has[indexOfEpoch(epochs, n)] = e.Valid | e.Sealed | e.Zero
 		extent = extent || n == epochs[0] && (e.Kind == kindExtent || e.Sealed != 0)
 		if n == k.Node {
 			has[len(over)] = e.held()
@@ -68,7 +69,7 @@ func (b *Brick) coveredAt(k placement.Key, epochs []placement.Epoch, over []Over
 		if !o.Read {
 			has[i] |= above[i]
 		}
-		above[slices.Index(epochs, o.Parent)] &= has[i]
+		above[indexOfEpoch(epochs, o.Parent)] &= has[i]
 	}
 	switch {
 	case !others:
@@ -77,6 +78,13 @@ func (b *Brick) coveredAt(k placement.Key, epochs []placement.Epoch, over []Over
 		return has[len(over)] &^ above[len(over)], err
 	}
 	return 0, err
+}
+
+// indexOfEpoch returns the position of an epoch in a descending list that contains it. The list has an element
+// for each clone of a deleted snapshot, so it can be long.
+func indexOfEpoch(epochs []placement.Epoch, epoch placement.Epoch) int {
+	i, _ := slices.BinarySearchFunc(epochs, epoch, func(a, b placement.Epoch) int { return cmp.Compare(b, a) })
+	return i
 }
 
 // scanEpochs calls f, in order, for each chunk from from.Chunk to last that the map has in any of the epochs,

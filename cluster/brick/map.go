@@ -25,6 +25,8 @@ import (
 // Three rules keep this true: every batch sets the mark; a flush precedes journal.Trim; and no table is ever
 // ingested, because that would break the order.
 type pmap struct {
+	skips atomic.Uint64 // seeks with which lookupAlong has skipped other branches
+
 	db           *pebble.DB
 	cache        *pebble.Cache
 	hot          hotEntries
@@ -203,7 +205,8 @@ func (m *pmap) lookup(k placement.Key, e *entry) error {
 }
 
 // lookupAlong calls f with a chunk's entries at the epochs of a lineage, newest first, until f returns false.
-// The entries of a chunk are adjacent, so one seek finds them all.
+// The entries of a chunk are adjacent, so one seek finds them all, unless entries of other branches lie in
+// between. A further seek skips those, so the cost does not grow with the number of clones.
 func (m *pmap) lookupAlong(k placement.Key, lineage []placement.Epoch, f func(placement.Epoch, *entry) bool) error {
 	if err := m.beginRead(); err != nil {
 		return err
@@ -221,7 +224,8 @@ func (m *pmap) lookupAlong(k placement.Key, lineage []placement.Epoch, f func(pl
 	}
 	defer it.Close()
 	var e entry
-	for ok := it.First(); ok; ok = it.Next() {
+	var skip [keySize]byte
+	for ok := it.First(); ok; {
 		at, err := parseKey(it.Key())
 		if err != nil {
 			return err
@@ -230,7 +234,10 @@ func (m *pmap) lookupAlong(k placement.Key, lineage []placement.Epoch, f func(pl
 			lineage = lineage[1:]
 		}
 		if lineage[0] != at.Node {
-			continue // the entry belongs to another branch
+			k.Node = lineage[0]
+			ok = it.SeekGE(appendKey(skip[:0], k))
+			m.skips.Add(1)
+			continue
 		}
 		v, err := it.ValueAndErr()
 		if err != nil {
@@ -242,6 +249,7 @@ func (m *pmap) lookupAlong(k placement.Key, lineage []placement.Epoch, f func(pl
 		if !f(at.Node, &e) {
 			return nil
 		}
+		ok = it.Next()
 	}
 	if err := it.Error(); err != nil {
 		return mapError(err)

@@ -233,13 +233,11 @@ func (b *Brick) MissingCount(link LinkID) (n int64) {
 // the drive nor the map.
 func (b *Brick) Conflict(f placement.Family, lineage []placement.Epoch, c placement.Chunk, m placement.Mask) bool {
 	k := placement.Key{Family: f, Chunk: c}
+	s := b.pending.shard(k) // the same for all epochs
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	for _, k.Node = range lineage {
-		s := b.pending.shard(k)
-		s.mu.Lock()
-		x := s.chunks[k]
-		hit := x != nil && x.conflicts(m)
-		s.mu.Unlock()
-		if hit {
+		if x := s.chunks[k]; x != nil && x.conflicts(m) {
 			return true
 		}
 	}

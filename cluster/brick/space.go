@@ -3,8 +3,11 @@ package brick
 import (
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"iter"
 	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
 
 	"petal/placement"
 )
@@ -123,16 +126,38 @@ func (b *Brick) Mapped(f placement.Family, from, last placement.Chunk, epochs []
 	}
 }
 
-// scanFamily calls f, in order, for each of the family's map entries in [from, last] that has data or missing
-// blocks.
+// scanFamily calls f, in order, for each chunk in [from, last] that has data or missing blocks in some map entry
+// of the family. It skips the chunk's further entries, of which each clone can have some.
 func (b *Brick) scanFamily(family placement.Family, from, last placement.Chunk, f func(placement.Chunk) error) error {
 	lo, _ := familyBounds(family)
 	at := func(c placement.Chunk) []byte { return binary.BigEndian.AppendUint64(slices.Clip(lo), uint64(c)) }
-	return b.pmap.scan(at(from), at(last+1), func(k placement.Key, e *entry) error {
-		if e.held() == 0 {
-			return nil
+	return b.pmap.iterate(at(from), at(last+1), func(it *pebble.Iterator) error {
+		var e entry
+		for next, ok := from, it.First(); ok; {
+			k, err := parseKey(it.Key())
+			if err != nil {
+				return err
+			}
+			if k.Chunk < next {
+				ok = it.SeekGE(at(next))
+				continue
+			}
+			v, err := it.ValueAndErr()
+			if err != nil {
+				return mapError(err)
+			}
+			if err := parseEntry(v, &e); err != nil {
+				return fmt.Errorf("entry of family %d chunk %d epoch %d: %w", k.Family, k.Chunk, k.Node, err)
+			}
+			if e.held() != 0 {
+				if err := f(k.Chunk); err != nil {
+					return err
+				}
+				next = k.Chunk + 1
+			}
+			ok = it.Next()
 		}
-		return f(k.Chunk)
+		return nil
 	})
 }
 

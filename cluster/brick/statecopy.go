@@ -16,7 +16,8 @@ type StateSource interface {
 	// Index returns the index of the newest state that a record given to the brick may depend on.
 	// It is called before every write of the journal and must be cheap.
 	Index() uint64
-	// Whole encodes the state that Index refers to, and returns its index.
+	// Whole encodes the state that Index refers to, and returns its index. It may be called
+	// concurrently with the other methods.
 	Whole() (data []byte, index uint64, err error)
 	// Changes encodes the changes between the state with the given index and the state that Index refers to.
 	// It returns nil if they are not available any more.
@@ -34,9 +35,14 @@ const (
 	stateRetry = 5 * time.Second
 )
 
+// stateAhead is the size, in bytes, from which a whole state is written in the background. Writes of hosts
+// would otherwise wait while it is encoded and written. Tests lower it.
+var stateAhead int64 = 4 << 20
+
 // stateCopy writes the brick's copy of the cluster state; statefiles.go has the format. The
 // journal calls update before each write, so no record becomes durable before the state that it
-// depends on. After KeepState, only the committer uses the fields that are not atomic.
+// depends on. After KeepState, only the committer uses the fields that are not atomic, except that
+// writeAhead has the other file until it has sent its result.
 type stateCopy struct {
 	b      *Brick
 	source StateSource
@@ -44,6 +50,9 @@ type stateCopy struct {
 	sizes  [2]int64
 	file   int   // index of the file with the newest whole state
 	end    int64 // end of the records that this process wrote to that file; 0 if none
+	whole  int64 // size of the first of those records
+
+	ahead chan writtenState // receives the result of writeAhead; nil unless that was started for the current file
 
 	lagging  atomic.Bool
 	failedAt time.Time
@@ -111,13 +120,23 @@ func (c *stateCopy) update() error {
 	return nil
 }
 
-// write appends the latest changes, or writes the whole state if they are unknown or do not fit. The last
-// block of a file is reserved for the record of markGap.
+// write appends the latest changes, or writes the whole state if they are unknown or do not fit.
 func (c *stateCopy) write() error {
 	if c.end > 0 && !c.lagging.Load() {
-		r := stateRecord{kind: stateChanges, after: c.handled.Load()}
-		if r.data, r.index = c.source.Changes(r.after); r.data != nil && c.end+r.size() < c.sizes[c.file] {
-			return c.put(c.file, c.end, &r)
+		if appended, err := c.appendChanges(writtenState{c.file, c.whole, c.end, c.handled.Load()}); appended {
+			if err == nil && c.ahead == nil && c.whole >= stateAhead && c.end-c.whole > (c.sizes[c.file]-c.whole)*3/4 {
+				c.ahead = make(chan writtenState, 1)
+				go c.writeAhead(1-c.file, c.ahead)
+			}
+			return err
+		}
+	}
+	if ahead := c.ahead; ahead != nil {
+		c.ahead = nil
+		if w := <-ahead; w.end > 0 {
+			if appended, err := c.appendChanges(w); appended {
+				return err
+			}
 		}
 	}
 	data, index, err := c.source.Whole()
@@ -134,7 +153,44 @@ func (c *stateCopy) write() error {
 	if err := c.grow(next, r.size()+vfs.BlockSize); err != nil {
 		return err
 	}
+	c.whole = r.size()
 	return c.put(next, 0, &r)
+}
+
+// writtenState describes the contents of a state file.
+type writtenState struct {
+	file       int
+	whole, end int64 // where the first and the last record end; 0 if there is none
+	index      uint64
+}
+
+// appendChanges brings a file up to date, unless the changes are unknown or do not fit. The last block of a
+// file is reserved for the record of markGap.
+func (c *stateCopy) appendChanges(w writtenState) (appended bool, err error) {
+	r := stateRecord{kind: stateChanges, after: w.index}
+	if r.data, r.index = c.source.Changes(r.after); r.data == nil || w.end+r.size() >= c.sizes[w.file] {
+		return false, nil
+	}
+	c.whole = w.whole
+	return true, c.put(w.file, w.end, &r)
+}
+
+// writeAhead writes the whole state to the file that is not in use. After a failure, write tries again when
+// it needs the file, and handles the error.
+func (c *stateCopy) writeAhead(file int, result chan<- writtenState) {
+	data, index, err := c.source.Whole()
+	r := stateRecord{kind: stateWhole, index: index, data: data}
+	if err == nil {
+		err = c.grow(file, 2*r.size())
+	}
+	if err == nil {
+		_, err = c.files[file].WriteAt(r.encode(c.b.id.Brick), 0)
+	}
+	if err != nil {
+		result <- writtenState{}
+		return
+	}
+	result <- writtenState{file, r.size(), r.size(), index}
 }
 
 // put writes a record, which is durable on return.
@@ -208,6 +264,10 @@ func (c *stateCopy) open(file int) error {
 func (c *stateCopy) close() (err error) {
 	if c == nil {
 		return nil
+	}
+	if c.ahead != nil {
+		<-c.ahead
+		c.ahead = nil
 	}
 	for _, f := range c.files {
 		if f != nil {

@@ -220,3 +220,55 @@ func FuzzStateRecords(f *testing.F) {
 		}
 	})
 }
+
+// gatedState is a countingState whose Whole announces itself, and waits to be released.
+type gatedState struct {
+	*countingState
+	encoding, release chan struct{}
+}
+
+func (s gatedState) Whole() ([]byte, uint64, error) {
+	data, index, err := s.countingState.Whole()
+	s.encoding <- struct{}{}
+	<-s.release
+	return data, index, err
+}
+
+// TestLargeStateIsWrittenAhead checks that the journal does not wait while a large state is encoded, and that the
+// copy is current before, during and after the switch to the other file.
+func TestLargeStateIsWrittenAhead(t *testing.T) {
+	defer func(was int64) { stateAhead = was }(stateAhead)
+	stateAhead = 1
+	g := newStateRig(t, 100)
+	c, gate := g.b.stateCopy.Load(), gatedState{g.source, make(chan struct{}), make(chan struct{})}
+	c.source = gate
+	advance := func() StateCopy {
+		t.Helper()
+		err := g.advance(1)
+		read := g.read(g.mem.Crash(g.source.index))
+		if err != nil || read.Index != g.source.index {
+			t.Fatalf("the copy has index %d, want %d: %v", read.Index, g.source.index, err)
+		}
+		return read
+	}
+	for range 3 { // both files are used, and one of them again
+		file := c.file
+		for c.ahead == nil {
+			if c.end+vfs.BlockSize >= c.sizes[file] {
+				t.Fatal("the file is full, and the next one is not being written")
+			}
+			advance()
+		}
+		<-gate.encoding
+		began := g.source.index
+		advance()
+		gate.release <- struct{}{}
+		c.ahead <- <-c.ahead
+		for c.file == file {
+			advance()
+		}
+		if read := advance(); !bytes.Equal(read.Whole, g.source.bytes(0, began)) {
+			t.Fatalf("the whole state has %d bytes, and is not the one of index %d", len(read.Whole), began)
+		}
+	}
+}

@@ -27,6 +27,9 @@ import (
 // record that nothing depends on yet. Records left over from a file's earlier use have lower
 // indexes than its first record and are ignored.
 //
+// A large state is written to the other file ahead of time, while changes are still appended to the
+// current one. The newest copy is therefore the one whose changes reach furthest.
+//
 // A gap has no data. It records that the state reached an index that could not be copied.
 const (
 	stateMagic  = "petalsta"
@@ -113,14 +116,18 @@ func ReadState(fsys vfs.FS, brick [16]byte) (c StateCopy, err error) {
 
 // add updates c with the state in a file's records, if that state is newer.
 func (c *StateCopy) add(file int, records []stateRecord) {
+	x := StateCopy{Reached: c.Reached, file: file}
 	for _, r := range records {
-		c.Reached = max(c.Reached, r.index)
+		x.Reached = max(x.Reached, r.index)
 		switch {
-		case r.kind == stateWhole && r.index > c.Index:
-			c.Whole, c.Changes, c.Index, c.file = r.data, nil, r.index, file
-		case r.kind == stateChanges && c.Whole != nil && c.file == file && r.after == c.Index && r.index > c.Index:
-			c.Changes, c.Index = append(c.Changes, r.data), r.index
+		case r.kind == stateWhole && r.index > x.Index:
+			x.Whole, x.Changes, x.Index = r.data, nil, r.index
+		case r.kind == stateChanges && x.Whole != nil && r.after == x.Index && r.index > x.Index:
+			x.Changes, x.Index = append(x.Changes, r.data), r.index
 		}
+	}
+	if c.Reached = x.Reached; x.Index > c.Index {
+		*c = x
 	}
 }
 

@@ -13,7 +13,7 @@
 //
 // A block is cached at the epoch where it was found. That entry shares ("lends") it with the entries of the younger epochs
 // through which it was read. A disk therefore keeps its cache after a snapshot, clones share their common
-// blocks, and a hit takes one lookup however many epochs there are.
+// blocks, and a hit takes one lookup however many epochs and clones there are.
 //
 // The budget is charged with the memory that entries pin, which is a whole 64 KiB buffer even if only one
 // block of it is cached. An entry that uses less than half of a buffer is compacted by copying.
@@ -36,7 +36,11 @@ const (
 	shardBytesMin = 4 << 20 // minimum budget of a shard; smaller caches have fewer shards
 
 	// entryBytes is the overhead charged for each entry: its struct, map slot and ghost slot.
-	entryBytes = 320
+	entryBytes = 384
+
+	// borrowersMax limits the entries that borrow blocks of one chunk, because each write to the chunk visits
+	// them. Further clones still get the blocks from memory, but only after a lookup in the brick's map.
+	borrowersMax = 64
 )
 
 // Cache is a set of blocks with a budget in bytes.
@@ -55,10 +59,11 @@ type memory struct {
 
 // shard is an independently locked share of the entries and the budget.
 type shard struct {
-	mu     sync.Mutex
-	chunks map[placement.Key]*entry // keyed by chunkKey; holds the youngest epoch's entry, which heads a list linked by entry.older
-	fills  map[placement.Key]*Fill  // by chunkKey
-	policy policy
+	mu        sync.Mutex
+	entries   map[placement.Key]*entry
+	borrowers map[placement.Key]*entry // by chunkKey; heads a list linked by entry.nextBorrower, latest first
+	fills     map[placement.Key]*Fill  // by chunkKey
+	policy    policy
 
 	hits, misses, joined uint64
 	_                    [64]byte
@@ -70,19 +75,21 @@ type shard struct {
 // older epoch's entry, which holds the references to their buffers. This entry holds one reference to each
 // distinct buffer of its other blocks. entry.charge is the entry's share of policy.bytes.
 type entry struct {
-	key    placement.Key
-	hash   uint64
-	older  *entry // the same chunk in an older epoch
-	buf    [placement.BlocksPerChunk]*slab.Buf
-	slot   [placement.BlocksPerChunk]uint8 // index of the block within buf
-	have   placement.Mask
-	lent   placement.Mask
-	seen   placement.Mask // blocks accessed since freq last grew
-	freq   uint8          // repeated accesses, up to freqMax
-	main   bool           // the entry is in the main queue
-	charge int
+	key     placement.Key
+	hash    uint64
+	buf     [placement.BlocksPerChunk]*slab.Buf
+	slot    [placement.BlocksPerChunk]uint8           // index of the block within buf
+	lender  [placement.BlocksPerChunk]placement.Epoch // for the blocks in lent
+	have    placement.Mask
+	lent    placement.Mask
+	seen    placement.Mask // blocks accessed since freq last grew
+	freq    uint8          // repeated accesses, up to freqMax
+	main    bool           // the entry is in the main queue
+	borrows bool           // the entry is in shard.borrowers; always true if lent is not empty
+	charge  int
 
-	prev, next *entry
+	nextBorrower *entry
+	prev, next   *entry
 }
 
 // New returns a cache that uses at most budget bytes, counting both pool memory and its own overhead.
@@ -96,7 +103,8 @@ func New(pool *slab.Pool, budget int64) *Cache {
 	c.fills.New = func() any { return new(Fill) }
 	for i := range c.shards {
 		s := &c.shards[i]
-		s.chunks = make(map[placement.Key]*entry)
+		s.entries = make(map[placement.Key]*entry)
+		s.borrowers = make(map[placement.Key]*entry)
 		s.fills = make(map[placement.Key]*Fill)
 		s.policy.init(int(budget / int64(n)))
 	}
@@ -133,18 +141,6 @@ func chunkKey(key placement.Key) placement.Key {
 	return key
 }
 
-// find returns the entry of a key, or nil.
-func (s *shard) find(key placement.Key) *entry {
-	e := s.chunks[chunkKey(key)]
-	for e != nil && e.key.Node > key.Node {
-		e = e.older
-	}
-	if e != nil && e.key.Node < key.Node {
-		return nil
-	}
-	return e
-}
-
 // Get looks up count blocks of a chunk, starting at block first, as seen from the key's epoch. If all are
 // cached, it appends their runs to dst, with one reference each, and returns true. Otherwise it appends
 // nothing. It panics if the range exceeds the chunk.
@@ -152,14 +148,14 @@ func (c *Cache) Get(key placement.Key, first, count int, dst *Refs) bool {
 	want := placement.Span(first, count)
 	s, _ := c.shard(&key)
 	s.mu.Lock()
-	e := s.find(key)
+	e := s.entries[key]
 	if e == nil || e.have&want != want {
 		s.misses++
 		s.mu.Unlock()
 		return false
 	}
 	s.hits++
-	e.use(want)
+	s.use(e, want)
 	e.refs(first, count, dst)
 	s.mu.Unlock()
 	return true
@@ -177,7 +173,7 @@ func (c *Cache) Has(key placement.Key) placement.Mask {
 	s, _ := c.shard(&key)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if e := s.find(key); e != nil {
+	if e := s.entries[key]; e != nil {
 		return e.have
 	}
 	return 0
@@ -208,7 +204,7 @@ func (c *Cache) Drop(key placement.Key, mask placement.Mask) {
 	var out evicted
 	s.mu.Lock()
 	s.changed(key, mask)
-	if e := s.find(key); e != nil && e.have&mask != 0 {
+	if e := s.entries[key]; e != nil && e.have&mask != 0 {
 		if e.clear(mask, &out); e.have == 0 {
 			s.remove(e, &out)
 		} else {
@@ -231,16 +227,54 @@ func (s *shard) changed(key placement.Key, mask placement.Mask) {
 
 // recall takes back blocks that were lent to epochs younger than the key's.
 func (s *shard) recall(key placement.Key, mask placement.Mask) {
-	for e := s.chunks[chunkKey(key)]; e != nil && e.key.Node > key.Node; e = e.older {
-		e.unlend(mask)
+	for e := s.borrowers[chunkKey(key)]; e != nil; e = e.nextBorrower {
+		if e.key.Node > key.Node {
+			e.unlend(mask)
+		}
 	}
+}
+
+// addBorrower adds e to the borrowers of its chunk. If there are too many, the earliest one loses its borrowed
+// blocks.
+func (s *shard) addBorrower(e *entry, out *evicted) {
+	if e.borrows {
+		return
+	}
+	k := chunkKey(e.key)
+	e.borrows, e.nextBorrower, s.borrowers[k] = true, s.borrowers[k], e
+	for i := 0; i < borrowersMax && e != nil; i++ {
+		e = e.nextBorrower
+	}
+	if e == nil {
+		return
+	}
+	s.removeBorrower(e)
+	if e.unlend(placement.Full); e.have == 0 {
+		s.remove(e, out)
+	}
+}
+
+func (s *shard) removeBorrower(e *entry) {
+	k := chunkKey(e.key)
+	switch at := s.borrowers[k]; {
+	case at != e:
+		for at.nextBorrower != e {
+			at = at.nextBorrower
+		}
+		at.nextBorrower = e.nextBorrower
+	case e.nextBorrower != nil:
+		s.borrowers[k] = e.nextBorrower
+	default:
+		delete(s.borrowers, k)
+	}
+	e.borrows, e.nextBorrower = false, nil
 }
 
 // lend makes e borrow blocks from an older epoch's entry.
 func (e *entry) lend(from *entry, mask placement.Mask) {
 	for mask &= from.have &^ from.lent &^ e.have; mask != 0; mask &= mask - 1 {
 		i := bits.TrailingZeros16(uint16(mask))
-		e.buf[i], e.slot[i] = from.buf[i], from.slot[i]
+		e.buf[i], e.slot[i], e.lender[i] = from.buf[i], from.slot[i], from.key.Node
 		e.have |= 1 << i
 		e.lent |= 1 << i
 	}
@@ -258,13 +292,20 @@ func (e *entry) unlend(mask placement.Mask) {
 
 // use records an access to blocks. It also counts the access for the entries that lent the blocks, so that
 // those entries are not evicted before e.
-func (e *entry) use(m placement.Mask) {
+func (s *shard) use(e *entry, m placement.Mask) {
 	if !e.touch(m) {
 		return
 	}
-	for m &= e.lent; m != 0; m &^= e.have &^ e.lent {
-		if e = e.older; e.have&^e.lent&m != 0 && e.freq < freqMax {
-			e.freq++
+	for m &= e.lent; m != 0; {
+		key := e.key
+		key.Node = e.lender[bits.TrailingZeros16(uint16(m))]
+		if lender := s.entries[key]; lender.freq < freqMax {
+			lender.freq++
+		}
+		for i := range m.All() {
+			if e.lender[i] == key.Node {
+				m &^= 1 << i
+			}
 		}
 	}
 }
@@ -287,11 +328,9 @@ func (c *Cache) drop(those func(placement.Family) bool) {
 				fill.stale = placement.Full
 			}
 		}
-		for key, e := range s.chunks {
-			for those(key.Family) && e != nil {
-				older := e.older
+		for key, e := range s.entries {
+			if those(key.Family) {
 				s.remove(e, &out)
-				e = older
 			}
 		}
 		s.mu.Unlock()
@@ -327,20 +366,11 @@ func (c *Cache) Stats() (st Stats) {
 
 // insert returns the entry of key, creating and queueing it if necessary.
 func (c *Cache) insert(s *shard, key placement.Key, hash uint64) *entry {
-	if e := s.find(key); e != nil {
+	if e := s.entries[key]; e != nil {
 		return e
 	}
 	e := c.entries.Get().(*entry)
-	e.key, e.hash = key, hash
-	at := s.chunks[chunkKey(key)]
-	if at == nil || at.key.Node < key.Node {
-		e.older, s.chunks[chunkKey(key)] = at, e
-	} else {
-		for at.older != nil && at.older.key.Node > key.Node {
-			at = at.older
-		}
-		e.older, at.older = at.older, e
-	}
+	e.key, e.hash, s.entries[key] = key, hash, e
 	s.policy.add(e)
 	return e
 }
@@ -351,22 +381,13 @@ func (s *shard) remove(e *entry, out *evicted) {
 	out.add(e)
 }
 
-// unlink removes an entry from its chunk's list, and takes back the blocks that it lent.
+// unlink removes an entry from the shard's maps, and takes back the blocks that it lent.
 func (s *shard) unlink(e *entry) {
-	k := chunkKey(e.key)
-	at := s.chunks[k]
-	if at == e && e.older == nil {
-		delete(s.chunks, k)
-		return
+	delete(s.entries, e.key)
+	if e.borrows {
+		s.removeBorrower(e)
 	}
-	if at == e {
-		s.chunks[k] = e.older
-		return
-	}
-	for at.unlend(e.have); at.older != e; at.unlend(e.have) {
-		at = at.older
-	}
-	at.older = e.older
+	s.recall(e.key, e.have&^e.lent)
 }
 
 // rebalance calls settle for a changed entry, and then evicts entries until the shard is within its budget.

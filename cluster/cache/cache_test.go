@@ -239,11 +239,11 @@ func TestGhost(t *testing.T) {
 		t.Fatalf("%d entries in main, the test needs some", s.policy.main.n)
 	}
 	put(c, pool, key(0), 0, 1)
-	if e := s.find(key(0)); e == nil || !e.main {
+	if e := s.entries[key(0)]; e == nil || !e.main {
 		t.Error("a chunk that came back did not go to main")
 	}
 	put(c, pool, key(5000), 0, 1)
-	if e := s.find(key(5000)); e == nil || e.main {
+	if e := s.entries[key(5000)]; e == nil || e.main {
 		t.Error("a new chunk did not go to small")
 	}
 }

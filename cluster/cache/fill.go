@@ -58,11 +58,11 @@ func (f *Fill) Get(epoch placement.Epoch, first, count int, dst *Refs) bool {
 	s, _ := f.c.shard(&key)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	e := s.find(key)
+	e := s.entries[key]
 	if e == nil || f.stale&want != 0 || e.have&want != want {
 		return false
 	}
-	e.use(want)
+	s.use(e, want)
 	e.refs(first, count, dst)
 	return true
 }
@@ -82,6 +82,7 @@ func (f *Fill) Put(epoch placement.Epoch, found, mask placement.Mask, buf *slab.
 		if epoch != key.Node && e != nil {
 			reader := c.insert(s, key, h)
 			reader.lend(e, found)
+			s.addBorrower(reader, &out)
 			reader.seen |= found & f.want
 			e = reader
 		}
@@ -99,7 +100,7 @@ func (c *Cache) fill(s *shard, f *Fill, epoch placement.Epoch, buf *slab.Buf, ma
 	key := f.key
 	key.Node = epoch
 	if buf == nil {
-		return s.find(key)
+		return s.entries[key]
 	}
 	_, h := c.shard(&key)
 	e := c.insert(s, key, h)

@@ -273,6 +273,7 @@ func (g *Group) Close() error {
 	g.timer.Stop()
 	g.fail(errClosed)
 	g.runAndUnlock()
+	g.wal.encoder.running.Wait()
 	return errors.Join(g.log.Close(), g.lock.Close())
 }
 

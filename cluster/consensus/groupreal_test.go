@@ -196,6 +196,33 @@ func (bubbleClock) AfterFunc(d time.Duration, f func()) times.Timer {
 // groups their majority.
 func TestGroupsForReal(t *testing.T) { synctest.Test(t, groupsForReal) }
 
+// TestLargeStateIsEncodedAside checks that the leader does not encode a large state while raft waits, and that
+// followers still receive it.
+func TestLargeStateIsEncodedAside(t *testing.T) {
+	defer func(was int) { largeState = was }(largeState)
+	largeState = 0
+	synctest.Test(t, groupsForReal)
+	synctest.Test(t, func(t *testing.T) {
+		g, err := single(vfs.NewMemory(64<<20), still{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer g.Close()
+		if err := g.Bootstrap(&metapb.Init{ClusterId: []byte{15: 1}, NodeName: "n1", Release: meta.Release}); err != nil {
+			t.Fatal(err)
+		}
+		for _, wantReady := range []bool{false, true, false} {
+			g.mu.Lock()
+			snapshot, err := g.storage.Snapshot()
+			g.mu.Unlock()
+			if _, bad := meta.Unmarshal(snapshot.GetData()); (err == nil) != wantReady || wantReady && bad != nil {
+				t.Fatalf("the snapshot should be ready: %v; got %v, %v", wantReady, err, bad)
+			}
+			synctest.Wait()
+		}
+	})
+}
+
 func groupsForReal(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()

@@ -45,9 +45,8 @@ type stateReceipt struct {
 func (g *Group) sendState(m *raftpb.Message) {
 	to := placement.NodeID(m.GetTo())
 	data := m.GetSnapshot().GetData()
-	bare := proto.Clone(m).(*raftpb.Message)
-	bare.Snapshot.Data = nil
-	body, err := proto.Marshal(bare)
+	m.Snapshot = &raftpb.Snapshot{Metadata: m.GetSnapshot().GetMetadata()}
+	body, err := proto.Marshal(m)
 	if err != nil {
 		g.cfg.Log.Error("cannot marshal the cluster state for another node", "error", err)
 		return
@@ -154,6 +153,7 @@ func (g *Group) takeState(r *stateReceipt) bool {
 		g.fail(err)
 		return false
 	}
+	g.wal.received = s
 	g.receiveRaft(r.from, false, r.message, r.data)
 	return true
 }

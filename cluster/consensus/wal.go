@@ -39,6 +39,8 @@ type wal struct {
 	format       uint32            // of the state file, or of the one that is being written
 	upgrades     upgrades
 	confirmation confirmation
+	encoder      encoder
+	received     *meta.State // decoded from the leader's snapshot, until install takes it
 }
 
 // walRecord holds the index of the last entry in a record.
@@ -293,16 +295,6 @@ const maxAppend = 256 << 10
 type storage struct {
 	*raft.MemoryStorage
 	group *Group
-}
-
-// Snapshot returns the applied state.
-func (s *storage) Snapshot() (*raftpb.Snapshot, error) {
-	v := s.group.view
-	data, err := v.Marshal()
-	if err != nil {
-		return nil, err
-	}
-	return &raftpb.Snapshot{Data: data, Metadata: metadata(v)}, nil
 }
 
 func metadata(s *meta.State) *raftpb.SnapshotMetadata {

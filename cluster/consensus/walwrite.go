@@ -32,7 +32,7 @@ func (g *Group) persist(m *raftpb.Message) {
 	default:
 		g.wal.held = append(g.wal.held, m)
 		g.wal.format = format
-		g.writeFile(func() error { return markStateFile(g.cfg.FS, g.cfg.Dir, format) }, g.persistHeld)
+		g.writeFile(g.view, func() error { return markStateFile(g.cfg.FS, g.cfg.Dir, format) }, g.persistHeld)
 	}
 }
 
@@ -44,28 +44,23 @@ func (g *Group) persistHeld() {
 	}
 }
 
-// writeFile runs f, which writes the state file, outside the lock, and then calls done under the lock. If f
+// writeFile runs f, which writes s to the state file, outside the lock, and then calls done under the lock. If f
 // fails the group fails, because the content of the file is unknown.
-func (g *Group) writeFile(f func() error, done func()) {
+func (g *Group) writeFile(s *meta.State, f func() error, done func()) {
 	g.wal.writing = true
-	g.later(func() {
-		g.cfg.Background(func() {
-			err := f()
-			g.enter(func() {
-				if err != nil {
-					g.fail(fmt.Errorf("writing the cluster state: %w", err))
-					return
-				}
-				g.wal.writing = false
-				done()
-			})
-		})
+	aside(g, s, f, func(err error) {
+		if err != nil {
+			g.fail(fmt.Errorf("writing the cluster state: %w", err))
+			return
+		}
+		g.wal.writing = false
+		done()
 	})
 }
 
 func (g *Group) replaceFile(s *meta.State, done func()) {
 	format := g.wal.format
-	g.writeFile(func() error { return writeStateFile(g.cfg.FS, g.cfg.Dir, s, format) }, func() {
+	g.writeFile(s, func() error { return writeStateFile(g.cfg.FS, g.cfg.Dir, s, format) }, func() {
 		g.wal.fileIndex = s.Index()
 		done()
 	})
@@ -73,10 +68,13 @@ func (g *Group) replaceFile(s *meta.State, done func()) {
 
 // install stores a snapshot from the leader: first the state file, then the mark in the log.
 func (g *Group) install(m *raftpb.Message) {
-	s, err := meta.Unmarshal(m.GetSnapshot().GetData())
-	if err != nil { // takeState has decoded it before
-		g.fail(err)
-		return
+	s := g.wal.received
+	if g.wal.received = nil; s == nil || s.Index() != m.GetSnapshot().GetMetadata().GetIndex() {
+		var err error
+		if s, err = meta.Unmarshal(m.GetSnapshot().GetData()); err != nil { // takeState has decoded it before
+			g.fail(err)
+			return
+		}
 	}
 	g.wal.held = append(g.wal.held, m)
 	g.wal.format = g.formatWith(s, m.GetEntries())
@@ -245,6 +243,7 @@ func (g *Group) compact() {
 // trim drops the part of the log that a snapshot covers. It must wait until the snapshot's mark is durable,
 // because that record carries raft's term and vote, and a trimmed segment may be overwritten immediately.
 func (g *Group) trim(w *walWrite) {
+	g.wal.encoder.ready, g.wal.received = nil, nil // nothing may have needed them, and they can be large
 	if keep := g.keepFrom(w.trim); keep > 0 {
 		g.storage.Compact(keep - 1)
 	}

@@ -93,6 +93,7 @@ func decode(p *metapb.State) (*State, error) {
 		if s.gmaps[fam.GMap] == nil {
 			return nil, fmt.Errorf("meta: family %d has no placement", f.Id)
 		}
+		fam.epochs.loading, fam.edges.loading = true, true
 		for _, p := range f.Epochs {
 			x, err := epochOf(p)
 			if err != nil {
@@ -103,6 +104,7 @@ func decode(p *metapb.State) (*State, error) {
 			}
 			fam.set(x)
 		}
+		fam.epochs.loading, fam.edges.loading = false, false
 		s.setFamily(fam)
 	}
 	if err := s.decodeDisks(p); err != nil {
@@ -143,6 +145,8 @@ func (s *State) decodeDisks(p *metapb.State) error {
 		}
 		s.reservations.set(id, Reservation{Version: r.Version, Value: r.Value})
 	}
+	s.snapshots.setLoading(true)
+	defer s.snapshots.setLoading(false)
 	return s.decodeSnapshots(p)
 }
 

@@ -16,6 +16,10 @@ const (
 	// maxLineage limits the epochs that a read searches: those of the disk's snapshots, of deleted snapshots
 	// that wait for a merge, and of the disks that it descends from.
 	maxLineage = 8 * MaxSnapshots
+	// maxSnapshotBytes limits the sum of Snapshot.storedSize over the cluster, because an encoded state of more
+	// than 1 GiB could not be read again. It allows about six million snapshots with the names and labels of
+	// schedules.
+	maxSnapshotBytes = 768 << 20
 	// lastEpoch limits the numbers of a family's epochs, because the higher bits are flags (see Merge.AsDisk).
 	// The numbers above it are reserved for recoveries, and for the copies that move disks to new families.
 	lastEpoch = ownEpoch - ownEpoch/16
@@ -44,6 +48,9 @@ func (n *State) addEpoch(family placement.Family, parent placement.Epoch, d *Dis
 	case snapshot && n.SnapshotsLeft(d) == 0:
 		return nil, refuse(ErrInUse, thing, fmt.Sprintf("it has reached the limit of %d snapshots", MaxSnapshots),
 			fmt.Sprintf("delete old snapshots: `petal snapshot list %s` shows them", d.Name))
+	case snapshot && !forCopy && n.snapshots.bytes >= maxSnapshotBytes:
+		return nil, refuse(ErrInUse, "cluster", fmt.Sprintf("its %d snapshots fill the space that the cluster state has for them", n.snapshots.len()),
+			"delete snapshots of any disk, or let schedules keep fewer: `petal snapshot schedule list`")
 	case f.NextEpoch >= ownEpoch-1 || f.NextEpoch >= lastEpoch && !forCopy:
 		return nil, refuse(ErrInUse, thing, "it and the disks that share its data have used up their snapshot numbers", flatten)
 	case f.EpochCount() >= maxLineage && !forCopy && len(f.Lineage(parent)) >= maxLineage:

@@ -73,6 +73,9 @@ func (f *Family) Keeps(epoch placement.Epoch) bool {
 // EpochCount returns the number of epochs, including dropped ones.
 func (f *Family) EpochCount() int { return f.epochs.len() }
 
+// UnnamedCount returns the number of epochs that belong to neither a disk nor a snapshot, but are still read.
+func (f *Family) UnnamedCount() int { return f.unnamed.len() }
+
 // Epochs iterates over all epochs in ascending order, so parents come before their children.
 func (f *Family) Epochs() iter.Seq[Epoch] {
 	return func(yield func(Epoch) bool) {

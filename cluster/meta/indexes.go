@@ -80,11 +80,27 @@ type snapshotTable struct {
 	byEpoch  epochIndex[*Snapshot]
 	internal table[snapshotKey, *Snapshot, bySnapshot] // see Snapshot.Internal
 	counts   table[ID, int, byID]                      // number of snapshots of each disk that has any
+	bytes    int                                       // sum of storedSize
+}
+
+// storedSize estimates the bytes that a snapshot and its epoch take in the encoded state. Commands are refused
+// on its basis, so its result must never change.
+func (x *Snapshot) storedSize() int {
+	size := 90 + len(x.Name)
+	for _, l := range x.Labels {
+		size += 3 + len(l)
+	}
+	return size
+}
+
+func (t *snapshotTable) setLoading(on bool) {
+	t.loading, t.byEpoch.loading, t.counts.loading = on, on, on
 }
 
 func (t *snapshotTable) set(k snapshotKey, x *Snapshot) {
 	t.remove(k)
 	t.table.set(k, x)
+	t.bytes += x.storedSize()
 	t.byEpoch.add(x, x.Family, x.Epoch, x.firstEpoch())
 	t.counts.set(k.disk, t.counts.get(k.disk)+1)
 	if x.Internal() {
@@ -98,6 +114,7 @@ func (t *snapshotTable) remove(k snapshotKey) {
 		return
 	}
 	t.table.remove(k)
+	t.bytes -= old.storedSize()
 	t.byEpoch.forget(old, old.Family, old.Epoch, old.firstEpoch())
 	t.internal.remove(k)
 	if n := t.counts.get(k.disk); n > 1 {

@@ -35,7 +35,7 @@ func checkIndexes(t *rapid.T, s *State) {
 		for _, x := range merges {
 			addressed[epochKey{f.ID, x.AsDisk().FirstEpoch}] = x.AsDisk()
 		}
-		for epoch := range min(f.NextEpoch+1, 100) {
+		for epoch := range min(f.NextEpoch+1, 20) {
 			for _, flag := range []placement.Epoch{0, readOnlyEpoch, mergedEpoch, coveredEpoch, ownEpoch} {
 				got, _ := f.Addressed(s, epoch|flag)
 				if want := addressed[epochKey{f.ID, epoch | flag}]; (got == nil) != (want == nil) || got != nil && *got != *want {

@@ -14,12 +14,15 @@ import (
 type table[K comparable, V any, O order[K]] struct {
 	root *treeNode[K, V]
 	size int
+	// loading lets set modify nodes in place, which saves most of the time for decoding a large state. It may be
+	// true only from the creation of a table until its first copy.
+	loading bool
 }
 
 // An order compares keys, and has no state.
 type order[K any] interface{ compare(a, b K) int }
 
-// treeNode is never changed once it is in a table.
+// treeNode is never changed once it is in a table, unless that is loading.
 type treeNode[K comparable, V any] struct {
 	key         K
 	value       V
@@ -83,13 +86,20 @@ func (t *table[K, V, O]) insert(n, add *treeNode[K, V]) *treeNode[K, V] {
 		add.left, _, add.right = t.split(n, add.key)
 		return add
 	}
-	m := *n
+	m := t.modifiable(n)
 	if c < 0 {
 		m.left = t.insert(n.left, add)
 	} else {
 		m.right = t.insert(n.right, add)
 	}
-	return &m
+	return m
+}
+
+func (t *table[K, V, O]) modifiable(n *treeNode[K, V]) *treeNode[K, V] {
+	if t.loading {
+		return n
+	}
+	return new(*n)
 }
 
 func (t *table[K, V, O]) remove(k K) {
@@ -111,13 +121,13 @@ func (t *table[K, V, O]) split(n *treeNode[K, V], k K) (left, at, right *treeNod
 	if c == 0 {
 		return n.left, n, n.right
 	}
-	m := *n
+	m := t.modifiable(n)
 	if c < 0 {
 		left, at, m.left = t.split(n.left, k)
-		return left, at, &m
+		return left, at, m
 	}
 	m.right, at, right = t.split(n.right, k)
-	return &m, at, right
+	return m, at, right
 }
 
 // joinTrees joins two trees. All keys of a must precede those of b.

@@ -28,6 +28,8 @@ const (
 	// referencesPerPage is how many referenced chunks are listed at a time. After a failure, the whole page
 	// is written again.
 	referencesPerPage = 1024
+	// checksPerLease limits how many epochs of a family are checked for covered blocks in one lease time.
+	checksPerLease = 16
 	// brickMergeTime limits the rate of a merge, while a brick is filling up, to the brick's capacity in this
 	// time.
 	brickMergeTime = 50 * time.Second
@@ -39,19 +41,20 @@ const (
 // same merge for a moment, they write the same data.
 func (m *Manager) mergeItems() (items []job.Item) {
 	s := m.c.State()
-	names := map[placement.Family]string{}
-	for _, d := range slices.Backward(s.Disks()) {
-		names[d.Family] = d.Name
-	}
 	for _, f := range s.Families() {
-		for _, x := range s.Merges(f) {
-			if names[f.ID] == "" {
-				names[f.ID] = formerDisk(s, f.ID)
-			}
+		merges, name := s.Merges(f), "(deleted)"
+		if len(merges) == 0 {
+			continue
+		}
+		if d := f.AnyDisk(s); d != nil {
+			name = d.Name
+		}
+		subject, name := fmt.Sprint(uint32(f.ID)), "the merge of deleted snapshots of disk "+name
+		for _, x := range merges {
 			items = append(items, job.Item{
-				Subject: fmt.Sprint(uint32(f.ID)), Name: "the merge of deleted snapshots of disk " + names[f.ID], Key: x, Lane: MergeJob,
+				Subject: subject, Name: name, Key: x, Lane: MergeJob,
 				Space: func() error {
-					if s := m.c.State(); isDue(s, x) && s.MergeAwaitsSpace(x) {
+					if s := m.c.State(); x.Due(s) && s.MergeAwaitsSpace(x) {
 						return explainMerge(x, syscall.ENOSPC)
 					}
 					return nil
@@ -62,18 +65,6 @@ func (m *Manager) mergeItems() (items []job.Item) {
 	}
 	return items
 }
-
-// formerDisk returns the name of a disk that has switched to another family, and still has a snapshot in f.
-func formerDisk(s *meta.State, f placement.Family) string {
-	for _, d := range s.Disks() {
-		if slices.ContainsFunc(s.Snapshots(d.ID), func(x *meta.Snapshot) bool { return x.Family == f }) {
-			return d.Name
-		}
-	}
-	return "(deleted)"
-}
-
-func isDue(s *meta.State, x meta.Merge) bool { return slices.Contains(s.Merges(s.Family(x.Family)), x) }
 
 func explainMerge(x meta.Merge, err error) error {
 	switch {
@@ -110,7 +101,7 @@ type merge struct {
 
 func (m *Manager) merge(t *job.Task, fold meta.Merge) error {
 	s := m.c.State()
-	if !isDue(s, fold) {
+	if !fold.Due(s) {
 		return job.ErrInterrupted
 	}
 	v, err := m.c.Volumes.Merge(s, fold)
@@ -162,7 +153,9 @@ func (x *merge) eraseCovered(s *meta.State) error {
 	err := x.sweep(x.changedSince(x.Into), runsInFlight, func(t *job.Task, r blockRun) error {
 		return t.Await(func(done func(error)) { x.to.Zero(r.off, uint64(r.len), true, done) })
 	})
-	x.task.Postpone(max(8*x.m.c.Times.Current().Lease, 10*(x.task.Now()-began)))
+	// Each clone can have such a merge, so the interval also grows with their number.
+	rounds := max(8, s.Family(x.Family).UnnamedCount()/checksPerLease)
+	x.task.Postpone(max(time.Duration(rounds)*x.m.c.Times.Current().Lease, 10*(x.task.Now()-began)))
 	return err
 }
 
@@ -190,7 +183,7 @@ func (x *merge) changedSince(epoch placement.Epoch) lister {
 // endingReferences lists the chunks that refer to a snapshot which is being deleted.
 func (x *merge) endingReferences(from placement.Chunk) (page, error) {
 	s, p := x.m.c.State(), page{next: from}
-	if !isDue(s, x.Merge) {
+	if !x.Due(s) {
 		return p, job.ErrInterrupted
 	}
 	for _, r := range s.Family(x.Family).Epoch(x.Into).References.From(from) {

@@ -23,6 +23,7 @@ const clockSlack = time.Minute
 func (m *Manager) scheduleItems() (items []job.Item) {
 	s, now := m.c.State(), m.c.Wall()
 	all := s.AllSchedules()
+	m.idle.follow(s)
 	grouped := map[meta.ID]bool{} // disks that a schedule takes together with other disks
 	for _, x := range all {
 		for _, id := range x.Disks {
@@ -37,8 +38,7 @@ func (m *Manager) scheduleItems() (items []job.Item) {
 		subject := s.ScheduleSubject(x)
 		due, prunes := true, false // if the zone is unknown, the attempt reports that
 		if zone, err := LoadZone(x.Zone); err == nil {
-			_, due = dueAt(s, x, zone, now)
-			prunes = len(prunable(s, x, zone)) > 0
+			due, prunes = m.idle.work(x, zone, now)
 		}
 		create := job.Item{Subject: subject, Name: "schedule " + subject, Key: "create", Lane: lane, Idle: !due}
 		create.Run = m.scheduleStep(subject, "it cannot create a snapshot", m.takeDue)

@@ -66,6 +66,7 @@ type Manager struct {
 	c Config
 
 	reserved sync.Map      // the names of the temporary snapshots that requests to this node are using
+	idle     idleSchedules // belongs to scheduleItems
 	merged   mergePosition // belongs to the merge that is running
 
 	driveErrors driveErrors

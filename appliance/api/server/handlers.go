@@ -84,6 +84,8 @@ type (
 	}
 	byDisk struct {
 		Disk string `query:"disk" doc:"list only the snapshots of this disk"`
+		Name string `query:"name" doc:"without disk: list only the snapshots of this name"`
+		Cut  string `query:"cut" doc:"without disk: list only the snapshots with this cut"`
 	}
 	bySnapshot struct {
 		Name     string `path:"name"`

@@ -50,6 +50,9 @@ func diskRoutes(s api.Service) []route {
 func snapshotRoutes(s api.Service) []route {
 	return []route{
 		{viewer, "GET /v1/snapshots", "list snapshots", result(func(ctx context.Context, in *byDisk) ([]api.Snapshot, error) {
+			if in.Disk == "" && in.Name+in.Cut != "" {
+				return s.FindSnapshots(ctx, api.SnapshotSearch{Name: in.Name, Cut: in.Cut})
+			}
 			return s.Snapshots(ctx, in.Disk)
 		})},
 		{operator, "POST /v1/snapshots", "create snapshots", body(s.CreateSnapshots)},

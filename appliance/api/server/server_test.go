@@ -70,6 +70,9 @@ func (r *recorder) ChangeDisk(_ context.Context, n string, c api.DiskChange) (ap
 func (r *recorder) DeleteDisk(_ context.Context, n string, d api.DeleteDisk) error {
 	return r.note("DeleteDisk", n, d)
 }
+func (r *recorder) FindSnapshots(_ context.Context, q api.SnapshotSearch) ([]api.Snapshot, error) {
+	return []api.Snapshot{aSnapshot}, r.note("FindSnapshots", q)
+}
 func (r *recorder) Snapshots(_ context.Context, disk string) ([]api.Snapshot, error) {
 	return []api.Snapshot{aSnapshot}, r.note("Snapshots", disk)
 }
@@ -278,6 +281,7 @@ func requests() []invocation {
 		{"Moves", nil, someMoves},
 		{"DeleteDisk", []any{"data", api.DeleteDisk{Force: true}}, nil},
 		{"DeleteDisk", []any{"data", api.DeleteDisk{Snapshots: true}}, nil},
+		{"FindSnapshots", []any{api.SnapshotSearch{Name: aSnapshot.Name, Cut: aSnapshot.Cut}}, []api.Snapshot{aSnapshot}},
 		{"Snapshots", []any{""}, []api.Snapshot{aSnapshot}},
 		{"Snapshots", []any{odd}, []api.Snapshot{aSnapshot}},
 		{"Snapshot", []any{odd, odd}, aSnapshot},
@@ -362,8 +366,8 @@ func TestRoundTrip(t *testing.T) {
 			}
 		}
 	}
-	if n := reflect.TypeFor[api.Service]().NumMethod(); n != 67 {
-		t.Errorf("Service has %d methods; the list above was written for 67", n)
+	if n := reflect.TypeFor[api.Service]().NumMethod(); n != 68 {
+		t.Errorf("Service has %d methods; the list above was written for 68", n)
 	}
 }
 

@@ -1,0 +1,72 @@
+package consensus
+
+import (
+	"sync"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"petal/cluster/meta"
+)
+
+// largeState is the number of disk snapshots from which a state is encoded on a separate goroutine. Encoding
+// takes about a microsecond for each, and heartbeats and leases must not wait for that. Tests lower it.
+var largeState = 10_000
+
+// encoder holds the work on large states. Group.mu guards all fields but running.
+type encoder struct {
+	running  sync.WaitGroup
+	encoding bool             // a snapshot for a follower is being prepared
+	ready    *raftpb.Snapshot // the prepared snapshot, until raft takes it or the log is trimmed
+}
+
+// aside runs work without the lock, and then calls done under the lock, unless the group has failed. work takes
+// a time that is proportional to the size of s.
+func aside(g *Group, s *meta.State, work func() error, done func(error)) {
+	if s.SnapshotCount() < largeState {
+		g.later(func() {
+			g.cfg.Background(func() {
+				err := work()
+				g.enter(func() { done(err) })
+			})
+		})
+		return
+	}
+	g.wal.encoder.running.Add(1)
+	go func() {
+		err := work()
+		g.wal.encoder.running.Done()
+		g.enter(func() { done(err) })
+	}()
+}
+
+// Snapshot returns the applied state, or a recent one if it is large. Raft asks again after
+// ErrSnapshotTemporarilyUnavailable.
+func (s *storage) Snapshot() (*raftpb.Snapshot, error) {
+	g, v := s.group, s.group.view
+	snapshot := &raftpb.Snapshot{Metadata: metadata(v)}
+	encode := func() (err error) {
+		snapshot.Data, err = v.Marshal()
+		return err
+	}
+	if v.SnapshotCount() < largeState {
+		return snapshot, encode()
+	}
+	e := &g.wal.encoder
+	ready := e.ready
+	e.ready = nil
+	// The log must continue where the snapshot ends, and a follower refuses a snapshot that does not list it.
+	if first, _ := s.FirstIndex(); ready != nil && ready.Metadata.GetIndex()+1 >= first &&
+		ready.Metadata.ConfState.Equivalent(snapshot.Metadata.ConfState) == nil {
+		return ready, nil
+	}
+	if !e.encoding {
+		e.encoding = true
+		aside(g, v, encode, func(err error) {
+			if e.encoding, e.ready = false, snapshot; err != nil {
+				g.fail(err)
+			}
+		})
+	}
+	return nil, raft.ErrSnapshotTemporarilyUnavailable
+}

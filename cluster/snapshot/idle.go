@@ -1,0 +1,46 @@
+package snapshot
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"petal/cluster/meta"
+)
+
+// idleSchedules remembers the schedules that had no work. Finding the work of a schedule visits all snapshots of
+// its disks, which is too slow to repeat every few seconds for thousands of disks.
+type idleSchedules struct {
+	state   *meta.State
+	changed map[meta.ID]bool // disks whose snapshots differ between state and the state before it
+
+	// These map a schedule to the start of the period in which it had no work. A schedule is replaced, never
+	// modified.
+	before, now map[*meta.Schedule]time.Time
+}
+
+// follow begins a round of calls of work for the state s.
+func (c *idleSchedules) follow(s *meta.State) {
+	c.changed = map[meta.ID]bool{}
+	if len(c.now) > 0 {
+		s.SnapshotsSince(c.state, func(then, now *meta.Snapshot) { c.changed[cmp.Or(now, then).Disk] = true })
+	}
+	c.state, c.before, c.now = s, c.now, map[*meta.Schedule]time.Time{}
+}
+
+// work reports whether a schedule has to take a snapshot, and whether it has to delete any.
+func (c *idleSchedules) work(x *meta.Schedule, zone *time.Location, now time.Time) (due, prunes bool) {
+	s := c.state
+	at, _ := period(x, zone, now)
+	since, idle := c.before[x]
+	if !idle || !since.Equal(at) || slices.ContainsFunc(x.Disks, func(id meta.ID) bool { return c.changed[id] }) {
+		_, due = dueAt(s, x, zone, now)
+		prunes = len(prunable(s, x, zone)) > 0
+	}
+	// A replication or a copy can release an expired snapshot without changing any snapshot.
+	retains := func(id meta.ID) bool { return s.Replication(id) != nil || s.CopyOf(id) != nil }
+	if !due && !prunes && !slices.ContainsFunc(x.Disks, retains) {
+		c.now[x] = at
+	}
+	return due, prunes
+}
