@@ -112,10 +112,8 @@ func TestScheduleFails(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := newScheduling(t, 1)
 		n, ctx := c.nodes[0], t.Context()
-		_, err := n.Snapshots().Take(ctx, []CutDisk{{Disk: "data", Snapshot: "base"}}, nil)
-		c.must(err)
-		for i := 0; err == nil; i++ { // until the disk has reached its limit
-			_, err = n.CreateDisk(ctx, DiskSpec{Name: fmt.Sprint("clone", i), FromDisk: "data", FromSnapshot: "base"})
+		for i := range meta.MaxSnapshots {
+			c.must(second1(n.Snapshots().Take(ctx, []CutDisk{{Disk: "data", Snapshot: fmt.Sprint("s", i)}}, nil)))
 		}
 		c.set("a", 9, c.data)
 		c.set("b", 2, c.log)
@@ -130,7 +128,7 @@ func TestScheduleFails(t *testing.T) {
 
 		c.must(second1(n.Propose(ctx, meta.Command(&metapb.RemoveSchedule{Name: "c"}))))
 		for i := range 9 {
-			c.must(n.DeleteDisk(ctx, fmt.Sprint("clone", i), false, false))
+			c.must(n.Snapshots().Delete(ctx, "data", fmt.Sprint("s", i)))
 		}
 		c.pass(2)
 		c.told("schedule", append(failing, "schedule c no longer exists", "schedule a works again")...)
