@@ -95,8 +95,8 @@ func (r *Replacement) command(join *metapb.Join) *metapb.Command {
 // on the clock, because the node may have died a moment ago.
 func (r *Replacement) propose(b *base, join *metapb.Join, until time.Duration, done func(*meta.State, error)) {
 	b.ProposeAsync(r.command(join), func(s *meta.State, err error) {
-		if errors.Is(err, meta.ErrNotYet) && b.env.Clock.Now() < until && b.ctx.Err() == nil {
-			b.env.Clock.AfterFunc(b.times.Current().Renewal, func() { r.propose(b, join, until, done) })
+		if errors.Is(err, meta.ErrNotYet) && b.env.Clock.Now() < until {
+			b.retry(err, func() { r.propose(b, join, until, done) })
 			return
 		}
 		done(s, err)

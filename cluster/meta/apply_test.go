@@ -279,7 +279,7 @@ func TestLeave(t *testing.T) {
 	down, n3 := s.clone(), *s.Node(3)
 	n3.Down = unixMs(77)
 	down.nodes[3] = &n3
-	refused(t, down, leave("n3"), ErrInUse, "last copy of 1", "bring it back", "petal cluster accept-loss n3")
+	refused(t, down, leave("n3"), ErrInUse, "last copy of 1", "--replace n3", "bring it back", "petal cluster accept-loss n3")
 	down.with(t, deleteCmd("a")).with(t, deleteCmd("b")).with(t, leave("n3")) // the hint works
 	if only := s.DisksOnlyOn(3); only != "disks a" {
 		t.Errorf("n3 alone has %s", only)

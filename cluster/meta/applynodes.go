@@ -227,20 +227,15 @@ func (n *State) checkRemovable(v *Node, thing string) error {
 		why = fmt.Sprintf("it holds shards of disks %s", someOf(disks))
 	}
 	advice := fmt.Sprintf("`petal node drain %s --wait` moves its data to the others; then remove it", v.Name)
-	switch {
-	case v.Down.IsZero():
-	case len(last) > 0:
-		advice = "the node is down, so its data cannot be moved: start it and then drain it; " + AdviceReplace(v) + " and adopts its drives; " +
-			"if its drives are lost too, run `petal cluster accept-loss`, and then remove the node"
-	default:
-		advice = AdviceReplace(v) + "; to continue with fewer nodes, " + advice
-	}
 	if awaited := AwaitedBricks(n); n.Supports(ExactLoss) && slices.ContainsFunc(awaited, func(b placement.Brick) bool { return b.Server == v.ID }) {
-		advice = fmt.Sprintf("it may have the only good copy of some data, so bring it back into service and drain it; if it is permanently lost, "+
+		advice = fmt.Sprintf("it may have the only good copy of some data, so bring it back into service and drain it; if its drives are lost too, "+
 			"run `petal cluster accept-loss %s`, and then remove it", v.Name)
 	}
 	if len(last) > 0 {
 		why = fmt.Sprintf("it has the last copy of %d of its %d links: data of %s would be lost", len(last), len(n.LinksOf(v.ID)), n.disksText(last))
+	}
+	if !v.Down.IsZero() {
+		advice = AdviceReplace(v) + ", with any of its drives that are left; to continue without it: " + advice
 	}
 	return refuse(ErrInUse, thing, why, advice)
 }
