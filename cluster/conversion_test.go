@@ -63,7 +63,7 @@ func (h *history) snapshot() string {
 func (h *history) cut(x CutDisk) {
 	_, err := h.n.Snapshots().Take(h.Context(), []CutDisk{x}, nil)
 	for i := 0; err != nil && i < 20; i++ {
-		time.Sleep(time.Second)
+		<-time.After(time.Second) // in virtual time
 		_, err = h.n.Snapshots().Take(h.Context(), []CutDisk{x}, nil)
 	}
 	h.must(err)

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"fmt"
 
 	"petal/cluster/brick"
@@ -25,7 +26,13 @@ func describeBricks(s *meta.State, cmd *metapb.Start, bricks []*openingBrick) er
 	}
 	cmd.BricksFollow = true
 	for _, x := range bricks {
-		if !isClosed(x.examined) || !x.own() {
+		if !isClosed(x.examined) {
+			continue
+		}
+		if errors.Is(x.unreadable, brick.ErrNewer) { // the drive is sound, so status must not advise replacing it
+			return fmt.Errorf("brick %s: %w", x.Path, x.unreadable)
+		}
+		if !x.own() {
 			continue
 		}
 		if x.newer != nil {
@@ -79,9 +86,9 @@ func describeFirstBrick(s *meta.State, cmd *metapb.Start, x *openingBrick) error
 		return foreignBrickError(super, x.id)
 	case isFurther(node, super.Brick): // opening it as the first would discard its data
 		return &meta.Error{Kind: meta.ErrInUse, Thing: fmt.Sprintf("brick %x", super.Brick),
-			Why: fmt.Sprintf("it is one of this node's further bricks, and the first is %x", node.Bricks[0][:]),
-			Advice: "list the bricks in the configuration in their previous order; if the first is permanently lost, " +
-				"list an empty directory in its place and run " + accept}
+			Why: fmt.Sprintf("it is listed first in the configuration, but this node's first brick is %x", node.Bricks[0][:]),
+			Advice: "restore the previous order of the bricks in the configuration; if the first is permanently lost, " +
+				"put an empty directory in its place and run " + accept}
 	case len(node.Bricks) > 0 && node.Bricks[0] != meta.ID(super.Brick) && !x.AcceptLoss:
 		return &meta.Error{Kind: meta.ErrInvalid, Thing: fmt.Sprintf("brick %x", super.Brick), Why: fmt.Sprintf("this node's brick is %x", node.Bricks[0][:]),
 			Advice: "correct the path in the configuration; to replace a lost brick with an empty one, run " + accept}

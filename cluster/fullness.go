@@ -86,7 +86,8 @@ func spaceItems(n *Node) (items []job.Item) {
 		}
 		known, path, total := all[at], b.conf.Path, space.Total
 		if cmd := n.bricks.stallReport(s, b); cmd != nil {
-			items = append(items, proposalItem(n, fmt.Sprint("stall ", b.number), fmt.Sprintf("the report on the drive of brick %s of node %s", path, self.Name), cmd))
+			name := fmt.Sprintf("the report on the drive of brick %s of node %s", path, self.Name)
+			items = append(items, proposalItem(n, fmt.Sprint("stall ", b.number), name, cmd))
 		}
 		full := fullness(space.Used, total, known.Full)
 		resized := max(total, known.Capacity)-min(total, known.Capacity) > total/20 // other users of the file system can change the capacity

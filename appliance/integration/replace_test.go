@@ -75,7 +75,9 @@ func (b *box) configured(args ...string) []string {
 	return append(args, "--config", file)
 }
 
-func (b *box) offline(args ...string) outcome { return run(b.t, runLimit, binary, b.configured(args...)...) }
+func (b *box) offline(args ...string) outcome {
+	return run(b.t, runLimit, binary, b.configured(args...)...)
+}
 
 func (b *box) petal(args ...string) outcome {
 	return run(b.t, runLimit, binary, append(args, "--admin", filepath.Join(b.dir, "admin.sock"))...)

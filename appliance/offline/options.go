@@ -33,6 +33,7 @@ func NodeOptions(conf *config.Config, log *slog.Logger) cluster.Options {
 	return opt
 }
 
+// BrickOptions converts the configuration of a brick, and logs a warning if its file system is not durable.
 func BrickOptions(b config.Brick, log *slog.Logger) cluster.BrickOptions {
 	checked := make(chan struct{})
 	go func() { defer close(checked); warnVolatile(b.Path, log) }()
