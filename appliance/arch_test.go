@@ -102,6 +102,7 @@ appliance/cli             > appliance/doctor, appliance/setup, appliance/demo, c
                           > appliance/health, appliance/image, appliance/offline, appliance/stream, appliance/transfer
 appliance/cmd/petal       > appliance/cli
 appliance/benchtab        > target/initiator, target/initiator/load, appliance/api, appliance/config
+appliance/operator        > appliance/api, cluster/brick, cluster/slab, journal/vfs
 appliance/integration     > appliance/api, appliance/stream, target/initiator, target/initiator/load
 appliance/csi/host        > target/scsi
 appliance/csi             > appliance/csi/host, appliance/api, appliance/config, placement

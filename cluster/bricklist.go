@@ -203,7 +203,8 @@ func (l *brickList) status(s *storage) (out []BrickStatus) {
 var ErrOpening = errors.New("it is being opened or closed")
 
 // scrubbedSince reports whether every damaged chunk (see brick.Damage) has been deleted, or its link has been
-// scrubbed since the damage was last seen. A scrub that finds the damage updates that time.
+// scrubbed since the damage was last seen. A scrub that finds the damage updates that time, so a scrub
+// that has repaired everything it found counts even if it began earlier.
 func scrubbedSince(s *meta.State, damage map[placement.Key]time.Time) bool {
 	for k, seen := range damage {
 		var links []placement.LinkID
@@ -221,7 +222,9 @@ func scrubbedSince(s *meta.State, damage map[placement.Key]time.Time) bool {
 			links = []placement.LinkID{link}
 		}
 		for _, id := range links {
-			if last := s.Scrubbed(id); last.Partial || !last.Began.After(seen) {
+			last := s.Scrubbed(id)
+			repaired := last.Repaired > 0 && last.Lost+last.Unrepaired == 0 && !last.Ended.Before(seen)
+			if last.Partial || !last.Began.After(seen) && !repaired {
 				return false
 			}
 		}

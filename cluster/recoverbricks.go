@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"syscall"
 
 	"petal/cluster/brick"
 	"petal/cluster/meta"
@@ -15,8 +16,13 @@ import (
 func (r *Recovery) readBricks(opt *Options) (bricks []closedBrick, err error) {
 	for i, e := range r.env.Bricks {
 		super, err := brick.Peek(e.FS)
-		if len(r.env.Bricks) > 1 && errors.Is(err, brick.ErrNoBrick) { // the node can start without this brick
+		spare := len(r.env.Bricks) > 1 || len(r.Replace) > 0 // other bricks remain, or may return
+		if spare && errors.Is(err, brick.ErrNoBrick) {
 			r.Unread = append(r.Unread, fmt.Errorf("brick %s is empty or not mounted", e.Path))
+			continue
+		}
+		if spare && errors.Is(err, syscall.EIO) {
+			r.Unread = append(r.Unread, fmt.Errorf("brick %s cannot be read: %w", e.Path, err))
 			continue
 		}
 		if err != nil {

@@ -48,3 +48,9 @@ func freeSpace(node string) api.Fix {
 	add.Description = "delete disks or snapshots, discard unused blocks on hosts, or " + add.Description
 	return add
 }
+
+// largerDrive returns the fix for a brick that stays full, for example because other programs use its file system.
+func largerDrive(node, path string) api.Fix {
+	return api.Fix{Description: "or move the brick to a larger drive", Command: "petal brick replace " + phrase.ShellWord(path) + " --drive DRIVE",
+		Node: node, Needs: api.NeedsDrive}
+}

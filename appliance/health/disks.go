@@ -123,7 +123,8 @@ func (a assessment) withLoss(s *meta.State, d *meta.Disk) assessment {
 	if g.Scheme.Seals() {
 		message += ", or get an I/O error where too few shards are left"
 	}
-	loss := dataLost.of(api.Subject{}, message, fix("delete the disk, or restore it from a backup and then run", "petal disk set "+d.Name+" --clear-loss"))
+	loss := dataLost.of(api.Subject{}, message, api.Fix{Description: "delete the disk, or restore it from a backup and then run",
+		Command: "petal disk set " + d.Name + " --clear-loss", Needs: api.NeedsBackup})
 	a.findings = append(findings{{loss, max(buckets, 1)}}, a.findings...)
 	return a
 }

@@ -124,7 +124,7 @@ func (all *findings) explainUnavailable(l *linkView) {
 	}
 	n, who := len(current), phrase.And(current)
 	fixes := []api.Fix{fix("bring "+phrase.Or(current)+" back into service", ""), l.giveUp}
-	if len(older) > 0 {
+	if len(older) > 0 && state == "down" { // a link cannot be forced while the node of its current copy is up
 		fixes = append(fixes, l.keepOlder("if "+who+" will never return, ", older[0]))
 	}
 	all.addPart(diskUnavailable, l, fmt.Sprintf("is unavailable: its only current %s on %s, which %s %s",

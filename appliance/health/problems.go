@@ -146,7 +146,7 @@ func (c *checker) checkLoss() {
 	}
 	if len(lost) > 0 {
 		c.add(dataLost, wholeCluster, "data of "+phrase.Named("disk", lost)+" is permanently lost: hosts read zeros or older data in its place",
-			fix("see how much is lost, and restore it from a backup", "petal disk show "+lost[0]))
+			look("see how much is lost, and restore it from a backup", "petal disk show "+lost[0]))
 	}
 }
 
@@ -155,7 +155,8 @@ func (c *checker) checkSpace() {
 		for _, b := range node.AllBricks() {
 			if b.Full > 0 {
 				c.add(brickFilling, brickSubject(c.s, node, b.Number), fmt.Sprintf("%s is more than %d%% full: when it is full, writes that need "+
-					"new space will fail on all disks with data there (%s)", brickName(node, b.Number), b.Full, c.s.DisksOn(node.ID)), freeSpace(node.Name))
+					"new space will fail on all disks with data there (%s)", brickName(node, b.Number), b.Full, c.s.DisksOn(node.ID)),
+					freeSpace(node.Name), largerDrive(node.Name, b.Path))
 			}
 		}
 	}
@@ -180,15 +181,15 @@ func (c *checker) checkBricks() {
 		if b.ChecksumErrors > 0 {
 			c.add(brickChecksums, subject, fmt.Sprintf("brick %s has returned %s with a wrong checksum since the node started",
 				b.Path, phrase.Count(int(b.ChecksumErrors), "block")),
-				fix("repair the damage and list what is lost; a scrub that finds nothing ends this condition", "petal scrub now --wait"))
+				fix("repair the damage and list what is lost; replace a drive that does this again", "petal scrub now --wait"))
 		}
 		if b.Total > 0 && b.Available < b.Kept+(b.Total-b.Kept)/50 {
 			c.add(brickFull, subject, fmt.Sprintf("brick %s is full: writes that need new space fail, while reads and overwrites continue", b.Path),
-				freeSpace(c.self.Name))
+				freeSpace(c.self.Name), largerDrive(c.self.Name, b.Path))
 		}
 		if b.StateCopyStale {
 			c.add(brickStateCopy, subject, fmt.Sprintf("brick %s has no room for its copy of the cluster state, which a recovery would need", b.Path),
-				fix("free some space on its file system", ""))
+				fix("free some space on its file system", ""), largerDrive(c.self.Name, b.Path))
 		}
 	}
 }

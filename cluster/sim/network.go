@@ -26,6 +26,9 @@ type network struct {
 	ends  []*endpoint                   // of the running processes, sorted by node
 	conns map[[2]placement.NodeID]*conn // of each pair, lower node first
 
+	// finds, if set, reports whether a process knows the address of another.
+	finds func(a, b *endpoint) bool
+
 	see func(to *machine, m *wire.Message) // if set, called for each message that arrives
 
 	scale float64 // factor applied to timeouts
@@ -174,8 +177,11 @@ func (n *network) dial(a, b *endpoint) {
 
 func (n *network) wanted(a, b *endpoint) bool {
 	return !a.closed && !b.closed && !a.life.over && !b.life.over && a.incarnation != 0 && b.incarnation != 0 &&
-		slices.Contains(a.peers, b.self) && slices.Contains(b.peers, a.self)
+		slices.Contains(a.peers, b.self) && slices.Contains(b.peers, a.self) && n.routed(a, b)
 }
+
+// routed reports whether one of two processes can dial the other.
+func (n *network) routed(a, b *endpoint) bool { return n.finds == nil || n.finds(a, b) || n.finds(b, a) }
 
 // greet tries to bring a connection up.
 func (n *network) greet(c *conn) {
@@ -382,7 +388,7 @@ func (p *endpoint) sendRaft(to placement.NodeID, m *wire.Message) bool {
 			goal = o
 		}
 	}
-	if goal == nil {
+	if goal == nil || !n.routed(p, goal) {
 		n.stats.lost++
 		return false
 	}

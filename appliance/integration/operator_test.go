@@ -1,0 +1,168 @@
+package integration
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"petal/appliance/api"
+	"petal/appliance/operator"
+)
+
+// operate carries out a plan on real processes, in parallel with other plans.
+func operate(t *testing.T, p operator.Plan) operator.Outcome {
+	port := freePort(t)
+	t.Parallel()
+	for i := range p.Failures {
+		p.Failures[i].After = min(p.Failures[i].After, 8*time.Second)
+	}
+	timeouts := operator.Timeouts{Poll: 500 * time.Millisecond, Safe: 4 * time.Second, Lossy: 15 * time.Second, GiveUp: healLimit}
+	outcome, err := operator.Run(newProcessWorld(t, p, port), p, timeouts, t.Logf)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return outcome
+}
+
+// TestOperator checks that an operator who only runs the fixes of the status repairs the cluster after two or three
+// failures, and loses nothing that could be saved. It runs one seed, or 50 under PETAL_SOAK. See package operator.
+func TestOperator(t *testing.T) {
+	first, last := uint64(operatorSeed), uint64(operatorSeed)
+	if os.Getenv("PETAL_SOAK") != "" {
+		first, last = 1, 50
+	}
+	for seed := first; seed <= last; seed++ {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { t.Logf("%+v", operate(t, operator.NewPlan(seed, processKinds))) })
+	}
+}
+
+// operatorSeed loses a system disk, and two other nodes lose power.
+const operatorSeed = 6
+
+// TestOperatorScenarios checks that the conditions which only real processes can have are raised and cleared.
+func TestOperatorScenarios(t *testing.T) {
+	if os.Getenv("PETAL_SOAK") == "" {
+		t.Skip("SKIPPED: set PETAL_SOAK to raise the conditions that take minutes")
+	}
+	for _, code := range operator.ProcessCodes {
+		t.Run(code, func(t *testing.T) {
+			steps := processScenarios[code]
+			if steps == nil {
+				t.Fatal("no scenario raises this condition")
+			}
+			spare := freePort(t)
+			p := operator.Plan{Nodes: 3, Bricks: 1, Disks: []operator.Disk{{Name: "a", Scheme: "mirror"}},
+				Scenario: func(s *operator.Script, w operator.World) { steps(processScript{s, w.(*processWorld), code, spare}) }}
+			if !operate(t, p).Codes[code] {
+				t.Error("the operator has not seen the condition")
+			}
+		})
+	}
+}
+
+// processScript is the script of the scenario that raises one condition.
+type processScript struct {
+	*operator.Script
+	w    *processWorld
+	code string
+	port int // a free one
+}
+
+// misconfigure changes the petal.toml of n2 and runs a command there, waits for the condition, and corrects the file.
+// The operator is left to reload it.
+func (s processScript) misconfigure(right, wrong, command string) {
+	s.Do(func() error { return s.w.machines["n2"].edit(right, wrong) })
+	s.On("n2", command)
+	s.Await(s.code)
+	s.Do(func() error { return s.w.machines["n2"].edit(wrong, right) })
+}
+
+// replicate replicates disks to a new standalone node, and returns that node.
+func (s processScript) replicate(disks string) *processMachine {
+	w, listen := s.w, fmt.Sprint("127.0.0.1:", s.port)
+	other := &processMachine{name: "other", system: w.newDir("system"), address: w.newAddress(), portal: w.newAddress(), drives: []string{w.newDir("drive")}}
+	w.t.Cleanup(func() { other.signal(syscall.SIGKILL) })
+	s.Do(func() error {
+		return errors.Join(w.writeConfig(other), other.edit("[admin]\n", fmt.Sprintf("[admin]\nlisten = %q\n", listen)),
+			other.edit(fmt.Sprintf("listen = %q\n", other.address), ""), w.start(other))
+	})
+	token := filepath.Join(other.system, "token")
+	s.Do(func() error {
+		return os.WriteFile(token, []byte(w.petal(other, strings.Fields("access create replication --role operator")).Out), 0o600)
+	})
+	s.Petal("replicate set " + disks + " --to " + listen + " --to-token-file " + token)
+	s.Petal("replicate now a")
+	return other
+}
+
+var processScenarios = map[string]func(processScript){
+	"reload-refused": func(s processScript) { s.misconfigure("[cache]", "[cash]", "systemctl reload petal") },
+	"config-ignored": func(s processScript) { s.misconfigure(`name = "n2"`, `name = "n1"`, "systemctl reload petal") },
+	"certificate-invalid": func(s processScript) {
+		wrong := fmt.Sprintf("[admin]\nlisten = \"127.0.0.1:%d\"\ncertificate = \"%s/no.crt\"\nkey = \"%[2]s/no.key\"\n", s.port, s.w.dir)
+		s.misconfigure("[admin]\n", wrong, "systemctl restart petal")
+	},
+	"notify-failing": func(s processScript) {
+		var works atomic.Bool
+		receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			if !works.Load() {
+				w.WriteHeader(http.StatusInternalServerError)
+			}
+		}))
+		s.w.t.Cleanup(receiver.Close)
+		s.Do(func() error {
+			return s.w.machines["n1"].edit("[cache]", fmt.Sprintf("[notify]\nwebhook = %q\ngather = \"1s\"\n[cache]", receiver.URL))
+		})
+		s.On("n1", "systemctl reload petal")
+		s.Inject(operator.PowerOff, "n3")
+		s.Await(s.code)
+		works.Store(true)
+	},
+	"node-duplicate": func(s processScript) { // the original is superseded by a clone of its machine
+		w, original := s.w, s.w.machines["n3"]
+		clone := &processMachine{name: "n3", system: w.newDir("system"), address: w.newAddress(), portal: w.newAddress(), drives: []string{w.newDir("drive")}}
+		w.t.Cleanup(func() { clone.signal(syscall.SIGKILL) })
+		original.process.Signal(syscall.SIGSTOP)
+		must(w.t, runLimit, "cp", "-a", filepath.Join(original.system, "node"), clone.system)
+		must(w.t, runLimit, "cp", "-a", original.drives[0]+"/.", clone.drives[0])
+		s.Do(func() error { return errors.Join(w.writeConfig(clone), w.start(clone)) })
+		eventually(w.t, healLimit, "the clone serves", func() bool {
+			st, err := api.NewClient(clone.socket()).Status(w.ctx)
+			return s.Err != nil || err == nil && st.Cluster.Lease
+		})
+		original.process.Signal(syscall.SIGCONT)
+		s.Await(s.code)
+		s.On("n3", "systemctl stop petal")
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.machines["n3"] = clone
+	},
+	"node-removed": func(s processScript) {
+		s.Petal("node drain n3 --wait")
+		s.Petal("node remove n3")
+		s.Await(s.code)
+	},
+	"replication-failing": func(s processScript) {
+		other := s.replicate("a")
+		other.signal(syscall.SIGKILL)
+		s.Petal("snapshot create a --name third")
+		s.Await(s.code)
+		s.Do(func() error { return s.w.start(other) })
+	},
+	"replication-late": func(s processScript) { // the schedule has only one of the two disks, so its snapshots cannot be sent
+		s.Petal("disk create log --size 1MiB")
+		s.replicate("a,log")
+		s.Petal("snapshot schedule set minutely a --every 1m")
+		s.w.Sleep(time.Minute)
+		s.Await(s.code)
+		s.Petal("snapshot schedule set minutely a,log --every 1m")
+	},
+}

@@ -1,0 +1,18 @@
+// Package operator tests that every failure has a way out. Only tests import it.
+//
+// An Operator knows nothing but the output of `petal cluster status --json`. It runs the fixes that are printed there,
+// and supplies a machine, a drive, addresses or a backup when a fix asks for one. A Plan, which a seed determines,
+// describes a cluster, its background work, and two or three failures. Run carries out a plan in a World:
+//
+//	build, write --> background work --> failures --> operator --> scrub --> operator --> read every block
+//	                 |<------------------ hosts write and verify ------------------->|
+//
+// A run fails if
+//   - the cluster is not healthy, and every fix has been run without progress since its last run;
+//   - a printed command is not valid;
+//   - a block is lost although a good copy of it survived the failures (see oracle);
+//   - a host reads wrong data instead of an error, unless the operator has asked for older data.
+//
+// There are two worlds. The tests of this package run the shipped CLI, API and nodes on the simulated machines of
+// package sim, and repeat exactly from their seeds. Package integration runs real processes.
+package operator

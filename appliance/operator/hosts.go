@@ -1,0 +1,164 @@
+package operator
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+)
+
+// Every disk has diskBlocks blocks of BlockSize bytes. They form chunks of chunkBlocks.
+const (
+	BlockSize   = 4096
+	chunkBlocks = 16
+	diskBlocks  = 32 * chunkBlocks
+)
+
+// ErrMedium is the error of a read that has ended with MEDIUM ERROR.
+var ErrMedium = errors.New("medium error")
+
+// Hosts reads and writes disks through any node that serves them. Offsets and lengths are in bytes. The callbacks may
+// run on any goroutine, also before the method returns.
+type Hosts interface {
+	Read(disk string, off, n int, done func([]byte, error))
+	Write(disk string, off int, data []byte, done func(error))
+}
+
+// version identifies what one write has put into one block. No two are equal. 0 stands for any other content.
+type version uint64
+
+const magic = 0x6f70657261746f72
+
+func (v version) fill(block []byte) {
+	for i := 0; i < BlockSize; i += 16 {
+		binary.LittleEndian.PutUint64(block[i:], magic+uint64(i))
+		binary.LittleEndian.PutUint64(block[i+8:], uint64(v))
+	}
+}
+
+func versionOf(block []byte) version {
+	var want [BlockSize]byte
+	v := version(binary.LittleEndian.Uint64(block[8:]))
+	if v.fill(want[:]); !bytes.Equal(block[:BlockSize], want[:]) {
+		return 0
+	}
+	return v
+}
+
+// content lists the versions that a block may have: that of the last acknowledged write, and those of failed writes,
+// which may have taken effect. It is replaced, never modified.
+type content []version
+
+// image is what a disk or a snapshot should hold.
+type image struct {
+	name   string // DISK or DISK@SNAPSHOT
+	scheme string
+	blocks [diskBlocks]content
+	busy   [diskBlocks / chunkBlocks]bool // a command for the chunk is in flight
+}
+
+// misread is a block that a host could not read, or read with wrong content.
+type misread struct {
+	image *image
+	block int
+	want  content
+	got   version
+	err   error
+	asked bool // the operator had asked for older data or zeros
+}
+
+func (m misread) String() string {
+	got := fmt.Sprint("version ", m.got)
+	if m.err != nil {
+		got = m.err.Error()
+	}
+	return fmt.Sprintf("block %d of %s (%s) should have version %d, but a host gets %s", m.block, m.image.name, m.image.scheme, m.want, got)
+}
+
+// load writes and reads disks, and remembers what they should hold. It is safe for concurrent use.
+type load struct {
+	hosts Hosts
+
+	mu       sync.Mutex
+	rng      *rand.Rand
+	disks    []*image
+	last     version
+	paused   bool
+	inFlight int
+	asked    bool // see misread
+	misreads []misread
+}
+
+// locked calls f with the lock held.
+func (l *load) locked(f func()) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	f()
+}
+
+// tick begins one command at a random place, unless the load is paused. A command may fail, because the cluster may
+// be out of service.
+func (l *load) tick() {
+	l.mu.Lock()
+	d, block, n, write := pick(l.rng, l.disks...), l.rng.IntN(diskBlocks), 1, l.rng.IntN(3) > 0
+	if l.rng.IntN(8) == 0 {
+		block, n = block-block%chunkBlocks, chunkBlocks
+	}
+	chunk := block / chunkBlocks
+	if l.paused || d.busy[chunk] {
+		l.mu.Unlock()
+		return
+	}
+	d.busy[chunk] = true
+	l.inFlight++
+	l.mu.Unlock()
+	end := func(error) {
+		l.locked(func() { d.busy[chunk], l.inFlight = false, l.inFlight-1 })
+	}
+	if write {
+		l.write(d, block, n, end)
+		return
+	}
+	l.read(d, block, n, func(wrong []misread, err error) {
+		l.locked(func() { l.misreads = append(l.misreads, wrong...) })
+		end(err)
+	})
+}
+
+// write writes new versions to n blocks.
+func (l *load) write(d *image, block, n int, done func(error)) {
+	data, first := make([]byte, n*BlockSize), version(0)
+	l.locked(func() { first, l.last = l.last+1, l.last+version(n) })
+	for i := range n {
+		(first + version(i)).fill(data[i*BlockSize:])
+	}
+	l.hosts.Write(d.name, block*BlockSize, data, func(err error) {
+		l.locked(func() {
+			for i := range n {
+				if err == nil {
+					d.blocks[block+i] = nil
+				}
+				d.blocks[block+i] = append(slices.Clip(d.blocks[block+i]), first+version(i))
+			}
+		})
+		done(err)
+	})
+}
+
+// read reads n blocks of a disk, and passes on those that differ from the image.
+func (l *load) read(want *image, block, n int, done func([]misread, error)) {
+	l.hosts.Read(want.name, block*BlockSize, n*BlockSize, func(data []byte, err error) {
+		var wrong []misread
+		l.locked(func() {
+			for i := 0; i < n && err == nil; i++ {
+				if got := versionOf(data[i*BlockSize:]); !slices.Contains(want.blocks[block+i], got) {
+					wrong = append(wrong, misread{image: want, block: block + i, want: want.blocks[block+i], got: got, asked: l.asked})
+				}
+			}
+		})
+		done(wrong, err)
+	})
+}

@@ -1,0 +1,128 @@
+package operator
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Kind is a kind of failure.
+type Kind string
+
+const (
+	PowerOff      Kind = "loses power"
+	NodeLost      Kind = "is destroyed"
+	SystemLost    Kind = "loses its system disk"
+	DriveDies     Kind = "has a drive that fails"
+	DriveMissing  Kind = "restarts without a drive"
+	Rot           Kind = "has corrupt blocks"
+	Full          Kind = "has a drive that fills up"
+	NewAddress    Kind = "restarts at a new address"
+	SwapAddresses Kind = "swaps addresses with the next node"
+	WrongClock    Kind = "has a wrong clock"
+)
+
+// Kinds lists all kinds of failure.
+var Kinds = []Kind{PowerOff, NodeLost, SystemLost, DriveDies, DriveMissing, Rot, Full, NewAddress, SwapAddresses, WrongClock}
+
+// destroys reports whether a failure destroys data on the drives of its node.
+func (k Kind) destroys() bool {
+	return k == NodeLost || k == DriveDies || k == DriveMissing || k == Rot
+}
+
+// Failure is one failure of a plan.
+type Failure struct {
+	After time.Duration // since the previous failure, or since the background work began
+	Kind  Kind
+	Node  string
+	Other string // the second node of SwapAddresses
+	Brick int    // index among the node's initial bricks
+	Seed  uint64 // decides the details
+}
+
+// Disk is a disk of a plan.
+type Disk struct{ Name, Scheme string }
+
+// tolerance gives the number of nodes that a disk of each scheme can lose.
+var tolerance = map[string]int{"stripe": 0, "mirror": 1, "mirror3": 2, "parity:2+1": 1, "parity:2+2": 2, "parity:4+1": 1}
+
+// Plan describes a run.
+type Plan struct {
+	Seed          uint64
+	Nodes, Bricks int // the nodes are n1, n2 and so on; Bricks is the number of bricks of each
+	Disks         []Disk
+	Work          []string // commands that start background work just before the first failure
+	Failures      []Failure
+	// Scenario, if not nil, runs after the failures and before the operator.
+	Scenario func(*Script, World)
+}
+
+// NodeName returns the name of the node with an index, beginning at 0.
+func NodeName(i int) string { return fmt.Sprint("n", i+1) }
+
+// NewPlan returns the plan of a seed, with failures of the given kinds. At least one node keeps its system disk,
+// because otherwise no node can print a status.
+func NewPlan(seed uint64, kinds []Kind) Plan {
+	rng := rand.New(rand.NewPCG(seed, 25))
+	p := Plan{Seed: seed, Nodes: pick(rng, 2, 3, 3, 3, 3, 4, 4, 5), Bricks: pick(rng, 1, 1, 2)}
+	schemes := []string{"mirror", "stripe", "mirror3", "parity:2+1", "parity:2+1", "parity:2+2", "parity:4+1"}
+	p.Disks = []Disk{{"a", "mirror"}, {"b", pick(rng, schemes[:[]int{2: 2, 3: 5, 4: 6, 5: 7}[p.Nodes]]...)}}
+	node := func() string { return NodeName(rng.IntN(p.Nodes)) }
+	for _, work := range []struct {
+		possible bool
+		command  string
+	}{
+		{true, "snapshot delete a@first"},
+		{true, "snapshot delete b@first"},
+		{strings.HasPrefix(p.Disks[1].Scheme, "parity"), "disk seal b --no-wait"},
+		{p.Nodes == 5 && p.Disks[1].Scheme != "parity:4+1", "node drain " + node()},
+		{p.Bricks > 1, fmt.Sprint("brick drain ", node(), " ", rng.IntN(2))},
+		{rng.IntN(3) == 0, "node maintenance " + node() + " on"},
+		{rng.IntN(2) == 0, "scrub now"},
+		{rng.IntN(2) == 0, addNode},
+	} {
+		if rng.IntN(2) == 0 && work.possible {
+			p.Work = append(p.Work, work.command)
+		}
+	}
+	var gone []string // nodes that have lost their system disks
+	for want := 2 + rng.IntN(2); len(p.Failures) < want; {
+		i := rng.IntN(p.Nodes)
+		f := Failure{Kind: pick(rng, kinds...), Node: NodeName(i), Brick: rng.IntN(p.Bricks), Seed: rng.Uint64(),
+			After: time.Duration(rng.Int64N(int64(pick(rng, 10*time.Millisecond, time.Second, 8*time.Second))))}
+		if f.Kind == SwapAddresses {
+			f.Other = NodeName((i + 1) % p.Nodes)
+		}
+		fatal := f.Kind == NodeLost || f.Kind == SystemLost
+		if slices.Contains(gone, f.Node) || slices.Contains(gone, f.Other) || fatal && len(gone) == p.Nodes-1 {
+			continue
+		}
+		if p.Failures = append(p.Failures, f); fatal {
+			gone = append(gone, f.Node)
+		}
+	}
+	if rng.IntN(20) == 0 { // long enough for other nodes to take over the copies of a node that is down
+		p.Failures[1].After = 5*time.Minute + time.Duration(rng.Int64N(int64(10*time.Second)))
+	}
+	return p
+}
+
+// Fills reports whether the plan fills a brick of a node. A World makes such a drive small.
+func (p Plan) Fills(node string, brick int) bool {
+	return slices.ContainsFunc(p.Failures, func(f Failure) bool { return f.Kind == Full && f.Node == node && f.Brick == brick })
+}
+
+// addNode is the background work of rebalancing after another node has joined.
+const addNode = "setup"
+
+func pick[T any](rng *rand.Rand, from ...T) T { return from[rng.IntN(len(from))] }
+
+func (f Failure) String() string {
+	return fmt.Sprintf("after %v, %s %s (brick %d)", f.After.Round(time.Millisecond), f.Node, f.Kind, f.Brick)
+}
+
+func (p Plan) String() string {
+	return fmt.Sprintf("seed %d: %d nodes with %d bricks each, disks %v, work %q, failures %v", p.Seed, p.Nodes, p.Bricks, p.Disks, p.Work, p.Failures)
+}

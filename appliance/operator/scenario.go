@@ -1,0 +1,80 @@
+package operator
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"petal/appliance/api"
+)
+
+// Script runs the steps of a scenario: the mistakes and events that raise a condition which no failure of a plan
+// raises, and the parts of its fix that only a person can do. After a step has failed, it skips the others.
+type Script struct {
+	r   *run
+	Err error
+}
+
+// Do runs a step, unless an earlier one has failed.
+func (s *Script) Do(step func() error) {
+	if s.Err == nil {
+		s.Err = step()
+	}
+}
+
+// Petal runs petal with the given arguments at any node that can carry them out.
+func (s *Script) Petal(args string) {
+	s.Do(func() error {
+		_, err := s.r.petal(args)
+		s.r.forget(args)
+		return err
+	})
+}
+
+// On runs a command on the machine of a node, and ignores its exit status.
+func (s *Script) On(node, command string) {
+	s.Do(func() error {
+		result := s.r.Run(node, strings.Fields(command)...)
+		s.r.operator.Logf("scenario: %s$ %s: status %d %s", node, command, result.Status, strings.TrimSpace(result.Err))
+		return nil
+	})
+}
+
+// Inject causes a failure. It must not destroy data that the other nodes lack.
+func (s *Script) Inject(kind Kind, node string) {
+	s.Do(func() error { return s.r.Inject(Failure{Kind: kind, Node: node}) })
+}
+
+// Await waits until the status has a condition with a code.
+func (s *Script) Await(code string) {
+	s.Do(func() error {
+		var v view
+		err := s.r.until("the status shows "+code, func() bool {
+			s.r.Sleep(s.r.operator.Poll)
+			v = s.r.operator.look(true)
+			return slices.ContainsFunc(v.conditions, func(c api.Condition) bool { return c.Code == code })
+		})
+		if err != nil {
+			return fmt.Errorf("%w: %v", err, v)
+		}
+		return nil
+	})
+}
+
+// Fix runs the printed fixes that begin with a command, whatever their place in the order, until none is left.
+func (s *Script) Fix(command string) {
+	for found := true; found && s.Err == nil; {
+		v := s.r.operator.look(false)
+		found = slices.ContainsFunc(v.conditions, func(c api.Condition) bool {
+			i := slices.IndexFunc(c.Fixes, func(f api.Fix) bool { return strings.HasPrefix(f.Command, command) && s.r.operator.mayRun(v, c, f) })
+			if i >= 0 {
+				s.Err = s.r.operator.apply(v, c, c.Fixes[i])
+			}
+			return i >= 0
+		})
+	}
+}
+
+// ProcessCodes lists the conditions that need files, sockets or TLS, so that only real processes can raise them.
+var ProcessCodes = []string{"certificate-invalid", "config-ignored", "node-duplicate", "node-removed", "not-served", "notify-failing",
+	"reload-refused", "replication-failing", "replication-late"}

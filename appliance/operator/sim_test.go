@@ -1,0 +1,180 @@
+package operator
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/json"
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"os/signal"
+	"runtime"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"petal/appliance/health"
+)
+
+var (
+	seedFlag  = flag.Uint64("seed", 0, "run only this seed, and show what the operator does")
+	nodesFlag = flag.Bool("nodes", false, "with -seed: show the logs of the nodes, too")
+	firstFlag = flag.Uint64("first", 1, "the first seed of TestSoak")
+	countFlag = flag.Uint64("seeds", 1000, "the number of seeds of TestSoak")
+	childFlag = flag.Bool("child", false, "TestSoak runs its seeds in this process, and prints their results")
+)
+
+func TestMain(m *testing.M) {
+	// Commands that wait watch for signals. The goroutines for that must not start within a synctest bubble.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGUSR1)
+	debug.SetGCPercent(400)
+	os.Exit(m.Run())
+}
+
+var simTimeouts = Timeouts{Poll: time.Second, Safe: 5 * time.Second, Lossy: 15 * time.Second, GiveUp: 400 * time.Second}
+
+// result is the result of a simulated run.
+type result struct {
+	Outcome
+	Seed    uint64
+	Mark    uint64 // equal runs have equal marks
+	Virtual time.Duration
+	Error   string
+	Log     []string
+}
+
+// simulate carries out a plan in the simulator.
+func simulate(t *testing.T, p Plan, logf func(string, ...any)) (r result) {
+	defer runtime.GC() // Pebble pools channels, which must not leave their bubble; two collections empty every sync.Pool
+	defer runtime.GC()
+	if logf == nil {
+		logf = func(format string, args ...any) { r.Log = append(r.Log, fmt.Sprintf(format, args...)) }
+	}
+	synctest.Test(t, func(*testing.T) {
+		w := newSimWorld(p, logf, *nodesFlag)
+		outcome, err := Run(w, p, simTimeouts, logf)
+		r.Outcome, r.Seed, r.Mark, r.Virtual = outcome, p.Seed, w.lab.Mark(), w.Now()
+		if err != nil {
+			r.Error = err.Error()
+		}
+		w.close()
+	})
+	return r
+}
+
+// TestSeeds checks a few fixed seeds, or the one that -seed names.
+func TestSeeds(t *testing.T) {
+	if *seedFlag != 0 {
+		r := simulate(t, NewPlan(*seedFlag, Kinds), func(format string, args ...any) { fmt.Printf(format+"\n", args...) })
+		if t.Logf("%+v", r.Outcome); r.Error != "" {
+			t.Fatal(r.Error)
+		}
+		return
+	}
+	for _, seed := range []uint64{1, 2, 6, 24} {
+		if r := simulate(t, NewPlan(seed, Kinds), nil); r.Error != "" {
+			t.Errorf("%s\n%s", strings.Join(r.Log, "\n"), r.Error)
+		}
+	}
+}
+
+// TestSameSeedSameRun checks that a seed replays.
+func TestSameSeedSameRun(t *testing.T) {
+	a, b := simulate(t, NewPlan(7, Kinds), nil), simulate(t, NewPlan(7, Kinds), nil)
+	if a.Mark != b.Mark || !slices.Equal(a.Log, b.Log) {
+		t.Errorf("two runs differ:\n%s\n\n%s", strings.Join(a.Log, "\n"), strings.Join(b.Log, "\n"))
+	}
+}
+
+// TestSoak runs many seeds, in one process for each core. A process cannot run two simulations concurrently.
+func TestSoak(t *testing.T) {
+	if os.Getenv("PETAL_SOAK") == "" {
+		t.Skip("SKIPPED: set PETAL_SOAK to run 1,000 seeds")
+	}
+	if *childFlag {
+		for i := range *countFlag {
+			json.NewEncoder(os.Stdout).Encode(simulate(t, NewPlan(*firstFlag+i, Kinds), nil))
+		}
+		return
+	}
+	const batch = 20
+	var mu sync.Mutex
+	var all sync.WaitGroup
+	var results []result
+	next, end := *firstFlag, *firstFlag+*countFlag
+	for range runtime.GOMAXPROCS(0) {
+		all.Go(func() {
+			mu.Lock()
+			defer mu.Unlock()
+			for next < end {
+				first, last := next, min(next+batch, end)
+				for next = last; first < last; {
+					mu.Unlock()
+					some := runChild(first, last)
+					mu.Lock()
+					results, first = append(results, some...), first+uint64(len(some))
+					for _, r := range some {
+						if r.Error != "" {
+							t.Errorf("seed %d:\n%s\n%s", r.Seed, strings.Join(r.Log, "\n"), r.Error)
+						}
+					}
+				}
+			}
+		})
+	}
+	all.Wait()
+	summarize(t, append(results, runScenarios(t)...))
+}
+
+// runChild runs seeds in another process. If that crashes, the last result describes the crash.
+func runChild(first, end uint64) (results []result) {
+	cmd := exec.Command(os.Args[0], "-test.run=^TestSoak$", "-test.timeout=10m", "-child", fmt.Sprint("-first=", first), fmt.Sprint("-seeds=", end-first))
+	var errs bytes.Buffer
+	cmd.Env, cmd.Stderr, cmd.SysProcAttr = append(os.Environ(), "GOMAXPROCS=1"), &errs, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	out, err := cmd.Output()
+	lines := bufio.NewScanner(bytes.NewReader(out))
+	for lines.Buffer(nil, len(out)+1); lines.Scan(); {
+		var r result
+		if json.Unmarshal(lines.Bytes(), &r) == nil {
+			results = append(results, r)
+		}
+	}
+	if seed := first + uint64(len(results)); seed < end {
+		results = append(results, result{Seed: seed, Error: fmt.Sprintf("the simulation has crashed: %v\n%.3000s", err, &errs)})
+	}
+	return results
+}
+
+func summarize(t *testing.T, results []result) {
+	var failed []uint64
+	var fixes, lossy, hidden int
+	codes := map[string]int{}
+	for _, r := range results {
+		if r.Error != "" {
+			failed = append(failed, r.Seed)
+		}
+		fixes, lossy, hidden = fixes+r.Fixes, lossy+min(r.Lost, 1), hidden+min(r.Hidden, 1)
+		for code := range r.Codes {
+			codes[code]++
+		}
+	}
+	slices.Sort(failed)
+	t.Logf("%d runs with %d fixes; %d have lost blocks that had no good copy, and %d have needed an outdated copy; failed: %v",
+		len(results), fixes, lossy, hidden, failed)
+	for _, code := range health.Codes() {
+		switch n := codes[string(code)]; {
+		case n > 0:
+			t.Logf("%-24s raised and cleared in %d runs", code, n)
+		case slices.Contains(ProcessCodes, string(code)):
+			t.Logf("%-24s left to TestOperatorScenarios in package integration", code)
+		default:
+			t.Errorf("%-24s was not raised and cleared in any run", code)
+		}
+	}
+}

@@ -1,0 +1,172 @@
+package operator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"petal/appliance/config"
+	"petal/cluster"
+	"petal/cluster/job"
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+)
+
+// Run implements Site. It interprets the commands that touch a machine, with the functions of package cluster that
+// the real commands use, and passes all others to the CLI.
+func (w *simWorld) Run(node string, words ...string) Result {
+	m := w.machines[node]
+	if m == nil || m.Machine == nil {
+		return Result{Status: NoMachine, Err: "no route to host"}
+	}
+	var err error
+	switch line := Line(words); {
+	case line.Is("systemctl start petal"):
+		err = w.start(m)
+	case line.Is("systemctl stop petal"):
+		m.kill()
+	case line.Is("systemctl restart petal"):
+		m.kill()
+		err = w.start(m)
+	case line.Is("timedatectl set-ntp true"):
+		m.SetClock(0)
+	case line.Is("petal config peers"):
+		m.peers = config.Words(words[3:]...)
+	case line.Is("petal cluster token"): // there is no TLS, so the token only names the node to ask
+		if r := w.petal(m, []string{"petal", "scrub", "set", "--every", "14d"}); r.Status != 0 { // it needs a quorum, too
+			return r
+		}
+		return Result{Out: fmt.Sprintf(`{"token": %q}`, node)}
+	case line.Is("petal disk create"):
+		err = w.createDisk(m, line)
+	case line.Is("petal setup"):
+		err = w.setup(m, line)
+	case line.Is("petal cluster recover"):
+		err = w.recover(m, line)
+	case line.Is("petal brick add --drive"), line.Is("petal brick replace"):
+		err = w.changeBricks(m, line)
+	case line.Is("petal brick remove"): // the real command also takes the brick out of petal.toml
+		r := w.petal(m, words)
+		if m.running() && !slices.ContainsFunc(m.Node().State().Node(m.Node().Self()).AllBricks(), func(b meta.Brick) bool { return b.Path == words[4] }) {
+			m.paths = slices.DeleteFunc(slices.Clone(m.paths), func(p string) bool { return p == words[4] })
+			m.Node().AddBricksIn(brickOptions(m.paths), m.BrickEnv)
+		}
+		return r
+	case line.Is("petal") && !line.Is("petal serve") && !line.Is("petal witness") && !line.Is("petal brick add"):
+		return w.petal(m, words)
+	default:
+		return Result{Status: Misuse, Err: "command not found"}
+	}
+	if err != nil {
+		return Result{Status: 1, Err: fmt.Sprintf("%v (%s)", err, meta.HintOf(err))}
+	}
+	return Result{}
+}
+
+// wait advances the simulation until an operation has completed.
+func wait[T any](w *simWorld, begin func(done func(T, error))) (result T, err error) {
+	w.block(func(ctx context.Context) { result, err = job.Wait(ctx, begin) })
+	return result, err
+}
+
+// createDisk creates a disk of a plan. It has 16 links instead of 128, which makes a run several times cheaper.
+func (w *simWorld) createDisk(m *simMachine, line Line) error {
+	name := line[3]
+	id := meta.ID{name[0]}
+	size, err := config.ParseSize(line.Flag("--size"))
+	if err != nil {
+		return err
+	}
+	cmd := meta.Command(&metapb.CreateDisk{Id: id[:], Name: name, Size: size, BlockSize: BlockSize, Scheme: line.Flag("--scheme"),
+		Links: 16, AutoLun: true, Target: "iqn.2026-11.petal:" + name})
+	_, err = wait(w, func(done func(*meta.State, error)) { m.Node().ProposeAsync(cmd, done) })
+	return err
+}
+
+func (w *simWorld) setup(m *simMachine, line Line) error {
+	member := w.machines[line.Flag("--token")]
+	if !member.running() {
+		return errors.New("the node that has created the token does not answer")
+	}
+	opt := w.options(m)
+	opt.Bricks, opt.AcceptLoss = brickOptions(m.mounted()), line.Has("--accept-loss")
+	env := m.Env(opt)
+	request := cluster.JoinRequest{Name: m.name, Addresses: []string{m.address}, Release: meta.Release, Times: 1000}
+	if name := line.Flag("--replace"); name != "" {
+		var err error
+		if request.Replace, err = cluster.PlanReplacement(opt, env, member.Node().State().ClusterID(), name); err != nil {
+			return err
+		}
+	}
+	answer, err := wait(w, func(done func(cluster.JoinAnswer, error)) { member.Node().AddMember(request, done) })
+	switch {
+	case err != nil:
+	case request.Replace != nil:
+		err = request.Replace.Save(opt, env, answer)
+	default:
+		err = cluster.SaveMembership(env, answer)
+	}
+	if err != nil {
+		return err
+	}
+	m.paths = m.mounted()
+	return w.start(m)
+}
+
+func (w *simWorld) recover(m *simMachine, line Line) error {
+	if m.running() || !line.Has("--accept-loss") {
+		return errors.New("the node runs, or nobody has confirmed")
+	}
+	opt := w.options(m)
+	r, err := cluster.OpenRecoveryWith(opt, m.Env(opt), config.Words(line.Flag("--keep")), config.Words(line.Flag("--replace"))...)
+	if err != nil {
+		return err
+	}
+	for _, name := range r.Lost { // as the real command finds out by connecting to them
+		if lost := w.machines[name]; lost.running() && m.Knows(lost.address) {
+			r.Answer = append(r.Answer, name)
+		}
+	}
+	return errors.Join(r.Do("the operator"), r.Close())
+}
+
+// changeBricks interprets `petal brick add` and `petal brick replace`. A drive is already formatted and mounted.
+func (w *simWorld) changeBricks(m *simMachine, line Line) error {
+	if !m.running() || !m.Node().Started() {
+		return errors.New("the node does not serve")
+	}
+	node, path, before := m.Node(), line.Flag("--drive"), m.paths
+	reload := func(paths []string) {
+		m.paths = paths
+		node.AddBricksIn(brickOptions(paths), m.BrickEnv)
+	}
+	poll := func(step func() (bool, error)) error {
+		for end := w.Now() + commandLimit; w.Now() < end && m.running(); w.Sleep(200 * time.Millisecond) {
+			if done, err := step(); done || err != nil {
+				return err
+			}
+		}
+		return errors.New("interrupted")
+	}
+	reload(append(slices.Clip(before), path))
+	err := poll(func() (bool, error) {
+		bricks := node.Status().Bricks
+		at := slices.IndexFunc(bricks, func(b cluster.BrickStatus) bool { return b.Path == path })
+		if at < 0 || errors.Is(bricks[at].Failed, cluster.ErrOpening) {
+			return false, nil
+		}
+		return true, bricks[at].Failed
+	})
+	if err != nil || line.Is("petal brick add") {
+		return err
+	}
+	r := cluster.BrickReplacement{Old: line[3], New: path, AcceptLoss: line.Has("--accept-loss")}
+	err = poll(func() (bool, error) { return wait(w, func(done func(bool, error)) { node.ReplaceBrick(r, done) }) })
+	if err == nil {
+		reload(slices.DeleteFunc(slices.Clone(m.paths), func(p string) bool { return p == r.Old }))
+		m.Unplug(r.Old)
+	}
+	return err
+}

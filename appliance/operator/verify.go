@@ -1,0 +1,139 @@
+package operator
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+)
+
+func (r *run) verify() error { return r.verifyImages(r.snapshots, r.load.disks) }
+
+// verifyImages reads every block of some snapshots and disks, and overwrites the blocks of disks that are lost, as a restore
+// from a backup would. It reads a snapshot through a clone.
+func (r *run) verifyImages(snapshots, disks []*image) error {
+	r.load.locked(func() { r.load.paused = true })
+	defer r.load.locked(func() { r.load.paused = false })
+	err := r.until("the commands of hosts end", func() (idle bool) {
+		r.load.locked(func() { idle = r.load.inFlight == 0 })
+		return idle
+	})
+	if err != nil {
+		return err
+	}
+	for _, x := range snapshots {
+		r.clones++
+		clone := &image{name: fmt.Sprint("clone", r.clones), scheme: x.scheme, blocks: x.blocks}
+		if _, err := r.petal("snapshot clone " + x.name + " " + clone.name + " --open"); err != nil {
+			return err
+		}
+		if err := r.verifyDisk(clone); err != nil {
+			return fmt.Errorf("snapshot %s: %w", x.name, err)
+		}
+		if _, err := r.petal("disk delete " + clone.name + " --force"); err != nil {
+			return err
+		}
+	}
+	for _, d := range disks {
+		if err := r.verifyDisk(d); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// verifyDisk reads a disk, checks that its lost blocks had no good copy, and overwrites them.
+//
+// Petal cannot know which blocks of an outdated copy are still current, so it serves them only on request. If blocks
+// are unreadable although a copy of them survived, verifyDisk makes that request, and they must then be correct.
+func (r *run) verifyDisk(d *image) error {
+	wrong, err := r.readAll(d)
+	if err != nil {
+		return err
+	}
+	var hidden []misread
+	var lost []int
+	for _, m := range wrong {
+		if must, err := r.oracle.mustSurvive(m); err == nil && must && m.err != nil {
+			hidden = append(hidden, m)
+			continue
+		}
+		if err := r.excuse(m); err != nil {
+			return err
+		}
+		lost = append(lost, m.block)
+	}
+	for r.Lost += len(lost); len(lost) > 0; {
+		n := 1
+		for n < len(lost) && lost[n] == lost[0]+n && lost[n]%chunkBlocks != 0 {
+			n++
+		}
+		if err := r.write(d, lost[0], n); err != nil {
+			return err
+		}
+		lost = lost[n:]
+	}
+	if len(hidden) == 0 {
+		return nil
+	}
+	r.Hidden += len(hidden)
+	r.operator.Logf("%d blocks of %s are unreadable although a copy survived: asking for older data", len(hidden), d.name)
+	if _, err := r.petal("disk set " + d.name + " --clear-loss"); err != nil {
+		return errors.Join(r.excuse(hidden[0]), err)
+	}
+	if wrong, err = r.readAll(d); len(wrong) > 0 {
+		return fmt.Errorf("a good copy existed, but %v (and %d more)", wrong[0], len(wrong)-1)
+	}
+	return err
+}
+
+// readAll returns the blocks of a disk that are unreadable or wrong.
+func (r *run) readAll(want *image) (all []misread, err error) {
+	var read func(block, n int) error
+	read = func(block, n int) error {
+		var wrong []misread
+		err := r.insist(fmt.Sprintf("a read of block %d of %s", block, want.name), func(done func(error)) {
+			r.load.read(want, block, n, func(w []misread, err error) {
+				wrong = w
+				done(err)
+			})
+		})
+		switch {
+		case !errors.Is(err, ErrMedium):
+			all = append(all, wrong...)
+			return err
+		case n == 1:
+			all = append(all, misread{image: want, block: block, want: want.blocks[block], err: err})
+			return nil
+		}
+		return errors.Join(read(block, n/2), read(block+n/2, n/2))
+	}
+	for block := 0; block < diskBlocks && err == nil; block += chunkBlocks {
+		err = read(block, chunkBlocks)
+	}
+	return all, err
+}
+
+// excuse returns an error unless a block was allowed to be lost, and to be read as it was.
+func (r *run) excuse(m misread) error {
+	switch must, err := r.oracle.mustSurvive(m); {
+	case err != nil:
+		return err
+	case must:
+		return fmt.Errorf("a good copy existed, but %v", m)
+	case m.err == nil && !m.asked:
+		return fmt.Errorf("a lost block does not read as MEDIUM ERROR: %v", m)
+	}
+	return nil
+}
+
+// judge checks the wrong data that hosts have read during the run.
+func (r *run) judge() error {
+	var all []misread
+	r.load.locked(func() { r.load.paused, all = true, slices.Clone(r.load.misreads) })
+	for _, m := range all {
+		if err := r.excuse(m); err != nil {
+			return err
+		}
+	}
+	return nil
+}
