@@ -58,13 +58,14 @@ func TestScaleChangeKeepsLeases(t *testing.T) {
 	}
 }
 
-// TestOldLeaseOutlastsScale lowers the scale while a node with a long lease is isolated. That node must not be
-// excluded while it serves, neither by the same leader nor by a new one.
+// TestOldLeaseOutlastsScale checks that an isolated node is not excluded while it has a lease from before the scale
+// was lowered, neither by the same leader nor by a new one.
 func TestOldLeaseOutlastsScale(t *testing.T) {
 	for _, newLeader := range []bool{false, true} {
 		w := scaledWorld(t, 32)
 		lead := w.leader()
 		away := lead%3 + 1
+		w.sameState() // the oracle needs the node to know the disk
 		w.isolate(away, true)
 		w.setScale(times.MinScale)
 		w.awaitScales(times.Scales{Current: times.MinScale, Former: 1000})
@@ -73,7 +74,14 @@ func TestOldLeaseOutlastsScale(t *testing.T) {
 			w.open(lead)
 			w.restarted()
 		}
+		h := w.hosts[away]
+		if left := h.until - h.Now(); left < 4*times.Default().At(times.MinScale).Guard {
+			t.Fatalf("only %v of the old lease remain, which the new guard time might cover", left)
+		}
 		w.until(time.Minute, "the node is excluded", func() bool { return !w.state().Node(away).Down.IsZero() })
+		if h.leased() {
+			t.Errorf("the node is excluded with %v of its lease left; new leader: %t", h.until-h.Now(), newLeader)
+		}
 		w.awaitScales(times.Scales{Current: times.MinScale})
 	}
 }
