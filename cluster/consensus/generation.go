@@ -22,11 +22,12 @@ func counts(s *meta.State, id placement.NodeID, generation uint64) bool {
 	return generation == node.Generation && !node.Evicting
 }
 
-// ignores reports whether a node with the state s drops all messages of a machine. A machine that s does not know
-// yet is not ignored, because it may be the leader that brings the node up to date.
-func ignores(s *meta.State, id placement.NodeID, generation uint64) bool {
-	node := s.Node(id)
-	return node != nil && generation <= node.Generation && !counts(s, id, generation)
+// ignores reports whether g drops all messages of a machine. Every node ignores a replaced machine. Only the leader
+// ignores the new machine until the old one has left raft, because another node's state may be out of date, and the
+// new machine may be the leader that updates it.
+func ignores(g *Group, id placement.NodeID, generation uint64) bool {
+	node := g.view.Node(id)
+	return node != nil && (generation < node.Generation || generation == node.Generation && node.Evicting && g.isLeader())
 }
 
 // isAnswer reports whether raft counts a message towards a quorum.
@@ -47,7 +48,7 @@ func certifyDead(g *Group, p *metapb.Proposal) error {
 		return nil // applying the command refuses it
 	}
 	last, heard := g.heard[node.ID]
-	if node.ID == g.cfg.Self || !g.leaseExpired(node.ID) || heard && g.now()-last < g.cfg.Times.Current().Election {
+	if node.ID == g.cfg.Self || !g.leaseExpired(node.ID) || heard && g.now()-last < g.cfg.Times.Election {
 		return refuse(meta.ErrNotYet, "", "node "+node.Name+" is up, and only a dead node can be replaced",
 			"check the name; to move "+node.Name+" to this machine, stop it first (`systemctl stop petal`); to add this machine, leave out --replace")
 	}

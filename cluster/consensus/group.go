@@ -245,7 +245,7 @@ func (g *Group) Receive(from placement.NodeID, body []byte) {
 		return
 	}
 	g.enter(func() {
-		if !ignores(g.view, from, m.Generation) {
+		if !ignores(g, from, m.Generation) {
 			g.heard[from] = g.now()
 			g.receive(from, &m)
 		}

@@ -75,6 +75,7 @@ type host struct {
 	index       uint64        // index from which the lease is valid
 	lapses      int
 	incarnation uint64
+	generation  uint64
 	starting    bool
 	applied     *meta.State // the state that the watchers last saw
 	healthy     bool
@@ -260,7 +261,7 @@ func (w *world) open(id placement.NodeID) *host {
 }
 
 func (w *world) config(h *host) Config {
-	return Config{FS: h.fs, Dir: "meta", Self: h.id, Clock: h, Times: w.times, Transport: h, Manual: true,
+	return Config{FS: h.fs, Dir: "meta", Self: h.id, Generation: h.generation, Clock: h, Times: w.times, Transport: h, Manual: true,
 		Rand:    rand.New(rand.NewPCG(w.rnd.Uint64(), uint64(h.id))),
 		Wall:    func() time.Time { return time.Unix(1_800_000_000, 0).Add(h.Now() + h.jump) },
 		Healthy: func() bool { return h.healthy },

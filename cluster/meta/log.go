@@ -58,6 +58,9 @@ func (s *State) ApplyEntry(term, index uint64, data []byte) (n *State, p *metapb
 	if !fresh {
 		return keep(s), p, ErrDuplicate
 	}
+	if v := s.nodes[placement.NodeID(p.Origin)]; v != nil && v.Evicting { // the leader accepted it before it applied the replacement
+		return keep(s), p, refuse(ErrStale, namedNodeThing(v.Name), "another machine has taken its place", "")
+	}
 	n, err = apply(s, p.Command)
 	if err != nil {
 		n = s.clone()

@@ -15,14 +15,14 @@ import (
 //
 //	ReplaceNode --> Evicting --> removed from raft --> added as a learner --> starts --> may become a voter
 //	(new Generation)  |
-//	                  all messages of the node are ignored
+//	                  the node's commands are refused, and its votes are not counted
 //
 // Every message between nodes carries the sender's generation, by which the old machine is refused permanently.
 
 // Awaited reports whether a machine has taken the node's place and has not started yet.
 func (v *Node) Awaited() bool { return v.Generation != 0 && v.Incarnation == v.Generation }
 
-// nextGeneration disowns the node's machine. v must be a modifiable copy.
+// nextGeneration makes the cluster refuse the node's present machine. v must be a modifiable copy.
 func (v *Node) nextGeneration() {
 	v.Incarnation++
 	v.Generation = v.Incarnation
@@ -126,12 +126,8 @@ func checkReplacement(n *State, c *metapb.ReplaceNode, old *Node) error {
 // checkBricksFollow refuses bricks that have seen changes of the cluster state which the cluster has lost. The
 // start checks that in more detail, but by then the replacement has taken effect.
 func checkBricksFollow(n *State, c *metapb.ReplaceNode, old *Node) error {
-	newer := c.Reached > n.index
-	if len(n.recovered) > 0 {
-		r := n.recovered[len(n.recovered)-1]
-		newer = newer || c.Reached > r.Index && c.Reached < r.Index+leapIndex
-	}
-	if !newer {
+	lostBy := func(r Recovered) bool { return c.Reached > r.Index && c.Reached < r.Index+leapIndex }
+	if c.Reached <= n.index && !slices.ContainsFunc(n.recovered, lostBy) {
 		return nil
 	}
 	return refuse(ErrOld, "the cluster state", fmt.Sprintf("the bricks of %s have seen changes that the other nodes lack, and may hold later writes", old.Name),
