@@ -45,6 +45,8 @@ type Peer struct {
 	Addresses []string // host:port
 	// Generation is the node's meta.Node.Generation. The transport refuses machines of earlier generations.
 	Generation uint64 `json:",omitempty"`
+	// PublicKey identifies the node to a machine that has joined and has no cluster state yet.
+	PublicKey []byte `json:",omitempty"`
 }
 
 // Transport carries messages between nodes. Its methods never block and never call the Handler.

@@ -102,7 +102,7 @@ func (n *Node) AddMember(r JoinRequest, done func(JoinAnswer, error)) {
 func peersOf(s *meta.State, self placement.NodeID) (out []Peer) {
 	for _, node := range s.Nodes() {
 		if node.ID != self {
-			out = append(out, Peer{Node: node.ID, Name: node.Name, Addresses: node.Addresses, Generation: node.Generation})
+			out = append(out, Peer{Node: node.ID, Name: node.Name, Addresses: node.Addresses, Generation: node.Generation, PublicKey: s.PublicKey(node.ID)})
 		}
 	}
 	return out
@@ -211,7 +211,7 @@ func requestMembership(ctx context.Context, opt *Options, t peer.Token, r *Repla
 		return nil, a, fmt.Errorf("cluster: the answer has a key of %d bytes", len(answer.SealKey))
 	}
 	for _, p := range answer.Members {
-		a.Peers = append(a.Peers, Peer{Node: p.Node, Name: p.Name, Addresses: p.Addrs, Generation: p.Generation})
+		a.Peers = append(a.Peers, Peer{Node: p.Node, Name: p.Name, Addresses: p.Addrs, Generation: p.Generation, PublicKey: p.PublicKey})
 	}
 	own, err = pki.NewIdentity(key, answer.Cert, answer.Authority)
 	return own, a, err
@@ -293,7 +293,7 @@ func (j joiner) Join(ctx context.Context, secret [16]byte, q *peer.JoinRequest) 
 	}
 	answer := &peer.JoinAnswer{Node: x.Node, Cert: cert, Authority: a.CertPEM(), SealKey: x.Key[:], Generation: x.Generation}
 	for _, p := range x.Peers {
-		answer.Members = append(answer.Members, peer.Peer{Node: p.Node, Addrs: p.Addresses, Name: p.Name, Generation: p.Generation})
+		answer.Members = append(answer.Members, peer.Peer{Node: p.Node, Addrs: p.Addresses, Name: p.Name, Generation: p.Generation, PublicKey: p.PublicKey})
 	}
 	return answer, nil
 }

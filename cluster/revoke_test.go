@@ -110,6 +110,25 @@ func TestRevoke(t *testing.T) {
 	wantSecrets(t, c.nodes[2])
 }
 
+// TestKeysChangeBeforeFirstStart checks that a machine can start although the authority has been replaced since it
+// joined.
+func TestKeysChangeBeforeFirstStart(t *testing.T) {
+	c := newTestCluster(t, 2)
+	ctx, one := t.Context(), c.nodes[0]
+	eventually(t, one, func(s *meta.State) bool { return s.PublicKey(1) != nil })
+	token, _, err := one.Trust.CreateToken(ctx, time.Hour, 1)
+	if err := errors.Join(err, c.nodes[1].Close(ctx)); err != nil {
+		t.Fatal(err)
+	}
+	c.opts[1].Dir, c.opts[1].Listener = t.TempDir(), listen(t, 1)
+	if err := Replace(ctx, c.opts[1], token, "n2"); err != nil {
+		t.Fatal(err)
+	}
+	revoke(t, one)
+	c.start(1)
+	wantSecrets(t, c.nodes[1])
+}
+
 // TestReplacedMachineKnowsNothing checks that the replacement of a machine is followed by new keys as soon as no
 // join token can be used, and that access tokens survive that.
 func TestReplacedMachineKnowsNothing(t *testing.T) {

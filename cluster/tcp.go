@@ -44,7 +44,7 @@ func transportOf(opt *Options, id *identity) func(placement.NodeID, Handler) (Tr
 		}
 		n := h.(*Node)
 		if own != nil {
-			own.Known = func(id placement.NodeID) []byte { return n.State().PublicKey(id) }
+			own.Known = func(node placement.NodeID) []byte { return knownKey(n.State(), id, node) }
 		}
 		o := peer.Options{
 			Cluster: id.Cluster, Self: self, Generation: n.generation, Release: releaseText(opt.Version), TLS: own,
@@ -74,6 +74,15 @@ func transportOf(opt *Options, id *identity) func(placement.NodeID, Handler) (Tr
 		}
 		return &tcp{p, own, opt.Peers}, nil
 	}
+}
+
+// knownKey returns the public key of a member, or nil. Until the first cluster state arrives, it uses the keys that
+// this node received when it joined, because the authority may have been replaced since.
+func knownKey(s *meta.State, id *identity, node placement.NodeID) []byte {
+	if at := slices.IndexFunc(id.Peers, func(p Peer) bool { return p.Node == node }); at >= 0 && s.ClusterID() == (meta.ID{}) {
+		return id.Peers[at].PublicKey
+	}
+	return s.PublicKey(node)
 }
 
 // releaseText returns the text that a node announces when it connects: the release, a space and the version.

@@ -210,9 +210,9 @@ func replaceable(s *meta.State, now time.Time) bool {
 }
 
 // expectsNodes reports whether a join token can still be used, or a machine has joined but not started. Such a
-// machine has no cluster state, and trusts only the present authority.
+// machine may have to repeat its request, and a new authority ends all join tokens.
 func expectsNodes(s *meta.State, now time.Time) bool {
-	return slices.ContainsFunc(s.Tokens(), func(t meta.Token) bool { return t.UsesLeft > 0 && now.Before(t.Expires) }) ||
+	return slices.ContainsFunc(s.Tokens(), func(t meta.Token) bool { return t.Usable(now) }) ||
 		slices.ContainsFunc(s.Nodes(), func(node *meta.Node) bool { return node.Incarnation == 0 || node.Awaited() })
 }
 

@@ -29,14 +29,14 @@ func (a tokens) Revoke(ctx context.Context, r api.Revoke) (api.Revocation, error
 
 func (a tokens) describeRevocation(s *meta.State) api.Revocation {
 	out := api.Revocation{AccessTokens: []api.Access{}, CHAPTargets: []string{}, CHAPDisks: []string{}, Replications: []string{}, Absent: []string{},
-		Unstarted: []string{}, Discovery: s.Discovery().Enabled()}
+		Discovery: s.Discovery().Enabled()}
 	for _, t := range s.Access() {
 		if x := a.describeAccess(t); x.State == "good" {
 			out.AccessTokens = append(out.AccessTokens, x)
 		}
 	}
 	for _, t := range s.Tokens() {
-		if t.UsesLeft > 0 && time.Now().Before(t.Expires) {
+		if t.Usable(time.Now()) {
 			out.JoinTokens++
 		}
 	}
@@ -54,9 +54,7 @@ func (a tokens) describeRevocation(s *meta.State) api.Revocation {
 		out.Replications = append(out.Replications, s.DiskByID(r.Disks[0]).Name)
 	}
 	for _, node := range s.Nodes() {
-		if node.Incarnation == 0 || node.Awaited() {
-			out.Unstarted = append(out.Unstarted, node.Name)
-		} else if !node.Down.IsZero() || a.node.Silent(node.ID) {
+		if node.Incarnation == 0 || node.Awaited() || !node.Down.IsZero() || a.node.Silent(node.ID) {
 			out.Absent = append(out.Absent, node.Name)
 		}
 	}

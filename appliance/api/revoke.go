@@ -17,7 +17,6 @@ type Revocation struct {
 	Discovery    bool     `json:"discovery_chap" doc:"the CHAP secret of discovery must be changed"`
 	Replications []string `json:"replications" doc:"the first disk of each replication whose token must be replaced in the other cluster"`
 	Absent       []string `json:"absent_nodes" doc:"members that are not up; they get the new keys when they return"`
-	Unstarted    []string `json:"unstarted_nodes" doc:"members whose machines have joined but not started; they must join again"`
 }
 
 // Revoke replaces the cluster's certificate authority and the key of its secrets, and deletes all access

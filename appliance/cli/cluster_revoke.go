@@ -54,9 +54,6 @@ func showRevocation(w io.Writer, r api.Revocation) {
 		fmt.Fprintf(w, "\nWARNING: members that are not up get the new keys when they return: %s.\n"+
 			"If one of them was stolen, remove or replace it, and then revoke again.\n", phrase.And(r.Absent))
 	}
-	if len(r.Unstarted) > 0 {
-		fmt.Fprintf(w, "\nWARNING: machines that have joined but never started must join again, with an empty directory: %s.\n", phrase.And(r.Unstarted))
-	}
 	if len(r.AccessTokens) > 0 {
 		fmt.Fprintln(w, "\nCreate the tokens that you recognize again, and give them to their users, such as Kubernetes and other clusters:")
 		for _, t := range r.AccessTokens {
@@ -70,11 +67,12 @@ func showRevocation(w io.Writer, r api.Revocation) {
 		}
 	}
 	list("the CHAP secrets of %s (`petal target chap`), and those on their hosts", r.CHAPTargets)
-	list("the CHAP secrets that %s will bring into the next target", r.CHAPDisks)
+	list("the CHAP secrets that are kept for %s, which no target exports at present", r.CHAPDisks)
 	if r.Discovery {
 		fmt.Fprintln(w, "  the CHAP secret of discovery (`petal target chap --discovery`)")
 	}
 	list("the tokens for the replication of %s: replace them in the other cluster, and repeat `petal replicate set`", r.Replications)
 	fmt.Fprintln(w, "  the webhook URL, the mail password and the key of admin.certificate, if petal.toml has them")
-	fmt.Fprintln(w, "\nThen look for strangers in `petal node list` and `petal replicate list`, and make a new backup of each node's directory.")
+	fmt.Fprintln(w, "\nThen check `petal node list`, `petal access list` and `petal replicate list` for entries that you do not recognize,\n"+
+		"and make a new backup of each node's directory.")
 }

@@ -104,7 +104,8 @@ func TimeoutNote(c config.Time) string {
 		return ""
 	}
 	return fmt.Sprintf("with these times initiators must keep commands for %v after a path is lost: "+
-		"open-iscsi's replacement_timeout and multipathd's fast_io_fail_tmo (5 s by default) must be at least that long", d)
+		"open-iscsi's replacement_timeout and multipathd's fast_io_fail_tmo (5 s by default) must be at least that long; "+
+		"if the cluster has another time scale, `petal cluster status` shows the time that applies", d)
 }
 
 // fields returns the intervals in the order of config.TimeNames.

@@ -165,6 +165,9 @@ type Token struct {
 	UsedBy   string // comma-separated names of the nodes that have used it
 }
 
+// Usable reports whether another node can join with the token.
+func (t Token) Usable(now time.Time) bool { return t.UsesLeft > 0 && now.Before(t.Expires) }
+
 // Tokens returns all join tokens, including used and expired ones, oldest first.
 func (s *State) Tokens() []Token {
 	return slices.SortedFunc(maps.Values(s.tokens), func(a, b Token) int {

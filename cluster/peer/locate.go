@@ -13,7 +13,7 @@ import (
 
 // locateAlways finds members that have swapped or rotated their addresses. The cluster state records a new
 // address only when a majority is connected, so the nodes must find each other without it. While a member is
-// not connected, locateAlways asks who answers at the other addresses that the cluster has recorded.
+// not connected, locateAlways asks which node answers at the other addresses that the cluster has recorded.
 func locateAlways(p *Peers) {
 	for {
 		tick := make(chan struct{})

@@ -38,6 +38,7 @@ type Peer struct {
 	Name  string           // for the log
 	// Generation increases when another machine takes the node's place. Earlier machines are refused.
 	Generation uint64 `json:",omitempty"`
+	PublicKey  []byte `json:",omitempty"` // of the node's certificate; set only in a JoinAnswer
 }
 
 // Options configures New. Cluster, Self, Pool and Handler are required, as is TLS unless Plain is set.
