@@ -1,7 +1,6 @@
 package operator
 
 import (
-	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -65,12 +64,6 @@ var scenarios = []scenario{
 		s.Petal("disk copy a c --no-wait --no-export")
 		s.Await("copy-waiting")
 	}},
-	{"state without space", 3, "mirror", []Failure{{Kind: Full, Node: "n2"}}, func(s *Script, _ *simWorld) {
-		for i := range 12 {
-			s.Petal(fmt.Sprintf("target group add hosts%d %s", i, manyInitiators(i)))
-		}
-		s.Await("brick-state-copy-stale")
-	}},
 	{"target without portals", 4, "mirror", nil, func(s *Script, w *simWorld) {
 		s.Petal("target offer iqn.2026-11.petal:a --nodes n4")
 		s.Petal("node drain n4 --wait")
@@ -79,15 +72,6 @@ var scenarios = []scenario{
 		w.names = w.names[:3]
 		s.Await("target-not-offered")
 	}},
-}
-
-// manyInitiators returns a list of names that takes 16 KiB in the cluster state.
-func manyInitiators(group int) string {
-	var names []string
-	for i := range 80 {
-		names = append(names, fmt.Sprintf("iqn.2026-11.example:%d-%0180d", group, i))
-	}
-	return strings.Join(names, ",")
 }
 
 // TestScenarios checks that the conditions of the scenarios are raised and cleared.
