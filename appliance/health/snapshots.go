@@ -31,7 +31,7 @@ func (j Disks) OfSnapshot(x *meta.Snapshot) string {
 // snapshotSet is a list of snapshots, sorted by disk.
 type snapshotSet []*meta.Snapshot
 
-// separateSnapshots returns the snapshots whose health is not that of their disks. It omits those with gaps,
+// separateSnapshots returns the snapshots whose health can differ from that of their disks. It omits those with gaps,
 // which checkGaps reports.
 func separateSnapshots(j Disks) snapshotSet {
 	return slices.DeleteFunc(meta.Unconverted(j.s), func(x *meta.Snapshot) bool {
@@ -142,12 +142,12 @@ func (all snapshotSet) condition(j Disks, d *meta.Disk, state string) api.Condit
 	case slices.ContainsFunc(all, func(x *meta.Snapshot) bool { return x.LostSince.IsZero() }):
 		return snapshotLost.of(subject, which+because, append(fixes, all.deletion(j.s))...)
 	}
-	return snapshotLost.of(subject, which+phrase.Pick(len(all), " has", " have")+" permanently lost data, and so would a clone or a rollback",
+	return snapshotLost.of(subject, which+phrase.Pick(len(all), " has", " have")+" permanently lost data; a clone or a rollback would lack the same data",
 		all.deletion(j.s))
 }
 
-// SnapshotObstacle returns why snapshots from before a change of scheme keep a node from becoming empty, and
-// the ways out. why is "" if no such snapshot does.
+// SnapshotObstacle returns why snapshots from before a change of scheme prevent the drain of a node, and
+// the possible fixes. why is "" if no such snapshot does.
 func SnapshotObstacle(s *meta.State, node *meta.Node, now time.Time) (why string, fixes []api.Fix) {
 	j := NewDisks(s, true)
 	return separateSnapshots(j).obstacle(j, node, now)

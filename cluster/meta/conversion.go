@@ -9,7 +9,7 @@ import (
 	"petal/placement"
 )
 
-// A conversion is a copy that replaces a disk and takes the disk's snapshots along. It copies the snapshots in
+// A conversion is a copy that replaces both a disk and its snapshots. It copies the snapshots in
 // the order of their creation, each as its differences from an earlier one. Each copied snapshot becomes a
 // snapshot of the copy with the same name, called its twin. At the switch, the snapshots take over the epochs
 // of their twins. See docs/internals/protocol.md, Converting snapshots.
@@ -42,7 +42,7 @@ func (x *Snapshot) CommonEpoch(s *State, other *Snapshot) placement.Epoch {
 	return a
 }
 
-// Unconverted returns the snapshots that are in another family than their disks or have lost data, sorted by
+// Unconverted returns the snapshots that have lost data or are not in their disks' families, sorted by
 // disk and name. It omits internal snapshots.
 func Unconverted(s *State) (out []*Snapshot) {
 	var d *Disk
@@ -62,7 +62,7 @@ func (d *Disk) converts(disk ID) bool {
 	return d != nil && d.Copy != nil && d.Copy.Conversion != nil && d.Copy.Of == disk
 }
 
-// beginConversion makes a conversion of the new copy d. The copy must be as large as the largest snapshot.
+// beginConversion turns the new copy d into a conversion. The copy must be as large as the largest snapshot.
 func beginConversion(n *State, d *Disk) {
 	d.Copy.Conversion = &Conversion{}
 	for _, x := range n.Snapshots(d.Copy.Of) {
@@ -71,7 +71,7 @@ func beginConversion(n *State, d *Disk) {
 }
 
 // advanceConversion records that the snapshot Next is complete in the copy, and chooses the following one. It
-// begins a new run, so that neither writes nor reports of progress for one snapshot count for another.
+// begins a new run, so that late writes and progress reports for the previous snapshot are refused.
 func advanceConversion(n *State, c *metapb.AdvanceConversion) error {
 	d, err := copyInRun(n, c.Disk, c.Run)
 	if err != nil {
@@ -93,7 +93,7 @@ func advanceConversion(n *State, c *metapb.AdvanceConversion) error {
 	}
 	if done := n.Snapshot(source.ID, at.Next); done != nil {
 		if at.Base = done.Name; done.Convertible() {
-			if err := endEpoch(n, d, &metapb.CutDisk{Snapshot: done.Name}, done.Cut, []string{d.CopyLabel()}); err != nil {
+			if err := cutCopy(n, d, &metapb.CutDisk{Snapshot: done.Name}, done); err != nil {
 				return err
 			}
 		}
@@ -103,19 +103,26 @@ func advanceConversion(n *State, c *metapb.AdvanceConversion) error {
 	if next := nextToConvert(n, d, base, last); next != nil {
 		at.Next = next.Name
 		if from := branchPoint(n, d, base, next); from != nil {
-			at.Base, d = from.Name, new(*d)
-			size, loss := d.Size, d.Loss
-			if err := endEpoch(n, d, &metapb.CutDisk{BackTo: from.Name}, ID{}, []string{d.CopyLabel()}); err != nil {
+			at.Base = from.Name
+			if err := cutCopy(n, d, &metapb.CutDisk{BackTo: from.Name}, from); err != nil {
 				return err
 			}
-			d.Size, d.Loss = size, loss // these apply to all twins
 		}
 	}
-	d = new(*d)
 	d.Copy = new(*d.Copy)
 	d.Copy.Conversion, d.Copy.Run, d.Copy.At, d.Copy.Waits = &at, d.Copy.Run+1, 0, ""
 	n.revoke(d)
 	return nil
+}
+
+// cutCopy creates the twin of a snapshot in the copy d, or rolls d back to that twin. A twin has the size of the
+// original, but d keeps its size and its record of lost data. The caller must store d.
+func cutCopy(n *State, d *Disk, c *metapb.CutDisk, original *Snapshot) error {
+	resized := *d
+	resized.Size = original.Size
+	err := endEpoch(n, &resized, c, original.Cut, []string{d.CopyLabel()})
+	d.Epoch, d.VVer = resized.Epoch, resized.VVer
+	return err
 }
 
 // nextToConvert returns the oldest snapshot that the copy d lacks, up to the snapshot last of the current pass.
@@ -179,7 +186,7 @@ func withdrawSnapshot(n *State, d *Disk, x *Snapshot) {
 }
 
 // finishConversion moves the snapshots of a disk to the epochs of their twins in the copy d. They keep their
-// names, labels and cuts, and so the identity of their contents in other clusters.
+// names, labels and cuts, so other clusters still recognize them.
 func finishConversion(n *State, d *Disk) error {
 	all := slices.DeleteFunc(n.Snapshots(d.Copy.Of), func(x *Snapshot) bool { return !x.Convertible() })
 	if d.Copy.Conversion.Next != "" || slices.ContainsFunc(all, func(x *Snapshot) bool { return n.Snapshot(d.ID, x.Name) == nil }) {

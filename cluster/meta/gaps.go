@@ -78,7 +78,7 @@ func addGaps(n *State, links []placement.LinkID) {
 	}
 	for _, d := range n.Copies() {
 		if _, hit := lost[n.families.get(d.Family).GMap]; hit {
-			n.dropSnapshots(d.asSnapshot())
+			n.dropSnapshots(append(n.Snapshots(d.ID), d.asSnapshot())...)
 			n.forgetDisk(d)
 			n.event("disk.copy-lost", AboutDisk(d), "canceled the copy to disk %s, because a part of it was lost; start the copy again", d.Name)
 		}

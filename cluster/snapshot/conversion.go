@@ -57,7 +57,7 @@ func (c *copier) clearBeyondNext(t *job.Task, pass uint32) error {
 // nil, it lists the blocks that hold data.
 //
 // Usually next descends from base. If it does not, the list includes the changes of both since their branches
-// parted, or all data of both if they are unrelated.
+// diverged, or all data of both if they are unrelated.
 func (c *copier) differences(t *job.Task, s *meta.State, base, next *meta.Snapshot, v *volume.Volume, from placement.Chunk) (page, error) {
 	if base == nil {
 		return changed(t, v, 0, from)

@@ -207,7 +207,7 @@ func passSnapshot(s *meta.State, d *meta.Disk, pass uint32) (*meta.Snapshot, err
 	return nil, fmt.Errorf("snapshot %s has been deleted: delete the copy, and start it again", d.PassSnapshot(pass))
 }
 
-// reading returns the current state, and two snapshots in it: the copy has the contents of base, and is to get
+// reading returns the current state, and two snapshots in it: the copy has the contents of base, and the pass gives it
 // those of next. base is nil for the first snapshot.
 func (c *copier) reading(pass uint32) (s *meta.State, base, next *meta.Snapshot, err error) {
 	s = c.m.c.State()

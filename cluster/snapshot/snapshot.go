@@ -6,7 +6,7 @@
 //	schedules.go   job "schedule": takes the snapshots that are due and deletes expired ones (retention.go)
 //	merge.go       job "merge": frees the space of deleted snapshots whose blocks later snapshots or disks may share
 //	copy.go        job "copy": copies disks, also to change their scheme
-//	conversion.go  the part of that job which takes a disk's snapshots along
+//	conversion.go  the part of that job which copies a disk's snapshots
 //	gaps.go        job "gap": makes the lost parts of disks writable
 //	cleanup.go     job "cleanup": deletes the snapshots that petal took for its own use
 //
