@@ -38,7 +38,7 @@ var damageTable = []struct {
 }{
 	{files: "brick/super", as: "super", older: "the bricks of node n1"},
 	{files: "brick/data/*", as: "data"},
-	{files: "brick/journal/*", younger: "until the map has been flushed, every half minute, nothing else records the end of the journal"},
+	{files: "brick/journal/*", as: "journal", younger: "until the map has been flushed, every half minute, nothing else records the end of the journal"},
 	{files: "brick/map/*.sst", as: "map"},
 	{files: "brick/map/MANIFEST-*", as: "map"},
 	{files: "brick/map/OPTIONS-*"},
@@ -263,7 +263,7 @@ func (r *damageRig) judge(t *testing.T, dir, name, what string, row int) {
 	n, err := openWhole(damageOptions(t, dir, &log))
 	if err != nil {
 		t.Logf("refused: %v\nhint: %s", err, meta.HintOf(err))
-		if kind.harmless && what != "directory deleted" || !names(err.Error()) || meta.HintOf(err) == "" {
+		if kind.harmless && what != "directory deleted" || !names(err.Error()+meta.HintOf(err)) || meta.HintOf(err) == "" {
 			t.Errorf("refused: %v (hint %q)", err, meta.HintOf(err))
 		}
 		// an old copy may be consistent in itself

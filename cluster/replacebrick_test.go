@@ -222,6 +222,7 @@ func driveHangsAtStart(t *testing.T, hanging int) {
 			t.Error(err)
 		}
 		close(responds)
+		<-time.After(time.Second) // in virtual time; the node finishes closing in the background
 		return
 	}
 	close(responds)
