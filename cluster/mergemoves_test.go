@@ -2,10 +2,15 @@ package cluster
 
 import (
 	"fmt"
+	"math/rand/v2"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	pebblefs "github.com/cockroachdb/pebble/v2/vfs"
+
+	"petal/cluster/meta"
 	"petal/cluster/wire"
 	"petal/placement"
 )
@@ -92,5 +97,49 @@ func noMovesWhileAMemberCatchesUp(t *testing.T) {
 		t.Errorf("%d moves were sent", n)
 	}
 	d.net.lose(nil)
+	d.mergedEverywhere()
+}
+
+// TestMemberLosesMoves checks a member that has lost the moves of a completed merge from its journal, and drops the child
+// when it restarts. The other members have committed the moves, or have them in doubt if this member was the head. The
+// member must copy the parent's blocks, and the cluster state must record that it lacks them.
+func TestMemberLosesMoves(t *testing.T) { virtual(t, memberLosesMoves) }
+
+func memberLosesMoves(t *testing.T) {
+	d := newMergeable(t)
+	n := d.nodes[2]
+	disk, maps := n.disk.Crash(1), n.maps.CrashClone(pebblefs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 1))})
+	d.net.lose(func(from, _ placement.NodeID, m *wire.Message) bool {
+		return from == n.id && m.Kind == wire.LinkControl
+	})
+	d.deleteSnapshots("one")
+	d.until("the merge is complete", func(s *meta.State) bool { return len(s.Merges(s.Family(d.family))) == 0 })
+	d.kill(2)
+	n.disk, n.maps = disk, maps
+	d.net.lose(func(_, _ placement.NodeID, m *wire.Message) bool { return m.Kind == wire.Fetched })
+	d.start(2)
+	d.until("every link is recorded as incomplete", func(s *meta.State) bool {
+		return !slices.ContainsFunc(s.LinksIn(s.Family(d.family).GMap), func(id placement.LinkID) bool { return s.LinkInfo(id).Filling == 0 })
+	})
+	d.net.lose(nil)
+	d.mergedEverywhere()
+}
+
+// TestRepliesToMovesAreLost checks that a merge completes if its moves are committed, but the job does not learn that.
+func TestRepliesToMovesAreLost(t *testing.T) { virtual(t, repliesToMovesAreLost) }
+
+func repliesToMovesAreLost(t *testing.T) {
+	d := newMergeable(t)
+	var lost atomic.Int64
+	d.net.lose(func(_, _ placement.NodeID, m *wire.Message) bool {
+		return m.Kind == wire.Reply && m.Bad == placement.Full && lost.Add(1) > 0
+	})
+	d.deleteSnapshots("one")
+	d.reaches("nodes, once replies are lost", 3, func(*memMachine) int { return int(min(1, lost.Load())) })
+	d.net.cut(1, 3, true) // the coordinator resends its operations when the connection returns
+	d.net.cut(1, 2, true)
+	d.net.lose(nil)
+	d.net.cut(1, 2, false)
+	d.net.cut(1, 3, false)
 	d.mergedEverywhere()
 }

@@ -312,3 +312,47 @@ func TestMoveOfUnreadableBlocks(t *testing.T) {
 		}
 	}
 }
+
+// TestMoveRelocated checks that a move survives its relocation in the journal, whether the power fails while the move is
+// in doubt or after it has been destaged.
+func TestMoveRelocated(t *testing.T) {
+	for _, inDoubt := range []bool{true, false} {
+		g := newMoveRig(t)
+		g.write(parentKey, 0x0003)
+		g.write(childKey, 0xfffe)
+		want, move := g.reads(2), g.prepareMove(0xfffe)
+		for g.b.Stats().Relocated == 0 {
+			other := &Record{Kind: Zero, Key: placement.Key{Family: 1, Node: 1, Chunk: 1}, Bucket: 1, Mask: 1, Done: func(*Record, error) {}}
+			g.must(g.b.Append(other))
+			g.settle()
+			g.b.Commit(other)
+			g.must(g.b.drain())
+			g.settle()
+		}
+		if inDoubt {
+			g.powerCycle()
+			move = g.recovery.Prepared[0]
+		}
+		g.b.Commit(move)
+		g.parentReads(want)
+		g.must(g.b.drain())
+		g.powerCycle()
+		g.parentReads(want)
+	}
+}
+
+// TestMoveAfterTheDrop checks that a move which arrives while its child is being dropped leaves the parent unchanged,
+// and does not take over an extent that the drop frees.
+func TestMoveAfterTheDrop(t *testing.T) {
+	g := newMoveRig(t)
+	g.write(parentKey, placement.Full)
+	g.write(childKey, placement.Full)
+	g.must(g.destageAll())
+	want := g.reads(1)
+	g.beginDrop(2)
+	g.b.Commit(g.prepareMove(placement.Full))
+	g.parentReads(want)
+	g.must(errors.Join(g.endDrops(), g.audit()))
+	g.powerCycle()
+	g.parentReads(want)
+}

@@ -58,6 +58,28 @@ func TestLateFetchIsIgnored(t *testing.T) {
 	w.run(10 * time.Millisecond)
 }
 
+// TestFetchBeforeAMoveIsIgnored checks that fetched blocks are ignored if a move is in flight or has been committed since
+// the request, because they may hold the parent's older data.
+func TestFetchBeforeAMoveIsIgnored(t *testing.T) {
+	w := newWorld(t, 1, 2, placement.Mirror)
+	w.opened()
+	c := w.chunkOf(0, 0)
+	l := w.nodes[1].s.member(link10)
+	m := brick.Mark{Key: placement.Key{Family: testFamily, Node: testEpoch, Chunk: c}, Bucket: placement.BucketOf(testFamily, c), Mask: 1}
+	ignores := func(when string) {
+		l.backfill.inFlight = 1
+		l.backfill.receive(m, &fetch{l: l, key: m.Key, mask: 1, status: wire.OK, zeros: 1}, l.ver, 0, 0, true)
+		if l.backfill.inFlight > 0 {
+			t.Fatalf("the blocks were stored although a move %s", when)
+		}
+	}
+	ref := l.addTask(&task{rec: &brick.Record{Kind: brick.Move}})
+	ignores("is in flight")
+	l.removeTask(ref)
+	l.backfill.moves++
+	ignores("has been committed")
+}
+
 // TestHeadReadsMissingBlocksElsewhere checks R9: a head fetches blocks that it has not copied yet from
 // another member, both for reads and for partial writes.
 func TestHeadReadsMissingBlocksElsewhere(t *testing.T) {

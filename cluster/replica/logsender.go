@@ -45,9 +45,9 @@ const rangeMax = 256
 // commits nor admits records in the range while they are being sent.
 func (l *linkMember) sendRange(e link.Effect) {
 	x := &logSender{l: l, e: e}
-	moved := false // the range has a committed move, which cannot be rebuilt from the current contents
+	moved := false // the range has a move that cannot be sent, because it is committed or its merge is complete
 	known := l.store.history.since(l.id.GMap, e.Bucket, e.Prev, e.Stamp, func(p *committedRecord) {
-		moved = moved || len(x.recs) > 0 && x.recs[len(x.recs)-1].stamp == p.stamp
+		moved = moved || len(x.recs) > 0 && x.recs[len(x.recs)-1].stamp == p.stamp // only a move has two entries
 		x.recs = append(x.recs, rangeRecord{stamp: p.stamp, op: p.op, key: p.key, mask: p.mask, excluded: e.Members})
 	})
 	for _, t := range l.tasks {
@@ -56,6 +56,7 @@ func (l *linkMember) sendRange(e link.Effect) {
 		}
 		if s := t.rec.Stamp(); e.Prev.Before(s) && !e.Stamp.Before(s) {
 			t.users.Add(1) // dropped by release
+			moved = moved || t.isMove() && l.s.view.Load().childGone(t.rec)
 			x.recs = append(x.recs, rangeRecord{
 				stamp: s, op: t.rec.Op, key: t.rec.Key, mask: t.rec.Mask, excluded: t.rec.Excluded | e.Members,
 				zero: t.rec.Kind != brick.Write, seals: t.rec.Seals, child: t.rec.Child, task: t, sum: t.rec.Sum, flags: flagsOf(t.rec),

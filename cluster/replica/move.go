@@ -41,15 +41,21 @@ func prepareMove(t *task) wire.Status {
 // isMove reports whether the task has the record of a move. t may be nil.
 func (t *task) isMove() bool { return t != nil && t.rec.Kind == brick.Move }
 
-// hideIfMerged prepares this member for a move that it lacks when the link opens. If the merge is complete, the
-// member has lost the record, and may have dropped the child since. The parent's blocks are then recorded as
-// missing, because the move would leave their older data in place. The mutex is held.
-func hideIfMerged(l *linkMember, r *brick.Record) {
-	s := l.s.view.Load().state
-	if s == nil {
-		return
+// childGone reports whether the epoch that a move empties has been dropped. A member that lacks such a move has lost the
+// record, and may have freed the child's blocks since.
+func (v *view) childGone(move *brick.Record) bool {
+	if v.state == nil {
+		return false
 	}
-	if f := s.Family(r.Key.Family); f != nil && r.Child < f.NextEpoch && (!f.Has(r.Child) || f.Epoch(r.Child).Dropped) {
-		l.store.AddMissing(l.id, r.Bucket, changedBy(r)[:1], placement.Stamp{}, func(error) {}) // a failure fails the record too
+	f := v.state.Family(move.Key.Family)
+	return f != nil && move.Child < f.NextEpoch && !f.Keeps(move.Child)
+}
+
+// hideIfMerged records the parent's blocks as missing if this member receives a move in an opening although the child is
+// gone. The move would leave the parent's older data in place. This happens only if the sender's cluster state is older,
+// because sendRange otherwise sends a list of blocks. The mutex is held.
+func hideIfMerged(l *linkMember, r *brick.Record) {
+	if l.s.view.Load().childGone(r) {
+		l.addMissing(r.Bucket, changedBy(r)[:1])
 	}
 }
