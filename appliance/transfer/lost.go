@@ -51,15 +51,15 @@ func (c *contents) sendsAsLost(bad *volume.MediumError) bool {
 	}
 	chunk := placement.Chunk(bad.Off / placement.ChunkSize)
 	link := s.GMap(s.Family(x.Family).GMap).LinkOf(placement.BucketOf(x.Family, chunk))
-	if x.Gaps.In(link.Position).Covers(chunk) {
-		return c.since == nil
+	if bad.Final {
+		return c.since == nil || !x.Gaps.In(link.Position).Covers(chunk)
 	}
 	last := s.Scrubbed(link)
 	listed := slices.ContainsFunc(last.Findings, func(f meta.Finding) bool {
 		return f.Kind == meta.FoundLost && f.Family == x.Family && f.Chunk == chunk
 	})
 	lasting := !bad.Drive || time.Since(last.Ended).Abs() >= c.node.Times().Current().Replace
-	return bad.Final || lasting && last.Awaited == 0 && (listed || last.Lost > 0 && len(last.Findings) == meta.MaxFindings)
+	return lasting && last.Awaited == 0 && (listed || last.Lost > 0 && len(last.Findings) == meta.MaxFindings)
 }
 
 // errCannotLose is the error for a stream with lost blocks while some node cannot mark blocks as lost.

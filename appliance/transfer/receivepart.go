@@ -33,7 +33,7 @@ func (in *receiving) writePart(ctx context.Context, s *stream.Reader) error {
 			return err
 		}
 	}
-	if in.predatesConversion(in.Node.State().Disk(in.part)) {
+	if in.mustStartOver(in.Node.State().Disk(in.part)) {
 		if err := in.DropParts(ctx, in.name, ""); err != nil {
 			return err
 		}
@@ -76,10 +76,12 @@ func (in *receiving) writePart(ctx context.Context, s *stream.Reader) error {
 	return err
 }
 
-// predatesConversion reports whether a part, which may be nil, was cloned from the base snapshot before that
-// moved to another family. The disk cannot take over the contents of such a part.
-func (in *receiving) predatesConversion(part *meta.Disk) bool {
-	return part != nil && in.base != nil && part.Family != in.base.Family
+// mustStartOver reports whether the part of an earlier attempt is unusable. part may be nil. There are two reasons:
+//
+//   - The part was cloned from the base snapshot before that moved to another family, so the disk cannot take it over.
+//   - The part has got a gap since its creation. A gap is listed as data, which would make the stream resume too late.
+func (in *receiving) mustStartOver(part *meta.Disk) bool {
+	return part != nil && (in.base != nil && part.Family != in.base.Family || part.Gaps.Hide(part.FirstEpoch))
 }
 
 func (in *receiving) resizePart(ctx context.Context, size uint64) error {
@@ -107,7 +109,7 @@ func (r *Receiver) Reached(ctx context.Context, disk string, of api.Reached) (ap
 	if of.Since != "" && d != nil {
 		in.base = in.findBase(state, d)
 	}
-	if part == nil || of.Since != "" && in.base == nil || in.predatesConversion(part) {
+	if part == nil || of.Since != "" && in.base == nil || in.mustStartOver(part) {
 		return api.Offset{}, nil
 	}
 	if len(state.Snapshots(part.ID)) > 0 {

@@ -7,7 +7,10 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"petal/appliance/api"
 	"petal/appliance/stream"
+	"petal/cluster"
+	"petal/cluster/meta"
 	"petal/placement"
 )
 
@@ -47,5 +50,23 @@ func TestStreamWaitsForSlowWrite(t *testing.T) {
 				t.Errorf("%d writes, not %d: %v", n, c.want, context.Cause(ctx))
 			}
 		})
+	}
+}
+
+// TestPartWithGapStartsOver checks that a stream does not resume in a part that has lost a brick. The gap is listed as data, so
+// the sender would skip ranges that have never arrived, and they would read as zeros.
+func TestPartWithGapStartsOver(t *testing.T) {
+	ctx, dir := t.Context(), t.TempDir()
+	node, part := loneNodeIn(t, dir, "a", "b"), PartName("data", stream.Header{ID: "1"})
+	if _, err := node.CreateDisk(ctx, cluster.DiskSpec{Name: part, Size: 256 << 20, BlockSize: 512}); err != nil {
+		t.Fatal(err)
+	}
+	node.Close(ctx)
+	node = loneNodeIn(t, dir, "a")
+	if err := node.Submit(ctx, meta.AcceptLoss(meta.AwaitedBricks(node.State()))); err != nil || node.State().Disk(part).Gaps == nil {
+		t.Fatalf("the part has no gap: %v", err)
+	}
+	if at, err := (&Receiver{Node: node}).Reached(ctx, "data", api.Reached{ID: "1"}); err != nil || at.Offset != 0 {
+		t.Errorf("nothing has arrived, but the stream resumes at offset %d: %v", at.Offset, err)
 	}
 }
