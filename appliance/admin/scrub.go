@@ -99,7 +99,7 @@ func describeScrub(s *meta.State, started, now time.Time) api.Scrub {
 		out.Read += last.Bytes
 		out.Mended += last.Repaired * placement.BlockSize
 		out.Lost += last.Lost * placement.BlockSize
-		if last.Awaited > 0 && len(meta.AwaitedBy(s, id)) > 0 {
+		if len(meta.AwaitedForRepair(s, id)) > 0 {
 			out.Awaited += last.Awaited * placement.BlockSize
 		}
 		out.Differing += last.Differing * placement.BlockSize

@@ -45,8 +45,8 @@ func (c *checker) checkAwaited() {
 	var bricks []placement.Brick
 	blocks := uint64(0)
 	for _, id := range c.s.Links() {
-		if n := c.s.Scrubbed(id).Awaited; n > 0 && len(meta.AwaitedBy(c.s, id)) > 0 {
-			bricks, blocks = append(bricks, meta.AwaitedBy(c.s, id)...), blocks+n
+		if awaited := meta.AwaitedForRepair(c.s, id); len(awaited) > 0 {
+			bricks, blocks = append(bricks, awaited...), blocks+c.s.Scrubbed(id).Awaited
 		}
 	}
 	if blocks == 0 {

@@ -45,6 +45,15 @@ func AwaitedBy(s *State, id placement.LinkID) (bricks []placement.Brick) {
 	return bricks
 }
 
+// AwaitedForRepair returns the bricks out of service that may have a good copy of blocks in which the last scrub of a link has
+// found damage. The result is not sorted.
+func AwaitedForRepair(s *State, id placement.LinkID) []placement.Brick {
+	if s.Scrubbed(id).Awaited == 0 {
+		return nil
+	}
+	return AwaitedBy(s, id)
+}
+
 // OutOfService returns the sorted bricks of a node that hold data and do not serve it.
 func OutOfService(s *State, node placement.NodeID) (bricks []placement.Brick) {
 	for _, id := range s.PartsOf(node) {
@@ -284,8 +293,8 @@ func ForecastLoss(s *State, bricks []placement.Brick) (out Forecast) {
 			!s.SealedSurvives(id, func(b placement.Brick) bool { return !given(b) }) {
 			sealed = append(sealed, id)
 		}
-		if n := s.Scrubbed(id).Awaited; n > 0 && slices.ContainsFunc(AwaitedBy(s, id), given) {
-			damaged, blocks = append(damaged, id), blocks+n
+		if slices.ContainsFunc(AwaitedForRepair(s, id), given) {
+			damaged, blocks = append(damaged, id), blocks+s.Scrubbed(id).Awaited
 		}
 	}
 	out = append(forecastGaps(s, left[noCopy], "no other copy exists"), forecastGaps(s, left[outdatedCopy], "only an outdated copy remains")...)

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
 
@@ -38,6 +39,24 @@ func TestGiveUp(t *testing.T) {
 			if err != nil || !proto.Equal(again.encode(), after.encode()) || (len(ListLost(again)) > 0) != loses {
 				t.Errorf("%s: the state changes when it is stored: %v", scheme, err)
 			}
+		}
+	}
+}
+
+// TestAwaitedBrickStays checks that the controller does not drop a member on a failed brick while a scrub has found damage in
+// the remaining copy. The node would discard the only good copy when the drive returns.
+func TestAwaitedBrickStays(t *testing.T) {
+	s, at := bricked(t).with(t, start(1)), placement.Brick{Server: 1, Number: 1}
+	s = s.with(t, Command(&metapb.BrickFailed{Node: 1, Incarnation: s.Node(1).Incarnation, Brick: 1, Why: "unmounted"}))
+	s = s.with(t, situationOf(t, s, []placement.NodeID{1, 2}, nil).next())
+	links := s.LinksOn(at.Server, at.Number)
+	l := s.LinkInfo(links[slices.IndexFunc(links, func(id placement.LinkID) bool { return len(s.LinkNodes(id)) == 2 })])
+	for awaited, want := range []placement.Brick{at, {}} {
+		scrub := &metapb.Scrubbed{Gmap: l.ID.GMap, Position: l.ID.Position, Lost: uint64(awaited), Awaited: uint64(awaited)}
+		v := situationOf(t, s.with(t, Command(scrub)), []placement.NodeID{1, 2}, nil)
+		v.UnixMs = s.Node(1).Brick(1).Failed.Add(s.goneAfter()).UnixMilli()
+		if got := v.removable(&l, s.LinkBricks(l.ID)); got != want {
+			t.Errorf("with %d damaged blocks, the member on %v is dropped, not %v", awaited, got, want)
 		}
 	}
 }

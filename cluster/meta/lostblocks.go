@@ -175,9 +175,7 @@ func countLost(s *State, x *LostData, d *Disk, listed []lostPart, most int) {
 		for pair := range slices.Chunk(p.Runs, 2) {
 			runs = append(runs, Run{pair[0], pair[1]})
 		}
-		if s.Scrubbed(p.link).Awaited > 0 {
-			x.Awaited = append(x.Awaited, AwaitedBy(s, p.link)...)
-		}
+		x.Awaited = append(x.Awaited, AwaitedForRepair(s, p.link)...)
 	}
 	for _, gap := range d.Gaps.all() {
 		selected := func(position uint32) bool { return gap.Links.Has(position) && !known.Has(position) }

@@ -316,7 +316,8 @@ func (v *Situation) removable(l *Link, wanted []placement.Brick) placement.Brick
 	full := l.Slots.Len() > v.State.copies(l.ID) && slices.ContainsFunc(wanted, func(b placement.Brick) bool { return !l.liesOn(b) })
 	for m, id := range l.Members() {
 		at, rest := placement.Brick{Server: id, Number: l.Bricks[m]}, l.whole().Without(m)
-		if !l.InSync.Has(m) && rest != 0 && v.State.onFailedBrick(l, m, v.UnixMs) && len(v.State.nodes[id].AllBricks()) > 1 {
+		if !l.InSync.Has(m) && rest != 0 && v.State.onFailedBrick(l, m, v.UnixMs) && len(v.State.nodes[id].AllBricks()) > 1 &&
+			!slices.Contains(AwaitedBy(v.State, l.ID), at) {
 			return at // so that its node can receive a copy on another brick
 		}
 		if slices.Contains(wanted, at) {

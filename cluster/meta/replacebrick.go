@@ -15,8 +15,8 @@ import (
 // running node still holds for the old brick can be mistaken for the successor's.
 
 // OnlyOnBrick returns the names of the disks that may lose data if a brick is given up, because no other brick in
-// service has a complete copy of that data, or enough shards. A copy on a node that is down does not count: the
-// node may never return, while the brick may only be unmounted.
+// service has a complete and undamaged copy of that data, or enough shards. A copy on a node that is down does not
+// count: the node may never return, while the brick may only be unmounted.
 func OnlyOnBrick(s *State, at placement.Brick) (disks []string) {
 	other := func(b placement.Brick) bool { return b != at && s.Serves(b) }
 	copies := slices.DeleteFunc(s.LinksOn(at.Server, at.Number), func(id placement.LinkID) bool {
@@ -29,7 +29,10 @@ func OnlyOnBrick(s *State, at placement.Brick) (disks []string) {
 		return false
 	})
 	places := slices.DeleteFunc(s.PlacesOn(at.Server, at.Number), func(id placement.LinkID) bool { return s.SealedSurvives(id, other) })
-	return s.disksOn(unionOf(copies, places))
+	damaged := slices.DeleteFunc(s.PartsOn(at.Server, at.Number), func(id placement.LinkID) bool {
+		return !slices.Contains(AwaitedForRepair(s, id), at)
+	})
+	return s.disksOn(unionOf(unionOf(copies, places), damaged))
 }
 
 // CheckReplaceable returns an error of kind ErrInUse if OnlyOnBrick names any disk.
