@@ -198,8 +198,95 @@ func outdatedCopyIsHidden(t *testing.T) {
 	d.holds("data", d.want)
 }
 
-// TestDamageWhileOtherCopyIsAway checks that a corrupt block waits for the other copy's node. It is repaired if that node
-// returns, and the drain of that node completes if the loss is accepted.
+// TestOnlyIncompleteCopyRemains checks that exactly the blocks which a returning node has not copied yet are lost with the
+// node that has them.
+func TestOnlyIncompleteCopyRemains(t *testing.T) { virtual(t, onlyIncompleteCopyRemains) }
+
+func onlyIncompleteCopyRemains(t *testing.T) {
+	const size, missed = 8 << 20, 4 * placement.ChunkSize
+	d := newModelled(t, 5, "mirror", size, 0)
+	s, off := d.nodes[0].State(), 0
+	link := func() placement.LinkID {
+		return s.GMap(s.Family(d.family).GMap).LinkOf(placement.BucketOf(d.family, placement.Chunk(off/placement.ChunkSize)))
+	}
+	for slices.Contains(s.LinkNodes(link()), 1) {
+		off += mebi
+	}
+	partial, dead := int(s.LinkNodes(link())[0])-1, s.LinkNodes(link())[1]
+	d.takes(2*size, 0) // a record that is still in doubt would count as missed
+	d.die(partial)
+	d.without(partial)
+	d.write(off, missed)
+	d.nodes[partial].opt.ResyncRate = 1
+	d.start(partial)
+	d.until("the node is copying", func(s *meta.State) bool { return s.LinkInfo(link()).Filling != 0 })
+	d.die(int(dead) - 1)
+	d.nodes[partial].SetResyncRate(-1)
+	d.acceptLoss(dead)
+	d.until("no member is copying", whole)
+	runs := d.listsExactly("")
+	if len(runs) != 1 || runs[0].First*placement.BlockSize < uint64(off) || (runs[0].First+runs[0].Count)*placement.BlockSize != uint64(off+missed) {
+		t.Fatalf("%v are lost, but the node has missed %d bytes at offset %d", runs, missed, off)
+	}
+	d.write(off, missed)
+	d.holds("data", d.want)
+}
+
+// TestLostPartialLastBlock checks that a write or a discard ends the loss of a last block that is shorter than 4 KiB.
+func TestLostPartialLastBlock(t *testing.T) { virtual(t, lostPartialLastBlock) }
+
+func lostPartialLastBlock(t *testing.T) {
+	const size, last = placement.ChunkSize + 1024, placement.ChunkSize
+	d := newModelled(t, 1, "stripe", size, 0)
+	d.snapshot("lost")
+	d.kill(0)
+	empty := newMemDisk()
+	d.nodes[0].disk, d.nodes[0].maps = empty.disk, empty.maps
+	d.start(0)
+	d.reportedFailed(1, 0, true)
+	d.must(d.replaceOnly(0, BrickReplacement{Old: "/brick", New: "/new", AcceptLoss: true}))
+	d.until("the disk is writable", func(s *meta.State) bool { return !s.Disk("data").Gaps.Hide(s.Disk("data").Epoch) })
+	if err := <-volumetest.Write(d.volume(0, "data"), last, make([]byte, 512), false); err == nil {
+		t.Error("a write to half of the block has ended its loss")
+	}
+	d.write(0, size)
+	d.holds("data", d.want)
+	d.until("the gap has ended", func(s *meta.State) bool { return s.Disk("data").Gaps == nil })
+
+	d.propose(&metapb.CreateDisk{Id: []byte{15: 2}, Name: "clone", FromDisk: "data", FromSnapshot: "lost"})
+	d.must(<-volumetest.Zero(d.volume(0, "clone"), 0, size))
+	d.holds("clone", make([]byte, size))
+}
+
+// TestReferenceToGap checks that the loss of a block is reported as final if the block is read through a reference. A stream
+// stops at any other unreadable block until a scrub lists it, and a scrub does not follow references.
+func TestReferenceToGap(t *testing.T) { virtual(t, referenceToGap) }
+
+func referenceToGap(t *testing.T) {
+	const size = 16 << 20
+	d := newModelled(t, 3, "stripe", size, 0)
+	d.byMap("data")
+	d.copyByMap(0, size/2+mebi, size/2-mebi)
+	d.die(2)
+	d.acceptLoss(3)
+	s, referred := d.nodes[0].State(), 0
+	for c := placement.Chunk(0); c < size/placement.ChunkSize; c += mebi / placement.ChunkSize {
+		r := <-volumetest.Read(d.volume(0, "data"), uint64(c)*placement.ChunkSize, placement.BlockSize)
+		bad, medium := errors.AsType[*volume.MediumError](r.Err)
+		if medium && !bad.Final {
+			t.Errorf("chunk %d: %v", c, bad)
+		}
+		if medium && s.Disk("data").Gaps.In(s.GMap(s.Family(d.family).GMap).Position(placement.BucketOf(d.family, c))) == nil {
+			referred++
+		}
+	}
+	if referred == 0 {
+		t.Error("no chunk outside the gap refers to the gap")
+	}
+}
+
+// TestDamageWhileOtherCopyIsAway checks that a corrupt block waits for the other copy's node, whose brick is not replaced
+// without consent. The block is repaired if that node returns, and the drain of that node completes if the loss is accepted.
 func TestDamageWhileOtherCopyIsAway(t *testing.T) {
 	for _, returns := range []bool{true, false} {
 		t.Run(fmt.Sprint("returns=", returns), func(t *testing.T) { virtual(t, func(t *testing.T) { damageWhileAway(t, returns) }) })
@@ -221,6 +308,9 @@ func damageWhileAway(t *testing.T, returns bool) {
 	s := d.nodes[0].State()
 	if x := s.Scrubbed(d.link()); x.Lost != 1 || x.Awaited != 1 || x.Unrepaired != 0 || !slices.Equal(s.PartsOf(dead), []placement.LinkID{d.link()}) {
 		t.Fatalf("the scrub has found %+v, and the dead node has the links %v", x, s.PartsOf(dead))
+	}
+	if err := meta.CheckReplaceable(s, placement.Brick{Server: dead}); !errors.Is(err, meta.ErrInUse) {
+		t.Errorf("the brick with the only good copy may be replaced: %v", err)
 	}
 	if returns {
 		d.start(int(dead) - 1)

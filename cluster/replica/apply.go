@@ -84,7 +84,7 @@ func (v *view) describe(family placement.Family, first placement.Epoch, old *dis
 		return nil
 	}
 	d := &diskView{vver: disk.VVer, held: disk.Held, readsHeld: disk.ReadsHeld, lowPriority: disk.Copy != nil || meta.IsPart(disk.Name),
-		family: v.family(family), gmap: v.gmaps[f.GMap], routes: v.routes[f.GMap], gaps: disk.Gaps}
+		family: v.family(family), gmap: v.gmaps[f.GMap], routes: v.routes[f.GMap], gaps: disk.Gaps, size: disk.Size}
 	if old != nil && old.lineage[0] == disk.Epoch {
 		d.lineage = old.lineage
 	} else {

@@ -53,6 +53,22 @@ func (t *task) completeLast() {
 	t.merged()
 }
 
+// endsDisk reports whether the operation reaches the end of the disk. If that lies inside a block, the rest of the block holds
+// no data and is not read. Otherwise no host could overwrite such a block once it is lost.
+func endsDisk(t *task) bool {
+	return uint64(t.op.Key.Chunk)*placement.ChunkSize+uint64(t.op.To) == t.d.size
+}
+
+// padLast fills the part of the last block that lies beyond the end of the disk with zeros.
+func padLast(t *task) {
+	op, i := t.op, t.op.count()-1
+	block := op.Buf.Bytes()[i*bs:]
+	clear(block[op.To%bs:])
+	t.rec.Sum = op.Sum
+	t.rec.Sum[i] = crc32.Checksum(block, castagnoli)
+	t.submit(brick.Write, op.Buf.Retain())
+}
+
 func (t *task) merged() {
 	t.reader.rd.Bufs.Release()
 	t.submit(brick.Write, t.op.Buf.Retain())

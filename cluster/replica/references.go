@@ -91,15 +91,15 @@ func (x *blockReader) readSource() {
 	x.readAbsent(absent, 0)
 }
 
-// readAbsent reads the blocks in the mask absent from the source, with one request that spans any gaps, and
-// then those in the mask later. If the source has lost a block in a gap, the request is split around it.
+// readAbsent reads the blocks in the mask absent from the source, with one request that includes the blocks
+// between them, and then those in the mask later. If the source has lost a block in between, the request is split around it.
 func (x *blockReader) readAbsent(absent, later placement.Mask) {
 	t, first := x.t, firstBlock(absent)
 	buf, off := t.s.c.Pool.Get((lastBlock(absent)-first+1)*bs), x.reference.OffsetOf(t.op.Key.Chunk)
 	t.s.c.ReadSource(t.s.view.Load().state, x.reference.Source, off+uint64(first*bs), buf.Bytes(), func(err error) {
 		defer buf.Release()
 		if err != nil {
-			x.sourceFailed(lostBlocks(err, off), absent, later)
+			x.sourceFailed(err, absent, later)
 			return
 		}
 		var noSums [placement.BlocksPerChunk]uint32
@@ -116,11 +116,12 @@ func (x *blockReader) readAbsent(absent, later placement.Mask) {
 }
 
 // sourceFailed fails or splits a request of readAbsent.
-func (x *blockReader) sourceFailed(lost, absent, later placement.Mask) {
+func (x *blockReader) sourceFailed(err error, absent, later placement.Mask) {
+	lost, cause := lostBlocks(err, x.reference.OffsetOf(x.t.op.Key.Chunk))
 	before := absent & (lost&-lost - 1)
 	switch {
 	case lost&absent != 0:
-		x.t.op.Bad = lost & absent
+		x.t.op.Bad, x.t.op.Cause = lost&absent, cause
 		x.t.reply(wire.Medium)
 	case before == 0 || before == absent:
 		x.t.reply(wire.NotReady)
@@ -129,12 +130,15 @@ func (x *blockReader) sourceFailed(lost, absent, later placement.Mask) {
 	}
 }
 
-// lostBlocks returns the blocks that the source's error reports as lost. off is the chunk's offset in the
-// source.
-func lostBlocks(err error, off uint64) (m placement.Mask) {
-	var lost interface{ BadRange() (off, n uint64) }
+// lostBlocks returns the blocks that the source's error reports as lost, and the cause. off is the chunk's offset
+// in the source.
+func lostBlocks(err error, off uint64) (m placement.Mask, _ Cause) {
+	var lost interface {
+		BadRange() (off, n uint64)
+		Cause() Cause
+	}
 	if !errors.As(err, &lost) {
-		return 0
+		return 0, Corrupt
 	}
 	from, n := lost.BadRange()
 	for i := range placement.BlocksPerChunk {
@@ -142,5 +146,5 @@ func lostBlocks(err error, off uint64) (m placement.Mask) {
 			m |= 1 << i
 		}
 	}
-	return m
+	return m, lost.Cause()
 }

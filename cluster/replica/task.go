@@ -159,12 +159,14 @@ func (t *task) locked() {
 		t.background()
 	case op.Kind == CompareAndWrite:
 		t.reader.start(op.first(), op.count(), (*task).compare)
-	case op.Kind == Zero && (op.partialFirst() || op.partialLast()):
+	case op.Kind == Zero && (op.partialFirst() || op.partialLast() && !endsDisk(t)):
 		t.reader.start(op.first(), op.count(), (*task).zeroEdges)
 	case op.Kind == Zero:
 		t.submit(brick.Zero, nil)
 	case op.partialFirst():
 		t.reader.start(op.first(), 1, (*task).mergeFirst)
+	case op.partialLast() && endsDisk(t):
+		padLast(t)
 	case op.partialLast():
 		t.reader.start(op.first()+op.count()-1, 1, (*task).mergeLast)
 	default:

@@ -78,6 +78,7 @@ type diskKey struct {
 // diskView describes a disk, a snapshot or a merge as a target of operations.
 type diskView struct {
 	vver        uint64
+	size        uint64            // bytes
 	held        bool              // new writes wait for a cut
 	readsHeld   bool              // reads wait too
 	lineage     []placement.Epoch // the current epoch and its ancestors, newest first

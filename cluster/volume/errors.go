@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"petal/cluster/replica"
 	"petal/cluster/wire"
 )
 
@@ -28,8 +29,7 @@ func (busyError) Error() string { return "cluster: the data cannot be reached at
 // Busy reports that the command may be resent immediately.
 func (busyError) Busy() bool { return true }
 
-// MediumError reports that stored data failed its checksum and that no good copy exists. Other blocks are not
-// affected.
+// MediumError reports that no good copy of some blocks can be read. Other blocks are not affected.
 type MediumError struct {
 	Off, N  uint64 // byte range on the disk
 	Offline bool   // the brick with the only copy is not open, so the data may come back
@@ -49,6 +49,17 @@ func (e *MediumError) Temporary() bool { return false }
 
 // BadRange returns the first unreadable byte range of the disk.
 func (e *MediumError) BadRange() (off, n uint64) { return e.Off, e.N }
+
+// Cause returns why the range is unreadable, for a member that has read it through a reference.
+func (e *MediumError) Cause() replica.Cause {
+	switch {
+	case e.Final:
+		return replica.Declared
+	case e.Drive:
+		return replica.DriveError
+	}
+	return replica.Corrupt
+}
 
 // clip removes the part of a MediumError's range that precedes from, for a command that starts inside a
 // block.
