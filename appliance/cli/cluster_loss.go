@@ -17,7 +17,7 @@ var clusterAcceptLossCommand = spec{
 	name: "accept-loss", usage: "stop waiting for nodes and drives that will never return", args: "[NODE...]",
 	description: `The cluster waits indefinitely for a node that is down, or a drive that has failed, if
 it may have the only good copy of some data. This command gives up the data on the named
-nodes, or on all nodes for which the cluster waits. Of a node that is up, it gives up only
+nodes, or on all nodes for which the cluster waits. On a node that is up, it gives up only
 the bricks that are out of service. That cannot be undone: if they return, their data is
 discarded.
 
@@ -60,7 +60,7 @@ func showAcceptedLoss(w io.Writer, x api.AcceptedLoss) {
 		lines = append(lines, "lose", text)
 	}
 	if len(x.Losses) == 0 {
-		lines = append(lines, "lose", "nothing that is known: other nodes have current copies")
+		lines = append(lines, "lose", "no known data, because other nodes have current copies")
 	}
 	facts(w, lines...)
 }
