@@ -199,7 +199,7 @@ func outdatedCopyIsHidden(t *testing.T) {
 }
 
 // TestOnlyIncompleteCopyRemains checks that exactly the blocks which a returning node has not copied yet are lost with the
-// node that has them.
+// node that has them, and that they stay unreadable when the link moves to other nodes.
 func TestOnlyIncompleteCopyRemains(t *testing.T) { virtual(t, onlyIncompleteCopyRemains) }
 
 func onlyIncompleteCopyRemains(t *testing.T) {
@@ -227,6 +227,12 @@ func onlyIncompleteCopyRemains(t *testing.T) {
 	runs := d.listsExactly("")
 	if len(runs) != 1 || runs[0].First*placement.BlockSize < uint64(off) || (runs[0].First+runs[0].Count)*placement.BlockSize != uint64(off+missed) {
 		t.Fatalf("%v are lost, but the node has missed %d bytes at offset %d", runs, missed, off)
+	}
+	d.drain(fmt.Sprint("n", dead), true)
+	d.drain(fmt.Sprint("n", partial+1), true)
+	d.until("the incomplete copy has moved", func(s *meta.State) bool { return len(s.PartsOf(d.nodes[partial].id)) == 0 })
+	if got, _ := d.unreadable("data", d.want); !slices.Equal(got, runs) {
+		t.Fatalf("the new copies have lost %v, not %v", got, runs)
 	}
 	d.write(off, missed)
 	d.holds("data", d.want)
