@@ -21,7 +21,7 @@ nodes, or on all nodes for which the cluster waits. On a node that is up, it giv
 the bricks that are out of service. That cannot be undone: if they return, their data is
 discarded.
 
-The command first shows what will be lost. On a terminal it then asks for confirmation.
+The command first shows what will be lost, and asks for confirmation. Scripts need --yes.
 
 Afterwards everything else is rebuilt, and drains and removals can complete. Hosts get an
 I/O error when they read a lost block, until they overwrite or discard it. "petal cluster
@@ -43,8 +43,9 @@ func runAcceptLoss(c *call) error {
 	if !c.Bool("json") {
 		showAcceptedLoss(c.out, plan)
 	}
-	if !c.Bool("yes") && isTerminal(c.in) && !c.confirm("\nType yes to give up the data on "+phrase.And(plan.GivenUp)+" permanently: ") {
-		return config.WithHint(errors.New("petal cluster accept-loss: nothing was changed"), "if you can, bring "+phrase.And(plan.GivenUp)+" back into service")
+	if !c.Bool("yes") && !c.confirm("\nType yes to give up the data on "+phrase.And(plan.GivenUp)+" permanently: ") {
+		return config.WithHint(errors.New("petal cluster accept-loss: nothing was changed"),
+			"if you can, bring "+phrase.And(plan.GivenUp)+" back into service; to confirm in a script, use --yes")
 	}
 	done, err := node.AcceptLoss(c.ctx(), api.AcceptLoss{Nodes: plan.Nodes})
 	return c.line(done, err, "gave up the data on %s; `petal cluster status` lists the lost ranges", phrase.And(done.GivenUp))

@@ -92,7 +92,8 @@ func TestAcceptLoss(t *testing.T) {
 		t.Errorf("the forecast is\n%s", plan)
 	}
 	d.refuses(1, 5, []string{"no data that is out of service"}, "cluster", "accept-loss", "n2")
-	d.well(command...)
+	d.refuses(1, 1, []string{"nothing was changed", "--yes"}, command...)
+	d.well(append(command, "--yes")...)
 	d.well("node", "drain", "n3", "--wait")
 	d.well("node", "remove", "n3")
 	l.flows()

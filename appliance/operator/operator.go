@@ -297,6 +297,7 @@ func (o *Operator) apply(v view, c api.Condition, f api.Fix) error {
 		}
 		line = strings.Replace(line, "ADDRESSES", strings.Join(addresses, ","), 1)
 	}
+	line = strings.Replace(line, "petal cluster accept-loss", "petal cluster accept-loss --yes", 1) // the operator has no terminal
 	worked := line == ""
 	for list := range strings.SplitSeq(line, "; ") {
 		for command := range strings.SplitSeq(list, " && ") {
