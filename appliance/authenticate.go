@@ -52,7 +52,7 @@ func callerOf(t meta.Access, known bool, authority [32]byte, now time.Time) (api
 		why = "the cluster does not know this token: it has been removed or revoked, or it belongs to another cluster"
 	case t.Expired(now):
 		why = fmt.Sprintf("token %s expired at %s", t.Name, t.Expires.Format(time.RFC3339))
-	case t.Authority != authority: // petal 0.2 has replaced the authority that the token names
+	case t.Authority != authority: // petal 0.2 replaces the token's authority when a node is removed
 		why = fmt.Sprintf("token %s was created before a node was removed", t.Name)
 	default:
 		return api.Caller{Name: "token " + t.Name, Role: api.Role(t.Role)}, nil

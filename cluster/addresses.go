@@ -8,9 +8,9 @@ import (
 	"petal/cluster/peer"
 )
 
-// claimAddresses adjusts the Start command of a node whose address differs from the recorded one. The address
-// may be recorded for another node that has moved too. The command is left to be refused only if another node
-// still answers there.
+// claimAddresses adjusts the Start command of a node whose address differs from the recorded one. The address may be
+// recorded for another node that has moved too. If that node still answers at the address, claimAddresses leaves the
+// command unchanged, so that the cluster refuses it.
 func claimAddresses(b *base, s *meta.State, cmd *metapb.Start) {
 	if len(cmd.Addresses) == 0 || slices.Equal(cmd.Addresses, s.Node(b.self).Addresses) {
 		return

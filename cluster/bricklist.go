@@ -202,9 +202,9 @@ func (l *brickList) status(s *storage) (out []BrickStatus) {
 // ErrOpening is the value of BrickStatus.Failed while the brick is being opened, or closed after its removal.
 var ErrOpening = errors.New("it is being opened or closed")
 
-// scrubbedSince reports whether every damaged chunk (see brick.Damage) has been deleted, or its link has been
-// scrubbed since the damage was last seen. A scrub that finds the damage updates that time, so a scrub
-// that has repaired everything it found counts even if it began earlier.
+// scrubbedSince reports whether every damaged chunk (see brick.Damage) has been deleted, or its link has been scrubbed
+// since the damage was last seen. A scrub itself updates that time when it finds the damage. A scrub that has repaired
+// everything it found is therefore accepted even if it began before that time.
 func scrubbedSince(s *meta.State, damage map[placement.Key]time.Time) bool {
 	for k, seen := range damage {
 		var links []placement.LinkID

@@ -12,9 +12,9 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// A drive may stop responding at any time, and a call that waits for it cannot be interrupted. Nothing that the
-// node's vote, lease, status or stop depends on may therefore wait for a brick without a limit. This file has
-// those limits, and detects the drives that hang.
+// A drive may stop responding at any time, and a call that waits for it cannot be interrupted. Voting, lease renewal,
+// status and shutdown must therefore never wait for a brick without a timeout. This file defines those timeouts, and
+// detects the drives that hang.
 
 // These intervals are multiples of Times.Lease.
 const (
@@ -25,7 +25,7 @@ const (
 
 var errHangs = errors.New("its drive does not respond")
 
-// onDrive runs f, which may wait for a drive, in the background. The result is closed when f has returned.
+// onDrive runs f, which may wait for a drive, in the background. The returned channel is closed when f has returned.
 func (b *base) onDrive(f func()) <-chan struct{} {
 	done := make(chan struct{})
 	b.run(func() { defer close(done); f() })
@@ -124,8 +124,8 @@ func (l *brickList) anyMayHang() bool {
 	})
 }
 
-// awaitUnlessHanging calls f, and reports whether it has returned. It stops waiting at the deadline of ctx, or
-// when f has taken long, a drive may hang, and no other brick is being flushed.
+// awaitUnlessHanging calls f, and reports whether it has returned. It stops waiting at the deadline of ctx. It also
+// stops if f is slow while a drive may be hanging, provided that no other brick is being flushed.
 func (l *brickList) awaitUnlessHanging(ctx context.Context, f func()) bool {
 	if l.env.Manual {
 		f()

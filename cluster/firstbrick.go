@@ -43,8 +43,8 @@ func describeBricks(s *meta.State, cmd *metapb.Start, bricks []*openingBrick) er
 	return nil
 }
 
-// startsWithFirstBrick reports whether the first brick of the configuration is a part of the command Start, so
-// that the node does not start without it. That is so in three cases:
+// startsWithFirstBrick reports whether the first brick of the configuration must be registered by the Start command.
+// The node then does not start without that brick. There are three such cases:
 //
 //   - Some node runs petal 0.2, which assumes that a running node serves its brick 0.
 //   - The node is new, so an unusable directory is a mistake in its configuration.

@@ -155,8 +155,8 @@ func (x *openingBrick) identify() bool {
 	return err == nil
 }
 
-// registerBricks records the bricks in the cluster state, one after the other, and begins to open each. It calls
-// then after the last.
+// registerBricks records the bricks in the cluster state, one after the other, and begins to open each. After the last
+// brick, it calls the function then.
 func registerBricks(list []*openingBrick, then func()) {
 	if len(list) == 0 {
 		then()

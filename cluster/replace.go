@@ -51,7 +51,7 @@ func PlanReplacement(opt Options, env Env, cluster meta.ID, name string) (*Repla
 	return planReplacement(&opt, env, cluster, name, meta.ID{})
 }
 
-// planReplacement is PlanReplacement, but treats the bricks of the cluster unused as empty.
+// planReplacement is PlanReplacement, but treats a brick as empty if its cluster ID equals the argument unused.
 func planReplacement(opt *Options, env Env, cluster meta.ID, name string, unused meta.ID) (*Replacement, error) {
 	r := &Replacement{Name: name, AcceptLoss: opt.AcceptLoss}
 	for i, b := range env.Bricks {
@@ -91,8 +91,8 @@ func (r *Replacement) command(join *metapb.Join) *metapb.Command {
 	return meta.Command(c)
 }
 
-// propose proposes the replacement. While the node appears to be up, it repeats the proposal until the given time
-// on the clock, because the node may have died a moment ago.
+// propose proposes the replacement. A node that has just died still appears to be up, so propose retries in that case
+// until the deadline until.
 func (r *Replacement) propose(b *base, join *metapb.Join, until time.Duration, done func(*meta.State, error)) {
 	b.ProposeAsync(r.command(join), func(s *meta.State, err error) {
 		if errors.Is(err, meta.ErrNotYet) && b.env.Clock.Now() < until {

@@ -7,8 +7,8 @@ import (
 	"petal/cluster/meta"
 )
 
-// nextKeyFile holds the new key of a standalone node until the cluster state uses it. Such a node has no
-// certificate for whose key the state could store the new one.
+// nextKeyFile holds the new key of a standalone node until the cluster state uses it. Such a node has no certificate,
+// so the new key cannot be encrypted for it and stored in the state.
 const nextKeyFile = keyFile + ".next"
 
 // revokeAttempts limits how often Revoke starts again because a node has joined or left meanwhile.
@@ -67,8 +67,8 @@ func (x *Trust) revokeOnce(ctx context.Context) error {
 	return x.Submit(ctx, cmd)
 }
 
-// adoptNextKey replaces keyFile by nextKeyFile if that decrypts the former keys of a new state. It reports
-// whether the keyring has a new key.
+// adoptNextKey renames nextKeyFile to keyFile if the key in it decrypts former, the earlier keys that a new state
+// holds. It reports whether the keyring has a new key.
 func (x *Trust) adoptNextKey(former []byte) bool {
 	b, err := readFile(x.env.FS, nextKeyFile, int64(len(secretKey{})))
 	if err != nil || len(b) != len(secretKey{}) {

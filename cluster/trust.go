@@ -202,8 +202,9 @@ func (x *Trust) replaceAuthority() {
 	})
 }
 
-// replaceable reports whether the authority is due for replacement and the public keys of all members are
-// known. Machines are often replaced several at a time, so a replacement does not interrupt joins.
+// replaceable reports whether the authority is due for replacement and the public keys of all members are known. If the
+// authority is due only because a machine was replaced, it also waits for pending joins, because several machines are
+// often replaced together.
 func replaceable(s *meta.State, now time.Time) bool {
 	return s.AuthorityDue() && s.Supports(meta.NodeKeys) && (meta.RemovedNodeKnowsKey(s) || !expectsNodes(s, now)) &&
 		!slices.ContainsFunc(s.Nodes(), func(node *meta.Node) bool { return s.PublicKey(node.ID) == nil })

@@ -13,9 +13,9 @@ import (
 	"petal/placement"
 )
 
-// rewrite flattens a clone or changes the scheme of a disk, if c asks for that. It starts a copy, which
-// replaces the data of the disk and its snapshots when it is complete. A request for the disk's present scheme
-// starts a copy only if an earlier one has left snapshots behind.
+// rewrite flattens a clone or changes the scheme of a disk, if c asks for that. It starts a copy, which replaces the
+// data of the disk and its snapshots when it is complete. If c asks for the scheme that the disk already has, a copy
+// starts only if an earlier copy left snapshots unconverted.
 func (a disks) rewrite(ctx context.Context, d *meta.Disk, c api.DiskChange) error {
 	s := a.node.State()
 	_, clone := originOf(s, d)

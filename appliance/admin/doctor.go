@@ -20,7 +20,7 @@ type checkups struct {
 	*core
 
 	mu      sync.Mutex
-	waiting []func([]api.Condition) // callers that get the result of the running examination; nil if none runs
+	waiting []func([]api.Condition) // callers waiting for the running examination; nil if none is running
 }
 
 // Doctor examines all machines, and reviews how the cluster is used.
@@ -52,8 +52,8 @@ func (a *checkups) answer(_ query.None, reply query.Reply[[]byte]) {
 	})
 }
 
-// examine examines this machine in the background. Calls that overlap, such as the repetitions of a question, share one
-// examination.
+// examine examines this machine in the background. Calls that overlap, such as retransmitted queries from another node,
+// share one examination.
 func (a *checkups) examine(done func([]api.Condition)) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

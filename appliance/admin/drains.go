@@ -34,8 +34,8 @@ func warnOfSnapshots(ctx context.Context, s *meta.State, node *meta.Node) {
 	}
 }
 
-// explainRemoval names the snapshots that are the reason why a node cannot be removed. It returns other errors
-// unchanged.
+// explainRemoval replaces err by an error that names the snapshots which prevent the removal of a node. If no snapshot
+// does, it returns err unchanged.
 func explainRemoval(s *meta.State, node *meta.Node, err error) error {
 	if !api.IsKind(err, api.InUse) {
 		return err

@@ -15,13 +15,13 @@ type epoch struct {
 	epoch  placement.Epoch
 }
 
-// tree finds out how the snapshots of one state are related. It visits only the ancestors and the children of
-// the snapshots that it is asked about.
+// tree determines how the snapshots in one cluster state are related. It visits only the ancestors and children of the
+// requested snapshots.
 type tree struct {
 	state      *meta.State
 	stored     func(placement.Family, placement.Epoch) uint64 // see cluster.Node.Stored
 	referenced func() map[meta.Source]uint64
-	upTo       map[epoch]base // cache of including
+	upTo       map[epoch]base // cached results of the method including
 }
 
 // base describes an epoch together with its ancestors.
@@ -30,7 +30,7 @@ type base struct {
 	bytes    uint64 // total bytes stored in them
 }
 
-// including returns the base that a child of an epoch builds on.
+// including describes the epoch at together with its ancestors. That is the base of each child of the epoch.
 func (t tree) including(f *meta.Family, at placement.Epoch) base {
 	b, known := t.upTo[epoch{f.ID, at}]
 	if !known && at != 0 {
@@ -65,8 +65,8 @@ func clonesOf(s *meta.State, x *meta.Snapshot) []string {
 	return names
 }
 
-// originOf reports whether a disk is a clone, and returns the snapshot from which it was cloned, as DISK@NAME.
-// That is "" if the snapshot was deleted, or if it belongs to the disk itself, as after a receive.
+// originOf reports whether a disk is a clone, and returns the snapshot from which it was cloned, as DISK@NAME. The name
+// is "" if the snapshot was deleted, or if it belongs to the disk itself, as it does for a received disk.
 func originOf(s *meta.State, d *meta.Disk) (snapshot string, clone bool) {
 	f := s.Family(d.Family)
 	if !f.Has(d.FirstEpoch) {

@@ -10,7 +10,7 @@ import (
 	"petal/placement"
 )
 
-// AcceptLoss gives up the bricks out of service of some nodes.
+// AcceptLoss gives up the data on the selected nodes' bricks that are out of service.
 func (a links) AcceptLoss(ctx context.Context, in api.AcceptLoss) (api.AcceptedLoss, error) {
 	s := a.node.State()
 	ids, err := nodesToGiveUp(s, in.Nodes)
@@ -34,8 +34,8 @@ func (a links) AcceptLoss(ctx context.Context, in api.AcceptLoss) (api.AcceptedL
 	return out, a.commit(ctx, a.node.Submit(ctx, meta.AcceptLoss(bricks)), "loss accepted", "nodes", out.Nodes)
 }
 
-// nodesToGiveUp resolves the names of nodes, which include lost nodes that are still awaited. Without names, it returns all
-// nodes that are awaited.
+// nodesToGiveUp resolves node names, including the names of lost nodes for whose data the cluster still waits. Without
+// names, it returns all nodes for whose data the cluster waits.
 func nodesToGiveUp(s *meta.State, names []string) (ids []placement.NodeID, _ error) {
 	var awaited []placement.NodeID
 	for _, b := range meta.AwaitedBricks(s) {

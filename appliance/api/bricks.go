@@ -17,7 +17,8 @@ type BrickReplaced struct {
 }
 
 // ReplaceBrick takes the next step of a replacement on the node that the client talks to. A brick that is out of
-// service is removed immediately. One that works is drained first, so repeat the call until it has finished.
+// service is removed immediately. A working brick is drained first, so the caller must repeat the call until the result
+// has Finished set.
 func (c *Client) ReplaceBrick(ctx context.Context, r BrickReplacement) (out BrickReplaced, err error) {
 	err = c.call(ctx, "POST", "/v1/bricks/replace", r, &out)
 	return out, err

@@ -19,7 +19,7 @@ type Subject struct {
 	Node string `json:"node,omitempty" doc:"name of the node that a brick belongs to"`
 }
 
-// Fix is one way to end a condition. The fixes of a condition are ordered: try the first one first.
+// Fix is one way to end a condition. The fixes of a condition are listed in the order in which to try them.
 type Fix struct {
 	Description string `json:"description"`
 	Command     string `json:"command,omitempty" doc:"a line for the shell; absent if a program can do nothing"`

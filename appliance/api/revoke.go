@@ -7,7 +7,8 @@ type Revoke struct {
 	Confirm bool `json:"confirm" doc:"if false, nothing is changed, and the response describes what would happen"`
 }
 
-// Revocation describes what a revocation ends, and which secrets an administrator must change afterwards.
+// Revocation lists the tokens that a revocation invalidates, and the secrets that an administrator must change
+// afterwards.
 type Revocation struct {
 	Revoked      bool     `json:"revoked" doc:"false if nothing was changed"`
 	AccessTokens []Access `json:"access_tokens" doc:"the tokens to create again"`

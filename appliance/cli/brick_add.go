@@ -139,8 +139,8 @@ func (x *newBrick) mount(drive string) error {
 	return err
 }
 
-// list prepares the brick's directory, and adds it to petal.toml unless an interrupted run of a command with
-// several steps has done that.
+// list prepares the brick's directory, and adds the brick to petal.toml. It skips the edit if an interrupted command
+// has already made it.
 func (x *newBrick) list() (edited bool, err error) {
 	isNew := func(b config.Brick) bool { return b.Path == x.Path }
 	repeatable := x.replaces != "" || x.c.String("drive") != ""

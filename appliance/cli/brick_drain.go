@@ -104,7 +104,8 @@ func (c *call) awaitClosed(node *api.Client, path string) bool {
 	return err == nil
 }
 
-// findUnopened returns a brick that only the petal.toml of the local node lists, or else the error notFound.
+// findUnopened returns a brick that is in the local node's petal.toml but not in the cluster state. If there is no such
+// brick, it returns the error notFound.
 func findUnopened(ctx context.Context, node *api.Client, name, brick string, notFound error) (listedBrick, error) {
 	st, err := node.Status(ctx)
 	path, _ := filepath.Abs(brick) // findBrick has reported any error

@@ -70,8 +70,8 @@ func runClusterStatus(c *call) error {
 	return statusError(exitFailed)
 }
 
-// addProblems adds conditions after the problems of the responding node, with which r.Conditions begins. A condition
-// that is listed already is replaced, because the node that has it knows more about it.
+// addProblems inserts conditions into r.Conditions, after the responding node's own problems, which come first. A
+// condition that is already listed is replaced, because the affected node reports more detail.
 func (r *clusterReport) addProblems(conditions []api.Condition) {
 	for _, c := range conditions {
 		n := len(r.Problems)
@@ -80,7 +80,8 @@ func (r *clusterReport) addProblems(conditions []api.Condition) {
 	}
 }
 
-// unexplained returns the conditions of nodes and bricks that are out of service, unless a disk shows them.
+// unexplained returns the conditions of nodes and bricks that are out of service, except those that are already listed
+// in the health of a disk.
 func (r *clusterReport) unexplained() []api.Condition {
 	return slices.DeleteFunc(slices.Clone(r.Conditions[min(len(r.Problems), len(r.Conditions)):]), func(c api.Condition) bool {
 		return c.Severity == api.SeverityInfo || slices.ContainsFunc(r.Disks, func(d api.Disk) bool {

@@ -59,7 +59,7 @@ func (c *controller) snapshot(ctx context.Context, petal *api.Client, id string)
 	return api.Snapshot{}, &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("snapshot %q was not created by this driver", id)}
 }
 
-// own returns those of some snapshots that the driver has created and that match, sorted by ID.
+// own returns the snapshots in list that the driver has created and that match accepts, sorted by ID.
 func own(c *controller, list []api.Snapshot, match func(api.Snapshot) bool) []api.Snapshot {
 	list = slices.DeleteFunc(list, func(s api.Snapshot) bool { return !match(s) || !c.knows(s) })
 	slices.SortFunc(list, func(a, b api.Snapshot) int { return cmp.Compare(snapshotID(a), snapshotID(b)) })

@@ -2,7 +2,7 @@
 // which disks are exported and protected. Package health, in contrast, watches petal itself all the time.
 //
 // A finding is an api.Condition, but it is never stored and sends no alert. Each check is split into a measurement and
-// a function that judges it, so that tests can judge what this machine cannot produce.
+// a function that judges it, so that tests can supply measurements that the test machine cannot produce.
 package doctor
 
 import (
@@ -99,7 +99,7 @@ func Sorted(lists ...[]api.Condition) []api.Condition {
 type Machine struct {
 	Name   string // of its node
 	Config *config.Config
-	// Running is false if the caller is not the node, because the node is stopped. Its ports must then be free.
+	// Running is false if the node is stopped and the command line runs the checks. The node's ports must then be free.
 	Running bool
 
 	// The remaining fields are known only to a running node.
@@ -112,7 +112,7 @@ type Machine struct {
 const Timeout = 4 * time.Second
 
 // Examine checks a machine, and its network to the other nodes. It writes a temporary file to each brick. A drive that
-// hangs becomes a finding, and keeps one goroutine until it answers.
+// hangs is reported as a finding, and blocks one goroutine until the drive responds.
 func Examine(ctx context.Context, m Machine) []api.Condition {
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()

@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	// A write that is faster than fastestFlash has not left the machine's memory. A platter needs 4 ms for a turn at
-	// 15,000 rpm, and each of the measured writes goes to the same block.
+	// A write that is faster than fastestFlash has not left the machine's memory. All measured writes go to the same
+	// block, so a hard disk needs one rotation for each, which takes 4 ms at 15,000 rpm.
 	fastestFlash   = 8 * time.Microsecond
 	fastestPlatter = 2 * time.Millisecond
 	slowestSync    = 100 * time.Millisecond
@@ -27,7 +27,7 @@ const (
 	syncSamples = 15
 )
 
-// drive is what was measured of the file system that holds a directory.
+// drive holds the measurements of the file system that holds a directory.
 type drive struct {
 	path     string
 	mount    mount
@@ -44,7 +44,7 @@ type mount struct {
 	options []string
 }
 
-// measuring holds the paths whose measurement has not returned, so that a drive that hangs keeps only one thread.
+// measuring holds the paths whose measurement has not returned, so that a drive that hangs blocks only one thread.
 var measuring sync.Map
 
 // checkDrives checks the file systems of the node's directory and its bricks.
@@ -115,8 +115,8 @@ func timeSync(ctx context.Context, dir string) (time.Duration, error) {
 	return took[len(took)/2], nil
 }
 
-// isHardDisk reports whether a block device rotates. Virtual drives claim that whatever they are, so the device must also
-// report a rotation rate, which is in its SCSI page B1h.
+// isHardDisk reports whether a block device rotates. Virtual drives often claim to rotate even if they do not, so it
+// relies on the rotation rate in the device's SCSI page B1h.
 func isHardDisk(device string) bool {
 	for _, dir := range []string{"/", "/../"} { // a partition is below its drive
 		if page, err := os.ReadFile("/sys/dev/block/" + device + dir + "device/vpd_pgb1"); err == nil && len(page) >= 6 {

@@ -16,14 +16,14 @@ import (
 )
 
 const (
-	// clockTolerance is below the difference at which the condition clock-wrong begins, and above the error of the
-	// measurement.
+	// clockTolerance is the largest difference between clocks that is not reported. It is below the threshold of the
+	// condition clock-wrong, and above the error of the measurement.
 	clockTolerance = 2 * time.Second
-	// expiryNotice is how long before its end a certificate or a token is reported.
+	// expiryNotice is how long before its expiry a certificate or a token is reported.
 	expiryNotice = 30 * 24 * time.Hour
 	// brickMemory is roughly what a node needs for each brick besides its cache, in bytes; see docs/planning.md.
 	brickMemory = 150 << 20
-	// swapTolerance allows for pages that were used only at the start, in bytes.
+	// swapTolerance is the number of swapped bytes that is not reported. It allows for pages used only during startup.
 	swapTolerance = 16 << 20
 )
 

@@ -126,8 +126,8 @@ func fixOn(node, description, command string) api.Fix {
 	return api.Fix{Description: description, Command: command, Node: node}
 }
 
-// look returns advice that names a command which only shows something, or which a person must complete. Such a
-// command is part of the description, because a program would gain nothing by running it.
+// look returns a fix whose command only displays information, or must be completed by a person. The command goes into
+// the description instead of Fix.Command, because a program would gain nothing by running it.
 func look(description, command string) api.Fix {
 	return api.Fix{Description: description + ": `" + command + "`"}
 }

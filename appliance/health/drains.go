@@ -35,7 +35,8 @@ func (c *checker) checkDrains() {
 	}
 }
 
-// roomFor returns the fix that ends the blocked drain of a node: add, or the node's replacement if it is down.
+// roomFor returns the fix for a node whose drain is blocked. That is the argument add if the node is up, and otherwise
+// the fix that replaces the node.
 func roomFor(s *meta.State, node *meta.Node, add api.Fix) api.Fix {
 	if node.Down.IsZero() {
 		return add

@@ -68,7 +68,7 @@ func Problems(s *meta.State, f Facts) []api.Condition {
 	return c.found
 }
 
-// Own returns those of the Problems that only the reporting node can know. Their messages name the node, so that
+// Own returns the subset of Problems that only the reporting node can know. Their messages name the node, so that
 // another node can show them.
 func Own(s *meta.State, f Facts) []api.Condition {
 	c := &checker{s: s, Facts: f, self: subjectOf(s, meta.AboutNode(f.Self))}

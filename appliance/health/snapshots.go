@@ -186,7 +186,7 @@ func (all snapshotSet) obstacle(j Disks, node *meta.Node, now time.Time) (why st
 	return "", nil
 }
 
-// anyUnserved reports whether any link of a placement that is in the list cannot be read.
+// anyUnserved reports whether the list contains an unreadable link of the placement gmap.
 func anyUnserved(s *meta.State, gmap uint32, list []placement.LinkID) bool {
 	return slices.ContainsFunc(viewLinks(s, gmap), func(l linkView) bool {
 		return (!l.isServed("") || !l.shards.isServed("")) && slices.Contains(list, l.id)

@@ -68,8 +68,9 @@ func (c *checker) checkVotes() {
 	}
 }
 
-// quorumFixes returns the ways to regain a quorum. A recovery keeps the nodes that the reporting node hears from.
-// They all name the same node for it, and prefer a voter, because a voter's log is the most likely to be complete.
+// quorumFixes returns the ways to regain a quorum. A recovery keeps the nodes that the reporting node hears from. All
+// of those nodes advise running the recovery on the same node. A voter is preferred, because a voter's log is the most
+// likely to be complete.
 func (c *checker) quorumFixes() (fixes []api.Fix) {
 	var voters, others, lost []string
 	replaceable := true

@@ -8,7 +8,7 @@
 //	                 |<------------------ hosts write and verify ------------------->|
 //
 // A run fails if
-//   - the cluster is not healthy, and every fix has been run without progress since its last run;
+//   - the cluster is not healthy, every fix has been tried, and nothing has improved since;
 //   - a printed command is not valid;
 //   - a block is lost although a good copy of it survived the failures (see oracle);
 //   - a host reads wrong data instead of an error, unless the operator has asked for older data.

@@ -92,7 +92,6 @@ type load struct {
 	misreads []misread
 }
 
-// locked calls f with the lock held.
 func (l *load) locked(f func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

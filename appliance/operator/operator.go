@@ -13,14 +13,14 @@ import (
 	"petal/appliance/api"
 )
 
-// Site is what an operator can do with the machines of a cluster.
+// Site gives an operator access to the machines of a cluster.
 type Site interface {
 	// Nodes returns the names of the nodes that have been set up, including those that are dead.
 	Nodes() []string
 	// Run runs one command on the machine of a node.
 	Run(node string, words ...string) Result
-	// SupplyMachine provides a machine for `petal setup`, and returns its name. If it replaces a node whose drives
-	// still exist, it is that node's machine, reinstalled. replaces is empty for an additional node.
+	// SupplyMachine provides a machine for `petal setup`, and returns its name. If the drives of the node to replace
+	// still exist, it reinstalls that node's machine. replaces is empty for an additional node.
 	SupplyMachine(replaces string) string
 	// SupplyDrive puts an empty drive into the machine of a node, and returns its path.
 	SupplyDrive(node string) string
@@ -45,9 +45,9 @@ const (
 // Timeouts are the periods without progress after which an operator acts.
 type Timeouts struct {
 	Poll   time.Duration // the shortest interval between two looks at the status
-	Safe   time.Duration // it runs the next fix that loses no data
-	Lossy  time.Duration // it runs a fix that can lose data
-	GiveUp time.Duration // it reports a dead end
+	Safe   time.Duration // before it runs the next fix that loses no data
+	Lossy  time.Duration // before it runs a fix that can lose data
+	GiveUp time.Duration // before it reports a dead end
 }
 
 // Operator repairs a cluster by running the fixes that the status prints.
@@ -66,7 +66,7 @@ type Operator struct {
 	progress time.Duration     // when the status last showed something new, or a fix succeeded
 }
 
-// view is what the nodes that answer report at one time.
+// view combines the reports of all nodes that answer one poll.
 type view struct {
 	conditions []api.Condition
 	answering  []string // the nodes that were asked and have answered, or that are reported to be up
@@ -161,8 +161,8 @@ func (o *Operator) look(all bool) (v view) {
 	return v
 }
 
-// add adds the conditions of a report. outvoted means that the reporting node lacks a quorum that other nodes have,
-// so that its opinion of them does not count.
+// add adds the conditions of a report. outvoted means that the reporting node lacks a quorum while other nodes have
+// one. Its reports about those nodes are then ignored.
 func (v *view) add(r report, outvoted bool) {
 	all := r.Conditions
 	for _, d := range r.Disks {
@@ -243,7 +243,7 @@ func (o *Operator) choose(v view, waited time.Duration) (condition api.Condition
 	return condition, fix, found
 }
 
-// cleansUp reports whether a fix deals with data that is already lost. That can wait until everything else is served.
+// cleansUp reports whether a fix deals with data that is already lost. Such a fix is chosen last.
 func cleansUp(f api.Fix) bool {
 	return f.Needs == api.NeedsBackup || strings.Contains(f.Command, "petal snapshot delete") || strings.Contains(f.Command, "--clear-loss")
 }
@@ -262,8 +262,9 @@ func keyOf(c api.Condition, f api.Fix) string {
 	return f.Node + ": " + cmp.Or(f.Command, f.Needs+" of "+c.Subject.Name)
 }
 
-// mayRun reports whether a fix has never run, or there has been progress since each of its runs: a condition that was
-// present then has ended, or affects a different share of its disk.
+// mayRun reports whether a fix may run. A fix may be repeated only if there has been progress since each of its earlier
+// runs. Progress means that a condition which was present at that run has ended, or affects a different share of its
+// disk.
 func (o *Operator) mayRun(v view, c api.Condition, f api.Fix) bool {
 	now := v.keys()
 	return !slices.ContainsFunc(o.runs[keyOf(c, f)], func(then view) bool {

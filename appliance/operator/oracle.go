@@ -19,7 +19,8 @@ import (
 //     tolerates; or
 //   - a brick that outlived the last failure held it intact, as a copy or as a data shard.
 //
-// The oracle does not compute parity. Beyond the tolerance of a scheme, it demands only the last kind.
+// The oracle does not compute parity. If more nodes are damaged than a scheme tolerates, an older version must survive
+// only if a brick held it intact.
 type oracle struct {
 	beforeFirst, beforeLast version         // the newest versions at the first and at the last failure
 	damaged                 map[string]bool // the nodes on which data was destroyed
@@ -49,8 +50,8 @@ func (o *oracle) mustSurvive(m misread) (bool, error) {
 	return true, nil
 }
 
-// survey adds the versions that a brick holds. Searching its files would also find deleted data. So it destages the
-// journal, and then watches which blocks a check of the brick reads.
+// survey adds the versions that a brick holds. A search of the brick's files would also find deleted data. Instead,
+// survey destages the journal, and then watches which blocks a check of the brick reads.
 func (o *oracle) survey(opt brick.Options) error {
 	opt.Pool, opt.Manual = slab.New(64<<20), true
 	defer opt.Pool.Discard()
@@ -77,7 +78,7 @@ func (o *oracle) survey(opt brick.Options) error {
 	return err
 }
 
-// watchedFS passes everything that is read from the data files of a brick to see.
+// watchedFS calls its function see with all bytes that are read from the data files of a brick.
 type watchedFS struct {
 	vfs.FS
 	see func([]byte)

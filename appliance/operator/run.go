@@ -39,7 +39,6 @@ type Outcome struct {
 	Hidden int // blocks that were served from an outdated copy only on request
 }
 
-// run is the state of Run.
 type run struct {
 	World
 	Outcome
@@ -82,7 +81,7 @@ func (r *run) until(what string, holds func() bool) error {
 	return nil
 }
 
-// petal runs a command of the administrator, who is not the operator, at the first node that can carry it out.
+// petal runs a command that is part of the test rather than a fix. It uses the first node that can carry it out.
 func (r *run) petal(line string) (result Result, err error) {
 	const unreachable, unavailable = 4, 7
 	err = r.until("petal "+line, func() bool {
@@ -97,7 +96,6 @@ func (r *run) petal(line string) (result Result, err error) {
 	return result, err
 }
 
-// join adds a node.
 func (r *run) join() error {
 	var token api.Token
 	result, err := r.petal("cluster token --json")
@@ -241,8 +239,8 @@ func (r *run) fail() (err error) {
 	return err
 }
 
-// fillUp writes to the disk filler until a write fails. A brick allocates space ahead, so a full file system alone
-// does not make it full.
+// fillUp writes to the disk filler until a write fails. A brick allocates space ahead, so it can still accept writes
+// when its file system is full.
 func (r *run) fillUp() {
 	data, ended := bytes.Repeat([]byte{1}, 256<<10), make(chan error, 1)
 	for off := 0; off < r.FillLimit(); off += len(data) {
@@ -261,7 +259,7 @@ func (r *run) scenario() error {
 	return s.Err
 }
 
-// scrub does what the schedule would do within two weeks: it finds the damage that no host has read.
+// scrub runs a scrub, as the schedule would within two weeks, to find the damage that no host has read.
 func (r *run) scrub() error {
 	_, err := r.petal("scrub now")
 	return err

@@ -8,8 +8,8 @@ import (
 	"petal/appliance/api"
 )
 
-// Script runs the steps of a scenario: the mistakes and events that raise a condition which no failure of a plan
-// raises, and the parts of its fix that only a person can do. After a step has failed, it skips the others.
+// Script runs the steps of a scenario. A scenario raises a condition that the failures of a plan cannot raise, and
+// performs the parts of its fix that need a person. After a step has failed, it skips the others.
 type Script struct {
 	r   *run
 	Err error

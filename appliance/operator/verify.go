@@ -113,7 +113,8 @@ func (r *run) readAll(want *image) (all []misread, err error) {
 	return all, err
 }
 
-// excuse returns an error unless a block was allowed to be lost, and to be read as it was.
+// excuse returns an error if a misread block had to survive, or if a host received wrong data although the operator had
+// not asked for older data.
 func (r *run) excuse(m misread) error {
 	switch must, err := r.oracle.mustSurvive(m); {
 	case err != nil:

@@ -47,7 +47,7 @@ func (m *Machine) MountDrive(ctx context.Context, name string, node RunningNode,
 	}
 	_, noXFS := exec.LookPath("mkfs.xfs")
 	f := &facts{user: node.User, uuid: newUUID, xfs: noXFS == nil, systemd: m.exists("/run/systemd/system"), devices: only,
-		fstab: "# " + strings.Join(node.Bricks, " ") + "\n" + table} // freeMountPoint avoids every word of the table
+		fstab: "# " + strings.Join(node.Bricks, " ") + "\n" + table} // freeMountPoint skips these paths
 	steps, places, err := planDrives(f, []string{name})
 	if err != nil {
 		return "", err

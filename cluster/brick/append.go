@@ -18,7 +18,7 @@ const (
 	Zero               // the blocks read as zeros; their space is freed if possible
 	Absent             // the blocks are removed from this epoch, so reads continue at its parent
 	Seal               // the blocks are read from shards; their local space is freed
-	Move               // the blocks take their state in the epoch Child, which loses the whole chunk (move.go)
+	Move               // transfers the blocks from the epoch Child, and erases the chunk there (move.go)
 )
 
 // OpID identifies an initiator's command. It stays the same when the command is retried (R12).

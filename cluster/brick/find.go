@@ -155,8 +155,8 @@ type pendingSearch struct {
 	above *overlay       // fills and repairs to apply to the blocks of left
 }
 
-// from searches p and the older records of its chunk. If it reaches a move of blocks that are not found yet, it stops
-// and returns the move. The caller holds the shard's lock.
+// from searches p and the older records of its chunk. It stops at a move that includes any block in x.left, and returns
+// that move. The caller holds the shard's lock.
 func (x *pendingSearch) from(p *pendingRecord, at *places) (move *pendingRecord) {
 	for ; p != nil && x.left != 0; p = p.older {
 		hit := x.left & p.mask

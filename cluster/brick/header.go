@@ -79,7 +79,7 @@ const (
 	typeFillSeal   recordType = 22 // like typeSeal, but only for blocks that are missing at this point
 
 	typeErase recordType = 23 // remove the blocks of mask from the epoch, so reads continue at its parent
-	typeMove  recordType = 24 // the blocks of mask take their state in the epoch that target names, which loses the whole chunk
+	typeMove  recordType = 24 // transfers the blocks of mask from the epoch in target, and erases the chunk there
 )
 
 var recordTypeNames = [...]string{

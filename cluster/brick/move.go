@@ -7,10 +7,9 @@ import (
 	"petal/placement"
 )
 
-// A move is a record that transfers blocks of a chunk from an epoch, the child, to its parent, and leaves the
-// child empty. It has no data and needs no space. Each block takes its state along, whether it is valid, zero,
-// sealed or missing. A block that the child does not have stays unchanged in the parent, so a second move has no
-// effect.
+// A move is a record that transfers blocks of a chunk from an epoch, the child, to its parent, and leaves the child
+// empty. It has no data and needs no space. Each block keeps its state: valid, zero, sealed or missing. A block that
+// the child does not have stays unchanged in the parent, so a second move has no effect.
 //
 // The pending index holds a move as two halves, which are committed, abandoned and destaged together:
 //
@@ -89,8 +88,8 @@ func (s *pendingShard) newest(k placement.Key) *pendingRecord {
 	return nil
 }
 
-// movedEpochs returns the key's epoch and those from which committed moves lead to it, youngest first. The caller
-// holds s.mu.
+// movedEpochs returns the key's epoch and the epochs whose blocks reach it through committed moves, youngest first. The
+// caller holds s.mu.
 func (s *pendingShard) movedEpochs(k placement.Key) []placement.Epoch {
 	epochs := []placement.Epoch{k.Node}
 	for i := 0; i < len(epochs); i++ {
@@ -197,7 +196,6 @@ func (g *moveGate) count(parent, child placement.Key, more moves) {
 	}
 }
 
-// len returns the number of moves in the pending index.
 func (g *moveGate) len() int {
 	g.mu.Lock()
 	defer g.mu.Unlock()

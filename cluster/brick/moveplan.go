@@ -8,7 +8,8 @@ import (
 )
 
 const (
-	// moveBytes is what a move adds to the size of a batch: the most that it copies between two extents.
+	// moveBytes is the size that a move adds to a batch. It is the largest amount that a move copies between two
+	// extents.
 	moveBytes = placement.ChunkSize / 2
 
 	// moveRetryFor is how long a move is postponed while the drive fails to read the blocks that it copies.

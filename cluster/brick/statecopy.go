@@ -35,14 +35,14 @@ const (
 	stateRetry = 5 * time.Second
 )
 
-// stateAhead is the size, in bytes, from which a whole state is written in the background. Writes of hosts
+// stateAhead is a threshold in bytes. A whole state of at least this size is written in the background. Writes of hosts
 // would otherwise wait while it is encoded and written. Tests lower it.
 var stateAhead int64 = 4 << 20
 
-// stateCopy writes the brick's copy of the cluster state; statefiles.go has the format. The
-// journal calls update before each write, so no record becomes durable before the state that it
-// depends on. After KeepState, only the committer uses the fields that are not atomic, except that
-// writeAhead has the other file until it has sent its result.
+// stateCopy writes the brick's copy of the cluster state; statefiles.go has the format. The journal calls update before
+// each write, so no record becomes durable before the state that it depends on. After KeepState, only the committer
+// uses the fields that are not atomic, except that writeAhead owns the file that is not in use until it has sent its
+// result.
 type stateCopy struct {
 	b      *Brick
 	source StateSource

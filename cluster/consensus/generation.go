@@ -9,11 +9,11 @@ import (
 )
 
 // When another machine replaces a node, the two machines share a node number but not their logs and votes (see
-// meta/replace.go). Raft is safe as long as each node counts the answers of only one of them. A node's number in
-// raft's members therefore stands for the generation that the applied state names, and that generation changes
-// meaning only while the number is not among the members.
+// meta/replace.go). Raft is safe as long as each node counts the answers of only one of them. In raft's membership, a
+// node's number therefore stands for one machine: the one whose generation is in the applied state. The number passes
+// to another machine only while it is absent from the membership.
 
-// counts reports whether the answers of a machine count as those of the member id in the state s.
+// counts reports whether, in the state s, the machine of the given generation represents the raft member id.
 func counts(s *meta.State, id placement.NodeID, generation uint64) bool {
 	node := s.Node(id)
 	if node == nil {
@@ -22,9 +22,9 @@ func counts(s *meta.State, id placement.NodeID, generation uint64) bool {
 	return generation == node.Generation && !node.Evicting
 }
 
-// ignores reports whether g drops all messages of a machine. Every node ignores a replaced machine. Only the leader
-// ignores the new machine until the old one has left raft, because another node's state may be out of date, and the
-// new machine may be the leader that updates it.
+// ignores reports whether g drops all messages of a machine. Every node ignores a replaced machine. The leader also
+// ignores the new machine until the old one has left raft. A follower must not do that, because its state may be
+// outdated, and the new machine may be the leader that would update it.
 func ignores(g *Group, id placement.NodeID, generation uint64) bool {
 	node := g.view.Node(id)
 	return node != nil && (generation < node.Generation || generation == node.Generation && node.Evicting && g.isLeader())
@@ -35,8 +35,8 @@ func isAnswer(t raftpb.MessageType) bool {
 	return t == raftpb.MsgAppResp || t == raftpb.MsgHeartbeatResp || t == raftpb.MsgVoteResp || t == raftpb.MsgPreVoteResp
 }
 
-// certifyDead checks that the node which p replaces has no lease and does not take part in raft, and records that
-// in the command. The refusal is meta.ErrNotYet, because a node that has just died still appears to be up.
+// certifyDead checks that the node to be replaced by the proposal p has no lease and does not take part in raft, and
+// records that in the command. The refusal is meta.ErrNotYet, because a node that has just died still appears to be up.
 func certifyDead(g *Group, p *metapb.Proposal) error {
 	c := p.Command.GetReplaceNode()
 	c.Dead, c.DeadIncarnation = 0, 0

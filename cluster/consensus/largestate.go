@@ -9,11 +9,11 @@ import (
 	"petal/cluster/meta"
 )
 
-// largeState is the number of disk snapshots from which a state is encoded on a separate goroutine. Encoding
-// takes about a microsecond for each, and heartbeats and leases must not wait for that. Tests lower it.
+// largeState is a threshold. A state with at least this many disk snapshots is encoded on a separate goroutine.
+// Encoding takes about a microsecond per snapshot, and heartbeats and leases must not wait for that. Tests lower it.
 var largeState = 10_000
 
-// encoder holds the work on large states. Group.mu guards all fields but running.
+// encoder holds the work on large states. Group.mu guards all fields except the field running.
 type encoder struct {
 	running  sync.WaitGroup
 	encoding bool             // a snapshot for a follower is being prepared

@@ -52,7 +52,7 @@ type renewal struct {
 
 type round struct {
 	began time.Duration
-	lease time.Duration // length of the leases, by a state that is not newer than the round's read index
+	lease time.Duration // lease length, taken from a state no newer than the round's read index
 	all   []renewal
 }
 

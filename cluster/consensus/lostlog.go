@@ -51,8 +51,8 @@ func (g *Group) logShorterThanKnown(leader placement.NodeID, had uint64) {
 	}
 }
 
-// mayVote reports whether this node's log is at least as long as it has ever been, and raft's members
-// mean this machine by the node's number.
+// mayVote reports whether this node's log is at least as long as it has ever been, and this machine represents the node
+// in raft's membership (see counts).
 func (g *Group) mayVote() bool {
 	return g.lastIndex() >= g.lostLog.until && counts(g.view, g.cfg.Self, g.cfg.Generation)
 }

@@ -76,8 +76,8 @@ func (g *Group) raft(f func() error) {
 	}
 }
 
-// receiveRaft handles a raft message. data is the content of its snapshot, if it has one. Answers are
-// dropped unless they are counted, which means that they come from the machine that raft's members include.
+// receiveRaft handles a raft message. data is the content of its snapshot, if it has one. counted is true if the sender
+// is the machine that represents its node in raft's membership. Otherwise its answers are dropped.
 func (g *Group) receiveRaft(from placement.NodeID, counted bool, body, data []byte) {
 	var m raftpb.Message
 	if proto.Unmarshal(body, &m) != nil || !g.validMessage(from, &m) || !counted && isAnswer(m.GetType()) {

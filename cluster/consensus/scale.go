@@ -15,7 +15,7 @@ type scaling struct {
 	scales     times.Scales
 	step       uint64
 	since      time.Duration // when this process applied the step
-	sentAfter  time.Duration // a reference that was requested earlier was too old when the step was applied
+	sentAfter  time.Duration // requests sent before this time were too old when the step was applied
 }
 
 // followScale updates the group's intervals. It must be called whenever the applied state may have changed
@@ -39,16 +39,16 @@ func followScale(g *Group) {
 // tooOld reports whether a request was already older than a lease when the scale last changed.
 func (x *scaling) tooOld(age, now time.Duration) bool { return x.step > 0 && now-age < x.sentAfter }
 
-// nextStep returns the command for the next step of a change, or nil if none is due. The caller is the leader
-// since elected, and has applied the entries of earlier leaders.
+// nextStep returns the command for the next step of a change, or nil if none is due. The caller must have been the
+// leader since the time elected, and must have applied the entries of earlier leaders.
 func (x *scaling) nextStep(now, elected time.Duration) *metapb.Command {
 	var due time.Duration
 	switch s := x.scales; {
 	case s.Former != 0: // an earlier leader may have granted leases of that scale up to the election
 		due = max(x.since, elected) + drainTime(x.configured.At(s.Former))
-	case s.Next > s.Current: // every node that serves must remember operations for longer first
+	case s.Next > s.Current: // all serving nodes must first begin to remember operations for longer
 		due = x.since + drainTime(x.configured.At(s.Current))
-	case s.Next != 0: // the timers of pings, which must become more frequent, expire first
+	case s.Next != 0: // pings must become more frequent, so wait until their present timers expire
 		due = x.since + 2*x.configured.At(s.Current).Renewal
 	default:
 		return nil

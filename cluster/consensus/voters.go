@@ -79,8 +79,8 @@ func jointly(changes []*raftpb.ConfChangeSingle) *raftpb.ConfChangeV2 {
 	return &raftpb.ConfChangeV2{Transition: how.Enum(), Changes: changes}
 }
 
-// learners adds the members that raft does not know yet, and removes the learners that are leaving the
-// cluster. It also removes the nodes whose machines were replaced, which the next change adds again.
+// learners adds the members that raft does not know yet, and removes the learners that are leaving the cluster. It also
+// removes the nodes whose machines were replaced. The next change adds those nodes again.
 func (e *electorate) learners() *raftpb.ConfChangeV2 {
 	var all []*raftpb.ConfChangeSingle
 	for _, node := range e.state.Nodes() {

@@ -14,7 +14,7 @@ import (
 	"petal/placement"
 )
 
-// surveyed identifies the data and the cluster state of which the lost blocks were listed.
+// surveyed records the versions of the cluster state and of the data when the lost blocks were listed.
 type surveyed struct{ index, commits uint64 }
 
 // lossItem describes the link for LossJob.
@@ -84,8 +84,8 @@ type reader struct {
 	runs    []meta.Run
 }
 
-// readersOf returns the disks and snapshots of a family whose losses in the link do not follow from the cluster state alone.
-// It also reports whether the family has a bound that no gap has.
+// readersOf returns the disks and snapshots of a family whose losses in the link do not follow from the cluster state
+// alone. It also reports whether Family.GapBounds contains a value that no gap uses.
 func readersOf(w *work, f *meta.Family) (readers []*reader, unusedBound bool) {
 	g, snapshots := w.state.GMap(w.ID.GMap), 0
 	next, bounds := g.Chunks(f.ID, w.ID.Position), slices.Clone(f.GapBounds)
@@ -115,7 +115,7 @@ func readersOf(w *work, f *meta.Family) (readers []*reader, unusedBound bool) {
 	return readers, len(bounds) > 0
 }
 
-// survey passes each chunk of a family that the head's brick has to the readers.
+// survey reads a family's chunks from the map of the head's brick, and passes each to the readers.
 func survey(w *work, f placement.Family, readers []*reader) error {
 	if len(readers) == 0 {
 		return nil
@@ -186,7 +186,7 @@ func (r *reader) visit(layers []layer) {
 	r.at = c + 1
 }
 
-// skipTo lists the chunks of the gap that precede a chunk and hold nothing.
+// skipTo lists the gap's chunks from r.at up to end as lost. The brick holds no data for them.
 func (r *reader) skipTo(end placement.Chunk) {
 	const most = 1 << 16 // chunks; a link that has all buckets is a single run of any length
 	for c, n := r.next(r.at), 0; c < end && r.gap.Covers(c) && len(r.runs) <= meta.MaxLostRuns && n < most; c, n = r.next(c+1), n+1 {

@@ -151,7 +151,7 @@ func (all *findings) add(kind metapb.ScrubFindingKind, k placement.Key, m placem
 	*all = append(*all, f)
 }
 
-// addAwaited adds unreadable blocks of which a brick that is out of service may have a good copy.
+// addAwaited adds unreadable blocks that may have a good copy on a brick that is out of service.
 func (all *findings) addAwaited(k placement.Key, m placement.Mask, at ...placement.Brick) {
 	if all.add(meta.FoundLost, k, m, at...); m != 0 {
 		(*all)[len(*all)-1].Awaited = true
@@ -274,8 +274,9 @@ func (x *scrub) lookAtCopies(at []placement.Brick, run []wire.Mark) (left findin
 	return left, nil
 }
 
-// outOfSync reports whether members out of sync may have good copies: absent if such a member is out of service, and returning
-// if one is about to rejoin. The link is scrubbed again when they are back.
+// outOfSync reports whether any member that is out of sync may have good copies. absent is true if such a member is out
+// of service, and returning is true if one is about to rejoin. The link is scrubbed again when those members are in
+// sync.
 func (x *scrub) outOfSync() (absent, returning bool) {
 	l := x.state.Link(x.ID)
 	for m, at := range x.state.LinkBricks(x.ID) {

@@ -14,8 +14,8 @@ import (
 	"petal/placement"
 )
 
-// seal seals the groups for which that saves space. It considers the frozen epochs of a family or, if freeze is
-// true because a freeze has occurred, all epochs. It leaves out epochs that are being merged.
+// seal seals the groups for which that saves space. It normally considers only the frozen epochs of a family. After a
+// freeze, the caller sets freeze, and seal considers all epochs. It leaves out epochs that are being merged.
 func (w *work) seal(f *meta.Family, freeze bool) error {
 	merging := map[placement.Epoch]bool{}
 	for _, x := range w.state.Merges(f) {

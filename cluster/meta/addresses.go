@@ -5,10 +5,10 @@ import (
 	"strings"
 )
 
-// takeAddresses lets a starting node have addresses that are recorded for other nodes. Those nodes have moved
-// too, and record their new addresses when they start. Until then they get the addresses that the starting
-// node gives up. After a swap that is correct. After a rotation it is not, but the state still lists every
-// address in use, and package peer looks for a missing node at all of them.
+// takeAddresses lets a starting node have addresses that are recorded for other nodes. Those nodes have moved too, and
+// record their new addresses when they start. Until then they get the addresses that the starting node gives up. Those
+// are the right addresses if two nodes have swapped, but not if more have rotated. Even then the state still lists
+// every address in use, and package peer looks for a missing node at all of them.
 func takeAddresses(n *State, node *Node, addrs []string) {
 	taken := func(a string) bool { return slices.Contains(addrs, a) }
 	spare := slices.DeleteFunc(slices.Clone(node.Addresses), taken)

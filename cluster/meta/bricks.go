@@ -73,8 +73,8 @@ func (v *Node) Fullest() (percent int) {
 	return percent
 }
 
-// Absent reports whether the node's latest process has not opened a brick, and so does not serve it. A process
-// that started together with its first brick does not run without it.
+// Absent reports whether the node's latest process has not opened a brick, and so does not serve it. The first brick is
+// never absent if the Start command registered it, because the process cannot run without it.
 func (v *Node) Absent(brick uint32) bool {
 	return (brick != 0 || v.BricksFollow || v.NoFirst) && v.Brick(brick).Confirmed != v.Incarnation
 }

@@ -140,8 +140,9 @@ func nextToConvert(s *State, d *Disk, base, last *Snapshot) *Snapshot {
 	return next
 }
 
-// branchPoint returns the snapshot to whose twin the copy d must be rolled back, so that next keeps its place
-// in the tree of snapshots. It returns nil if next descends from base, or from no snapshot that has a twin.
+// branchPoint returns the snapshot from which next branches off. The copy d must be rolled back to the twin of that
+// snapshot, so that next keeps its place in the tree. It returns nil if next descends from base, or from no snapshot
+// that has a twin.
 func branchPoint(s *State, d *Disk, base, next *Snapshot) *Snapshot {
 	f := s.Family(next.Family)
 	for _, epoch := range f.Lineage(next.Epoch) {
@@ -156,9 +157,9 @@ func branchPoint(s *State, d *Disk, base, next *Snapshot) *Snapshot {
 	return nil
 }
 
-// withdrawSnapshot removes a snapshot that is being deleted from the conversion to the copy d. If the conversion
-// is reading the snapshot, it is kept as an internal snapshot under another name, so that the deletion need
-// not wait and no progress is lost.
+// withdrawSnapshot takes x, which is being deleted, out of the conversion whose copy is d. If the conversion is reading
+// x, then x is kept as an internal snapshot under another name, so that the deletion need not wait and no progress is
+// lost.
 func withdrawSnapshot(n *State, d *Disk, x *Snapshot) {
 	if twin := n.Snapshot(d.ID, x.Name); twin != nil {
 		n.dropSnapshots(twin)

@@ -33,8 +33,8 @@ func (s *State) SnapshotsLeft(d *Disk) int {
 	return max(0, MaxSnapshots-s.snapshots.counts.get(d.ID))
 }
 
-// addEpoch returns a copy of a family with one more epoch, for the disk d or for a clone of it. The caller sets
-// snapshot if d also gains a snapshot, which has the given labels.
+// addEpoch returns a copy of a family with one more epoch, for the disk d or for a clone of it. If snapshot is true, d
+// also gains a snapshot with the given labels.
 func (n *State) addEpoch(family placement.Family, parent placement.Epoch, d *Disk, snapshot bool, labels []string) (*Family, error) {
 	f, thing := n.families.get(family).clone(), diskThing(d.Name)
 	forCopy := slices.ContainsFunc(labels, func(l string) bool { return strings.HasPrefix(l, copyLabel) })

@@ -117,9 +117,8 @@ func (f *Family) youngestChild(parent placement.Epoch) (youngest Epoch, n int) {
 	return youngest, n
 }
 
-// EpochsSince calls changed for each epoch that differs in another version of the family, which may be nil.
-// The argument then is nil for a new epoch, and the argument now is nil for a removed one. Neither may be
-// modified.
+// EpochsSince calls changed for each epoch that differs between old and f. old may be nil. The first argument of
+// changed is nil for a new epoch, and the second is nil for a removed one. Neither may be modified.
 func (f *Family) EpochsSince(old *Family, changed func(then, now *Epoch)) {
 	changes(&cmp.Or(old, &Family{}).epochs, &f.epochs, changed)
 }

@@ -52,7 +52,7 @@ func (x *Gaps) HasBound(below placement.Epoch) bool {
 	return slices.ContainsFunc(x.all(), func(g Gap) bool { return g.Below == below })
 }
 
-// without returns the gaps without some links, followed by more gaps.
+// without returns a copy of x from which the given links are removed, and to which the gaps in more are appended.
 func (x *Gaps) without(links placement.Positions, more ...Gap) *Gaps {
 	var list []Gap
 	for _, g := range x.all() {
@@ -126,7 +126,7 @@ func (f *Family) separates(epoch, child placement.Epoch) bool {
 	return slices.ContainsFunc(f.GapBounds, func(below placement.Epoch) bool { return epoch < below && below <= child })
 }
 
-// pruneGapBounds removes the values from Family.GapBounds that no gap has.
+// pruneGapBounds removes from Family.GapBounds each value that is not the Below of any gap.
 func pruneGapBounds(n *State) {
 	used := map[placement.Key]bool{}
 	note := func(f placement.Family, gaps *Gaps) {

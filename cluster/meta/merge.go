@@ -22,7 +22,7 @@ import (
 //	     unnamed   s2                   s2
 //
 // A child stays if a disk writes to it, if it is the FirstEpoch of a disk, if it has references or siblings, or if a
-// gap hides only the epoch. In that case the covered blocks are erased from the epoch periodically.
+// gap hides the epoch but not the child. In that case the covered blocks are erased from the epoch periodically.
 //
 // An epoch that refers to a snapshot being deleted is merged into itself: the referenced data is written
 // to it.

@@ -54,7 +54,7 @@ type Node struct {
 	FirstDraining bool   // Brick.Draining of its first brick
 	Numbered      uint32 // highest number of any removed brick
 
-	Generation   uint64 // its incarnation when another machine last took its place; 0 if none has (see replace.go)
+	Generation   uint64 // incarnation at which its machine was last replaced; 0 if never (see replace.go)
 	Evicting     bool   // raft's members still include the previous machine
 	NoFirst      bool   // its first brick was removed, so Further lists all its bricks
 	BricksFollow bool   // its latest process started without its first brick, and opens it like any other

@@ -17,7 +17,8 @@ import (
 //	(new Generation)  |
 //	                  the node's commands are refused, and its votes are not counted
 //
-// Every message between nodes carries the sender's generation, by which the old machine is refused permanently.
+// Every message between nodes carries the sender's generation, which lets the other nodes refuse the old machine
+// permanently.
 
 // Awaited reports whether a machine has taken the node's place and has not started yet.
 func (v *Node) Awaited() bool { return v.Generation != 0 && v.Incarnation == v.Generation }
@@ -123,8 +124,8 @@ func checkReplacement(n *State, c *metapb.ReplaceNode, old *Node) error {
 	return checkBricksFollow(n, c, old)
 }
 
-// checkBricksFollow refuses bricks that have seen changes of the cluster state which the cluster has lost. The
-// start checks that in more detail, but by then the replacement has taken effect.
+// checkBricksFollow refuses bricks that have recorded a change which is missing from the cluster state. The Start
+// command checks that in more detail, but by then the replacement has taken effect.
 func checkBricksFollow(n *State, c *metapb.ReplaceNode, old *Node) error {
 	lostBy := func(r Recovered) bool { return c.Reached > r.Index && c.Reached < r.Index+leapIndex }
 	if c.Reached <= n.index && !slices.ContainsFunc(n.recovered, lostBy) {
@@ -176,8 +177,8 @@ func adoptBricks(n *State, node *Node, c *metapb.ReplaceNode) (adopted int, err 
 	return adopted, nil
 }
 
-// putBrick puts f in the place of the node's brick b. It invalidates the data of b unless f is that brick in its
-// latest state.
+// putBrick puts f in the place of the node's brick b. It invalidates the data of b if f is a different brick, or an
+// older copy of b.
 func putBrick(n *State, node *Node, b Brick, f *metapb.FoundBrick, acceptLoss bool) error {
 	if other := ID(f.Id) != b.ID; other || f.Witnessed < b.Confirmed {
 		at := placement.Brick{Server: node.ID, Number: b.Number}

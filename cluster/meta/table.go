@@ -22,7 +22,7 @@ type table[K comparable, V any, O order[K]] struct {
 // An order compares keys, and has no state.
 type order[K any] interface{ compare(a, b K) int }
 
-// treeNode is never changed once it is in a table, unless that is loading.
+// treeNode is never changed once it is in a table, except while table.loading is set.
 type treeNode[K comparable, V any] struct {
 	key         K
 	value       V

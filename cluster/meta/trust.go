@@ -25,8 +25,8 @@ import (
 //
 // Members that are down find their wrapped key in the state when they return.
 //
-// Access tokens contain the fingerprint of an authority, so that one stays in use for remote administration
-// until an administrator revokes everything. It signs no certificate that nodes accept from each other.
+// Access tokens contain the fingerprint of an authority, which therefore stays in use for remote administration until
+// an administrator revokes all tokens. That authority signs no certificate that nodes accept from each other.
 
 // trust holds the keys that identify nodes, and records which nodes know the cluster key.
 type trust struct {
@@ -84,8 +84,8 @@ func AccessAuthority(s *State) (cert, encryptedKey []byte) {
 	return s.trust.accessCert, s.trust.accessKey
 }
 
-// AuthorityDue reports whether the cluster needs a new authority, because a removed node or a replaced machine
-// knows the current key, or a member does not.
+// AuthorityDue reports whether the cluster needs a new authority, because a removed node or a replaced machine knows
+// the current key, or because a member lacks that key.
 func (s *State) AuthorityDue() bool {
 	unwrapped := func(id placement.NodeID) bool { return s.trust.keys[id].wrapped == nil }
 	return len(s.caCert) > 0 && (RemovedNodeKnowsKey(s) || slices.ContainsFunc(s.trust.knew, unwrapped))
@@ -147,7 +147,6 @@ func (n *State) replaceCA(c *metapb.SetCA) error {
 	return nil
 }
 
-// revokeTokens deletes all join tokens and access tokens.
 func revokeTokens(n *State) {
 	n.tokens, n.access = map[string]Token{}, table[string, Access, byText]{}
 	n.event("access.revoked", About{}, "all access tokens and join tokens were revoked, and the cluster has a new authority and a new encryption key")

@@ -32,8 +32,9 @@ func locateAlways(p *Peers) {
 	}
 }
 
-// unexplained returns the recorded addresses at which a member that is not connected might be, although it is
-// not dialled there. The result is empty if a single member is down.
+// unexplained returns the recorded addresses to which a disconnected member may have moved. It omits addresses that are
+// occupied, and those at which every disconnected member is already being dialled. The result is empty if a single
+// member is down.
 func unexplained(p *Peers) []string {
 	all, occupied := p.opt.Recorded(), []string{p.opt.Advertise}
 	var tried [][]string // for each member that is not connected
@@ -54,7 +55,6 @@ func unexplained(p *Peers) []string {
 	})
 }
 
-// recordFound records that a node answers at an address.
 func recordFound(p *Peers, id placement.NodeID, addr string) {
 	peer := (*p.table.Load())[id]
 	if peer == nil || p.Connected(id, wire.ClassRaft) || slices.Contains(p.addrs(id), addr) {
@@ -67,8 +67,8 @@ func recordFound(p *Peers, id placement.NodeID, addr string) {
 	peer.bundle[bundleRaft].skipPause()
 }
 
-// Identify returns the node of this cluster that answers at an address, or 0 if none does. It sends a Hello
-// that is addressed to this node itself, which every node refuses with its own number.
+// Identify returns the node of this cluster that answers at an address, or 0 if none does. It sends a Hello that names
+// this node as the receiver. Every other node refuses such a Hello, and the refusal contains its number.
 func Identify(ctx context.Context, p *Peers, addr string) placement.NodeID {
 	ctx, cancel := context.WithTimeout(ctx, p.opt.handshake())
 	defer cancel()

@@ -28,8 +28,9 @@ func (d *diskView) hidesWrites(k placement.Key) bool {
 	return ok && len(above) == 0
 }
 
-// gapChunks returns a function that returns the first chunk at or after its argument that is selected and lies in a gap, or
-// maxChunk+1. Only a gap that hides one of the disk's n youngest epochs is considered. The arguments must not decrease.
+// gapChunks returns a search function. Given a chunk, that function returns the first selected chunk at or after it
+// that lies in a gap, or maxChunk+1 if there is none. Only a gap that hides one of the disk's n youngest epochs is
+// considered. The arguments must not decrease.
 func (d *diskView) gapChunks(f placement.Family, n int, selected func(placement.Chunk) bool) func(placement.Chunk) placement.Chunk {
 	next, known := placement.Chunk(maxChunk+1), d.gaps == nil
 	return func(from placement.Chunk) placement.Chunk {

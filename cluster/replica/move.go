@@ -10,9 +10,9 @@ import (
 // (docs/internals/protocol.md, Merging). It sets op.Bad to all blocks if the record is ready, and leaves it empty
 // if the blocks must be copied instead.
 //
-// A move carries no data, but like any record it makes the copy of an absent member obsolete. It is therefore
-// allowed only while every member is in sync and complete. Otherwise it could hide the only good copy of a block.
-// Seals are left to MoveSeals, whose records a tally can watch.
+// A move carries no data, but like any record it makes the copy of an absent member obsolete. It is therefore allowed
+// only while every member is in sync and complete. Otherwise it could hide the only good copy of a block. Chunks with
+// seals are left to MoveSeals, because a tally can watch the records of that operation.
 func prepareMove(t *task) wire.Status {
 	l, r := t.l, t.rec
 	l.lock()
@@ -51,9 +51,9 @@ func (v *view) childGone(move *brick.Record) bool {
 	return f != nil && move.Child < f.NextEpoch && !f.Keeps(move.Child)
 }
 
-// hideIfMerged records the parent's blocks as missing if this member receives a move in an opening although the child is
-// gone. The move would leave the parent's older data in place. This happens only if the sender's cluster state is older,
-// because sendRange otherwise sends a list of blocks. The mutex is held.
+// hideIfMerged handles a move that this member receives in an opening after the child epoch is gone. It records the
+// parent's blocks as missing, because the move would leave the parent's older data in place. This happens only if the
+// sender's cluster state is older, because sendRange otherwise sends a list of blocks. The mutex is held.
 func hideIfMerged(l *linkMember, r *brick.Record) {
 	if l.s.view.Load().childGone(r) {
 		l.addMissing(r.Bucket, changedBy(r)[:1])

@@ -81,7 +81,8 @@ type Op struct {
 	Result
 }
 
-// Cause is the reason for the status Medium. It travels in the Code of a reply, where petal 0.2 sends Corrupt.
+// Cause is the reason for the status Medium. It is sent in the Code of a reply. A node of petal 0.2 always sends
+// Corrupt.
 type Cause uint8
 
 const (

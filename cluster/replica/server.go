@@ -72,7 +72,7 @@ type Shards interface {
 type Config struct {
 	Self        placement.NodeID
 	Incarnation uint64
-	Store       Store           // brick 0; may be nil, because Add takes any brick
+	Store       Store           // brick 0; may be nil, because Add can add it later
 	Recovery    *brick.Recovery // result of opening the brick; nil if nothing was found
 	Pool        *slab.Pool
 	Cache       *cache.Cache // the brick's cache, if any

@@ -25,7 +25,7 @@ type Lab struct {
 	drives   int
 }
 
-// NewLab returns a lab without machines, in which correct clocks show the time began.
+// NewLab returns a lab without machines, whose simulated time of day starts at began.
 func NewLab(seed uint64, began time.Time) *Lab {
 	s := &Sim{cfg: Config{Seed: seed, Scale: 1}, e: newEngine(seed, nil)}
 	s.net = newNetwork(s.e, 1)
@@ -39,7 +39,7 @@ func (l *Lab) machineOf(p *endpoint) *Machine { return l.machines[p.m.id] }
 // Now returns the simulated time since the lab was created.
 func (l *Lab) Now() time.Duration { return l.s.e.now }
 
-// Advance runs the events of the next d.
+// Advance advances the simulated time by d, and runs the events that become due.
 func (l *Lab) Advance(d time.Duration) { l.s.e.run(l.s.e.now + d) }
 
 // After schedules f.
@@ -109,7 +109,8 @@ func (d *Drive) Damage(bytes int64, change func([]byte)) (err error) {
 	return err
 }
 
-// damageUsed lets change modify a chunk of a file, and writes back only the blocks that differ, so that holes stay.
+// damageUsed lets change modify a chunk of a file, and writes back only the blocks that differ, so that the file stays
+// sparse.
 func damageUsed(d *disk, name string, off int64, change func([]byte)) error {
 	f, err := d.mem.Open(name, 0)
 	if err != nil {
@@ -136,7 +137,7 @@ func (d *Drive) Copy() brick.Options {
 type Machine struct {
 	Address string
 	System  *Drive   // holds the node's directory
-	Drives  []*Drive // all data drives that are built in
+	Drives  []*Drive // all installed data drives
 	// OnExit, if not nil, is called when a node ends because it could not start.
 	OnExit func(error)
 

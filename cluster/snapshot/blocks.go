@@ -72,10 +72,10 @@ type blockCopier struct {
 	onLoss func(*job.Task) error
 }
 
-// copy copies a run, and removes blocks from r as they become durable. Blocks without a good copy are marked
-// as lost in the destination, so that the work can continue. However, copy returns the volume.MediumError
-// while an unavailable node may have the block, until a drive has been failing to read it for
-// Times.Replace, or while a node is too old to mark blocks.
+// copy copies a run, and removes blocks from r as they become durable. Blocks without a good copy are marked as lost in
+// the destination, so that the work can continue. However, copy returns the volume.MediumError instead if an
+// unavailable node may have the block, if a drive's read errors have lasted less than Times.Replace, or if a node is
+// too old to mark blocks.
 func (c *blockCopier) copy(t *job.Task, r *blockRun) error {
 	for r.len > 0 {
 		err := c.copyPrefix(t, r)

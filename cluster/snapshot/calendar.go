@@ -22,10 +22,11 @@ func LoadZone(name string) (*time.Location, error) {
 	return zone, nil
 }
 
-// period returns the latest time up to now for which a schedule wants a snapshot, and the next such time.
+// period returns the last scheduled time of a snapshot that is not after now, and the following one.
 //
-// An interval of whole days follows the calendar, so it gets exactly one snapshot also on a day on which the clocks
-// change. A shorter interval follows the present offset from UTC, so that an hour which occurs twice has no gap.
+// An interval of whole days follows the calendar, so each interval has exactly one snapshot even when daylight saving
+// time begins or ends. A shorter interval follows the present offset from UTC, so that snapshots continue during an
+// hour that occurs twice.
 func period(x *meta.Schedule, zone *time.Location, now time.Time) (start, end time.Time) {
 	wall := wallTime(now, zone)
 	slot := wall.Add(-x.At).Truncate(x.Every).Add(x.At)

@@ -207,8 +207,8 @@ func passSnapshot(s *meta.State, d *meta.Disk, pass uint32) (*meta.Snapshot, err
 	return nil, fmt.Errorf("snapshot %s has been deleted: delete the copy, and start it again", d.PassSnapshot(pass))
 }
 
-// reading returns the current state, and two snapshots in it: the copy has the contents of base, and the pass gives it
-// those of next. base is nil for the first snapshot.
+// reading returns the current state, and two of its snapshots. The copy has the contents of base, and will have the
+// contents of next when the pass is complete. base is nil for the first snapshot.
 func (c *copier) reading(pass uint32) (s *meta.State, base, next *meta.Snapshot, err error) {
 	s = c.m.c.State()
 	d := s.DiskByID(c.id)

@@ -8,12 +8,14 @@ import (
 
 const (
 	driveErrorsMax = 4096
-	// driveErrorsKept is the time after which a block that has not failed again is forgotten, as a multiple of the wait.
+	// driveErrorsKept is how long a block is remembered after its last failure, as a multiple of the argument wait of
+	// lasted.
 	driveErrorsKept = 12
 )
 
-// driveErrors remembers since when drives have been failing to read blocks. Unlike a wrong checksum, such an error often ends,
-// for example when a cable is replaced. The zero value is ready for use, and is safe for concurrent use.
+// driveErrors remembers when a drive first failed to read each block. Unlike a wrong checksum, such an error is often
+// temporary, as when a loose cable is the cause. The zero value is ready for use, and is safe for
+// concurrent use.
 type driveErrors struct {
 	mu     sync.Mutex
 	blocks map[failingBlock]failures

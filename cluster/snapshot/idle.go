@@ -19,7 +19,7 @@ type idleSchedules struct {
 	before, now map[*meta.Schedule]time.Time
 }
 
-// follow begins a round of calls of work for the state s.
+// follow prepares for a round of calls to the method work, which will use the state s.
 func (c *idleSchedules) follow(s *meta.State) {
 	c.changed = map[meta.ID]bool{}
 	if len(c.now) > 0 {

@@ -224,8 +224,8 @@ func (x *merge) sweep(list lister, n int, do func(*job.Task, blockRun) error) er
 	}
 }
 
-// moveEntries moves chunks from the child into the epoch without their data, and returns those that the heads have
-// declined. After each batch it pauses for as long as the batch took.
+// moveEntries moves chunks from the child into the epoch without their data, and returns the chunks that the heads have
+// declined to move. After each batch it pauses for as long as the batch took.
 func (x *merge) moveEntries(chunks []replica.MappedChunk) (left []replica.MappedChunk, err error) {
 	for batch := range slices.Chunk(chunks, entriesInFlight) {
 		began, moved := x.task.Now(), make([]bool, len(batch))

@@ -57,8 +57,8 @@ func (s Scales) Changing() bool { return s.Next != 0 || s.Former != 0 }
 // Longest returns the largest of the scales.
 func (s Scales) Longest() Permille { return max(s.Current, s.Next, s.Former) }
 
-// Under returns the intervals that a node with the configured intervals t uses under s. The guard covers the
-// leases of the former scale, and periodic messages are frequent enough for the timeouts of every scale.
+// Under returns the intervals that a node uses if t is its configuration and s holds the cluster's scales. The guard
+// covers the leases of the former scale, and periodic messages are frequent enough for the timeouts of every scale.
 func (t Times) Under(s Scales) Times {
 	out, fastest := t.At(s.Current), t.At(min(s.Current, cmp.Or(s.Next, s.Current), cmp.Or(s.Former, s.Current)))
 	out.Guard = t.At(max(s.Current, s.Former)).Guard

@@ -11,9 +11,9 @@ import (
 // blocks that the n bytes at off touch, which must lie in one chunk. The effect is durable when done receives
 // no error. All nodes must run petal 0.3 or later.
 
-// Move moves a chunk from the child epoch of the merge v to the parent without sending its data: each member changes
-// its own map. If moved is false, the head has declined, and the caller must copy the blocks. The error is
-// syscall.ENOSPC if the head's brick must first catch up with earlier moves.
+// Move moves a chunk from the child epoch to the parent, in the merge whose volume is v. No data is sent, because each
+// member changes its own map. If moved is false, the head has declined, and the caller must copy the blocks. The error
+// is syscall.ENOSPC if the head's brick must first catch up with earlier moves.
 func Move(v *Volume, c placement.Chunk, done func(moved bool, err error)) {
 	v.background(replica.Move, uint64(c)*placement.ChunkSize, placement.ChunkSize, func(m placement.Mask, err error) { done(m != 0, err) })
 }

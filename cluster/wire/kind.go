@@ -68,7 +68,7 @@ const (
 	Erase     Kind = 27 // erase the blocks in the child epoch of a merge
 	MoveSeals Kind = 28 // copy the blocks' seals from the child epoch of a merge to the parent; Bad of the Reply: blocks that already had them
 	Lose      Kind = 29 // mark the blocks as lost
-	Move      Kind = 30 // move the chunk from the child epoch of a merge to the parent; Bad of the Reply: all blocks if it has moved
+	Move      Kind = 30 // move a chunk from a merge's child epoch to the parent; the Reply's Bad is full if it moved
 
 	// Between members of one link. All carry Link and Ver. Index identifies the rejoin attempt, and package
 	// replica defines Code.
