@@ -66,9 +66,9 @@ func TestCopyingYieldsToHosts(t *testing.T) {
 	}
 }
 
-// TestFilledNeedsACompleteMember checks that blocks are considered lost only if a complete member has
-// reported that it lacks them, and no absent member may have them.
-func TestFilledNeedsACompleteMember(t *testing.T) {
+// TestFilledDespiteLoss checks that blocks which no member in sync has are considered lost, unless an absent member may
+// have them. Members that are all filling must not wait for each other.
+func TestFilledDespiteLoss(t *testing.T) {
 	w := newWorld(t, 1, 3, placement.Mirror3)
 	w.opened()
 	l := w.nodes[0].s.member(link10)
@@ -83,7 +83,7 @@ func TestFilledNeedsACompleteMember(t *testing.T) {
 	}{
 		{"it is not filling", 0, false, false},
 		{"two are whole", self, false, true},
-		{"all are filling", 7, false, false},
+		{"all are filling", 7, false, true},
 		{"one is away", self, true, false},
 	} {
 		l.filling = x.filling
