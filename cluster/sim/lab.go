@@ -159,7 +159,9 @@ func (l *Lab) NewMachine(address string) *Machine {
 }
 
 // SetClock makes the time of day differ from the correct time by an offset.
-func (x *Machine) SetClock(offset time.Duration) { x.m.clock.wall = x.lab.began.Add(x.m.clock.on + offset) }
+func (x *Machine) SetClock(offset time.Duration) {
+	x.m.clock.wall = x.lab.began.Add(x.m.clock.on + offset)
+}
 
 // Node returns the running node, or nil.
 func (x *Machine) Node() *cluster.Node { return x.node }
