@@ -181,7 +181,9 @@ func (n *network) wanted(a, b *endpoint) bool {
 }
 
 // routed reports whether one of two processes can dial the other.
-func (n *network) routed(a, b *endpoint) bool { return n.finds == nil || n.finds(a, b) || n.finds(b, a) }
+func (n *network) routed(a, b *endpoint) bool {
+	return n.finds == nil || n.finds(a, b) || n.finds(b, a)
+}
 
 // greet tries to bring a connection up.
 func (n *network) greet(c *conn) {
