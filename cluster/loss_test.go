@@ -379,22 +379,21 @@ func tooFewShards(t *testing.T, corrupt bool) {
 	d.listsExactly("")
 }
 
-// TestMergeWaitsForFailingDrive checks that a merge loses nothing if the only drive fails its reads for a minute.
-func TestMergeWaitsForFailingDrive(t *testing.T) { virtual(t, mergeWaitsForFailingDrive) }
+// TestCopyWaitsForFailingDrive checks that a disk copy loses nothing if the only drive fails its reads for a minute.
+func TestCopyWaitsForFailingDrive(t *testing.T) { virtual(t, copyWaitsForFailingDrive) }
 
-func mergeWaitsForFailingDrive(t *testing.T) {
+func copyWaitsForFailingDrive(t *testing.T) {
 	const size = 256 << 10
 	d := newModelled(t, 1, "stripe", size, 0)
 	d.snapshot("one")
-	d.write(0, size)
-	d.snapshot("two")
-	d.takes(2*size, 0)
+	d.takes(size, 0)
 	d.nodes[0].cache.Clear()
 	d.nodes[0].unreadable.Store(true)
-	d.deleteSnapshots("one")
+	d.propose(&metapb.CreateDisk{Id: []byte{15: 2}, Name: "copy", FromDisk: "data", FromSnapshot: "one", Copy: true, Scheme: "stripe"})
 	<-time.After(time.Minute)
 	d.nodes[0].unreadable.Store(false)
-	d.hasEpochs(2)
-	d.holds("data", d.want)
+	d.until("the copy is complete", func(s *meta.State) bool { return len(s.Copies()) == 0 })
+	d.holds("copy", d.want)
+	d.propose(&metapb.SetScrub{Now: true}) // the failed reads have caused a scrub, which has found nothing readable
 	d.until("nothing is reported as lost", func(s *meta.State) bool { return lostText(s) == "" && s.Scrubbed(d.link()).Lost == 0 })
 }
