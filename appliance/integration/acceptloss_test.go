@@ -48,7 +48,7 @@ func TestAcceptLoss(t *testing.T) {
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--scale", "0.5", "--unsupervised")
 	d.well("disk", "create", "data", "--size", "8MiB", "--scheme", "mirror", "--open")
 	d.well("disk", "create", "single", "--size", "8MiB", "--scheme", "stripe", "--open")
-	data, single := d.diskNamed(1, "data"), d.diskNamed(1, "single")
+	data := d.diskNamed(1, "data")
 	content := func(offset uint64) []byte { return bytes.Repeat(fmt.Appendf(nil, "offset %08d ", offset), 256) }
 	var damaged []api.LostRange
 	for offset := uint64(0); offset < size; offset += every {
@@ -98,7 +98,7 @@ func TestAcceptLoss(t *testing.T) {
 	d.well("node", "remove", "n3")
 	l.flows()
 
-	data, single = d.diskNamed(1, "data"), d.diskNamed(1, "single")
+	data, single := d.diskNamed(1, "data"), d.diskNamed(1, "single")
 	lost := slices.DeleteFunc(damaged, func(r api.LostRange) bool { return !isMediumError(t, data, r.Offset) })
 	r := d.awaitLoss("the status lists the final loss", func(r lossReport) bool {
 		return len(r.Lost) == 2 && r.Lost[0].Awaited == nil && slices.Equal(r.Lost[0].Ranges, lost) && r.Scrub.Awaited == 0

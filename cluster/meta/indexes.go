@@ -15,6 +15,7 @@ type epochKey struct {
 	epoch  placement.Epoch
 }
 
+//lint:ignore U1000 staticcheck overlooks the type arguments of an embedded field.
 type byEpochKey struct{}
 
 func (byEpochKey) compare(a, b epochKey) int {
