@@ -65,7 +65,8 @@ func (r *Recovery) inspectKeys(opt *Options, own *pki.Identity) error {
 	case own != nil:
 		return nil // the remaining nodes can decrypt the authority's key
 	default:
-		return &meta.Error{Kind: meta.ErrNotFound, Thing: "the keys of node " + r.Server, Why: "without them the nodes that are kept would not accept this one",
+		return &meta.Error{Kind: meta.ErrNotFound, Thing: "the keys of node " + r.Server,
+			Why:    "the nodes named with --keep cannot authenticate this node without them",
 			Advice: "recover from one of those nodes, or restore " + keyFile + " and the directory tls from a backup"}
 	}
 	if k.member && (own == nil || r.Secrets.Authority) {

@@ -7,7 +7,7 @@ type Cluster struct {
 	ID      string   `json:"id"`
 	Name    string   `json:"name,omitempty"`
 	Nodes   int      `json:"nodes"`
-	Up      int      `json:"up" doc:"nodes that are not marked down; without a quorum, nodes that this node hears from"`
+	Up      int      `json:"up" doc:"number of nodes that are not marked down; without a quorum, the number that this node hears from"`
 	Voters  []string `json:"voters" doc:"nodes whose majority forms a quorum"`
 	Leader  string   `json:"leader,omitempty" doc:"empty if this node knows of no leader"`
 	Quorum  bool     `json:"quorum" doc:"this node has recently heard from a majority of the voters"`

@@ -21,9 +21,9 @@ var diskSetCommand = spec{
 		&cli.StringFlag{Name: "read-only", Usage: "refuse writes (`yes|no`)"},
 		&cli.StringFlag{Name: "scheme", Usage: schemeUsage + "; the data and the snapshots are converted while hosts use the disk"},
 		&cli.StringFlag{Name: "offload",
-			Usage: "perform offloaded copies by `data|map`; map is instant, keeps a snapshot, and must be set on both disks"},
+			Usage: "perform offloaded copies by `data|map`; map is instant, keeps a snapshot, and must be set on source and destination"},
 		noWaitFlag,
-		&cli.BoolFlag{Name: "clear-loss", Usage: "stop reporting that the disk has lost data, after it was restored or is not needed"},
+		&cli.BoolFlag{Name: "clear-loss", Usage: "stop reporting that the disk has lost data; use it when you have restored the data or do not need it"},
 	}, limitFlags()...)...),
 	run: runDiskSet,
 }

@@ -145,8 +145,8 @@ func (f *follower) continues(events []api.Event) bool {
 // newOf returns the events that follow the last one, and reports gaps to the user.
 func (f *follower) newOf(events []api.Event) []api.Event {
 	first := slices.IndexFunc(events, func(e api.Event) bool { return e.Number > f.last.Number })
-	// If f.last is missing, a node that is still catching up returns only earlier events. Events with later
-	// times but numbers that were already seen belong to another history.
+	// f.last can be absent for two reasons. If no event is newer than f.last, the node is still catching up. If newer
+	// events reuse numbers that were already seen, they belong to another history.
 	if n := len(events); n > 0 && !f.last.Time.IsZero() && !f.continues(events) && events[0].Number <= f.last.Number {
 		if first = slices.IndexFunc(events, func(e api.Event) bool { return e.Time.After(f.last.Time) }); first >= 0 {
 			f.say("petal: the numbers continue from %d: the cluster was recovered, or this is another cluster", events[first].Number)

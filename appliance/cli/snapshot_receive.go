@@ -25,7 +25,7 @@ stored in a disk named NAME.part-.... If the command is interrupted, run it agai
 the same snapshot to resume. To cancel, delete that disk.`,
 	flags: nodeFlags(append([]cli.Flag{
 		&cli.StringFlag{Name: "scheme", Usage: "for a new disk, " + schemeUsage, DefaultText: schemeDefault},
-		&cli.BoolFlag{Name: "export", Usage: "export a new disk (implied by --to, --open, --target and --lun)"},
+		&cli.BoolFlag{Name: "export", Usage: "also export the disk if it is new (implied by --to, --open, --target and --lun)"},
 		&cli.BoolFlag{Name: "force", Usage: "change the disk even while hosts are logged in to it"},
 	}, newDiskFlags()...)...),
 	run: runSnapshotReceive,

@@ -141,8 +141,9 @@ func checkServiceDir(dir string) error {
 	return nil
 }
 
-// dropInText returns the settings that let the service write to directories. The service also starts if one of them
-// is missing. Home directories become visible, read-only, only if one of the directories lies there.
+// dropInText returns the settings that let the service write to directories. Each path has the prefix "-", so that a
+// missing directory does not prevent the start. Home directories become visible, read-only, only if one of the
+// directories lies there.
 func dropInText(dirs []string) string {
 	text := "[Service]\n"
 	if slices.ContainsFunc(dirs, func(dir string) bool { return within(resolved(dir), homeDirs) }) {

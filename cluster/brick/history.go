@@ -34,8 +34,7 @@ func (h *History) Common(s placement.Stamp) (placement.Stamp, bool) {
 	return placement.Stamp{}, h.From == 0
 }
 
-// add adds a committed record. It reports whether the history changed in any way other than by advancing
-// within its last version.
+// add adds a committed record. It reports whether it has added a version, or advanced a version other than the newest.
 func (h *History) add(s placement.Stamp) (news bool) {
 	if s.Ver < h.From || s == (placement.Stamp{}) {
 		return false

@@ -215,7 +215,7 @@ func apply(s *State, cmd *metapb.Command) (*State, error) {
 
 func (n *State) apply(cmd *metapb.Command) error {
 	if cmd.GetInit() == nil && n.clusterID == (ID{}) {
-		return refuse(ErrNotFound, "cluster", "it has no identity yet", "make one with `petal cluster init`, or join one with `petal node join`")
+		return refuse(ErrNotFound, "cluster", "it has not been initialized", "create a cluster with `petal cluster init`, or join one with `petal node join`")
 	}
 	msg, r := unwrap(cmd)
 	if err := n.checkRelease(r.release, cmd.GetReplaceNode().GetName()); err != nil {

@@ -227,7 +227,7 @@ func RefuseReplica(d *Disk) error {
 
 // RefuseTaken returns the error for an increment that is sent to a disk which is not a replica.
 func RefuseTaken(name string) error {
-	return refuse(ErrInUse, diskThing(name), "it is not a replica, or was taken over, so replication may not change it",
+	return refuse(ErrInUse, diskThing(name), "it is not a replica, or was taken over, so replication cannot change it",
 		fmt.Sprintf("to make it a replica, run `petal replicate yield %s` in its cluster; its present data is kept as a snapshot", name))
 }
 

@@ -311,7 +311,7 @@ func (s *Sim) checkBrick(m *machine, b *store) {
 // corruption that the next read repairs.
 func copyOf(b *brick.Brick, k placement.Key) (sums brick.Sums, err error) {
 	err = b.Sums(k, &sums)
-	if k.Node == 1 { // in the first epoch, a zero block hides nothing
+	if k.Node == 1 { // the first epoch has no parent, so a zeroed block reads like an unwritten one
 		dropZeroBlocks(&sums)
 	}
 	return sums, err

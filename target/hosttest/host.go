@@ -19,7 +19,8 @@ var (
 	ErrUnjudged = errors.New("the test host does not know how to react")
 )
 
-// requeueLimit is how long a host repeats a command with the reaction requeue, which uses up no retries.
+// requeueLimit is how long a host keeps resending a command if its reaction is requeue. These attempts do not count
+// as retries.
 // Linux allows 180 s.
 const requeueLimit = 3 * time.Minute
 
