@@ -265,7 +265,19 @@ func TestRestoredStateWithoutCopy(t *testing.T) {
 				if !x.holds(c.holder, 3) {
 					t.Errorf("disk %s does not hold the last write", c.holder)
 				}
-				x.checkFreshClone()
+				if c.change != "flatten" {
+					x.checkFreshClone()
+					return
+				}
+				// The flatten has moved the snapshot's data to the family that was found.
+				x.create(DiskSpec{Name: "fresh", FromDisk: "data", FromSnapshot: "old"})
+				if x.nodes[0].State().Disk("fresh").LostSince.IsZero() {
+					t.Error("a clone of the emptied snapshot is not marked as having lost data")
+				}
+				x.create(DiskSpec{Name: "saved", FromDisk: "found", FromSnapshot: x.nodes[0].State().Snapshots(x.nodes[0].State().Disk("found").ID)[0].Name})
+				if !x.holds("saved", 1) {
+					t.Error("the first snapshot of the found disk does not hold the data of the earlier snapshot")
+				}
 			})
 		})
 	}
@@ -333,8 +345,8 @@ func TestRecoverLaggingSurvivor(t *testing.T) {
 	})
 }
 
-// TestBrickMissesRecovery checks that a brick with the newest state is refused if it was absent during a
-// recovery. A second recovery admits it and marks its disks.
+// TestBrickMissesRecovery checks that a node does not start with a brick that has the newest state but was
+// absent during a recovery. A second recovery admits the brick and marks its disks.
 func TestBrickMissesRecovery(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		x := newRestoreTest(t, 1, 2)
@@ -350,12 +362,10 @@ func TestBrickMissesRecovery(t *testing.T) {
 		if r := x.recoverFrom(0); len(r.Unread) != 1 {
 			t.Errorf("the absent brick is not reported: %v", r.Unread)
 		}
-		s.more[0] = absent
 		x.start(0)
-		if err := s.Status().Bricks[1].Failed; !errors.Is(err, meta.ErrOld) {
-			t.Errorf("the brick is opened with %v", err)
-		}
 		x.kill(0)
+		s.more[0] = absent
+		x.wantRefused(meta.ErrOld)
 		if r := x.recoverFrom(0); !slices.Equal(r.Salvage.Outdated, []string{"data"}) {
 			t.Errorf("%+v", r.Salvage)
 		}

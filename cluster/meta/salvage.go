@@ -69,6 +69,14 @@ func (n *State) salvage(r *Recovery) (out Salvage, err error) {
 			d.Gaps = old.Gaps
 		}
 		n.disks.set(d.ID, &d)
+		for _, old := range n.Snapshots(d.ID) { // they may have moved with the disk
+			if _, held := r.Holdings[placement.Key{Family: old.Family, Node: old.Epoch}]; newFamilies && !held {
+				x := *old
+				x.Loss = n.lossEverywhere(x.Family)
+				x.Gaps = old.Gaps
+				n.snapshots.set(snapshotKey{x.Disk, x.Name}, &x)
+			}
+		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(unknown)) {
 		name, err := n.adopt(id, unknown[id], r)

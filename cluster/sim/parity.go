@@ -24,6 +24,7 @@ type upkeep struct {
 	seals    map[placement.Key]placement.Seal // latest seal of each chunk's first block
 	scrubs   map[placement.LinkID]time.Time   // when each link's last scrub ended
 	lastCall time.Duration                    // time of the last call or record from a head to a brick
+	mayLose  uint64                           // blocks of a link that the run destroys on purpose
 	calm     time.Duration                    // no call triggers a fault until then
 }
 
@@ -112,7 +113,7 @@ func (u *upkeep) look(st *meta.State) {
 		}
 		u.scrubs[id] = x.Ended
 		s.report.Counts.Repaired += int(x.Repaired)
-		if x.Lost+x.Differing > 0 || x.Repaired+x.Unrepaired > 0 && s.faults.victim == 0 {
+		if x.Lost > u.mayLose || x.Differing > 0 || x.Repaired+x.Unrepaired > 0 && s.faults.victim == 0 {
 			s.failf("a scrub of link %v has found %+v", id, x)
 		}
 	}

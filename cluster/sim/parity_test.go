@@ -77,7 +77,7 @@ func TestCollectedDespiteLoss(t *testing.T) {
 				return dataUnreadable(op)
 			}
 		}
-		x.faults.victim = head.id
+		x.faults.victim, x.upkeep.mayLose = head.id, 1
 		head.replaceDisk()
 		x.cutAll()
 		x.until(endWithin, func() bool { return misses(head) })
