@@ -83,7 +83,7 @@ quick: ## check before a commit, in under a minute: go vet, fast unit tests and 
 test: SIMFIRST = 8300000
 test: SIMTIME = 90s
 test: export RAPID_SEED = 1
-test: deps lint unit unit-csi race sim integration ## run everything that CI runs, in under 35 minutes on two cores
+test: deps lint unit unit-csi race sim integration ## run everything that CI runs, in under 40 minutes on two cores
 
 deps: ## check for the Debian packages that the tests need (installs them if run as root)
 	@packaging/deps.sh

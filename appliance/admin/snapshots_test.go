@@ -42,7 +42,7 @@ func TestDescribeAmongMany(t *testing.T) {
 		"a clone":    func() { clone, _ = a.api.Disk(ctx, "clone") },
 		"a snapshot": func() { snapshot, _ = a.api.Snapshot(ctx, "d7", "s3") },
 	} {
-		if n := testing.AllocsPerRun(20, f); n > disks*snapshots/2 {
+		if n := testing.AllocsPerRun(20, f); n > disks*snapshots*3/4 { // the race detector adds some
 			t.Errorf("%s among %d snapshots takes %v allocations", what, disks*snapshots, n)
 		}
 	}
