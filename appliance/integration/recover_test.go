@@ -90,11 +90,11 @@ func TestRecoverOfSeveral(t *testing.T) {
 		}
 	}
 	keep := fmt.Sprintf("n%d", left[1])
-	d.play("kill", left[0])
-	if o := d.recover(left[0], "--accept-loss", "--keep", keep); o.status == 0 || !strings.Contains(o.stderr, "it answers") {
+	d.play("kill", left[1]) // the node that stops first may miss entries, so it cannot be the one that is recovered
+	if o := d.recover(left[1], "--accept-loss", "--keep", fmt.Sprintf("n%d", left[0])); o.status == 0 || !strings.Contains(o.stderr, "it answers") {
 		t.Errorf("while the others live: status %d\n%s", o.status, o.stderr)
 	}
-	d.play("kill", append(voters, left[1])...)
+	d.play("kill", append(voters, left[0])...)
 	o := d.recover(left[0], "--accept-loss", "--keep", keep)
 	if o.status != 0 {
 		t.Fatalf("status %d\n%s%s", o.status, o.stdout, o.stderr)
