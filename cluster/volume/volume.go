@@ -37,6 +37,7 @@ type Volume struct {
 	id        meta.ID
 	blockSize int
 	snapshot  *meta.Disk // set if the volume is a snapshot or a merge
+	opened    uint64     // index of the cluster state with which it was opened
 
 	state atomic.Pointer[volumeState]
 	locks blocklock.Table

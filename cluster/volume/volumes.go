@@ -46,13 +46,18 @@ func (c *Coordinator) Volume(s *meta.State, id meta.ID) (*Volume, error) {
 	if vs.closed {
 		return nil, ErrClosed
 	}
-	if v := vs.open[id]; v != nil {
-		return v, nil
-	}
-	if now := vs.now.Load(); s.Index() < now.Index() {
+	now := vs.now.Load()
+	if s.Index() < now.Index() {
 		s = now.State
 	}
 	d := s.DiskByID(id)
+	if v := vs.open[id]; v != nil {
+		applied := now.DiskByID(id)
+		if d == nil || applied == nil || v.opened == s.Index() || !applied.Copy.TakenOver(d.Copy) {
+			return v, nil
+		}
+		v.shut() // it belongs to a copy job, and Apply is about to close it
+	}
 	if d == nil {
 		return nil, &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("disk %x", id[:])}
 	}
@@ -112,6 +117,7 @@ func (vs *volumes) openDisk(c *Coordinator, s *meta.State, d *meta.Disk) *Volume
 		r = newRoutes(s, s.GMap(gmap))
 	}
 	v := newVolume(c, d, r)
+	v.opened = s.Index()
 	vs.open[d.ID] = v
 	return v
 }
@@ -140,7 +146,9 @@ func (c *Coordinator) Apply(s *meta.State) {
 	change := func(then, now *meta.Disk) {
 		if now != nil && (then == nil || !then.Copy.TakenOver(now.Copy)) {
 			update(now)
-		} else if v := vs.open[then.ID]; v != nil {
+		} else if v := vs.open[then.ID]; v != nil && now != nil && v.opened >= s.Index() {
+			update(now) // it was opened after the copy job had lost the disk
+		} else if v != nil {
 			v.shut()
 			delete(vs.open, then.ID)
 		}
