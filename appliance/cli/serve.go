@@ -45,6 +45,7 @@ To use several nodes, see "petal setup", or "petal cluster init" and "petal node
 }
 
 func runServe(c *call) error {
+	relaxMonitor() // first, because it restarts the program, and the configuration may come from a pipe
 	read := func() (*config.Config, error) { return nodeConfig(c) }
 	conf, err := read()
 	if err != nil {
@@ -59,7 +60,6 @@ func runServe(c *call) error {
 		}
 		conf.AcceptLossOf = append(conf.AcceptLossOf, conf.Bricks[at].Path)
 	}
-	relaxMonitor()
 	keepTwoProcessors()
 	collectSooner()
 	return c.runNode(conf, read)
@@ -187,6 +187,10 @@ func (c *call) runNode(conf *config.Config, read func() (*config.Config, error))
 	}()
 	if c.String("dir") != "" {
 		read = nil
+	} else if info, err := os.Stat(c.String("config")); err == nil && !info.Mode().IsRegular() {
+		read = func() (*config.Config, error) { // a second read of a pipe would return an empty configuration
+			return nil, config.WithHint(errors.New("the configuration did not come from a regular file, so it cannot be read again"), "restart the node")
+		}
 	}
 	return appliance.Run(ctx, conf, appliance.Reload{Requests: requests, Read: read}, c.err)
 }

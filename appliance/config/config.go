@@ -11,6 +11,7 @@ package config
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -194,7 +195,7 @@ func Default(dir string) *Config {
 // Load reads the file at path. If the file can be read but its contents are invalid, the error is
 // an [Errors].
 func Load(path string) (*Config, error) {
-	info, err := os.Stat(path)
+	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, Errors{{File: path, Problem: "there is no such file",
 			Advice: "create it with `petal config example > " + path + "`, or start without it: `petal serve --dir DIR`"}}
@@ -202,13 +203,14 @@ func Load(path string) (*Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	if info.Size() > maxFile {
-		return nil, Errors{{File: path, Problem: fmt.Sprintf("the file is too large for a configuration (%d bytes)", info.Size()),
-			Advice: "check that this is the right file"}}
-	}
-	data, err := os.ReadFile(path)
+	defer f.Close()
+	data, err := io.ReadAll(io.LimitReader(f, maxFile+1)) // a pipe or a device has no size to check first
 	if err != nil {
 		return nil, err
+	}
+	if len(data) > maxFile {
+		return nil, Errors{{File: path, Problem: fmt.Sprintf("the file is too large for a configuration (more than %d bytes)", maxFile),
+			Advice: "check that this is the right file"}}
 	}
 	text, err := Text(data)
 	if err != nil {

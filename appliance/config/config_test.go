@@ -180,6 +180,13 @@ func TestLoadMissing(t *testing.T) {
 	}
 }
 
+// TestLoadEndless checks that Load stops reading a device, whose size is reported as zero.
+func TestLoadEndless(t *testing.T) {
+	if _, err := Load("/dev/zero"); err == nil || !strings.Contains(err.Error(), "too large") {
+		t.Errorf("got %v", err)
+	}
+}
+
 func TestDefaultCache(t *testing.T) {
 	if n := DefaultCache(); n < MinCache || n%(1<<20) != 0 {
 		t.Errorf("default cache %d", n)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"sync"
 	"syscall"
@@ -65,7 +66,12 @@ func (n *node) file() string { return filepath.Join(n.dir, "petal.toml") }
 // start starts a configured node that is not running.
 func (n *node) start(t *testing.T) {
 	t.Helper()
-	cmd := command(t, binary, "serve", "--config", n.file())
+	n.run(t, command(t, binary, "serve", "--config", n.file()))
+}
+
+// run starts cmd, which runs the node, and waits until the node serves.
+func (n *node) run(t *testing.T, cmd *exec.Cmd) {
+	t.Helper()
 	cmd.Stderr = n.log
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)

@@ -67,3 +67,19 @@ func TestReload(t *testing.T) {
 	}
 	eventually(t, healLimit, "the log says what needs a restart", func() bool { return strings.Contains(n.log.String(), "next start\" key=cache.size") })
 }
+
+// TestConfigFromPipe checks that a node can read its configuration from a pipe, and refuses to read it a second time.
+func TestConfigFromPipe(t *testing.T) {
+	n := &node{dir: t.TempDir(), log: &syncBuffer{}}
+	n.writeConfig(t, "")
+	text, err := os.ReadFile(n.file())
+	if err != nil {
+		t.Fatal(err)
+	}
+	cmd := command(t, binary, "serve", "--config", "/dev/stdin")
+	cmd.Stdin = strings.NewReader(string(text))
+	n.run(t, cmd)
+	if err := n.client().Reload(t.Context()); err == nil || !strings.Contains(err.Error(), "cannot be read again") {
+		t.Errorf("the reload returned %v", err)
+	}
+}
