@@ -48,6 +48,18 @@ func body[B, O any](f func(context.Context, B) (O, error)) handler {
 	return result(func(ctx context.Context, in *byBody[B]) (O, error) { return f(ctx, in.Body) })
 }
 
+// grant is like body, for an operation that returns a new token. It withholds the token if the caller's own token was
+// revoked while the request ran, because the new one could otherwise outlive the revocation.
+func grant[B, O any](f func(context.Context, B) (O, error)) handler {
+	return body(func(ctx context.Context, in B) (O, error) {
+		token, err := f(ctx, in)
+		if err == nil {
+			err = callOf(ctx).checkToken()
+		}
+		return token, err
+	})
+}
+
 func nameBody[B, O any](f func(context.Context, string, B) (O, error)) handler {
 	return result(func(ctx context.Context, in *byNameBody[B]) (O, error) { return f(ctx, in.Name, in.Body) })
 }

@@ -19,8 +19,14 @@ import (
 // transfers is a Service whose transfers never end by themselves.
 type transfers struct {
 	ranges
-	running chan struct{}
-	ended   chan error // the result in the audit
+	running  chan struct{}
+	ended    chan error // the result in the audit
+	creating func()     // called by CreateAccess
+}
+
+func (s *transfers) CreateAccess(context.Context, api.NewAccess) (api.Access, error) {
+	s.creating()
+	return api.Access{Token: "secret"}, nil
 }
 
 func (s *transfers) Audited(c Change) {
@@ -149,6 +155,16 @@ func TestRemovalWhileBodyArrives(t *testing.T) {
 	req := httptest.NewRequest("POST", "/v1/disks", r)
 	req.Header.Set("Authorization", "Bearer "+tokenOf(api.Admin))
 	s.server.Config.Handler.ServeHTTP(httptest.NewRecorder(), req)
+	s.wantEnd(t, "removed")
+}
+
+// TestRemovalWhileTokenIsCreated checks that a caller whose token is revoked during the request gets no new token.
+func TestRemovalWhileTokenIsCreated(t *testing.T) {
+	s := serveRevocable(t)
+	s.creating = func() { s.removed.Store(true) }
+	if made, err := s.client.CreateAccess(t.Context(), api.NewAccess{Name: "a", Role: api.Admin}); err == nil || made.Token != "" {
+		t.Errorf("got the token %q and the error %v", made.Token, err)
+	}
 	s.wantEnd(t, "removed")
 }
 
