@@ -30,14 +30,18 @@ func (m *Manager) scheduleItems() (items []job.Item) {
 			grouped[id] = grouped[id] || len(x.Disks) > 1
 		}
 	}
+	zones := map[string]*time.Location{} // nil for an unknown zone
 	for _, x := range all {
+		if _, loaded := zones[x.Zone]; !loaded {
+			zones[x.Zone], _ = LoadZone(x.Zone)
+		}
 		var lane any = x.Disks[0] // a disk can be in only one cut at a time
 		if grouped[x.Disks[0]] {
 			lane = ScheduleJob
 		}
 		subject := s.ScheduleSubject(x)
 		due, prunes := true, false // if the zone is unknown, the attempt reports that
-		if zone, err := LoadZone(x.Zone); err == nil {
+		if zone := zones[x.Zone]; zone != nil {
 			due, prunes = m.idle.work(x, zone, now)
 		}
 		create := job.Item{Subject: subject, Name: "schedule " + subject, Key: "create", Lane: lane, Idle: !due}
