@@ -101,7 +101,8 @@ func (b *store) number(m *machine, st *meta.State) (uint32, bool) {
 func (b *store) serves(m *machine) bool {
 	st := m.proc.state()
 	number, ok := b.number(m, st)
-	return ok && !st.Node(m.id).Absent(number)
+	node := st.Node(m.id) // nil if the node has been removed, or has not yet learned that it joined
+	return ok && node != nil && !node.Absent(number)
 }
 
 func (m *machine) servesAll() bool {

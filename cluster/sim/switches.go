@@ -35,6 +35,7 @@ func (s *Sim) switchDisk(m *machine, rng *rand.Rand) {
 	s.tracef("copy: through %d, %v, %d links", m.id, scheme, links)
 	s.command(m, meta.Command(&metapb.CreateDisk{
 		Id: id[:], Name: copyName, FromDisk: diskName, Copy: true, Replaces: true, Scheme: scheme.String(), Links: links,
+		WithSnapshots: id[1]%2 == 0 && m.proc.state().Supports(meta.Conversions),
 	}))
 }
 
