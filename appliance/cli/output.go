@@ -82,9 +82,11 @@ func columns(w io.Writer, headers []string, rows [][]string) {
 	var out []byte
 	for _, row := range rows {
 		for i, cell := range row {
-			left, right := "", strings.Repeat(" ", widths[i]-cellWidth(cell))
+			var left, right string
 			if strings.HasPrefix(headers[i], ">") {
-				left, right = right, left
+				left = strings.Repeat(" ", widths[i]-cellWidth(cell))
+			} else if i < len(row)-1 { // the last column may be very wide, and needs no padding
+				right = strings.Repeat(" ", widths[i]-cellWidth(cell))
 			}
 			out = append(append(append(append(out, left...), cell...), right...), "  "...)
 		}
