@@ -10,10 +10,11 @@ import (
 	"petal/placement"
 )
 
-// applyState applies a new cluster state to all parts of the node. Reservations must come before volumes.
-// Once the reservation watchers have returned, no volume receives a command that only the old reservation
-// allows. Only then do the volumes learn the new disk version (vver), so no such command is sent under that
-// version.
+// applyState applies a new cluster state to all parts of the node.
+//
+// The reservations must be updated before the volumes. Once the reservation watchers have returned, the
+// target sends the volumes no command that only the old reservation allowed. If the volumes learned the new
+// disk version (vver) earlier, such a command could be sent under the new version, and would be accepted.
 func (n *Node) applyState(s *meta.State) {
 	n.applying.Lock()
 	if s.Index() < n.State().Index() { // openGroup passes the first state directly, and a newer one may have arrived already
@@ -77,8 +78,8 @@ func (n *Node) setPeers(list []Peer) {
 	}
 }
 
-// leaseChanged is called by the raft group, after the watchers have seen the state that the lease is based
-// on.
+// leaseChanged is called by the raft group when this node's lease changes. By then, the watchers have seen
+// the cluster state on which the lease is based.
 func (n *Node) leaseChanged(until time.Duration, index uint64) {
 	n.applying.Lock()
 	n.mu.Lock()

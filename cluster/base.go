@@ -20,8 +20,8 @@ import (
 )
 
 // base holds what all parts of a node share: the Env, the cluster state and the means to change it, and the
-// connections to other nodes. A part embeds *base and keeps its own state under its own lock. It does not
-// receive the Node, so that it cannot reach into other parts.
+// connections to other nodes. Each part embeds *base, and keeps its own state under its own lock. A part gets
+// no pointer to the Node, so that it cannot reach into other parts.
 type base struct {
 	opt Options
 	env Env
@@ -36,13 +36,15 @@ type base struct {
 	queries    *query.Service
 	group      *consensus.Group
 
-	readyGroup  atomic.Pointer[consensus.Group] // equals group once that is open; for the transport's callbacks, which may come earlier
+	// readyGroup is nil until group is open, and then equals group. The transport's callbacks use it, because
+	// they may run while the node is still opening.
+	readyGroup  atomic.Pointer[consensus.Group]
 	state       atomic.Pointer[meta.State]
 	storage     atomic.Pointer[storage] // nil until the node has an incarnation, and on a witness
 	incarnation atomic.Uint64           // 0 until the node serves
 	syncs       sharedCall
 
-	closing sync.Mutex // orders run and markClosed
+	closing sync.Mutex // keeps run from starting a goroutine while markClosed runs
 	closed  atomic.Bool
 	busy    sync.WaitGroup // goroutines started by run
 }
@@ -59,8 +61,9 @@ func (b *base) Now() time.Time { return b.env.Wall() }
 // Self returns this node's number in the cluster.
 func (b *base) Self() placement.NodeID { return b.self }
 
-// Propose commits a command and returns the resulting state, which all parts of this node have applied by
-// then. Without a majority it fails within Times.Lease, and the command may still take effect.
+// Propose commits a command and returns the resulting state. On return, all parts of this node have applied
+// that state. Without a majority, Propose fails within Times.Lease, but the command may still take effect
+// later.
 func (b *base) Propose(ctx context.Context, cmd *metapb.Command) (*meta.State, error) {
 	if caller := meta.CallerOf(ctx); caller != "" {
 		cmd.Caller = caller
@@ -71,19 +74,20 @@ func (b *base) Propose(ctx context.Context, cmd *metapb.Command) (*meta.State, e
 	return job.Wait(ctx, func(done func(*meta.State, error)) { b.ProposeAsync(cmd, done) })
 }
 
-// Submit is Propose for a message such as *metapb.CreateTarget, if the caller does not need the resulting state.
+// Submit is like Propose, but takes a plain message such as *metapb.CreateTarget, and does not return the
+// resulting state.
 func (b *base) Submit(ctx context.Context, msg proto.Message) error {
 	_, err := b.Propose(ctx, meta.Command(msg))
 	return err
 }
 
-// ProposeAsync is Propose for callers that must not wait.
+// ProposeAsync is like Propose, but returns immediately and passes the result to done.
 func (b *base) ProposeAsync(cmd *metapb.Command, done func(*meta.State, error)) {
 	b.group.ProposeAsync(cmd, done)
 }
 
-// proposeUntilDecided is ProposeAsync, but retries while there is no majority. If the node closes, done is
-// not called.
+// proposeUntilDecided is like ProposeAsync, but retries while there is no majority. If the node closes, done
+// is not called.
 func (b *base) proposeUntilDecided(cmd *metapb.Command, done func(*meta.State, error)) {
 	b.ProposeAsync(cmd, func(s *meta.State, err error) {
 		if errors.Is(err, meta.ErrNoQuorum) {
@@ -110,14 +114,15 @@ func (b *base) Sync(ctx context.Context) error {
 	return await(ctx, b.SyncAsync)
 }
 
-// SyncAsync is Sync for callers that must not wait.
+// SyncAsync is like Sync, but returns immediately and passes the result to done.
 func (b *base) SyncAsync(done func(error)) {
 	b.syncs.call(done, func(result func(error)) {
 		b.group.ReadIndexAsync(func(_ *meta.State, err error) { result(err) })
 	})
 }
 
-// logEvent proposes an event. It calls then, unless nil, when the proposal has succeeded or failed.
+// logEvent proposes an event. The last argument, unless nil, is called when the proposal has succeeded or
+// failed.
 func (b *base) logEvent(code meta.EventCode, text string, then func()) {
 	b.ProposeAsync(meta.Note(code, meta.AboutNode(b.self), text), func(_ *meta.State, err error) {
 		if err != nil {
@@ -152,7 +157,7 @@ func (b *base) markClosed() bool {
 	return !b.closed.Swap(true)
 }
 
-// await is job.Wait for an operation that has no result.
+// await is like job.Wait, for an operation that has no result.
 func await(ctx context.Context, begin func(done func(error))) error {
 	_, err := job.Wait(ctx, func(done func(struct{}, error)) { begin(func(err error) { done(struct{}{}, err) }) })
 	return err
@@ -162,10 +167,11 @@ func (b *base) send(to placement.NodeID, m *wire.Message) bool {
 	return b.net != nil && b.net.Send(to, m)
 }
 
-// sharedCall serves many callers with one query. Callers that arrive while a query is in flight share the
-// next one, because the answer must be newer than their calls. Initiators can cause any number of calls,
-// through reservation conflicts and refused logins, and each query competes with lease renewals on its way to
-// the voters.
+// sharedCall lets many callers share one query. A caller that arrives while a query is in flight waits for
+// the next query, because its answer must be newer than its call.
+//
+// Sharing protects the leases. Initiators can cause any number of calls, through reservation conflicts and
+// refused logins. If each call sent a query to the voters, the queries could delay lease renewals.
 type sharedCall struct {
 	mu      sync.Mutex
 	busy    bool

@@ -32,8 +32,8 @@ type openBrick struct {
 // localBricks implements volume.Brick for all bricks of this node.
 type localBricks struct{ n *Node }
 
-// Failed implements volume.Brick. A link that is moving between two bricks survives the failure of one if the
-// other has a complete copy.
+// Failed implements volume.Brick. If a link is moving between two bricks of this node, the failure of one
+// brick is ignored as long as the other has a complete copy.
 func (l localBricks) Failed(link placement.LinkID) error {
 	for _, b := range l.n.storage.Load().bricks {
 		if err := b.Failed(); err != nil && l.needs(link, b.number) {
@@ -81,7 +81,7 @@ func (n *Node) brickFailed(number uint32, err error) {
 
 func (n *Node) reportBrickFailed(incarnation uint64, number uint32, why error) {
 	if n.ctx.Err() != nil || incarnation == 0 {
-		return // during a start, serve checks the bricks again
+		return // the node is still starting, and serve will report the failure
 	}
 	cmd := &metapb.BrickFailed{Node: uint32(n.self), Incarnation: incarnation, Brick: number, Why: strings.ToValidUTF8(why.Error(), "?")}
 	n.proposeUntilDecided(meta.Command(cmd), func(_ *meta.State, err error) {
@@ -108,7 +108,7 @@ func (n *Node) AddBricks(list []BrickOptions) {
 	n.AddBricksIn(list, func(o *BrickOptions) BrickEnv { return lazyBrickEnv(o, n.opt.Log) })
 }
 
-// AddBricksIn is AddBricks for a node that OpenWith has opened. env returns the storage of a brick.
+// AddBricksIn is like AddBricks, for a node that OpenWith has opened. env returns the storage of a brick.
 func (n *Node) AddBricksIn(list []BrickOptions, env func(*BrickOptions) BrickEnv) {
 	n.openAdded(n.bricks.update(list, env))
 }
@@ -126,7 +126,7 @@ func (n *Node) openAdded(fresh []*configuredBrick) {
 			}
 		}
 		if n.Started() {
-			_ = openBricks(n, n.incarnation.Load(), examineBricks(n)) // only a start has a required brick
+			_ = openBricks(n, n.incarnation.Load(), examineBricks(n)) // cannot fail, because a brick is required only while the node starts
 		}
 	})
 }
@@ -145,11 +145,12 @@ func (n *Node) closeRemoved(b openBrick) {
 	st.replica.Remove(b.number)
 	n.applying.Unlock()
 	n.run(n.reclaimer.restart)
-	// Callers that have just loaded the previous storage may still use the brick.
+	// Delay the closing, because callers that have just loaded the previous value of n.storage may still use
+	// the brick.
 	n.env.Clock.AfterFunc(n.times.Current().Admission, func() {
 		n.run(func() {
-			// Clear the link versions, so that the brick counts as new if it is added again. This fails on a
-			// failed brick.
+			// Clear the link versions, so that the brick is treated as new if it is added again. That is not
+			// possible on a failed brick, and the error is only logged.
 			marks := b.UpdateSuper(func(s *brick.Super) error { clear(s.Links); return nil })
 			err := errors.Join(marks, b.Close())
 			n.opt.Log.Info("brick closed", "path", b.conf.Path, "error", err)

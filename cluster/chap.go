@@ -20,7 +20,8 @@ func (x *Targets) SetCHAP(ctx context.Context, target string, a Account) error {
 	return x.Submit(ctx, &metapb.SetChap{Target: target, Chap: x.ring.encryptCHAP(target, "", a)})
 }
 
-// SetCHAPUser is SetCHAP for one initiator or group. It refuses to remove the last account of a target.
+// SetCHAPUser is like SetCHAP, but sets the account of one initiator or group. It refuses to remove the last
+// account of a target.
 func (x *Targets) SetCHAPUser(ctx context.Context, target, who string, a Account) error {
 	return x.Submit(ctx, &metapb.SetChapUser{Target: target, User: &metapb.ChapUser{Who: who, Chap: x.ring.encryptCHAP(target, who, a)}})
 }
@@ -57,7 +58,8 @@ func (x *Targets) DecryptCHAPUser(target string, u meta.CHAPUser) (Account, erro
 	return Account{u.User, string(secret), u.MutualUser, string(mutual)}, nil
 }
 
-// chapOwner returns the name to which the encryption of a secret is bound. Target names contain no spaces.
+// chapOwner returns the owner name with which a CHAP secret is encrypted (see meta.Cipher). A space can
+// separate the target from the initiator, because target names contain no spaces.
 func chapOwner(target, who string, mutual bool) string {
 	if who != "" {
 		target += " " + who
@@ -68,7 +70,8 @@ func chapOwner(target, who string, mutual bool) string {
 	return "chap/in/" + target
 }
 
-// reencrypt decrypts a secret of target, and encrypts it with the current key for the target named to.
+// reencrypt decrypts a secret of a target, and encrypts it again with the current key. The second argument is
+// the target's name from then on, which differs from the first if the target is being renamed.
 func (k *keyring) reencrypt(target, to string, x meta.Secret) (*metapb.Reencrypted, error) {
 	secret, err := k.decrypt(chapOwner(target, x.Who, x.Mutual), x.Encrypted)
 	if err != nil {

@@ -26,7 +26,8 @@ func (n *Node) WatchClocks() {
 	}})
 }
 
-// ClockOffsets calls done with how far the clock of each node is ahead of this node's. It ignores late answers.
+// ClockOffsets calls done with how far the clock of each node is ahead of this node's. It ignores late
+// answers, because their delay would distort the result.
 func (n *Node) ClockOffsets(done func(map[placement.NodeID]time.Duration, error)) {
 	deadline := n.env.Clock.Now() + query.ClockTimeout(n.times.Current())
 	offsets := map[placement.NodeID]time.Duration{n.self: 0}
@@ -38,15 +39,15 @@ func (n *Node) ClockOffsets(done func(map[placement.NodeID]time.Duration, error)
 }
 
 // reportClocks records a trouble for each wrong clock, and ends the trouble once the clock is right. A clock
-// is wrong if it agrees with at most half of the clocks, including itself, so in a cluster of two both are
-// reported. The trouble of a node that has not answered is left unchanged.
+// is wrong if it disagrees with at least half of all clocks. If the two clocks of a two-node cluster
+// disagree, both are therefore reported. The trouble of a node that has not answered is left unchanged.
 func (n *Node) reportClocks(offsets map[placement.NodeID]time.Duration) {
 	s := n.State()
 	for _, id := range slices.Sorted(maps.Keys(offsets)) {
 		name, subject, limit := s.NameOf(id), fmt.Sprint(uint32(id)), query.MaxClockOffset
 		known := s.Trouble(meta.ClockTrouble, subject) != nil
 		if known {
-			limit /= 2 // so that a clock near the limit does not cause an event in every round
+			limit /= 2 // hysteresis, so that a clock near the limit does not cause an event at every check
 		}
 		var differences []time.Duration
 		for _, other := range offsets {

@@ -27,17 +27,22 @@ type DiskSpec struct {
 	// FromDisk and FromSnapshot name the snapshot to clone, which then determines Size, BlockSize and Scheme.
 	FromDisk, FromSnapshot string
 
-	// Guard, if not nil, holds the access rules that the disk inherits, in place of ACL. A new Target
-	// receives them. An existing Target must already enforce them, except for the initiators, which become
-	// the LUN's mask. Without a Target they are stored with the disk.
+	// Guard, if not nil, holds the access rules that the disk inherits, and is used in place of ACL. Its
+	// effect depends on Target:
+	//   - A new target receives the rules.
+	//   - An existing target must already have the guard's accounts and subnets. The guard's initiators
+	//     become the mask of the LUN.
+	//   - Without a target, the rules are stored with the disk.
 	Guard *Guard
 
 	Replica bool // the disk is the replica of a disk in another cluster, and changes only through NextOfReplica
 
 	// Copy creates an independent copy instead of a clone. FromSnapshot may then be empty, and Scheme
-	// applies. The data is copied in the background; see meta.DiskCopy. With Replaces, the disk FromDisk
-	// switches to the copy when that is complete, and the new disk disappears. Its snapshots switch too, if
-	// all nodes have meta.Conversions.
+	// applies. The data is copied in the background; see meta.DiskCopy.
+	//
+	// If Replaces is also set, the disk FromDisk switches to the copied data when the copy is complete, and
+	// the new disk disappears. The snapshots of FromDisk switch too, provided that all nodes support
+	// meta.Conversions.
 	Copy, Replaces bool
 }
 
@@ -74,15 +79,15 @@ type DiskChange struct {
 	ReadOnly  *bool
 	ClearLoss bool // clears the record that the disk has lost data
 	Limits    *LimitsChange
-	ByMap     *bool // allows copies made by hosts to be stored as references
+	ByMap     *bool // allows offloaded copies to be stored as references (see meta.Reference)
 }
 
 // LimitsChange lists changes to the limits of a disk. Nil fields are left unchanged.
 type LimitsChange = metapb.Limits
 
-// UpdateDisk changes a disk. It discards the data beyond the end both after shrinking and before growing, so
-// that old data never reappears, even after a crash. If another node changes the size meanwhile, the error is
-// meta.ErrStale.
+// UpdateDisk changes a disk. It discards the data beyond the end of the disk after shrinking it. It does so
+// again before growing a disk, in case a crash interrupted an earlier shrink; old data therefore never
+// reappears. If another node changes the size meanwhile, the error is meta.ErrStale.
 func (n *Node) UpdateDisk(ctx context.Context, name string, c DiskChange) (*meta.Disk, error) {
 	n.resizing.Lock()
 	defer n.resizing.Unlock()
@@ -118,8 +123,8 @@ func (n *Node) trim(ctx context.Context, d *meta.Disk) error {
 }
 
 // DeleteDisk removes a disk from all targets and frees its space in the background. inUse means that hosts
-// may be logged in, so the disk's LUN numbers should not be given to other disks. A disk with snapshots is
-// deleted only if snapshots is true.
+// may be logged in, so the disk's LUN numbers should not be given to other disks. A disk that has snapshots
+// is deleted only if the argument snapshots is true.
 func (n *Node) DeleteDisk(ctx context.Context, name string, inUse, snapshots bool) error {
 	return n.Submit(ctx, &metapb.DeleteDisk{Name: name, InUse: inUse && n.State().Supports(meta.LUNReuse), Snapshots: snapshots})
 }
@@ -127,7 +132,7 @@ func (n *Node) DeleteDisk(ctx context.Context, name string, inUse, snapshots boo
 // Volume returns the volume through which this node uses a disk. It is valid until the disk is deleted.
 func (n *Node) Volume(id meta.ID) (*volume.Volume, error) { return n.coord.Volume(n.State(), id) }
 
-// SnapshotVolume is Volume for a snapshot.
+// SnapshotVolume is like Volume, but returns the volume of a snapshot.
 func (n *Node) SnapshotVolume(x *meta.Snapshot) (*volume.Volume, error) {
 	return n.coord.Snapshot(n.State(), x)
 }
@@ -135,7 +140,8 @@ func (n *Node) SnapshotVolume(x *meta.Snapshot) (*volume.Volume, error) {
 // Stored estimates how many bytes were written to an epoch and are still kept, not counting redundancy.
 func (n *Node) Stored(f placement.Family, at placement.Epoch) uint64 { return n.coord.Stored(f, at) }
 
-// resumeTrims frees the data beyond the end of disks that shrank, in case a crash interrupted that.
+// resumeTrims frees any data beyond the end of each disk. Such data remains if a crash has interrupted the
+// shrinking of a disk.
 func (n *Node) resumeTrims() {
 	s := n.State()
 	for _, d := range s.Disks() {

@@ -25,7 +25,8 @@ type Env struct {
 	// Transport connects the node to others, and is nil if the node is alone. It is called once, during
 	// OpenWith.
 	Transport func(self placement.NodeID, h Handler) (Transport, error)
-	// Manual means that the node starts no goroutine. The caller calls Step until there is no more work.
+	// Manual means that the node starts no goroutines, so that a simulator controls the order of all work.
+	// The caller must call Node.Step until there is no more work.
 	Manual bool
 }
 
@@ -40,19 +41,20 @@ type BrickEnv struct {
 
 // Peer is another node of the cluster.
 type Peer struct {
-	Node      placement.NodeID `json:"Server"` // the identity file stores peers under this name
+	Node      placement.NodeID `json:"Server"` // the JSON name is fixed by the format of the identity file
 	Name      string
 	Addresses []string // host:port
 	// Generation is the node's meta.Node.Generation. The transport refuses machines of earlier generations.
 	Generation uint64 `json:",omitempty"`
-	// PublicKey identifies the node to a machine that has joined and has no cluster state yet.
+	// PublicKey lets a machine that has just joined authenticate this peer before the machine has a cluster
+	// state.
 	PublicKey []byte `json:",omitempty"`
 }
 
 // Transport carries messages between nodes. Its methods never block and never call the Handler.
 type Transport interface {
-	// Send copies m and keeps references to its data. It returns false if there is no connection or the queue
-	// is full.
+	// Send queues a message. It copies m itself, but only retains references to the buffers of its data. It
+	// returns false if there is no connection or the queue is full.
 	Send(to placement.NodeID, m *wire.Message) bool
 	// SetPeers sets the members of the cluster, and closes connections to any other node.
 	SetPeers([]Peer)
@@ -63,8 +65,9 @@ type Transport interface {
 
 // Handler receives what a Transport reports. The calls for one peer do not overlap.
 type Handler interface {
-	// Receive processes a message, whose data is valid until Receive returns unless it is retained.
-	// incarnation is the sender's, or 0 for a message of the raft class from a node that has none yet.
+	// Receive processes a message. The message's data is valid only until Receive returns, unless the handler
+	// retains a reference to it. incarnation is the sender's incarnation. It is 0 for a raft message from a
+	// node that has no incarnation yet.
 	Receive(from placement.NodeID, incarnation uint64, m *wire.Message)
 	// Up reports that the data connections to peer are open. Down reports that they are lost, with all
 	// messages in flight.

@@ -9,9 +9,10 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// describeBricks adds the history that the bricks have recorded to cmd. It refuses the start if any brick is
-// newer than the cluster state s (R14). That must be decided before the start is committed, because each start
-// advances the state and would eventually hide the evidence.
+// describeBricks adds to cmd the incarnation and the link versions that the bricks have recorded. It refuses
+// the start if any brick is newer than the cluster state s (R14). That must be checked before the start is
+// committed, because each start advances the state. After enough attempts, an old state would no longer look
+// older than the bricks.
 func describeBricks(s *meta.State, cmd *metapb.Start, bricks []*openingBrick) error {
 	if len(bricks) == 0 {
 		return nil
@@ -29,7 +30,7 @@ func describeBricks(s *meta.State, cmd *metapb.Start, bricks []*openingBrick) er
 		if !isClosed(x.examined) {
 			continue
 		}
-		if errors.Is(x.unreadable, brick.ErrNewer) { // the drive is sound, so status must not advise replacing it
+		if errors.Is(x.unreadable, brick.ErrNewer) { // a newer petal wrote the brick; fail the start, or status would advise replacing a sound drive
 			return fmt.Errorf("brick %s: %w", x.Path, x.unreadable)
 		}
 		if !x.own() {

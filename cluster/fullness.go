@@ -11,14 +11,15 @@ import (
 	"petal/cluster/replica"
 )
 
-// fullPercents are the thresholds of a brick's usage, in ascending order. All nodes are notified when a brick
-// passes one, and when it falls fullSlack below it again. Without the slack, each write to a brick at a
-// threshold could cause a notification.
+// fullPercents are the thresholds of a brick's usage, in ascending order. All nodes are notified when the
+// usage reaches a threshold, and again when it falls to fullSlack below that threshold. Without the slack, a
+// brick whose usage hovers at a threshold could cause a notification with each write.
 var fullPercents = []int{80, 95}
 
 const fullSlack = 3 // percent
 
-// fullness returns the highest threshold that a brick has passed, or 0. was is the previous result.
+// fullness returns the highest threshold that a brick has passed, or 0. The last argument is the previous
+// result.
 func fullness(used, total uint64, was int) int {
 	now := 0
 	for _, p := range fullPercents {
@@ -68,7 +69,8 @@ func spaceJob(n *Node) job.Job {
 }
 
 // spaceItems returns a job item for each brick whose fullness, capacity or path differs from the cluster
-// state, or whose drive has stopped or resumed responding. It also updates dataBytes, and closes the bricks that have been removed.
+// state. It also returns an item for each brick whose drive has stopped or resumed responding. As a side
+// effect, it updates Node.dataBytes and closes the bricks that have been removed.
 func spaceItems(n *Node) (items []job.Item) {
 	st, s := n.storage.Load(), n.State()
 	self := s.Node(n.self)
@@ -112,7 +114,8 @@ func proposalItem(n *Node, subject, name string, cmd *metapb.Command) job.Item {
 	}}
 }
 
-// logSpace logs the bricks of all nodes that have passed a threshold between two states.
+// logSpace writes a log message for each brick, of any node, whose usage has crossed a threshold between the
+// two states.
 func (n *Node) logSpace(old, now *meta.State) {
 	for _, srv := range now.Nodes() {
 		was := old.Node(srv.ID)

@@ -25,13 +25,14 @@ type Guard struct {
 // storedOwner takes the place of the target name when the secrets of a disk without a target are encrypted.
 const storedOwner = "guard"
 
-// GuardOf returns the access rules of a disk, or nil if it has none. For a replica without rules the result
-// is Closed. The same holds for a disk that is being received from a stream, which gets the rules of its
-// source only when it is complete.
+// GuardOf returns the access rules of a disk, or nil if it has none. There are two exceptions, for which the
+// result is Closed instead of nil: a replica, and a disk that is still being received from a stream. The
+// latter gets the rules of its source only when it is complete.
 //
-// If the disk is in several targets, targets without rules are ignored. GuardOf combines the initiators of
-// all targets whose accounts, subnets and portals equal those of the first, and lists the remaining targets
-// in skipped. The result therefore never admits more initiators than the disk's own targets do.
+// If the disk is in several targets, those without rules are ignored. GuardOf starts with the rules of the
+// first target, and adds the initiators of each target that has the same accounts, subnets and portals. It
+// lists the remaining targets in skipped. The result therefore never admits more initiators than the disk's
+// own targets do.
 func (x *Targets) GuardOf(s *meta.State, d *meta.Disk) (g *Guard, skipped []string, err error) {
 	for _, stored := range s.Guards(d.ID) {
 		next, err := x.decryptGuard(stored)
@@ -139,7 +140,7 @@ func (x *Targets) StoreGuard(ctx context.Context, disk meta.ID, g *Guard) error 
 	return x.Submit(ctx, p)
 }
 
-// ExportGuarded is ExportDisk for a disk that inherits access rules. See DiskSpec.Guard.
+// ExportGuarded is like ExportDisk, for a disk that inherits access rules. See DiskSpec.Guard.
 func (x *Targets) ExportGuarded(ctx context.Context, target, disk string, lun *uint16, g *Guard) (uint16, error) {
 	cmd, err := x.guardedExport(target, g)
 	if err != nil {
@@ -171,9 +172,9 @@ func (x *Targets) inherit(cmd *metapb.CreateDisk, g *Guard) error {
 	return err
 }
 
-// guardedExport returns the command that maps a disk under a guard; the caller adds the disk. A new target
-// receives the rules. An existing target must already have the guard's accounts and subnets, and the
-// initiators become the LUN's mask.
+// guardedExport returns the command that maps a disk to a target under the rules of a guard. The caller must
+// add the disk's name. A new target receives the rules. An existing target must already have the guard's
+// accounts and subnets, and the guard's initiators become the mask of the LUN.
 func (x *Targets) guardedExport(target string, g *Guard) (*metapb.MapLun, error) {
 	s, cmd := x.State(), &metapb.MapLun{Target: target}
 	conflict := func(why string) error {

@@ -12,11 +12,12 @@ import (
 	"petal/placement"
 )
 
-// Isolation detects that this node cannot reach another node although both hold a lease. A command that needs
-// the unreachable node cannot run here, but it can at any node that reaches both. Therefore:
+// Isolation handles a partial network failure, in which this node cannot reach another node although both
+// hold a lease. A SCSI command that needs the unreachable node cannot run here, but it can run at any node
+// that reaches both. Hosts are sent to such a node as follows:
 //
-//  1. The command fails and closes its session, so that the initiator tries another node. With ErrBusy the
-//     initiator would retry here.
+//  1. The command fails and closes its session, so that the initiator tries another node. If the command
+//     failed with ErrBusy, the initiator would retry it here.
 //  2. With its next lease renewal, this node reports to the leader which nodes it cannot reach.
 //  3. The leader answers whether another node reaches more nodes. If so, this node closes its portals until
 //     it reaches all nodes again.
@@ -29,7 +30,7 @@ type Isolation struct {
 	watchers []func()
 }
 
-// unreached returns the data nodes that hold a lease and that this node has not reached for a while.
+// unreached returns the data nodes that hold a lease but that this node has been unable to reach for a while.
 func (x *Isolation) unreached() (out []placement.NodeID) {
 	if x.opt.Witness { // a witness has no portals
 		return nil
@@ -57,7 +58,7 @@ func (x *Isolation) leasesChanged(ids []placement.NodeID, better bool) {
 	if slices.Equal(was, is) {
 		return
 	}
-	at := x.env.Wall().UTC().Format(time.TimeOnly) // the event log drops identical texts, which would hide a second outage
+	at := x.env.Wall().UTC().Format(time.TimeOnly) // include the time, because the event log would drop a second outage with the same text
 	if len(is) > 0 {
 		x.logEvent(meta.CutOffBegan, fmt.Sprintf("%s does not reach %s, although another node does: it closed its portals at %s UTC",
 			x.opt.Name, strings.Join(x.nodeNames(is), " and "), at), nil)
@@ -77,8 +78,9 @@ func (x *Isolation) nodeNames(ids []placement.NodeID) (out []string) {
 	return out
 }
 
-// From returns the names of the nodes that another node reaches, but this node has not reached for longer
-// than a lease. While there are any, this node should not serve initiators.
+// From returns the names of the nodes from which this node is cut off. These are nodes that it has been
+// unable to reach for longer than a lease, although another node reaches them. While there are any, this node
+// should not serve initiators.
 func (x *Isolation) From() []string {
 	x.mu.Lock()
 	defer x.mu.Unlock()

@@ -40,7 +40,8 @@ func (n *Node) isFirstUp(s *meta.State) bool {
 	return len(up) > 0 && up[0].ID == n.self && n.Leased()
 }
 
-// proposeIfAny proposes a command unless it is nil. The caller repeats the command if it has had no effect.
+// proposeIfAny proposes a command unless it is nil. It ignores failures, so the caller must check the state
+// later and propose the command again if necessary.
 func (n *Node) proposeIfAny(cmd *metapb.Command) {
 	if cmd != nil {
 		n.ProposeAsync(cmd, func(*meta.State, error) {})

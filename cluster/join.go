@@ -124,10 +124,10 @@ func SaveMembership(env Env, a JoinAnswer) error {
 // the node first starts.
 func Join(ctx context.Context, opt Options, token string) error { return join(ctx, &opt, token, "") }
 
-// Replace is like Join, but the node takes the place of the dead member called name. It keeps those of its bricks
-// that belong to that member. Its directory may also hold the member's old files. Without opt.AcceptLoss, Replace
-// refuses to give up a brick that has the only copy of some data. It can be repeated with the same token until
-// the node first starts.
+// Replace is like Join, but the node takes the place of the dead member with the given name. Any bricks of
+// that member on this machine are kept, and the node's directory may still hold the member's old files. If a
+// brick with the only copy of some data is missing, Replace fails unless opt.AcceptLoss is set. It can be
+// repeated with the same token until the node first starts.
 func Replace(ctx context.Context, opt Options, token, name string) error {
 	return join(ctx, &opt, token, name)
 }
@@ -217,8 +217,8 @@ func requestMembership(ctx context.Context, opt *Options, t peer.Token, r *Repla
 	return own, a, err
 }
 
-// askToJoin repeats ask until the cluster is ready or ctx ends. A cluster that has just started has no
-// leader.
+// askToJoin repeats ask until the cluster is ready or ctx ends. A cluster that has just started is not ready,
+// because it has no leader yet.
 func askToJoin(ctx context.Context, log *slog.Logger, ask func(context.Context) (*peer.JoinAnswer, error)) (*peer.JoinAnswer, error) {
 	waits := false
 	for {
@@ -302,7 +302,8 @@ func (j joiner) Join(ctx context.Context, secret [16]byte, q *peer.JoinRequest) 
 type joinExtra struct {
 	Release uint32 `json:"release"`
 	Times   uint32 `json:"times"` // permille of the default intervals; 0 if the node adopts the cluster's
-	// Replace is set if the node replaces a dead one. Name is then its new name.
+	// Replace is set if the node replaces a dead one. Name is then the name that the node will have
+	// afterwards.
 	Replace *Replacement `json:"replace,omitempty"`
 	Name    string       `json:"name,omitempty"`
 }

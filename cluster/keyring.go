@@ -12,8 +12,8 @@ import (
 	"petal/journal/vfs"
 )
 
-// keyOwner is the name to which the encrypted former keys and the wrapped current key are bound. See
-// meta/trust.go.
+// keyOwner is the owner name (see meta.Cipher) with which the cluster's former keys and its wrapped current
+// key are encrypted. See meta/trust.go.
 const keyOwner = "keys"
 
 type secretKey = [32]byte
@@ -63,8 +63,8 @@ func (k *keyring) decrypt(owner string, encrypted []byte) (secret []byte, err er
 	return nil, err
 }
 
-// update replaces the keys by those that the cluster state holds for this node. own may be nil if wrapped is
-// empty.
+// update replaces the keys by those that the cluster state holds for this node (see meta.State.Keys). The
+// node's identity, own, is needed to unwrap the current key, and may be nil if wrapped is empty.
 func (k *keyring) update(own *pki.Identity, wrapped, former []byte) error {
 	if now := k.now.Load(); bytes.Equal(now.wrapped, wrapped) && bytes.Equal(now.former, former) {
 		return nil

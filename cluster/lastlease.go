@@ -44,7 +44,7 @@ func (l *lastLease) record(leased bool) {
 func (l *lastLease) write() {
 	l.writing.Lock()
 	defer l.writing.Unlock()
-	over := max(0, l.env.Clock.Now()-time.Duration(l.end.Load())) // a node that was suspended notices the end late
+	over := max(0, l.env.Clock.Now()-time.Duration(l.end.Load())) // time since the lease ended; a node that was suspended notices the end late
 	if err := writeFile(l.env.FS, lastLeaseName, l.env.Wall().Add(-over).UTC().AppendFormat(nil, time.RFC3339)); err != nil && l.ctx.Err() == nil {
 		l.opt.Log.Info("could not record when this node last took part in the cluster", "error", err)
 	}

@@ -25,12 +25,12 @@ import (
 )
 
 // Node is one node of the cluster, with its copy of the cluster state, its bricks, its members of links and
-// the volumes that it coordinates. It is safe for concurrent use. A start passes these steps:
+// the volumes that it coordinates. It is safe for concurrent use. A start passes through these steps:
 //
 //	OpenWith -> state up to date -> Start committed -> bricks opened -> serving
 //	            (needs a majority)  (incarnation)      (record start)
 //
-// The parts drive each other through callbacks, so a Manual node needs no goroutine.
+// Each step calls the next through a callback, so a Manual node (see Env.Manual) needs no goroutine.
 type Node struct {
 	base
 
@@ -60,10 +60,11 @@ type Node struct {
 	introduced chan struct{} // closed when greetPeers has finished
 	ready      chan struct{} // closed when the node serves or has failed
 
-	// The locks are taken in this order, and before those of the parts.
+	// These locks must be taken in the order in which they are listed, and before any lock of the node's
+	// parts.
 	resizing sync.Mutex // serializes UpdateDisk
-	applying sync.Mutex // orders all notifications of the replica
-	up       []peerUp   // the connected peers, for a replica that opens later; protected by applying
+	applying sync.Mutex // serializes all notifications to the replica.Server
+	up       []peerUp   // the connected peers, to pass to a replica.Server that opens later; protected by applying
 	mu       sync.Mutex // protects the fields below
 
 	recovery time.Duration
@@ -82,8 +83,8 @@ type lease struct {
 	index uint64
 }
 
-// OpenWith is Open in the given environment. It does not wait for other nodes, and a Manual node does not
-// wait at all.
+// OpenWith is like Open, but uses the given environment. It does not wait for other nodes, and a Manual node
+// does not wait at all.
 func OpenWith(opt Options, env Env) (*Node, error) {
 	if err := opt.check(); err != nil {
 		return nil, err

@@ -13,12 +13,14 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// openingBrick is a brick that is being opened. Each brick passes these steps independently of the others:
+// openingBrick is a brick that is being opened. Each brick passes through these steps independently of the
+// others:
 //
 //	examined -> OpenBrick committed -> brick opened -> Confirm committed -> links served
 //	            (assigns a number)     (records start)  (new link versions)
 //
-// A brick that cannot be opened stays out of service until AddBricks is called, while the node serves the others.
+// If a brick cannot be opened, the node serves its other bricks. It tries the brick again when AddBricks is
+// called.
 type openingBrick struct {
 	*configuredBrick
 	n        *Node
@@ -27,7 +29,7 @@ type openingBrick struct {
 	examined   <-chan struct{} // closed when the next three fields are set
 	super      *brick.Super    // nil if the directory holds no brick
 	unreadable error
-	newer      error // why the brick is newer than the cluster state (R14)
+	newer      error // set if the brick is newer than the cluster state (R14), and explains how
 
 	id          brick.Identity
 	incarnation uint64
@@ -111,7 +113,8 @@ func openBricks(n *Node, incarnation uint64, list []*openingBrick) error {
 		}
 		opened = append(opened, x.done)
 	}
-	// Known bricks come first, because an empty brick may be at the former path of a known one.
+	// Register the known bricks first. An empty brick may be at the former path of a known one, and must not
+	// be taken for its replacement.
 	registerBricks(append(known, empty...), func() { reportUnnamedBricks(n, incarnation) })
 	if len(n.State().DataNodes()) > 1 {
 		n.awaitDrives(stallLeases, opened...)
@@ -155,8 +158,8 @@ func (x *openingBrick) identify() bool {
 	return err == nil
 }
 
-// registerBricks records the bricks in the cluster state, one after the other, and begins to open each. After the last
-// brick, it calls the function then.
+// registerBricks records the bricks in the cluster state, one after the other, and begins to open each. When
+// all are recorded, it calls the given function.
 func registerBricks(list []*openingBrick, then func()) {
 	if len(list) == 0 {
 		then()
@@ -194,7 +197,8 @@ func reportUnnamedBricks(n *Node, incarnation uint64) {
 	}
 }
 
-// open opens the brick and records this start on it (R14). The brick serves its links once that is confirmed.
+// open opens the brick and records this start on it (R14). The brick begins to serve its links when the
+// cluster has applied the Confirm command.
 func (x *openingBrick) open(number uint32) error {
 	n, o := x.n, x.n.brickOptions(x.configuredBrick, number)
 	if x.super == nil && !x.required {

@@ -26,12 +26,12 @@ type Options struct {
 	Site string
 	// Witness makes the node a voter without data. It must have no bricks.
 	Witness bool
-	// Bricks lists one directory for each drive. A new node needs the first to start. Later it opens those
-	// that it can, and serves without the others.
+	// Bricks lists one directory for each drive. A new node does not start unless it can open the first of
+	// them. At later starts, the node opens as many as it can, and serves without the others.
 	Bricks []BrickOptions
-	// AcceptLoss opens a brick even if its journal has lost acknowledged writes, or if it is older than the
-	// cluster state records and holds the only copy of some data. Some blocks then hold older data, and it is
-	// not known which. AcceptLoss applies to all bricks.
+	// AcceptLoss lets the node open bricks that have lost acknowledged writes. A brick has lost writes if its
+	// journal is damaged, or if it was restored to an older state and holds the only copy of some data. Some
+	// blocks then hold older data, and it is not known which. AcceptLoss applies to all bricks.
 	AcceptLoss bool
 	// CacheBytes is the budget of the block and map caches. MemoryBytes (default 256 MiB) is the budget of
 	// all other data buffers: commands in flight, messages and the journal.
@@ -60,8 +60,9 @@ type Options struct {
 	Listener net.Listener
 	Dial     func(ctx context.Context, network, address string) (net.Conn, error)
 
-	// Times holds the intervals of a cluster that this node creates. A member keeps their proportions, and
-	// adopts the cluster's scale. The zero value selects the defaults.
+	// Times holds the intervals for a cluster that this node creates. In an existing cluster, the node
+	// multiplies all of them by the same factor to match the cluster's time scale. The zero value selects the
+	// defaults.
 	Times times.Times
 	Log   *slog.Logger
 
@@ -123,5 +124,5 @@ func (o *Options) check() error {
 	return o.Times.Check()
 }
 
-// timesPermille returns the configured time scale, as commands state it.
+// timesPermille returns the configured time scale in thousandths, which is the unit that commands use.
 func (o *Options) timesPermille() uint32 { return uint32(o.Times.Permille()) }

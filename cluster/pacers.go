@@ -23,8 +23,8 @@ type Pacers struct {
 	byDisk map[meta.ID]*qos.Pacer
 }
 
-// Of returns the pacer that enforces the limits and the share of a disk. The pacer follows changes of the
-// limits.
+// Of returns the pacer that enforces a disk's I/O limits and its fair share of this node. The pacer follows
+// changes of the limits.
 func (t *Pacers) Of(disk meta.ID) *qos.Pacer {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -62,8 +62,8 @@ func (t *Pacers) apply(s, old *meta.State) {
 	})
 }
 
-// budget is this node's access to the I/O budget of a disk. Each budget is kept by one of the nodes that are
-// up.
+// budget is this node's access to the I/O budget of a disk. The limits apply to all nodes together, so one of
+// the nodes that are up, called the keeper, keeps the account for the disk.
 type budget struct {
 	*base
 	disk   meta.ID
@@ -71,15 +71,16 @@ type budget struct {
 	silent atomic.Pointer[silentKeeper]
 }
 
-// silentKeeper is a node that keeps a budget but has not answered. It is not asked again before the time
-// until.
+// silentKeeper records that the keeper of a budget has not answered, and until when it should not be asked
+// again.
 type silentKeeper struct {
 	node  placement.NodeID
 	until time.Duration
 }
 
-// take charges an amount to the budget. If the node that keeps the budget does not answer, this node allows
-// itself 1/n of the limits, with n nodes up. Hosts thus never wait for the cluster to choose another keeper.
+// take charges an amount to the budget. If the keeper does not answer, this node instead allows itself 1/n of
+// the limits, where n is the number of nodes that are up. Hosts thus never wait for the cluster to choose
+// another keeper.
 func (b *budget) take(amount qos.Cost, done func(wait time.Duration)) {
 	up := upNodes(b.State())
 	parts := time.Duration(len(up))

@@ -69,7 +69,7 @@ func (n *Node) Receive(from placement.NodeID, incarnation uint64, m *wire.Messag
 	}
 }
 
-// answerNotReady answers a request to this node's replica while the replica is not open.
+// answerNotReady answers a request that arrives before this node's replica.Server is open.
 func (n *Node) answerNotReady(from placement.NodeID, m *wire.Message) {
 	reply := wire.Message{Op: m.Op, Status: wire.NotReady, Link: m.Link, Key: m.Key}
 	switch m.Kind {

@@ -62,8 +62,8 @@ func (r *reclaimer) freeDropped(s, old *meta.State) {
 	})
 }
 
-// missedDrop reports whether an epoch left the state before this node began to free it, as happens while a
-// node is down.
+// missedDrop reports whether an epoch was removed from the cluster state before this node began to free it.
+// That happens to epochs that are dropped while the node is down.
 func (r *reclaimer) missedDrop(then, now *meta.Family) bool {
 	for id := then.NextEpoch; id < now.NextEpoch; id++ {
 		if !now.Has(id) {
@@ -95,7 +95,8 @@ func (r *reclaimer) restart() {
 }
 
 // free frees this node's part of a family, or of one epoch if the key names one, and records that in the
-// cluster state. It does nothing if freed lists this node. Interrupted work is repeated at the next start.
+// cluster state. It does nothing if this node is already in the list freed. Interrupted work is repeated at
+// the next start.
 func (r *reclaimer) free(st *storage, what placement.Key, freed []placement.NodeID) {
 	r.mu.Lock()
 	begin := !r.closed.Load() && !r.freeing[what] && !slices.Contains(freed, r.self)

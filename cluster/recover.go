@@ -30,7 +30,7 @@ type Recovery struct {
 	// Leased is the last time at which the node is known to have held a lease, or zero. Writes that other
 	// nodes acknowledged later may be missing here. Latest is the time of the last event in the node's state.
 	Leased, Latest time.Time
-	Term, Entry    uint64 // position of the node's log; among several nodes, the highest is the best choice
+	Term, Entry    uint64 // position of the node's log; if several nodes survive, recover from the one with the highest
 	// Restored means that the state in the node's directory is missing or older than the bricks.
 	Restored bool
 	// Source is the path of the brick whose copy of the state is used, or empty if the directory's state is
@@ -43,13 +43,14 @@ type Recovery struct {
 	// Unread holds an error for each brick that could not be examined completely.
 	Unread []error
 	// Absent lists the paths of the node's bricks that are empty, not mounted or not configured. If Restored
-	// is set, Do gives up any data on these bricks that the state does not describe.
+	// is set, these bricks may hold data that the state does not describe, and Do gives that data up.
 	Absent []string
 	// Secrets lists the secrets that are lost with the node's keys.
 	Secrets LostSecrets
 	// Expelled names the node, if any, that reported the removal of this node.
 	Expelled string
-	// ReplaceCommands holds the command that takes the place of each node in Replace.
+	// ReplaceCommands holds, for each node in Replace, the command line with which a new machine takes its
+	// place.
 	ReplaceCommands []string
 	Disks           []Outlook
 
@@ -73,7 +74,8 @@ func (e IntactError) Unwrap() error { return e.error }
 type Outlook struct {
 	Disk  string
 	Parts []OutlookPart // worst first; a complete disk has a single part
-	// SealedLost counts the buckets whose links have too few shards left, whatever remains of their copies.
+	// SealedLost counts the buckets whose links have too few shards left. It is independent of Parts, which
+	// describes only the copies.
 	SealedLost int
 }
 
@@ -98,8 +100,8 @@ const (
 )
 
 // OpenRecovery reads the directory of a stopped node, and determines what would remain if all other nodes
-// except those in keep were lost permanently. The lost nodes in replace stay members, so that Replace can
-// give their places to new machines.
+// were lost permanently, except for those in keep. The nodes in replace are lost too, but they stay members,
+// so that new machines can take their places with Replace.
 func OpenRecovery(ctx context.Context, opt Options, keep []string, replace ...string) (*Recovery, error) {
 	env, id, err := realEnv(&opt)
 	if err != nil {
@@ -126,8 +128,8 @@ func OpenRecovery(ctx context.Context, opt Options, keep []string, replace ...st
 	return r, nil
 }
 
-// OpenRecoveryWith is OpenRecovery in the given environment. It neither looks at certificates, nor checks whether
-// the lost nodes answer.
+// OpenRecoveryWith is like OpenRecovery, but uses the given environment. It neither looks at certificates,
+// nor checks whether the lost nodes answer.
 func OpenRecoveryWith(opt Options, env Env, keep []string, replace ...string) (*Recovery, error) {
 	if err := opt.check(); err != nil {
 		return nil, err
@@ -165,7 +167,7 @@ func openRecovery(opt *Options, env Env, id *identity, keep []string, replace ..
 	return r, nil
 }
 
-// inspect determines what would remain.
+// inspect fills in the fields of r that describe what would remain after the recovery.
 func (r *Recovery) inspect(opt *Options, self placement.NodeID, keep []string, bricks []closedBrick) error {
 	if err := r.chooseState(self, bricks); err != nil {
 		return err
@@ -249,7 +251,8 @@ func otherNames(s *meta.State, but placement.NodeID) string {
 	return strings.Join(out, ", ")
 }
 
-// outlook describes what the remaining nodes hold of a disk, without their absent bricks.
+// outlook describes how much of a disk the remaining nodes still hold. The list left names those nodes, and
+// absent names their bricks that are not available.
 func outlook(s *meta.State, d *meta.Disk, left []placement.NodeID, absent []placement.Brick) Outlook {
 	isLeft := func(b placement.Brick) bool { return slices.Contains(left, b.Server) }
 	isPresent := func(b placement.Brick) bool { return isLeft(b) && !slices.Contains(absent, b) }
@@ -320,7 +323,7 @@ func (r *Recovery) probeLost(ctx context.Context, own *pki.Identity, timeout tim
 }
 
 // Do makes the cluster continue from this node at its next start. The change is atomic, and durable on
-// return. who is recorded in the event log.
+// return. The argument names the user for the event log.
 func (r *Recovery) Do(who string) error {
 	if len(r.Answer) > 0 {
 		return r.errAnswers()

@@ -16,7 +16,7 @@ import (
 func (r *Recovery) readBricks(opt *Options) (bricks []closedBrick, err error) {
 	for i, e := range r.env.Bricks {
 		super, err := brick.Peek(e.FS)
-		spare := len(r.env.Bricks) > 1 || len(r.Replace) > 0 // other bricks remain, or may return
+		spare := len(r.env.Bricks) > 1 || len(r.Replace) > 0 // the recovery can do without this brick, because others remain or may return
 		if spare && errors.Is(err, brick.ErrNoBrick) {
 			r.Unread = append(r.Unread, fmt.Errorf("brick %s is empty or not mounted", e.Path))
 			continue
@@ -73,8 +73,9 @@ func (r *Recovery) chooseState(self placement.NodeID, bricks []closedBrick) erro
 	return nil
 }
 
-// findAbsent sets r.Absent, and returns the node's bricks whose data cannot be relied on. A stale state does
-// not show which data has moved to an absent brick, so in that case the result contains all bricks.
+// findAbsent sets r.Absent, and returns the node's bricks whose data cannot be relied on. Normally these are
+// just the absent bricks. If the state is stale and any brick is absent, the result contains all bricks,
+// because a stale state does not show which data has moved to the absent one.
 func (r *Recovery) findAbsent(node *meta.Node, bricks []closedBrick) (absent []placement.Brick) {
 	for _, e := range r.env.Bricks { // a stale state may not know the brick
 		if r.Stale && !slices.ContainsFunc(bricks, func(b closedBrick) bool { return b.opt.Path == e.Path }) {
@@ -99,8 +100,8 @@ func (r *Recovery) findAbsent(node *meta.Node, bricks []closedBrick) (absent []p
 	return absent
 }
 
-// compareBricks determines whether the bricks are newer than s (R14), and the highest versions that they have
-// recorded.
+// compareBricks determines whether the bricks are newer than s (R14), and collects the highest versions that
+// they have recorded.
 func (r *Recovery) compareBricks(s *meta.State, node *meta.Node, bricks []closedBrick) {
 	c := &r.change
 	c.Versions, c.Holdings = map[placement.LinkID]uint64{}, meta.Holdings{}
@@ -120,7 +121,7 @@ func (r *Recovery) compareBricks(s *meta.State, node *meta.Node, bricks []closed
 				continue
 			}
 			r.Restored = true
-			if b.current() { // the superblock is newer than the brick's copy of the state, but the data is not
+			if b.current() { // the brick's copy of the state describes all its data, so only the version number is newer
 				continue
 			}
 			c.Stale = true

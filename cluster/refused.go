@@ -59,7 +59,8 @@ func (l *refusalLog) log(code meta.EventCode, k refusedKey) bool {
 	return admitted
 }
 
-// logRefusal logs an event about a node that was refused and so cannot log one itself. It does not wait.
+// logRefusal logs an event about another node that this node has refused. The refused node cannot log the
+// event itself. logRefusal does not wait.
 func (n *Node) logRefusal(text string) {
 	if text = truncate(text, refusedTextMax); n.refusals.log(meta.JoinRefused, refusedKey{"", text}) {
 		n.opt.Log.Warn("refused", "what", text)
@@ -72,7 +73,7 @@ func (x *Sessions) LoginRefused(host, text string) {
 	x.refusals.log(meta.LoginRefused, refusedKey{host, truncate(text, loginTextMax)})
 }
 
-// truncate shortens text to valid UTF-8 of at most most bytes.
+// truncate shortens text to the given number of bytes, and removes any invalid UTF-8.
 func truncate(text string, most int) string {
 	return strings.ToValidUTF8(text[:min(len(text), most)], "")
 }

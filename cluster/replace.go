@@ -51,7 +51,8 @@ func PlanReplacement(opt Options, env Env, cluster meta.ID, name string) (*Repla
 	return planReplacement(&opt, env, cluster, name, meta.ID{})
 }
 
-// planReplacement is PlanReplacement, but treats a brick as empty if its cluster ID equals the argument unused.
+// planReplacement is like PlanReplacement, but treats a brick as empty if it belongs to the cluster with the
+// ID unused.
 func planReplacement(opt *Options, env Env, cluster meta.ID, name string, unused meta.ID) (*Replacement, error) {
 	r := &Replacement{Name: name, AcceptLoss: opt.AcceptLoss}
 	for i, b := range env.Bricks {
@@ -82,7 +83,7 @@ func planReplacement(opt *Options, env Env, cluster meta.ID, name string, unused
 	return r, nil
 }
 
-// command returns the command that replaces the node by the machine that join describes.
+// command returns the command that replaces the dead node. The argument describes the new machine.
 func (r *Replacement) command(join *metapb.Join) *metapb.Command {
 	c := &metapb.ReplaceNode{Name: r.Name, Machine: join, Owner: uint32(r.Owner), Reached: r.Reached, AcceptLoss: r.AcceptLoss}
 	for _, b := range r.Bricks {
@@ -91,8 +92,8 @@ func (r *Replacement) command(join *metapb.Join) *metapb.Command {
 	return meta.Command(c)
 }
 
-// propose proposes the replacement. A node that has just died still appears to be up, so propose retries in that case
-// until the deadline until.
+// propose proposes the replacement. The cluster refuses it while the dead node still appears to be up, as it
+// does shortly after its death. In that case propose retries until the given deadline.
 func (r *Replacement) propose(b *base, join *metapb.Join, until time.Duration, done func(*meta.State, error)) {
 	b.ProposeAsync(r.command(join), func(s *meta.State, err error) {
 		if errors.Is(err, meta.ErrNotYet) && b.env.Clock.Now() < until {
@@ -129,8 +130,9 @@ func closedBrickOptions(opt *Options, env Env, i int) brick.Options {
 	return o
 }
 
-// generationFile holds the machine's meta.Node.Generation in decimal, unless that is 0. It is separate from the
-// identity file, which can be recreated from the certificate.
+// generationFile names the file that holds the machine's meta.Node.Generation in decimal. There is no file
+// for generation 0. The number is not in the identity file, because that file may be recreated from the
+// certificate, which lacks the number.
 const generationFile = "generation"
 
 func readGeneration(fsys vfs.FS) (uint64, error) {
@@ -206,8 +208,8 @@ func (d *oldDirectory) reset() error { return moveStateAside(d.opt.Dir, d.env.FS
 
 func (d *oldDirectory) close() { d.lock.Close() }
 
-// moveStateAside durably renames the cluster state in the node's directory dir, which fsys gives access to. It
-// replaces any state that was moved aside earlier.
+// moveStateAside durably renames the cluster state in the node's directory. Both dir and fsys must refer to
+// that directory. Any state that was moved aside earlier is deleted.
 func moveStateAside(dir string, fsys vfs.FS) error {
 	old := filepath.Join(dir, oldState)
 	if err := os.RemoveAll(old); err != nil {

@@ -15,7 +15,7 @@ const (
 	Yield         = metapb.ReplicaRule_YIELD     // an ordinary disk becomes a replica and leaves all targets
 )
 
-// tokenOwner is the name to which the encrypted tokens of replications are bound.
+// tokenOwner is the owner name (see meta.Cipher) with which the tokens of replications are encrypted.
 const tokenOwner = "replicate"
 
 // SetReplication durably creates or replaces a replication. The token for the other cluster is stored

@@ -32,9 +32,9 @@ func (r *Reservations) Load() ([]byte, uint64) {
 	return v.Value, v.Version
 }
 
-// Sync calls done once Load reflects every change that was committed before the call, and no command that
-// only an older value allowed can take effect. To ensure the latter, Sync repeats the barrier, because the
-// node that revoked the rights may have failed to complete it.
+// Sync calls done once two things hold. Load reflects every change that was committed before the call. And no
+// SCSI command that only an older value allowed can take effect any more. To ensure the second, Sync repeats
+// the barrier, because the node that revoked the rights may have failed to complete it.
 func (r *Reservations) Sync(done func(error)) {
 	r.table.SyncAsync(func(err error) {
 		if err != nil || r.isBarrierDone() {
@@ -68,16 +68,21 @@ func (r *Reservations) awaitBarrier(s *meta.State, done func(error)) {
 }
 
 // Store replaces the value, provided that version is still current. On return the new value is durable and
-// visible to Load. With revokes, no command that any node admitted under an older value can take effect
-// afterwards: the members of the disk's links have committed the commands that they admitted, and refuse
-// those with an older disk version. Without revokes, the same guarantee holds for the latest value that did
-// revoke rights. If it cannot be confirmed in time, the error is ErrBarrier. The value is replaced even then,
-// and a later Sync confirms it.
+// visible to Load.
+//
+// Set revokes if the new value takes rights away from an initiator. After Store has returned, no SCSI command
+// that any node admitted under an older value can then take effect. A barrier ensures this: the members of
+// the disk's links commit the commands that they have admitted, and refuse all others that carry an older
+// disk version. If revokes is false, Store gives the same guarantee for the latest value that did revoke
+// rights.
+//
+// If the barrier does not complete in time, the error is ErrBarrier. The value has been replaced even then,
+// and a later Sync completes the barrier.
 func (r *Reservations) Store(ctx context.Context, value []byte, version uint64, revokes bool) error {
 	return await(ctx, func(done func(error)) { r.StoreAsync(value, version, revokes, done) })
 }
 
-// StoreAsync is Store for callers that must not wait.
+// StoreAsync is like Store, but returns immediately and passes the result to done.
 func (r *Reservations) StoreAsync(value []byte, version uint64, revokes bool, done func(error)) {
 	cmd := &metapb.SwapReservation{Disk: r.disk[:], Version: version, Value: value, Revokes: revokes}
 	r.table.ProposeAsync(meta.Command(cmd), func(s *meta.State, err error) {
@@ -116,14 +121,14 @@ func (r *Reservations) notify(now uint64) {
 	}
 }
 
-// Reset implements LOGICAL UNIT RESET. When it returns, no unfinished command that any node admitted to the
-// disk before the call can take effect. With hard, the other nodes learn that the whole target was reset,
-// provided that all nodes support this.
+// Reset implements LOGICAL UNIT RESET. After it has returned, the disk's SCSI commands that were in flight at
+// any node at the time of the call can no longer take effect. If hard is true, the other nodes also learn
+// that the whole target was reset, provided that all nodes support this.
 func (n *Node) Reset(ctx context.Context, disk meta.ID, hard bool) error {
 	return await(ctx, func(done func(error)) { n.ResetAsync(disk, hard, done) })
 }
 
-// ResetAsync is Reset for callers that must not wait.
+// ResetAsync is like Reset, but returns immediately and passes the result to done.
 func (n *Node) ResetAsync(disk meta.ID, hard bool, done func(error)) {
 	n.ProposeAsync(meta.Command(&metapb.BumpVVer{Disk: disk[:], Hard: hard && n.State().Supports(meta.SharedReservations)}), func(s *meta.State, err error) {
 		if err != nil {
@@ -159,8 +164,9 @@ func (t *reservationTable) of(disk meta.ID) *Reservations {
 	return r
 }
 
-// changed passes each committed value to the watcher, even if one new state covers several changes.
-// Initiators must be notified of the effect of each change, which cannot be derived from a later value.
+// changed passes each committed value to the disk's watcher, even if one new state covers several changes.
+// The watcher needs every value, because initiators must be notified of the effect of each change, and the
+// last value alone does not show those effects.
 func (t *reservationTable) changed(disk meta.ID, v meta.Reservation) {
 	t.mu.Lock()
 	r := t.byDisk[disk]

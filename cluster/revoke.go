@@ -7,16 +7,17 @@ import (
 	"petal/cluster/meta"
 )
 
-// nextKeyFile holds the new key of a standalone node until the cluster state uses it. Such a node has no certificate,
-// so the new key cannot be encrypted for it and stored in the state.
+// nextKeyFile names the file that holds a standalone node's new key until the cluster state uses that key. A
+// member of a cluster receives a new key through the state, encrypted for its certificate, but a standalone
+// node has no certificate.
 const nextKeyFile = keyFile + ".next"
 
 // revokeAttempts limits how often Revoke starts again because a node has joined or left meanwhile.
 const revokeAttempts = 5
 
-// Revoke replaces the authorities and the key of the secrets, and deletes all access tokens and join tokens, in
-// one atomic step. Members that are down get the new key when they return. After meta.ErrNoQuorum the
-// revocation may still take effect; repeating it is harmless.
+// Revoke replaces the certificate authorities and the cluster key, and deletes all access tokens and join
+// tokens, in one atomic step. Members that are down get the new key when they return. After meta.ErrNoQuorum
+// the revocation may still take effect; repeating it is harmless.
 func (x *Trust) Revoke(ctx context.Context) (err error) {
 	x.revoking.Lock()
 	defer x.revoking.Unlock()
@@ -46,7 +47,7 @@ func (x *Trust) revokeOnce(ctx context.Context) error {
 	var key secretKey
 	members := s.Nodes()
 	if _, own := x.identity(); own == nil && len(members) == 1 {
-		members = nil // the key of an earlier attempt is kept, because its command may still take effect
+		members = nil // reuse the key of an earlier attempt, if any, because that attempt's command may still take effect
 		if key, err = loadKeyFile(x.env.FS, nextKeyFile, x.env.Rand); err != nil {
 			return err
 		}
@@ -67,8 +68,9 @@ func (x *Trust) revokeOnce(ctx context.Context) error {
 	return x.Submit(ctx, cmd)
 }
 
-// adoptNextKey renames nextKeyFile to keyFile if the key in it decrypts former, the earlier keys that a new state
-// holds. It reports whether the keyring has a new key.
+// adoptNextKey checks whether a new cluster state has begun to use the key in nextKeyFile. It has if that key
+// decrypts former, which is the state's list of earlier keys. adoptNextKey then renames nextKeyFile to
+// keyFile, gives the key to the keyring, and returns true.
 func (x *Trust) adoptNextKey(former []byte) bool {
 	b, err := readFile(x.env.FS, nextKeyFile, int64(len(secretKey{})))
 	if err != nil || len(b) != len(secretKey{}) {

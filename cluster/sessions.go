@@ -38,16 +38,18 @@ type SessionCount struct {
 	Silent []placement.NodeID
 }
 
-// Serve makes this node answer questions about its sessions. count returns the number of sessions of each
-// target, and logins the distinct initiators that are logged in to a target. Neither may block.
+// Serve makes this node answer questions about its sessions. The function count must return the number of
+// sessions of each target. The function logins must return the distinct initiators that are logged in to a
+// target. Neither may block.
 func (x *Sessions) Serve(count func() map[string]int, logins func(target string) []string) {
 	query.Sessions.Answer(x.queries, func(query.None) map[string]int { return count() })
 	query.Logins.Answer(x.queries, logins)
 	x.local.Store(&localSessions{count, logins})
 }
 
-// Count asks all nodes for their sessions at some moment after the call. It takes at most 4 Times.Lease.
-// Without a majority the error is meta.ErrNoQuorum, because the list of nodes may be out of date.
+// Count asks all nodes how many sessions they have. Each answer describes some moment after the call. Count
+// takes at most 4 Times.Lease. Without a majority the error is meta.ErrNoQuorum, because the list of nodes
+// may be out of date.
 func (x *Sessions) Count(ctx context.Context) (SessionCount, error) {
 	at, silent, err := askTargets(ctx, x, &query.Sessions, query.None{}, func(own *localSessions) map[string]int { return own.count() })
 	return SessionCount{at, silent}, err
@@ -66,8 +68,9 @@ func (x *Sessions) Logins(ctx context.Context, target string) (Logins, error) {
 	return Logins{at, silent}, err
 }
 
-// askTargets asks all current members about their sessions, and adds this node's own answer. silent lists, in
-// ascending order, the nodes that may have sessions and have not answered or are too old to be asked.
+// askTargets asks all current members about their sessions, and adds this node's own answer. The result
+// silent lists, in ascending order, the nodes that may have sessions but gave no answer. That includes nodes
+// whose release does not support the question.
 func askTargets[Q, A any](ctx context.Context, x *Sessions, q *query.Question[Q, A], argument Q,
 	own func(*localSessions) A) (at map[placement.NodeID]A, silent []placement.NodeID, err error) {
 	if err := x.Sync(ctx); err != nil {
@@ -113,9 +116,9 @@ func (x *Sessions) Moved() ([]byte, error) {
 	return notes, err
 }
 
-// servedIndex is the index of the latest cluster state that this node's target serves. Targets lag behind the
-// state, so an admin operation waits until all targets serve its change. Hosts then see the change at any
-// node.
+// servedIndex holds the index of the latest cluster state that this node's iSCSI target has applied. The
+// target applies each state a little later than the node does. An admin operation therefore waits until the
+// targets of all nodes have applied its change, so that hosts see the change at any node.
 type servedIndex struct {
 	mu      sync.Mutex
 	index   uint64

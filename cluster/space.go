@@ -15,7 +15,7 @@ import (
 type Space struct {
 	Used      uint64 // bytes
 	Available uint64 // bytes that can be written, evenly spread, until one of the family's bricks is full
-	Percent   uint8  // free part of the fullest of these bricks
+	Percent   uint8  // free space of the fullest of these bricks, in percent
 }
 
 // SpaceAsync asks all nodes about the space of a family, so that every node reports the same figures. It
@@ -52,9 +52,9 @@ func spaceOf(s *meta.State, f placement.Family, answers map[placement.NodeID]que
 	return Space{Used: uint64(float64(held) / copies), Available: uint64(available), Percent: uint8(percent)}
 }
 
-// sharesOf returns the fraction of the bytes written to a gmap's disks that each brick receives. With parity,
-// this is the fraction after sealing. A brick that has copies but no shards retains nothing after sealing,
-// but writes need space on it, so it gets a minimal share.
+// sharesOf returns, for each brick, how many bytes it stores for each byte that is written to a gmap's disks.
+// With parity, that is the amount after sealing. A brick that has copies but no shards retains nothing after
+// sealing. It still gets a minimal share, because writes fail if it is full.
 func sharesOf(s *meta.State, g *placement.GMap) map[placement.Brick]float64 {
 	buckets := make([]float64, g.NumLinks)
 	for _, position := range g.Table {
@@ -130,8 +130,9 @@ func (n *Node) ParitySpace(ctx context.Context, only placement.Family) map[place
 	return out
 }
 
-// coverage returns the average number of copies and of shard places per link that are on the nodes in
-// answers. Both are positive. A copy or place that is being filled counts as half.
+// coverage measures how much of a gmap the nodes in answers hold, so that their figures can be extrapolated.
+// It returns the average number of copies per link on these nodes, and the same for shard places. Both
+// results are positive. A copy or place that is being filled counts as half.
 func coverage[T any](s *meta.State, g *placement.GMap, answers map[placement.NodeID]T) (copies, places float64) {
 	weight := func(b placement.Brick, filling bool) float64 {
 		switch _, answered := answers[b.Server]; {

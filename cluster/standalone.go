@@ -83,7 +83,8 @@ func (a *standalone) check(ctx context.Context, id *identity) error {
 	return a.checkBricks(s.ClusterID())
 }
 
-// checkBricks refuses bricks that belong to a cluster other than own. planReplacement does that for a replacement.
+// checkBricks refuses bricks that belong to a cluster other than own. If the node replaces another, the check
+// is left to planReplacement.
 func (a *standalone) checkBricks(own meta.ID) error {
 	for i, b := range a.env.Bricks {
 		if super, err := brick.Peek(b.FS); err == nil && super.Cluster != own && a.adopt == (meta.ID{}) {

@@ -65,8 +65,8 @@ func (n *Node) failStart(err error) {
 	n.logEvent(meta.StartRefused, fmt.Sprintf("node %s could not start: %v", name, err), func() { n.fail(err) })
 }
 
-// requestIncarnation obtains an incarnation for this process. The cluster state records it before the brick
-// does, so that a crash in between never makes the brick look newer.
+// requestIncarnation obtains an incarnation for this process. The cluster state records the incarnation
+// before any brick does, so that a crash in between never makes a brick look newer than the state.
 func (n *Node) requestIncarnation(cmd *metapb.Start, bricks []*openingBrick) {
 	n.proposeUntilDecided(meta.Command(cmd), func(s *meta.State, err error) {
 		if err != nil {
@@ -108,7 +108,7 @@ func (n *Node) serve(incarnation uint64, bricks []*openingBrick) {
 		}
 	}
 	<-n.introduced
-	if n.net != nil { // not earlier: peers send data as soon as they see the incarnation, so storage must be open
+	if n.net != nil { // storage must be open by this point, because peers send data as soon as they see the incarnation
 		n.net.SetIncarnation(incarnation)
 	}
 	n.mu.Lock()
@@ -129,14 +129,14 @@ func (n *Node) serve(incarnation uint64, bricks []*openingBrick) {
 	if st != nil {
 		n.bricks.watch()
 		for _, b := range st.bricks {
-			if err := b.Failed(); err != nil { // brickFailed cannot report a failure before the node serves
+			if err := b.Failed(); err != nil { // report the failures that happened while the node was starting
 				n.reportBrickFailed(incarnation, b.number, err)
 			}
 		}
 	}
 	n.jobs.Add(spaceJob(n))
 	n.snapshots.Start()
-	n.run(n.reclaimer.resume) // it reads the map of every brick
+	n.run(n.reclaimer.resume) // in the background, because it reads the map of every brick
 	n.resumeTrims()
 }
 
@@ -164,10 +164,10 @@ func (n *Node) openStorage(incarnation uint64) {
 	}
 }
 
-// checkJournalLoss refuses a brick whose journal has lost acknowledged writes that no other node has. The
-// affected blocks are unknown, so the node would silently serve older data. Writes that other members have
-// are restored when the link opens (R10). The brick calls checkJournalLoss before its recovery changes
-// anything.
+// checkJournalLoss is called by a brick whose journal has lost acknowledged writes, before the brick's
+// recovery changes anything. If other members have those writes, the brick may open, and gets them back when
+// its links open (R10). Otherwise the brick is refused, unless the loss is accepted. The node would silently
+// serve older data, because it is not known which blocks are affected.
 func (n *Node) checkJournalLoss(b *configuredBrick, number uint32, rec *brick.Recovery) error {
 	if b.AcceptLoss {
 		rec.GivenUp = n.soleCopies(number)
@@ -225,8 +225,8 @@ func (n *Node) soleCopies(number uint32) (links []brick.GivenUp) {
 	return links
 }
 
-// destageEvery is how often a Manual node destages, and the minimum age of the records unless the journal is
-// half full.
+// destageEvery is how often a Manual node destages. It is also the age that a record must reach before it is
+// destaged, unless the journal is half full.
 const destageEvery = 500 * time.Millisecond
 
 // destage periodically destages a brick of a Manual node, which has no goroutine to do so.

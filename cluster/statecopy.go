@@ -8,9 +8,9 @@ import (
 	"petal/placement"
 )
 
-// stateSource implements brick.StateSource, which gives a brick the cluster state to keep a copy of.
-// applyState makes each new state available here before any part of the node acts on it. The brick's copy is
-// therefore never older than the state on which the brick's writes depend.
+// stateSource implements brick.StateSource, from which a brick gets the cluster state in order to keep a
+// copy. applyState makes each new state available here before any part of the node acts on it. The brick's
+// copy is therefore never older than the state on which the brick's writes depend.
 type stateSource struct {
 	n    *Node
 	path string // of the brick
@@ -51,7 +51,8 @@ func highestIndexSeen(b *base, cluster meta.ID) (index uint64) {
 	return index
 }
 
-// indexSeen returns the highest state index that a brick has recorded, or 0 unless it is a readable brick of the node.
+// indexSeen returns the highest state index that a brick has recorded. It returns 0 if the brick is
+// unreadable or belongs to another node.
 func indexSeen(b BrickEnv, cluster meta.ID, self placement.NodeID) uint64 {
 	super, err := brick.Peek(b.FS)
 	if err != nil || super.Cluster != cluster || super.Server != uint32(self) {
@@ -81,9 +82,9 @@ func readClosedBrick(o brick.Options, super *brick.Super) closedBrick {
 	return b
 }
 
-// current reports whether the brick's copy of the state appears to describe all its data. The copy is
-// outdated if, for example, an older version of petal that keeps no copy has used the brick since it was
-// written.
+// current reports whether the brick's copy of the state appears to describe all the brick's data. The copy
+// can be outdated, for example because a version of petal that keeps no copy has used the brick in the
+// meantime.
 func (b *closedBrick) current() bool {
 	if b.state == nil || b.damage != nil || b.reached > b.state.Index() {
 		return false

@@ -11,11 +11,11 @@ import (
 
 // Close stops the node. It finishes the commands in flight, gives up the lease and the leadership, flushes
 // the journal and closes all files. The other nodes then need not wait for the lease to end, and the next
-// start needs no recovery. Once the sessions have ended, a node that exits without Close loses no
-// acknowledged write.
+// start needs no recovery. Calling Close is not necessary for safety: once its sessions have ended, a node
+// can simply exit without losing an acknowledged write.
 //
-// Close does not wait for a drive that hangs, nor beyond the deadline of ctx. The rest of its work then
-// continues in the background.
+// Close stops waiting if a drive hangs or the deadline of ctx passes. The rest of its work then continues in
+// the background.
 func (n *Node) Close(ctx context.Context) error {
 	if !n.markClosed() {
 		return nil

@@ -10,8 +10,9 @@ import (
 	"petal/placement"
 )
 
-// Targets makes those changes to iSCSI targets, their LUNs and their access rules that need more than a plain
-// proposal. Changes are durable on return. It is safe for concurrent use.
+// Targets changes iSCSI targets, their LUNs and their access rules. It covers the changes that need
+// preparation, such as encrypting a secret; callers propose simpler changes directly. Changes are durable on
+// return. It is safe for concurrent use.
 type Targets struct {
 	*base
 	ring     *keyring
@@ -24,8 +25,8 @@ func (x *Targets) MapLUN(ctx context.Context, target, disk string, lun *uint16, 
 	return x.mapLUN(ctx, &metapb.MapLun{Target: target, Disk: disk, Mask: mask}, lun)
 }
 
-// ExportDisk is MapLUN, but creates the target if it is missing. If initiators is not empty, the target must
-// be new, admits only them, and is deleted with the disk.
+// ExportDisk is like MapLUN, but creates the target if it is missing. If initiators is not empty, the target
+// must not exist yet. It then admits only these initiators, and is deleted with the disk.
 func (x *Targets) ExportDisk(ctx context.Context, target, disk string, lun *uint16, initiators []string) (uint16, error) {
 	return x.mapLUN(ctx, &metapb.MapLun{Target: target, Disk: disk, Make: true, Acl: initiators}, lun)
 }
@@ -124,8 +125,8 @@ func numbersOf[T uint16 | placement.NodeID](list *[]T) *metapb.LimitTarget_Numbe
 }
 
 // RenameTarget renames a target and encrypts its secrets for the new name. For inUse, see Node.DeleteDisk.
-// Without force it refuses a name under which hosts may remember other disks. If the accounts change
-// meanwhile, the error is meta.ErrStale.
+// Unless force is true, it refuses a new name under which hosts may remember other disks. If the target's
+// CHAP accounts change meanwhile, the error is meta.ErrStale.
 func (x *Targets) RenameTarget(ctx context.Context, t *meta.Target, to string, inUse, force bool) error {
 	cmd := &metapb.RenameTarget{Name: t.Name, To: to, InUse: inUse, Force: force}
 	for _, secret := range t.Secrets() {

@@ -76,8 +76,9 @@ func transportOf(opt *Options, id *identity) func(placement.NodeID, Handler) (Tr
 	}
 }
 
-// knownKey returns the public key of a member, or nil. Until the first cluster state arrives, it uses the keys that
-// this node received when it joined, because the authority may have been replaced since.
+// knownKey returns the public key of a member, or nil. Until the first cluster state arrives, it uses the
+// keys that this node received when it joined. Checking certificates would not be enough at that time,
+// because the cluster may have replaced its authority since the node joined.
 func knownKey(s *meta.State, id *identity, node placement.NodeID) []byte {
 	if at := slices.IndexFunc(id.Peers, func(p Peer) bool { return p.Node == node }); at >= 0 && s.ClusterID() == (meta.ID{}) {
 		return id.Peers[at].PublicKey
@@ -96,7 +97,7 @@ func (t *tcp) SetPeers(list []Peer) {
 	out := make([]peer.Peer, len(list))
 	for i, p := range list {
 		addrs := slices.Clone(p.Addresses)
-		for _, a := range t.extraAddrs { // the handshake identifies the node that answers there
+		for _, a := range t.extraAddrs { // try these addresses for every node; the handshake shows which node is really there
 			if !slices.Contains(addrs, a) {
 				addrs = append(addrs, a)
 			}
@@ -119,7 +120,8 @@ func (n *Node) Versions() map[placement.NodeID]string {
 	return out
 }
 
-// hearer is implemented by a Transport other than TCP that knows which nodes it hears from.
+// hearer is implemented by a Transport other than TCP that can report whether messages from a node are
+// arriving.
 type hearer interface{ Hears(placement.NodeID) bool }
 
 // Connected reports whether this node is currently connected to another one.

@@ -15,8 +15,8 @@ func followScale(b *base, s *meta.State) {
 	}
 }
 
-// scaleToRecord returns the time scale for a node's Start command. It is 0, which matches every scale, unless
-// the cluster has none yet.
+// scaleToRecord returns the time scale for a node's Start command. That is the configured scale if the
+// cluster has none yet. Otherwise it is 0, which the cluster accepts whatever its scale.
 func scaleToRecord(b *base, s *meta.State) uint32 {
 	if s.TimesPermille() != 0 {
 		return 0

@@ -47,10 +47,10 @@ func (x *Trust) Authority() (fingerprint [32]byte) {
 	return fingerprint
 }
 
-// AdminTLS returns the TLS configuration for remote administration. The node presents a certificate that it
-// issues in memory with the authority for access tokens, even if the nodes do not use TLS among themselves.
-// It reissues the certificate when that is about to expire or the authority has changed. Without an authority,
-// every client is refused.
+// AdminTLS returns the TLS configuration for remote administration. TLS is used even if the nodes do not use
+// it among themselves. The node issues its own certificate, signs it with the authority for access tokens,
+// and keeps it only in memory. It issues a new one when the certificate is about to expire or the authority
+// has changed. If the cluster has no authority, every client is refused.
 func (x *Trust) AdminTLS() *tls.Config {
 	var mu sync.Mutex
 	var own *pki.Identity
@@ -72,8 +72,8 @@ func (x *Trust) AdminTLS() *tls.Config {
 		}}
 }
 
-// CreateToken returns a token with which up to uses nodes can join before it expires. The cluster stores only
-// its hash.
+// CreateToken returns a join token that the given number of nodes can use before it expires. The cluster
+// stores only the token's hash.
 func (x *Trust) CreateToken(ctx context.Context, ttl time.Duration, uses int) (token string, expires time.Time, err error) {
 	x.awaitAuthority(ctx)
 	a, err := x.authority()
@@ -109,8 +109,8 @@ func (x *Trust) tokenError(hash [32]byte) error {
 	return peer.ErrTokenUnknown
 }
 
-// awaitAuthority waits briefly for a pending replacement of the authority to finish, because that may invalidate
-// a new token.
+// awaitAuthority waits briefly for a pending replacement of the authority to finish, because the replacement
+// could invalidate a token that is created before it.
 func (x *Trust) awaitAuthority(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 2*x.times.Current().Lease)
 	defer cancel()

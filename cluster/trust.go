@@ -17,7 +17,7 @@ import (
 	"petal/cluster/peer/pki"
 )
 
-// caOwner is the name to which the encrypted key of the authority is bound.
+// caOwner is the owner name (see meta.Cipher) with which the authority's private key is encrypted.
 const caOwner = "ca"
 
 // Trust manages the cluster's certificate authority, this node's certificate, the tokens, and the keys that
@@ -51,7 +51,8 @@ func (x *Trust) openAuthority(cert, encrypted []byte) (*pki.Authority, error) {
 	return a, err
 }
 
-// ensureAuthority is authority, but creates one if there is none, as on a standalone node.
+// ensureAuthority is like authority, but creates an authority if the cluster has none, as is the case on a
+// standalone node.
 func (x *Trust) ensureAuthority(ctx context.Context) (*pki.Authority, error) {
 	a, err := x.authority()
 	if !errors.Is(err, meta.ErrNotFound) {
@@ -97,8 +98,9 @@ func (x *Trust) identity() (*tcp, *pki.Identity) {
 	return t, t.own
 }
 
-// applyKeys loads the keys of a new state and reports whether applyAuthority must follow. It must run before
-// the state is published, because the state's secrets may be encrypted with a new key.
+// applyKeys loads the keys of a new state, and reports whether the caller must also call applyAuthority. It
+// must run before other parts of the node can see the state, because the state's secrets may be encrypted
+// with a new key.
 func (x *Trust) applyKeys(s *meta.State) bool {
 	_, own := x.identity()
 	wrapped, former := s.Keys(x.self)
@@ -116,8 +118,8 @@ func (x *Trust) applyKeys(s *meta.State) bool {
 	return own != nil
 }
 
-// applyAuthority schedules the work that a new state requires after applyKeys. Until the node's certificate
-// has been renewed, the other nodes recognize this one by its public key.
+// applyAuthority schedules the work that a new state makes necessary, such as renewing the node's certificate
+// under a new authority. Until that is done, the other nodes recognize this one by its public key.
 func (x *Trust) applyAuthority(s *meta.State) {
 	_, own := x.identity()
 	if x.outdated(own) {
@@ -155,8 +157,8 @@ func (x *Trust) renewIfDue() {
 	}
 }
 
-// publicKey returns this node's public key if the cluster state lacks it and all members support
-// meta.NodeKeys.
+// publicKey returns this node's public key if the key needs to be published, and nil otherwise. It needs to
+// be published if the cluster state lacks it and all members support meta.NodeKeys.
 func (x *Trust) publicKey(s *meta.State) []byte {
 	_, own := x.identity()
 	if own == nil || !s.Supports(meta.NodeKeys) || bytes.Equal(s.PublicKey(x.self), own.Public()) {
@@ -202,23 +204,25 @@ func (x *Trust) replaceAuthority() {
 	})
 }
 
-// replaceable reports whether the authority is due for replacement and the public keys of all members are known. If the
-// authority is due only because a machine was replaced, it also waits for pending joins, because several machines are
-// often replaced together.
+// replaceable reports whether the authority should be replaced at this time. The replacement must be due, and
+// the public keys of all members must be known. If it is due only because a machine was replaced, replaceable
+// returns false while more machines are expected to join. Several machines are often replaced together.
 func replaceable(s *meta.State, now time.Time) bool {
 	return s.AuthorityDue() && s.Supports(meta.NodeKeys) && (meta.RemovedNodeKnowsKey(s) || !expectsNodes(s, now)) &&
 		!slices.ContainsFunc(s.Nodes(), func(node *meta.Node) bool { return s.PublicKey(node.ID) == nil })
 }
 
-// expectsNodes reports whether a join token can still be used, or a machine has joined but not started. Such a
-// machine may have to repeat its request, and a new authority ends all join tokens.
+// expectsNodes reports whether a join token can still be used, or a machine has joined but not started. Such
+// a machine may have to repeat its request, which would fail under a new authority, because that invalidates
+// all join tokens.
 func expectsNodes(s *meta.State, now time.Time) bool {
 	return slices.ContainsFunc(s.Tokens(), func(t meta.Token) bool { return t.Usable(now) }) ||
 		slices.ContainsFunc(s.Nodes(), func(node *meta.Node) bool { return node.Incarnation == 0 || node.Awaited() })
 }
 
-// nextAuthority returns the command that replaces the authority after a removal. It keeps the authority for
-// access tokens if all members can use two.
+// nextAuthority returns the command that replaces the authority after a node was removed. If all members
+// support meta.LastingTokens, the command keeps the present authority for access tokens, so that those tokens
+// stay valid.
 func (x *Trust) nextAuthority(s *meta.State) (*metapb.SetCA, error) {
 	present, err := x.openAuthority(s.CA())
 	if err != nil {
@@ -243,8 +247,8 @@ func (x *Trust) nextAuthority(s *meta.State) (*metapb.SetCA, error) {
 	return cmd, nil
 }
 
-// successor returns a command that replaces the present authority by a new one, and the cluster's key by key,
-// which it encrypts for each of the members.
+// successor returns a command that replaces the present authority and the cluster key. The command contains
+// the given new key once for each of the members, encrypted with that member's public key.
 func (x *Trust) successor(s *meta.State, present *pki.Authority, key secretKey, members []*meta.Node) (*metapb.SetCA, error) {
 	next, err := present.Successor()
 	if err != nil {

@@ -43,8 +43,8 @@ func (n *Node) brickAt(number uint32) *brick.Brick {
 	return nil
 }
 
-// sweepShards deletes the shards that this node no longer has to keep, if the change from old to s may have
-// produced any.
+// sweepShards deletes the shards that this node no longer has to keep. It does nothing unless shard places
+// have changed between old and s, or a family with parity was dropped.
 func (st *storage) sweepShards(s, old *meta.State) {
 	due := old.Index() == 0 || s.ShardsChanged(old)
 	s.FamiliesSince(old, func(then, now *meta.Family) {
@@ -58,7 +58,7 @@ func (st *storage) sweepShards(s, old *meta.State) {
 	}
 }
 
-// SealedLinks is keeper.Keeper.SealedLinks. It returns 0 on a node without open bricks.
+// SealedLinks calls keeper.Keeper.SealedLinks. It returns 0 on a node without open bricks.
 func (n *Node) SealedLinks(f placement.Family, frozen time.Time) int {
 	if s := n.storage.Load(); s != nil {
 		return s.keeper.SealedLinks(f, frozen)

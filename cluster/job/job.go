@@ -1,18 +1,18 @@
 // Package job runs the background work of a node.
 //
-// A Job lists its items, and has a function that makes one attempt at an item. The Runner does the rest: it asks for
-// the list periodically, starts the items that are due, pauses an item after a failure, keeps the status that
-// administrators see, and reports failures that last.
+// A Job provides a list of items, and for each item a function that makes one attempt at it. The Runner does
+// the rest. It asks for the list periodically, starts the items that are due, and pauses an item after a
+// failure. It also keeps the status that administrators see, and reports failures that last.
 //
 //	Job.Items --> due --> queue of its lane --> running --+--> success: due again if it is still listed
 //	               ^                                      |
 //	               +------- pause, which doubles <--------+--> failure: reported after Job.ReportAfter
 //
-// The runner stores nothing durably. A job derives its items from the cluster state or from the bricks, so an attempt
-// may stop at any point, and this node or another one continues later.
+// The runner stores nothing durably. A job derives its items from the cluster state or from the bricks, so an
+// attempt may stop at any point, and this node or another one continues later.
 //
-// An attempt runs as a coroutine (see Task) that is resumed only by timers of the Clock. So its code reads from top to
-// bottom, and a simulation with the same seed repeats exactly.
+// An attempt runs as a coroutine (see Task), so it can be written as sequential code although it waits for
+// callbacks. Only timers of the Clock resume a coroutine, so a simulation with the same seed repeats exactly.
 package job
 
 import (
@@ -35,8 +35,9 @@ type Job struct {
 	Items func() []Item
 	Every time.Duration
 
-	// Local means that every node runs the job for its own items. Otherwise one node runs it for the whole cluster:
-	// the one for which Active returns true, or Config.Leads if Active is nil.
+	// Local means that every node runs the job for its own items. Otherwise one node runs it for the whole
+	// cluster. That is the node on which Active returns true or, if Active is nil, on which Config.Leads
+	// returns true.
 	Local  bool
 	Active func() bool
 
@@ -46,22 +47,22 @@ type Job struct {
 
 	// ReportAfter is how long an item must keep failing before the runner reports it. 0 reports the first failure.
 	ReportAfter time.Duration
-	// MaxReports limits the reports of this job in the cluster. 0 means 16: when many items fail, they usually have
-	// the same cause.
+	// MaxReports limits how many failures of this job are reported in the cluster at one time. 0 means 16.
+	// More reports rarely help, because items that fail together usually have the same cause.
 	MaxReports int
-	// Gone is the outcome that is reported when a failing item is no longer listed, such as "no longer
-	// exists". See Reports.End.
+	// Gone is the text with which the report of a failure ends if the item is no longer listed, such as "no
+	// longer exists". See Reports.End.
 	Gone string
 	// GoneAfter is how long a failing item may be missing from the list before it is considered gone. It is for jobs
 	// whose list is incomplete while the node starts or lacks a lease.
 	GoneAfter time.Duration
 
-	// Scale, if set, makes Every, Pause, MaxPause and ReportAfter grow and shrink with its intervals. Their values
-	// apply to the scale at the time of Runner.Add.
+	// Scale, if set, makes the intervals Every, Pause, MaxPause and ReportAfter follow the cluster's time
+	// scale. The given values apply to the scale at the time of Runner.Add.
 	Scale times.Source
 }
 
-// Never is the ReportAfter of a job that records its failures in the cluster state by itself.
+// Never is the value of ReportAfter for a job that records its failures in the cluster state by itself.
 const Never time.Duration = math.MaxInt64
 
 // Item is one thing that a job works on.
@@ -78,9 +79,9 @@ type Item struct {
 	// failed item is tried again without a pause.
 	Version any
 
-	// Lane is a comparable value. Items with the same lane run one at a time, even if they belong to different jobs:
-	// the highest Priority first, and otherwise in the order in which they became due. With nil, the item runs
-	// concurrently with all others.
+	// Lane is a comparable value. Items with the same lane run one at a time, even if they belong to
+	// different jobs. The item with the highest Priority runs first, and items of equal priority run in the
+	// order in which they became due. An item whose lane is nil runs concurrently with all others.
 	Lane     any
 	Priority int
 
@@ -93,13 +94,15 @@ type Item struct {
 	Failed func(*Task, error)
 }
 
-// ErrInterrupted ends an attempt that has neither succeeded nor failed: the node is closing, the item is no longer
-// listed, or the job has found that circumstances have changed. An item that is still listed is due again.
+// ErrInterrupted ends an attempt that has neither succeeded nor failed. This happens when the node is
+// closing, when the item is no longer listed, or when the job finds that circumstances have changed. If the
+// item is still listed, it is due again.
 var ErrInterrupted = errors.New("the work was interrupted")
 
-// Temporary reports whether an operation that has failed with err may succeed later without anybody's intervention.
-// That is assumed unless the operation was canceled, or err has a method Temporary that returns false. System errors
-// such as ENOSPC, unreadable blocks and most refusals of the cluster have such a method.
+// Temporary reports whether an operation that has failed with err may succeed later without anybody's
+// intervention. The result is true unless the operation was canceled, or err has a method Temporary that
+// returns false. System errors such as ENOSPC have such a method, as do the errors for unreadable blocks and
+// for most refused commands.
 func Temporary(err error) bool {
 	if err == nil || errors.Is(err, ErrInterrupted) || errors.Is(err, context.Canceled) {
 		return false
@@ -108,8 +111,9 @@ func Temporary(err error) bool {
 	return !errors.As(err, &known) || known.Temporary()
 }
 
-// Explain returns an error that wraps cause, but has a message and a hint for the administrator. The hint says what
-// to do. The runner finds it through the method Hint, which other errors may have too.
+// Explain returns an error that wraps cause, but has a message and a hint for the administrator. The hint
+// describes what to do. The runner obtains it from the error's method Hint, which any other error may
+// implement too.
 func Explain(cause error, message, hint string) error { return &explained{cause, message, hint} }
 
 type explained struct {

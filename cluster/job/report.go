@@ -29,10 +29,11 @@ type Failure struct {
 const defaultMaxReports = 16
 
 // report updates the cluster's record of a job's failures to match the job's items. A failure that was
-// recorded by another node, or before a restart, stays until this node has tried the items itself.
+// recorded by another node, or before a restart, stays in the record until this node has tried the items
+// itself.
 func (r *Runner) report(e *entry) {
 	if e.Local && !r.c.Up(r.c.Node) {
-		return // the leader ends the reports of a node that is down
+		return // the cluster considers this node down, so the leading node would end the reports again
 	}
 	recorded := r.c.Reports.Subjects(e.Name)
 	failures, healthy := r.failures(e)
@@ -62,8 +63,8 @@ func (r *Runner) report(e *entry) {
 	}
 }
 
-// failures returns one lasting failure for each subject that has any, and for every subject whether all its items are
-// healthy.
+// failures returns one lasting failure for each subject that has any. The map healthy reports, for every
+// subject, whether all its items are healthy.
 func (r *Runner) failures(e *entry) (failures []Failure, healthy map[string]bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -39,10 +39,10 @@ type Runner struct {
 	closed     bool
 }
 
-// entry is a job that has been added. Runner.mu guards the fields from removed on.
+// entry is a job that has been added. Runner.mu guards the field removed and all fields after it.
 type entry struct {
 	Job
-	lease    time.Duration  // of Job.Scale when the job was added
+	lease    time.Duration  // the lease time that Job.Scale gave when the job was added
 	attempts sync.WaitGroup // the attempts that are running
 	listing  sync.Mutex     // held during refresh; taken before Runner.mu
 
@@ -89,15 +89,15 @@ type identity struct {
 	key     any
 }
 
-// lane has the items that wait for their turn.
+// lane holds the items of one Item.Lane that are waiting to run.
 type lane struct{ queue []*item }
 
 func New(c Config) *Runner {
 	return &Runner{c: c, lanes: map[any]*lane{}, coroutines: map[*coroutine]bool{}}
 }
 
-// Add starts a job. The function remove interrupts the job's attempts and blocks until they have returned. It need not
-// be called for a job that runs until the node closes.
+// Add starts a job, and returns a function that removes it. That function interrupts the job's attempts and
+// blocks until they have returned. It need not be called for a job that runs until the node closes.
 func (r *Runner) Add(j Job) (remove func()) {
 	e := &entry{Job: j, added: r.c.Clock.Now()}
 	if j.Scale != nil {
@@ -135,8 +135,9 @@ func (r *Runner) Wake(name string) {
 	}
 }
 
-// Close makes all waiting attempts return, so that they release their buffers. Config.Context must be canceled, no
-// call of Config.Run may be in progress, and nothing may use those buffers any more.
+// Close makes all waiting attempts return, so that they release their buffers. The caller must first cancel
+// Config.Context and wait for all calls of Config.Run. It must also make sure that no operation in flight
+// still uses those buffers.
 func (r *Runner) Close() {
 	r.mu.Lock()
 	all := r.coroutines

@@ -10,10 +10,11 @@ import (
 // State says what a job or an item is doing.
 type State string
 
-// The states. A job is in the first of these states that any of its items is in.
+// These are the states. If the items of a job are in different states, the job has the one that is listed
+// first here.
 const (
 	Failing         State = "failing"           // the last attempt has failed; another one follows or is running
-	WaitingForSpace State = "waiting-for-space" // the same, and the cause is a lack of space
+	WaitingForSpace State = "waiting-for-space" // like Failing, but the cause is a lack of space
 	Running         State = "running"
 	Waiting         State = "waiting" // an item waits for its turn; a job waits for work
 )

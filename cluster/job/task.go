@@ -11,8 +11,9 @@ import (
 
 // Task is one attempt at an item. Only the function that received the Task may call its methods.
 //
-// A job that runs in the simulator waits only through these methods. Any other job may also block, because
-// Config.Run gives it a goroutine; it must then return soon after Context is canceled.
+// A job that runs in the simulator must wait only through these methods. Other jobs may also block in the
+// usual ways, because Config.Run gives them a goroutine. They must then return soon after Context is
+// canceled.
 type Task struct {
 	r      *Runner
 	co     *coroutine
@@ -62,9 +63,11 @@ func (t *Task) Context() context.Context { return t.ctx }
 // Now returns the time of the runner's Clock.
 func (t *Task) Now() time.Duration { return t.r.c.Clock.Now() }
 
-// Await calls begin, waits until done is called, and returns the error that done received. done must be called exactly
-// once, from any goroutine. After an interruption, Await returns ErrInterrupted and does not call begin. It abandons
-// an operation that has begun only when the runner is closed.
+// Await calls begin, waits until done is called, and returns the error that done received. done must be
+// called exactly once, from any goroutine.
+//
+// If the attempt is already interrupted, Await returns ErrInterrupted without calling begin. Once it has
+// called begin, Await waits for done even if the attempt is interrupted, unless the runner is closed.
 func (t *Task) Await(begin func(done func(error))) error {
 	_, err := Call(t, func(done func(struct{}, error)) {
 		begin(func(err error) { done(struct{}{}, err) })
@@ -72,7 +75,7 @@ func (t *Task) Await(begin func(done func(error))) error {
 	return err
 }
 
-// Call is Task.Await for an operation that has a result.
+// Call is like Task.Await, for an operation that has a result.
 func Call[T any](t *Task, begin func(done func(T, error))) (T, error) {
 	var result, none T
 	var err error
@@ -88,7 +91,8 @@ func Call[T any](t *Task, begin func(done func(T, error))) (T, error) {
 	return result, err
 }
 
-// Wait is Call for a caller that is not a task. It blocks until the operation completes or ctx is canceled.
+// Wait is like Call, for a caller that is not a task. It blocks until the operation completes or ctx is
+// canceled.
 func Wait[T any](ctx context.Context, begin func(done func(T, error))) (T, error) {
 	var result, none T
 	completed := make(chan error, 1)
@@ -112,9 +116,9 @@ func Wait[T any](ctx context.Context, begin func(done func(T, error))) (T, error
 
 type schedulerKey struct{}
 
-// WithScheduler returns a context in which Wait passes its two steps to schedule: the one that begins the operation,
-// and the one that wakes the caller. A simulation runs the steps between its events, so that blocking code never runs
-// concurrently with a node.
+// WithScheduler returns a context that lets a simulator control Wait. With this context, Wait neither begins
+// the operation nor wakes its caller directly, but passes each of the two steps to schedule. The simulator
+// runs the steps between its events, so that blocking code never runs concurrently with a node.
 func WithScheduler(ctx context.Context, schedule func(step func())) context.Context {
 	return context.WithValue(ctx, schedulerKey{}, schedule)
 }
@@ -138,7 +142,7 @@ func Join(n int, begin func(i int, done func(error)), done func(error)) {
 	}
 }
 
-// All is Await for n concurrent operations. See Join.
+// All is like Await, for n concurrent operations. See Join.
 func (t *Task) All(n int, begin func(i int, done func(error))) error {
 	if n == 0 {
 		return nil
@@ -168,8 +172,8 @@ func (t *Task) Each(n, limit int, do func(t *Task, i int) error) error {
 	})
 }
 
-// Sleep waits for d. With d = 0 it only lets other work run. It returns ErrInterrupted at most Job.Every after an
-// interruption.
+// Sleep waits for d. With d = 0 it only lets other work run. If the attempt is interrupted, Sleep notices
+// within Job.Every and returns ErrInterrupted.
 func (t *Task) Sleep(d time.Duration) error {
 	for {
 		step := min(d, t.item.job.scaled(t.item.job.Every))

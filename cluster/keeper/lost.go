@@ -17,7 +17,7 @@ import (
 // surveyed records the versions of the cluster state and of the data when the lost blocks were listed.
 type surveyed struct{ index, commits uint64 }
 
-// lossItem describes the link for LossJob.
+// lossItem returns the link's item for LossJob.
 func lossItem(w *work) job.Item {
 	if !w.state.Supports(meta.ExactLoss) || len(meta.LostBlocks(w.state, w.ID)) == 0 && len(lossyFamilies(w)) == 0 {
 		return job.Item{Idle: true}
@@ -77,15 +77,16 @@ type reader struct {
 	gap        *meta.Gap // nil if the link is in no gap
 	next       func(placement.Chunk) placement.Chunk
 
-	at      placement.Chunk // the chunks before it have been counted
-	whole   uint64          // blocks of the link in the gap
-	written uint64          // those of them that can be read again
+	at      placement.Chunk // the first chunk that has not been counted yet
+	whole   uint64          // number of the link's blocks that lie in the gap
+	written uint64          // how many of those have been overwritten, and so can be read again
 	damaged uint64          // unreadable blocks outside the gap
 	runs    []meta.Run
 }
 
-// readersOf returns the disks and snapshots of a family whose losses in the link do not follow from the cluster state
-// alone. It also reports whether Family.GapBounds contains a value that no gap uses.
+// readersOf returns a reader for each disk and snapshot of a family whose lost blocks in the link must be
+// counted. It leaves out those for which the cluster state alone shows which blocks are lost. It also reports
+// whether Family.GapBounds contains a value that no gap uses.
 func readersOf(w *work, f *meta.Family) (readers []*reader, unusedBound bool) {
 	g, snapshots := w.state.GMap(w.ID.GMap), 0
 	next, bounds := g.Chunks(f.ID, w.ID.Position), slices.Clone(f.GapBounds)
@@ -186,9 +187,10 @@ func (r *reader) visit(layers []layer) {
 	r.at = c + 1
 }
 
-// skipTo lists the gap's chunks from r.at up to end as lost. The brick holds no data for them.
+// skipTo handles the chunks from r.at up to end, for which the brick holds no data. Those that lie in the gap
+// are listed as lost.
 func (r *reader) skipTo(end placement.Chunk) {
-	const most = 1 << 16 // chunks; a link that has all buckets is a single run of any length
+	const most = 1 << 16 // chunks; bounds the loop if the link has all buckets, because the gap is then one long run
 	for c, n := r.next(r.at), 0; c < end && r.gap.Covers(c) && len(r.runs) <= meta.MaxLostRuns && n < most; c, n = r.next(c+1), n+1 {
 		r.list(c, placement.Full)
 	}

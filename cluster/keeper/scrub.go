@@ -25,7 +25,7 @@ type scrub struct {
 	paid   uint64 // the part of result.Bytes for which the scrub has already paused
 }
 
-// scrubItem describes the link for ScrubJob.
+// scrubItem returns the link's item for ScrubJob.
 func (w *work) scrubItem() job.Item {
 	now, outdated := w.c.Wall(), lossesOutdated(w.state, w.head)
 	w.mu.Lock()
@@ -91,7 +91,7 @@ func (w *work) scrub() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !w.notes.scrubWanted {
-		w.notes.tallied = situation{} // a tally finds shards that were repaired while their stripe was being deleted
+		w.notes.tallied = situation{} // request a tally, because the scrub may have repaired shards of a stripe that was being deleted
 	}
 	w.notes.scrubWanted = false
 	return nil
@@ -158,9 +158,9 @@ func (all *findings) addAwaited(k placement.Key, m placement.Mask, at ...placeme
 	}
 }
 
-// step checks a run of chunks. It records a finding only if a second check, one lease period later, confirms
-// it: a drive may fail briefly, and another node may drop an epoch before this node learns of the drop.
-// Blocks that were written meanwhile are ignored.
+// step checks a run of chunks. It records a finding only if a second check, one lease time later, confirms
+// it. The first check can be wrong because a drive has failed briefly, or because another node has dropped an
+// epoch before this node learned of the drop. Blocks that were written meanwhile are ignored.
 func (x *scrub) step(f placement.Family, look func() (findings, error)) error {
 	found, err := x.watched(f, look)
 	if err == nil && len(found) > 0 && len(x.result.Findings) < findingsMax {
@@ -187,8 +187,8 @@ func (x *scrub) step(f placement.Family, look func() (findings, error)) error {
 	return x.pace()
 }
 
-// watched returns the findings of look, except for blocks that were written meanwhile or whose epoch is
-// dropped.
+// watched calls look and returns its findings. It leaves out blocks that were written during the call, and
+// blocks whose epoch is dropped.
 func (x *scrub) watched(f placement.Family, look func() (findings, error)) (findings, error) {
 	watch := x.head.Watch(f)
 	defer watch.Stop()
@@ -274,9 +274,9 @@ func (x *scrub) lookAtCopies(at []placement.Brick, run []wire.Mark) (left findin
 	return left, nil
 }
 
-// outOfSync reports whether any member that is out of sync may have good copies. absent is true if such a member is out
-// of service, and returning is true if one is about to rejoin. The link is scrubbed again when those members are in
-// sync.
+// outOfSync examines the members that are out of sync but not Blank, and so may have good copies. The result
+// absent is true if such a member is out of service. The result returning is true if such a member is in
+// service, and therefore about to rejoin. The link is scrubbed again when these members are in sync.
 func (x *scrub) outOfSync() (absent, returning bool) {
 	l := x.state.Link(x.ID)
 	for m, at := range x.state.LinkBricks(x.ID) {

@@ -11,8 +11,9 @@ import (
 	"petal/placement"
 )
 
-// The cluster waits indefinitely for a brick that may have the only good copy of some blocks. Only an administrator ends
-// that wait, by giving the brick up or by replacing it with an empty one. See docs/internals/protocol.md, Giving up data.
+// The cluster waits indefinitely for a brick that may have the only good copy of some blocks. Only an
+// administrator can end that wait, either by giving up the brick's data or by replacing the brick with an
+// empty one. See "Giving up data" in docs/internals/protocol.md.
 
 // AwaitedBricks returns the sorted bricks that are out of service and may have data that no brick in service has.
 func AwaitedBricks(s *State) (bricks []placement.Brick) {
@@ -45,8 +46,8 @@ func AwaitedBy(s *State, id placement.LinkID) (bricks []placement.Brick) {
 	return bricks
 }
 
-// AwaitedForRepair returns the bricks out of service that may have a good copy of blocks in which the last scrub of a link has
-// found damage. The result is not sorted.
+// AwaitedForRepair returns the bricks that are out of service and may have a good copy of a link's damaged
+// blocks. It returns nil unless the link's last scrub has found such blocks. The result is not sorted.
 func AwaitedForRepair(s *State, id placement.LinkID) []placement.Brick {
 	if s.Scrubbed(id).Awaited == 0 {
 		return nil
@@ -62,7 +63,8 @@ func OutOfService(s *State, node placement.NodeID) (bricks []placement.Brick) {
 	return slices.DeleteFunc(sortedBricks(bricks), func(b placement.Brick) bool { return b.Server != node || s.Serves(b) })
 }
 
-// bricksOfLink returns the bricks of a link's members and places, including zero values for empty ones.
+// bricksOfLink returns the bricks of a link's members and shard places. An empty slot or place appears as the
+// zero Brick.
 func bricksOfLink(s *State, id placement.LinkID) []placement.Brick {
 	bricks := s.LinkBricks(id)
 	if x := s.shards.get(id); x != nil {
@@ -80,7 +82,8 @@ func sortedBricks(bricks []placement.Brick) []placement.Brick {
 	return slices.Compact(bricks)
 }
 
-// BrickNames names bricks for a message. A node that is down or has a single brick is named once, without a path.
+// BrickNames returns the names of bricks for use in a message. If a brick's node is down or has no other
+// brick, the name has no path. No name appears twice.
 func BrickNames(s *State, bricks []placement.Brick) (names []string) {
 	for _, b := range bricks {
 		name := "node " + s.NameOf(b.Server)
@@ -94,7 +97,8 @@ func BrickNames(s *State, bricks []placement.Brick) (names []string) {
 	return names
 }
 
-// AcceptLoss returns the command that gives bricks up. They leave all links and places, and their data is never used again.
+// AcceptLoss returns the command that gives up the data on some bricks. The command removes the bricks from
+// all links and shard places, and their data is never used again.
 func AcceptLoss(bricks []placement.Brick) *metapb.AcceptLoss {
 	return &metapb.AcceptLoss{Bricks: mapAll(bricks, encodeBrick)}
 }
@@ -115,10 +119,11 @@ func acceptLoss(n *State, c *metapb.AcceptLoss) error {
 	return giveUp(n, bricks, false)
 }
 
-// emptyBrick records that a brick was replaced by an empty one, which keeps its slots and places. The old brick must have
-// stopped serving. A link without another current copy gets a gap, so hosts never read zeros in place of its data.
+// emptyBrick records that brick b was replaced by an empty brick, which keeps the link slots and shard places
+// of the old one. The old brick must have stopped serving. If a link has no other current copy, its disks get
+// a gap, so that hosts read errors instead of zeros in place of the lost data.
 func emptyBrick(n *State, b placement.Brick) {
-	_ = giveUp(n, []placement.Brick{b}, true) // cannot fail, because b can hold every link that has no other member
+	_ = giveUp(n, []placement.Brick{b}, true) // cannot fail, because a link that has no other copy simply stays on b
 }
 
 // remainder describes the best copy that a link has left after some of its members were given up.
@@ -154,11 +159,11 @@ func (l *Link) membersOn(bricks []placement.Brick) (on placement.Members) {
 	return on
 }
 
-// giveUp invalidates the data on some bricks. If they were replaced, they keep their slots and places; otherwise they
-// lose them.
+// giveUp invalidates the data on some bricks. If replaced is true, empty bricks have taken over from them and
+// keep their link slots and shard places. Otherwise the bricks are removed from those slots and places.
 func giveUp(n *State, bricks []placement.Brick, replaced bool) error {
 	var unknown []placement.LinkID
-	held := map[uint32]map[placement.Brick]int{} // by gmap
+	held := map[uint32]map[placement.Brick]int{} // number of links on each brick, for each gmap
 	for _, id := range n.Links() {
 		giveUpPlaces(n, id, bricks, replaced)
 		l := n.LinkInfo(id)
@@ -211,7 +216,7 @@ func giveUp(n *State, bricks []placement.Brick, replaced bool) error {
 	return nil
 }
 
-// servingMembers returns those of some members whose bricks are in service.
+// servingMembers returns the subset of the given members whose bricks are in service.
 func servingMembers(s *State, l *Link, some placement.Members) (out placement.Members) {
 	for m, node := range l.Members() {
 		if some.Has(m) && s.Serves(placement.Brick{Server: node, Number: l.Bricks[m]}) {
@@ -221,8 +226,9 @@ func servingMembers(s *State, l *Link, some placement.Members) (out placement.Me
 	return out
 }
 
-// homeFor chooses the brick on which an empty link continues. It prefers a brick that accepts new data, and then the one
-// with the fewest links. held counts the links of each brick, and is updated.
+// homeFor chooses a new brick for a link that has lost all its copies. It never chooses a brick in the list
+// but. It prefers a brick that accepts new data, and then the brick with the fewest links. The map held
+// counts the links of each brick, and homeFor adds this link to it.
 func homeFor(s *State, but []placement.Brick, held map[placement.Brick]int) (best placement.Brick, ok bool) {
 	bestTakes := false
 	for _, v := range s.DataNodes() {
@@ -240,8 +246,9 @@ func homeFor(s *State, but []placement.Brick, held map[placement.Brick]int) (bes
 	return best, ok
 }
 
-// giveUpPlaces is giveUp for the shard places of one link. The seals name every block that is in a stripe, so a scrub finds
-// exactly which blocks have too few shards left.
+// giveUpPlaces does the work of giveUp for the shard places of one link. It needs to record no gap: the
+// link's seals list every block that is in a stripe, so a scrub finds exactly which blocks have too few
+// shards left.
 func giveUpPlaces(n *State, id placement.LinkID, bricks []placement.Brick, replaced bool) {
 	old := n.shards.get(id)
 	if old == nil || !slices.ContainsFunc(old.Places, func(p ShardPlace) bool { return slices.Contains(bricks, p.At) || slices.Contains(bricks, p.To) }) {
@@ -309,7 +316,8 @@ func ForecastLoss(s *State, bricks []placement.Brick) (out Forecast) {
 	return out
 }
 
-// forecastGaps describes the gaps that links would leave in each disk and its snapshots.
+// forecastGaps describes the gaps that each disk and its snapshots would get if the given links lost their
+// data.
 func forecastGaps(s *State, links []placement.LinkID, why string) (out Forecast) {
 	if len(links) == 0 {
 		return nil

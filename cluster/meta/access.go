@@ -32,8 +32,8 @@ var accessName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._@-]{0,62}$`)
 // Access returns all tokens, including expired ones, sorted by name.
 func (s *State) Access() []Access { return s.access.values() }
 
-// AccessBy returns the token whose secret has that hash. Its running time reveals nothing about the stored
-// hashes.
+// AccessBy returns the token whose secret has the given hash. It compares in constant time, so its duration
+// reveals nothing about the stored hashes.
 func (s *State) AccessBy(hash [32]byte) (found Access, ok bool) {
 	for _, a := range s.access.all() {
 		if subtle.ConstantTimeCompare(a.Hash[:], hash[:]) == 1 {

@@ -5,10 +5,13 @@ import (
 	"strings"
 )
 
-// takeAddresses lets a starting node have addresses that are recorded for other nodes. Those nodes have moved too, and
-// record their new addresses when they start. Until then they get the addresses that the starting node gives up. Those
-// are the right addresses if two nodes have swapped, but not if more have rotated. Even then the state still lists
-// every address in use, and package peer looks for a missing node at all of them.
+// takeAddresses lets a starting node take addresses that the state still records for other nodes. Those other
+// nodes must have changed their addresses too, and they will record the new ones when they start. Until then,
+// a node that is left without an address gets the addresses that the starting node has given up.
+//
+// That guess is right if two nodes have swapped addresses, and wrong if three or more have passed theirs
+// around. Even after a wrong guess, the state lists every address that is in use, and package peer tries all
+// of them when it cannot find a node.
 func takeAddresses(n *State, node *Node, addrs []string) {
 	taken := func(a string) bool { return slices.Contains(addrs, a) }
 	spare := slices.DeleteFunc(slices.Clone(node.Addresses), taken)

@@ -150,8 +150,8 @@ func (n *State) updateDisk(c *metapb.UpdateDisk) error {
 	return nil
 }
 
-// renameDisk renames d, which the caller has cloned, unless name is empty. The rest of the state refers to
-// disks by ID.
+// renameDisk gives d a new name, unless name is empty. d must be a modifiable copy. Nothing else needs to
+// change, because the rest of the state refers to disks by ID.
 func (n *State) renameDisk(d *Disk, name string) error {
 	if name == "" || name == d.Name {
 		return nil

@@ -56,8 +56,8 @@ func (n *State) updateDegraded(l *Link) {
 	}
 }
 
-// headOf chooses the head: the current head if it is in sync, else the first complete member, else the first
-// in sync.
+// headOf chooses the head of a link. It keeps the current head if that member is in sync. Otherwise it
+// returns the first complete member or, if there is none, the first member in sync.
 func (l *Link) headOf() placement.Member {
 	switch whole := l.InSync &^ l.Filling; {
 	case l.InSync.Has(l.Head):
@@ -68,8 +68,8 @@ func (l *Link) headOf() placement.Member {
 	return l.InSync.First()
 }
 
-// reconfigure excludes members from links and changes heads. The controller proposes it and ensures R6. A
-// link whose version has changed since the proposal is skipped.
+// reconfigure excludes members from links and changes heads. The controller proposes the command, and has
+// checked that each exclusion is safe (R6). A link whose version has changed since the proposal is skipped.
 func (n *State) reconfigure(c *metapb.Reconfigure) error {
 	out := map[placement.NodeID]int{}
 	changed, heads, spread, emptied := 0, 0, false, placement.Members(0)
@@ -90,7 +90,7 @@ func (n *State) reconfigure(c *metapb.Reconfigure) error {
 			return refuse(ErrInvalid, linkThing(l.ID), "no remaining member has ever had a complete copy", "")
 		}
 		leaving := l.Leaving &^ next
-		leaving &^= n.needed(l, leaving, next&^l.Filling) // another member has failed, so this copy may be needed
+		leaving &^= n.needed(l, leaving, next&^l.Filling) // if another member has failed meanwhile, the link may still need the leaving copy
 		for m, id := range l.Members() {
 			if (l.InSync &^ next &^ leaving).Has(m) {
 				out[id]++
@@ -125,7 +125,7 @@ func (n *State) reconfigure(c *metapb.Reconfigure) error {
 	if heads > 0 {
 		n.event("link.heads-moved", About{}, rebalanced)
 	}
-	if spread { // heads move in many small steps, as members become complete
+	if spread { // in a uniform placement, many commands each move a few heads, so log the event only once
 		n.eventOnce("link.rebalanced", About{}, rebalanced)
 	}
 	return nil
@@ -161,8 +161,8 @@ func (n *State) memberAt(gmap, position uint32, ver uint64, member uint32) (*Lin
 }
 
 // fence orders a member that still has a lease to stop serving a link. The member is excluded later, once it
-// has confirmed that it stopped. With c.Lift, fence cancels the order, and all members continue under a new
-// version.
+// has confirmed that it stopped. If c.Lift is set, fence instead cancels the order, and all members continue
+// under a new version of the link.
 func (n *State) fence(c *metapb.Fence) error {
 	l, m, err := n.memberAt(c.Gmap, c.Position, c.Ver, c.Member)
 	if err != nil {
@@ -214,10 +214,11 @@ func (n *State) fenceConfirm(c *metapb.FenceConfirm) error {
 	return nil
 }
 
-// rejoined completes the first part of R9: the member receives every write and knows which blocks it lacks.
+// rejoined records that a member has completed the first part of rejoining (R9): it now receives every write,
+// and knows which blocks it lacks.
 //
-// For a member that is already in sync, the command means that it found missing blocks while the link was
-// opening (R10, R11). That member serves only after the command has been applied.
+// A member that is already in sync sends the same command if it finds, while the link is opening, that it
+// lacks blocks (R10, R11). Such a member resumes serving only after the command has been applied.
 func (n *State) rejoined(c *metapb.Rejoined) error {
 	l, m, err := n.memberAt(c.Gmap, c.Position, c.Ver, c.Member)
 	if err != nil {
@@ -228,7 +229,7 @@ func (n *State) rejoined(c *metapb.Rejoined) error {
 		if !l.Filling.Has(m) {
 			l.Filling = l.Filling.With(m)
 			if n.needed(l, l.Leaving, l.whole()&^l.Leaving) != 0 {
-				n.newVersion(l) // cancels the removal of the leaving member, whose exclusion may already be proposed
+				n.newVersion(l) // the leaving member is needed again; a new version cancels its removal, even if that is already proposed
 			}
 			n.updateDegraded(l)
 			n.links.set(l.ID, l)
@@ -248,7 +249,7 @@ func (n *State) rejoined(c *metapb.Rejoined) error {
 	return nil
 }
 
-// filled completes R9: the member has all blocks.
+// filled records that a member has copied all the blocks that it lacked, which completes its rejoining (R9).
 func (n *State) filled(c *metapb.Filled) error {
 	l, err := n.linkForChange(c.Gmap, c.Position)
 	if err != nil {
@@ -257,7 +258,7 @@ func (n *State) filled(c *metapb.Filled) error {
 	if !l.Has(c.Member) || !l.Filling.Has(placement.Member(c.Member)) {
 		return refuse(ErrStale, linkThing(l.ID), fmt.Sprintf("member %d was not filling", c.Member), "")
 	}
-	if c.Ver != l.Ver && (c.Ver != 0 || l.Coming != 0) { // it may have missed blocks since then
+	if c.Ver != l.Ver && (c.Ver != 0 || l.Coming != 0) { // the member may have missed more blocks since it sent the command
 		return refuse(ErrStale, linkThing(l.ID), fmt.Sprintf("version %d has followed version %d", l.Ver, c.Ver), "")
 	}
 	who := l.Nodes[c.Member]
@@ -276,7 +277,7 @@ func (n *State) filled(c *metapb.Filled) error {
 
 // hasAll reports whether a node has a complete copy of every link that it is a member of.
 func (n *State) hasAll(node placement.NodeID) bool {
-	for _, l := range n.links.all() { // links that are not in the table are unchanged, and so complete
+	for _, l := range n.links.all() { // a link that is not in the table is in its initial state, with all members complete
 		for m, id := range l.Members() {
 			if id == node && !l.whole().Has(m) {
 				return false
@@ -287,9 +288,11 @@ func (n *State) hasAll(node placement.NodeID) bool {
 }
 
 // forceLink makes a link continue with a copy that lacks acknowledged writes, because the members that have
-// them are gone. All other members become Blank: one that was out of sync may have newer data than the chosen
-// copy, and no marks record the difference. If the chosen copy is complete, the command instead gives up the
-// shards that the link waits for.
+// those writes are gone. All other members become Blank. That includes members that were out of sync, because
+// they may have newer data than the chosen copy, and no marks record the difference.
+//
+// If the chosen copy is complete, the command has another meaning: the link stops waiting for shards on
+// bricks that are out of service (see forceShards).
 func (n *State) forceLink(c *metapb.ForceLink) error {
 	l, err := n.linkForChange(c.Gmap, c.Position)
 	if err != nil {
@@ -332,8 +335,9 @@ func (l *Link) force(m placement.Member) {
 // maxWho limits the user name in an event, in bytes.
 const maxWho = 100
 
-// checkForce describes what would be lost if the copy of member m became the only valid one. It refuses if
-// that data may still be available. The nodes in expired are known to hold no lease.
+// checkForce returns a description of the data that would be lost if the copy of member m became the only
+// valid one. It returns an error if another member may still be able to supply that data. The list expired
+// names the nodes that are known to hold no lease.
 func (n *State) checkForce(l *Link, m placement.Member, expired []uint32) (lost string, err error) {
 	name := n.NameOf(l.Nodes[m])
 	alone := l.Filling.Has(m) && (l.InSync == placement.Members(0).With(m) || l.Coming.Has(m)) // m is incomplete, and has no member to copy from

@@ -8,16 +8,18 @@ import (
 	"petal/placement"
 )
 
-// Data moves by changing the members of a link. A new member starts empty and copies all data like a member
-// that rejoins (R9). Only then may another member leave.
+// Data moves by changing the members of a link. A new member starts empty, and copies all data in the same
+// way as a member that rejoins (R9). Only then may another member leave. In this example, a copy moves from a
+// to c:
 //
 //	a b .   AddMember c        c is blank and out of sync
 //	a b c   Rejoined, Filled   c becomes complete; the number of copies never falls
-//	a b c   DropMember a       a is fenced, because with a lease it would serve stale blocks
+//	a b c   DropMember a       a is fenced; it has a lease, and would otherwise serve stale blocks
 //	. b c   Reconfigure        a has stopped, or its lease has expired
 //
-// Each change of members increments the link's version. That invalidates all messages of older versions, and
-// with them everything that was known about the previous member of a slot.
+// Each change of members increments the link's version, which invalidates all messages of older versions.
+// When a slot is reused, nothing that was known about its previous member is therefore applied to the new
+// one.
 //
 // A link moves between two bricks of one node in the same way. The node then has two slots, which count as
 // one copy wherever redundancy matters.
@@ -25,9 +27,9 @@ import (
 // copies returns the number of complete copies that the scheme of a link requires.
 func (n *State) copies(l placement.LinkID) int { return n.gmaps[l.GMap].Copies }
 
-// needed returns the members of the set some that a link cannot do without. It returns none if the set
-// others, whose members are complete, spans as many nodes as the scheme requires. A member is not needed if
-// its node has another member in others.
+// needed returns which of the members in some the link must keep, given that the members in others are
+// complete. If others already has as many copies on different nodes as the scheme requires, no member is
+// needed. Otherwise a member is needed unless others includes another member on the same node.
 func (n *State) needed(l *Link, some, others placement.Members) (needed placement.Members) {
 	if l.copies(others) >= n.copies(l.ID) {
 		return 0
@@ -40,8 +42,8 @@ func (n *State) needed(l *Link, some, others placement.Members) (needed placemen
 	return needed
 }
 
-// addMember gives a node the first empty slot of a link. A link may have only one member more than its scheme
-// has copies, so members are added one at a time.
+// addMember gives a node the first empty slot of a link. A link may have at most one member beyond the number
+// of copies that its scheme requires, so members are added one at a time.
 func (n *State) addMember(c *metapb.AddMember) error {
 	l, err := n.linkAt(c.Gmap, c.Position, c.Ver)
 	if err != nil {
@@ -218,8 +220,8 @@ func (n *State) maintain(c *metapb.Maintain) error {
 // abandoned reports whether a node's copies should be rebuilt elsewhere.
 func (n *State) abandoned(v *Node, now int64) bool { return n.downForLong(v, now) && !v.Maintenance }
 
-// copyNodes returns the nodes that may hold copies: those that homes returns, and those that are down for
-// maintenance.
+// copyNodes returns the nodes that may hold copies. These are the result of State.homes, plus the nodes that
+// are down for maintenance.
 func (n *State) copyNodes(now int64) []*Node {
 	return slices.DeleteFunc(n.DataNodes(), func(v *Node) bool { return v.Draining || n.abandoned(v, now) })
 }

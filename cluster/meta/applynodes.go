@@ -70,7 +70,8 @@ func kindOf(k metapb.NodeKind) NodeKind {
 	return Data
 }
 
-// join admits a node that has presented a token or that an administrator admits.
+// join adds a node to the cluster. The node must either present a join token or be admitted by an
+// administrator.
 func (n *State) join(c *metapb.Join) error {
 	if c.Name == "" {
 		return refuse(ErrInvalid, "node name", "it is empty", "give the node a name of 1 to 63 characters")
@@ -87,8 +88,9 @@ func (n *State) join(c *metapb.Join) error {
 		return refuse(ErrExists, thing, fmt.Sprintf("it is node %d of this cluster", old.ID),
 			"give the new node another name; "+AdviceReplace(old))
 	}
-	// A node that never received the answer may repeat its request. It is recognized by its addresses, so
-	// that two machines with the same name, such as cloned ones, do not become one node.
+	// A node may repeat its request if the answer was lost. A repeated request is recognized by its addresses
+	// and not by the name alone, because two machines can have the same name, for example if one is a clone
+	// of the other.
 	if old != nil && !slices.Equal(old.Addresses, c.Addresses) {
 		return refuse(ErrExists, thing, fmt.Sprintf("a node of that name has joined from %s and was not started yet", strings.Join(old.Addresses, ", ")),
 			"give each node a unique name; if the other node will never start, remove it: `petal node remove`")
@@ -119,7 +121,8 @@ func (n *State) join(c *metapb.Join) error {
 	return nil
 }
 
-// checkAddressesFree refuses the addresses of another member, because messages would reach the wrong node.
+// checkAddressesFree returns an error if a node other than self has one of the addresses, because messages
+// would then reach the wrong node.
 func (n *State) checkAddressesFree(self *Node, addrs []string) error {
 	for _, v := range n.Nodes() {
 		if self != nil && v.ID == self.ID {
@@ -134,8 +137,8 @@ func (n *State) checkAddressesFree(self *Node, addrs []string) error {
 	return nil
 }
 
-// useToken consumes one use of the join token. A node that repeats its request may present the token that it
-// has used.
+// useToken consumes one use of the join token. If again is true, the node is repeating its request, and may
+// present the same token without consuming another use.
 func (n *State) useToken(c *metapb.Join, again bool) error {
 	if len(c.TokenHash) == 0 {
 		return nil // admitted by an administrator
@@ -201,7 +204,7 @@ func (n *State) leave(c *metapb.Leave) error {
 	node.Leaving = true
 	n.nodes[node.ID] = node
 	n.event("member.leaving", AboutNode(node.ID), "node %s is being removed", node.Name)
-	n.vacatePlaces(node.ID) // only deleted disks can still have places on it
+	n.vacatePlaces(node.ID) // the node can still have shard places only for disks that are deleted
 	n.dropRemovedNodes()
 	return nil
 }
@@ -250,8 +253,8 @@ func (n *State) onlyOn(id placement.NodeID) (links []placement.LinkID) {
 	return links
 }
 
-// DisksOnlyOn returns a text for messages that lists the disks that would lose data if the bricks of a node
-// were lost, or "no disk".
+// DisksOnlyOn lists the disks that would lose data if all bricks of a node were lost. The result is meant for
+// messages, and is "no disk" if the list is empty.
 func (n *State) DisksOnlyOn(id placement.NodeID) string {
 	sealed := slices.DeleteFunc(n.PlacesOf(id), func(l placement.LinkID) bool {
 		return n.spareOf(l, func(b placement.Brick) bool { return b.Server != id }) >= 0
@@ -259,7 +262,7 @@ func (n *State) DisksOnlyOn(id placement.NodeID) string {
 	return n.disksText(unionOf(n.onlyOn(id), sealed))
 }
 
-// DisksOn returns a text for messages that lists the disks with data on a node.
+// DisksOn lists the disks that have data on a node. The result is meant for messages.
 func (n *State) DisksOn(id placement.NodeID) string { return n.disksText(n.PartsOf(id)) }
 
 func (n *State) disksText(links []placement.LinkID) string {
@@ -269,8 +272,8 @@ func (n *State) disksText(links []placement.LinkID) string {
 	return "no disk"
 }
 
-// disksOn returns the names of the disks that have data in one of the links. That includes snapshots from
-// before a change of scheme.
+// disksOn returns the names of the disks that have data in any of the links. A disk is also included if only
+// its snapshots have data there, which can happen after a change of scheme.
 func (n *State) disksOn(links []placement.LinkID) (names []string) {
 	gmaps := map[uint32]bool{}
 	for _, l := range links {
@@ -285,8 +288,8 @@ func (n *State) disksOn(links []placement.LinkID) (names []string) {
 	return names
 }
 
-// someOf lists up to eight names. It does not use package phrase, because its output is stored in events and
-// must not change.
+// someOf lists up to eight names. Its result is stored in events, so the format must never change. For that
+// reason it does not use package phrase.
 func someOf(names []string) string {
 	const most = 8
 	if len(names) > most {

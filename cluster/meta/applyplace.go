@@ -10,8 +10,9 @@ import (
 	"petal/placement"
 )
 
-// NewLinks returns the number of links to request for a new disk. Many links let data move in small parts.
-// While any node runs petal 0.1 it returns 0, which means one link for each node.
+// NewLinks returns the number of links to request for a new disk. With many links, data can move between
+// nodes in small parts. While any node runs petal 0.1, NewLinks returns 0, which requests one link for each
+// node.
 func (s *State) NewLinks() uint32 {
 	if !s.Supports(DataMoves) {
 		return 0
@@ -19,8 +20,9 @@ func (s *State) NewLinks() uint32 {
 	return uint32(placement.LinksFor(len(s.DataNodes())))
 }
 
-// placementFor returns the placement for a new disk, which spans all nodes that accept data. It reuses the
-// newest placement that fits, to keep the number of links low.
+// placementFor returns the placement for a new disk. The placement spans all nodes that accept data. To keep
+// the number of links low, placementFor reuses the newest suitable placement, and creates one only if there
+// is none.
 //
 // The default scheme is mirror if the cluster has more than one data node, whether or not they are up. A disk
 // must not silently get a single copy because a node was down when the disk was created.
@@ -77,18 +79,20 @@ func (n *State) fits(g *placement.GMap, nodes []*Node, links int) bool {
 	return g.Uniform == (links > 0) && g.NumLinks >= links && n.onAllBricks(g.ID, nodes) && (len(holders) == len(nodes) || g.Uniform && !n.noRebalance)
 }
 
-// maxLinks limits the links of all placements together: a brick may hold a copy of every link, and its
-// superblock has room for that many. Beyond enoughLinks, a placement is created only if no existing one of
-// the scheme is usable.
+// maxLinks limits the total number of links in all placements. A brick may hold a copy of every link, and its
+// superblock has room for only maxLinks of them. Once the total would exceed enoughLinks, a new placement is
+// created only if no existing placement of the same scheme is usable.
 const (
 	maxLinks    = 2048
 	enoughLinks = maxLinks - 3*placement.MaxLinks
 )
 
-// existingPlacement reuses a placement that does not fit the present nodes, if a new one would exceed
-// enoughLinks. Otherwise, every outage during which disks are created would add a placement. It chooses the
-// newest one whose data is complete on nodes that are up, and returns nil if a new placement should be
-// created.
+// existingPlacement returns a placement to reuse when a new one would raise the number of links above
+// enoughLinks. The result need not fit the present nodes. Without this reuse, every outage during which disks
+// are created would add a placement.
+//
+// It chooses the newest placement in which every link has a complete copy on a node that is up. It returns
+// nil if the caller should create a new placement.
 func (n *State) existingPlacement(kind placement.Scheme, links int) (*placement.GMap, error) {
 	all := links
 	for _, g := range n.gmaps {
@@ -119,9 +123,9 @@ func (n *State) existingPlacement(kind placement.Scheme, links int) (*placement.
 	return nil, nil
 }
 
-// newFamily allocates a family number. In a uniform placement, consecutive chunks belong to one link in runs.
-// newFamily skips numbers until the family's first chunk begins such a run, so that an aligned command goes
-// to a single head.
+// newFamily allocates a family number. In a uniform placement, each link holds runs of consecutive chunks,
+// and the family number determines where those runs begin. newFamily skips numbers until the family's first
+// chunk is at the start of a run. An aligned SCSI command then goes to a single head.
 func (n *State) newFamily(g *placement.GMap) placement.Family {
 	for g.Uniform && g.NumLinks > 1 {
 		first := placement.BucketOf(n.nextFamily, 0)
@@ -160,7 +164,7 @@ func (n *State) tooFewNodes(kind placement.Scheme, present []*Node) error {
 }
 
 // goneAfter is how long a node must be down before its data is rebuilt elsewhere, at the default time scale.
-// A node keeps its vote for the same time.
+// A voter that is down also remains a voter for this long.
 const goneAfter = 5 * time.Minute
 
 func (n *State) goneAfter() time.Duration { return n.scaled(goneAfter) }
@@ -170,8 +174,9 @@ func (n *State) scaled(d time.Duration) time.Duration {
 	return d * time.Duration(cmp.Or(n.times, 1000)) / 1000
 }
 
-// downForLong reports whether a node has been down for at least goneAfter. With ClockChecks, it also returns
-// true if Node.Down is that far in the future, which means that a clock was wrong.
+// downForLong reports whether a node has been down for at least goneAfter. If the cluster supports
+// ClockChecks, it also returns true if Node.Down is at least goneAfter in the future, because a wrong clock
+// must have set that time.
 func (n *State) downForLong(v *Node, now int64) bool {
 	if v.Down.UnixMilli() > now && n.Supports(ClockChecks) {
 		return n.failedForLong(v.Down, now)

@@ -9,13 +9,15 @@ import (
 	"petal/placement"
 )
 
-// Shards are immutable, so a place moves in two steps and needs no fence:
+// Shards never change, so a shard place can move from brick a to brick b in two steps, without a fence:
 //
-//	At a, To b   MoveShards      from the controller; the head copies or rebuilds the shards
-//	At b         ShardsChecked   from the head, when b is complete; a deletes its shards
+//	place        command
+//	At a, To b   MoveShards      sent by the controller; the head then copies or rebuilds the shards
+//	At b         ShardsChecked   sent by the head when b has all shards; a then deletes its shards
 
-// placeShards assigns the initial places of a new parity placement. It derives them from the ring, because
-// the planner's results may differ between releases.
+// placeShards assigns the initial shard places of a new parity placement. It derives them from the ring
+// instead of calling the planner. The planner's results may differ between releases, but all nodes must reach
+// the same state.
 func (n *State) placeShards(g *placement.GMap) {
 	if !g.Scheme.Seals() {
 		return
@@ -75,8 +77,9 @@ func (n *State) moveShards(c *metapb.MoveShards) error {
 	return nil
 }
 
-// shardsChecked records the result of a head's check of its link's places. Shards.Ver does not change,
-// because that would make the head check again. A move that was already reported is ignored.
+// shardsChecked records what the head of a link has found when it checked the link's shard places. It leaves
+// Shards.Ver unchanged, because a new version would make the head check again. A second report of the same
+// completed move is ignored.
 func (n *State) shardsChecked(c *metapb.ShardsChecked) error {
 	l, err := n.linkAt(c.Gmap, c.Position, c.LinkVer)
 	if err != nil {
@@ -165,8 +168,9 @@ func (n *State) vacatePlaces(node placement.NodeID) (lost []placement.LinkID) {
 	return lost
 }
 
-// awaitedPlaces returns the places of a link that are being rebuilt on a new brick while their old brick is
-// unavailable. If even one block cannot be reconstructed, such a place waits indefinitely for the old brick.
+// awaitedPlaces returns the shard places of a link that are being rebuilt on a new brick because their old
+// brick is out of service. If even one block of such a place cannot be reconstructed, the place waits
+// indefinitely for the old brick to return.
 func (n *State) awaitedPlaces(id placement.LinkID) (places placement.ShardSet) {
 	x := n.shards.get(id)
 	if x == nil || !n.rebuildable(id, func(placement.NodeID) bool { return true }) {

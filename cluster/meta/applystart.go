@@ -11,9 +11,12 @@ import (
 	"petal/placement"
 )
 
-// start gives a node's new process its incarnation, and gives the node's links new versions. A restart loses
-// all data that was not durable, so each link must be opened again (R10) before it serves. start also checks
-// the history that the bricks have recorded against the state (R14).
+// start assigns an incarnation to a node's new process, and gives the node's links new versions. A restart
+// loses all data that was not durable, so each link must be opened again (R10) before it serves.
+//
+// Each brick records the latest incarnation and link versions that it has seen, which this file calls its
+// history. start compares that history with the state, to detect a brick or a state that was restored from a
+// backup (R14).
 func (n *State) start(c *metapb.Start) error {
 	node, err := n.nodeForChange(c.Node)
 	if err != nil {
@@ -81,8 +84,9 @@ const (
 	empty                // a different brick, or one that never served; it has none of the data
 )
 
-// compareHistory compares the history that the bricks have recorded with the state (R14). Bricks with a
-// shorter history were replaced or restored to an older state, so their data is invalid.
+// compareHistory compares the history that the bricks have recorded with the state (R14). If their history
+// ends earlier than the state expects, the bricks were replaced or restored to an older state, so their data
+// is invalid.
 func (n *State) compareHistory(node *Node, c *metapb.Start, bricks []ID) (past brickHistory, err error) {
 	if err := n.checkNotOlderThanBrick(node, c.Witnessed, c.Links); err != nil {
 		return 0, err
@@ -98,8 +102,8 @@ func (n *State) compareHistory(node *Node, c *metapb.Start, bricks []ID) (past b
 	return asKnown, nil
 }
 
-// checkNotOlderThanBrick refuses a start if the brick has a longer history than the state (R14), which means
-// that the state was restored from a backup.
+// checkNotOlderThanBrick refuses a start if the brick has seen a later incarnation or link version than the
+// state has (R14). That can happen only if the state was restored from a backup.
 func (n *State) checkNotOlderThanBrick(node *Node, witnessed uint64, links []*metapb.SeenLink) error {
 	thing := fmt.Sprintf("the cluster state that node %s starts with", n.NameOf(node.ID))
 	if witnessed > node.Incarnation {
@@ -117,16 +121,16 @@ func (n *State) checkNotOlderThanBrick(node *Node, witnessed uint64, links []*me
 }
 
 // blankBrick invalidates the data on a brick that was replaced or restored to an older state. The brick is
-// excluded from every link that has another complete member. In any other link, acknowledged writes are lost,
-// and the administrator must accept that. Even then, an empty brick never takes precedence over another
-// node's copy, however old that copy is.
+// excluded from every link that has another complete member. In the remaining links, acknowledged writes are
+// lost, so blankBrick fails unless acceptLoss is set. It fails even with acceptLoss if an empty brick would
+// become the valid copy while another node still has a copy, however old.
 func (n *State) blankBrick(node *Node, brick uint32, past brickHistory, acceptLoss bool) error {
 	var only []placement.LinkID
 	old, others := 0, map[placement.NodeID][]placement.LinkID{} // links of which other nodes have an older copy
 	for _, id := range n.LinksOn(node.ID, brick) {
 		m, _ := n.MemberOn(id, placement.Brick{Server: node.ID, Number: brick})
 		l, self := n.LinkInfo(id), placement.Members(0).With(m)
-		was, twin := l.InSync, l.On(node.ID)&^self&^l.Blank // twin is the node's other brick in a move between bricks
+		was, twin := l.InSync, l.On(node.ID)&^self&^l.Blank // twin is the node's other member, if the link is moving between two of its bricks
 		if last := was&^l.Filling&^self == 0 && !l.Blank.Has(m); last {
 			only = append(only, id)
 			if have := l.Slots &^ self &^ twin &^ l.Blank; past == empty && was == self && have != 0 {
@@ -182,9 +186,10 @@ func (n *State) blankBrick(node *Node, brick uint32, past brickHistory, acceptLo
 	return n.blankShards(placement.Brick{Server: node.ID, Number: brick}, acceptLoss)
 }
 
-// reopenLinks gives a new version to each of the links in which a node is in sync or, if all is set, to every
-// one of them. A starting process sets all, so that a Rejoined command from the node's previous process
-// cannot take effect: the restart may have lost data that the command relied on.
+// reopenLinks gives new versions to those of the links in which a node is in sync. If all is true, it gives
+// new versions to the other links too. That is necessary when the node starts: the restart may have lost data
+// on which a Rejoined command of the previous process relied, and the new version keeps that command from
+// taking effect.
 func (n *State) reopenLinks(id placement.NodeID, links []placement.LinkID, all bool) {
 	for _, l := range links {
 		if info := n.LinkInfo(l); all || info.InSync&info.On(id) != 0 {

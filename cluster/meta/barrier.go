@@ -30,20 +30,22 @@ func (n *State) bumpVVer(c *metapb.BumpVVer) error {
 	return nil
 }
 
-// Answer is a member's confirmation, under link version Ver, that the member knows the new version of a disk
-// (Disk.VVer), and that all operations which it admitted under an older version are committed.
+// Answer is a member's reply to a barrier, given under link version Ver. It confirms two things: the member
+// knows the new version of the disk (Disk.VVer), and all operations that it admitted under older versions of
+// the disk are committed.
 type Answer struct {
 	Link   placement.LinkID
 	Ver    uint64
 	Member placement.Member
 }
 
-// Outstanding returns the links of a disk for which these answers do not complete a barrier. A link is
-// complete when every member in sync has answered under the link's current version
-// (docs/internals/protocol.md, Barriers).
+// Outstanding returns the links of a disk in which a barrier is not yet complete, given the answers so far.
+// The barrier is complete in a link when every member in sync has answered under the link's current version.
+// s must already contain the disk version that the barrier is for.
 //
-// An outstanding link needs further answers, the exclusion of a member without a lease (M13) or, if no member
-// has a lease, CompleteBarrier (M17). s must already contain the disk version that the barrier is for.
+// An outstanding link usually just needs more answers. If a member has no lease, that member must be
+// excluded. If no member has a lease, the command CompleteBarrier completes the link. See Barriers in
+// docs/internals/protocol.md, and the faults M13 and M17 there.
 func (s *State) Outstanding(disk ID, answers []Answer) (out []placement.LinkID) {
 	d := s.disks.get(disk)
 	if d == nil {
@@ -67,11 +69,14 @@ func answered(id placement.LinkID, ver uint64, answers []Answer) (have placement
 	return have
 }
 
-// completeBarrier completes a barrier. A link in which no member has a lease gets a new version, so no
-// message of the old version is accepted later, and the link is opened (R10) before it serves again (M17).
-// Any other link needs answers from all members in sync. A member without a lease must be excluded first,
-// because opening the link later would commit a record that is durable only on that member (M13). The leader
-// grants no lease to the nodes in c.Over until this command is decided.
+// completeBarrier completes a barrier. It distinguishes two kinds of links:
+//   - If no member in sync has a lease, the link gets a new version. No message of the old version is
+//     accepted afterwards, and the link must be opened (R10) before it serves again (M17).
+//   - Any other link needs answers from all its members in sync, so a member without a lease must be excluded
+//     first. That member may have the only durable copy of a record, which would be committed after the
+//     barrier when the link is next opened (M13).
+//
+// c.Over lists the nodes without a lease. The leader grants them none until this command is decided.
 func (n *State) completeBarrier(c *metapb.CompleteBarrier) error {
 	d, err := n.diskWithID(c.Disk)
 	if err != nil {

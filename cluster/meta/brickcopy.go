@@ -10,13 +10,14 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// Every brick keeps a copy of the state (docs/internals/storage.md). The copy has parts of two kinds:
+// Every brick keeps a copy of the cluster state (docs/internals/storage.md). The copy consists of the whole
+// state at some moment, followed by the changes since then. These parts are encoded as follows:
 //
 //	the whole state   release u32, then a Snapshot message
 //	changes           release u32, then a Record message with consecutive entries of the log
 //
 // The release is little-endian, and names the oldest release that can read the part. Secrets are encrypted in
-// both kinds, as they are everywhere in the state, and the key is in neither.
+// the copy, as they are everywhere in the state. The copy does not contain the key.
 
 // EncodeCopy returns the whole state for a brick's copy.
 func (s *State) EncodeCopy() ([]byte, error) {
@@ -24,8 +25,8 @@ func (s *State) EncodeCopy() ([]byte, error) {
 	return append(binary.LittleEndian.AppendUint32(nil, s.Release()), msg...), err
 }
 
-// EncodeChanges encodes consecutive log entries, the last of which produced s, for a brick's copy. It returns
-// nil on failure.
+// EncodeChanges encodes consecutive log entries for a brick's copy of the state. s must be the state after
+// the last of the entries. The result is nil if they cannot be encoded.
 func (s *State) EncodeChanges(entries []*metapb.LogEntry) []byte {
 	data, err := proto.MarshalOptions{}.MarshalAppend(binary.LittleEndian.AppendUint32(nil, s.Release()), &metapb.Record{Entries: entries})
 	if err != nil {
@@ -73,8 +74,9 @@ func messageOfPart(part []byte) ([]byte, error) {
 	return part[4:], nil
 }
 
-// OlderThanBricks returns the ErrOld with which a node refuses to start because its state is older than its
-// bricks. evidence describes how that was detected.
+// OlderThanBricks returns the error with which a node refuses to start because its cluster state is older
+// than its bricks. The error has the kind ErrOld. The argument evidence describes how the mismatch was
+// detected.
 func OlderThanBricks(evidence string) error {
 	return refuse(ErrOld, "the cluster state in this node's directory", "it is older than the data on the bricks: "+evidence, adviceOlder)
 }
@@ -82,9 +84,10 @@ func OlderThanBricks(evidence string) error {
 const adviceOlder = "put back the newer state if you have it; otherwise run `petal cluster recover` on this node while it is stopped, " +
 	"which takes the state from the bricks; if other nodes still serve the disks, run `petal node join --token TOKEN --replace NAME` instead"
 
-// CheckNotOlder returns an error of kind ErrOld unless s can be a successor of copied, the state that a brick
-// holds. Comparing indexes is not enough, because restored nodes keep electing leaders and so extend their
-// log. Everything that determines the location of data is therefore compared too.
+// CheckNotOlder compares s with copied, the state that a brick holds. It returns an error of kind ErrOld if s
+// lacks a change that copied has. Comparing log indexes is not enough: nodes that were restored from a backup
+// keep electing leaders, and each election raises their index. CheckNotOlder therefore also compares
+// everything that determines the location of data.
 func (s *State) CheckNotOlder(copied *State) error {
 	for i, r := range s.recovered {
 		switch {
@@ -119,8 +122,8 @@ func (s *State) CheckNotOlder(copied *State) error {
 	return nil
 }
 
-// hasLaterChange reports whether s knows of a change to a family that is missing from f, the same family in
-// another state.
+// hasLaterChange reports whether s has a change to a family that f lacks. f is that family as another state
+// has it.
 func (s *State) hasLaterChange(f *Family) bool {
 	known := s.families.get(f.ID)
 	switch {

@@ -13,12 +13,12 @@ import (
 
 // Brick is petal's directory on one drive of a node. Each brick has its own journal and map.
 type Brick struct {
-	Number    uint32    // unique within the node, and not reused while it has links; the node's first brick was 0
+	Number    uint32    // unique within the node, and not reused while links refer to it; 0 is the brick with which the node began
 	ID        ID        // zero until the brick has been created
 	Path      string    // its directory; empty if the node has not reported the path of its first brick
 	Confirmed uint64    // latest incarnation of the node that the brick has stored (R14)
 	Failed    time.Time // when the current process stopped serving it; zero if it has not failed
-	Full      int       // highest usage threshold that it exceeds, in percent; 0 if none
+	Full      int       // highest warning threshold, in percent, that its usage exceeds; 0 if none
 	Capacity  uint64    // in bytes, as last reported; 0 if unknown
 	Draining  bool      // its data is moving to other bricks, and it receives none
 }
@@ -73,8 +73,9 @@ func (v *Node) Fullest() (percent int) {
 	return percent
 }
 
-// Absent reports whether the node's latest process has not opened a brick, and so does not serve it. The first brick is
-// never absent if the Start command registered it, because the process cannot run without it.
+// Absent reports whether the node's latest process has not opened a brick, and so does not serve it. If the
+// node's Start command registered its first brick, that brick is never absent, because such a process cannot
+// run without it.
 func (v *Node) Absent(brick uint32) bool {
 	return (brick != 0 || v.BricksFollow || v.NoFirst) && v.Brick(brick).Confirmed != v.Incarnation
 }
@@ -84,8 +85,8 @@ func (v *Node) BrickWithID(id ID) (Brick, bool) {
 	return v.findBrick(func(b Brick) bool { return b.ID == id && id != ID{} })
 }
 
-// BrickAt returns the brick that was last seen at a path, if the node has one. If there are several, it
-// prefers one that is absent, because another brick has then been mounted in its place.
+// BrickAt returns the node's brick that was last seen at a path, if there is one. Several bricks have the
+// same path if one was mounted in place of another. BrickAt then prefers the brick that is absent.
 func (v *Node) BrickAt(path string) (Brick, bool) {
 	if b, ok := v.findBrick(func(b Brick) bool { return b.Path == path && v.Absent(b.Number) }); ok {
 		return b, true
@@ -103,7 +104,7 @@ func (v *Node) findBrick(match func(Brick) bool) (Brick, bool) {
 
 // knownBrick is like Brick, but fails with ErrNotFound if there is no such brick.
 func (v *Node) knownBrick(number uint32) (Brick, error) {
-	if number == 0 && !v.NoFirst { // even for a witness, whose reports older releases have accepted
+	if number == 0 && !v.NoFirst { // this includes a witness, because older releases accepted reports about its brick 0
 		return v.firstBrick(), nil
 	}
 	if !v.has(number) {
@@ -140,7 +141,7 @@ func (v *Node) dropBrick(number uint32) {
 	v.Numbered = max(v.Numbered, number)
 }
 
-// newBrick returns a brick with the next number, for setBrick.
+// newBrick returns a brick with the next unused number. The caller adds it to the node with setBrick.
 func (v *Node) newBrick(path string) (Brick, error) {
 	b, last := Brick{Path: path}, v.Numbered
 	for _, o := range v.Further {
@@ -157,8 +158,8 @@ func (v *Node) newBrick(path string) (Brick, error) {
 	return b, nil
 }
 
-// inEvent names a brick in an event. Older releases left out the path of the first brick, and the text of an
-// event must not change.
+// inEvent returns the name of a brick for the text of an event. It omits the path of the first brick wherever
+// older releases did, because all nodes must produce the same text.
 func (v *Node) inEvent(b *Brick) string {
 	if b.Number == 0 && (!v.BricksFollow || len(v.Further) == 0) {
 		return "the brick"
@@ -174,7 +175,8 @@ func (s *State) LinksOn(id placement.NodeID, brick uint32) []placement.LinkID {
 	})
 }
 
-// BrickOf returns the number of the brick that holds the member which MemberOf returns.
+// BrickOf returns the number of the brick on which a node keeps its copy of a link. If the node has two
+// copies, BrickOf chooses the same one as MemberOf.
 func (s *State) BrickOf(l placement.LinkID, id placement.NodeID) uint32 {
 	m, _ := s.MemberOf(l, id)
 	return s.LinkInfo(l).Bricks[m]
@@ -192,13 +194,15 @@ func (n *State) onFailedBrick(l *Link, m placement.Member, now int64) bool {
 }
 
 // failedForLong reports whether a failure is at least goneAfter old, so that the cluster should stop waiting.
-// It also returns true for a time that far in the future, which comes from a wrong clock.
+// It also returns true if the time of the failure is at least goneAfter in the future, because a wrong clock
+// must have set it.
 func (n *State) failedForLong(failed time.Time, now int64) bool {
 	return !failed.IsZero() && time.UnixMilli(now).Sub(failed).Abs() >= n.goneAfter()
 }
 
-// openBrick registers a brick that was not part of the node's start. The brick is not served until it is
-// confirmed. A new brick gets a new number, or the number of a lost brick that had the same path.
+// openBrick registers a brick that the node's Start command did not include. The node does not serve the
+// brick until a Confirm command follows. An unknown brick gets a new number, unless it replaces a lost brick
+// at the same path; it then takes over that brick's number.
 func (n *State) openBrick(c *metapb.OpenBrick) error {
 	node, err := n.processForChange(c.Node, c.Incarnation)
 	if err != nil {
@@ -243,7 +247,7 @@ func (n *State) openBrick(c *metapb.OpenBrick) error {
 	return nil
 }
 
-// numberBrick returns the entry for an unknown brick.
+// numberBrick assigns a number to a brick whose ID the state does not know, and returns the brick's entry.
 func (n *State) numberBrick(node *Node, c *metapb.OpenBrick, thing string) (b Brick, past brickHistory, err error) {
 	b, lost := node.findBrick(func(b Brick) bool { return b.Path == c.Path && node.Absent(b.Number) })
 	if !lost {
@@ -265,7 +269,7 @@ func (n *State) numberBrick(node *Node, c *metapb.OpenBrick, thing string) (b Br
 }
 
 // confirmBrick lets a node serve a brick that openBrick has registered. The brick's links get new versions,
-// because until this moment the controller was free to exclude the brick from them.
+// which invalidates any exclusion that the controller has proposed while the brick was absent.
 func (n *State) confirmBrick(node *Node, number uint32) error {
 	b, err := node.knownBrick(number)
 	if err != nil {
@@ -279,8 +283,9 @@ func (n *State) confirmBrick(node *Node, number uint32) error {
 	return nil
 }
 
-// brickForNextLink chooses the node's brick for one more link of a placement: the one with the fewest links
-// for its size. held counts the links of each brick, and is updated.
+// brickForNextLink chooses which of the node's bricks gets one more link of a placement. It chooses the brick
+// with the fewest links for its size. The map held counts the links of each brick, and the new link is added
+// to it.
 func (v *Node) brickForNextLink(held map[placement.Brick]int) uint32 {
 	if len(v.Further) == 0 {
 		return 0
@@ -305,9 +310,9 @@ func (v *Node) brickForNextLink(held map[placement.Brick]int) uint32 {
 	return best.Number
 }
 
-// similarCapacity reports whether two capacities should be treated as equal, because they differ by less than
-// a quarter or one is unknown. Bricks that share a file system each count its free space as their own, so
-// capacities are inexact.
+// similarCapacity reports whether two capacities should be treated as equal. They are if they differ by at
+// most a quarter, or if one is unknown. The tolerance is needed because capacities are inexact: if bricks
+// share a file system, each of them counts all of its free space.
 func similarCapacity(least, most uint64) bool { return least == 0 || most-most/4 <= least }
 
 // Takes reports whether a brick of the node accepts new data.
@@ -356,7 +361,7 @@ func (n *State) assignLinksToBricks(gmap uint32) {
 	}
 }
 
-// onAllBricks reports whether a placement uses every brick of these nodes that accepts data.
+// onAllBricks reports whether a placement has links on every usable brick of these nodes.
 func (n *State) onAllBricks(gmap uint32, nodes []*Node) bool {
 	if !n.hasFurther() {
 		return true

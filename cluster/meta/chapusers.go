@@ -15,8 +15,8 @@ type CHAPUser struct {
 	CHAP
 }
 
-// MaxUsers limits the CHAPUser accounts of a target. The command that renames a target contains each secret
-// twice, and must fit in a log segment.
+// MaxUsers limits the CHAPUser accounts of a target. The limit exists because the command that renames a
+// target contains the old and the new encryption of each secret, and must fit in a segment of the raft log.
 const MaxUsers = 256
 
 func (n *State) setCHAPUser(c *metapb.SetChapUser) error {

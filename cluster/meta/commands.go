@@ -147,8 +147,8 @@ func row[M proto.Message](release uint32, apply func(*State, M) error) commandRo
 	return commandRow{msg.ProtoReflect().Descriptor(), release, func(n *State, msg proto.Message) error { return apply(n, msg.(M)) }}
 }
 
-// batched wraps the apply function of a command that carries further commands for other links. The batch is
-// refused only if all of its commands are.
+// batched wraps the apply function of a command whose field More holds further commands for other links. The
+// result applies each of the commands, and fails only if all of them are refused.
 func batched[M interface{ GetMore() []M }](apply func(*State, M) error) func(*State, M) error {
 	return func(n *State, first M) error {
 		err := apply(n, first)
@@ -191,8 +191,9 @@ func CommandBy(caller string, msg proto.Message) *metapb.Command {
 	return cmd
 }
 
-// unwrap returns the message in cmd and its row in the table of commands. The row's release is raised if the
-// message sets newer fields. The message is nil if this program does not know the command.
+// unwrap returns the message in cmd and its row in the table of commands. If the message sets a field that is
+// newer than the command, the returned row has the release of that field. The message is nil if this program
+// does not know the command.
 func unwrap(cmd *metapb.Command) (proto.Message, commandRow) {
 	field := cmd.ProtoReflect().WhichOneof(commandKinds)
 	if field == nil {
@@ -222,7 +223,8 @@ func (n *State) apply(cmd *metapb.Command) error {
 		return err
 	}
 	if msg == nil {
-		// The log accepts only commands that all members know, so it is damaged or this node was admitted by force.
+		// A command enters the log only if all members know it. So either the log is damaged, or this node
+		// was admitted by force.
 		return refuse(ErrInvalid, "command", "of a kind that this version of petal does not know", "upgrade this node")
 	}
 	n.now, n.caller = cmd.UnixMs, cmd.Caller

@@ -34,7 +34,7 @@ type Situation struct {
 	CommandTimeout time.Duration // Times.Command
 	Complaints     []Complaint
 
-	// For some nodes, both Live and LeaseExpired may be false.
+	// Live and LeaseExpired are both false for a node if the leader is not sure about its lease.
 	Live         func(placement.NodeID) bool          // the node certainly had a lease a moment ago
 	LeaseExpired func(placement.NodeID) bool          // the node certainly has no lease
 	Missed       func(placement.NodeID) bool          // its lease has expired, and it has had time to get a new one
@@ -43,9 +43,9 @@ type Situation struct {
 	StableSince  func(placement.LinkID) time.Duration // when the link got its current version
 
 	wants func() []want // the planned location of each link
-	// settled reports that the leader has been running for goneAfter. Copies of nodes that are down are not
-	// rebuilt before then, so after a night with all nodes off, the last one to return is not treated as
-	// lost.
+	// settled is true once the leader has been running for goneAfter. Until then, the copies of nodes that
+	// are down are not rebuilt elsewhere. If all nodes were switched off overnight, for example, the last one
+	// to start is thus not treated as lost.
 	settled bool
 }
 
@@ -72,8 +72,8 @@ func (v *Situation) next() *metapb.Command {
 	return v.move()
 }
 
-// reconfigure excludes the members that their links must not wait for, and records which nodes went down or
-// came up.
+// reconfigure returns the command that excludes the members for which links should stop waiting, and that
+// records which nodes went down or came up. It returns nil if nothing needs to change.
 func (v *Situation) reconfigure() *metapb.Reconfigure {
 	r := &metapb.Reconfigure{}
 	for _, id := range v.State.Links() {
@@ -95,9 +95,9 @@ func (v *Situation) reconfigure() *metapb.Reconfigure {
 	return r
 }
 
-// exclude implements R6: a member is excluded only if its lease has expired or it has
-// confirmed that it stopped, and only if a member that is live, leased and in sync
-// remains. Otherwise the link waits for the member.
+// exclude returns the change that excludes members from a link, or nil. It implements R6, which has two
+// conditions. The excluded member must have lost its lease, or have confirmed that it stopped. And at least
+// one live member in sync must remain. Unless both hold, the link waits for the member.
 func (v *Situation) exclude(id placement.LinkID) *metapb.LinkChange {
 	l := v.State.LinkInfo(id)
 	var gone, stopped, reserve, alive placement.Members
@@ -133,8 +133,8 @@ func (v *Situation) exclude(id placement.LinkID) *metapb.LinkChange {
 	}
 	switch {
 	case gone == 0 && stopped == reserve && alive != 0 && alive&^l.Filling == 0 && reserve&^l.Filling != 0:
-		// The remaining member lacks blocks that only the fenced member may have. Exclude neither; the next
-		// fence will choose the incomplete member.
+		// The member that would remain lacks blocks, and the fenced member may have their only copy. Cancel
+		// the fence and exclude neither. The next fence will then choose the incomplete member.
 		return &metapb.LinkChange{Gmap: id.GMap, Position: id.Position, Ver: l.Ver, InSync: uint32(l.InSync), Head: uint32((reserve &^ l.Filling).First()),
 			Reason: "the remaining copy lacks blocks"}
 	case alive&^l.Coming == 0: // the fenced member has the only complete copy
@@ -163,9 +163,9 @@ func (v *Situation) failed(id placement.LinkID, ver uint64, m placement.Member) 
 	return slices.ContainsFunc(v.Complaints, func(c Complaint) bool { return c.Link == id && c.Ver == ver && c.From == m && c.About == m })
 }
 
-// fence returns the command that starts the exclusion of a live member to which a live head cannot replicate
-// (docs/internals/protocol.md, Exclusion). The command includes all links that the node must leave for the
-// same reason.
+// fence returns the command that starts to exclude a live member, or nil. That is necessary when a head
+// cannot replicate to a member although both have leases (see Exclusion in docs/internals/protocol.md). The
+// command covers all links that the excluded node must leave for the same reason.
 func (v *Situation) fence() *metapb.Fence {
 	var f *metapb.Fence
 	var first victim
@@ -199,10 +199,12 @@ func (v *Situation) fence() *metapb.Fence {
 // victim names the node that leaves a link and the node that stays.
 type victim struct{ node, other placement.NodeID }
 
-// victim chooses which of two members that cannot reach each other is excluded. It prefers a member that was
-// never complete, then one that lacks blocks, because the other member may have their only copy. Between
-// equals it chooses the one with more complaints from other nodes, and otherwise the one that is not the
-// head.
+// victim chooses which of two members that cannot reach each other is excluded. The first of these rules that
+// distinguishes the members decides:
+//  1. Exclude the less complete member (see Link.lacks), because the other may have the only copy of some
+//     blocks.
+//  2. Exclude the member about which more other nodes complain.
+//  3. Exclude the member that is not the head.
 func (v *Situation) victim(l *Link, c Complaint) (victim, placement.Member) {
 	from, about := l.lacks(c.From), l.lacks(c.About)
 	if from > about || from == about && v.blamed(c.By, c.On) > v.blamed(c.On, c.By) {
@@ -211,7 +213,8 @@ func (v *Situation) victim(l *Link, c Complaint) (victim, placement.Member) {
 	return victim{c.On, c.By}, c.About
 }
 
-// blamed counts the nodes that complain about the node id. Complaints from the node called but are ignored.
+// blamed counts the nodes that complain about node id. It ignores complaints from the node in the second
+// argument.
 func (v *Situation) blamed(id, but placement.NodeID) int {
 	var out []placement.NodeID
 	for _, c := range v.Complaints {
@@ -249,9 +252,9 @@ func (v *Situation) heads() *metapb.Reconfigure {
 	return r
 }
 
-// BetterConnected reports whether node id fails to reach some live node while another node reaches them all.
-// The other node must hold data and have portals that can take over from those of id. unreached lists the
-// nodes that each node cannot reach.
+// BetterConnected reports whether some other node is better connected than node id: id cannot reach all live
+// nodes, but the other node can. The other node must also hold data, and have portals that hosts can use in
+// place of those of id. The map unreached lists, for each node, the nodes that it cannot reach.
 func (s *State) BetterConnected(id placement.NodeID, live []uint32, unreached map[placement.NodeID][]uint32) bool {
 	self := s.nodes[id]
 	all := func(id placement.NodeID) bool {

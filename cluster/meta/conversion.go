@@ -9,20 +9,21 @@ import (
 	"petal/placement"
 )
 
-// A conversion is a copy that replaces both a disk and its snapshots. It copies the snapshots in
-// the order of their creation, each as its differences from an earlier one. Each copied snapshot becomes a
-// snapshot of the copy with the same name, called its twin. At the switch, the snapshots take over the epochs
-// of their twins. See docs/internals/protocol.md, Converting snapshots.
+// A conversion is a disk copy that replaces both a disk and its snapshots. It copies the snapshots in the
+// order of their creation, and transfers only the blocks in which each differs from an earlier one. For each
+// snapshot of the original, the copy gets a snapshot of the same name, called its twin. When the disk
+// switches to the copy, each original snapshot takes over the epoch of its twin. See "Converting snapshots"
+// in docs/internals/protocol.md.
 
-// Conversion is the position of a conversion. The fields name snapshots of the original disk. The copy has the
-// contents of Base, except for some of the blocks in which Next differs.
+// Conversion records how far a conversion has progressed. Both fields name snapshots of the original disk.
+// The copy started with the contents of Base, and is receiving the blocks in which Next differs from Base.
 type Conversion struct {
 	Base string // empty until the first snapshot is complete
 	Next string // empty between two passes
 }
 
-// Convertible reports whether a conversion moves the snapshot. A snapshot that has lost data stays in its
-// family, because a copy would hide the loss.
+// Convertible reports whether a conversion moves the snapshot to the new family. Internal snapshots are not
+// moved. Neither is a snapshot that has lost data, because copying it would hide the loss.
 func (x *Snapshot) Convertible() bool { return !x.Internal() && x.Loss == Loss{} }
 
 // byCreation orders the snapshots of one disk by their creation, without relying on clocks.
@@ -42,8 +43,8 @@ func (x *Snapshot) CommonEpoch(s *State, other *Snapshot) placement.Epoch {
 	return a
 }
 
-// Unconverted returns the snapshots that have lost data or are not in their disks' families, sorted by
-// disk and name. It omits internal snapshots.
+// Unconverted returns the snapshots that have lost data or that are in another family than their disk. The
+// result is sorted by disk and name, and omits internal snapshots.
 func Unconverted(s *State) (out []*Snapshot) {
 	var d *Disk
 	for _, x := range s.snapshots.all() {
@@ -70,8 +71,9 @@ func beginConversion(n *State, d *Disk) {
 	}
 }
 
-// advanceConversion records that the snapshot Next is complete in the copy, and chooses the following one. It
-// begins a new run, so that late writes and progress reports for the previous snapshot are refused.
+// advanceConversion records that the snapshot Conversion.Next has been copied completely, and chooses the
+// following snapshot. It also increments DiskCopy.Run, so that late writes and progress reports for the
+// previous snapshot are refused.
 func advanceConversion(n *State, c *metapb.AdvanceConversion) error {
 	d, err := copyInRun(n, c.Disk, c.Run)
 	if err != nil {
@@ -86,7 +88,8 @@ func advanceConversion(n *State, c *metapb.AdvanceConversion) error {
 		return noSnapshot(source.Name, d.PassSnapshot(c.Pass))
 	}
 	for _, name := range []string{at.Base, at.Next} {
-		if x := n.Snapshot(source.ID, name); x != nil && !x.LostSince.IsZero() { // the copy may have blocks that x does not list
+		// x no longer lists all its blocks, so its differences from the copy are unknown
+		if x := n.Snapshot(source.ID, name); x != nil && !x.LostSince.IsZero() {
 			return refuse(ErrInvalid, diskThing(source.Name), "it has lost data while it was being copied",
 				fmt.Sprintf("run `petal disk delete %s`, and start again", d.Name))
 		}
@@ -115,8 +118,9 @@ func advanceConversion(n *State, c *metapb.AdvanceConversion) error {
 	return nil
 }
 
-// cutCopy creates the twin of a snapshot in the copy d, or rolls d back to that twin. A twin has the size of the
-// original, but d keeps its size and its record of lost data. The caller must store d.
+// cutCopy applies a cut to the copy d. The cut either creates the twin of the snapshot original, or rolls d
+// back to that twin. A new twin gets the size of the original snapshot. Unlike other cuts, this one never
+// changes the size of d or its record of lost data. The caller must store d.
 func cutCopy(n *State, d *Disk, c *metapb.CutDisk, original *Snapshot) error {
 	resized := *d
 	resized.Size = original.Size
@@ -125,8 +129,9 @@ func cutCopy(n *State, d *Disk, c *metapb.CutDisk, original *Snapshot) error {
 	return err
 }
 
-// nextToConvert returns the oldest snapshot that the copy d lacks, up to the snapshot last of the current pass.
-// It returns nil if the pass is complete. base is Conversion.Base, or nil.
+// nextToConvert returns the oldest snapshot that the copy d still lacks, or nil if the current pass is
+// complete. The argument last is the snapshot with which the pass ends, and base is the snapshot that
+// Conversion.Base names, or nil.
 func nextToConvert(s *State, d *Disk, base, last *Snapshot) *Snapshot {
 	if base != nil && byCreation(base, last) >= 0 {
 		return nil
@@ -140,9 +145,10 @@ func nextToConvert(s *State, d *Disk, base, last *Snapshot) *Snapshot {
 	return next
 }
 
-// branchPoint returns the snapshot from which next branches off. The copy d must be rolled back to the twin of that
-// snapshot, so that next keeps its place in the tree. It returns nil if next descends from base, or from no snapshot
-// that has a twin.
+// branchPoint returns the nearest ancestor of the snapshot next that has a twin. The copy d must be rolled
+// back to that twin before next is copied, so that the tree of twins has the same shape as the tree of
+// originals. The result is nil if no rollback is needed, because that ancestor is base or because no ancestor
+// has a twin.
 func branchPoint(s *State, d *Disk, base, next *Snapshot) *Snapshot {
 	f := s.Family(next.Family)
 	for _, epoch := range f.Lineage(next.Epoch) {
@@ -157,9 +163,9 @@ func branchPoint(s *State, d *Disk, base, next *Snapshot) *Snapshot {
 	return nil
 }
 
-// withdrawSnapshot takes x, which is being deleted, out of the conversion whose copy is d. If the conversion is reading
-// x, then x is kept as an internal snapshot under another name, so that the deletion need not wait and no progress is
-// lost.
+// withdrawSnapshot deletes the snapshot x while its disk is being converted into the copy d. If the
+// conversion is reading x, the data of x is kept as an internal snapshot under another name. That way the
+// deletion need not wait, and the conversion loses no progress.
 func withdrawSnapshot(n *State, d *Disk, x *Snapshot) {
 	if twin := n.Snapshot(d.ID, x.Name); twin != nil {
 		n.dropSnapshots(twin)
@@ -170,7 +176,7 @@ func withdrawSnapshot(n *State, d *Disk, x *Snapshot) {
 		return
 	}
 	kept.Name, kept.Labels = n.UnusedSnapshotName(fmt.Sprintf("copy-%x-deleted", d.ID[:4]), x.Disk), []string{d.CopyLabel()}
-	for i := range kept.Cut { // replications find the snapshots of several disks by their cut
+	for i := range kept.Cut { // change the cut ID, by which a replication would otherwise still find this snapshot
 		kept.Cut[i] ^= d.ID[i]
 	}
 	n.snapshots.remove(snapshotKey{x.Disk, x.Name})

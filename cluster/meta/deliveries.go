@@ -16,7 +16,7 @@ type Delivery struct {
 	Receiver string
 	Turn     uint64           // incremented by each change, so that only one of several competing nodes succeeds
 	Through  uint64           // number of the last event that was handled; never decreases
-	Node     placement.NodeID // the node that is sending or tried last; 0 if this turn had no message
+	Node     placement.NodeID // the node that is sending, or that tried last; 0 if nothing had to be sent in this turn
 	Sending  bool
 	Failures uint32 // failed attempts since the last success
 	Failed   string // error of the last failed attempt
@@ -24,8 +24,8 @@ type Delivery struct {
 
 func (s *State) Delivery(receiver string) Delivery { return s.deliveries.get(receiver) }
 
-// Command returns the command that stores d. It is refused with ErrStale unless d.Turn follows the stored
-// turn.
+// Command returns the command that stores d. The command is refused with ErrStale unless d.Turn is one more
+// than the stored Turn.
 func (d Delivery) Command() *metapb.Command { return Command(d.encode()) }
 
 func (d Delivery) encode() *metapb.Delivery {

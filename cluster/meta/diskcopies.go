@@ -11,15 +11,16 @@ import (
 	"petal/placement"
 )
 
-// DiskCopy marks a disk as an unfinished copy of another disk. Nothing else may use the disk until the copy
-// is complete. The first node that is up copies the data in passes, each of which reads a snapshot:
+// DiskCopy marks a disk as an unfinished copy of another disk, Of. Nothing else may use the copy until it is
+// complete. The first node that is up copies the data.
+//
+// If Replaces is false, a single pass copies one snapshot. If it is true, the original disk finally switches
+// to the copied data. Hosts keep writing meanwhile, so there are several passes, each of which reads a new
+// snapshot:
 //
 //	pass 1   all data of the first snapshot
 //	pass 2   the changes up to the next snapshot
-//	...      until so little is left that hosts can wait for it; then the original disk
-//	         switches to the copied data (Replaces)
-//
-// Without Replaces there is one pass.
+//	...      until so few changes are left that hosts can wait while they are copied
 type DiskCopy struct {
 	Of       ID
 	Snapshot string // an existing snapshot of Of; empty if each pass creates its own
@@ -37,8 +38,8 @@ type DiskCopy struct {
 // copyLabel is the prefix of the labels of snapshots that a copy creates.
 const copyLabel = "petal-copy="
 
-// CopyLabel returns the label of the snapshots created for the copy d. They are deleted when it has finished
-// with them.
+// CopyLabel returns the label of the snapshots that are created for the copy d. These snapshots are deleted
+// when the copy no longer needs them.
 func (d *Disk) CopyLabel() string { return fmt.Sprintf("%s%x", copyLabel, d.ID) }
 
 // ForCopy reports whether the snapshot was created for a copy or an export, and so is deleted automatically.
@@ -54,7 +55,8 @@ func (d *Disk) PassSnapshot(pass uint32) string {
 	return fmt.Sprintf("copy-%x-%d", d.ID[:4], pass)
 }
 
-// reads reports whether the current pass of the copy d reads the snapshot or the changes since it.
+// reads reports whether the current pass of the copy d needs a snapshot, either to read from it or to find
+// what has changed since it was taken.
 func (d *Disk) reads(snapshot string) bool {
 	if at := d.Copy.Conversion; at != nil && (snapshot == at.Base || snapshot == at.Next) {
 		return true
@@ -82,13 +84,14 @@ func (s *State) replacement(disk ID) *Disk {
 	return nil
 }
 
-// settledAfter is how long the last snapshot of a copy is kept. After a disk has switched to its copy, nodes
-// still query that snapshot about writes that got no answer.
+// settledAfter is the minimum age at which a copy's snapshot is deleted. The delay matters for the last
+// snapshot: after the disk has switched to its copy, nodes still query that snapshot for the outcome of
+// unanswered writes.
 const settledAfter = 10 * time.Second
 
-// NeedlessSnapshots returns the snapshots of copies that have completed, were canceled or have reached a
-// later pass. It omits temporary snapshots, which their owners delete. A snapshot dated in the future is
-// treated as old, because a clock was wrong.
+// NeedlessSnapshots returns the snapshots that were created for a copy and are no longer needed, because the
+// copy has completed, was canceled or has reached a later pass. It omits temporary snapshots, which their
+// owners delete. A snapshot dated in the future is treated as old, because a wrong clock must have dated it.
 func (s *State) NeedlessSnapshots(now time.Time) (out []*Snapshot) {
 	for _, x := range s.snapshots.internal.all() {
 		if _, temporary := x.Owner(); x.ForCopy() && !temporary && !s.readByCopy(x) && now.Sub(x.Created).Abs() >= settledAfter {
@@ -104,8 +107,9 @@ func (s *State) readByCopy(x *Snapshot) bool {
 	return d != nil && d.reads(x.Name) || s.disks.get(x.Disk).Copy != nil
 }
 
-// TakenOver reports whether the node that began to copy in state x must stop writing, because another node
-// has taken over or the copy is complete. now is the current state of the copy.
+// TakenOver reports whether a node must stop writing to a copy, because another node has taken the copy over
+// or the copy is complete. x is the state of the copy when the node began its work, and now is the current
+// state.
 func (x *DiskCopy) TakenOver(now *DiskCopy) bool { return x != nil && (now == nil || now.Run != x.Run) }
 
 // FullHolder returns a node that holds data of d and has a brick at FullPercent, or nil.
@@ -186,7 +190,8 @@ func (d *Disk) checkWhole() error {
 	return refuse(ErrNotYet, diskThing(d.Name), "it is still being copied", "`petal disk show "+d.Name+"` shows the progress")
 }
 
-// copyInRun returns a modifiable copy of an unfinished copy, provided that run is its current run.
+// copyInRun looks up the disk that is an unfinished copy, and returns a Disk that the caller may modify. It
+// fails with ErrStale unless run is the current DiskCopy.Run.
 func copyInRun(n *State, disk []byte, run uint64) (*Disk, error) {
 	id, err := idOf(disk, "disk id")
 	if err != nil {
@@ -279,8 +284,9 @@ func (s *State) decodeCopy(d *Disk, p *metapb.DiskCopy) (err error) {
 	return nil
 }
 
-// A temporary snapshot belongs to a request that one node is working on, such as an export. Its label names
-// that node. The label begins with copyLabel, so the snapshot counts as internal and causes no events.
+// A temporary snapshot belongs to a request that one node is working on, such as an export. Its label is
+// temporaryLabel followed by the number of that node. Because the label begins with copyLabel, the snapshot
+// is internal and causes no events.
 const temporaryLabel = copyLabel + "server-"
 
 // TemporaryLabel returns the label of a node's temporary snapshots.
@@ -309,17 +315,18 @@ func (s *State) TemporarySnapshots() (out []*Snapshot) {
 	return out
 }
 
-// A disk switches to the data of its copy, which is in another family, in two cuts under one hold:
+// The copy of a disk is in another family. The disk switches to the copy's data with one hold and two cuts:
 //
-//	Hold, reads too   all commands of hosts wait
+//	Hold with Reads   all reads and writes of hosts wait
 //	barriers          no member answers new reads, and all earlier writes are committed
-//	Cut, hold on      takes the last snapshot of the old family; the copy reads the final changes from it
-//	barriers          again
-//	Cut, become       the disk takes over the family and the epoch of the copy
+//	Cut with HoldOn   takes the last snapshot of the old family; the final changes are copied from it
+//	barriers          as before
+//	Cut with Become   the disk takes over the family and the epoch of the copy
 //
-// The old family remains for clones, and for the snapshots that are not converted. See docs/internals/protocol.md, Disk copies.
+// The old family remains for clones, and for the snapshots that are not converted. See "Disk copies" in
+// docs/internals/protocol.md.
 
-// CheckSwitch checks that the disk d can switch to the data of the disk to.
+// CheckSwitch returns an error unless disk d can switch to the data of the second disk.
 func (n *State) CheckSwitch(d, to *Disk) error {
 	switch {
 	case to.ID == d.ID:
@@ -366,13 +373,13 @@ func (n *State) switchDisk(d *Disk, other []byte, h Hold) error {
 	n.dropSnapshots(d.asSnapshot())
 	d.Family, d.Epoch, d.FirstEpoch, d.VVer = to.Family, to.Epoch, to.FirstEpoch, max(d.VVer, to.VVer)+1
 	n.forgetDisk(to)
-	d.Slowed, d.Gaps = 0, to.Gaps // the copy has lost seals in place of the gaps of d
+	d.Slowed, d.Gaps = 0, to.Gaps // the gaps of d can be dropped, because the copy marks their blocks with lost seals
 	n.disks.set(d.ID, d)
 	n.event("disk.converted", AboutDisk(d), "converted disk %s to the scheme %s", d.Name, n.gmaps[n.families.get(d.Family).GMap].Scheme)
 	return nil
 }
 
-// asSnapshot describes the disk's current epoch for dropSnapshots.
+// asSnapshot wraps the disk's current epoch in a Snapshot, so that dropSnapshots can drop it.
 func (d *Disk) asSnapshot() *Snapshot { return &Snapshot{Disk: d.ID, Family: d.Family, Epoch: d.Epoch} }
 
 // forgetDisk removes a disk from the state, but leaves its epochs to the caller.

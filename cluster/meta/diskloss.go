@@ -10,14 +10,14 @@ import (
 
 // Loss records which links of a disk or snapshot have permanently lost acknowledged writes.
 type Loss struct {
-	Lost      placement.Positions // reads succeed there, so hosts cannot detect the loss
+	Lost      placement.Positions // links in which reads succeed but may return old data, so hosts cannot detect the loss
 	LostSince time.Time           // zero if Lost is empty
-	Gaps      *Gaps               // reads fail there
+	Gaps      *Gaps               // parts in which reads fail
 }
 
-// recordLoss marks all disks and snapshots on links that have lost writes. A disk keeps the mark until an
-// administrator clears it or rolls the disk back to an unmarked snapshot. A snapshot keeps the mark
-// permanently, because its data cannot be rewritten.
+// recordLoss records that the given links have lost writes, in the Loss of every disk and snapshot that uses
+// them. A disk keeps this record until an administrator clears it, or rolls the disk back to a snapshot
+// without a loss. A snapshot keeps the record permanently, because its data cannot be rewritten.
 func (n *State) recordLoss(links ...placement.LinkID) {
 	if !n.Supports(LossRecords) { // an older node would not record the loss
 		return
@@ -50,8 +50,8 @@ func (n *State) recordLoss(links ...placement.LinkID) {
 	}
 }
 
-// inheritLoss marks the copy of a snapshot that has lost data. The copy has a different layout, so any of its
-// links may be affected.
+// inheritLoss records a loss in disk d if it was copied from a snapshot that has lost data. The loss covers
+// all links of d, because d distributes its blocks over links differently from the snapshot.
 func (n *State) inheritLoss(d *Disk, from *Snapshot) {
 	if from == nil || from.LostSince.IsZero() {
 		return

@@ -188,7 +188,7 @@ func (s *State) decodeTargets(p *metapb.State) error {
 	return nil
 }
 
-// idOf converts an id from a message. what describes the id in the error.
+// idOf converts an id from a message. The argument what names the id in an error.
 func idOf(b []byte, what string) (ID, error) {
 	if len(b) != len(ID{}) {
 		return ID{}, refuse(ErrInvalid, what, fmt.Sprintf("%d bytes", len(b)), "")

@@ -10,18 +10,20 @@ import (
 )
 
 const (
-	// MaxSnapshots limits the snapshots of one disk. Those of its clones, and of the disk that it was cloned
-	// from, do not count. While any node lacks DiskHistories, it limits the epochs of a family instead.
+	// MaxSnapshots limits the snapshots of one disk. The snapshots of its clones, and of the disk from which
+	// it was cloned, do not count. While any node lacks the feature DiskHistories, MaxSnapshots instead
+	// limits the epochs of a whole family.
 	MaxSnapshots = 512
-	// maxLineage limits the epochs that a read searches: those of the disk's snapshots, of deleted snapshots
-	// that wait for a merge, and of the disks that it descends from.
+	// maxLineage limits the number of epochs that a read searches. These include the epochs of the disk's
+	// snapshots, of deleted snapshots that are not merged yet, and of the disks from which it was cloned.
 	maxLineage = 8 * MaxSnapshots
 	// maxSnapshotBytes limits the sum of Snapshot.storedSize over the cluster, because an encoded state of more
 	// than 1 GiB could not be read again. It allows about six million snapshots with the names and labels of
 	// schedules.
 	maxSnapshotBytes = 768 << 20
-	// lastEpoch limits the numbers of a family's epochs, because the higher bits are flags (see Merge.AsDisk).
-	// The numbers above it are reserved for recoveries, and for the copies that move disks to new families.
+	// lastEpoch is the limit for ordinary epoch numbers. All numbers must stay below ownEpoch, because the
+	// higher bits are flags (see Merge.AsDisk). The numbers between the two are reserved for recoveries, and
+	// for the snapshots that are needed to copy a disk to a new family.
 	lastEpoch = ownEpoch - ownEpoch/16
 )
 
@@ -33,8 +35,9 @@ func (s *State) SnapshotsLeft(d *Disk) int {
 	return max(0, MaxSnapshots-s.snapshots.counts.get(d.ID))
 }
 
-// addEpoch returns a copy of a family with one more epoch, for the disk d or for a clone of it. If snapshot is true, d
-// also gains a snapshot with the given labels.
+// addEpoch returns a copy of a family with one more epoch, which is meant for disk d or for a clone of d. It
+// fails if that would exceed a limit. The argument snapshot states whether the caller will also create a
+// snapshot of d, with the given labels.
 func (n *State) addEpoch(family placement.Family, parent placement.Epoch, d *Disk, snapshot bool, labels []string) (*Family, error) {
 	f, thing := n.families.get(family).clone(), diskThing(d.Name)
 	forCopy := slices.ContainsFunc(labels, func(l string) bool { return strings.HasPrefix(l, copyLabel) })
@@ -110,10 +113,12 @@ func withNode(ids []placement.NodeID, id placement.NodeID) []placement.NodeID {
 	return ids
 }
 
-// dropFreed deletes the dropped epochs of a family that all nodes have freed. If the whole family is dropped
-// and freed, it deletes the family, and also its placement unless another family uses it. With LazyEpochs, it
-// does not wait for a node that is down, because dropped epochs would pile up. That node finds their data on
-// its bricks when it returns.
+// dropFreed deletes those dropped epochs of a family that all nodes have freed. If the whole family is
+// dropped and freed, dropFreed deletes the family, and also its placement unless another family uses it.
+//
+// If the cluster supports LazyEpochs, an epoch is deleted without waiting for nodes that are down, because
+// dropped epochs would otherwise pile up. When such a node returns, it finds the leftover data on its bricks
+// and frees it.
 func (n *State) dropFreed(f *Family) {
 	if !f.Dropped {
 		c := f.clone()

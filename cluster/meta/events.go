@@ -31,8 +31,8 @@ type Event struct {
 // of an event may change.
 type EventCode string
 
-// The codes that other packages write or act on. All other codes appear as literals where their events are
-// created.
+// Only the codes that other packages write or act on have constants. All other codes appear as string
+// literals where their events are created.
 const (
 	NodeStarted         EventCode = "member.started"
 	NodeDown            EventCode = "member.down"
@@ -74,8 +74,8 @@ func (c EventCode) Kind() string {
 	return kind
 }
 
-// About identifies the subject of an event or a trouble. If Type is empty, the subject is the node, or else the
-// whole cluster.
+// About identifies the subject of an event or a trouble. If Type is empty, the subject is Node. If Node is
+// also zero, the subject is the whole cluster.
 type About struct {
 	Node placement.NodeID // the node that is affected; 0 if none is
 	Type string           // "disk", "brick", "target", "schedule", "job", ...
@@ -101,7 +101,8 @@ func (a About) encode() *metapb.About {
 	return &metapb.About{Type: a.Type, Id: a.ID, Name: a.Name}
 }
 
-// aboutOf truncates long fields. It must not refuse them, because petal 0.2 ignores them and accepts the command.
+// aboutOf decodes the subject of an event, and truncates long fields. It must not refuse a long field: a node
+// of petal 0.2 ignores these fields and accepts the command, and all nodes must reach the same state.
 func aboutOf(node uint32, p *metapb.About) About {
 	return About{Node: placement.NodeID(node), Type: truncate(p.GetType()), ID: truncate(p.GetId()), Name: truncate(p.GetName())}
 }
@@ -129,8 +130,9 @@ func (n *State) event(code EventCode, about About, format string, args ...any) {
 	n.addEvent(n.newEvent(code, about, format, args...))
 }
 
-// eventOnce adds an event unless an equal one was added within onceIn. Events are compared by text, and all
-// nodes must reach the same result, so changing a text requires an entry in formatsOf02.
+// eventOnce adds an event unless an equal one was added within the interval onceIn. Events are compared by
+// text, and all nodes must reach the same result. If you change the text of such an event, add its old
+// wording to formatsOf02.
 func (n *State) eventOnce(code EventCode, about About, format string, args ...any) {
 	n.addEventOnce(n.newEvent(code, about, format, args...))
 }
@@ -177,7 +179,8 @@ func (n *State) addEventOnce(e Event) {
 	}
 }
 
-// hasRecentEvent reports whether the present caller has caused a matching event within onceIn.
+// hasRecentEvent reports whether the requester of the current command has caused a matching event within the
+// interval onceIn.
 func (n *State) hasRecentEvent(matches func(*Event) bool) bool {
 	since := unixMs(max(n.now-onceIn.Milliseconds(), 1))
 	return slices.ContainsFunc(n.events, func(e *Event) bool {
@@ -219,9 +222,9 @@ func CallerOf(ctx context.Context) string {
 	return caller
 }
 
-// recordRefusal logs an event for the refusals that an administrator should know of even if a program sent
-// the command: a node that may not join, start or be removed, a copy that may not be forced, and a disk that
-// cannot be placed.
+// recordRefusal logs an event if a refused command is important enough that an administrator should learn of
+// it, even when a program sent the command. This applies when a node may not join, start or be removed, when
+// a link may not be forced to another copy, and when a new disk cannot be placed.
 func (n *State) recordRefusal(cmd *metapb.Command, why error) {
 	e, refused := errors.AsType[*Error](why)
 	if n.clusterID == (ID{}) || !refused {

@@ -2,10 +2,10 @@ package meta
 
 import "strings"
 
-// formatsOf02 holds the wording that some events keep for as long as petal 0.2 runs on any node. That version
-// recognizes some events by their text, and drops repeated events by comparing texts. All nodes must drop the
-// same events and so number them identically, because Delivery records the progress of notifications as an
-// event number.
+// formatsOf02 holds the old wording of some events, which is used for as long as any node runs petal 0.2.
+// That version recognizes some events by their text, and drops a repeated event by comparing texts. With
+// different wording, nodes would drop different events and so number the rest differently. The numbers must
+// agree, because Delivery records the progress of notifications as an event number.
 var formatsOf02 = map[EventCode]string{
 	NodeLost:            "node %s is lost for good, and no longer a member",
 	MaintenanceBegan:    "node %s is in maintenance: its copies are not made anew elsewhere while it is off",

@@ -11,8 +11,8 @@ import (
 )
 
 // Family is a disk with its snapshots and clones, which form a tree of epochs. A family can have hundreds of
-// thousands of epochs, so they are kept in persistent tables. The cost of changing or finding an epoch grows
-// only with the logarithm of their number.
+// thousands of epochs, so they are kept in copy-on-write trees (see table). The cost of changing or finding
+// an epoch grows only with the logarithm of their number.
 type Family struct {
 	ID        placement.Family
 	GMap      uint32
@@ -34,11 +34,13 @@ type Family struct {
 
 // Epoch is one level of a family's tree. It holds the blocks that were written between two snapshots.
 type Epoch struct {
-	ID, Parent placement.Epoch    // Parent is lower than ID, and zero for the root
-	Frozen     bool               // takes no more writes
-	Unnamed    bool               // belongs to neither a disk nor a snapshot
-	Dropped    bool               // nothing reads it; its space is being freed
-	Round      uint32             // rises when a source that it refers to is deleted, and when a child is merged into it while it has references
+	ID, Parent placement.Epoch // Parent is lower than ID, and zero for the root
+	Frozen     bool            // takes no more writes
+	Unnamed    bool            // belongs to neither a disk nor a snapshot
+	Dropped    bool            // nothing reads it; its space is being freed
+	// Round is incremented when a source to which the epoch refers is being deleted. If the epoch has
+	// references, Round is also incremented when a child is merged into it.
+	Round      uint32
 	Freed      []placement.NodeID // once it is dropped, the nodes that have freed it, ascending
 	References References
 }
@@ -131,8 +133,9 @@ func (f *Family) Lineage(epoch placement.Epoch) (out []placement.Epoch) {
 	return out
 }
 
-// Over returns the descendants through which an unnamed epoch is read, youngest first: the nearest disks and
-// snapshots, and the unnamed epochs in between.
+// Over returns the descendants through which an unnamed epoch is read, youngest first. It follows each branch
+// of the tree down to the first epoch that belongs to a disk or snapshot, and includes the unnamed epochs on
+// the way.
 func (f *Family) Over(epoch placement.Epoch) []Epoch {
 	all := slices.Collect(f.Children(epoch))
 	for i := 0; i < len(all); i++ {
@@ -202,7 +205,7 @@ func (f *Family) prune(id placement.Epoch) {
 		f.change(x.ID, func(x *Epoch) { x.Dropped, x.Frozen, x.References = true, true, nil })
 	}
 	if f.Dropped = f.dropped.len() == f.epochs.len(); f.Dropped {
-		for _, x := range f.epochs.values() { // the family is freed as a whole, in the form that petal 0.1 knows
+		for _, x := range f.epochs.values() { // petal 0.1 expects a dropped family to have no flags on its epochs
 			f.set(Epoch{ID: x.ID, Parent: x.Parent})
 		}
 	}

@@ -13,7 +13,7 @@ import (
 // for every block that those epochs do not hold. See docs/internals/protocol.md, Giving up data.
 type Gap struct {
 	Links placement.Positions
-	Below placement.Epoch // the epochs with lower numbers are hidden
+	Below placement.Epoch // reads in the gap ignore the epochs with lower numbers, which are called hidden
 	Size  uint64          // bytes that the disk had at the time of the loss
 }
 
@@ -37,7 +37,8 @@ func (x *Gaps) all() []Gap {
 	return x.list
 }
 
-// Covers reports whether a chunk of one of the gap's links existed at the time of the loss. g may be nil.
+// Covers reports whether chunk c was within the disk's size at the time of the loss. The chunk must belong to
+// one of the gap's links. g may be nil.
 func (g *Gap) Covers(c placement.Chunk) bool {
 	return g != nil && uint64(c) <= (g.Size-1)/placement.ChunkSize
 }
@@ -52,7 +53,8 @@ func (x *Gaps) HasBound(below placement.Epoch) bool {
 	return slices.ContainsFunc(x.all(), func(g Gap) bool { return g.Below == below })
 }
 
-// without returns a copy of x from which the given links are removed, and to which the gaps in more are appended.
+// without returns a copy of x in which no gap includes the given links. It then appends the additional gaps
+// to that copy.
 func (x *Gaps) without(links placement.Positions, more ...Gap) *Gaps {
 	var list []Gap
 	for _, g := range x.all() {
@@ -69,8 +71,9 @@ func (x *Gaps) without(links placement.Positions, more ...Gap) *Gaps {
 	return &Gaps{list}
 }
 
-// addGaps gives a gap to every disk and snapshot that has data in the links. An unfinished copy is deleted instead, because
-// its source may still have the data.
+// addGaps adds a gap to every disk and snapshot that has data in the given links. A disk that is an
+// unfinished copy is deleted instead, because its source may still have the data and the copy can be
+// repeated.
 func addGaps(n *State, links []placement.LinkID) {
 	lost := positionsByGMap(links)
 	for _, id := range links {
@@ -120,13 +123,13 @@ func positionsByGMap(links []placement.LinkID) map[uint32]placement.Positions {
 	return out
 }
 
-// separates reports whether a gap may hide an epoch but not its child. Blocks that moved from the child into the epoch would
-// then become unreadable.
+// separates reports whether a gap may hide an epoch but not its child. The child must then not be merged into
+// the epoch, because its blocks would become hidden too.
 func (f *Family) separates(epoch, child placement.Epoch) bool {
 	return slices.ContainsFunc(f.GapBounds, func(below placement.Epoch) bool { return epoch < below && below <= child })
 }
 
-// pruneGapBounds removes from Family.GapBounds each value that is not the Below of any gap.
+// pruneGapBounds removes the values from Family.GapBounds that no gap uses as its Gap.Below any more.
 func pruneGapBounds(n *State) {
 	used := map[placement.Key]bool{}
 	note := func(f placement.Family, gaps *Gaps) {

@@ -8,9 +8,10 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// InitiatorGroup is a named set of initiators. Its name may be used in place of an initiator's: in access
-// lists, in masks and as the owner of a CHAP account. An empty or missing group matches no initiator, so a
-// list that names a group never turns into a list that admits all.
+// InitiatorGroup is a named set of initiators. Its name may be used in place of an initiator's name in access
+// lists, in masks and as the owner of a CHAP account. An empty or missing group matches no initiator. An
+// access list that names only such a group therefore admits nobody, unlike an empty list, which admits
+// everybody.
 type InitiatorGroup struct {
 	Name       string
 	Initiators []string // sorted, at most MaxACL
@@ -87,7 +88,7 @@ func (n *State) changeGroup(c *metapb.ChangeGroup) error {
 		return err
 	}
 	n.groups.set(c.Name, &InitiatorGroup{c.Name, members})
-	for _, t := range n.TargetsNaming(c.Name) { // so that TargetsSince reports them
+	for _, t := range n.TargetsNaming(c.Name) { // store a new copy of each target, so that TargetsSince reports it as changed
 		n.setTarget(new(*t))
 	}
 	n.event("target.group-changed", AboutName("group", c.Name), "changed initiator group %s (members: %d)", c.Name, len(members))

@@ -29,8 +29,9 @@ func (t *Target) OpenToAll(l LUN) bool {
 	return len(l.Mask)+len(t.ACL)+len(t.Users)+len(t.Subnets) == 0 && !t.CHAP.Enabled()
 }
 
-// Guards returns the rules that restrict a disk: one guard for each restricted export, or the stored
-// one. The caller must not modify them.
+// Guards returns the access rules of a disk. For an exported disk, it returns one guard for each export that
+// restricts access. For any other disk, it returns the stored guard, if there is one. The caller must not
+// modify the guards.
 func (s *State) Guards(disk ID) (out []*Guard) {
 	if g := s.guards.get(disk); g != nil {
 		return []*Guard{g}
@@ -63,8 +64,9 @@ func (s *State) guardAt(x Export) *Guard {
 	return g
 }
 
-// Admitted returns the initiators and groups in names that a target's access list admits. A group that the
-// list does not name is replaced by its admitted members.
+// Admitted filters a list of initiators and groups by a target's access list. If the access list names a
+// group, the group is kept as a whole. Any other group is replaced by those of its members that the access
+// list admits.
 func (s *State) Admitted(t *Target, names []string) (out []string) {
 	if len(t.ACL) == 0 {
 		return names
@@ -85,8 +87,8 @@ func (s *State) Admitted(t *Target, names []string) (out []string) {
 	return slices.Compact(out)
 }
 
-// keepGuard stores the access rules of a disk that is about to lose the exports in leaving, unless the disk
-// keeps another export.
+// keepGuard must be called before the given exports of a disk are removed. If they are the disk's last
+// exports, it stores their access rules as the disk's guard.
 func (n *State) keepGuard(disk ID, leaving ...Export) {
 	if !n.Supports(Guards) || len(leaving) < len(n.Exports(disk)) {
 		return

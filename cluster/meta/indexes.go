@@ -84,8 +84,9 @@ type snapshotTable struct {
 	bytes    int                                       // sum of storedSize
 }
 
-// storedSize estimates the bytes that a snapshot and its epoch take in the encoded state. Commands are refused
-// on its basis, so its result must never change.
+// storedSize estimates the bytes that a snapshot and its epoch take in the encoded state. The formula must
+// never change, because it decides whether a command is refused, and all releases must decide in the same
+// way.
 func (x *Snapshot) storedSize() int {
 	size := 90 + len(x.Name)
 	for _, l := range x.Labels {
@@ -166,8 +167,9 @@ func (f *Family) AnyDisk(s *State) *Disk {
 	return nil
 }
 
-// Addressed returns the disk that operations identify by the family and first, or nil. That may also be the
-// result of Snapshot.AsDisk or Merge.AsDisk. In the last case merge is the merge, and otherwise it is zero.
+// Addressed looks up the disk to which an operation is addressed. Operations identify a disk by its family
+// and its Disk.FirstEpoch. The result is a real disk, a snapshot (see Snapshot.AsDisk), a merge (see
+// Merge.AsDisk), or nil. The second result is zero unless the disk stands for a merge.
 func (f *Family) Addressed(s *State, first placement.Epoch) (d *Disk, merge Merge) {
 	epoch := first & (ownEpoch - 1)
 	switch first - epoch {

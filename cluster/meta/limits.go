@@ -33,8 +33,8 @@ func (l Limits) encode() *metapb.Limits {
 	return &metapb.Limits{Iops: &l.IOPS, Bandwidth: &l.Bandwidth, BurstMs: new(uint64(l.Burst.Milliseconds()))}
 }
 
-// setLimits applies the limits that c sets to d, which the caller has cloned. Removing the last limit also
-// removes the burst.
+// setLimits changes those limits of d for which c has a value. d must be a modifiable copy. Removing the last
+// limit also removes the burst.
 func (n *State) setLimits(d *Disk, c *metapb.Limits) error {
 	l, to := d.Limits, limitsOf(c)
 	if c.Iops != nil {

@@ -14,8 +14,9 @@ import (
 // in transition between in sync and out of sync.
 type Link struct {
 	ID placement.LinkID
-	// The Blank members of Config must discard their data, because they are new, their brick was replaced or
-	// restored to an older state (R14), or the link was forced to another copy.
+	// Config includes the set of Blank members, which must discard their data. A member is Blank if it is
+	// new, if its brick was replaced or restored to an older state (R14), or if the link was forced to
+	// another copy.
 	placement.Config
 	// Nodes lists the members by slot (placement.Member), with 0 for an empty slot. The last slot is never
 	// empty. A node has two slots while the link moves between its bricks. The slice is replaced, never
@@ -31,8 +32,8 @@ type Link struct {
 	Fenced, Confirmed placement.Members
 	// Leaving members are fenced, and lose their slot when they are excluded.
 	Leaving placement.Members
-	// Coming members were added and have never been complete. If all other members are down, the link waits
-	// for them instead of continuing with only Coming members.
+	// Coming members were added to the link and have never had a complete copy. A link never continues with
+	// only Coming members; it waits until another member returns.
 	Coming   placement.Members
 	Changed  time.Time // when Ver last changed; zero if it never has
 	Degraded time.Time // when the complete copies became fewer than the scheme requires; zero if there are enough
@@ -91,8 +92,9 @@ func (l *Link) lacks(m placement.Member) int {
 // GMap returns a placement, or nil.
 func (s *State) GMap(id uint32) *placement.GMap { return s.gmaps[id] }
 
-// GMapGone reports whether a placement is known to have been deleted. That is certain if a later one exists,
-// because numbers are assigned in order and never reused.
+// GMapGone reports whether a placement is known to have been deleted. A missing placement may also be newer
+// than this state. It is certainly deleted if one with a higher number exists, because numbers are assigned
+// in order and never reused.
 func (s *State) GMapGone(id uint32) bool {
 	if s.gmaps[id] != nil {
 		return false
@@ -198,8 +200,8 @@ func (s *State) Holders(gmap uint32) (out []placement.NodeID) {
 	return out
 }
 
-// MemberOf returns a node's slot in a link, if it has one. If the node has two slots, MemberOf returns the
-// head's, or else that of the more complete member.
+// MemberOf returns a node's slot in a link, if it has one. If the node has two slots, MemberOf prefers the
+// head, and otherwise the more complete member.
 func (s *State) MemberOf(l placement.LinkID, id placement.NodeID) (placement.Member, bool) {
 	at := slices.Index(s.LinkNodes(l), id)
 	if at < 0 || id == 0 {

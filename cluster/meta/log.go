@@ -12,8 +12,9 @@ import (
 	"petal/placement"
 )
 
-// This file is the state machine as package consensus sees it: a first state, the state after each entry of the
-// log, and the encoding of a state. Controller and State.Recover complete that interface.
+// This file presents the state machine to package consensus. It provides the first state, the state after
+// each entry of the log, and the encoding of a state. Beyond this file, consensus uses Controller and
+// State.Recover.
 
 var (
 	ErrCorrupt   = errors.New("meta: the stored state is damaged")
@@ -38,9 +39,9 @@ func (s *State) CheckRelease(cmd *metapb.Command) error {
 	return s.checkRelease(r.release, cmd.GetReplaceNode().GetName())
 }
 
-// ApplyEntry returns the state after an entry of the log. The result depends only on s and the arguments.
-// p is nil if the entry holds no proposal. err is ErrDuplicate or the reason why the command was refused; in
-// that case the command has changed nothing but, perhaps, the event log.
+// ApplyEntry returns the state after an entry of the log. The result depends only on s and the arguments. p
+// is nil if the entry holds no proposal. An error is either ErrDuplicate or the reason why the command was
+// refused. After an error, the command has had no effect, except that the refusal may be logged as an event.
 func (s *State) ApplyEntry(term, index uint64, data []byte) (n *State, p *metapb.Proposal, err error) {
 	keep := func(s *State) *State {
 		c := *s
@@ -58,7 +59,8 @@ func (s *State) ApplyEntry(term, index uint64, data []byte) (n *State, p *metapb
 	if !fresh {
 		return keep(s), p, ErrDuplicate
 	}
-	if v := s.nodes[placement.NodeID(p.Origin)]; v != nil && v.Evicting { // the leader accepted it before it applied the replacement
+	// the proposal is from a replaced machine, and the leader did not know that yet
+	if v := s.nodes[placement.NodeID(p.Origin)]; v != nil && v.Evicting {
 		return keep(s), p, refuse(ErrStale, namedNodeThing(v.Name), "another machine has taken its place", "")
 	}
 	n, err = apply(s, p.Command)
@@ -84,9 +86,9 @@ func (s *State) ApplyConf(term, index uint64, conf Conf, context []byte) *State 
 	return n
 }
 
-// confTime returns the time at which the leader proposed a membership change. Raft itself proposes the second
-// half of a joint change, without a context. That half follows the first immediately, so it takes the time of
-// the last event.
+// confTime returns the time at which the leader proposed a membership change. A joint change takes two log
+// entries, and raft proposes the second one itself, without a context. For that entry, confTime returns the
+// time of the last event, because the entry immediately follows the first.
 func (n *State) confTime(context []byte) int64 {
 	switch {
 	case len(context) == 8:
@@ -145,7 +147,7 @@ const MaxProposals = 4096
 // effect once. It is unrelated to iSCSI sessions.
 type Session struct {
 	ID      uint64
-	floor   uint64   // all lower numbers count as applied
+	floor   uint64   // all proposals with lower numbers are treated as applied
 	numbers []uint64 // applied numbers from floor on, ascending; replaced, not modified
 }
 

@@ -9,13 +9,13 @@ import (
 	"petal/placement"
 )
 
-// The head of a link lists which blocks each disk and snapshot has lost there, and keeps the list in the cluster state up to
-// date while hosts overwrite them. The list leaves out a gap that nothing has overwritten, because its blocks follow from
-// the placement.
+// The head of each link lists the blocks that each disk and snapshot has lost in that link. The list is
+// stored in the cluster state, and the head updates it as hosts overwrite the blocks. A gap is not listed
+// until part of it has been overwritten, because until then its blocks can be computed from the placement.
 
 const (
 	MaxLostParts = 64 // disks and snapshots in the list of one link
-	MaxLostRuns  = 16 // runs of each of them
+	MaxLostRuns  = 16 // runs in the entry of each disk or snapshot
 
 	// ListLost lists at most maxListedRuns runs for each of the first maxListed disks and snapshots.
 	maxListed, maxListedRuns = 64, 256
@@ -24,8 +24,8 @@ const (
 // Run is a range of 4 KiB blocks of a disk.
 type Run struct{ First, Count uint64 }
 
-// AppendRun appends a run that lies behind all others, or extends the last one. It drops the run if there would be more
-// than most.
+// AppendRun adds r, which must follow all other runs, to the list. If r is adjacent to the last run, the two
+// are joined. Otherwise r is appended, or dropped if the list has reached the given maximum length.
 func AppendRun(runs []Run, r Run, most int) []Run {
 	if n := len(runs); n > 0 && runs[n-1].First+runs[n-1].Count == r.First {
 		runs[n-1].Count += r.Count
@@ -76,7 +76,7 @@ func setLostBlocks(n *State, c *metapb.LostBlocks) error {
 		if err != nil {
 			return err
 		}
-		// After a rollback, the disk is in another epoch and may have the gap again.
+		// Ignore a report about another epoch, because a rollback may have brought the gap back.
 		old := n.disks.get(id)
 		if old == nil || old.Gaps.In(c.Position) == nil || uint32(old.Family) != x.Family || uint32(old.Epoch) != x.Epoch {
 			continue
@@ -111,11 +111,11 @@ type LostData struct {
 	Disk     *Disk
 	Snapshot *Snapshot // nil for the disk itself
 	Blocks   uint64
-	Runs     []Run             // sorted; they may cover fewer than Blocks
+	Runs     []Run             // sorted; the list may be truncated, and then covers fewer blocks than Blocks
 	Awaited  []placement.Brick // bricks out of service that may have a good copy of some of the blocks
 }
 
-// lostKey identifies a disk, whose cut is zero, or a snapshot.
+// lostKey identifies a snapshot by its disk and its cut. With a zero cut, it identifies the disk itself.
 type lostKey struct{ disk, cut ID }
 
 // lostPart is the entry of a disk or snapshot in the list of a link.
@@ -161,7 +161,9 @@ func ListLost(s *State) (disks []LostData) {
 	return append(disks, snapshots...)
 }
 
-// countLost fills in x from the heads' lists, and from the gaps that those do not mention. It keeps at most most runs.
+// countLost fills in the lost blocks of x. It takes them from the lists that the heads have reported, and
+// computes them from the gaps for the links without such a list. The last argument limits the length of
+// x.Runs.
 func countLost(s *State, x *LostData, d *Disk, listed []lostPart, most int) {
 	g := s.gmaps[s.families.get(d.Family).GMap]
 	var known placement.Positions
@@ -184,7 +186,7 @@ func countLost(s *State, x *LostData, d *Disk, listed []lostPart, most int) {
 		x.Blocks += blocks
 		var some []Run
 		for first := uint64(0); blocks > 0 && len(some) < most; first += placement.BlocksPerChunk {
-			if first >= 16*maxListedRuns*placement.Buckets { // a gap in all links is a single run of any length
+			if first >= 16*maxListedRuns*placement.Buckets { // bound the loop: a gap in all links is one long run, which never fills the list
 				break
 			}
 			if selected(g.Position(placement.BucketOf(d.Family, placement.Chunk(first/placement.BlocksPerChunk)))) {

@@ -11,8 +11,9 @@ import (
 // first.
 const MaxRemembered = 4096
 
-// remembered is a LUN that was unmapped while hosts may have been logged in. A host that reconnects resends
-// its writes to the same target and LUN, whichever disk is mapped there by then.
+// remembered is a LUN that was unmapped while hosts may have been logged in. Such a LUN is dangerous to
+// reuse: a host that reconnects resends its writes to the same target and LUN, even if another disk is mapped
+// there by then.
 type remembered struct {
 	Export
 	disk ID
@@ -59,8 +60,11 @@ func (n *State) chooseLUN(t *Target, disk ID, c *metapb.MapLun) (uint16, error) 
 	return 0, refuse(ErrInUse, targetThing(t.Name), "all LUNs have been used", "use another target")
 }
 
-// freeLUN returns the lowest LUN that no other disk has ever had. Failing that, it returns the lowest free
-// LUN that was not unmapped while in use, and failing that, the free LUN that was unmapped longest ago.
+// freeLUN chooses a LUN for a disk from those that are not mapped to another disk. In order of preference, it
+// returns:
+//  1. the lowest LUN that no other disk has ever had;
+//  2. the lowest LUN that was not unmapped while in use;
+//  3. the LUN that was unmapped longest ago.
 func (n *State) freeLUN(t *Target, disk ID) (uint16, error) {
 	const had, taken = 1, 2 + MaxRemembered
 	var against [MaxLUN + 1]int // lower is better

@@ -11,21 +11,26 @@ import (
 )
 
 // Merge is the cleanup of an unnamed epoch, Into, which belongs to neither a disk nor a snapshot. Such an
-// epoch is read only through its children, and no command adds children to it. A block of it is covered if
-// every disk and snapshot reads a newer version instead. Covered blocks only waste space.
+// epoch is read only through its children, and no command adds children to it. One of its blocks is covered
+// if every disk and snapshot reads a newer version of the block instead. Covered blocks only waste space.
+// There are three kinds of merges.
 //
-// If the epoch has a single child that takes no more writes, the child's blocks move into the epoch a few at
-// a time, and the child is dropped. Deleting a snapshot therefore costs only as much as was written between
-// it and the next one.
+// The first kind applies if the epoch has a single child, From, that takes no more writes. The child's blocks
+// move into the epoch a few at a time, and then the child is dropped. Deleting a snapshot therefore costs
+// only as much as was written between it and the next one. In this example, the child belongs to the snapshot
+// s2:
 //
-//	into -> from -> others         into -> others
-//	     unnamed   s2                   s2
+//	before   Into (unnamed) -> From (s2) -> later epochs
+//	after    Into (s2) -> later epochs
 //
-// A child stays if a disk writes to it, if it is the FirstEpoch of a disk, if it has references or siblings, or if a
-// gap hides the epoch but not the child. In that case the covered blocks are erased from the epoch periodically.
+// The second kind keeps the children, and periodically erases the covered blocks from the epoch. It applies
+// if the child cannot be dropped, for any of these reasons:
+//   - A disk writes to the child, or the child is the FirstEpoch of a disk.
+//   - The child has references or siblings.
+//   - A gap hides the epoch but not the child.
 //
-// An epoch that refers to a snapshot being deleted is merged into itself: the referenced data is written
-// to it.
+// The third kind applies to any epoch that has references to a snapshot which is being deleted. The
+// referenced data is written to the epoch, which is said to be merged into itself.
 type Merge struct {
 	Family     placement.Family
 	Into, From placement.Epoch // From is the youngest child
@@ -60,9 +65,10 @@ func (s *State) NearlyFull(b placement.Brick) bool {
 	return v != nil && v.Brick(b.Number).Full >= FullPercent
 }
 
-// AwaitsCopies reports whether a link of a placement has a member that may return with its data, because the
-// member is out of sync or its brick is not open. While that is so, an unreadable block is not considered
-// lost. All links are checked, because the source of a reference may be in another link.
+// AwaitsCopies reports whether any link of a placement has a member that may still return with its data. Such
+// a member is out of sync or out of service, but not Blank. While one exists, an unreadable block is not
+// considered lost. All links of the placement are checked, because a block may be a reference whose source is
+// in another link.
 func (s *State) AwaitsCopies(gmap uint32) bool {
 	return slices.ContainsFunc(s.LinksIn(gmap), func(id placement.LinkID) bool {
 		l, bricks := s.LinkInfo(id), s.LinkBricks(id)
@@ -146,12 +152,13 @@ const (
 	ownEpoch     placement.Epoch = 1 << 28 // if the epoch is merged into itself
 )
 
-// AsDisk presents a merge as a disk that reads from the child and writes to Into.
-//
-// The disk's version rises when the child gets a different parent, so that no write reaches the previous
-// parent. A merge that keeps the children and the later merge that moves the last child are different disks,
-// because covered blocks must not be erased once the move has begun. A merge of an epoch into itself has one
-// version per round, so that it never writes data that it read before a child was merged in.
+// AsDisk presents a merge as a disk that reads from the child and writes to Into. The identity and the
+// version of that disk are chosen so that outdated operations are refused:
+//   - The version rises when the child gets a different parent, so that no write reaches the previous parent.
+//   - A merge that keeps the children is a different disk from the later merge that moves the last child.
+//     Covered blocks must not be erased once the move has begun.
+//   - A merge of an epoch into itself has a new version for each Epoch.Round. It therefore never writes data
+//     that it had read before a child was merged into the epoch.
 func (x Merge) AsDisk() *Disk {
 	d := &Disk{Size: 1 << 62, BlockSize: placement.BlockSize, Family: x.Family, Epoch: x.From,
 		FirstEpoch: x.From | mergedEpoch, VVer: uint64(math.MaxUint32 - x.Into)}

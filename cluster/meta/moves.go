@@ -29,7 +29,7 @@ func (s *State) Homes(now time.Time) []*Node { return s.homes(now.UnixMilli()) }
 // Move is a copy that is planned or in progress.
 type Move struct {
 	Link     placement.LinkID
-	To, From placement.Brick // From loses its copy afterwards; it is zero if the move replaces a missing copy
+	To, From placement.Brick // From loses its copy when the move is complete; From is zero if the move replaces a missing copy
 	Shards   bool            // the move is of one shard place, not of a copy of the link
 }
 
@@ -60,9 +60,9 @@ func (s *State) moves(now int64) (out []Move) {
 	return out
 }
 
-// rooms returns the bricks that may hold copies, as input for the planner. Similar capacities are treated as
-// equal. Bricks that share a file system each count its free space as their own, so the brick with more data
-// would seem larger and receive even more.
+// rooms returns the bricks that may hold copies, as input for the planner. It treats similar capacities as
+// equal, because capacities are inexact. If bricks share a file system, each of them counts all of its free
+// space. The brick with more data would then seem larger, and would receive even more.
 func (s *State) rooms(now int64) (rooms []placement.Room) {
 	for _, v := range s.copyNodes(now) {
 		for _, b := range v.AllBricks() {
@@ -118,10 +118,10 @@ func (s *State) plan(rooms []placement.Room) []want {
 	return wants
 }
 
-// wants returns the result of State.plan, which it recomputes only when the inputs have changed. In a large
-// cluster, planning takes most of a second, and no node gets a lease in that time. Every step of a move
-// changes links, so if only links have changed, the last plan stays in use for ten times as long as it took
-// to compute.
+// wants returns the result of State.plan, and caches it until the inputs change. In a large cluster, planning
+// takes most of a second, during which the leader grants no leases. Links change at every step of a move, and
+// planning again after each step would be too expensive. If only links have changed, the last plan therefore
+// stays in use for ten times as long as it took to compute.
 func (c *Controller) wants(s *State, unixMs int64) []want {
 	p := &c.plan
 	rooms, gmaps := s.rooms(unixMs), [2]uint32{s.nextGMap, uint32(len(s.gmaps))}
@@ -152,29 +152,30 @@ type need uint8
 const (
 	forBalance need = iota // the nodes would hold more even shares
 	forDrain               // a member's node or brick is draining
-	forSafety              // the link has fewer copies than its scheme requires, not counting lost ones
+	forSafety              // without the copies that are considered lost, the link has fewer than its scheme requires
 )
 
-// At most movesMax nodes receive copies concurrently. In a large cluster, the limit is the number of nodes
-// divided by movesMax.
+// movesMax limits how many nodes receive copies concurrently. In a large cluster, the limit is instead the
+// number of nodes divided by movesMax.
 const movesMax = 4
 
-// A node receives up to intoLinks links concurrently, because the move of a small link spends most of its
-// time waiting for raft. The links may total at most intoBytes, because hosts' writes go to one more node
-// during a move. A node may always receive intoLarge links of any size, so that one is copied while another
-// waits for raft.
+// These constants limit the links that one node receives concurrently.
+//   - intoLinks is the greatest number of links. It is high, because the move of a small link spends most of
+//     its time waiting for raft.
+//   - intoBytes limits their total size, because hosts' writes to a moving link go to one more node.
+//   - intoLarge links are allowed whatever their size, so that one is copied while another waits for raft.
 const (
 	intoLinks = 32
 	intoLarge = 2
 	intoBytes = 256 << 20
 )
 
-// settleTime is how long rebalancing waits after a node has joined, at the default time scale. More nodes may
-// follow.
+// settleTime is how long rebalancing waits after a node has joined, in case more nodes follow. The value is
+// for the default time scale.
 const settleTime = 30 * time.Second
 
-// move returns the command for the next steps of the moves, or nil. Nothing moves while any node is neither
-// live nor known to be down.
+// move returns the command for the next steps of the moves, or nil. Nothing moves until every data node is
+// known to be either live or down.
 func (v *Situation) move() *metapb.Command {
 	s := v.State
 	unknown := func(node *Node) bool { return node.Incarnation > 0 && node.Down.IsZero() && !v.Live(node.ID) }
@@ -219,8 +220,9 @@ func (v *Situation) move() *metapb.Command {
 	return nil
 }
 
-// addCommand returns one command for the planned additions of the same kind as the first, either members or
-// shard places. The others are chosen again in the next step.
+// addCommand returns one command for several planned additions. A command can add either members or shard
+// places, so it includes only the additions of the same kind as the first. The others are chosen again in the
+// next step.
 func (s *State) addCommand(adds []add) *metapb.Command {
 	shards := adds[0].shards
 	adds = slices.DeleteFunc(adds, func(a add) bool { return a.shards != shards })
@@ -273,9 +275,9 @@ func (v *Situation) size(link placement.LinkID, sizes map[placement.NodeID]uint6
 	return bytes
 }
 
-// copiesInProgress returns the links that each node is receiving. calm reports whether rebalancing may
-// proceed: no copies or shards are missing, and no node has just joined. A requested rebalancing does not
-// wait for more nodes to join.
+// copiesInProgress returns the links that each node is receiving. The result calm reports whether rebalancing
+// may proceed, which requires that no copies or shards are missing. Automatic rebalancing also requires that
+// no node has joined within settleTime.
 func (v *Situation) copiesInProgress() (coming map[placement.NodeID][]placement.LinkID, calm bool) {
 	coming, calm = map[placement.NodeID][]placement.LinkID{}, v.State.Rebalances() || v.State.rebalancing
 	for _, l := range v.State.links.all() {
@@ -305,10 +307,10 @@ type add struct {
 	place   int // index of the shard place
 }
 
-// removable returns the brick of a member that can be dropped, or the zero Brick. An unplanned member can be
-// dropped if enough others are complete, or if it is out of sync and a planned member needs its slot. No
-// member is dropped while all complete members are down: if those are lost, an older copy is better than
-// none.
+// removable returns the brick of a member that can be dropped from a link, or the zero Brick. A member that
+// is not in the plan can be dropped in two cases: if enough other members are complete, or if it is out of
+// sync and a planned member needs its slot. No member is dropped while all complete members are down, because
+// they may never return, and an outdated copy is then better than none.
 func (v *Situation) removable(l *Link, wanted []placement.Brick) placement.Brick {
 	if l.Fenced != 0 || !v.copied(l) {
 		return placement.Brick{}

@@ -24,7 +24,7 @@ func (s *State) planShards(rooms []placement.Room, wants []want) {
 		l.Data, _ = s.gmaps[w.link.GMap].Scheme.Shards()
 		for _, p := range x.Places {
 			if to := s.nodes[p.To.Server]; to != nil && to.Maintenance && !to.Down.IsZero() {
-				p.To = placement.Brick{} // otherwise the link could not seal until the node returns
+				p.To = placement.Brick{} // cancel the move, because the link could not seal until that node returns
 			}
 			l.Places = append(l.Places, placement.ShardHolder{At: p.At, To: p.To, Lost: !s.Serves(p.At)})
 		}
@@ -84,19 +84,21 @@ func (s *State) shardMoves(w *want, now int64) (out []Move) {
 	return out
 }
 
-// movable reports whether the destination (To) of a place may change. The place's shards must be available to
-// copy or rebuild; otherwise the shards that the destination has already received may be needed. There are
-// two exceptions. A place without a brick may move if its link has lost too many places, because the link
-// cannot seal until the place has a brick. A place without a destination may get one even if only some shards
-// can be rebuilt.
+// movable reports whether the destination (To) of a shard place may change. Normally that requires that all
+// the place's shards can be copied or rebuilt. If they cannot, the shards that the present destination has
+// already received may be needed. There are two exceptions:
+//   - A place without a brick may move if its link has already lost too many places. The link cannot seal
+//     until the place has a brick.
+//   - A place without a destination may get one even if only some of its shards can be rebuilt.
 func (v *Situation) movable(id placement.LinkID, p ShardPlace) bool {
 	s := v.State
 	return s.Serves(p.At) && v.Live(p.At.Server) || s.margin(id, v.Live) >= 0 || p.At.Server == 0 && s.spare(id) < 0 ||
 		p.To.Server == 0 && s.rebuildable(id, v.Live)
 }
 
-// nextPlaces returns the moves of a link's places that can start, and the moves to cancel, whose field to is
-// zero. The result there reports whether all places are on their planned bricks.
+// nextPlaces compares the shard places of a link with their planned bricks. It returns the moves that can
+// start, and the moves to cancel, which have no destination. The last result reports whether all places are
+// already on their planned bricks.
 func (v *Situation) nextPlaces(l *Link, wanted []placement.Brick) (adds, cancels []add, there bool) {
 	s, x, there := v.State, v.State.shards.get(l.ID), true
 	for i, to := range wanted {
@@ -118,8 +120,8 @@ func (v *Situation) nextPlaces(l *Link, wanted []placement.Brick) (adds, cancels
 	return adds, cancels, there
 }
 
-// shardMovesInProgress adds to coming the links whose shards each node is receiving. It reports whether all
-// places are complete and in service, ignoring links that are beyond repair.
+// shardMovesInProgress records in the map coming which nodes are receiving the shards of which links. It
+// reports whether all places are complete and in service, ignoring links that are beyond repair.
 func (v *Situation) shardMovesInProgress(coming map[placement.NodeID][]placement.LinkID) (whole bool) {
 	s, whole := v.State, true
 	for id, x := range s.shards.all() {

@@ -116,7 +116,8 @@ func (s *State) DataNodes() []*Node {
 	return slices.DeleteFunc(s.Nodes(), func(v *Node) bool { return v.Kind != Data || v.Leaving })
 }
 
-// FormerNodes returns the nodes that a recovery has removed and that links still name, by id.
+// FormerNodes returns the nodes that a recovery has removed from the cluster but that are still members of
+// links. The result is sorted by id.
 func (s *State) FormerNodes() []placement.NodeID { return slices.Sorted(maps.Keys(s.former)) }
 
 // Conf returns raft's membership as of this state.
@@ -151,8 +152,8 @@ func (s *State) Gone(id placement.NodeID) bool {
 	return id != 0 && id < s.nextNode && s.nodes[id] == nil
 }
 
-// CA returns the certificate and the encrypted key of the cluster's certificate authority, or nil if it has
-// none yet. Cipher decrypts the key with the owner "ca".
+// CA returns the certificate and the encrypted key of the cluster's certificate authority, or nil if the
+// cluster has none yet. To decrypt the key, pass the owner "ca" to Cipher.Decrypt.
 func (s *State) CA() (certificate, sealedKey []byte) { return s.caCert, s.caKey }
 
 // Token permits nodes to join. Only the hash of its secret is stored, so reading the state does not reveal

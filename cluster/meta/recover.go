@@ -10,16 +10,18 @@ import (
 	"petal/placement"
 )
 
-// When the majority of the voters is permanently lost, raft cannot commit anything. A survivor then continues
-// from its own state as the only voter:
+// When the majority of the voters is permanently lost, raft cannot commit anything. A surviving node then
+// continues from its own state as the only voter. The picture shows the log indexes of three nodes before and
+// after the recovery:
 //
-//	lost      ... 103 | 104  105                       never seen again
-//	survivor  ... 103 |                  2^32+103 ...  the same cluster, without the lost nodes
-//	another   ... 103 |                  catches up from a snapshot, like any node that is far behind
+//	lost node        ... 103 | 104  105                       never seen again
+//	survivor         ... 103 |                  2^32+103 ...  the same cluster, without the lost nodes
+//	other survivor   ... 103 |                  catches up from a raft snapshot, like any node that is far behind
 //
-// The survivor may lack the last entries, and cannot know whether it does. Every counter therefore jumps
-// ahead, so that no number which those entries may have assigned is reused. A node that has applied such an
-// entry refuses to follow (CheckCanFollow), because the two histories cannot be merged.
+// The survivor may lack the last entries (104 and 105), and cannot know whether it does. Those entries may
+// have assigned numbers, such as those of families and epochs. Every counter therefore jumps ahead, so that
+// no number is used twice. A node that has applied one of those entries refuses to follow the survivor
+// (CheckCanFollow), because the two histories cannot be merged.
 
 // The amounts by which the counters jump. Incarnations and link versions must fit in 32 bits in a brick's
 // superblock.
@@ -48,8 +50,8 @@ type Recovery struct {
 	Replace []placement.NodeID
 	Who     string // the user who runs the recovery, for the event log
 	Now     time.Time
-	// The numbers that the survivor's bricks have recorded (R14). A state that was restored from a backup
-	// must not reuse them.
+	// Incarnation, Versions, Index and Holdings are the numbers that the survivor's bricks have recorded
+	// (R14). The recovered state must not assign them again, even if it was restored from a backup.
 	Incarnation uint64
 	Versions    map[placement.LinkID]uint64
 	Index       uint64
@@ -60,8 +62,8 @@ type Recovery struct {
 	Doubtful []placement.LinkID
 	// NewID generates ids for the disks and snapshots of a Salvage.
 	NewID func() ID
-	// Certificate and EncryptedKey, if set, replace a certificate authority whose key is lost. That revokes
-	// all tokens.
+	// Certificate and EncryptedKey, if set, replace a certificate authority whose key is lost. Replacing the
+	// authority revokes all tokens.
 	Certificate, EncryptedKey []byte
 }
 
@@ -79,12 +81,13 @@ func (s *State) Majority(nodes []placement.NodeID) bool {
 	return most(s.conf.Voters) && (!s.conf.Joint() || most(s.conf.Outgoing))
 }
 
-// Recover returns the state with which node self continues as the only voter. own is the state in that node's
-// log; s is either own or a newer state from a brick.
+// Recover returns the state with which node self continues as the only voter. The argument own is the state
+// in that node's log. The receiver s is either the same state or a newer one from a brick.
 func (s *State) Recover(self placement.NodeID, own *State, r Recovery) (*State, Salvage, error) {
 	n := s.clone()
 	n.now = max(r.Now.UnixMilli(), 1)
-	// Restored nodes may have held elections in terms that the bricks have not seen.
+	// Use the later of the two terms: nodes that were restored from a backup may have held elections that the
+	// bricks have not seen.
 	end := Recovered{Term: max(s.term, own.term), Index: max(s.index, own.index), Time: unixMs(n.now)}
 	n.recovered = append(slices.Clone(s.recovered), end)
 	n.index, n.term = max(end.Index, r.Index)+leapIndex, end.Term+leapTerm
@@ -130,7 +133,7 @@ func (s *State) Recover(self placement.NodeID, own *State, r Recovery) (*State, 
 		node := *old
 		if node.ID != self {
 			node.Incarnation += leapIncarnation
-		} else { // its own bricks have the exact number
+		} else { // this node needs no jump, because its bricks have recorded its exact incarnation
 			node.Incarnation = max(node.Incarnation, r.Incarnation)
 		}
 		if node.Evicting = false; slices.Contains(r.Replace, node.ID) {
@@ -178,9 +181,9 @@ func (n *State) loseNodes(stays func(placement.NodeID) bool) string {
 	return "permanently lost: " + someOf(names)
 }
 
-// CheckCanFollow returns an error if a node with the state s cannot follow a survivor, because it has applied
-// entries that the survivor never had. Terms are compared first: of two entries with the same index, the
-// later term was committed.
+// CheckCanFollow returns an error if a node with the state s has applied entries that the survivor never had.
+// Such a node cannot follow the survivor. Terms are compared before indexes, because if two entries have the
+// same index, the one with the later term was committed.
 func (s *State) CheckCanFollow(survivor *State) error {
 	for _, r := range survivor.recovered {
 		if s.index < r.Index+leapIndex && cmp.Or(cmp.Compare(s.term, r.Term), cmp.Compare(s.index, r.Index)) > 0 {

@@ -11,9 +11,12 @@ import (
 	"petal/placement"
 )
 
-// Reference maps a range of chunks to a part of a snapshot. It lies between an epoch and its parent: writes
-// to that epoch or later ones hide the reference, and the reference hides older data. A copy by map, which is
-// an offloaded copy that moves no data, creates references (docs/internals/protocol.md, References).
+// Reference maps a range of chunks to a part of a snapshot. References are created by a copy by map, which is
+// an offloaded copy that moves no data (see References in docs/internals/protocol.md).
+//
+// A reference belongs to an epoch. A read looks first at the blocks written to that epoch, then at the
+// reference, and only then at the epoch's parent. Later writes therefore hide the reference, and the
+// reference hides older data.
 type Reference struct {
 	At, End placement.Chunk // the range [At, End)
 	Source
@@ -30,14 +33,15 @@ type Source struct {
 
 // Limits of references. A copy that would exceed one copies the data instead.
 const (
-	// MaxSources limits the sources of a disk, and the epochs of a family that have references. Neither can
-	// be merged away, and each adds a step to reads.
+	// MaxSources limits the number of sources that a disk has. It also limits the number of epochs with
+	// references in a family. The limit exists because such epochs cannot be removed by a merge, and each one
+	// adds a step to reads.
 	MaxSources    = 32
 	maxReferences = 8192 // per family, because they are part of the cluster state
 	maxDepth      = 4
 )
 
-// SourceLabel labels the snapshots that are made for references to point to.
+// SourceLabel is the label of a source: a snapshot that petal has created so that references can point to it.
 const SourceLabel = sourceKey + "map"
 
 const sourceKey = "petal-offload="
@@ -97,8 +101,8 @@ func (r *Reference) joins(next *Reference) bool {
 
 func isEnding(r Reference) bool { return r.Ending }
 
-// Referenced returns how many bytes of disks and snapshots refer to each source. Sources to which nothing
-// refers are left out.
+// Referenced returns, for each source, the total size in bytes of the references that point to it. It omits
+// sources without references.
 func (s *State) Referenced() map[Source]uint64 {
 	out := map[Source]uint64{}
 	for _, f := range s.families.all() {
@@ -137,8 +141,8 @@ func (s *State) CopiesByMap(d *Disk) bool {
 	return d != nil && d.ByMap && !d.Replica && d.Copy == nil && d.Loss == (Loss{}) && s.CopyOf(d.ID) == nil
 }
 
-// MayRefer reports whether a disk may add a reference to a snapshot in the family to. Both must have the same
-// placement, so that the copied data is as safe as the disk's own.
+// MayRefer reports whether disk d may add a reference to a snapshot of the given family. That family must
+// have the same placement as d, so that the referenced data is as safe as the disk's own.
 func (s *State) MayRefer(d *Disk, to placement.Family) bool {
 	if !s.CopiesByMap(d) || s.Family(to).GMap != s.Family(d.Family).GMap {
 		return false
@@ -187,7 +191,8 @@ func (n *State) addReference(c *metapb.AddReference) error {
 	switch {
 	case d.Held || d.ReadOnly || d.Revoked > c.Vver || uint32(d.Family) != c.Family || uint32(d.Epoch) != c.Epoch || len(x.References.Within(r.At, r.End)) > 0:
 		return refuse(ErrStale, diskThing(d.Name), "it has changed since the copy began", "")
-	case x.Parent == 0 || r.Depth > maxDepth || !n.MayRefer(&d, source.Family): // the first epoch does not record zeroed blocks
+	// a family's first epoch does not record zeroed blocks, so zeros could not hide the reference
+	case x.Parent == 0 || r.Depth > maxDepth || !n.MayRefer(&d, source.Family):
 		return refuse(ErrInUse, diskThing(d.Name), "it cannot hold this reference", "")
 	}
 	x.References = x.References.with(r)
@@ -198,8 +203,8 @@ func (n *State) addReference(c *metapb.AddReference) error {
 	return nil
 }
 
-// endReferences reports whether anything refers to the source x. If so, it sets Ending in x and in those
-// references.
+// endReferences reports whether any references point to the source x. If so, it marks both x and those
+// references as Ending.
 func (n *State) endReferences(x *Snapshot) (referenced bool) {
 	source := Source{x.Disk, x.Name}
 	if !x.IsSource() || n.Referenced()[source] == 0 {

@@ -21,9 +21,9 @@ import (
 // nodes know it.
 const Release = 4
 
-// ReleaseToAnnounce returns the release that node self announces when it starts. That is Release, unless
-// another member is more than one release behind. The node then acts as the newest release that this member
-// accepts, and announces a later one at its next start.
+// ReleaseToAnnounce returns the release that node self announces when it starts. Normally that is Release. If
+// another member is more than one release behind, the result is the newest release that this member accepts.
+// The node then behaves like that older release, and can announce a later one at its next start.
 func ReleaseToAnnounce(s *State, self placement.NodeID) uint32 {
 	release := uint32(Release)
 	for _, v := range s.Nodes() {
@@ -57,7 +57,7 @@ const (
 	EarlyMarks         Feature = 3 // a head tells a new member in advance which chunks it lacks
 	LossRecords        Feature = 3 // the state records which disks have lost data
 	Scrubs             Feature = 3 // links are scrubbed
-	LUNReuse           Feature = 3 // a LUN number that no host remembers is used again
+	LUNReuse           Feature = 3 // a LUN can be used again if no host remembers it
 	FreeformACLs       Feature = 3 // an access list can hold names that are not iqn., eui. or naa.
 	SharedReservations Feature = 3 // all formats of a reservation, and hard barriers
 	Replications       Feature = 3 // disks are replicated to other clusters
@@ -94,8 +94,9 @@ func (f Feature) In(release uint32) bool { return release >= uint32(f) }
 // Supports reports whether all members have the feature.
 func (s *State) Supports(f Feature) bool { return f.In(s.Release()) }
 
-// checkRelease refuses a command of a release that some member does not have yet. replaced, if not empty, names
-// a dead node that the command replaces, and that will therefore never apply it.
+// checkRelease returns an error if some member runs an older release than need. If the command replaces a
+// dead node, the second argument names that node. Its release is ignored, because it will never apply the
+// command.
 func (n *State) checkRelease(need uint32, replaced string) error {
 	if need <= n.Release() {
 		return nil

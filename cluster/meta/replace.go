@@ -20,7 +20,7 @@ import (
 // Every message between nodes carries the sender's generation, which lets the other nodes refuse the old machine
 // permanently.
 
-// Awaited reports whether a machine has taken the node's place and has not started yet.
+// Awaited reports whether a new machine has taken the node's place but has not started yet.
 func (v *Node) Awaited() bool { return v.Generation != 0 && v.Incarnation == v.Generation }
 
 // nextGeneration makes the cluster refuse the node's present machine. v must be a modifiable copy.
@@ -124,8 +124,8 @@ func checkReplacement(n *State, c *metapb.ReplaceNode, old *Node) error {
 	return checkBricksFollow(n, c, old)
 }
 
-// checkBricksFollow refuses bricks that have recorded a change which is missing from the cluster state. The Start
-// command checks that in more detail, but by then the replacement has taken effect.
+// checkBricksFollow returns an error if the new machine's bricks have seen a log entry that the cluster state
+// lacks. The Start command makes a more detailed check, but it comes too late to prevent the replacement.
 func checkBricksFollow(n *State, c *metapb.ReplaceNode, old *Node) error {
 	lostBy := func(r Recovered) bool { return c.Reached > r.Index && c.Reached < r.Index+leapIndex }
 	if c.Reached <= n.index && !slices.ContainsFunc(n.recovered, lostBy) {
@@ -136,9 +136,10 @@ func checkBricksFollow(n *State, c *metapb.ReplaceNode, old *Node) error {
 			"stop the other nodes and run `petal cluster recover --replace NODES` on this machine")
 }
 
-// adoptBricks compares the machine's bricks with those of the node, and returns how many are up to date. Each
-// empty brick takes the place of one that is missing. Any other missing brick stays absent, so that it can still
-// be mounted later.
+// adoptBricks matches the bricks that the new machine has found with the bricks that the state lists for the
+// node. It returns how many of them are up to date. Each empty brick of the machine replaces one listed brick
+// that was not found. If further bricks were not found, they stay in the state as absent, so that their
+// drives can still be mounted later.
 func adoptBricks(n *State, node *Node, c *metapb.ReplaceNode) (adopted int, err error) {
 	missing := slices.DeleteFunc(node.AllBricks(), func(b Brick) bool { return b.ID == ID{} })
 	var unused []*metapb.FoundBrick
@@ -221,8 +222,9 @@ func endEvictions(n *State) {
 	}
 }
 
-// forget deletes the key of a node's machine. The next machine receives the cluster key when it joins. The
-// previous machine knows that key too, so a new authority becomes due.
+// forget deletes the public key of a node whose machine is being replaced. The new machine receives the
+// cluster key when it joins. The old machine still knows the cluster key, so AuthorityDue becomes true, and
+// the leader then replaces that key.
 func (t *trust) forget(id placement.NodeID) {
 	t.keys = cloneMap(t.keys)
 	delete(t.keys, id)

@@ -9,14 +9,16 @@ import (
 	"petal/placement"
 )
 
-// A brick that works is replaced by a drain. A brick that is out of service has nothing to contribute to a
-// drain, so replaceBrick removes it in one step. Its successor takes over its slots and shard places as a blank
-// member, and rebuilds them from the other nodes (R9). The successor has another number, so nothing that the
-// running node still holds for the old brick can be mistaken for the successor's.
+// A brick that still works is replaced by draining it. A brick that is out of service cannot be read, so a
+// drain is pointless, and replaceBrick removes it in one step. The new brick takes over the old one's link
+// slots and shard places as a blank member, and copies their data from the other nodes (R9). The new brick
+// has a different number, so that the running node cannot mistake any leftover state of the old brick for
+// that of the new one.
 
-// OnlyOnBrick returns the names of the disks that may lose data if a brick is given up, because no other brick in
-// service has a complete and undamaged copy of that data, or enough shards. A copy on a node that is down does not
-// count: the node may never return, while the brick may only be unmounted.
+// OnlyOnBrick returns the names of the disks that may lose data if a brick is given up. Data is at risk
+// unless other bricks in service have a complete and undamaged copy of it, or enough of its shards. A copy on
+// a node that is down does not count. That node may never return, whereas the brick in question may be intact
+// and merely unmounted.
 func OnlyOnBrick(s *State, at placement.Brick) (disks []string) {
 	other := func(b placement.Brick) bool { return b != at && s.Serves(b) }
 	copies := slices.DeleteFunc(s.LinksOn(at.Server, at.Number), func(id placement.LinkID) bool {
@@ -78,7 +80,8 @@ func replaceBrick(n *State, c *metapb.ReplaceBrick) error {
 	return nil
 }
 
-// successor returns the node's brick at a path, other than the brick old, or a new brick if there is none.
+// successor returns the brick that will replace the brick with the number old. If the node has another brick
+// at path, that brick is the result. Otherwise the result is a new brick.
 func successor(node *Node, old uint32, path string) (Brick, error) {
 	b, known := node.findBrick(func(b Brick) bool { return b.Path == path && b.Number != old })
 	switch {

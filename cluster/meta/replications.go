@@ -10,8 +10,8 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// Replication keeps replicas of some disks up to date in another cluster. The remaining work follows from
-// this record and the existing snapshots, so any node can continue it.
+// Replication keeps replicas of some disks up to date in another cluster. The work that remains can be
+// derived from this record and the existing snapshots, so any node can continue it.
 type Replication struct {
 	Disks  []ID // their snapshots are taken at the same moment; a disk is in at most one replication
 	Names  []string
@@ -23,8 +23,9 @@ type Replication struct {
 	Replicated
 }
 
-// Replicated is the progress of a replication. The snapshots of the cuts Sent and Sending are kept. The next
-// increment is based on Sent, and Sending is needed until it has arrived completely.
+// Replicated is the progress of a replication. Sent and Sending each identify a cut, whose snapshots must be
+// kept. The snapshots of Sent are the base of the next increment. Those of Sending are needed until they have
+// arrived completely.
 type Replicated struct {
 	Sent     ID // latest cut that has arrived; zero if none
 	SentAt   time.Time
@@ -73,8 +74,8 @@ func (s *State) Replicates(snap *Snapshot) bool {
 
 var partName = regexp.MustCompile(`\.part-[0-9a-f]{16}$`)
 
-// IsPart reports whether name is that of a temporary disk which holds a partly received stream. Such disks
-// cause no events, because they would flood the event log.
+// IsPart reports whether name is the name of a temporary disk that holds a partly received replication
+// stream. Such disks cause no events, because they would flood the event log.
 func IsPart(name string) bool { return partName.MatchString(name) }
 
 func (n *State) isQuiet(name string) bool { return n.Supports(Replications) && IsPart(name) }
@@ -199,8 +200,9 @@ func (n *State) unreplicate(disk ID) {
 	}
 }
 
-// applyReplicaRule turns a disk into a replica or back, as the cut requests. It refuses an increment for a
-// disk that was taken over, and any other change to a replica.
+// applyReplicaRule turns a disk into a replica, or a replica into an ordinary disk, if the cut requests that.
+// It also refuses two kinds of cuts: one that applies a replicated increment to a disk that is not a replica,
+// and one that changes a replica other than by replication.
 func (n *State) applyReplicaRule(d *Disk, c *metapb.CutDisk) error {
 	switch rule, x := c.Replica, n.replacement(d.ID); {
 	case rule == metapb.ReplicaRule_YIELD && x != nil:
@@ -236,16 +238,16 @@ func (x *Replication) encode() *metapb.Replication {
 		EveryS: uint64(x.Every / time.Second), Keep: uint32(x.Keep), Scheme: x.Scheme, Now: x.Replicated.encode()}
 }
 
-// Command returns the command that sets the replication. It omits the progress, which apply takes from the
-// state.
+// Command returns the command that creates or changes the replication. The command omits the progress,
+// because setReplication keeps the progress that the state already has.
 func (x *Replication) Command() *metapb.Replication {
 	p := x.encode()
 	p.Now = nil
 	return p
 }
 
-// Note returns the command that records the progress of the replication. It is refused if the replication has
-// been set again in the meantime, perhaps to another cluster.
+// Note returns the command that records the progress of the replication. The command is refused if the
+// replication has been reconfigured in the meantime, because its destination may have changed.
 func (x *Replication) Note(now Replicated) *metapb.NoteReplicated {
 	return &metapb.NoteReplicated{Disk: bytes.Clone(x.Disks[0][:]), Now: now.encode(), EncryptedToken: x.Token}
 }

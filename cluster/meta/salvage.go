@@ -9,17 +9,20 @@ import (
 	"petal/placement"
 )
 
-// A recovery may have to use a state that is older than the bricks. That happens if the bricks were written
-// by a version of petal that kept no copy of the state, if their copies are damaged, or if the survivor accepted
-// writes before it learned of the snapshot that preceded them. The bricks then hold epochs and families that
-// the state has never assigned.
+// A recovery may have to use a cluster state that is older than the data on the bricks. That happens in three
+// cases:
+//   - The bricks were written by a version of petal that kept no copy of the state on them.
+//   - Their copies of the state are damaged.
+//   - The surviving node accepted writes to a new epoch before it learned of the snapshot that began the
+//     epoch.
 //
-// The ancestry of these epochs is unknown. The recovery keeps them as new read-only disks, assuming that only
-// snapshots were created. It marks these disks, and the disks that may lack the writes, as having lost data.
-// The administrator decides which data is correct.
+// The bricks then hold epochs and families that the state has never assigned, and whose parents are unknown.
+// The recovery assumes that these epochs came from snapshots, not from clones or rollbacks, and presents them
+// as new read-only disks. It marks the new disks as having lost data, and also every existing disk that may
+// lack those writes. The administrator then decides which data is correct.
 
-// Holdings maps each epoch that has data on a node's bricks to its highest chunk. The Chunk of each key is
-// zero. The first epoch of a family stands for the whole family.
+// Holdings maps each epoch that has data on a node's bricks to its highest chunk. The Chunk field of each key
+// is zero. The entry for a family's first epoch holds the highest chunk in any epoch of that family.
 type Holdings map[placement.Key]placement.Chunk
 
 // Add records that a brick holds the chunk k.
@@ -28,8 +31,8 @@ func (h Holdings) Add(k placement.Key) {
 	h[epoch] = max(h[epoch], k.Chunk)
 }
 
-// Unknown returns, for each family, the sorted epochs in h that s has never assigned. If there are any, s is
-// older than the bricks.
+// Unknown returns the epochs in h that s has never assigned, sorted and grouped by family. If there are any,
+// s is older than the bricks.
 func (s *State) Unknown(h Holdings) map[placement.Family][]placement.Epoch {
 	unknown := map[placement.Family][]placement.Epoch{}
 	for k := range h {
@@ -60,7 +63,7 @@ func (n *State) salvage(r *Recovery) (out Salvage, err error) {
 		d := *old
 		last := r.Holdings[placement.Key{Family: d.Family, Node: d.Epoch}]
 		if at := uint64(last) * placement.ChunkSize; r.Stale && at >= d.Size && at >= n.largestIn(d.Family, disks) {
-			d.Size, out.Grown = endOfChunk(last), append(out.Grown, d.Name) // otherwise the next start would erase that data
+			d.Size, out.Grown = endOfChunk(last), append(out.Grown, d.Name) // the next start would erase data beyond the end of the disk
 		}
 		doubtful := slices.ContainsFunc(r.Doubtful, func(l placement.LinkID) bool { return l.GMap == n.families.get(d.Family).GMap })
 		// Any disk may have moved to an unknown family, by a flatten or a change of scheme.
@@ -69,7 +72,7 @@ func (n *State) salvage(r *Recovery) (out Salvage, err error) {
 			d.Gaps = old.Gaps
 		}
 		n.disks.set(d.ID, &d)
-		for _, old := range n.Snapshots(d.ID) { // they may have moved with the disk
+		for _, old := range n.Snapshots(d.ID) { // the snapshots may have moved to an unknown family too
 			if _, held := r.Holdings[placement.Key{Family: old.Family, Node: old.Epoch}]; newFamilies && !held {
 				x := *old
 				x.Loss = n.lossEverywhere(x.Family)
@@ -139,7 +142,8 @@ func (n *State) adopt(family placement.Family, epochs []placement.Epoch, r *Reco
 		f.set(Epoch{ID: id, Parent: parent, Frozen: id != epochs[len(epochs)-1]})
 		parent, d.Epoch, d.Size = id, id, max(d.Size, endOfChunk(r.Holdings[placement.Key{Family: family, Node: id}]))
 	}
-	if from != nil && origin.Family == family && origin.Epoch == from.Epoch { // its later writes must not appear in the new disk
+	// give origin a new epoch, so that its later writes do not appear in the new disk
+	if from != nil && origin.Family == family && origin.Epoch == from.Epoch {
 		moved := *origin
 		f.change(origin.Epoch, func(x *Epoch) { x.Frozen, x.Unnamed = true, true })
 		f.NextEpoch += leapEpoch
@@ -161,9 +165,12 @@ func (n *State) adopt(family placement.Family, epochs []placement.Epoch, r *Reco
 	return d.Name, nil
 }
 
-// likelyOrigin returns the disk from which the unknown epochs of a family most likely descend, with the epoch
-// and size at the branch point. It prefers a disk whose snapshot was in progress, then the oldest disk of the
-// family, then the disk of the newest snapshot. The results are nil if there is none.
+// likelyOrigin guesses the disk from which the unknown epochs of a family descend. The second result holds
+// the epoch and the size of that disk at the branch point. Both results are nil if the family has no disk or
+// snapshot.
+//
+// It prefers a disk of which a snapshot was being taken, then the oldest disk of the family, and then the
+// disk that owns the family's newest snapshot.
 func (n *State) likelyOrigin(family placement.Family) (origin *Disk, from *Snapshot) {
 	rank := func(d *Disk) placement.Epoch {
 		if d.Held {

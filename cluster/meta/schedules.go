@@ -8,22 +8,23 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// Schedule creates snapshots periodically and deletes old ones. The work that is due follows from the
-// existing snapshots, so any leader can continue it.
+// Schedule creates snapshots periodically and deletes old ones. The work that is due can be derived from the
+// existing snapshots, so a new leader can continue it.
 type Schedule struct {
 	Name  string
 	Disks []ID // their snapshots are taken at the same moment
 	Every time.Duration
 	At    time.Duration // time of day of one of the snapshots, from midnight
-	// Zone is the IANA name of the time zone of At and Keep; empty means UTC. The proposer checks the name, because the
-	// nodes may have different time zone databases.
+	// Zone is the IANA name of the time zone in which At and Keep are interpreted; empty means UTC. The name
+	// is validated before the command is proposed, not when it is applied, because the nodes may have
+	// different time zone databases.
 	Zone string
 	Keep Keep
 }
 
-// Keep is the retention policy of a schedule. Last is the number of newest snapshots to keep. Hourly is the
-// number of recent hours whose newest snapshot is kept, not counting hours without a snapshot. Days, weeks
-// and months work in the same way.
+// Keep is the retention policy of a schedule. Last is the number of newest snapshots to keep. If Hourly is n,
+// the newest snapshot of each of the last n hours is kept too; hours without a snapshot are not counted.
+// Daily, Weekly and Monthly work in the same way.
 type Keep struct{ Last, Hourly, Daily, Weekly, Monthly int }
 
 const (
@@ -47,8 +48,8 @@ func (s *State) AllSchedules() []*Schedule {
 	return all
 }
 
-// ScheduleSubject returns a unique name for a schedule. The schedules of replications share one name, so
-// their first disk is appended: "replicate/data".
+// ScheduleSubject returns a unique name for a schedule. The schedules of all replications have the same Name,
+// so for them it appends the name of the first disk, as in "replicate/data".
 func (s *State) ScheduleSubject(x *Schedule) string {
 	if x.Name == ReplicationSchedule {
 		return x.Name + "/" + s.disks.get(x.Disks[0]).Name
@@ -153,8 +154,9 @@ func (s *State) Scheduled(disk ID, name string) []*Snapshot {
 	return all
 }
 
-// LastScheduled returns the latest time at which all disks of a schedule had received a snapshot from it, or
-// the zero Time if some disk has none.
+// LastScheduled returns when a schedule last ran for all its disks. It takes the newest scheduled snapshot of
+// each disk, and returns the earliest of their times. The result is the zero Time if some disk has no such
+// snapshot.
 func (s *State) LastScheduled(x *Schedule) (last time.Time) {
 	for i, id := range x.Disks {
 		made := s.Scheduled(id, x.Name)

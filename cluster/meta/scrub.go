@@ -36,7 +36,7 @@ type LinkScrub struct {
 	Bytes uint64    // bytes read
 	// These count blocks. Findings lists the first blocks that were not repaired.
 	Repaired, Lost, Differing, Unrepaired uint64
-	Awaited                               uint64 // the part of Lost of which a brick out of service may have a good copy
+	Awaited                               uint64 // number of the Lost blocks that may have a good copy on a brick that is out of service
 	Partial                               bool   // a copy or a place was unavailable
 	Findings                              []Finding
 }
@@ -68,8 +68,10 @@ func (s *State) Scrubbed(id placement.LinkID) LinkScrub {
 	return LinkScrub{}
 }
 
-// ScrubDue reports whether a link should be scrubbed, because a scrub was requested or its interval has
-// passed. A last scrub that a wrong clock has dated far in the future does not postpone the next one.
+// ScrubDue reports whether a link should be scrubbed. That is the case if a scrub was requested, if the
+// interval has passed, or if the last scrub should be repeated because the copies that it could not read are
+// back or were given up. If a wrong clock has dated the last scrub far in the future, the next one is not
+// postponed.
 func (s *State) ScrubDue(id placement.LinkID, now time.Time) bool {
 	x, last := s.Scrub(), s.Scrubbed(id)
 	again := last.Partial && !s.ScrubLeavesOut(id) // the copies that the last scrub skipped are available
@@ -132,8 +134,9 @@ func (n *State) setScrub(c *metapb.SetScrub) error {
 	return nil
 }
 
-// scrubbed replaces the result of a link's last scrub. A bad drive affects hundreds of links, so the events
-// contain no numbers and are not repeated.
+// scrubbed replaces the result of a link's last scrub. Its events contain no numbers, so that the reports of
+// different links have the same text and are logged only once. Otherwise one bad drive would cause hundreds
+// of events.
 func (n *State) scrubbed(c *metapb.Scrubbed) error {
 	l, err := n.linkForChange(c.Gmap, c.Position)
 	if err != nil {

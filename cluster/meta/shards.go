@@ -10,9 +10,9 @@ import (
 
 // ShardPlace is the location of one shard of every stripe of a link.
 type ShardPlace struct {
-	// At is the brick that holds the shards. It is zero only if its node was removed or given up, and then
-	// Lacks is set. To, if not zero, is the brick that is receiving the shards. It replaces At once it has
-	// them all.
+	// At is the brick that holds the shards. It is zero only if its node was removed or its data was given
+	// up, and then Lacks is set. To, if not zero, is the brick to which the shards are moving. When that
+	// brick has all shards, it becomes At.
 	At, To placement.Brick
 	Lacks  bool // At is known to lack some shards
 }
@@ -22,8 +22,9 @@ type ShardPlace struct {
 //
 // Invariant: no node is in two places, as At or as To.
 type Shards struct {
-	// Ver starts at 1. It rises with every change that the link's head did not report itself, and whenever
-	// the node of a place starts or opens its brick. The head then checks the places.
+	// Ver starts at 1, and each new value makes the link's head check the places. It rises with every change
+	// of the places, except for changes that the head has reported itself. It also rises when the node of a
+	// place starts or opens its brick.
 	Ver    uint64
 	Places []ShardPlace
 }
@@ -57,7 +58,8 @@ func (s *State) placesAt(is func(placement.Brick) bool) (links []placement.LinkI
 	return links
 }
 
-// PartsOf returns the sorted links of which a node has a copy or shards. A node without any holds no data.
+// PartsOf returns the sorted links of which a node has a copy or shards. If the result is empty, the node
+// holds no data.
 func (s *State) PartsOf(id placement.NodeID) []placement.LinkID {
 	return unionOf(s.LinksOf(id), s.PlacesOf(id))
 }
@@ -73,13 +75,13 @@ func unionOf(a, b []placement.LinkID) []placement.LinkID {
 	return slices.Compact(all)
 }
 
-// spare returns how many more places a link could lose if all its nodes were up. If that is negative, some of
-// its sealed data may be lost.
+// spare returns how many more places a link could lose without losing sealed data, assuming that all its
+// nodes are up. If the result is negative, some sealed data may already be lost.
 func (s *State) spare(id placement.LinkID) int {
 	return s.spareOf(id, func(placement.Brick) bool { return true })
 }
 
-// spareOf is like spare, but treats the bricks for which counts is false as lost.
+// spareOf is like spare, but also treats a place as lost if the given function returns false for its brick.
 func (s *State) spareOf(id placement.LinkID, counts func(placement.Brick) bool) int {
 	_, m := s.gmaps[id.GMap].Scheme.Shards()
 	for _, p := range s.shards.get(id).Places {
@@ -90,8 +92,8 @@ func (s *State) spareOf(id placement.LinkID, counts func(placement.Brick) bool) 
 	return m
 }
 
-// SealedSurvives reports whether the bricks for which left is true have enough complete places for a link's
-// sealed data.
+// SealedSurvives reports whether a link's sealed data would stay readable if only some bricks were left. The
+// given function selects those bricks.
 func (s *State) SealedSurvives(id placement.LinkID, left func(placement.Brick) bool) bool {
 	return s.shards.get(id) == nil || s.spareOf(id, left) >= 0
 }

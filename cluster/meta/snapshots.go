@@ -19,9 +19,9 @@ import (
 //	barriers  all writes that were admitted earlier are committed on every member in sync
 //	Cut       each disk gets a new epoch, and the waiting writes go there
 //
-// If one write was sent after another was acknowledged, the snapshots therefore contain the later write only
-// if they contain the earlier one, whichever disks and nodes the writes went to. Clones and rollbacks also
-// create epochs; see docs/internals/protocol.md, Cuts.
+// The snapshots therefore preserve the order of writes. Suppose that a host sends write B after write A was
+// acknowledged. If the snapshots contain B, they also contain A, whichever disks and nodes the writes went
+// to. Clones and rollbacks also create epochs; see Cuts in docs/internals/protocol.md.
 
 // Snapshot is a disk as it was at one moment.
 type Snapshot struct {
@@ -127,7 +127,7 @@ func (s *State) Snapshot(disk ID, name string) *Snapshot {
 	return s.snapshots.get(snapshotKey{disk, name})
 }
 
-// SnapshotsSince is DisksSince for snapshots.
+// SnapshotsSince is like DisksSince, but reports changed snapshots.
 func (s *State) SnapshotsSince(old *State, f func(then, now *Snapshot)) {
 	changes(&old.snapshots.table, &s.snapshots.table, f)
 }
@@ -226,8 +226,9 @@ func (n *State) releaseHold(c *metapb.ReleaseHold) error {
 	return err
 }
 
-// cut takes the snapshots of a hold, and ends the hold. The barriers must be complete: under the link
-// versions that the command names, every member in sync has committed all writes that it had admitted.
+// cut takes the snapshots of the disks in a hold, and ends the hold. The proposer must have completed the
+// barriers, so that every member in sync has committed all writes that it had admitted. The command names the
+// link versions under which the barriers were completed, and is refused if they have changed.
 func (n *State) cut(c *metapb.Cut) error {
 	id, err := idOf(c.Cut, "cut id")
 	if err != nil {
@@ -271,7 +272,8 @@ func (n *State) cut(c *metapb.Cut) error {
 // flood the log.
 const ScheduleLabel = "schedule="
 
-// IsAutomatic reports whether a label is that of a schedule or a copy, which delete their snapshots.
+// IsAutomatic reports whether a label marks a snapshot that petal deletes automatically, because it belongs
+// to a schedule or a copy.
 func IsAutomatic(label string) bool {
 	return strings.HasPrefix(label, ScheduleLabel) || strings.HasPrefix(label, copyLabel) || strings.HasPrefix(label, sourceKey)
 }
@@ -280,7 +282,7 @@ func isNext(c *metapb.CutDisk) bool { return c.Replica == metapb.ReplicaRule_NEX
 
 // reportCut adds one event for a cut, however many disks it has.
 func (n *State) reportCut(disks []*Disk, c *metapb.Cut) {
-	if len(disks) == 0 || n.isQuiet(disks[0].Name) { // all were deleted in the meantime, or IsPart applies
+	if len(disks) == 0 || n.isQuiet(disks[0].Name) { // the disks were deleted in the meantime, or are temporary (see IsPart)
 		return
 	}
 	first := c.Disks[0]
@@ -296,8 +298,8 @@ func (n *State) reportCut(disks []*Disk, c *metapb.Cut) {
 	}
 }
 
-// CheckCut checks whether a cut can save the data of d under the name snapshot, and roll d back to the
-// snapshot backTo. Either name may be empty.
+// CheckCut returns an error unless a cut of disk d is allowed. The cut would create a snapshot with the given
+// name, and roll d back to the snapshot backTo. Either name may be empty, to leave out that step.
 func (n *State) CheckCut(d *Disk, snapshot, backTo string) error {
 	if backTo != "" {
 		switch back := n.Snapshot(d.ID, backTo); {
@@ -529,8 +531,9 @@ func (s *State) decodeSnapshots(p *metapb.State) error {
 	return nil
 }
 
-// renameSnapshot changes the name of a snapshot. Clones and replications do not use the name, so they are not
-// affected. Disk copies and references do, so a snapshot that they need cannot be renamed.
+// renameSnapshot changes the name of a snapshot. Clones and replications do not refer to a snapshot by name,
+// so they are not affected. Disk copies and references do use the name, so a snapshot that they need cannot
+// be renamed.
 func (n *State) renameSnapshot(c *metapb.RenameSnapshot) error {
 	d, old, err := n.namedSnapshot(c.Disk, c.Name)
 	if err != nil {

@@ -105,7 +105,7 @@ type Disk struct {
 	Held       bool            // new writes wait for a cut; see Hold
 	ReadsHeld  bool            // reads wait too
 	VVer       uint64          // the disk's version; incremented by every change that operations in flight must notice
-	Revoked    uint64          // VVer at the last revocation of access (reservation, reset); older operations are not resent
+	Revoked    uint64          // VVer when a reservation or a reset last revoked access; older operations are not resent
 	Resets     uint64          // number of resets of the logical unit
 	Created    time.Time
 	Replica    bool          // follows a disk in another cluster; only replication changes it, and it is in no target
@@ -115,7 +115,7 @@ type Disk struct {
 	ByMap      bool // offloaded copies from and to it may use references
 	Loss
 
-	HardResets uint64 // number of Resets that were of a whole target
+	HardResets uint64 // how many of the Resets were resets of a whole target
 }
 
 // LUN maps a number of a target to a disk.
@@ -260,13 +260,14 @@ func compareExports(a, b Export) int {
 	return cmp.Or(strings.Compare(a.Target, b.Target), cmp.Compare(a.LUN, b.LUN))
 }
 
-// DisksSince calls f for each disk that has changed since another state, in no particular order. The argument
-// then is nil for a new disk, and the argument now is nil for a deleted one.
+// DisksSince calls f for each disk that differs between old and s, in no particular order. f receives the old
+// and the new version of the disk. The old version is nil for a new disk, and the new version is nil for a
+// deleted one.
 func (s *State) DisksSince(old *State, f func(then, now *Disk)) {
 	changes(&old.disks.table, &s.disks.table, f)
 }
 
-// TargetsSince is DisksSince for targets.
+// TargetsSince is like DisksSince, but reports changed targets.
 func (s *State) TargetsSince(old *State, f func(then, now *Target)) {
 	changes(&old.targets, &s.targets, f)
 }
@@ -280,8 +281,9 @@ func (n *State) setFamily(f *Family) {
 	}
 }
 
-// DroppedSince calls f, in order, for each family that has changed since another state and is dropped or has
-// a dropped epoch. Its cost does not depend on the other families.
+// DroppedSince calls f for each family that differs between old and s and has space to free, because the
+// family or one of its epochs is dropped. The calls are in the order of the families' numbers. The cost does
+// not depend on the number of other families.
 func (s *State) DroppedSince(old *State, f func(*Family)) {
 	s.dropped.since(&old.dropped, func(_ placement.Family, then, now *Family) {
 		if then != now && now != nil {
@@ -290,7 +292,7 @@ func (s *State) DroppedSince(old *State, f func(*Family)) {
 	})
 }
 
-// FamiliesSince is DisksSince for families.
+// FamiliesSince is like DisksSince, but reports changed families.
 func (s *State) FamiliesSince(old *State, f func(then, now *Family)) {
 	changes(&old.families, &s.families, f)
 }

@@ -5,9 +5,9 @@ import (
 	"iter"
 )
 
-// table is a persistent sorted map: copying it is free, and all versions share their common parts. That
-// matters because a State is copied for every command, and may have tens of thousands of disks. The zero
-// table is empty. Versions may be read concurrently.
+// table is a copy-on-write sorted map. Copying a table costs nothing, because all versions share their common
+// parts. That matters because a State is copied for every command, and may have tens of thousands of disks.
+// The zero table is empty. Versions may be read concurrently.
 //
 // It is a treap: a search tree by key, and a heap by the hash of the key. Its shape therefore depends only on
 // its keys, and two versions can be compared by visiting only the subtrees that they do not share.
@@ -55,7 +55,7 @@ func (t *table[K, V, O]) find(k K) (v V, ok bool) {
 	return v, false
 }
 
-// set affects only this version of the table, as does remove.
+// set stores v under the key k. Like remove, it does not affect other copies of the table.
 func (t *table[K, V, O]) set(k K, v V) {
 	if _, had := t.find(k); !had {
 		t.size++
@@ -63,7 +63,8 @@ func (t *table[K, V, O]) set(k K, v V) {
 	t.root = t.insert(t.root, &treeNode[K, V]{key: k, value: v, rank: maphash.Comparable(rankSeed, k)})
 }
 
-// include adds k to a set or removes it. It leaves the set untouched if k is already in or out.
+// include adds k to a set if the last argument is true, and removes k otherwise. If that would change
+// nothing, the set's tree is not copied.
 func include[K comparable, O order[K]](set *table[K, struct{}, O], k K, in bool) {
 	if !in {
 		set.remove(k)
@@ -182,8 +183,9 @@ func (t *table[K, V, O]) values() []V {
 	return out
 }
 
-// since calls f, in key order, with the old and new value of each key that has changed since another version.
-// A missing key has the zero value. f may also be called for a few unchanged keys per changed one.
+// since calls f, in key order, with the old and the new value of each key that differs between old and t. If
+// the key is missing from one version, that value is zero. For each changed key, f may also be called with a
+// few unchanged keys.
 func (t *table[K, V, O]) since(old *table[K, V, O], f func(k K, then, now V)) {
 	t.differ(old.root, t.root, f)
 }

@@ -103,7 +103,8 @@ func (n *State) maskLUN(c *metapb.MaskLun) error {
 	return nil
 }
 
-// checkSameMask refuses to repeat the mapping of a LUN with a different mask.
+// checkSameMask handles a request to map a disk to a LUN that it already has. It returns an error if the
+// request gives a different mask.
 func (t *Target) checkSameMask(l LUN, mask []string) error {
 	if len(mask) == 0 || slices.Equal(l.Mask, mask) {
 		return nil

@@ -7,15 +7,16 @@ import (
 	"petal/cluster/times"
 )
 
-// The time scale changes in steps, between which the raft leader waits (cluster/consensus/scale.go):
+// The time scale changes in three steps, and the raft leader waits between them (cluster/consensus/scale.go).
+// The table shows the fields of times.Scales after each command:
 //
 //	                   Current  Next  Former
 //	                   old
 //	SetTimeScale       old      new           the nodes prepare for the new scale
-//	AdvanceTimeScale   new            old     they use it; older leases and commands run out
+//	AdvanceTimeScale   new            old     they use the new scale; older leases and commands expire
 //	AdvanceTimeScale   new
 //
-// docs/internals/protocol.md explains why that is safe.
+// docs/internals/protocol.md explains why these steps are safe.
 
 // scaleChange is the progress of a change of the time scale.
 type scaleChange struct {
@@ -23,7 +24,8 @@ type scaleChange struct {
 	step         uint64 // counts the commands that have changed the scales
 }
 
-// TimeScales returns the time scales that the nodes may be using, and a number that changes whenever they do.
+// TimeScales returns the time scales that the nodes may be using. The second result changes whenever the
+// scales change.
 func TimeScales(s *State) (scales times.Scales, step uint64) {
 	return times.Scales{Current: times.Permille(s.times), Next: s.scale.next, Former: s.scale.former}, s.scale.step
 }

@@ -13,10 +13,12 @@ import (
 	"petal/placement"
 )
 
-// A removed node keeps its drive, which holds the key to the cluster's secrets, including the key of the
-// certificate authority. With that it could impersonate any node. Each node is therefore identified by its
-// public key, whose private key never leaves the node, and each removal is followed by a new authority and a
-// new cluster key:
+// A node that was removed from the cluster keeps its system drive. That drive holds the cluster key, which
+// decrypts all stored secrets, including the key of the certificate authority. With the authority's key, the
+// removed node could impersonate any other node.
+//
+// Two measures prevent that. Each node is identified by a key pair whose private key never leaves the node.
+// And after each removal, the cluster gets a new authority and a new cluster key:
 //
 //	removed --> AuthorityDue --> leader proposes SetCA{Replaces}
 //	                             new authority, encrypted with the new key
@@ -25,17 +27,18 @@ import (
 //
 // Members that are down find their wrapped key in the state when they return.
 //
-// Access tokens contain the fingerprint of an authority, which therefore stays in use for remote administration until
-// an administrator revokes all tokens. That authority signs no certificate that nodes accept from each other.
+// An access token contains the fingerprint of the authority under which it was created. The old authority
+// therefore stays in use for remote administration until an administrator revokes all tokens. Nodes do not
+// accept its certificates from each other.
 
 // trust holds the keys that identify nodes, and records which nodes know the cluster key.
 type trust struct {
 	keys   map[placement.NodeID]nodeKey // replaced, not modified
-	knew   []placement.NodeID           // the members when the current cluster key was created, and those replaced since
-	next   placement.NodeID             // State.nextNode at that time; 0 for the first key
+	knew   []placement.NodeID           // the nodes that were members when the cluster key was created, and the nodes replaced since then
+	next   placement.NodeID             // State.nextNode when the cluster key was created; 0 for the first key
 	former []byte                       // all earlier keys, encrypted with the current one
 
-	accessCert, accessKey []byte // the authority for access tokens, unless that is the cluster's; the key is encrypted
+	accessCert, accessKey []byte // the authority for access tokens, with its encrypted key; empty if it is the cluster's authority
 }
 
 type nodeKey struct{ public, wrapped []byte }
@@ -68,9 +71,9 @@ func (s *State) PublicKey(id placement.NodeID) []byte {
 	return s.trust.keys[id].public
 }
 
-// Keys returns the cluster key, encrypted for one member (wrapped), and the former keys, encrypted with the
-// cluster key (Cipher, owner "keys"). wrapped is nil if the member received the current key when it joined,
-// or if the key was never replaced.
+// Keys returns two encrypted values. wrapped is the cluster key, encrypted for the member id. It is nil if
+// the member received the current key when it joined, or if the key was never replaced. former holds all
+// earlier cluster keys; decrypt it with the current key's Cipher and the owner "keys".
 func (s *State) Keys(id placement.NodeID) (wrapped, former []byte) {
 	return s.trust.keys[id].wrapped, s.trust.former
 }

@@ -72,8 +72,8 @@ func CheckSize(size uint64, blockSize int) error {
 	return nil
 }
 
-// exactSize formats a size in the largest unit that needs no rounding: "2.5GiB". A refusal must not round as
-// phrase.Size does, because the size may be wrong by a single byte.
+// exactSize formats a size in the largest unit that needs no rounding, such as "2.5GiB". Error messages use
+// it instead of phrase.Size, which rounds, because a size may be refused for being a single byte off.
 func exactSize(bytes uint64) string {
 	for i, unit := range []string{"EiB", "PiB", "TiB", "GiB", "MiB", "KiB"} {
 		one := uint64(1) << (60 - 10*i)

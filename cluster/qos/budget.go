@@ -9,20 +9,22 @@ type Limits struct {
 	Burst     time.Duration // unused budget accumulates for up to this long
 }
 
-// Cost expresses a command as time: Cost[0] is 1 s divided by the limit on commands, and Cost[1] is the
-// command's bytes divided by the limit on bandwidth.
+// Cost expresses the share of each limit that a command uses, as a time. Cost[0] is 1 s divided by the limit
+// on commands, and Cost[1] is the command's bytes divided by the limit on bandwidth.
 type Cost [2]time.Duration
 
 const (
-	// HoldMax is the longest that a limit delays an answer, because hosts consider a command lost after 30 s.
-	// A host can exceed the limit by keeping more in flight than the limit allows in this time.
+	// HoldMax is the longest time for which a limit delays an answer. It must be well below the 30 s after
+	// which hosts consider a command lost. As a result, a host can exceed its limit by keeping more commands
+	// in flight than the limit allows within HoldMax.
 	HoldMax = 10 * time.Second
 
 	// quantum is the amount of budget that a node keeps locally. Less would need more messages, and more
 	// would release answers in larger bursts.
 	quantum = 25 * time.Millisecond
 
-	// burstMin keeps message and timer latency from reducing the effective budget.
+	// burstMin is the least burst that any disk has. Without it, budget would go unused during the latency of
+	// messages and timers, and the disk would not reach its limits.
 	burstMin = 4 * quantum
 )
 
@@ -64,8 +66,8 @@ func (p *Pacer) wanted() (amount Cost, ok bool) {
 	return amount, true
 }
 
-// ask requests an amount for the allowance. The grant is discarded if the limits are no longer those in
-// under.
+// ask requests an amount for the allowance. The second argument is the limits at the time of the request; if
+// they have changed by the time of the grant, the grant is discarded.
 func (p *Pacer) ask(amount Cost, under *Limits) {
 	granted := func() {
 		p.mu.Lock()

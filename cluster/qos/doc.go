@@ -1,17 +1,21 @@
-// Package qos enforces the I/O limits of disks, and shares a saturated node fairly between its disks. Both
-// work by delaying answers, never commands. A host keeps a bounded number of commands in flight, so late
-// answers slow it down, while every command takes effect at the same point and in the same order as without
-// limits. A write that was delayed before it started could take effect after its host had abandoned the path
-// and rewritten the block through another node (R13 of docs/internals/protocol.md).
+// Package qos enforces the I/O limits of disks, and shares a saturated node fairly between its disks.
+//
+// It does both by delaying the answers to commands, never the commands themselves. A host keeps a bounded
+// number of commands in flight, so late answers slow it down. Yet every command takes effect at the same
+// moment and in the same order as without limits. Delaying a command would be unsafe: the host could abandon
+// the path and rewrite the block through another node, and the delayed write would then overwrite the newer
+// data (R13 in docs/internals/protocol.md).
 //
 //	host ---- command ----> Begin ... disk ... End
 //	     <--- answer ------ Hold: as soon as the disk has both allowance and room
 //
-// Allowance. One node keeps a disk's budget (Take). Each node draws small amounts from it, one at a time and
-// slightly ahead of need. Competing nodes thus get equal shares, and a single node gets the whole budget.
+// Allowance is the part of a disk's budget that a node may spend. One node keeps the whole budget (see
+// Pacer.Take). Each node draws small amounts from it, one at a time and slightly before it needs them.
+// Competing nodes thus get equal shares, and a single node gets the whole budget.
 //
-// Room. A node is saturated when its disks together have nodeLoad in flight. A disk with more than an equal
-// share of that load gets its answers only as its other commands complete.
+// Room is the additional load that a disk may put on a node. A node is saturated when the commands in flight
+// of all its disks add up to nodeLoad. A disk with more than an equal share of that load then gets each
+// answer only when another of its commands completes.
 //
 // The package has no goroutines, uses only the clock that it is given, and does not use the network.
 package qos

@@ -16,7 +16,7 @@ const (
 	nodeLoad  = 64 // load that saturates a node; beyond it, latency rises but throughput does not
 	shareMin  = 8  // load that a disk may always have, however many disks are busy
 
-	shareHoldMax = time.Second      // longest delay of an answer for fair sharing, because the other commands may be stalled
+	shareHoldMax = time.Second      // longest delay of an answer for fair sharing; needed because the disk's other commands may be stalled
 	shareTick    = time.Millisecond // interval at which such answers are rechecked
 )
 
@@ -32,7 +32,7 @@ type Node struct {
 func NewNode(clock times.Clock) *Node { return &Node{clock: clock} }
 
 // Pacer decides when one node sends the answers for one disk. It is safe for concurrent use, and no method
-// blocks. It takes no lock for a disk without limits on a node that is not saturated.
+// blocks. If the disk has no limits and the node is not saturated, the Pacer takes no lock.
 type Pacer struct {
 	node    *Node
 	budget  func(Cost, func(wait time.Duration))
@@ -46,8 +46,10 @@ type Pacer struct {
 	allowance Cost          // budget that this node may still spend; negative after a large command
 	asking    bool          // a request for more allowance is pending
 	wakeAt    time.Duration // when a timer next checks held; 0 if no timer is set
-	paidAt    Cost          // on the node that keeps the budget: for each limit, the time by which all withdrawals are paid off
-	waited    time.Duration
+	// paidAt is used on the node that keeps the budget. For each limit, it holds the time by which the limit
+	// will have made up for all amounts that were withdrawn.
+	paidAt Cost
+	waited time.Duration
 }
 
 type heldAnswer struct {
@@ -100,9 +102,9 @@ func (p *Pacer) End(bytes int) {
 	}
 }
 
-// Hold charges a successful command to the limits, and calls answer when the host may receive the result:
-// immediately, or from any goroutine within HoldMax. An aborted command's answer is not delayed. A caller
-// that sets aborted must then call Aborted.
+// Hold charges a successful command to the limits, and calls answer when the host may receive the result. The
+// call comes either immediately, or from any goroutine within HoldMax. The answer is not delayed if aborted
+// is set. A caller that sets aborted later must then call Aborted.
 func (p *Pacer) Hold(bytes int, aborted *atomic.Bool, answer func()) {
 	room := p.room()
 	if room > 0 && p.limits.Load() == nil && p.waiting.Load() == 0 {
@@ -120,7 +122,8 @@ func (p *Pacer) Hold(bytes int, aborted *atomic.Bool, answer func()) {
 	}
 	p.held = append(p.held, heldAnswer{bytes, p.node.clock.Now(), aborted, answer})
 	p.waiting.Add(1)
-	// Hosts answer earlier results with new commands, which have not arrived yet. Leave room for those.
+	// Release only a few answers. Hosts react to earlier answers with new commands, which have not arrived
+	// yet and will need room too.
 	p.release(min(room, 2*loadOf(bytes)))
 }
 
@@ -152,7 +155,9 @@ func (p *Pacer) Stats() (held int, waited time.Duration) {
 func (p *Pacer) room() int64 {
 	own := p.load.Load()
 	others := p.node.load.Load() - own
-	if others <= 0 { // no other disk is busy, so there is no limit; grow in steps, as another host may just be between commands
+	// No other disk is busy, so there is no limit. Still let the load grow only in steps, because another
+	// disk may merely be between two commands.
+	if others <= 0 {
 		return max(nodeLoad-own, 2)
 	}
 	return max(nodeLoad-others, nodeLoad/max(p.node.busy.Load(), 2), shareMin) - own

@@ -1,10 +1,10 @@
-// Package query lets a node ask other nodes for what the cluster state does not record, such as their
-// sessions, their free space or their clocks.
+// Package query lets a node ask other nodes for information that the cluster state does not record, such as
+// their sessions, their free space or their clocks.
 //
 // Each question is declared once, in questions.go, with its code, the feature that a node needs to answer it,
 // its timeout and its encodings. A node answers it with Handle, and asks it with AskAll, AskEach or AskOne.
-// Asking needs neither a lease nor a majority. Questions are repeated until they are answered, so a
-// handler may see one several times.
+// Asking needs neither a lease nor a majority. Questions are repeated until they are answered, so a handler
+// may see one several times.
 //
 // To add a question, declare it with an unused code and a meta.Feature of the current release, register its
 // handler in Node.openQueries, and add a line to TestEncodings. Existing encodings must not change, because
@@ -32,8 +32,9 @@ type Question[Q, A any] struct {
 	code    uint8
 	feature meta.Feature // nodes without it are not asked
 	timeout func(times.Times) time.Duration
-	// inContact selects the nodes that AskAll and AskEach ask: if set, all nodes that this node is in contact
-	// with, including witnesses; otherwise the nodes that may have sessions.
+	// inContact selects the nodes that AskAll and AskEach ask. If it is true, they ask all nodes with which
+	// this node is in contact, including witnesses. Otherwise they ask the nodes that may have iSCSI
+	// sessions.
 	inContact bool
 	argument  codec[Q]
 	answer    codec[A]
@@ -70,21 +71,20 @@ func (q *Question[Q, A]) Handle(s *Service, handle func(Q, Reply[A])) {
 	})
 }
 
-// Answer is Handle for a question whose answer is always known immediately.
+// Answer is like Handle, for a question whose answer is always known immediately.
 func (q *Question[Q, A]) Answer(s *Service, answer func(Q) A) {
 	q.Handle(s, func(argument Q, r Reply[A]) { r.Send(answer(argument)) })
 }
 
-// AskEach asks the other nodes and does not wait. The callback each is called once for every node that
+// AskEach asks the other nodes and does not wait. The first callback is called once for every node that
 // answers, and must neither block nor call the Service. done is called last, with the nodes that had not
-// answered when the question timed out, in ascending order. After ctx has ended, no node is reported as
-// silent.
+// answered when the question timed out, in ascending order. If ctx ends first, that list is empty.
 func (q *Question[Q, A]) AskEach(ctx context.Context, s *Service, argument Q, each func(placement.NodeID, A), done func(silent []placement.NodeID)) {
 	repeated := false
 	q.start(ctx, s, argument, each, done, func() (ids []placement.NodeID) {
 		for _, node := range s.cfg.State().Nodes() {
-			// A node without a lease has no sessions. It is asked once anyway, because it may
-			// have come back before the cluster state records it.
+			// A node that is down has no sessions. It is asked once anyway, because it may have come back
+			// before the cluster state has recorded that.
 			ask := node.Kind != meta.Witness && (node.Down.IsZero() || !repeated)
 			if q.inContact {
 				ask = node.Down.IsZero() && !s.cfg.Silent(node.ID)
@@ -115,7 +115,7 @@ func (q *Question[Q, A]) AskAll(ctx context.Context, s *Service, argument Q) map
 	return maps.Clone(answers)
 }
 
-// AskOne is AskOneAsync, but waits for the answer.
+// AskOne is like AskOneAsync, but waits for the answer.
 func (q *Question[Q, A]) AskOne(ctx context.Context, s *Service, to placement.NodeID, argument Q) (A, error) {
 	return job.Wait(ctx, func(done func(A, error)) { q.AskOneAsync(ctx, s, to, argument, done) })
 }

@@ -50,8 +50,8 @@ func New(cfg Config) *Service {
 	return &Service{cfg: cfg, handlers: map[route]func(placement.NodeID, *wire.Message){}}
 }
 
-// Request is one message to several nodes. It is sent again every half Times.Renewal to the nodes that
-// have not answered, until all have or it times out. Most callers use a Question instead.
+// Request is one message to several nodes. The Service resends it at intervals of Times.Renewal/2 to the
+// nodes that have not answered, until all have answered or it times out. Most callers use a Question instead.
 type Request struct {
 	Message wire.Message // Start sets Index to the number of the request
 	Timeout time.Duration

@@ -10,10 +10,10 @@ import (
 // Real is the machine's clock.
 //
 // A lease must expire even while the machine is suspended, so Real follows CLOCK_BOOTTIME. Reading that clock
-// costs a system call, whereas time.Now reads CLOCK_MONOTONIC and CLOCK_REALTIME without one. BOOTTIME and
-// MONOTONIC differ by a constant between suspensions, and a suspension makes REALTIME jump ahead of
-// MONOTONIC. Real therefore rereads the constant only after such a jump, which also occurs when the clock is
-// set.
+// costs a system call, whereas time.Now reads CLOCK_MONOTONIC and CLOCK_REALTIME without one. Real therefore
+// reads MONOTONIC and adds its offset from BOOTTIME, which changes only during a suspension. A suspension
+// also makes REALTIME jump ahead of MONOTONIC, so Real measures the offset again whenever it sees such a
+// jump. Setting the clock causes a jump too, which is harmless.
 type Real struct{}
 
 var _ Clock = Real{}
@@ -21,8 +21,9 @@ var _ Clock = Real{}
 // leapMax is the largest jump of REALTIME against MONOTONIC that is ignored.
 const leapMax = time.Millisecond
 
-// ahead is a measurement of the clocks. boot is BOOTTIME minus the time since base, and never decreases. skew
-// is how far REALTIME had diverged from MONOTONIC at the time of the measurement.
+// ahead is a measurement of the offsets between the clocks. The field boot is BOOTTIME minus the monotonic
+// time since base, and never decreases. The field skew is how far REALTIME had diverged from MONOTONIC at the
+// time of the measurement.
 type ahead struct{ boot, skew time.Duration }
 
 var (
@@ -31,7 +32,7 @@ var (
 )
 
 func init() {
-	mono := time.Since(base) // read first: see renew
+	mono := time.Since(base) // read before BOOTTIME, for the reason given at renew
 	offset.Store(&ahead{boot: bootTime() - mono})
 }
 
@@ -47,8 +48,9 @@ func (Real) Now() time.Duration {
 	return mono + o.boot
 }
 
-// renew measures boot again. mono was read earlier, so the time between the two readings counts as
-// suspension: the clock may be ahead by that much from then on, but never behind.
+// renew measures the offset boot again. The caller has read mono before renew reads BOOTTIME, so the time
+// between the two readings is added to the offset. Real may therefore be slightly ahead from then on, but
+// never behind.
 func (o *ahead) renew(mono, skew time.Duration) *ahead {
 	for {
 		n := &ahead{boot: max(o.boot, bootTime()-mono), skew: skew}

@@ -38,9 +38,9 @@ func (t Times) At(p Permille) Times {
 	return t
 }
 
-// HostTimeout returns how long initiators must keep a command whose path is lost before they send it over
-// another path (R13). Until then the command may still take effect: a node may resend it for t.Command, and
-// another node may accept it for t.Admission after that.
+// HostTimeout returns how long an initiator must wait before it resends a command over another path, after
+// losing the first path (R13). Until then the original command may still take effect: a node may resend it
+// for t.Command, and another node may accept it for t.Admission after that.
 func (t Times) HostTimeout() time.Duration { return t.Command + t.Admission }
 
 // Scales holds the time scale of a cluster, and the other scales that its nodes may use during a change.
@@ -57,8 +57,10 @@ func (s Scales) Changing() bool { return s.Next != 0 || s.Former != 0 }
 // Longest returns the largest of the scales.
 func (s Scales) Longest() Permille { return max(s.Current, s.Next, s.Former) }
 
-// Under returns the intervals that a node uses if t is its configuration and s holds the cluster's scales. The guard
-// covers the leases of the former scale, and periodic messages are frequent enough for the timeouts of every scale.
+// Under returns the intervals that a node uses if t is its configuration and s holds the cluster's scales.
+// During a change of the scale, two kinds of intervals differ from those of the current scale. Guard is long
+// enough for leases that were granted under the former scale. Periodic messages are sent often enough for the
+// timeouts of all the scales.
 func (t Times) Under(s Scales) Times {
 	out, fastest := t.At(s.Current), t.At(min(s.Current, cmp.Or(s.Next, s.Current), cmp.Or(s.Former, s.Current)))
 	out.Guard = t.At(max(s.Current, s.Former)).Guard
@@ -97,7 +99,7 @@ type Follower struct {
 type followed struct {
 	scales           Scales
 	current, longest Times
-	sentAfter        time.Duration // operations sent before this time were too old when the scale last changed
+	sentAfter        time.Duration // operations sent before this time were already too old when the scale last changed
 }
 
 // NewFollower returns a Follower that provides the configured intervals until Follow is called.

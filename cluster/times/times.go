@@ -28,14 +28,16 @@ type Timer interface {
 type Times struct {
 	Lease     time.Duration // validity of a lease, from the time its request was sent
 	Renewal   time.Duration // interval between lease requests
-	Guard     time.Duration // time after a grant at which the leader considers the lease expired
+	Guard     time.Duration // time after which the leader considers a lease that it has granted to be expired
 	Collect   time.Duration // how long the leader gathers requests for one quorum round
 	Tick      time.Duration // interval of raft's ticks
 	Heartbeat time.Duration // interval of raft's heartbeats
 	Election  time.Duration // raft's minimum election timeout; the maximum is twice this
-	Admission time.Duration // a head rejects messages older than this (R13), and admits no command if its lease ends sooner than this
+	// Admission is the age above which a head rejects a message (R13). A head also admits no command if less
+	// than this time is left of its lease.
+	Admission time.Duration
 	Command   time.Duration // a coordinator does not resend commands older than this (R13)
-	Complain  time.Duration // a member reports another member that it has been unable to replicate to for this long
+	Complain  time.Duration // a member complains about another member if it cannot replicate to it for this long
 	Barrier   time.Duration // timeout of a barrier
 	Replace   time.Duration // a voter that is down for this long is replaced
 }
