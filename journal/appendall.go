@@ -10,9 +10,9 @@ import (
 // leaves room for a 1 MiB write that is not aligned to 64 KiB.
 const MaxAppendAll = 272
 
-// Fits reports whether AppendAll accepts these records. There may be at most 4,096 records with at most
-// MaxAppendAll data blocks in total. Their Head bytes must fit in one group, and the group must fit in a
-// segment.
+// Fits reports whether AppendAll accepts these records. They must fit in one group: there may be at most
+// 4,096 records, with at most MaxAppendAll data blocks in total, and their Head bytes must not exceed the
+// header limit of a group. The group must also fit in a segment.
 func (j *Journal) Fits(rs []*Record) bool {
 	bytes, blocks := record.HeaderSize, 0
 	for _, r := range rs {

@@ -8,8 +8,8 @@ import (
 	"petal/journal/vfs"
 )
 
-// committer is the private state of the goroutine that calls commitOne. That goroutine is run, or the caller
-// of Commit if the journal is Manual.
+// committer is the private state of the goroutine that calls commitOne. Normally that is the goroutine
+// Journal.run. With Options.Manual it is the caller of Commit.
 type committer struct {
 	head, tail *Record  // taken from the queue, in order
 	active     *segment // receives the groups; nil before the first segment
@@ -19,8 +19,8 @@ type committer struct {
 }
 
 // groupBlocks limits the data in one group, so that the first record of a full queue does not wait for a long
-// write. It also keeps a group's I/O vector within the limit of one system call. It has room for 1 MiB
-// starting anywhere in a 64 KiB chunk, which is the largest AppendAll that owners use.
+// write. It also keeps a group's I/O vector within the limit of one system call. The limit still admits the
+// largest AppendAll that callers use, which is a 1 MiB write that starts anywhere in a 64 KiB chunk.
 const groupBlocks = MaxAppendAll
 
 var _ = [record.MaxGroupBlocks - groupBlocks]struct{}{}
@@ -66,8 +66,8 @@ func (j *Journal) Commit() bool {
 	return j.commitOne(true) == wrote
 }
 
-// commitOne takes the queued records and writes one group. Unless all is set, it leaves the queue alone while
-// the queue holds only Lazy records that may still wait.
+// commitOne takes the queued records and writes one group. If the queue holds only Lazy records that may
+// still wait, it writes them only if all is true.
 //
 // This is the journal's commit point: once WriteVec succeeds, the group is durable and needs no further I/O.
 func (j *Journal) commitOne(all bool) outcome {
@@ -245,8 +245,9 @@ func (j *Journal) flushed(upTo LSN, err error) {
 // written may still become durable, and its records are then reported as durable. Fail does not block.
 func (j *Journal) Fail(cause error) { j.fail(cause) }
 
-// fail fails the journal permanently. A failed write is never retried: it may have reached the drive in part,
-// and after a failed sync the kernel may drop the unwritten data and report success next time.
+// fail marks the journal as permanently failed. A failed write is never retried, for two reasons. Part of it
+// may have reached the drive. And after a failed sync, the kernel may drop the unwritten data and report
+// success for the next sync.
 func (j *Journal) fail(cause error) {
 	j.mu.Lock()
 	if j.failed == nil {

@@ -8,21 +8,23 @@ import (
 	"strings"
 )
 
-// ErrGone means that a part of the journal that may have held its last records is lost. The cases are:
+// ErrGone means that a part of the journal is lost, and that this part may have held the last records. Open
+// returns it in these cases:
+//   - A segment file is missing. Open detects this because a file with a higher number exists, or because a
+//     header records a greater number of segments.
+//   - A segment file has no header, and its size is not a valid segment size.
+//   - A segment file is truncated at or before the end of the log.
+//   - The log ends before a record that the owner knows to have been durable (Options.Known).
+//   - A segment header comes from a later opening than every group, and the last segment has room for another
+//     group. That opening wrote a group there before it wrote any segment header, so the group has been lost.
 //
-//	a segment is missing     a higher slot exists, or a header records more segments
-//	a segment has no header  and its size is not a valid segment size
-//	a segment is truncated   at or before the end of the log
-//	the log ends too early   the owner knows of later records (Options.Known), or a segment
-//	                         header has a later opening than any group (an opening writes
-//	                         a group before it writes any segment header)
-//
-// Losing an earlier part is not an error, because later groups prove that it was durable (see
-// Recovery.Rotten). A crash cannot cause any of these cases: a segment gets its name only when it has its
-// full size, and it is resized only while it holds nothing that is needed.
+// Losing an earlier part is not an error, because later groups show which records it held (see
+// Recovery.Rotten). A crash cannot cause any of these cases. A segment file gets its name only when it has
+// its full size, and it is resized only while it holds nothing that is needed.
 var ErrGone = errors.New("part of the journal is lost, and it is unknown which records it held")
 
-// gone describes the lost parts, and returns the segments that must be recreated.
+// gone detects the cases of ErrGone. It returns a message for each lost part, and the segments that must be
+// recreated.
 func (j *Journal) gone(scans []*scan, a *analysis) (losses []string, broken []*segment) {
 	report := func(slot uint32, format string, a ...any) {
 		losses = append(losses, path.Join(j.opts.Dir, segmentName(slot))+" "+fmt.Sprintf(format, a...))

@@ -1,6 +1,7 @@
-// Package journal is a redo log on pre-written, recycled segment files. Both the bricks and the cluster state
-// use it, and it depends on neither. A record consists of opaque bytes (Record.Head), some 4 KiB data blocks,
-// and their CRC32C checksums.
+// Package journal is a redo log. It is stored in segment files, which are filled with zeros in advance and
+// reused. The code that uses a journal is called its owner; the owners are the bricks and the cluster state,
+// and this package depends on neither. A record consists of opaque bytes (Record.Head), some 4 KiB data
+// blocks, and their CRC32C checksums.
 //
 //	 trimmed   |  live                                     | queued
 //	-----------+-------------------------------------------+----------------> LSN
@@ -19,10 +20,10 @@
 // has not been called may or may not survive. The survivors always form a prefix of the log, without gaps or
 // torn records. The records of one AppendAll survive together or not at all.
 //
-// A Trim becomes durable with the next group that is written. After an earlier crash, Replay may return
-// trimmed records, so the owner must be able to apply a record twice. Trimmed records that were overwritten
-// when their segment was recycled are not reported as missing, because the new segment header records the
-// trim.
+// A Trim becomes durable with the next group that is written. If the node crashes before then, Replay may
+// return records that were trimmed, so the owner must be able to apply a record twice. A segment of trimmed
+// records may also have been recycled before such a crash. Its records are not reported as missing, because
+// the segment's new header records the trim.
 //
 // # Torn writes and corruption
 //
@@ -47,12 +48,16 @@
 //
 // # Why discarded records never reappear
 //
-// Each opening of the journal has a number and a base, which is the first LSN that it may write. The first
-// write of Open is an empty group that contains both. It goes directly after the last record kept, over the
-// discarded ones. Every later group contains both values too, and recovery discards any record at or above
-// the base of a later opening. A discarded record, and any intact bytes after it, therefore stay discarded as
-// long as anything from a later opening exists. If nothing from a later opening exists, the next Open ends
-// the log at the same place: Open syncs the segments before reading them, so the drive holds what it saw.
+// An opening is the time from one call of Open until Close or a crash. Each opening has a number and a base,
+// which is the first LSN that it may write. Open first writes an empty group that contains both values. It
+// places this group directly after the last record that it keeps, overwriting the discarded records. Every
+// later group contains both values too.
+//
+// Recovery discards any record whose LSN is at or above the base of a later opening. A discarded record, and
+// any intact records after it, therefore stay discarded as long as one header of a later opening exists.
+//
+// If the node crashes before an opening has written any header, the next Open ends the log at the same place
+// again. Both see the same data, because Open syncs the segments before it reads them.
 //
 // Header checksums are seeded with the generation, which increases with every use of a segment. Data from an
 // earlier use of a recycled segment is therefore never valid.
@@ -94,8 +99,8 @@ type Record struct {
 	Head []byte   // at most MaxHead bytes
 	Data [][]byte // 4 KiB-aligned memory, lengths multiples of 4096, MaxData bytes in all; may be empty
 	CRC  []uint32 // CRC32C of each 4 KiB of Data
-	// Lazy records are not written immediately. They wait for other records, for Flush, or for
-	// Options.LazyInterval. Write-back disks use them.
+	// Lazy means that the record need not be written immediately. It waits until another record is written,
+	// Flush is called, or Options.LazyInterval has passed. Disks with a write-back cache use such records.
 	Lazy bool
 	// Done is called once. A nil error means that the record is durable. Any other error wraps ErrFailed or
 	// ErrClosed and is permanent. The committer calls Done in LSN order, so Done must not block. It may call
@@ -131,8 +136,8 @@ type Options struct {
 
 	// LazyInterval is how long Lazy records may wait, default 100 ms.
 	LazyInterval time.Duration
-	// Allocate, if set, replaces File.Allocate for reserving the space of a new segment. If vfs.Full is true
-	// of its error, the journal does not grow until a later attempt succeeds.
+	// Allocate, if set, replaces File.Allocate for reserving the space of a new segment. If it fails for lack
+	// of space (see vfs.Full), the journal keeps its current size until a later attempt succeeds.
 	Allocate func(f vfs.File, bytes int64) error
 	// Pressure, if set, is called by the committer whenever a segment fills up, and whenever records start
 	// waiting because no segment is free. Only Trim ends that wait. Pressure must not block.
@@ -162,7 +167,7 @@ var (
 // Journal is an open journal. Its methods may be called concurrently unless documented otherwise.
 type Journal struct {
 	opts  Options
-	slots []atomic.Pointer[segment] // by slot; nil: no file yet
+	slots []atomic.Pointer[segment] // the segments, indexed by slot; nil if a slot has no file yet
 
 	opening uint64      // number of this opening; every Open of the journal increments it
 	opened  atomic.Bool // the number of this opening is durable
@@ -177,7 +182,7 @@ type Journal struct {
 	head, tail *Record // appended, not yet taken by the committer
 	next       LSN     // LSN that the next Append assigns
 	want       LSN     // the committer must write the records up to this LSN
-	lazyBytes  int64   // bytes of Lazy records above want
+	lazyBytes  int64   // bytes of the queued Lazy records whose LSN is above want
 	lazyArmed  bool    // lazyTimer is running
 	lazyTimer  *time.Timer
 	flushes    []flush // pending Flush calls, by ascending LSN
@@ -192,7 +197,7 @@ type Journal struct {
 	broken     []*segment // segments to recreate after the first Trim
 	toRebuild  int        // number of free segments that must be made ready immediately
 	generation uint64     // highest generation assigned
-	preparing  bool       // a segment is between free and ready
+	preparing  bool       // a segment is being made ready
 	noSpace    bool       // the last attempt to create a segment found the file system full
 
 	files atomic.Int64 // number of segment files
@@ -210,8 +215,11 @@ type flush struct {
 	done func(error)
 }
 
-// Append assigns the next LSN to r and queues it. It never waits for I/O, directly or through a lock. When
-// the journal is full, records stay in the queue; Fill includes them, and the owner must stop appending.
+// Append assigns the next LSN to r and queues it. It never waits for I/O, not even indirectly through a lock.
+//
+// When the journal is full, records stay in the queue. The owner must watch Fill, which includes the queued
+// records, and stop appending.
+//
 // Append panics if r exceeds a limit of Record or does not fit in a segment (see MaxRecord), because that is
 // a bug in the caller. After Close, Append calls Done with ErrClosed before it returns.
 func (j *Journal) Append(r *Record) {
@@ -258,7 +266,7 @@ func (j *Journal) schedule(r *Record, size int64) bool {
 	return j.wantAll()
 }
 
-// lazyBytesMax is the amount of waiting Lazy records that triggers a write.
+// lazyBytesMax is the total size in bytes at which waiting Lazy records are written without further delay.
 const lazyBytesMax = groupBlocks * BlockSize
 
 // armLazy starts the lazy timer. j.mu is held.
@@ -324,8 +332,8 @@ func (j *Journal) Flush(done func(error)) {
 func (j *Journal) Durable() LSN { return LSN(j.durable.Load()) }
 
 // Opening returns a number that identifies this Open of the journal. It is one more than the previous number
-// and is never reused. Opening returns 0 until the number is durable, which is usually the case when Open
-// returns, and always before the first record is written.
+// and is never reused. Opening returns 0 until the number has been stored durably. Open usually stores it
+// before it returns; at the latest, it is stored before the first record is written.
 func (j *Journal) Opening() uint64 {
 	if !j.opened.Load() {
 		return 0

@@ -18,9 +18,9 @@ type Range struct{ From, To LSN }
 
 // Recovery describes what Open found.
 type Recovery struct {
-	// First and Last bound the records that Replay returns; Rotten lists the lost ones among them. First is
-	// the recorded trim, and at least 1. If there are no records, Last is First-1. The next record gets
-	// Last+1.
+	// First and Last are the lowest and highest LSN of the records that Replay returns. Rotten lists the
+	// records between them that are lost. First is the LSN of the last durable Trim, and at least 1. If there
+	// are no records, Last is First-1. The next record that is appended gets the LSN Last+1.
 	First, Last LSN
 	// Rotten lists, in ascending order, the records that were durable but are corrupt or missing. The owner
 	// must recover their effects from elsewhere or report the loss.
@@ -36,7 +36,7 @@ type Recovery struct {
 	CutAt Position
 	// Unreadable is the number of blocks that the drive could not read.
 	Unreadable int
-	// Groups and Bytes measure the live part of the journal.
+	// Groups is the number of groups with records that are not trimmed, and Bytes is their total size.
 	Groups int
 	Bytes  int64
 }
@@ -197,7 +197,7 @@ func (j *Journal) recover(found []uint32) (*Recovery, error) {
 // least two intact. The journal recreates the segment when it next grows.
 func Shrink(opts Options) (bool, error) {
 	opts.Manual, opts.Create, opts.AcceptLoss = true, false, false
-	j, _, err := Open(opts) // Open copies the trim and the discard point to the end of the log, so the segment's header is not needed.
+	j, _, err := Open(opts) // Open writes the trim and the end of the log into a new group, so the header of a free segment is not needed.
 	if err != nil {
 		return false, err
 	}
@@ -232,9 +232,10 @@ func (j *Journal) openSlot(slot uint32) error {
 	return err
 }
 
-// resume initializes the journal from the analysis, and makes the new end of the log durable by writing an
-// empty group after the last record kept. If the log cannot continue there, resume writes nothing: the next
-// segment's header records the new end, and is written before any group.
+// resume initializes the journal from the analysis. It then writes an empty group after the last record that
+// is kept, which makes the new end of the log durable. If the log cannot continue in that segment, resume
+// writes nothing. The header of the next segment then records the new end, and that header is written before
+// any group.
 func (j *Journal) resume(scans []*scan, a *analysis) error {
 	j.opening, j.base, j.next, j.trim = a.opening+1, a.Last+1, a.Last+1, a.First
 	j.durable.Store(uint64(a.Last))

@@ -12,7 +12,7 @@ import (
 type analysis struct {
 	Recovery
 	groups        []group // groups with records that are kept and not trimmed, in order
-	tail          *scan   // the segment in which the log continues, at seg.end; nil: a new segment
+	tail          *scan   // the segment in which the log continues, at the offset seg.end; nil if it continues in a new segment
 	opening       uint64  // highest opening number in any header
 	generation    uint64  // highest generation in any header
 	known         LSN     // the highest LSN that is known to have been durable
@@ -41,8 +41,8 @@ func analyze(scans []*scan, known LSN) (*analysis, error) {
 	return a, err
 }
 
-// markDiscarded marks the records that a later opening has discarded: those at or above the later opening's
-// base. It returns the first discarded LSN of each opening.
+// markDiscarded marks the records that a later opening has discarded, which are those at or above the base of
+// the later opening. It returns a map from each opening to the first of its LSNs that was discarded.
 func markDiscarded(scans []*scan) map[uint64]LSN {
 	bases := map[uint64]LSN{}
 	for _, sc := range scans {
@@ -70,8 +70,9 @@ func markDiscarded(scans []*scan) map[uint64]LSN {
 	return limits
 }
 
-// readHeaders collects journal-wide information from the headers. An opening's durable LSN is trusted only up
-// to the point where a later opening discarded its records.
+// readHeaders collects journal-wide information from the headers. limits is the result of markDiscarded. A
+// header may claim that a record was durable although a later opening has discarded that record. Such a claim
+// is ignored.
 func (a *analysis) readHeaders(scans []*scan, limits map[uint64]LSN) {
 	a.First = 1
 	for _, sc := range scans {
@@ -149,7 +150,8 @@ func (a *analysis) addDamaged(sc *scan) {
 	}
 }
 
-// reportMissing adds to Rotten the missing records that were durable, and reports whether all of them were.
+// reportMissing handles the missing records in the inclusive range [from, to]. It adds those that are known
+// to have been durable to Recovery.Rotten, and reports whether that was true of all of them.
 func (a *analysis) reportMissing(from, to LSN) (corrupt bool) {
 	corrupt = to <= a.known
 	to = min(to, a.known)
@@ -164,8 +166,9 @@ func (a *analysis) reportMissing(from, to LSN) (corrupt bool) {
 	return corrupt
 }
 
-// discardAt returns the first LSN to discard, given that record x is torn or belongs to a torn AppendAll. If
-// x starts a gap, some records in the gap may have been durable; those count as corrupt instead.
+// discardAt returns the first LSN to discard, given that record x is torn or belongs to a torn AppendAll.
+// That is normally x. If x is the first of several missing records, however, some of them may be known to
+// have been durable. These are reported as corrupt, and discarding starts after them.
 func (a *analysis) discardAt(x LSN) LSN {
 	a.Cut = true
 	return max(x, a.known+1)
@@ -184,9 +187,9 @@ func (sc *scan) unreadableIn(from, end uint32) bool {
 	return slices.ContainsFunc(sc.unreadable, func(b uint32) bool { return b >= from && b < end })
 }
 
-// findEnd keeps the groups below the discard point and finds where the log continues, which is normally after
-// the last group kept. If corrupt records lie there, they are left untouched and the log continues in a new
-// segment.
+// findEnd keeps the groups below discardFrom and finds the position at which the log continues. That is
+// normally directly after the last group kept. If the last records are corrupt, however, they are not
+// overwritten, and the log continues in a new segment.
 func (a *analysis) findEnd(scans []*scan, discardFrom LSN) error {
 	a.Last = discardFrom - 1
 	var last *scan

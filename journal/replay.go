@@ -22,10 +22,10 @@ type Entry struct {
 	Rotten bool
 }
 
-// Replay calls f, in order, for each record that Open found with an LSN of at least from. Corrupt records are
-// included, marked Rotten, if their Head is intact. Replay stops at the first error from f and returns it. It
-// also fails if a record has become unreadable since Open. It may be called repeatedly, but only before the
-// first Append or Trim.
+// Replay calls f, in order, for each record that Open found and whose LSN is not below the argument from. It
+// includes a corrupt record if its Head is intact, and sets Entry.Rotten for it. Replay stops at the first
+// error from f and returns it. It also fails if a record has become unreadable since Open. It may be called
+// repeatedly, but only before the first Append or Trim.
 func (j *Journal) Replay(from LSN, f func(Entry) error) error {
 	w := newWindow(j.sizeMax())
 	var e Entry

@@ -27,12 +27,13 @@ type group struct {
 	base    LSN
 	trim    LSN
 	files   int // number of segments according to the header
-	// bad lists the records with damaged data, in ascending order. The list is per group and not per segment,
-	// because a discarded LSN is reused later in the segment.
+	// bad lists the records with damaged data, in ascending order. Each group has its own list, because an
+	// LSN is not unique within a segment: the LSN of a discarded record is used again by a later group.
 	bad []badRecord
 
-	// Set by analyze: the records that are kept, and whether a later opening discarded the whole group.
-	from, to  LSN // [from, to)
+	// analyze sets these fields. The records with LSNs in [from, to) are kept. discarded means that a later
+	// opening has discarded the whole group.
+	from, to  LSN
 	discarded bool
 }
 
@@ -96,8 +97,8 @@ func (j *Journal) sizeMax() int64 {
 	return (n + BlockSize - 1) / BlockSize * BlockSize
 }
 
-// read scans the segment. It returns an error only if recovery must stop: the header is unreadable, belongs
-// to another journal, or a newer petal wrote to the segment.
+// read scans the segment. It returns an error only if recovery must stop. That is the case if the segment
+// header is unreadable or belongs to another journal, or if a newer petal wrote to the segment.
 func (sc *scan) read(w *window, uuid [16]byte) error {
 	sc.size = sc.seg.size
 	if err := sc.readHeader(w, uuid); err != nil {
@@ -119,9 +120,10 @@ func (sc *scan) read(w *window, uuid [16]byte) error {
 			return sc.fail(err)
 		}
 		if err != nil {
-			// In an intact log this is the end. Search to the last block anyway, because later groups
-			// distinguish a torn write from corruption. To be mistaken for a header, a data block would need
-			// the right uuid, generation, position and checksum.
+			// No group begins here, so in an intact log this is the end. Search the remaining blocks anyway,
+			// because a later group would prove that this is corruption and not a torn write. The search
+			// cannot mistake a data block for a header, unless that block has the right uuid, generation,
+			// position and checksum.
 			if errors.Is(err, record.ErrCorrupt) && record.Claimed(w.at(at, BlockSize)) == sc.generation {
 				sc.damagedHeaders = append(sc.damagedHeaders, uint32(at/BlockSize))
 			}
@@ -161,9 +163,11 @@ func (sc *scan) readHeader(w *window, uuid [16]byte) error {
 	return nil
 }
 
-// findGeneration handles a segment without an intact header: the segment is new, a crash interrupted the
-// header write, or the header is corrupt. It picks the newest generation that has a group in the segment. It
-// examines every block, because a group from an older generation may appear to extend over newer ones.
+// findGeneration determines the generation of a segment that has no intact header. Either the segment is new,
+// or a crash interrupted the header write, or the header is corrupt. findGeneration picks the newest
+// generation that has a group in the segment. It examines every block instead of skipping from group to
+// group, because newer groups may have overwritten the data blocks of an old group whose header is still
+// intact.
 func (sc *scan) findGeneration(w *window, uuid [16]byte) error {
 	for at := int64(BlockSize); at < sc.size; at += BlockSize {
 		view, err := parseAt(w, uuid, at, sc.size)
@@ -216,16 +220,16 @@ func (sc *scan) groupAt(w *window, uuid [16]byte, at int64) (group, record.View,
 	}, view, nil
 }
 
-// badData verifies the data of the group at an offset against the checksums in its frames, and returns the
-// mismatching records in ascending order. Data beyond the end of the file counts as damaged, even if the
-// zeros that the window supplies there would match.
+// badData verifies the data of the group at the given offset against the checksums in its frames, and returns
+// the mismatching records in ascending order. Data beyond the end of the file is always treated as damaged.
+// The window returns zeros there, which could match the checksum of a block of zeros.
 func badData(w *window, at int64, view record.View, size int64) (bad []badRecord) {
 	if view.DataBlocks() == 0 {
 		return nil
 	}
 	whole := w.at(at, int(view.Size()))
 	view = record.View(whole[:len(view)]) // the window may have moved
-	first, open := LSN(0), 0              // first LSN of the current AppendAll; index in bad of its first damaged record
+	first, open := LSN(0), 0              // first is the first LSN of the current AppendAll, and bad[open:] are its damaged records
 	view.Frames(func(lsn uint64, block int, f record.Frame) bool {
 		if first == 0 {
 			first, open = LSN(lsn), len(bad)

@@ -17,7 +17,7 @@ import (
 //	             ^                                      |
 //	             +--------------- recycle --------------+
 //
-// A ready segment is pre-written, has a durable header with a new generation, and has no groups. Groups go to
+// A ready segment has its full size, a durable header with a new generation, and no groups. Groups go to
 // the last live segment, called the active one; the other live segments are full. A free segment holds
 // nothing that is needed.
 //
@@ -178,11 +178,12 @@ func (j *Journal) makeReady(s *segment, generation uint64) (*segment, error) {
 	return s, nil
 }
 
-// makeFile creates the file of a new segment. It fills the file with zeros so that later writes change no
-// file system metadata, which halves write latency compared with space that is only reserved. A crash leaves:
+// makeFile creates the file of a new segment. It fills the file with zeros, so that later writes change no
+// file system metadata. This halves the write latency compared with space that is only reserved.
 //
-//  1. before the rename is durable, either no file or one that Open removes;
-//  2. after that, a segment without a header, which Open treats as free.
+// The file is filled under a temporary name and then renamed. A crash before the rename is durable leaves at
+// most the temporary file, which Open removes. A crash afterwards leaves a segment without a header, which
+// Open treats as free.
 func (j *Journal) makeFile(s *segment) error {
 	name := path.Join(j.opts.Dir, segmentName(s.slot))
 	if err := j.fillNew(name+newSuffix, s.size); err != nil {
@@ -289,10 +290,10 @@ func (j *Journal) roll() bool {
 	return ok
 }
 
-// Trim declares that records below an LSN are no longer needed. Segments that hold only such records are
-// recycled. Trim does not wait for I/O, so a crash may bring back records that were trimmed since the last
-// group was written (see the package comment). The LSN is capped at Durable()+1. An LSN below that of an
-// earlier Trim has no effect.
+// Trim declares that the records with an LSN less than the argument are no longer needed. Segments that hold
+// only such records are recycled. Trim does not wait for I/O, so a crash may bring back records that were
+// trimmed since the last group was written (see the package comment). The LSN is capped at Durable()+1. An
+// LSN below that of an earlier Trim has no effect.
 func (j *Journal) Trim(below LSN) {
 	j.mu.Lock()
 	j.trim = max(j.trim, min(below, j.Durable()+1))

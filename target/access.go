@@ -11,8 +11,9 @@ import (
 
 // User is a CHAP account that is limited to some initiators.
 type User struct {
-	// Name identifies the account within its target. If Name is the name of an initiator in Initiators, that
-	// initiator can log in only with this account. Other initiators may use any account that lists them.
+	// Name identifies the account within its target. If Name equals the name of an initiator in Initiators,
+	// this is the personal account of that initiator, which then cannot log in with any other account. An
+	// initiator without a personal account may use any account that lists it.
 	Name       string
 	Initiators []string
 	CHAP       CHAP
@@ -26,7 +27,7 @@ const (
 	whyNotOffered = "the target is not offered at any portal that the initiator can reach"
 )
 
-// served is a Target with its names in normalized form. It is never modified.
+// served is a Target whose access rules are indexed by normalized initiator name. It is never modified.
 type served struct {
 	Target
 	acl   map[string]bool          // nil allows every initiator
@@ -89,9 +90,10 @@ func (t *served) excludes(initiator string, source netip.Addr) (why string) {
 	return ""
 }
 
-// accounts returns the accounts with which an initiator can log in: its personal account, or else the
-// accounts that it shares with others, or else the target's account. A host that knows only a more widely
-// shared secret therefore cannot impersonate the initiator.
+// accounts returns the accounts with which an initiator can log in. Only the most specific kind is returned:
+// the initiator's personal account if it has one, otherwise the shared accounts that list it, otherwise the
+// target's account. A host that knows only a more widely shared secret therefore cannot impersonate the
+// initiator.
 func (t *served) accounts(initiator string) []*login.CHAP {
 	list := t.users[initiator]
 	if i := slices.IndexFunc(list, func(c *login.CHAP) bool { return c.Account == initiator }); i >= 0 {
@@ -105,7 +107,7 @@ func (t *served) accounts(initiator string) []*login.CHAP {
 
 func (t *served) offers(tpgt uint16) bool { return t.Offered == nil || t.Offered(tpgt) }
 
-// keeps reports whether an existing session may continue.
+// keeps reports whether the existing session e may continue under the access rules of t.
 func (t *served) keeps(e *entry) bool {
 	if t.Device != e.device || t.excludes(e.initiator, e.source) != "" || !t.offers(e.portal.TPGT) {
 		return false

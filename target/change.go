@@ -19,10 +19,10 @@ func (s *Server) SetTimers(nopInterval, nopTimeout, loginTimeout time.Duration) 
 	s.cfg.NopInterval, s.cfg.NopTimeout, s.cfg.LoginTimeout = nopInterval, nopTimeout, loginTimeout
 }
 
-// ReplacePortals closes the portals whose Listen addresses are in gone, and then opens the new ones. If a new
-// portal cannot be opened, it restores the old portals and returns the error. Initiators that are connected
-// through a closed portal are asked to log out, and are disconnected if they have not done so after two
-// seconds. They must then reach their disks through other portals.
+// ReplacePortals closes the portals whose Listen addresses are in gone, and then opens the portals in new. If
+// a new portal cannot be opened, it restores the old portals and returns the error. Initiators that are
+// connected through a closed portal are asked to log out, and are disconnected if they have not done so after
+// two seconds. They must then reach their disks through other portals.
 func (s *Server) ReplacePortals(gone []string, new []Portal) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -77,8 +77,8 @@ func (s *Server) leavePortals(closed []*portal) {
 	}
 }
 
-// Advertise changes the address that discovery reports for the portal whose Listen is listen. An empty
-// address selects the address that the portal listens on.
+// Advertise changes the address that discovery reports for a portal. listen identifies the portal by its
+// Listen field. If address is empty, discovery reports the address that the portal listens on.
 func (s *Server) Advertise(listen, address string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

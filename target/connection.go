@@ -42,7 +42,7 @@ func (s *Server) serve(c net.Conn, p *portal) {
 	x.auth = &authority{server: s, portal: p, local: addrPort(c.LocalAddr()), source: addressOf(c.RemoteAddr())}
 	x.loginAuth.authority = x.auth
 	t := s.halfOpen.enter(c)
-	if s.isSuspended() { // Suspend may have missed this connection
+	if s.isSuspended() { // Suspend closes the half-open connections, but may have run before this one was added
 		c.Close()
 	}
 	result, last := x.login()
@@ -128,7 +128,7 @@ func (x *connection) failed(m *login.Machine, err error) {
 // dropped.
 func (x *connection) refuse(m *login.Machine, out login.Output) {
 	if x.server.isSuspended() {
-		return // some initiators never retry after a refusal
+		return // send nothing, so that the initiator retries; some never do after a refusal
 	}
 	if out.Status.Redirects() {
 		x.send(out)
@@ -179,7 +179,7 @@ func (x *connection) session(r *login.Result, last login.Output) {
 	s := x.server
 	e := x.entry(r)
 	attached := func() {}
-	if e.device != nil { // keep the reservations of the old session that this login reinstates
+	if e.device != nil { // the reservations of the session that this login reinstates must outlive that session
 		attached = e.device.Reinstate(x.nexusConfig(e, r))
 	}
 	if !s.sessions.add(e) {
@@ -192,11 +192,11 @@ func (x *connection) session(r *login.Result, last login.Output) {
 		x.send(last)
 		return
 	}
-	// Free the nexus on every return path.
+	// On every return path, unregister the session so that its nexus can log in again.
 	defer s.depart(e)
 	defer s.sessions.remove(e)
 	portal, err := "", errAccessLost
-	if x.stillAllowed(e) { // a forbidden login must not make route end the host's session on another node
+	if x.stillAllowed(e) { // check first, because route may end the host's session on another node
 		portal, err = s.route(e)
 	}
 	if portal != "" || err != nil {
@@ -245,8 +245,9 @@ func (x *connection) run(e *entry, r *login.Result, last login.Output, attached 
 	log.Info("session ended", "why", "logout")
 }
 
-// stillAllowed repeats the access check after the session has been registered. A change of the access rules
-// ends only registered sessions, so a change during the login could have missed this session.
+// stillAllowed repeats the access check after the session has been registered. When the access rules change,
+// the server ends the registered sessions that have lost access. A session that was still logging in at that
+// moment was not yet registered, so it must check for itself.
 func (x *connection) stillAllowed(e *entry) bool {
 	if x.auth.differs(x.auth.decide(x.auth.initiator, x.auth.target)) {
 		return false // the rules changed during the login

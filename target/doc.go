@@ -8,5 +8,5 @@
 //	   time limit-'  '-evicted         '-reinstated by a new login of the nexus
 //
 // A connection is half-open until it has logged in, and uses only a few KiB. When there are too many
-// half-open connections, the server closes the oldest one from the address that has the most.
+// half-open connections, the server closes the oldest one from the IP address with the most of them.
 package target

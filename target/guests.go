@@ -18,22 +18,23 @@ type question struct {
 	Kind   string
 	Nexus  login.Nexus
 	Ticket uint64 `json:",omitempty"` // identifies one move of the nexus; 0 matches any move
-	TPGT   uint16 `json:",omitempty"` // tag of the session's portal at its origin
+	TPGT   uint16 `json:",omitempty"` // portal group tag of the portal that the host uses at the origin
 	Port   uint16 `json:",omitempty"` // relative target port of that portal
 	Via    uint16 `json:",omitempty"` // tag of the portal to which the host is redirected
 
-	// Arrived changes askThere: the answer is no if the guest's login is overdue, and there is no answer
-	// while the login is still expected or the guest is closing. Older versions ignore this field.
+	// Arrived makes an askThere question stricter, so that the answer is yes only for a guest that is logged
+	// in. If the guest's login is overdue, the answer is no. While the login is still expected, or the guest
+	// is closing, the node does not answer. Older versions ignore this field.
 	Arrived bool `json:",omitempty"`
 }
 
-// These are the kinds of question, with their possible answers.
+// These are the kinds of question. The origin of a session sends all of them except askEnded.
 const (
-	askWelcome = "welcome" // would the node accept the session? Answers: yes, no, has a path
-	askExpect  = "expect"  // the host is about to log in. Answers: yes, no
-	askRecall  = "recall"  // end the guest. Answers, once it has ended: gone, never came
-	askThere   = "there"   // is the guest (with a zero nexus, any guest of the origin) present or expected? Answers: yes, gone
-	askEnded   = "ended"   // sent to the origin: the guest has ended and needs no recall. Answer: yes
+	askWelcome = "welcome" // Would you accept the session? Answers: yes, no, or the host already has a path through this node.
+	askExpect  = "expect"  // The host is about to log in at your portal. Answers: yes, or no to refuse it.
+	askRecall  = "recall"  // End the guest. Answers, sent only after it has ended: gone, or the host never logged in.
+	askThere   = "there"   // Is the guest logged in or expected? A zero nexus means any guest of the sender. Answers: yes, gone.
+	askEnded   = "ended"   // Sent to the origin: the guest has ended and needs no recall. Answer: yes.
 )
 
 // maxQuestion limits the size of a question in bytes. Two iSCSI names fit even if every character is escaped.
@@ -60,7 +61,7 @@ type guest struct {
 	question           // the announcement
 	origin   uint32    // the node that redirected the session
 	due      time.Time // when the host's login becomes overdue
-	until    time.Time // when the host's login is no longer accepted as a guest; zero after a recall
+	until    time.Time // after this time the host's login is not accepted as a guest; zero after a recall
 	forget   time.Time // when the record is deleted, unless the guest has arrived
 	entry    *entry    // nil until the guest has arrived; guarded by moves.mu
 }
@@ -92,8 +93,8 @@ func (s *Server) askAll(ctx context.Context, nodes []uint32, q question) []answe
 	return answers
 }
 
-// Answer handles a question that the peer from has sent through its Moving.Ask. It returns nil if there is no
-// answer yet, or if the question is malformed. It does not block.
+// Answer handles a question that another node has sent through its Moving.Ask. from is the number of that
+// node. Answer returns nil if there is no answer yet, or if the question is malformed. It does not block.
 func (s *Server) Answer(from uint32, text []byte) []byte {
 	var q question
 	if len(text) > maxQuestion || json.Unmarshal(text, &q) != nil {
@@ -117,7 +118,8 @@ func (s *Server) Answer(from uint32, text []byte) []byte {
 	return []byte{byte(a)}
 }
 
-// acceptsGuests reports whether the server accepts guests for the target at a portal that matches.
+// acceptsGuests reports whether the server accepts guests for the target at an open portal for which match
+// returns true.
 func (s *Server) acceptsGuests(target string, match func(*portal) bool) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -129,8 +131,9 @@ func (s *Server) answerWelcome(q question) answer {
 	if !s.acceptsGuests(q.Nexus.Target, func(*portal) bool { return true }) {
 		return answerNo
 	}
-	// A guest does not count as another path of the host, because several single-path programs may share one
-	// initiator name.
+	// Only a session whose origin is this node counts as another path of the host. A guest with the same
+	// initiator name may belong to a different program, because several single-path programs may share one
+	// name.
 	if len(s.sessions.all(func(e *entry) bool {
 		return e.guest == nil && e.initiator == q.Nexus.Initiator && e.target == q.Nexus.Target
 	})) > 0 {
@@ -163,7 +166,7 @@ func (s *Server) answerExpect(from uint32, q question) answer {
 	return answerYes
 }
 
-// find returns the guest that a question from its origin refers to, or nil. The caller holds mu.
+// find returns the guest that q refers to, or nil. from is the origin that sent q. The caller holds mu.
 func (m *moves) find(from uint32, q question) *guest {
 	if q.Nexus == (login.Nexus{}) {
 		for _, g := range m.guests {
@@ -227,8 +230,9 @@ func (m *moves) arrive(e *entry) bool {
 	return true
 }
 
-// depart deletes the guest record, if any, of a session that has ended, and notifies the origin. The origin
-// then need not recall the guest at the host's next login, when this node may already have stopped.
+// depart is called when a session has ended. If the session was a guest, depart deletes the guest record and
+// notifies the origin. Without that notice, the origin would have to recall the guest at the host's next
+// login, and this node might have stopped by then and be unable to answer.
 func (s *Server) depart(e *entry) {
 	m, g := &s.moves, e.guest
 	m.mu.Lock()

@@ -7,9 +7,9 @@ import (
 	"sync"
 )
 
-// halfOpen limits the number of connections that have not logged in. When it is full, it closes the oldest
-// connection from the address that has the most. A host that floods a portal therefore loses its own
-// connections, and a normal login completes long before it becomes the oldest.
+// halfOpen limits the number of connections that have not logged in. At the limit, it finds the IP address
+// with the most such connections and closes the oldest of them. A host that floods a portal therefore loses
+// its own connections, and a normal login completes long before it becomes the oldest.
 type halfOpen struct {
 	mu      sync.Mutex
 	limit   int
@@ -73,7 +73,8 @@ func (h *halfOpen) evict() {
 	h.remove(worst)
 }
 
-// remove is idempotent, because a list ignores an element that it no longer contains.
+// remove takes a connection off the list of its address. It is idempotent, because a list ignores an element
+// that it no longer contains.
 func (h *halfOpen) remove(t ticket) {
 	l := h.sources[t.source]
 	if l == nil {

@@ -11,7 +11,7 @@ const (
 	// maxSessions limits the sessions of the server, including discovery sessions.
 	maxSessions = 4096
 	// maxDiscovery limits the discovery sessions, which hosts may open without a secret. Beyond the limit,
-	// the server ends the oldest one from the address that has the most.
+	// the server finds the IP address with the most discovery sessions and ends the oldest of them.
 	maxDiscovery = 256
 	// DefaultTotalBudget limits the buffer memory, in bytes, of the commands in flight in all sessions.
 	// Each session may run one command regardless of this limit.
@@ -36,8 +36,9 @@ const (
 	// wait longer than maxRefusalWait, the server closes the connection instead.
 	refusalPause   = time.Second
 	maxRefusalWait = 3 * time.Second
-	// Before it refuses a login, a node brings its configuration up to date. currentLimit is the timeout of that step.
-	// The sum of this and maxRefusalWait is below the 5 s login timeout of ESXi.
+	// currentLimit is the timeout of Config.Current, with which a node brings its configuration up to date
+	// before it refuses a login. The sum of currentLimit and maxRefusalWait is below the 5 s login timeout of
+	// ESXi.
 	currentLimit = 1500 * time.Millisecond
 	// maxRefusals limits the number of refused initiators that the server remembers.
 	maxRefusals = 1024

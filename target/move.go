@@ -14,8 +14,9 @@ import (
 	"petal/target/login"
 )
 
-// A node that is about to stop moves the sessions of single-path hosts to other nodes. The node whose portal
-// the host is configured with is the session's origin. On any other node the session is a guest.
+// A node that is about to stop moves the sessions of single-path hosts to other nodes. The host is configured
+// with the portal of one node, which is called the session's origin. On any other node the session is a
+// guest.
 //
 //	host                      origin                        other node
 //	  <-- asked to log out --   |                               |
@@ -26,15 +27,16 @@ import (
 //	              ... the connection ends, for whatever reason ...
 //	  -- login -------------->  | -- recall it ---------------> |  ends the guest
 //
-// A guest keeps the target port of its origin, so it remains the same I_T nexus: its registrations stay
-// valid, VPD page 83h does not change, and it never reinstates another session that the host has on that
-// node.
+// A guest keeps the target port of its origin, so it remains the same I_T nexus. Its registrations stay
+// valid, and VPD page 83h does not change. A guest also cannot reinstate, and thereby end, a session that the
+// same host has with the other node's own target port.
 //
 // The host sees a single path throughout, and retries its commands as soon as it has logged in. A login
 // therefore completes only when no command of the previous session can take effect any more: either the node
 // that had the session confirms this, or Moving.Patience has passed.
 //
-// All these steps follow the host's authentication. samehost.go handles hosts that change their ISID.
+// All these steps happen only after the host has authenticated. samehost.go handles hosts that change their
+// ISID.
 
 // Moving configures how a server moves sessions to its peers and accepts theirs.
 type Moving struct {
@@ -78,7 +80,7 @@ type moves struct {
 	mode    moveMode
 	guests  map[login.Nexus]*guest
 	due     map[nexus]*entry // sessions whose hosts were asked to log in again and have not done so yet
-	settled time.Time        // until this time, abandoned commands of this node may still take effect
+	settled time.Time        // commands that this node has abandoned may still take effect until this time
 }
 
 var (
@@ -119,9 +121,10 @@ func (m *moves) settledAt() time.Time {
 	return m.settled
 }
 
-// StepBack sets whether this node is about to be stopped. While it is, the server accepts no guests, and
-// redirects hosts that have no session on another node to a node that accepts them. Hosts that are logged in
-// are asked to log in again; StepBack does not wait for them.
+// StepBack tells the server whether this node is about to be stopped. While on is true, the server accepts no
+// guests. It also redirects the login of each host that has no path through another node, if some node
+// accepts the session. Such hosts that are already logged in are asked to log in again; StepBack does not
+// wait for them.
 func (s *Server) StepBack(on bool) {
 	if !on {
 		s.moves.setMode(accepting)
@@ -130,9 +133,9 @@ func (s *Server) StepBack(on bool) {
 	}
 }
 
-// requestMoves sends a logout request to each host whose session another node would accept. It postpones the
-// requests while abandoned commands may still take effect, so that the new logins can be redirected without
-// delay.
+// requestMoves sends a logout request to each host whose session another node would accept. While commands
+// that this node has abandoned may still take effect, no login can be redirected. requestMoves therefore
+// postpones the requests until that time has passed.
 func (s *Server) requestMoves() {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -220,11 +223,12 @@ func (s *Server) route(e *entry) (portal string, err error) {
 		if err != nil {
 			return "", err
 		}
-		// A host that could not reach the other node must not be redirected there again and again.
+		// If the host never arrived at the node of an earlier redirection, it probably cannot reach that
+		// node. Keep it here instead of redirecting it again and again.
 		mayMove = came && othersCame
 	}
-	// While abandoned commands may still take effect, a redirection has to wait. A node that is stepping back
-	// but not yet stopping therefore keeps the session.
+	// A redirection has to wait until the commands that this node has abandoned can no longer take effect. A
+	// stopping node accepts that wait. A node that is only stepping back keeps the session instead.
 	mode := s.moves.currentMode()
 	if mayMove && (mode == stopping || mode == steppingBack && time.Now().After(s.moves.settledAt())) {
 		if portal, err = s.place(e); !errors.Is(err, errNoDestination) {
@@ -253,9 +257,9 @@ func (s *Server) recall(n nexus) (came bool, err error) {
 	return got != answerNeverCame, err
 }
 
-// askUntilSafe returns nil once the guest's commands can no longer take effect: either ask returns true, or
-// Moving.Patience has passed since back, the time of the host's new login. It returns errTooEarly if neither
-// happens within reinstateTimeout.
+// askUntilSafe waits until the commands of a guest can no longer take effect, and then returns nil. That is
+// the case when ask returns true, or when Moving.Patience has passed since the host's new login at the time
+// back. askUntilSafe returns errTooEarly if neither happens within reinstateTimeout.
 func (s *Server) askUntilSafe(back time.Time, ask func(context.Context) bool) error {
 	safe := back.Add(s.cfg.Moving.timeout())
 	ctx, cancel := context.WithTimeout(context.Background(), min(time.Until(safe), reinstateTimeout))
@@ -322,8 +326,9 @@ func (s *Server) destinations(e *entry) []destination {
 	return slices.DeleteFunc(dests, func(t destination) bool { return answers[slices.Index(peers, t.node)] != answerYes })
 }
 
-// candidates returns the peers that are up, and those of their portals that discovery reports to the
-// session's host. Portals in the network that the host uses come first, then portals in this node's site.
+// candidates returns the peers that are up, and the portals of these peers that discovery reports to the
+// session's host. The portals are sorted by preference: first by whether they are in the network that the
+// host uses, and then by whether they are in this node's site.
 func (s *Server) candidates(e *entry) (peers []uint32, dests []destination) {
 	if s.cfg.Moving.Ask == nil {
 		return nil, nil
@@ -359,10 +364,11 @@ func (s *Server) candidates(e *entry) (peers []uint32, dests []destination) {
 	return peers, dests
 }
 
-// mayHangWithoutRoute reports whether the session's host could hang if it were redirected outside the network
-// of its portal. A host in that network may have no route to other networks, and libiscsi never retries after
-// a connect that fails immediately. libiscsi is recognized by its ISIDs, which have the random format (RFC
-// 7143, section 11.12.5), unlike those of Linux, Windows and ESXi.
+// mayHangWithoutRoute reports whether the session's host could hang if it were redirected to an address
+// outside network, the network of its current portal. A host inside that network may have no route to other
+// networks. Its connect then fails immediately, and libiscsi never retries after such a failure. The function
+// recognizes libiscsi by its ISIDs, which have the random format (RFC 7143, section 11.12.5), unlike those of
+// Linux, Windows and ESXi.
 func mayHangWithoutRoute(e *entry, network netip.Prefix) bool {
 	const formatRandom = 0b10
 	return e.nexus.ISID[0]>>6 == formatRandom && network.Contains(e.source)
@@ -374,8 +380,8 @@ func (s *Server) isUp(node uint32) bool {
 	return slices.ContainsFunc(s.peers, func(p Peer) bool { return p.Node == node && !p.Down })
 }
 
-// redirectOrDrop ends a login whose session does not start on this node. If why is nil, it redirects the host
-// to portal. Otherwise it sends no response.
+// redirectOrDrop ends a login whose session does not start on this node. If the error why is nil, it
+// redirects the host to portal. Otherwise it sends no response.
 func (x *connection) redirectOrDrop(e *entry, last login.Output, portal string, why error) {
 	log := x.server.log.With("initiator", e.initiator, "target", e.target, "peer", e.info.Remote)
 	if why == nil {

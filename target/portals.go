@@ -17,8 +17,9 @@ type Peer struct {
 	Node uint32
 	// Portals are the addresses where the node listens. Only Advertise and TPGT are used.
 	Portals []Portal
-	// Down means that the node cannot serve at present. Its portals are still reported, after the others,
-	// because an initiator that forgot them would never use them again.
+	// Down means that the node cannot serve at present. Discovery still reports its portals, after those of
+	// the other nodes. If it omitted them, an initiator would forget them and not use them when the node
+	// returns.
 	Down bool
 	// Far means that the node is in another site. Sessions are preferably moved within the site.
 	Far bool
@@ -36,10 +37,10 @@ func (s *Server) SetPeers(peers []Peer) {
 // support only a few.
 const maxAddresses = 4
 
-// addresses returns the portals of a target that are reported to an initiator, starting with the one that it
-// has connected to. Every node contributes one portal before any node contributes a second. The choice of
-// nodes depends on the initiator's name, so that initiators spread over all nodes and each always gets the
-// same choice. The caller holds mu.
+// addresses returns the portals of a target that are reported to an initiator, starting with the portal that
+// the initiator has connected to. Every node contributes one portal before any node contributes a second. The
+// choice of nodes depends on the initiator's name, so that different initiators spread over all nodes, while
+// the same initiator always gets the same nodes. The caller holds mu.
 func (a *authority) addresses(initiator, target string) []login.Portal {
 	network := a.server.networkOf(a.local.Addr().Unmap())
 	nodes := [][]login.Portal{a.reachable(a.offering(target, a.ownFirst()), netip.Prefix{})}
@@ -63,7 +64,8 @@ func (a *authority) addresses(initiator, target string) []login.Portal {
 	return interleave(nodes, maxAddresses)
 }
 
-// interleave takes the first element of each list, then the second of each, and so on, up to the limit most.
+// interleave takes the first element of each list, then the second of each, and so on. The parameter most
+// limits the length of the result.
 func interleave(lists [][]login.Portal, most int) (out []login.Portal) {
 	for i, more := 0, true; more && len(out) < most; i++ {
 		more = false
@@ -101,8 +103,8 @@ func (a *authority) ownFirst() []*portal {
 //   - The address family must match, and only a loopback initiator gets loopback addresses.
 //   - A wildcard portal is reported with the address that the initiator has just used.
 //   - A portal advertised by host name is kept, for the initiator to resolve.
-//   - If some portals are in network, the others are omitted. The initiator is known to reach that network,
-//     but perhaps not the node's other networks.
+//   - If some portals lie within the prefix network, the others are omitted. The initiator is known to reach
+//     that network, but perhaps not the node's other networks.
 //   - A link-local address is reported without its zone, which names an interface of this machine. The
 //     initiator must add its own zone, as open-iscsi does.
 func (a *authority) reachable(all []*portal, network netip.Prefix) []login.Portal {

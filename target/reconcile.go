@@ -9,8 +9,9 @@ import (
 	"petal/target/login"
 )
 
-// Messages between a session's origin and the node of its guest can be lost, and some hosts never come back.
-// The origin therefore checks its redirections periodically until they are obsolete.
+// Messages between a session's origin and the node that serves it as a guest can be lost, and some hosts
+// never log in at the origin again. The origin therefore asks about each redirected session periodically,
+// until it learns that the guest has ended.
 
 // reconcileLoop calls reconcile every Moving.Patience until ctx is done.
 func (s *Server) reconcileLoop(ctx context.Context) {
@@ -51,8 +52,9 @@ func (s *Server) reconcile(ctx context.Context, now time.Time) {
 	}
 }
 
-// askAbout recalls the guest of a redirection if the host has come back, and otherwise asks whether the guest
-// still exists. It drops the redirection if the guest has ended.
+// askAbout sends one question about a redirected session. If the host has logged in here again, it recalls
+// the guest. Otherwise it asks whether the guest still exists. It drops the redirection if the guest has
+// ended.
 func (s *Server) askAbout(ctx context.Context, n redirection) answer {
 	q, nodes := question{Kind: askRecall, Nexus: n.Nexus, TPGT: n.TPGT, Ticket: n.Ticket}, []uint32{n.Node}
 	if n.back.IsZero() {

@@ -12,9 +12,11 @@ import (
 	"petal/target/login"
 )
 
-// redirection records that a session of this node was redirected to another node and may still be there. If
-// the stored list was lost, Node and Ticket are 0, which matches any node and any move. A record with the
-// zero nexus then represents every nexus that has no separate record.
+// redirection records that a session of this node was redirected to another node and may still be there.
+//
+// If the stored list of redirections is unreadable, any session may be on any node. The server then creates a
+// wildcard record with the zero nexus, which stands for every nexus that has no separate record. The wildcard
+// and the records derived from it have Node 0 and Ticket 0, which match any node and any move.
 type redirection struct {
 	Nexus  login.Nexus
 	TPGT   uint16
@@ -26,15 +28,19 @@ type redirection struct {
 	back     time.Time // when the host first logged in here again; zero if it has not
 	orphaned time.Time // when Node was first found to have left the cluster; zero if it is a member
 
-	unanswered time.Time // when a login of this host with another ISID first asked Node about the session; zero once answered
-	missed     bool      // such a login has already been kept on this node because the session never arrived at Node
+	// unanswered and missed concern logins of the same host with another ISID (see awaitGuests). unanswered
+	// is the time at which such a login first asked Node about this session. It is reset to zero when Node
+	// answers. missed is set once such a login has been kept on this node because this session never arrived
+	// at Node.
+	unanswered time.Time
+	missed     bool
 }
 
 func (n *redirection) nexus() nexus { return nexus{Nexus: n.Nexus, TPGT: n.TPGT} }
 
 // redirections holds the sessions that a server has redirected. The list survives restarts. A dropped record
-// stays in the store until the next add or reconcile, which at worst causes an unnecessary recall. It is safe
-// for concurrent use.
+// stays in the stored list until the next add or reconcile; after a restart, it causes at worst an
+// unnecessary recall. The methods are safe for concurrent use.
 type redirections struct {
 	store   func([]byte) error
 	storing sync.Mutex // serializes calls of store; acquired before mu
@@ -143,8 +149,8 @@ func (rs *redirections) drop(id nexus, ticket uint64) {
 	}
 }
 
-// orphan records that the node of a redirection has left the cluster, which means that the guest there has
-// ended. It drops the redirection once timeout has passed since the first such call.
+// orphan records that the node to which a session was redirected has left the cluster, so the guest there has
+// ended. orphan is called repeatedly, and drops the redirection once timeout has passed since the first call.
 func (rs *redirections) orphan(of redirection, now time.Time, timeout time.Duration) {
 	if !of.orphaned.IsZero() && now.Sub(of.orphaned) > timeout {
 		rs.drop(of.nexus(), of.Ticket)
@@ -157,7 +163,8 @@ func (rs *redirections) orphan(of redirection, now time.Time, timeout time.Durat
 	})
 }
 
-// update calls f to change the in-memory fields of a redirection, unless it has been dropped or replaced.
+// update calls f to change those fields of a redirection that are not stored. It does nothing if the
+// redirection has been dropped or replaced.
 func (rs *redirections) update(of redirection, f func(*redirection)) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
@@ -176,8 +183,8 @@ func (rs *redirections) list() (out []redirection) {
 	return out
 }
 
-// await waits until the nexus is redirected and its host has not come back. It returns false if ctx is done
-// first.
+// await waits until the nexus has a current redirection, which is one whose host has not logged in here
+// again. It returns false if ctx is done first.
 func (rs *redirections) await(ctx context.Context, id nexus) bool {
 	for {
 		rs.mu.Lock()

@@ -120,7 +120,8 @@ func (r *registry) add(e *entry) bool {
 	}
 }
 
-// addDiscovery tracks e if it is a discovery session. If there are now too many, it returns the one to end.
+// addDiscovery tracks e if it is a discovery session. If that exceeds maxDiscovery, it returns the session
+// that the caller must end.
 func (r *registry) addDiscovery(e *entry) *entry {
 	if e.target != "" {
 		return nil

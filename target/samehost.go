@@ -7,12 +7,13 @@ import (
 )
 
 // RFC 7143 requires an initiator to keep its ISID when it logs in again, so that the target can end the old
-// session first. libiscsi, and therefore QEMU, chooses a new ISID for each attempt, which looks exactly like
-// the login of a second program on the same machine. A login therefore never ends a session with another
-// ISID, but it does wait for such a session if that is already closing.
+// session first. libiscsi, and therefore QEMU, chooses a new ISID for each attempt. The target cannot
+// distinguish such a login from that of a second program on the same machine. A login therefore never ends a
+// session with another ISID. If such a session is already closing, however, the login waits until it has
+// ended.
 
-// host identifies an initiator and its target port without the ISID. The address is part of it, because all QEMU
-// processes have the same initiator name by default.
+// host is like nexus, but has the initiator's IP address in place of the ISID. The address is needed because
+// all QEMU processes have the same initiator name by default.
 type host struct {
 	initiator, target string
 	source            netip.Addr
@@ -37,9 +38,10 @@ func (s *Server) awaitClosing(e *entry) error {
 	return nil
 }
 
-// awaitGuests is like awaitClosing for the host's sessions that were redirected to other nodes under other
-// ISIDs. came is false if one of those sessions never arrived at its node. Only one login gets this result
-// for each such session, so that a single failure does not keep the host on this node permanently.
+// awaitGuests is like awaitClosing, but waits for the host's sessions that were redirected to other nodes
+// under other ISIDs. came is false if one of those sessions never arrived at its node; the caller then does
+// not redirect this login. Each such session makes came false only once, so that a single failure does not
+// keep the host on this node permanently.
 func (s *Server) awaitGuests(e *entry) (came bool, err error) {
 	rs, came := &s.moves.redirections, true
 	for _, sent := range rs.others(e) {
@@ -81,9 +83,9 @@ func (rs *redirections) others(e *entry) (out []redirection) {
 	return out
 }
 
-// hostReturned records that a login has been accepted or redirected, so that Drain stops waiting for the
-// host. If Drain is not waiting for this nexus, the login is assumed to replace a closing session of the host
-// with another ISID.
+// hostReturned records that the login e has been accepted or redirected, so that Drain stops waiting for the
+// host. If Drain is not waiting for the nexus of e, the host may have changed its ISID. The login is then
+// assumed to replace one of the host's closing sessions, and Drain stops waiting for that session.
 func (m *moves) hostReturned(e *entry) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

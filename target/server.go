@@ -23,17 +23,19 @@ type Config struct {
 	NopInterval, NopTimeout time.Duration
 	// LoginTimeout limits each stage of a login. Zero selects DefaultLoginTimeout.
 	LoginTimeout time.Duration
-	// Depth is how many commands a session may have in flight, and Budget how many bytes they may
-	// borrow. Zero selects session.DefaultDepth and session.DefaultBudget.
+	// Depth is how many commands a session may have in flight, and Budget is how many bytes of buffer memory
+	// these commands may use. Zero selects session.DefaultDepth and session.DefaultBudget.
 	Depth, Budget int
-	// TotalBudget is how many bytes the commands of all sessions may borrow together. Each session may run
-	// one command regardless. Zero selects DefaultTotalBudget.
+	// TotalBudget is how many bytes of buffer memory the commands of all sessions may use together. Each
+	// session may run one command even if this budget is exhausted. Zero selects DefaultTotalBudget.
 	TotalBudget int
 	// Current waits until the server's configuration includes every change that was committed before the
-	// call. It returns an error if that is impossible at present. The server calls it before a final refusal
-	// of a login, so unauthenticated clients can cause one concurrent call per login in progress. Concurrent
-	// calls should therefore share their work. If Current is nil, the configuration is assumed to be up to
-	// date.
+	// call. It returns an error if that is impossible at present. If Current is nil, the configuration is
+	// assumed to be up to date.
+	//
+	// The server calls Current before it refuses a login with a status that the initiator will not retry.
+	// Unauthenticated clients can thus cause as many concurrent calls as there are logins in progress, so
+	// concurrent calls should share their work.
 	Current func(context.Context) error
 	// Refused is called when a login is refused because of the configuration, but not for each
 	// repeated attempt. It must not block. It may be nil.

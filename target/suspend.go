@@ -17,10 +17,10 @@ func (s *Server) isSuspended() bool {
 	return s.suspended
 }
 
-// Suspend closes all portals and connections without notifying the initiators. Any response from this node
-// might be wrong, and the initiators should try another node. Suspend does not wait for commands that the
-// disks are executing; their results are discarded. Portals that are added later stay closed until Resume.
-// Suspend is idempotent.
+// Suspend closes all portals and connections without notifying the initiators. It is meant for a node whose
+// responses might be wrong, so that the initiators try another node. Suspend does not wait for commands that
+// the disks are executing; their results are discarded. Portals that are added later stay closed until
+// Resume. Suspend is idempotent.
 func (s *Server) Suspend() {
 	s.markInDoubt()
 	s.mu.Lock()

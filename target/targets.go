@@ -24,13 +24,14 @@ type Target struct {
 	Closed bool
 	// Subnets lists the networks from which initiators may log in. An empty list allows every network.
 	Subnets []netip.Prefix
-	// CHAP holds the credentials for initiators that are not listed in Users. If it is zero, those initiators
-	// need no credentials while Users is empty, and cannot log in otherwise.
+	// CHAP holds the credentials for initiators that are not listed in Users. If CHAP is zero and Users is
+	// empty, the target requires no credentials. If CHAP is zero and Users is not empty, only the initiators
+	// listed in Users can log in.
 	CHAP  CHAP
 	Users []User
-	// Offered reports whether the target is served in a portal group of this or another node. A login through
-	// any other group is redirected. Offered must be a pure function. If it is nil, all groups serve the
-	// target.
+	// Offered reports whether the target is served in the portal group tpgt, which may belong to this or
+	// another node. A login through a group that does not offer the target is redirected. Offered must be a
+	// pure function. If it is nil, all groups serve the target.
 	Offered func(tpgt uint16) bool
 	// Redirect, if set, is a portal (host:port). Logins are temporarily redirected to it instead of
 	// being served here.
@@ -59,13 +60,14 @@ func (c CHAP) account(name string) ([]*login.CHAP, error) {
 }
 
 // SetTarget serves t under name, replacing any target of that name. An existing session is ended only if it
-// loses access: through the access list, the subnets or the portal groups, or because its initiator may no
-// longer use the account with which it logged in. Changing a secret or adding an account ends no session.
+// loses access. That happens if the new access list, subnets or portal groups exclude it, or if its initiator
+// may no longer use the account with which it logged in. Changing a secret or adding an account ends no
+// session.
 func (s *Server) SetTarget(name string, t Target) error { return s.ChangeTarget(name, t, func() {}) }
 
-// ChangeTarget is like SetTarget, but also calls setLUNs to change the device atomically. No initiator can
-// see the new LUNs under the old access rules, or the old LUNs under the new rules. setLUNs must neither
-// block nor call the server. It is not called if ChangeTarget fails.
+// ChangeTarget is like SetTarget, but also calls setLUNs, which changes the LUNs of the device in the same
+// atomic step. No initiator can see the new LUNs under the old access rules, or the old LUNs under the new
+// rules. setLUNs must neither block nor call the server. It is not called if ChangeTarget fails.
 func (s *Server) ChangeTarget(name string, t Target, setLUNs func()) error {
 	if t.Device == nil {
 		return errors.New("the target has no device")
@@ -130,9 +132,9 @@ type authority struct {
 	admitted          login.Authorization // the result of Authorize
 }
 
-// Authorize decides whether to allow a login, based on its names. A node refuses an initiator permanently
-// only if its configuration is up to date. If the node cannot confirm that, it responds "service
-// unavailable", and the initiator retries.
+// Authorize decides from the names of the initiator and the target whether to allow a login. A node refuses
+// an initiator permanently only if its configuration is up to date. If the node cannot confirm that, it
+// responds "service unavailable", and the initiator retries.
 func (a *authority) Authorize(initiator, name string) login.Authorization {
 	a.initiator, a.target = initiator, name
 	if a.admitted = a.decide(initiator, name); a.admitted.Status.Class() == iscsi.LoginInitiatorError.Class() {
@@ -227,7 +229,8 @@ func (a *authority) Targets(initiator string) []login.Target {
 		if t.forbids(initiator, a.source) != "" {
 			continue
 		}
-		// Initiators assume that a target without addresses is at the portal of the discovery session.
+		// Omit a target that has no address to report, unless this portal offers it. Initiators assume that a
+		// target without addresses is at the portal of the discovery session.
 		if portals := a.addresses(initiator, name); len(portals) > 0 || t.offers(a.portal.TPGT) {
 			ts = append(ts, login.Target{Name: name, Portals: portals})
 		}

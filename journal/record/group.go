@@ -144,8 +144,9 @@ func (v View) HeaderBlocks() int { return len(v) / BlockSize }
 // Size returns the size of the whole group in bytes.
 func (v View) Size() int64 { return int64(v.HeaderBlocks()+v.DataBlocks()) * BlockSize }
 
-// Need returns the number of bytes that Parse needs, or zero if b is not the start of a group. It reads only
-// HeaderSize bytes, and checks the length against the limits but not the checksum.
+// Need returns how many bytes Parse needs for the group that starts at b, or zero if no group starts there.
+// It reads only the first HeaderSize bytes. It checks the length against the limits, but does not verify the
+// checksum.
 func Need(b []byte) int {
 	if len(b) < HeaderSize || string(b[:8]) != groupMagic {
 		return 0
@@ -157,9 +158,10 @@ func Need(b []byte) int {
 	return HeaderBlocks(int(n)) * BlockSize
 }
 
-// Parse reads the header blocks of a group of journal uuid at the start of b. The view aliases b. Parse
-// verifies everything about the group except its data and its generation, which the caller must check. The
-// errors are ErrNone, ErrShort (see Need), ErrCorrupt, ErrForeign and ErrVersion.
+// Parse reads the header blocks of a group at the start of b. The group must belong to the journal with the
+// given uuid. The view aliases b. Parse verifies everything about the group except its data and its
+// generation, which the caller must check. The errors are ErrNone, ErrShort (see Need), ErrCorrupt,
+// ErrForeign and ErrVersion.
 func Parse(b []byte, uuid [16]byte) (View, error) {
 	if len(b) < HeaderSize {
 		return nil, ErrShort
@@ -192,7 +194,7 @@ func (v View) check() error {
 		return fmt.Errorf("%w: group exceeds the limits", ErrCorrupt)
 	}
 	if v.First() == 0 || v.First()+uint64(v.Records()) < v.First() {
-		return fmt.Errorf("%w: LSN", ErrCorrupt)
+		return fmt.Errorf("%w: the LSNs of the group are out of range", ErrCorrupt)
 	}
 	at, blocks, flags := HeaderSize, 0, uint16(0)
 	for range v.Records() {
@@ -266,5 +268,6 @@ func (v View) Frames(f func(lsn uint64, dataBlock int, frame Frame) bool) {
 	}
 }
 
-// Claimed returns the generation field of a damaged header, for which Parse has returned ErrCorrupt.
+// Claimed returns the generation that a damaged group header claims to have. b is a header for which Parse
+// has returned ErrCorrupt.
 func Claimed(b []byte) uint64 { return View(b[:HeaderSize]).Generation() }

@@ -16,12 +16,12 @@
 //	      +-----------------------------+--------+--------+-----+--------+
 //	      | group header | frame | frame | .. 0 |
 //
-// A frame describes one record. It holds the head bytes from the journal's owner, and the CRC32C
-// of each of the record's data blocks. The data blocks follow the header blocks in the order of the
-// frames. All numbers are little-endian.
+// A frame describes one record. It holds the record's head, which is opaque bytes from the user of
+// the journal, and the CRC32C of each of the record's data blocks. The data blocks follow the header
+// blocks in the order of the frames. All numbers are little-endian.
 //
-// A record that is atomic with the next one forms a chain with it: recovery keeps all records of a
-// chain or none. A chain never spans two groups.
+// A flag in its frame can make a record atomic with the next one. Records that are linked in this way
+// form a chain, and recovery keeps all records of a chain or none. A chain never spans two groups.
 //
 // The segment header has 72 bytes, and the rest of its block is zero:
 //
@@ -40,9 +40,9 @@
 //
 //	 0  8  magic "petalgrp"
 //	 8  2  format version
-//	10  2  number of segments, used or not, when this header was written;
-//	       their slots start at 0 and have no gaps, and none is ever removed.
-//	       0 means unknown; petal 0.1 always wrote 0
+//	10  2  number of segment files, used or not, when this header was written.
+//	       The files are numbered from 0 without gaps, and none is ever removed.
+//	       The value 0 means unknown; petal 0.1 always wrote 0
 //	12  4  CRC32C of the header blocks with this field zero, seeded as below
 //	16 16  uuid of the journal
 //	32  8  generation of the segment

@@ -65,8 +65,9 @@ func (f *Fault) SetPlan(plan Plan) {
 	f.mu.Unlock()
 }
 
-// before applies the plan to an operation. It returns an error, or a rule whose effect the caller must
-// produce, or neither.
+// before applies the plan to an operation that is about to run. If the operation must fail, it returns the
+// error. If the operation must have another effect, such as a flipped bit, it returns the rule, and the
+// caller produces that effect. Otherwise both results are nil.
 func (f *Fault) before(op Op) (*rule, error) {
 	if f.OnOp != nil {
 		if err := f.OnOp(op); err != nil {
@@ -272,8 +273,7 @@ func flatten(vec [][]byte) []byte {
 	return p
 }
 
-// flip inverts a bit, counted from the start of vec, if it is among the first
-// limit bits.
+// flip inverts one bit of vec, counted from its start. It does nothing unless 0 <= bit < limit.
 func flip(vec [][]byte, bit, limit int64) {
 	if bit < 0 || bit >= limit {
 		return

@@ -6,9 +6,9 @@ import (
 	"sync/atomic"
 )
 
-// Lazy returns a file system that calls open at its first use, so a drive that hangs blocks only the goroutines that
-// use the file system. If open fails, every operation returns that error. Direct never waits, and returns true until
-// open has returned.
+// Lazy returns a file system that does not call open until its first use. A drive that hangs therefore blocks
+// only the goroutines that use the file system. If open fails, every operation returns that error. The method
+// Direct never waits for open, and reports true until open has returned.
 func Lazy(open func() (FS, error)) FS { return &lazy{open: open, opened: make(chan struct{})} }
 
 type lazy struct {

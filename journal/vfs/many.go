@@ -33,8 +33,8 @@ func ReadMany(rs []Request) error {
 //
 // Files that bypass the page cache are written with kernel AIO, manyDepth requests at a time. One system call
 // submits many requests, and none needs its own sleeping thread. A random 4 KiB write then costs 5 us of CPU,
-// compared with 20 us for a goroutine in pwritev(2). Other operating system files are written by a few
-// goroutines. All remaining files, such as those of Memory, are written sequentially.
+// compared with 20 us for a goroutine in pwritev(2). Files that use the page cache are written by a few
+// goroutines in parallel. Files that do not come from OS, such as those of Memory, are written sequentially.
 func WriteMany(rs []Request) error { return transferMany(rs) }
 
 func transferMany(rs []Request) error {
@@ -132,7 +132,7 @@ type slot struct {
 // iocb is struct iocb of linux/aio_abi.h.
 type iocb struct {
 	data       uint64
-	key, flags uint32 // their order depends on the byte order; both are zero
+	key, flags uint32 // the order of these two fields depends on the byte order, but both are always zero
 	opcode     uint16
 	priority   int16
 	fd         uint32

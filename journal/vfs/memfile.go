@@ -347,9 +347,12 @@ func (f *memFile) commit(op Op, c *change, durable bool) error {
 	return nil
 }
 
-// makeDurable makes one pending write durable, after which older pending writes cannot change the same
-// sectors. Allocation changes (punch, truncate, allocate) are ordered by the file system's own log, so those
-// that precede the write become durable with it. An earlier punch therefore never erases the write.
+// makeDurable makes one pending write durable. Older pending writes can then no longer change the same
+// sectors.
+//
+// A real file system orders allocation changes (punch, truncate, allocate) through its own log. The pending
+// allocation changes that precede the write therefore become durable with it, so an earlier punch never
+// erases the write.
 func (n *inode) makeDurable(c *change) {
 	at := slices.Index(n.pending, c)
 	if at < 0 {

@@ -17,9 +17,9 @@ import (
 // Memory is an in-memory drive that can simulate crashes.
 //
 // It has a volatile state, which calls see, and a durable state. File data becomes durable through DSync or
-// Sync, and names through SyncDir. Crash keeps the durable state and a part of the rest, chosen by a seed. It
-// may keep any 512-byte sectors of any pending writes. It keeps a prefix of the pending name changes, as file
-// systems with a metadata journal do.
+// Sync, and names through SyncDir. Crash keeps the durable state and a part of the rest, chosen by a seed. Of
+// the pending writes, any 512-byte sectors may survive. Pending name changes survive in order up to some
+// point, as on file systems with a metadata journal.
 //
 //	write ----> pending ----Sync----> durable
 //	               |                     |
@@ -86,7 +86,7 @@ func (m *Memory) SetDirect(on bool) { m.strict = on }
 func (m *Memory) OnOp(f func(Op)) { m.onOp = f }
 
 // Stop makes every later operation fail with err, as if the drive had failed or the process had died. Crash
-// still finds the durable state.
+// can still be called to get the state that survives.
 func (m *Memory) Stop(err error) {
 	m.mu.Lock()
 	m.dead = err

@@ -23,8 +23,8 @@ var ErrLocked = errors.New("vfs: locked")
 // OS is a directory of a real file system.
 //
 // Some network and overlay file systems do not support O_DIRECT: open or the first write returns EINVAL.
-// Files then use the page cache. Durability is the same, because DSync and Sync do not depend on O_DIRECT,
-// but I/O is slower, and a failed write-back may be reported to a write that did not cause it.
+// Files then use the page cache. Durability is the same, because DSync and Sync do not depend on O_DIRECT.
+// I/O is slower, however, and when the write-back of one write fails, another write may get the error.
 type OS struct {
 	root   string
 	direct bool
@@ -232,8 +232,8 @@ func (o *OS) Lock(name string) (io.Closer, error) {
 		}
 		return nil, &fs.PathError{Op: "flock", Path: path, Err: err}
 	}
-	// Write before truncating, so that the file keeps its block on a full file system. If it has no block and
-	// cannot get one, hold the lock without recording the process ID.
+	// Write before truncating, so that the file does not give up its block and then fail to get another on a
+	// full file system. If there is no space even so, hold the lock without recording the process ID.
 	n, err := f.WriteAt(strconv.AppendInt(nil, int64(os.Getpid()), 10), 0)
 	if err = errors.Join(err, f.Truncate(int64(n))); err != nil && !Full(err) {
 		f.Close()
@@ -268,8 +268,9 @@ func (f *osFile) ReadAt(p []byte, off int64) (int, error) { return f.ReadVec([][
 
 func (f *osFile) WriteAt(p []byte, off int64) (int, error) { return f.WriteVec([][]byte{p}, off) }
 
-// stoppedAtEnd reports whether a short read of n bytes reached the end of the file. A direct read stops
-// within a block only there, and a further read would be rejected as unaligned.
+// stoppedAtEnd reports whether a short read of n bytes is known to have reached the end of the file. A direct
+// read that stops in the middle of a block has always reached the end. The caller must not read on from
+// there, because the kernel would reject the unaligned offset.
 func (f *osFile) stoppedAtEnd(n int) bool { return f.direct && n%BlockSize != 0 }
 
 // iovMax is Linux's IOV_MAX, the maximum number of parts in one pwritev.

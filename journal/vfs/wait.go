@@ -6,8 +6,9 @@ import (
 	_ "unsafe" // for go:linkname
 )
 
-// Borrow returns a File for a descriptor that the caller keeps open and closes itself. While the File's reads
-// and syncs block, other goroutines can use the processor. path is used in errors.
+// Borrow returns a File for a descriptor that the caller keeps open and closes itself. Reads and syncs
+// through the File release their Go processor while they block (see waitingCall), unlike those of an os.File.
+// path is used in errors.
 func Borrow(fd uintptr, path string) File { return &osFile{fd: int(fd), path: path} }
 
 // waitingAllocate is fallocate(2) through waitingCall. Each 32-bit architecture passes the arguments
@@ -22,9 +23,10 @@ func waitingAllocate(fd int, mode uint32, off, n int64) error {
 	return nil
 }
 
-// waitingCall makes a system call that waits for the drive, and releases its processor immediately. An
-// ordinary system call keeps the processor until the runtime's monitor notices, which stalls other
-// goroutines. The runtime promises to keep entersyscallblock and exitsyscall (go.dev/issue/67401).
+// waitingCall makes a system call that waits for the drive. It first releases the goroutine's Go processor
+// (P), so that other goroutines can run. An ordinary system call keeps the P until the runtime's monitor
+// thread notices that the call is blocked, which stalls other goroutines. The Go project has promised not to
+// remove the internal functions entersyscallblock and exitsyscall (go.dev/issue/67401).
 //
 // No code between these two calls may grow the stack or be instrumented.
 //

@@ -19,9 +19,8 @@ var (
 	ErrUnjudged = errors.New("the test host does not know how to react")
 )
 
-// requeueLimit is how long a host keeps resending a command if its reaction is requeue. These attempts do not count
-// as retries.
-// Linux allows 180 s.
+// requeueLimit is how long a host keeps resending a command when the reaction to its answer is requeue. These
+// attempts do not use up the profile's retries. The value is the 180 s that Linux allows.
 const requeueLimit = 3 * time.Minute
 
 // Host uses one disk as an operating system does. Offsets and lengths are bytes, in whole blocks. It is not safe for
@@ -170,8 +169,9 @@ func (h *Host) Discard(ctx context.Context, off, n uint64) error {
 	return err
 }
 
-// Slabs returns the length of a slab (the unmap granularity), and reports which slabs in the first n bytes hold data.
-// Like Windows, it uses GET LBA STATUS and rounds each descriptor up to whole slabs.
+// Slabs reports which slabs in the first n bytes hold data, and returns the length of a slab in bytes. A slab
+// is Windows' term for one unit of the unmap granularity. Like Windows, Slabs uses GET LBA STATUS and rounds
+// each descriptor up to whole slabs.
 func (h *Host) Slabs(ctx context.Context, n uint64) (length uint64, mapped []bool, err error) {
 	for length = h.slab * h.block; uint64(len(mapped))*length < n; {
 		t, err := h.send(ctx, request{cdb: initiator.GetLBAStatus(uint64(len(mapped))*h.slab, 4096), in: 4096})
@@ -194,7 +194,8 @@ func (h *Host) Slabs(ctx context.Context, n uint64) (length uint64, mapped []boo
 	return length, mapped[:n/length], nil
 }
 
-// inSteps calls do for consecutive parts of n, each at most step long, until one fails. It returns how much was done.
+// inSteps divides a length n into consecutive parts of at most step, and calls do for each part until one
+// fails. It returns the total length of the parts that succeeded.
 func inSteps(n, step uint64, do func(at, n uint64) error) (done uint64, err error) {
 	for done < n {
 		k := min(step, n-done)

@@ -30,8 +30,8 @@ func (h *Host) Zero(ctx context.Context, off, n uint64) error {
 	return h.finish(ctx, off, n, done*h.block, err, func([]byte, uint64) error { return nil })
 }
 
-// finish writes the part of the n bytes at off that was not offloaded. why is the error that stopped the
-// offload.
+// finish completes an operation on the n bytes at off. The first offloaded bytes are done, and finish writes
+// the rest with the data that fill supplies. why is the error, if any, that stopped the offload.
 func (h *Host) finish(ctx context.Context, off, n, offloaded uint64, why error, fill func(p []byte, at uint64) error) error {
 	h.Offloaded += offloaded
 	if why != nil && !errors.Is(why, ErrIO) {
@@ -89,8 +89,9 @@ func (h *Host) zeroByToken(ctx context.Context, lba, blocks uint64) (uint64, err
 	return h.writeToken(ctx, scsi.Token{0xFF, 0xFF, 0x00, 0x01, 6: 0x01, 0xF8}, lba, blocks)
 }
 
-// writeToken behaves like ClasspWriteUsingTokenTransferPacketDone in Windows. GOOD means that all blocks were
-// written. The host asks how many were written only after a failure whose sense data has no count.
+// writeToken behaves like ClasspWriteUsingTokenTransferPacketDone in Windows. It takes GOOD to mean that all
+// blocks were written. After a failure, it takes the number of written blocks from the sense data. Only if
+// the sense data has no count does it ask the target for one.
 func (h *Host) writeToken(ctx context.Context, token scsi.Token, lba, blocks uint64) (done uint64, err error) {
 	for done < blocks && h.tokenMax > 0 {
 		n := min(blocks-done, h.tokenMax)
@@ -114,8 +115,8 @@ func (h *Host) sendToken(ctx context.Context, action uint8, list []byte) error {
 	return err
 }
 
-// tokenResult asks for the result of the latest token command. Its count is 0 unless the command has completed, wholly or
-// in part.
+// tokenResult asks for the result of the latest token command. Blocks in the result is 0 unless the command
+// has succeeded, wholly or in part.
 func (h *Host) tokenResult(ctx context.Context) (scsi.TokenInfo, error) {
 	t, err := h.send(ctx, request{cdb: initiator.TokenInfo(h.listID, 1024), in: 1024})
 	if err != nil {

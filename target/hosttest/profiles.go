@@ -44,9 +44,10 @@ func modeSense(page, subpage uint8) request {
 	return request{cdb: initiator.CDB{byte(scsi.OpModeSense6), 0, page, subpage, 192}, in: 192}
 }
 
-// Windows models the class driver, disk driver and multipath module of Windows. The real drivers also send
-// WRITE BUFFER for a firmware update, and SET TARGET PORT GROUPS to targets with explicit ALUA; petal
-// supports neither. They forward the reservation commands of applications.
+// Windows models the class driver, disk driver and multipath module of Windows. The model omits two commands
+// that the real drivers can send: WRITE BUFFER for a firmware update, and SET TARGET PORT GROUPS for targets
+// with explicit ALUA. Petal supports neither feature. The probe includes reservation commands, which the real
+// drivers forward for applications.
 var Windows = &Profile{
 	Name:   "Windows",
 	column: func(r rule) reaction { return r.windows },

@@ -17,7 +17,7 @@ const (
 	resize                   // like retry, and the host reads the capacity again
 	noSpace                  // Windows takes the disk offline, Linux returns ENOSPC, ESXi pauses the virtual machine
 	lost                     // the disk is considered permanently lost
-	counted                  // success for as many blocks as the sense data's INFORMATION field gives
+	counted                  // partial success; the INFORMATION field of the sense data gives the number of blocks done
 	upToLBA                  // failure, but transferred blocks before the LBA in INFORMATION count as done
 )
 
@@ -36,9 +36,14 @@ type rule struct {
 	windows, linux, esxi reaction
 }
 
-// rules covers every answer that petal can give. For Windows they follow ClassInterpretSenseInfo without multipath, because
-// DsmInterpretError only adds retries. VMware documents 05/25/00, 06/2A/06, 06/38/07, 07/27/07, 0E/1D/00, and that the host
-// copies by itself if the array refuses. The rest of ESXi's column is what SPC-4 suggests.
+// rules covers every answer that petal can give.
+//
+// The Windows column follows the function ClassInterpretSenseInfo. It ignores multipath, because the
+// multipath module (DsmInterpretError) only adds retries.
+//
+// The ESXi column follows VMware's documentation for the sense codes 05/25/00, 06/2A/06, 06/38/07, 07/27/07
+// and 0E/1D/00, and for refused copies, which the host then does itself. The rest of that column is what
+// SPC-4 suggests.
 var rules = []rule{
 	// Storport repeats the command. If BUSY does reach the disk driver, the driver resets the bus.
 	{status: scsi.StatusBusy, windows: requeue, linux: requeue, esxi: requeue},
@@ -47,14 +52,15 @@ var rules = []rule{
 
 	{key: scsi.KeyMediumError, codes: []scsi.Code{scsi.CodeUnrecoveredRead}, windows: fail, linux: upToLBA, esxi: fail},
 
-	// After 20/00 or 24/00 to UNMAP or WRITE SAME, Linux never sends that command again.
+	// If UNMAP or WRITE SAME fails with an invalid opcode or an invalid field in the CDB, Linux never sends
+	// that command again.
 	{key: scsi.KeyIllegalRequest, windows: fail, linux: fail, esxi: fail, codes: []scsi.Code{
 		scsi.CodeInvalidOpcode, scsi.CodeInvalidFieldInCDB, scsi.CodeInvalidFieldInParams, scsi.CodeInvalidFieldInIU,
 		scsi.CodeParameterListLength, scsi.CodeInvalidMessage, scsi.CodeSavingNotSupported, scsi.CodeInvalidRelease,
 		scsi.CodeInsufficientRegResource, scsi.CodeInsufficientResources, scsi.CodeOperationInProgress,
 		scsi.CodeTooManyCSCDs, scsi.CodeUnsupportedCSCD, scsi.CodeTooManySegments, scsi.CodeUnsupportedSegment, scsi.CodeInlineDataTooLong,
 		scsi.CodeTokenUnusable, scsi.CodeTokenType, scsi.CodeTokenUnknown, scsi.CodeTokenRevoked, scsi.CodeTokenExpired, scsi.CodeTokenLength}},
-	// Windows repeats a read or write that is within the capacity that it knows.
+	// Windows retries a read or write if it lies within the capacity that Windows last read.
 	{key: scsi.KeyIllegalRequest, codes: []scsi.Code{scsi.CodeLBAOutOfRange}, windows: retry, linux: fail, esxi: fail},
 	{key: scsi.KeyIllegalRequest, codes: []scsi.Code{scsi.CodeLUNotSupported}, windows: lost, linux: fail, esxi: lost},
 

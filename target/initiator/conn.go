@@ -34,7 +34,7 @@ const (
 )
 
 // Conn is an iSCSI connection that sends and receives single PDUs. It checks only framing and digests. It
-// implements both itself, because a test that used the target's framing code would share its bugs. One
+// does not use the target's code for either, because a test could then not find bugs in that code. One
 // goroutine may send while another receives.
 type Conn struct {
 	nc net.Conn

@@ -8,8 +8,8 @@ import (
 	"petal/target/iscsi"
 )
 
-// Do submits t and waits for it to complete. It replaces t.Done. It returns t.Failure(), or the error of ctx;
-// in that case the session still owns t until t completes.
+// Do submits t and waits for it to complete. It overwrites t.Done. It returns t.Failure(). If ctx is done
+// first, Do returns the error of ctx, and the session still owns t until t completes.
 func (s *Session) Do(ctx context.Context, t *Task) error {
 	t.kind = kindCommand
 	if err := s.await(ctx, t); err != nil {
@@ -110,7 +110,8 @@ func (s *Session) manage(ctx context.Context, f iscsi.TaskFunction, lun uint64, 
 	return t.reply.TaskResponse().Code(), err
 }
 
-// aborts reports whether function f, sent for lun or for task ref, aborts v.
+// aborts reports whether the task management function f aborts the task v. lun and ref are the logical unit
+// and the task that f was sent for.
 func aborts(f iscsi.TaskFunction, lun uint64, ref, v *Task) bool {
 	switch f {
 	case iscsi.AbortTask:

@@ -22,7 +22,7 @@ const DefaultName = "iqn.2026-11.petal:initiator"
 // or digests.
 type Options struct {
 	Name string     // the initiator's iSCSI name; DefaultName if empty
-	ISID iscsi.ISID // random if zero; a session with the same ISID is reinstated
+	ISID iscsi.ISID // random if zero; logging in with the ISID of an existing session reinstates that session
 
 	User, Secret             string // CHAP is offered if Secret is set
 	MutualUser, MutualSecret string // the target is challenged if MutualSecret is set; if MutualUser is empty, any name is accepted
@@ -40,16 +40,18 @@ type Options struct {
 	Reconnect time.Duration
 	// Portals are additional portals of the same target (host:port), as in multipath. They are tried in order
 	// once the session has been disconnected for PathDelay. Trying them sooner is unsafe, because a command
-	// sent on the lost path may still take effect during that time. PathDelay defaults to DefaultPathDelay.
+	// sent on the lost path could still take effect after its retry on another path. PathDelay defaults to
+	// DefaultPathDelay.
 	Portals   []string
 	PathDelay time.Duration
 	// OnEvent is called on the session's goroutine after each connection loss and reconnection. It must not
 	// wait for tasks.
 	OnEvent func(Event)
-	// PingEvery is how long the target may be silent before the session sends a NOP-Out. After the
-	// same time again, the connection counts as lost. 0 disables this.
+	// PingEvery is how long the target may be silent before the session sends a NOP-Out. If the target stays
+	// silent for another such interval, the connection is considered lost. 0 disables pings.
 	PingEvery time.Duration
-	// AnyStatSN disables the check of StatSN. gotgt v0.2.2 uses the same StatSN for several responses.
+	// AnyStatSN disables the check of StatSN. It is needed for gotgt v0.2.2, which uses the same StatSN for
+	// several responses.
 	AnyStatSN bool
 }
 
@@ -269,8 +271,9 @@ func (l *loginRun) round(stage, next iscsi.Stage, transit bool, text []byte) (*P
 	return in, nil
 }
 
-// gather joins the text of in with that of the following responses while the C bit is set. It leaves the last
-// response in *in.
+// gather returns the keys of the login response that the parameter in points to. If the response is continued
+// (C bit), gather fetches the following responses and joins their text. It overwrites *in with the last
+// response.
 func (l *loginRun) gather(in *PDU, stage iscsi.Stage) (map[string]string, error) {
 	var whole iscsi.TextBuffer
 	for {

@@ -27,7 +27,8 @@ type DropError struct{ Event iscsi.AsyncEvent }
 
 func (e *DropError) Error() string { return "initiator: asynchronous message: " + e.Event.String() }
 
-// source reads from the session's connection. It sends the pending PDUs before each read, which may block.
+// source reads from the session's connection. Before each read it sends the pending PDUs, because the read
+// may block.
 type source struct {
 	s  *Session
 	nc net.Conn
@@ -50,7 +51,8 @@ func (s *Session) run() {
 	}
 }
 
-// readBuffer holds the responses to 32 reads of 4 KiB, with their headers.
+// readBuffer is the size of the receive buffer. It is enough for the responses to 32 reads of 4 KiB, with
+// their headers.
 const readBuffer = 160 << 10
 
 // serve reads PDUs until the connection fails.
@@ -109,8 +111,8 @@ func (s *Session) notify(e Event) {
 
 const retryEvery = 50 * time.Millisecond
 
-// paths returns the portals to try, given the time since the connection was lost: only the current portal
-// until the path delay has passed, then all of them.
+// paths returns the portals to try. since is the time since the connection was lost. Until Options.PathDelay
+// has passed, the result is only the current portal. After that it is all portals.
 func (s *Session) paths(since time.Duration) []string {
 	delay := s.options.PathDelay
 	if delay == 0 {

@@ -53,8 +53,8 @@ type Session struct {
 
 // Dial logs in at the URL's portal or, failing that, at the first of options.Portals that accepts the login.
 // It follows redirections and starts the session's goroutine. CHAP secrets in the URL override those in
-// options, and either can enable a digest. Dial sends no command, so the first command to a logical unit
-// usually returns a unit attention.
+// options. A digest is enabled if either the URL or options enables it. Dial sends no command, so the first
+// command to a logical unit usually returns a unit attention.
 func Dial(ctx context.Context, u URL, options Options) (*Session, error) {
 	if options.ISID == (iscsi.ISID{}) {
 		options.ISID = randomISID()
@@ -179,8 +179,8 @@ func (s *Session) Params() Params {
 // LUN returns the LUN field for the URL's logical unit.
 func (s *Session) LUN() uint64 { return WireLUN(s.url.LUN) }
 
-// Submit queues t. The next Flush sends it, as does the session's goroutine after it has handled all received
-// PDUs. If the session has ended, Submit returns the reason and Done is not called.
+// Submit queues t. It is sent by the next call of Flush, or by the session's goroutine once that has handled
+// all received PDUs. If the session has ended, Submit returns the reason and Done is not called.
 func (s *Session) Submit(t *Task) error {
 	t.kind = kindCommand
 	s.mu.Lock()
@@ -188,7 +188,7 @@ func (s *Session) Submit(t *Task) error {
 	return s.enqueue(t)
 }
 
-// enqueue queues both kinds of task. The caller holds s.mu.
+// enqueue queues a command or a control task. The caller holds s.mu.
 func (s *Session) enqueue(t *Task) error {
 	if s.closed != nil {
 		return s.closed
@@ -223,8 +223,8 @@ func (s *Session) assign(t *Task) bool {
 	}
 	slot := s.free[len(s.free)-1]
 	s.free = s.free[:len(s.free)-1]
-	// The salt distinguishes a late response to an old task from one to this task. It has 15 bits,
-	// so the tag is never the reserved one.
+	// The salt distinguishes this task from an earlier one in the same slot, whose response may arrive late.
+	// The salt has only 15 bits, so the tag is never iscsi.ReservedTag.
 	s.salt = (s.salt + 1) & 0x7fff
 	t.itt = uint32(s.salt)<<16 | uint32(slot)
 	s.tasks[slot] = t
@@ -264,8 +264,8 @@ func (s *Session) Flush() {
 		s.mu.Unlock()
 		done, err := try.Flush(w)
 		if err == nil && !done {
-			// The socket is full. Blocking here could deadlock: this goroutine would stop reading, and the
-			// target would then stop too.
+			// The socket is full. Blocking here could deadlock, because this may be the goroutine that reads
+			// responses. The target would then stop reading too, and the socket would never drain.
 			go s.finishFlush(conn, w)
 			return
 		}

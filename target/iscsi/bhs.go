@@ -20,8 +20,8 @@ const HeaderSize = 48
 //	  20 / Opcode-specific fields                                        /
 //	  48
 //
-// The methods with Set write the field, the others read it. All are defined
-// for any 48 bytes.
+// Methods whose names begin with Set write a field, and the others read one.
+// They are all safe to call, whatever the 48 bytes contain.
 type BHS [HeaderSize]byte
 
 var _ [48]byte = BHS{} // the size is part of the format
@@ -97,7 +97,8 @@ func (r Request) SetExpStatSN(v serial.StatSN) { r.set32(28, uint32(v)) }
 //	32 | MaxCmdSN  |
 type Response struct{ *BHS }
 
-// StatSN is the number of the response. In a PDU without a status it is the next number.
+// StatSN is the sequence number of the response. A PDU without a status carries the number that the next
+// status will have.
 func (r Response) StatSN() serial.StatSN     { return serial.StatSN(r.u32(24)) }
 func (r Response) SetStatSN(v serial.StatSN) { r.set32(24, uint32(v)) }
 

@@ -27,10 +27,10 @@
 //		c := h.SCSICommand()
 //		c.CmdSN(), c.CDB(), ...
 //
-// This package checks only the framing in a header: it compares every length with a limit in
-// limits.go before it allocates memory. It passes on every other field unchecked.
+// This package checks only the length fields of a header. It compares each with a limit in
+// limits.go before it allocates memory. All other fields are passed to the caller unchecked.
 //
-// The type of an error gives its scope. *ConnectionError means that the framing or the
-// peer can't be trusted any more, and the connection must be closed. *RejectError means that one
-// PDU is refused, and the connection stays usable.
+// The type of an error shows how much it affects. *ConnectionError means that the framing or
+// the peer cannot be trusted any more, and the connection must be closed. *RejectError means that
+// one PDU is refused, and the connection stays usable.
 package iscsi

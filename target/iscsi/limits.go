@@ -17,10 +17,11 @@ const (
 	// MaxSendDataSegment is the longest data segment that the target sends, even if the initiator
 	// accepts more. Longer PDUs gain nothing.
 	MaxSendDataSegment = 256 << 10
-	// MaxBurst is the largest MaxBurstLength (section 13.13): 1 KiB less than 16 MiB, as open-iscsi requests.
+	// MaxBurst is the largest MaxBurstLength (section 13.13). It is 1 KiB less than 16 MiB, which is the
+	// value that open-iscsi requests.
 	MaxBurst = 16776192
-	// FirstBurst is the largest FirstBurstLength (section 13.14). It is limited because unsolicited data
-	// occupies memory that no R2T has granted.
+	// FirstBurst is the largest FirstBurstLength (section 13.14). It is small because the target must buffer
+	// unsolicited data, whether or not it was ready to request that data with an R2T.
 	FirstBurst = 256 << 10
 	// MinBurst is the smallest MaxBurstLength, FirstBurstLength and MaxRecvDataSegmentLength.
 	MinBurst = 512
@@ -57,8 +58,8 @@ const (
 	MaxSecret = 255
 	// MaxUserName is the longest CHAP_N.
 	MaxUserName = 255
-	// ChallengeSize is the length of the CHAP challenges that the target creates. Section 12.1.3
-	// allows up to 1024 bytes; 32 random bytes never repeat.
+	// ChallengeSize is the length of the CHAP challenges that the target creates. Section 12.1.3 allows up to
+	// 1024 bytes, but 32 random bytes are enough to make a repeated challenge practically impossible.
 	ChallengeSize = 32
 
 	// MaxPortals limits the portals that SendTargets returns for one target.

@@ -17,9 +17,9 @@ func (i ISID) String() string { return hex.EncodeToString(i[:]) }
 // ReservedTag is the ITT or TTT that means "no tag".
 const ReservedTag = 0xffffffff
 
-// NormalizeName checks an iSCSI name (section 4.2.7) and returns it in its normal form, lower
-// case. It accepts names of the types iqn., eui. and naa. It leaves characters outside ASCII as
-// they are, because initiators must have prepared them (RFC 3722) and the target compares bytes.
+// NormalizeName checks an iSCSI name (section 4.2.7) and returns it in its normal form, which is lower case.
+// It accepts names that begin with "iqn.", "eui." or "naa.". It does not apply the Unicode normalization of
+// RFC 3722, because initiators must already have done so. The target compares names byte by byte.
 func NormalizeName(s string) (string, error) {
 	if len(s) > MaxName {
 		return "", fmt.Errorf("the iSCSI name is too long (%d bytes; the limit is %d)", len(s), MaxName)
@@ -50,9 +50,9 @@ func NormalizeName(s string) (string, error) {
 	return n, nil
 }
 
-// InitiatorName returns the normalized form of the name that an initiator gives. After iqn., eui.
-// or naa. it accepts any text, because hypervisors put the names of their machines there, such as
-// "Windows 10".
+// InitiatorName returns the normalized form of the name that an initiator gives. It is less strict than
+// NormalizeName, and accepts any printable text after the prefix "iqn.", "eui." or "naa.". Hypervisors put
+// the names of virtual machines there, such as "Windows 10".
 func InitiatorName(s string) (string, error) {
 	n, err := FoldName(s)
 	if err == nil && !strings.HasPrefix(n, "iqn.") && !strings.HasPrefix(n, "eui.") && !strings.HasPrefix(n, "naa.") {

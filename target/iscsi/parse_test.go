@@ -75,7 +75,7 @@ func TestParseText(t *testing.T) {
 		{"key with a space", "A b=c\x00", nil, "invalid character"},
 		{"key twice", "A=b\x00A=b\x00", nil, "twice"},
 		{"too many keys", many, nil, "too many"},
-		{"too much", strings.Repeat("\x00", MaxText+1), nil, "MaxText"},
+		{"too much", strings.Repeat("\x00", MaxText+1), nil, "longer than 8192 bytes"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			got, err := ParseText([]byte(tt.text))

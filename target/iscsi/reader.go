@@ -86,8 +86,9 @@ func (r *Reader) Next() (*BHS, error) {
 		return nil, unexpected(err)
 	}
 	b := r.buf[r.head : r.head+total]
-	// Section 7.7: "if the target detects a header digest error [...] it MUST silently discard the
-	// PDU", and its length can't be trusted. With ErrorRecoveryLevel 0 the connection is lost.
+	// Section 7.7: "if the target detects a header digest error [...] it MUST silently discard the PDU". The
+	// PDU's length cannot be trusted, so the next PDU cannot be found. With ErrorRecoveryLevel 0 the only
+	// remedy is to close the connection.
 	if r.HeaderDigest && binary.LittleEndian.Uint32(b[n:]) != crcUpdate(0, b[:n]) {
 		return nil, connectionErrorf("header digest error (section 7.7)")
 	}
@@ -206,7 +207,7 @@ func (r *Reader) readPast(v [][]byte, want int) (int, error) {
 	if !ok {
 		n, err := r.src.Read(v[0])
 		if n > 0 {
-			err = nil // the next call will return it again
+			err = nil // deliver the data first; the next Read will return the error again
 		}
 		return n, err
 	}
@@ -292,8 +293,8 @@ func (r *Reader) discard() error {
 	return err
 }
 
-// Buffered reports whether the next PDU can be read without blocking: it is entirely in the buffer, or its
-// header makes Next fail.
+// Buffered reports whether the next PDU can be read without blocking. That is the case if the PDU is entirely
+// in the buffer, or if its buffered header is invalid, so that Next fails immediately.
 func (r *Reader) Buffered() bool {
 	if r.data != 0 {
 		return false

@@ -11,7 +11,7 @@ type Pair struct{ Key, Value string }
 // RejectProtocolError.
 func ParseText(b []byte) ([]Pair, error) {
 	if len(b) > MaxText {
-		return nil, textError("more than MaxText bytes of text")
+		return nil, textError("the text is longer than 8192 bytes")
 	}
 	var pairs []Pair
 	for len(b) > 0 {
@@ -100,7 +100,7 @@ type TextBuffer struct{ b []byte }
 func (t *TextBuffer) Add(data []byte) error {
 	if len(t.b)+len(data) > MaxText {
 		t.b = nil
-		return textError("more than MaxText bytes of text")
+		return textError("the text is longer than 8192 bytes")
 	}
 	t.b = append(t.b, data...)
 	return nil

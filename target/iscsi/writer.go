@@ -19,7 +19,7 @@ type Writer struct {
 	// HeaderDigest and DataDigest select whether PDUs get these digests. They may be changed between PDUs.
 	HeaderDigest, DataDigest bool
 
-	// Spoil injects this fault into the next PDU, to test the peer.
+	// Spoil selects a fault to inject into the next PDU. Tests use it to see how the peer reacts.
 	Spoil Fault
 
 	vectors  [][]byte    // the appended buffers
@@ -48,8 +48,9 @@ const (
 	arenaKeep  = 64 // blocks kept after a flush
 )
 
-// Append adds a PDU. It copies the header and sets its lengths from ahs (a multiple of 4 bytes)
-// and data. It copies ahs but not data. It panics if the header can't express a length.
+// Append adds a PDU. It copies the header h and sets the length fields of the copy from ahs and data. It also
+// copies ahs, whose length must be a multiple of 4, but it does not copy data. It panics if a length is too
+// large for its header field.
 func (w *Writer) Append(h *BHS, ahs []byte, data [][]byte) {
 	length := 0
 	for _, d := range data {

@@ -41,8 +41,8 @@ func (a *authenticator) required() bool { return len(a.accounts) > 0 }
 // securityKeys lists the keys that the authenticator handles.
 var securityKeys = []string{"AuthMethod", "CHAP_A", "CHAP_I", "CHAP_C", "CHAP_N", "CHAP_R"}
 
-// step answers the security keys among pairs and returns the other keys as rest. transit means that the
-// initiator wants to leave the stage.
+// step answers the security keys among pairs, and returns the other keys in rest. transit means that the
+// initiator wants to leave the security stage.
 func (a *authenticator) step(pairs []iscsi.Pair, transit bool, random io.Reader) (answers, rest []iscsi.Pair, no *refusal) {
 	var mine []iscsi.Pair
 	for _, p := range pairs {

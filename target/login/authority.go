@@ -7,10 +7,12 @@ import (
 	"petal/target/iscsi"
 )
 
-// Authority decides which initiators may log in and which targets they see. Its methods use the node's local
-// state and must be quick, because initiators allow a login only five seconds. Initiators treat a refusal as
-// final, so before it refuses, Authorize may wait briefly to confirm that the state is up to date. The
-// methods may be called concurrently.
+// Authority decides which initiators may log in and which targets they see. Its methods may be called
+// concurrently. They use the node's local state and must be quick, because initiators allow a login only five
+// seconds.
+//
+// Initiators treat a refusal as final. Before Authorize refuses a login, it may therefore wait briefly to
+// confirm that the local state is up to date.
 type Authority interface {
 	// Authorize decides whether to allow a login, based on its names and before authentication. target is
 	// empty for a discovery session. Both names are normalized.

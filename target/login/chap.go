@@ -179,7 +179,8 @@ func decodeBinary(s string) ([]byte, error) {
 	return b, nil
 }
 
-// proof returns a hash that is equal for equal users and secrets, and zero if c is nil.
+// proof returns a hash of the user name and the secret, or zero if c is nil. It allows the credentials of two
+// logins to be compared.
 func (c *CHAP) proof() (hash [32]byte) {
 	if c == nil {
 		return hash

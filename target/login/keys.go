@@ -30,7 +30,7 @@ const (
 	maximum              // the greater number
 	list                 // the initiator's first choice that the target supports
 	fixed                // always the same answer
-	received             // declared by the target: an initiator must not send it
+	received             // the target declares it, and an initiator must not send it
 )
 
 // when is a set of the phases in which a key may arrive.

@@ -2,8 +2,9 @@ package login
 
 import "petal/target/iscsi"
 
-// lead checks the first request of a login: the initiator's name, the requested session, and the
-// authorization (sections 6.3.1 and 11.13.5). On success the Machine is in the stage that the request names.
+// lead checks the leading request, which is the first of a login. It checks the initiator's name, the
+// requested session, and the authorization (sections 6.3.1 and 11.13.5). On success the Machine enters the
+// stage that the request gives as CSG.
 func (m *Machine) lead(pairs []iscsi.Pair) *refusal {
 	if no := m.identify(pairs); no != nil {
 		return no

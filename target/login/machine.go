@@ -29,9 +29,9 @@ type Result struct {
 	CID            uint16
 	User           string // the CHAP user name of the initiator; empty without CHAP
 	Account        string // CHAP.Account of the credentials used
-	// Reinstates means that a session with the same nexus existed when the login began (section 6.3.5). That
-	// session must end before the final response is sent. Even if Reinstates is false, a concurrent login may
-	// have created such a session since.
+	// Reinstates means that a session with the same nexus existed when the login began (section 6.3.5). The
+	// caller must end that session before it sends the final response. The caller must check for such a
+	// session even if Reinstates is false, because a concurrent login may have created one in the meantime.
 	Reinstates bool
 	CmdSN      serial.CmdSN  // CmdSN of the first command (ExpCmdSN)
 	StatSN     serial.StatSN // StatSN of the next response

@@ -17,13 +17,13 @@ const (
 
 // negotiation holds the parameters during the negotiation.
 //
-// Invariant: p holds the values that apply if nothing more is negotiated. Initially these are the
-// defaults of the table.
+// Invariant: p holds the values that apply if nothing more is negotiated. Initially these are the defaults
+// from the table rows.
 type negotiation struct {
 	p         Params
 	discovery bool
 	declared  bool     // the target has declared its MaxRecvDataSegmentLength
-	seen      []string // values by row; "" if the key has not arrived
+	seen      []string // the value received for each entry of rows; "" if that key has not arrived
 }
 
 func (n *negotiation) init(discovery bool) {
@@ -68,7 +68,7 @@ func (n *negotiation) answer(pairs []iscsi.Pair, now when) ([]iscsi.Pair, *refus
 	}
 	for _, p := range pairs {
 		known := slices.ContainsFunc(rows, func(r row) bool { return r.name == p.Key })
-		if !known && p.Value != notUnderstood { // an answer is never answered
+		if !known && p.Value != notUnderstood { // NotUnderstood is itself an answer, and must not be answered
 			answers = append(answers, iscsi.Pair{Key: p.Key, Value: notUnderstood})
 		}
 	}
@@ -86,8 +86,9 @@ func (n *negotiation) answerRow(i int, value string, now when) (string, *refusal
 	case len(value) > iscsi.MaxValue:
 		return "", refuse(iscsi.LoginInitiatorError, "the value of %s is too long (%d bytes)", r.name, len(value))
 	}
-	// Section 6.2: "neither the initiator nor the target should attempt to declare or negotiate a
-	// parameter more than once during login". Some initiators repeat the same value at each stage.
+	// Section 6.2: "neither the initiator nor the target should attempt to declare or negotiate a parameter
+	// more than once during login". Repeating a declaration with the same value is tolerated, because some
+	// initiators do so at each stage.
 	if before := n.seen[i]; before != "" && now != inFullFeature {
 		if r.kind == declare && before == value {
 			return "", nil
@@ -137,8 +138,8 @@ func (r *row) result(value string) (string, bool) {
 		if value != "Yes" && value != "No" {
 			return "", false
 		}
-		// Yes for an AND key and No for an OR key leave the result to the initiator. With the opposite value,
-		// the target decides the result.
+		// If the target's value is Yes for an AND key, or No for an OR key, the initiator's value decides the
+		// result. Otherwise the target's value does.
 		if (r.kind == and) == (r.ours == "Yes") {
 			return value, true
 		}

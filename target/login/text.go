@@ -44,9 +44,9 @@ func NewText(a Authority, r *Result) *Text {
 // value already applies to the response of that Step.
 func (t *Text) MaxSend() int { return t.keys.p.MaxSend }
 
-// Step processes a text request and does not retain data. It returns the response header, without StatSN and
-// command window, and the response data, which is valid until the next Step. An error is an
-// *iscsi.RejectError and ends the exchange.
+// Step processes a text request. It does not retain the slice data. It returns the header and the data of the
+// response. The caller must fill in the header's StatSN and command window. The response data is valid until
+// the next Step. An error is an *iscsi.RejectError and ends the exchange.
 func (t *Text) Step(h iscsi.TextRequest, data []byte) (iscsi.BHS, []byte, error) {
 	resp, out, err := t.step(h, data)
 	if err != nil {
@@ -85,7 +85,8 @@ func (t *Text) step(h iscsi.TextRequest, data []byte) (iscsi.BHS, []byte, error)
 	return t.send(h)
 }
 
-// belongs determines whether the request continues the exchange in progress or begins a new one.
+// belongs determines whether the request continues the exchange in progress or begins a new one. In the
+// latter case it starts that exchange. It returns an error if the request does neither.
 func (t *Text) belongs(h iscsi.TextRequest) error {
 	if h.TTT() == iscsi.ReservedTag {
 		t.end()
@@ -172,7 +173,7 @@ func (t *Text) sendTargets(b []byte, which string) ([]byte, error) {
 		}
 		b = appendTarget(b, target)
 		if len(b) > iscsi.MaxSendTargets {
-			return nil, &iscsi.RejectError{Reason: iscsi.RejectOutOfResources, Why: "more targets than MaxSendTargets"}
+			return nil, &iscsi.RejectError{Reason: iscsi.RejectOutOfResources, Why: "the list of targets is too long for a SendTargets response"}
 		}
 	}
 	return b, nil

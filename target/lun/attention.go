@@ -48,7 +48,8 @@ var attentionCodes = [attentionCount]scsi.Code{
 // because an initiator that learns of a reset assumes that everything has changed.
 const resets = 1<<attentionPowerOn | 1<<attentionHardReset | 1<<attentionLUReset
 
-// notices is the set of attentions that do not report lost commands, and may therefore be delayed.
+// notices is the set of unit attentions that are only informative. None of them tells the initiator that its
+// commands were aborted, so reporting them may be delayed.
 const notices = 1<<attentionModeChanged | 1<<attentionALUAChanged | 1<<attentionCapacityChanged | 1<<attentionLUNsChanged |
 	1<<attentionSoftThreshold
 
@@ -56,7 +57,7 @@ const notices = 1<<attentionModeChanged | 1<<attentionALUAChanged | 1<<attention
 // concurrent use; the zero value is empty.
 type attentions struct {
 	bits atomic.Uint32
-	more atomic.Bool // the last command reported a condition, and more were pending
+	more atomic.Bool // the previous command reported a unit attention, and others remained pending
 }
 
 // establish adds a condition. A condition that is already pending is not repeated (SAM-5 5.14.1
@@ -67,10 +68,11 @@ func (a *attentions) clear(k attention) { a.bits.And(^uint32(1 << k)) }
 
 func (a *attentions) pending() bool { return a.bits.Load() != 0 }
 
-// mayDefer reports whether a command may run although conditions are pending. That is allowed if the previous
-// command reported a condition and all remaining ones are in notices. Windows retries READ CAPACITY and MODE
-// SENSE once and a write four times, so an unbroken series of unit attentions would reach its applications as
-// an error.
+// mayDefer reports whether a command may run although unit attentions are pending. That is allowed if the
+// previous command reported one, and all that remain are in the set notices.
+//
+// The purpose is to avoid an unbroken series of unit attentions. Windows retries READ CAPACITY and MODE SENSE
+// only once and a write only four times, and then returns an error to the application.
 func (a *attentions) mayDefer() bool { return a.more.Swap(false) && a.bits.Load()&^notices == 0 }
 
 // take removes the condition of highest precedence and returns its sense data.

@@ -17,7 +17,7 @@ type commandState struct {
 	moved     int    // bytes reported to the Pacer
 	loan      any    // buffers borrowed from the disk, or nil
 	fua       bool
-	writes    bool              // the command's write is still to be issued, so SWP must be checked again
+	writes    bool              // the command has yet to issue a write, so write protection (SWP) must be checked again before it does
 	seen      *reservationState // the reservation state that allowed the command; nil if this node's state shows a conflict
 	confirmed bool              // this node's reservation state was confirmed to be current
 
@@ -95,8 +95,11 @@ func (c *Command) reset(n *Nexus) {
 func (c *Command) decided() bool { return c.Status != uint8(undecided) }
 
 // precheck makes the checks that are common to all commands: unit attention (SAM-5 5.14), whether the command
-// is supported, NACA, and reservations. If c.row is nil, code is the reason. A conflicting command passes if
-// this node's reservation state may be outdated; Run then decides.
+// is supported, NACA, and reservations. It reports whether the command may continue. c.row is nil for an
+// unsupported command, and code then gives the reason.
+//
+// If the command conflicts with a reservation but this node's reservation state may be outdated, precheck
+// lets the command continue. Run then brings the state up to date and decides.
 func (c *Command) precheck(code scsi.Code) bool {
 	if c.path.attention.pending() && !c.reportsAttention() && (c.asksReady() || !c.path.attention.mayDefer()) {
 		if s, ok := c.path.takeAttention(); ok {
@@ -148,7 +151,7 @@ func (c *Command) beginAbsent() {
 // Run carries out a command whose Begin returned Wait. The session calls it when the data-out has
 // arrived. Run does not block, and may return before the command has ended; Done reports the end.
 func (n *Nexus) Run(c *Command) {
-	// Read the unit first: once the command has ended, the session may reuse c, including c.path.
+	// Read the unit now. Once the command has ended, the session may reuse c and overwrite c.path.
 	unit := c.path.unit
 	phase := unit.gate.enter()
 	defer unit.gate.leave(phase)
@@ -166,15 +169,16 @@ func (n *Nexus) Run(c *Command) {
 	case c.confirmed || unit.reservations.isCurrent():
 		c.finish(scsi.StatusReservationConflict)
 	default:
-		// The reservation may have been released through another node, and the initiator may know that before
-		// this node does.
+		// This node's state shows a conflict, but may be outdated. The reservation may have been released
+		// through another node, and the initiator may know that before this node does. Update the state and
+		// check again.
 		c.confirmed = true
 		c.whenCurrent(func() { n.Run(c) })
 	}
 }
 
-// stillAllowed checks the command again if the reservations may have changed since the last check. The caller
-// has entered Unit.gate.
+// stillAllowed reports whether the reservations still allow the command. It repeats the check only if they
+// have changed since the last check. The caller has entered Unit.gate.
 func (c *Command) stillAllowed() bool {
 	return c.seen == c.path.unit.reservations.state.Load() || c.reservationAllows()
 }
@@ -208,8 +212,8 @@ func (n *Nexus) Finish(c *Command) {
 	c.path, c.row, c.seen = nil, nil, nil
 }
 
-// The following methods end a command. status, check, badField, badParam and answer only set the result, and
-// are meant for begin handlers. finish also calls Done, and is meant for run handlers.
+// The following methods end a command. Begin handlers use status, check, badField, badParam and answer, which
+// only set the result. Run handlers use finish and finishCheck, which also call Done.
 
 // status sets a status without data.
 func (c *Command) status(s scsi.Status) {
@@ -269,7 +273,8 @@ func (c *Command) finishCheck(s scsi.Sense) {
 	c.Done(c)
 }
 
-// takeParam requests a parameter list of length bytes, at most limit.
+// takeParam asks the session to receive a parameter list of length bytes into c.param. It ends the command
+// with an error if length exceeds limit or the initiator's expected transfer length.
 func (c *Command) takeParam(length uint32, limit int) {
 	if length > uint32(limit) || int(length) > c.Expected {
 		c.illegal(scsi.CodeParameterListLength)

@@ -6,19 +6,19 @@ import (
 	"time"
 )
 
-// storeTimeout limits one change of a unit's stored state. It is longer than the slowest barrier, which waits
-// for a lease to expire.
+// storeTimeout limits one change of a unit's stored state. A change that revokes access waits for a barrier,
+// and the slowest barrier waits for a node's lease to expire. The timeout is longer than that.
 const storeTimeout = 10 * time.Second
 
 // change applies f to the unit's state and commits the result on all nodes. If another node has changed the
 // state in between, it calls f again. It blocks, and returns the states before and after the last call of f.
 //
-// If there is nothing to change, f returns its argument. That result is accepted only after change has
-// confirmed that the state includes everything committed before the call.
+// If there is nothing to change, f returns its argument. f may have seen an outdated state, however, so
+// change then waits for all earlier commits (sync) and calls f once more.
 //
-// After an error the outcome is unknown: the new state may have been committed, while commands that it
-// forbids may still take effect. If the initiator then retries on any node, f finds nothing to change, and
-// the confirmation waits until those commands can no longer take effect.
+// After an error the outcome is unknown. The new state may have been committed, while commands that it
+// forbids may still take effect. A retry by the initiator is safe on any node: f finds nothing to change, and
+// sync waits until those commands can no longer take effect.
 func (r *reservations) change(f func(*reservationState) *reservationState) (old, next *reservationState, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), storeTimeout)
 	defer cancel()
@@ -85,7 +85,7 @@ func (c *Command) whenCurrent(f func()) {
 			c.path.unit.cfg.AfterFunc(dropPause, c.drop)
 			return
 		}
-		go func() { // refresh waits for the commands inside Unit.gate, and one of them may have called this callback
+		go func() { // use a new goroutine, because refresh waits for the commands inside Unit.gate, and one of them may be our caller
 			r.refresh()
 			if c.path.unit.release() != nil {
 				c.drop()

@@ -12,8 +12,8 @@ package lun
 // A Command is embedded in the session's task and reused: a command on the hot
 // path allocates nothing.
 
-// Command is one SCSI command passing through the device server. The session owns it, except between Run and
-// Done, when the device server does.
+// Command is one SCSI command passing through the device server. The device server owns it from Run until
+// Done. At all other times the session owns it.
 type Command struct {
 	// The session sets these before Begin.
 	LUN        uint64         // the 8-byte LUN field, big-endian
@@ -22,11 +22,13 @@ type Command struct {
 	ExpectedIn int            // ExpectedDataTransferLength of a read-direction command, else 0
 	Done       func(*Command) // set once for the life of the Command; must not block
 
-	// Begin sets these. OutLen is the number of bytes that the CDB transfers from the initiator.
-	// Comparing it with Expected gives the residual. Out is the memory for the first bytes of
-	// data-out, at most min(OutLen, Expected). The session discards what the initiator sends beyond
-	// that. If the command has already ended (Begin returned Decided), Out is empty. OutLen is then
-	// zero too, except when Expected ends in the middle of a block.
+	// Begin sets Out and OutLen. OutLen is the number of bytes that the CDB transfers from the initiator.
+	// Comparing it with Expected gives the residual. Out is the memory that receives data-out, at most
+	// min(OutLen, Expected) bytes. The session discards what the initiator sends beyond that.
+	//
+	// If the command has already ended (Begin returned Decided), Out is empty and OutLen is zero. The
+	// exception is a write that is refused because Expected is not a whole number of blocks: it keeps its
+	// OutLen, so that the session can report the residual.
 	Out    [][]byte
 	OutLen int
 

@@ -20,9 +20,10 @@ func (p *path) accessUnder(s *reservationState) *access {
 	return a
 }
 
-// conflictMatrix defines which commands (true) a nexus may run while it is excluded by a reservation. Such a
-// nexus is not the holder and, for the Registrants Only and All Registrants types, is not registered (SPC-4
-// tables 65 and 66, SBC-3 table 13; for RESERVE, SPC-2 table 9). The columns are:
+// conflictMatrix defines which commands a nexus may still run while a reservation excludes it. An entry is
+// true if the command is allowed. A reservation excludes every nexus except its holder and, for the
+// Registrants Only and All Registrants types, the registered nexuses (SPC-4 tables 65 and 66, SBC-3 table 13;
+// for RESERVE, SPC-2 table 9). The columns are:
 //
 //	Write Exclusive types | Exclusive Access types | RESERVE by another nexus
 var conflictMatrix = [scsi.ConflictCount][3]bool{
@@ -32,7 +33,7 @@ var conflictMatrix = [scsi.ConflictCount][3]bool{
 	scsi.ConflictWrite:   {false, false, false},
 	scsi.ConflictStart:   {false, false, false}, // see allowed for the exception
 	scsi.ConflictPrevent: {false, false, false}, // see allowed for the exception
-	scsi.ConflictAgreed:  {true, true, true},    // reservationState decides
+	scsi.ConflictAgreed:  {true, true, true},    // the methods of reservationState check these commands
 }
 
 const (
@@ -64,7 +65,8 @@ func (p *path) allows(class scsi.Conflict) bool {
 	return !restricted || conflictMatrix[class][under]
 }
 
-// restriction returns the column of conflictMatrix that applies to the path, if any does.
+// restriction returns the column of conflictMatrix that applies to the path. restricted is false if no
+// reservation excludes the path.
 func (p *path) restriction(s *reservationState) (under int, restricted bool) {
 	switch {
 	case s.unreadable != nil:
@@ -84,8 +86,9 @@ func (p *path) restriction(s *reservationState) (under int, restricted bool) {
 	return underWriteExclusive, true
 }
 
-// allowed looks the command up in conflictMatrix. There are two exceptions: START STOP UNIT that starts the
-// unit, and PREVENT ALLOW MEDIUM REMOVAL that allows removal.
+// allowed looks the command up in the column under of conflictMatrix. It also allows two commands that the
+// matrix forbids: START STOP UNIT that starts the unit (except under RESERVE), and PREVENT ALLOW MEDIUM
+// REMOVAL that allows removal.
 func (c *Command) allowed(under int) bool {
 	switch {
 	case c.row.Conflict == scsi.ConflictStart && under != underReserve && c.CDB[4]&0xF1 == 1,

@@ -19,8 +19,9 @@ import (
 //	xcopy.go     EXTENDED COPY
 //	token.go     POPULATE TOKEN and WRITE USING TOKEN
 
-// Data is copied in pieces of copyPiece bytes. One copy has at most copyWidth pieces in flight, and a node at
-// most copySlots. Each piece borrows twice its length: one buffer to read and one to write.
+// Data is copied in pieces of copyPiece bytes. One copy has at most copyWidth pieces in flight, and a whole
+// node has at most copySlots. Each piece uses twice its length in memory: one buffer to read and one to
+// write.
 const (
 	copyPiece = 2 << 20
 	copyWidth = 4
@@ -41,9 +42,10 @@ type CopierConfig struct {
 	// key. Changing it invalidates older tokens. Key must not block. The default is a random key.
 	Key func() [32]byte
 
-	// Window is how long a copy may start reads and writes after the initiator last sent a command for that
-	// copy. After that, the initiator may have abandoned this path without the node noticing. The default is
-	// 3 s, so that a command ends within the 4 s that Windows allows.
+	// Window is how long a copy may keep starting reads and writes after the initiator last sent a command
+	// for that copy. Later writes would be unsafe, because the initiator may have switched to another path
+	// without this node noticing. The default is 3 s, so that a command ends within the 4 s that Windows
+	// allows.
 	Window time.Duration
 	// WindowFunc, if set, replaces Window by a value that may change. It must not block.
 	WindowFunc func() time.Duration
@@ -52,8 +54,8 @@ type CopierConfig struct {
 	Mapper Mapper
 }
 
-// Copier is the copy manager of a node. Initiators can copy between the units that share a Copier, which
-// limits the memory and disk operations of all their copies together. It is safe for concurrent use.
+// Copier is the copy manager of a node. Initiators can copy between any units that share a Copier. The Copier
+// limits the total memory and disk operations of all these copies. It is safe for concurrent use.
 type Copier struct {
 	cfg   CopierConfig
 	slots chan struct{} // holds one element for each piece in flight
@@ -74,7 +76,8 @@ func NewCopier(cfg CopierConfig) *Copier {
 	return &Copier{cfg: cfg, slots: make(chan struct{}, copySlots)}
 }
 
-// Origin is the evidence of a host's identity that its login provided, apart from the name that it claims.
+// Origin holds what a login has shown about the identity of a host. It does not include the initiator name,
+// which any host can claim.
 type Origin struct {
 	Address     netip.Addr
 	Credentials [32]byte // a hash of the CHAP user and secret; zero without CHAP
@@ -89,9 +92,10 @@ func (n *Nexus) mayActFor(other *Nexus) bool {
 		(its.Credentials == [32]byte{} || its.Credentials == own.Credentials)
 }
 
-// reach returns the path through which a command received on p may use the unit with the given NAA
-// identifier, or nil. It prefers a path of p's own nexus. Otherwise it chooses a path of another session of
-// the same host on this node, if possible one whose access the reservations allow.
+// reach finds a second unit for a copy command that was received on p. It returns a path to the unit with the
+// given NAA identifier, or nil if the host may not use that unit. It prefers a path of p's own nexus.
+// Otherwise it chooses a path of another session that the same host has on this node. Among those, it prefers
+// a path for which the reservations allow the kind of access given by class.
 func (p *path) reach(naa [16]byte, class scsi.Conflict) (found *path) {
 	if naa == p.unit.naa {
 		return p

@@ -12,12 +12,12 @@ import (
 	"petal/target/scsi"
 )
 
-// span is n bytes at off.
+// span is a range of n bytes that starts at the offset off.
 type span struct{ off, n uint64 }
 
 func (s span) end() uint64 { return s.off + s.n }
 
-// clip returns the part of s that lies in o. Its length may be 0.
+// clip returns the intersection of s and o. Its length may be 0.
 func (s span) clip(o span) span {
 	from := max(s.off, o.off)
 	return span{from, max(from, min(s.end(), o.end())) - from}
@@ -50,7 +50,8 @@ func (s stream) length() (n uint64) {
 	return n
 }
 
-// part returns the substream for the span of, whose offset is relative to the start of s.
+// part returns a section of the stream s. The argument selects the section, and its offset is relative to the
+// start of s.
 func (s stream) part(of span) stream {
 	part, at := stream{path: s.path}, uint64(0)
 	for _, r := range s.spans {
@@ -87,9 +88,9 @@ func (s stream) overlapsItself() bool {
 	return false
 }
 
-// inPieces splits whole at multiples of copyPiece and calls do for each piece, up to copyWidth at a time. It
-// starts no piece after a failure, and returns when all calls have returned. It adds to j.bytes the length of
-// the pieces before the first one that failed.
+// inPieces splits the span whole at multiples of copyPiece and calls do for each piece, up to copyWidth at a
+// time. It starts no piece after a failure, and returns when all calls have returned. It adds the length of
+// each successful piece to j.bytes, but stops counting at the first piece that failed.
 func (j *copyJob) inPieces(whole span, do func(piece span) *failure) (f *failure) {
 	type flight struct {
 		n     uint64
@@ -144,8 +145,9 @@ type debt struct {
 	bytes int
 }
 
-// pay charges the job's I/O to the pacers and waits for them, as READ and WRITE responses do, so that the
-// rate limits of both disks apply to copies. The caller must not hold a slot, which would delay other copies.
+// pay charges the job's I/O to the pacers and waits as long as they require. READ and WRITE do the same
+// before they respond, so copies obey the rate limits of both disks. The caller must not hold a slot (see
+// takeSlot), because waiting with a slot would delay other copies.
 func (j *copyJob) pay() {
 	var debts []debt
 	j.update(func() { debts, j.debts = j.debts, nil })
@@ -265,8 +267,8 @@ type mappedRun struct {
 	loan any
 }
 
-// read reads the mapped parts of a piece, from the stream's disk or from an image of it. After success,
-// the caller must release the result.
+// read reads the mapped parts of one piece of the stream from. disk is the stream's own disk or an image of
+// it (see Mapper). After success, the caller must release the result.
 func (j *copyJob) read(from stream, disk Disk, piece span) (contents, *failure) {
 	b := &batch{job: j, path: from.path, class: scsi.ConflictRead}
 	data, at := contents{disk: disk}, piece.off
@@ -333,8 +335,9 @@ func (c contents) fill(b []byte, off uint64) {
 	clear(b[filled:])
 }
 
-// write fills the whole stream with the source bytes that start at off, and releases data. Holes are
-// unmapped, except within physical blocks of the destination that also receive data.
+// write fills the whole stream to with source bytes from data, starting at the source offset off, and then
+// releases data. Where the source has a hole, write unmaps the destination. If a physical block of the
+// destination receives both data and a hole, the hole is written as zeros instead.
 func (j *copyJob) write(to stream, data contents, off uint64) *failure {
 	b := &batch{job: j, path: to.path, class: scsi.ConflictWrite}
 	for _, r := range to.spans {

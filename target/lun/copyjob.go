@@ -39,8 +39,8 @@ type copyJob struct {
 	waiters  []func() // called at the end
 }
 
-// failure is the reason why a copy ends early, in the form that the initiator receives. Status BUSY means
-// that the problem is temporary. A nil failure is success.
+// failure is the reason why a copy ends early, expressed as the status and sense data for the initiator.
+// Status BUSY means that the problem is temporary. A nil failure is success.
 type failure struct {
 	outcome
 	inDoubt bool // a write may still take effect, so the initiator must not get a status
@@ -66,7 +66,8 @@ func copyAborted(code scsi.Code) *failure {
 
 func (f *failure) temporary() bool { return f != nil && !f.inDoubt && f.status == scsi.StatusBusy }
 
-// worse returns the failure to report when f is followed by g.
+// worse returns the failure to report when f is followed by g. The earlier failure f wins, unless f is only
+// temporary or g is in doubt.
 func (f *failure) worse(g *failure) *failure {
 	if f == nil || g != nil && (g.inDoubt || f.temporary()) {
 		return g
@@ -168,7 +169,8 @@ func (j *copyJob) enter() *failure {
 //
 // Windows takes GOOD from WRITE USING TOKEN to mean that all blocks were written, so a partial write must be
 // reported as a data underrun, with its length. Token commands never get BUSY, because Windows resets the bus
-// if BUSY persists. POPULATE TOKEN may succeed partially, because a token is always returned with its length.
+// if BUSY persists. A partial POPULATE TOKEN can report success, because the response tells the initiator how
+// much data the token covers.
 func (j *copyJob) unfinished() (scsi.CopyState, *failure) {
 	underrun := failed(scsi.Sense{Key: scsi.KeyCopyAborted, Code: scsi.CodeCopyUnderrun, HasInfo: true, Info: j.bytes / j.home.unit.block})
 	switch {
@@ -281,8 +283,8 @@ func (cs *copies) close(done func()) {
 	cs.abort(nil, done)
 }
 
-// name assigns a list identifier to a job. The job replaces a finished one with that identifier or, if there
-// are too many jobs, the oldest finished one.
+// name assigns the list identifier id to the job j. If a finished job has that identifier, j replaces it.
+// Otherwise, if the nexus already has the maximum number of jobs, j replaces the oldest finished one.
 func (cs *copies) name(j *copyJob, id uint32) *failure {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
@@ -364,8 +366,9 @@ func runCopyResult(c *Command) {
 	c.Done(c)
 }
 
-// report returns the parameter data that describes the job. ok is false if the outcome is unknown. The
-// request shows that the initiator is still waiting, so it restarts the window of a background job.
+// report returns the parameter data that describes the job. ok is false if the outcome is unknown. If the job
+// runs in the background, report also restarts its window, because the request shows that the initiator is
+// still waiting for it.
 func (j *copyJob) report() (data []byte, ok bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -6,29 +6,32 @@ import "petal/target/scsi"
 // no data moves. Units are identified by UnitConfig.UUID. Offsets and lengths are in bytes. No method blocks,
 // and each done is called once, from any goroutine.
 type Mapper interface {
-	// Maps reports whether a copy between the two units, which may be the same, is worth creating an image of
-	// the source.
+	// Maps reports whether a copy between the two units is worth the cost of creating an image of the source.
+	// from and to may be the same unit.
 	Maps(from, to [16]byte) bool
 
-	// Freeze creates an image with the current contents of the ranges, and calls done with its name, or with
-	// "" if there is no image. A name has at most 255 bytes, is valid on all nodes, and is never reused.
+	// Freeze creates an image with the current contents of the ranges. It calls done with the image's name,
+	// or with "" if no image was created. A name has at most 255 bytes, is valid on all nodes, and is never
+	// reused.
 	Freeze(unit [16]byte, ranges []Range, done func(image string))
 
 	// Image returns an image for reading, or nil if it no longer exists.
 	Image(unit [16]byte, image string) Disk
 
-	// Refer makes the range at of the unit to refer to the image's data, starting at offset off. The range
-	// consists of whole chunks. For reservations, Refer is equivalent to a write issued to the Disk. After
-	// done(true, nil) the change is durable. After done(false, nil) the caller must copy the data instead.
-	// After an error the outcome is unknown.
+	// Refer copies by reference. The destination is the range given by at, in the unit identified by to, and
+	// consists of whole chunks. The source is the named image of the unit from, starting at the offset off.
+	//
+	// For reservations, Refer is equivalent to a write issued to the Disk. After done(true, nil) the change
+	// is durable. After done(false, nil) the caller must copy the data instead. After an error the outcome is
+	// unknown.
 	Refer(to [16]byte, at Range, from [16]byte, image string, off uint64, done func(ok bool, err error))
 }
 
 // Range is N bytes at Off.
 type Range struct{ Off, N uint64 }
 
-// minReferBytes is the shortest length that is copied by reference. Less data is copied just as fast without
-// an image.
+// minReferBytes is the shortest length that is copied by reference. A shorter range is read and written just
+// as fast, without the need for an image.
 const minReferBytes = 1 << 20
 
 // mappable returns the parts of two equally long streams that can be copied by reference. Such a part is
@@ -48,8 +51,8 @@ func mappable(from, to stream) (parts []span) {
 	return parts
 }
 
-// freeze creates an image of a stream for a copy to the given unit, and returns its name, or "" if there is
-// none.
+// freeze creates an image of the stream from, for a copy to the given unit. It returns the image's name, or
+// "" if no image was created.
 func (j *copyJob) freeze(from stream, to *Unit) string {
 	m, unit := j.copier.cfg.Mapper, from.path.unit.cfg.UUID
 	if m == nil || from.length() < minReferBytes || !m.Maps(unit, to.cfg.UUID) || j.admit(from.path, scsi.ConflictRead) != nil {
@@ -71,8 +74,9 @@ func (j *copyJob) freeze(from stream, to *Unit) string {
 	}
 }
 
-// transfer copies a part of the source stream, given by whole, to the entire destination stream. If image is
-// not empty, it copies by reference where possible. It calls byData for each remaining piece of the source.
+// transfer copies a section of the source stream to the entire destination stream. The span whole selects the
+// section. If image is not empty, transfer copies by reference where possible. It calls byData for each
+// remaining piece of the source, to read and write it.
 func (j *copyJob) transfer(from stream, image string, whole span, to stream, byData func(piece span) *failure) *failure {
 	at := whole.off
 	if image != "" {

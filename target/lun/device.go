@@ -15,7 +15,7 @@ type Device struct {
 	units   atomic.Pointer[map[uint16]*Unit]
 	masks   Masks
 	nexuses map[*Nexus]struct{}
-	lost    map[NexusID]*Ports // lost nexuses that have not returned, each with the Ports at the time of its loss
+	lost    map[NexusID]*Ports // nexuses that were lost and have not logged in again, each with the Ports at the time of its loss
 	ports   atomic.Pointer[Ports]
 }
 

@@ -65,9 +65,9 @@ type Disk interface {
 	// fua. The Disk retains neither slice after done.
 	CompareAndWrite(off uint64, compare, data []byte, done func(miscompare int, err error))
 
-	// Zero makes n bytes at off read as zeros. If unmap is set, it also frees the space of whole 4 KiB blocks
-	// before it calls done. It may do so without unmap too, because zeros need no space. It is as durable as
-	// Write.
+	// Zero makes n bytes at off read as zeros. If unmap is set, Zero must also free the space of whole 4 KiB
+	// blocks before it calls done. If unmap is not set, it may still free that space. Zero gives the same
+	// durability as Write.
 	Zero(off uint64, n uint64, unmap bool, done func(error))
 
 	// Flush makes everything durable that was acknowledged before the call.
@@ -101,25 +101,27 @@ type Reservations interface {
 	// Store replaces the value if its version still equals version, and otherwise returns ErrStale. On
 	// success the new value is durable and known to all nodes. After any other error the outcome is unknown.
 	//
-	// revokes means that the new value takes access away from a nexus. In that case, or if an earlier Store
-	// that revoked access has failed, Store returns only when no command admitted under the older value can
-	// take effect on any node. To ensure this, each node calls its watcher, and then waits for or refuses the
-	// commands that were issued to the disk under the older value.
+	// revokes means that the new value takes access away from a nexus. Store then returns only when no
+	// command admitted under the older value can take effect on any node. Store waits in the same way if an
+	// earlier Store that revoked access has failed. To give this guarantee, each node calls its watcher (see
+	// Watch), and then waits for or refuses the commands that were issued to the disk under the older value.
 	Store(ctx context.Context, value []byte, version uint64, revokes bool) error
 
-	// Watch registers f. The store calls f after every change of the value, with no lock held, once Load
-	// returns the new value. After f has returned, the unit issues no more commands that only the older value
-	// allowed. There is one watcher per unit; nil removes it.
+	// Watch registers f as the unit's watcher. The store calls f after every change of the value, once Load
+	// returns the new value, and holds no lock during the call. After f has returned, the unit issues no more
+	// commands that the new value forbids. There is one watcher per unit; nil removes it.
 	Watch(f func())
 }
 
 // Syncer is implemented by Reservations that other nodes may change. For other Reservations, Load always
 // returns the current value.
 type Syncer interface {
-	// Sync calls done(nil), from any goroutine, when Load includes every change committed before the call,
-	// and no command that only an older value allowed can still take effect, even if the Store that revoked
-	// its access has failed. If that cannot be ensured at present, Sync calls done with the reason. It does
-	// not block.
+	// Sync calls done(nil), from any goroutine, when two things are true:
+	//   - Load includes every change that was committed before the call.
+	//   - No command whose access these changes have revoked can still take effect. This holds even if the
+	//     Store that revoked the access has failed.
+	//
+	// If Sync cannot ensure this at present, it calls done with the reason. It does not block.
 	Sync(done func(error))
 }
 

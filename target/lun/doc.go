@@ -21,7 +21,8 @@
 // 5.14), so they need no queue and no limit.
 //
 // Reservations and mode parameters form a pure state machine (reserve.go) whose encoded state is kept in a
-// Reservations store. Each node derives its unit attentions and aborts from the changes of that state. A node
-// may allow a command based on an outdated state, because a change that revokes access waits for all nodes.
-// It reports a conflict only after confirming that its state is current.
+// Reservations store. Each node derives its unit attentions and aborts from the changes of that state. A
+// node's copy of the state may be outdated. It is still safe to allow a command based on that copy, because a
+// change that revokes access completes only when no node can execute such a command any more. Before a node
+// reports a conflict, however, it confirms that its copy is current.
 package lun

@@ -20,15 +20,16 @@ const dropPause = time.Second
 
 // Busy is an error from a Disk whose Busy method returns true. It means that the node is healthy but cannot
 // reach the data at the moment, and that no further part of the command will be executed. The initiator gets
-// status BUSY and retries on the same path. Until then, each block of a write that the Disk has split may be
-// old or new, as after any failed write (SBC-3).
+// status BUSY and retries on the same path. The Disk may already have executed some parts of a write. Until
+// the retry succeeds, each block may therefore hold the old or the new data, as after any failed write
+// (SBC-3).
 type Busy interface {
 	error
 	Busy() bool
 }
 
-// senseOf turns an error of a Disk into sense data. final is false for errors that must never
-// reach an initiator.
+// senseOf turns an error of a Disk into sense data. final reports whether the initiator may be given the
+// error as the result of its command. If final is false, there is no sense data.
 func senseOf(err error, block uint64) (s scsi.Sense, final bool) {
 	var medium MediumError
 	switch {
@@ -59,13 +60,13 @@ func (c *Command) diskError(err error) {
 	case canceled || c.aborted.Load():
 		c.finish(scsi.StatusTaskAborted)
 	case final:
-		// Linux assumes that a failed write has written all blocks before the one in INFORMATION.
+		// Omit INFORMATION for a write. Linux would assume that all blocks before that LBA have been written.
 		s.HasInfo = s.HasInfo && !c.writes
 		c.finishCheck(s)
 	case c.InDoubt:
 		c.path.unit.cfg.AfterFunc(dropPause, c.drop)
 	case !c.stillAllowed():
-		// The data may have been unreachable because of a preemption.
+		// The disk may have refused the command because another nexus has preempted this one.
 		c.finish(scsi.StatusReservationConflict)
 	default:
 		c.finish(scsi.StatusBusy)

@@ -18,8 +18,8 @@ const (
 const unmapMax = 2 << 30
 
 // unmapBlocksReported caps the UNMAP length that is reported to initiators, in logical blocks, because
-// libiscsi treats a larger value as an error. Hosts that logged in to an earlier version still send up to
-// unmapMax.
+// libiscsi treats a larger value as an error. Longer commands, up to unmapMax, are still accepted, because a
+// host may have read that larger limit from an earlier version of petal.
 const unmapBlocksReported = 1 << 20
 
 // writeSameBlocksMax is the maximum number of logical blocks in one WRITE SAME. A nonzero pattern is written
@@ -96,7 +96,8 @@ func (c *Command) vpd(page uint8) []byte {
 	return nil
 }
 
-// thresholdExp returns the threshold set size of a unit, 1 MiB, as a power of two of blocks.
+// thresholdExp returns the base-2 logarithm of the number of blocks in a threshold set. A threshold set is
+// the unit in which SCSI measures thin-provisioning thresholds, and is always 1 MiB here.
 func thresholdExp(block uint64) uint8 {
 	if block == 4096 {
 		return 8

@@ -6,8 +6,9 @@ import "petal/target/scsi"
 // nexus, on all nodes, until that nexus releases it or is lost, or the unit is reset. Reinstating a session
 // does not lose its nexus (RFC 7143 4.4.3.2).
 //
-// If the holder is lost, the nodes release the unit. The node that owns the holder's target port does so when
-// the nexus has no session. If that node is down, any other node does.
+// If the holder is lost, a node releases the unit on its behalf. Normally this is the node that owns the
+// holder's target port, as soon as the holder has no session there. If that node is down, any other node
+// releases the unit.
 
 // reserveUnit carries out RESERVE.
 func (s *reservationState) reserveUnit(id NexusID) (*reservationState, outcome) {
@@ -17,8 +18,9 @@ func (s *reservationState) reserveUnit(id NexusID) (*reservationState, outcome) 
 	case s.reserved != id && s.reserved != (NexusID{}):
 		return s, conflict
 	}
-	// Create a new state even if the nexus already holds the unit. A concurrent release on behalf of an
-	// earlier session of the nexus then finds a different version and fails.
+	// Create a new state even if the nexus already holds the unit. A node may be releasing the unit at this
+	// moment, because an earlier session of the nexus was lost. The new version of the state makes that
+	// release fail.
 	next := s.changed(id, actionReserveUnit)
 	next.reserved = id
 	return next, good
@@ -38,8 +40,9 @@ func (s *reservationState) releaseUnit(id NexusID) (*reservationState, outcome) 
 	return next, good
 }
 
-// compatible returns the outcome of RESERVE and RELEASE if there are registrations (SPC-4
-// 5.13.3). A nexus that has access by a persistent reservation gets GOOD, and nothing changes.
+// compatible returns the outcome of RESERVE and RELEASE while the unit has persistent registrations (SPC-4
+// 5.13.3). The commands then change nothing. A nexus that has access through a persistent reservation gets
+// GOOD, and any other nexus gets RESERVATION CONFLICT.
 func (s *reservationState) compatible(id NexusID) outcome {
 	if s.holds(id) || s.typ.Registrants() && s.find(id) >= 0 {
 		return good
@@ -73,7 +76,7 @@ func runReserve(c *Command) {
 			c.drop()
 			return
 		}
-		u.clearLost(c.nexus.local) // a reservation made from here on belongs to this session
+		u.clearLost(c.nexus.local) // the loss of an earlier session must not release the reservation that this session makes
 		c.changeReservations((*reservationState).reserveUnit)
 	}()
 }
@@ -92,7 +95,7 @@ func (c *Command) changeReservations(f func(*reservationState, NexusID) (*reserv
 		return next
 	})
 	if err != nil {
-		c.drop() // the outcome is unknown, so the initiator must check
+		c.drop() // the outcome is unknown, so no status would be correct
 		return
 	}
 	c.finishOutcome(out)
@@ -146,8 +149,9 @@ func (u *Unit) keptSession(id NexusID) bool {
 	return id != u.lost && u.hasSession(id)
 }
 
-// recordLost records the loss of a nexus that has reserved the unit and has no session left. The record is
-// needed because the nexus may return before the unit is released. The caller holds mu.
+// recordLost records that the nexus id is lost, if it holds the unit by RESERVE and has no session left. The
+// nexus may log in again before the unit is released, and without this record it would then appear never to
+// have been lost. The caller holds mu.
 func (u *Unit) recordLost(id NexusID) {
 	if u.reservations.state.Load().reserved == id && !u.hasSession(id) {
 		u.lost = id
@@ -173,9 +177,9 @@ func (u *Unit) hasSession(id NexusID) bool {
 	return u.returning[id] > 0
 }
 
-// Reinstate announces that a new session of the nexus is about to replace the current session, if any, so
-// that the nexus keeps its RESERVE reservations. The caller then ends the old session, and calls done when
-// the new one is attached or has failed.
+// Reinstate announces that a new session of the nexus is about to replace the current session, if any. The
+// nexus then keeps its RESERVE reservations while it is between the two sessions. After the call, the caller
+// ends the old session. It calls done when the new session is attached or has failed.
 func (d *Device) Reinstate(cfg NexusConfig) (done func()) {
 	units, id := *d.units.Load(), cfg.holder()
 	for _, u := range units {

@@ -36,10 +36,12 @@ const (
 // Manage carries out the part of a task management function that affects more than the session's own tasks.
 // It calls done once, from any goroutine, when none of the affected commands can take effect any more.
 //
-// LOGICAL UNIT RESET and the two target resets end the tasks of every nexus, including the caller, through
-// its AbortAll. The session itself carries out ABORT TASK, ABORT TASK SET and CLEAR TASK SET, because each
-// nexus has its own task set (TST 001b). For these functions Manage reports whether the unit exists, and for
-// the last two it also ends the copies that use the path.
+// For LOGICAL UNIT RESET and the two target resets, Manage ends the tasks of every nexus, including n, by
+// calling its NexusConfig.AbortAll.
+//
+// The session itself carries out ABORT TASK, ABORT TASK SET and CLEAR TASK SET, because each nexus has its
+// own task set (TST 001b). For these functions Manage reports whether the unit exists. For ABORT TASK SET and
+// CLEAR TASK SET it also ends the copies that use the path.
 func (n *Nexus) Manage(f Function, lunField uint64, done func(Response)) {
 	switch f {
 	case TargetWarmReset, TargetColdReset:
@@ -73,10 +75,11 @@ func (n *Nexus) path(lunField uint64) *path {
 	return (*n.paths.Load())[lun]
 }
 
-// reset performs a hard reset of every logical unit that the requesting nexus sees (SAM-5 6.3.2). A cold
-// reset also ends all sessions of the target: on other nodes through the stored state, and on this node
-// through the server. A cold reset is therefore refused if a mask hides a unit from the nexus (RFC 7143
-// 11.5.1).
+// reset performs a hard reset of every logical unit that the requesting nexus sees (SAM-5 6.3.2).
+//
+// A cold reset also ends all sessions of the target. The server ends those on this node, and the other nodes
+// end theirs when they see the reset in the stored state. That would affect units that a mask hides from the
+// requesting nexus, so a cold reset is refused if there are such units (RFC 7143 11.5.1).
 func (d *Device) reset(by *Nexus, f Function, done func(Response)) {
 	units := by.units()
 	if f == TargetColdReset && d.hidesFrom(by) {
@@ -169,8 +172,10 @@ func (s *reservationState) resetAttention() (k attention, reset bool) {
 	return attentionHardReset, s.action == actionWarmReset || s.action == actionColdReset
 }
 
-// notifyReset establishes a unit attention if the state results from a reset. The nexuses already got one
-// when their commands were aborted, but may have reserved the unit or set its mode pages again since then.
+// notifyReset establishes a unit attention if the state s results from a reset. This is the second unit
+// attention of the reset. The nexuses got the first when their commands were aborted, but they may have
+// reserved the unit or set its mode pages since then, and s has undone that too.
+//
 // After a TARGET COLD RESET on another node, notifyReset also ends the sessions of that target.
 func (u *Unit) notifyReset(s *reservationState) {
 	if k, reset := s.resetAttention(); reset {

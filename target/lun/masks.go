@@ -9,10 +9,12 @@ import (
 // hides the LUN from all initiators. A hidden LUN looks like a LUN without a unit.
 type Masks map[uint16][]string
 
-// SetMasks replaces the masks and retains the map. Set a LUN's mask before its unit. A nexus whose LUNs
-// change gets the unit attention REPORTED LUNS DATA HAS CHANGED. Its tasks on a LUN that it loses are
-// aborted, so that a write that is waiting for data cannot take effect much later. SetMasks does not wait for
-// these tasks.
+// SetMasks replaces the masks and retains the map. Set a LUN's mask before its unit, or every initiator could
+// see the unit in between.
+//
+// A nexus whose LUNs change gets the unit attention REPORTED LUNS DATA HAS CHANGED. If a nexus loses a LUN,
+// its tasks on that LUN are aborted, so that a write that is waiting for data cannot take effect much later.
+// SetMasks does not wait for these tasks.
 func (d *Device) SetMasks(masks Masks) {
 	for _, p := range d.setMasks(masks) {
 		p.abortAll(true, func() {})
@@ -69,7 +71,7 @@ func (n *Nexus) lunsChanged() {
 // luns returns the LUNs that the nexus sees, ascending.
 func (n *Nexus) luns() []uint16 { return slices.Sorted(maps.Keys(*n.paths.Load())) }
 
-// units returns the units that the nexus sees. Its requests must not affect any other unit.
+// units returns the units that the nexus sees. A request of the nexus must not affect any other unit.
 func (n *Nexus) units() (units []*Unit) {
 	for _, p := range *n.paths.Load() {
 		units = append(units, p.unit)

@@ -115,7 +115,7 @@ func (d *MemoryDisk) check(op string, off uint64, n uint64) error {
 	return nil
 }
 
-// lend makes a loan of n bytes, in vectors of at most one page.
+// lend returns buffers for n bytes at off, split at page boundaries.
 func (d *MemoryDisk) lend(off uint64, n int) *memoryLoan {
 	l := d.freeLoan()
 	l.off = off

@@ -70,12 +70,13 @@ func runModeSelect(c *Command) {
 		values, _ := scsi.ParseModeSelect(c.param, long, s.modes.values(before.WriteCache), capacity)
 		m := modesOf(values)
 		switch {
-		case !c.allowedBy(s): // check again, because no barrier covers this command
+		case !c.allowedBy(s): // check again, because a change of reservations does not wait for MODE SELECT as it does for disk I/O
 			return s, conflict
 		case m == s.modes:
 			return s, good
 		case m.thresholds != s.modes.thresholds && !u.reservations.upgraded():
-			return s, illegalOutcome(scsi.CodeInvalidFieldInParams) // older nodes would stop serving the unit
+			// nodes of an older version cannot read thresholds, and would stop serving the unit
+			return s, illegalOutcome(scsi.CodeInvalidFieldInParams)
 		}
 		next := s.changed(c.nexus.id, actionModeSelect)
 		next.modes = m

@@ -27,9 +27,9 @@ type NexusConfig struct {
 	TargetPort uint16 // relative target port identifier, unique in the cluster
 	TPGT       uint16 // target portal group tag
 
-	// Origin and LocalPort are zero unless the session was moved here and keeps the target port of another
-	// node. Origin is then that node's target port group, and LocalPort is the port of this node that the
-	// session uses.
+	// Origin and LocalPort are zero unless another node has redirected the session to this node. Such a
+	// session keeps its TargetPort on the other node. Origin is then the target port group of that node, and
+	// LocalPort is the port of this node at which the host actually logged in.
 	Origin, LocalPort uint16
 
 	// Host determines whether copy commands may use the units of the initiator's other sessions. If it is
@@ -38,8 +38,8 @@ type NexusConfig struct {
 
 	// AbortAll aborts all tasks of this nexus on a logical unit (the 8-byte LUN field), and calls done, from
 	// any goroutine, when none can take effect any more. The device server calls it for task management
-	// functions and reservation commands. It must not block, and must skip the command that caused the abort
-	// if that belongs to this nexus.
+	// functions and reservation commands. It must not block. If a command of this nexus caused the abort,
+	// AbortAll must not abort that command.
 	//
 	// If notify is set, the tasks end with status TASK ABORTED, and otherwise without a status. notify is the
 	// TAS bit of the control mode page, which applies when another nexus caused the abort (SAM-5 5.3.1).
@@ -54,10 +54,10 @@ type NexusConfig struct {
 	Ending func() bool
 }
 
-// holder returns the identity under which the nexus holds a unit by RESERVE. Its port always belongs to this
-// node, because the node that owns the port detects the loss of the holder. A nexus that was moved here must
-// remain distinct from one that logged in at that port directly, so its initiator name gets a suffix that no
-// real name can have.
+// holder returns the identity under which the nexus holds a unit by RESERVE. The port in this identity always
+// belongs to this node, because only the node that owns the port detects the loss of a holder. A session that
+// was redirected here therefore uses LocalPort. To keep it distinct from a session that logged in at that
+// port directly, its initiator name gets a suffix that no real name can have.
 func (c *NexusConfig) holder() NexusID {
 	if c.LocalPort == 0 {
 		return NexusID{Initiator: c.Initiator, ISID: c.ISID, Port: c.TargetPort}

@@ -15,8 +15,8 @@ type Pacer interface {
 	End(bytes int)
 
 	// Hold calls answer once, from any goroutine, when the response to a command of the given size may be
-	// sent. If aborted is already set, it calls answer immediately. If aborted is set later, it does so no
-	// later than the next call of Aborted.
+	// sent. If aborted is already set, Hold calls answer immediately. A caller that sets aborted later must
+	// then call Aborted, which causes answer to be called if it has not been yet.
 	Hold(bytes int, aborted *atomic.Bool, answer func())
 	Aborted()
 }

@@ -68,7 +68,7 @@ func (r *reservations) refresh() {
 	r.unit.releaseLost()
 }
 
-// pathsOf returns the paths of this node that the registrations cover.
+// pathsOf returns those of the unit's paths on this node whose nexus is covered by a registration in list.
 func (u *Unit) pathsOf(list []registration) []*path {
 	return slices.DeleteFunc(u.allPaths(), func(p *path) bool {
 		return !slices.ContainsFunc(list, func(r registration) bool { return r.covers(p.nexus.id) })
@@ -113,7 +113,7 @@ func (c *Command) persistentOut(o scsi.PersistentOut) {
 	})
 	switch {
 	case err != nil:
-		c.drop() // the outcome is unknown, so the initiator must check
+		c.drop() // the outcome is unknown, so no status would be correct
 	case next != s && next.action == scsi.SAPreemptAbort:
 		c.endPreempted(s, next)
 	default:
@@ -121,7 +121,8 @@ func (c *Command) persistentOut(o scsi.PersistentOut) {
 	}
 }
 
-// endPreempted ends the command after the tasks that it aborts have ended.
+// endPreempted completes a PREEMPT AND ABORT. It aborts the tasks of the preempted nexuses on this node, and
+// returns GOOD to the initiator when they have ended.
 func (c *Command) endPreempted(s, next *reservationState) {
 	paths := c.path.unit.pathsOf(s.removed(next))
 	whenAll(len(paths), func() { c.finish(scsi.StatusGood) }, func(one func()) {

@@ -8,8 +8,9 @@ import (
 	"petal/target/scsi"
 )
 
-// Ports describes the target ports of all nodes. The access states reported to an initiator depend only on
-// its name, because nothing else is the same on all its paths. A Ports is never modified.
+// Ports describes the target ports of all nodes. An initiator must see the same access states on all its
+// paths. The states therefore depend only on the initiator's name, which is the only thing that its paths
+// have in common. A Ports is never modified.
 type Ports struct {
 	Local      uint16        // the group of this node
 	Groups     []Group       // the groups of all nodes, in ascending order
@@ -64,8 +65,9 @@ func (g *Group) rank(initiator string) int {
 // seenBy returns the groups as they are reported to a nexus. The groups with the best rank are
 // active/optimized, and the other groups that are up are active/non-optimized.
 //
-// For a nexus that was moved here, the group of its original port gets the state of this node's group.
-// Initiators remember the group of a path, and fail all commands on the path while that group is unavailable.
+// If another node has redirected the session here, the group of that node is reported with the state of this
+// node's group. The initiator still associates the path with its original group, and would fail all commands
+// on the path while that group is unavailable.
 func (p *Ports) seenBy(n *NexusConfig) []scsi.PortGroup {
 	if p == nil {
 		return []scsi.PortGroup{{State: scsi.ALUAActiveOptimized, Group: p.groupOf(n), Ports: []uint16{n.TargetPort}}}

@@ -192,8 +192,9 @@ func runGetLBAStatus(c *Command) {
 	}()
 }
 
-// lbaStatus returns descriptors for the disk from off on, up to the limit most. It merges adjacent ranges of
-// the same status, but the last range may continue beyond its descriptor.
+// lbaStatus returns descriptors for the disk, starting at off. The parameter most limits their number.
+// Adjacent ranges with the same status are merged, but the blocks after the last descriptor may still have
+// the same status.
 func (u *Unit) lbaStatus(off uint64, most int) (list []scsi.LBAStatus, err error) {
 	walked := uint64(0)
 	for size := u.disk.Size(); len(list) < most && off < size && walked < lbaStatusWalk; {

@@ -18,12 +18,12 @@ import (
 // ALL_TG_PT creates one registration that covers every target port, including future ones. It is removed as a
 // whole.
 
-// registrationsMax limits the registrations of a unit. It is four times what 64 nodes with 4
-// paths need.
+// registrationsMax limits the registrations of a unit. It is four times the number needed by 64 hosts with 4
+// paths each.
 const registrationsMax = 1024
 
-// registration is one registered I_T nexus. If allPorts is set, it is one initiator port on all
-// target ports, and nexus.Port is 0.
+// registration is one registered I_T nexus. If allPorts is set, the registration covers one initiator port at
+// all target ports, and nexus.Port is 0.
 type registration struct {
 	nexus    NexusID
 	allPorts bool
@@ -257,7 +257,8 @@ func (s *reservationState) add(id NexusID, o scsi.PersistentOut, known func(stri
 	return good
 }
 
-// remove drops registrations. Removing the last holder also releases the reservation (SPC-4 5.12.11.2.2).
+// remove deletes the registrations at the indexes for which drop returns true. If no holder of the
+// reservation remains registered, it also releases the reservation (SPC-4 5.12.11.2.2).
 func (s *reservationState) remove(drop func(i int) bool) {
 	kept := s.registrations[:0:0]
 	for i, r := range s.registrations {
@@ -368,8 +369,8 @@ func (s *reservationState) move(id NexusID, o scsi.PersistentOut) (*reservationS
 	return next, good
 }
 
-// revokes reports whether the change from s to next takes access away from a nexus. If so, no command that
-// only s allowed may take effect after the change.
+// revokes reports whether the change from s to next takes access away from a nexus. If so, a command that s
+// allows and next forbids must not take effect after the change.
 func (s *reservationState) revokes(next *reservationState) bool {
 	switch next.action {
 	case scsi.SAReserve, scsi.SAPreempt, scsi.SAPreemptAbort, scsi.SARegisterMove, scsi.SAClear:
@@ -382,7 +383,8 @@ func (s *reservationState) revokes(next *reservationState) bool {
 	return len(next.registrations) < len(s.registrations)
 }
 
-// removed returns the registrations of s that next does not have, except those of the actor.
+// removed returns the registrations that s has and next does not have. It omits those of the nexus that made
+// the change.
 func (s *reservationState) removed(next *reservationState) []registration {
 	var gone []registration
 	for _, r := range s.registrations {

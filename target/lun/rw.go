@@ -90,8 +90,9 @@ func runRead(c *Command) {
 	c.path.unit.disk.Read(c.off, n, c.onRead)
 }
 
-// wanted returns how many bytes a READ borrows: the initiator's expected length rounded up to whole blocks,
-// but no more than the CDB requests. The session has charged only the expected length to its budget.
+// wanted returns how many bytes a READ fetches from the disk. This is the initiator's expected length rounded
+// up to whole blocks, but no more than the CDB requests. Reading all that the CDB requests could exceed the
+// session's memory budget, to which only the expected length was charged.
 func (c *Command) wanted() int {
 	block := int(c.path.unit.block)
 	return min(c.n, (c.ExpectedIn+block-1)/block*block)

@@ -27,28 +27,30 @@ var defaultThresholds = func() (t scsi.Thresholds) {
 
 // reportedThresholds records which thresholds of a unit have been reported to a nexus.
 type reportedThresholds struct {
-	// reached holds the setting of each threshold at the time it was reported, until the threshold clears. It
-	// is guarded by Unit.mu.
+	// reached holds, for each threshold that has been reported, the setting that it had at that time. The
+	// entry is reset when the threshold clears. reached is guarded by Unit.mu.
 	reached [len(defaultThresholds.Of)]scsi.Threshold
 	offset  atomic.Uint32 // INFORMATION of the pending unit attention
 }
 
-// level is the position of the space relative to a threshold.
+// level describes whether a threshold is reached.
 type level uint8
 
 const (
 	levelNear  level = iota // near the threshold, or unknown: nothing changes
-	levelClear              // the threshold is armed again
+	levelClear              // well clear of the threshold, which will be reported when it is next reached
 	levelReached
 )
 
 // levels has the level of each threshold.
 type levels [len(defaultThresholds.Of)]level
 
-// WatchSpace reports each threshold that is reached to each nexus, once. Call it about once a second. full is
-// the percentage of the pool that is known to be in use; the caller must keep it from oscillating around 80
-// or 95. WatchSpace calls UnitConfig.Space only if an initiator has enabled a threshold for used or available
-// space. It does not block.
+// WatchSpace checks the thresholds, and reports each one that is reached once to each nexus. Call it about
+// once a second. It does not block.
+//
+// full is the percentage of the pool that is known to be in use. The caller must apply hysteresis to it,
+// because each crossing of a threshold (by default 80 % and 95 %) causes a unit attention. WatchSpace calls
+// UnitConfig.Space only if an initiator has enabled a threshold for used or available space.
 func (u *Unit) WatchSpace(full int) {
 	t := u.modes().thresholdValues()
 	var l levels
@@ -83,9 +85,9 @@ func levelOf(left int64, t scsi.Threshold) level {
 	return levelNear
 }
 
-// notifyThresholds establishes a unit attention for each nexus to which a reached threshold has not been
-// reported yet. If there are several, it names the most severe one. It reports whether the unit has any
-// nexus.
+// notifyThresholds establishes a unit attention for each nexus that has not yet been notified of a reached
+// threshold. If several thresholds are due, the unit attention names the most severe one. The result is false
+// if the unit has no nexus.
 func (u *Unit) notifyThresholds(t scsi.Thresholds, l levels) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()

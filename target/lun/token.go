@@ -35,8 +35,8 @@ const (
 	tokenMACLen    = len(scsi.Token{}) - tokenMACAt
 )
 
-// rod (representation of data) is the data that a token represents. If its path is nil, it is an infinite run
-// of zeros.
+// rod (representation of data) is the data that a token represents. A rod with a nil path is the zero token,
+// which represents any amount of zeros.
 type rod struct {
 	stream
 	seed    uint64 // seed of the digests, and the token's identifier
@@ -98,8 +98,9 @@ func (j *copyJob) redeem(t *scsi.Token) (*rod, *failure) {
 	return r, j.admit(r.path, scsi.ConflictRead)
 }
 
-// nameByCDB assigns the CDB's list identifier to the job of a token command. If that succeeds but code
-// reports a bad parameter list, it returns the failure for code.
+// nameByCDB assigns the CDB's list identifier to the job of a token command. code is the result of parsing
+// the parameter list. nameByCDB returns a failure if the identifier cannot be assigned, or else if code
+// reports an error.
 func (c *Command) nameByCDB(code scsi.Code) *failure {
 	f := c.nexus.copies.name(c.job.Load(), scsi.CDB(c.CDB).ListID())
 	if f == nil && code != scsi.CodeNone {
@@ -108,7 +109,8 @@ func (c *Command) nameByCDB(code scsi.Code) *failure {
 	return f
 }
 
-// ownRanges returns the stream of the ranges of a token command.
+// ownRanges checks the ranges in the parameter list of a token command, and returns them as a stream of the
+// unit that received the command.
 func (j *copyJob) ownRanges(ranges []scsi.BlockRange) (stream, *failure) {
 	s, ok := streamOf(j.home, ranges...)
 	switch {
@@ -239,7 +241,8 @@ func (j *copyJob) readToken(r *rod, piece span) (contents, *failure) {
 		// Round to physical blocks, because the source may have larger blocks than the destination.
 		first, end := piece.off/physical*physical, (piece.end()+physical-1)/physical*physical
 		if image := j.copier.cfg.Mapper.Image(r.path.unit.cfg.UUID, r.image); image != nil {
-			// failedInDoubt here means that the image has just been deleted
+			// A read that fails with failedInDoubt means that the image has just been deleted, so the token
+			// is revoked.
 			if data, f := j.read(r.stream, image, span{first, end - first}); f != failedInDoubt {
 				return data, f
 			}

@@ -18,9 +18,9 @@ type UnitConfig struct {
 	UUID         [16]byte // never changes; the serial number and the NAA identifier are derived from it
 	Name         string   // for logs
 
-	// Product is the product identification of INQUIRY, at most 16 bytes. It is the same on every
-	// node and path. The default is the prefix "VDISK-" and ten digits of the UUID, because ESXi
-	// merged units with equal product identifications.
+	// Product is the product identification of INQUIRY, at most 16 bytes. It is the same on every node and
+	// path. The default is the prefix "VDISK-" and ten digits of the UUID. It differs between units because
+	// ESXi has been seen to treat units with equal product identifications as one.
 	Product  string
 	Revision string // product revision level, at most 4 bytes; default "1"
 
@@ -29,9 +29,10 @@ type UnitConfig struct {
 	// call ResetElsewhere(hard), and must not block. It may be nil if this is the only node.
 	Reset func(hard bool, done func(error))
 
-	// Ports reports whether a target port belongs to this node, and whether all nodes agree that the
-	// port's node is down, so that its nexuses are lost. A node that has come back counts as down
-	// until all nodes have agreed that it is up. nil means that all ports belong to this node.
+	// Ports describes a target port. here reports whether the port belongs to this node. down reports whether
+	// all nodes agree that the port's node is down, in which case the nexuses at that port are lost. A node
+	// that has come back is still reported as down until all nodes have agreed that it is up. If Ports is
+	// nil, all ports belong to this node.
 	Ports func(port uint16) (here, down bool)
 
 	// Pacer may delay responses. If it is nil, none is delayed.
@@ -136,7 +137,8 @@ func (u *Unit) Serial() string { return u.serial }
 // initiators treat a disk whose LUN disappears as permanently lost.
 func (u *Unit) Trouble() error { return u.reservations.state.Load().unreadable }
 
-// Close stops the unit from watching its reservations, and other units from naming it in copies.
+// Close stops the unit from watching its reservations. Copy commands on other units can no longer use the
+// unit afterwards.
 func (u *Unit) Close() {
 	u.closed.Store(true)
 	u.cfg.Copier.units.CompareAndDelete(u.naa, u)

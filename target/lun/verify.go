@@ -50,9 +50,9 @@ func runVerify(c *Command) {
 	go func() { c.endCompare(c.compare(c.param)) }()
 }
 
-// compare reads the command's range and compares it with want, which holds the whole range, or one block to
-// compare with every block, or nothing. differs is the offset in the range of the first byte that differs, or
-// -1.
+// compare reads the command's range and compares it with want. want holds either the data of the whole range,
+// or a single block that is compared with every block. If want is empty, the range is only read. differs is
+// the offset in the range of the first byte that differs, or -1.
 func (c *Command) compare(want []byte) (differs int64, err error) {
 	differs = -1
 	err = pieces(c.off, uint64(c.n), pieceMax, func(off uint64, n int, at uint64) error {
@@ -66,9 +66,9 @@ func (c *Command) compare(want []byte) (differs int64, err error) {
 	return differs, err
 }
 
-// compareVectors compares vectors that begin at offset at of a range with want,
-// which repeats if cyclic is set. It returns the offset of the first byte that
-// differs, or -1.
+// compareVectors compares vec with want. vec holds the part of a command's range that begins at the offset
+// at. If cyclic is set, want is repeated over the whole range. compareVectors returns the offset in the range
+// of the first byte that differs, or -1.
 func compareVectors(vec [][]byte, want []byte, at uint64, cyclic bool) int64 {
 	if len(want) == 0 {
 		return -1

@@ -14,7 +14,8 @@ import (
 // pieceMax is the most data, in bytes, that such a command holds in memory at a time.
 const pieceMax = 1 << 20
 
-// wait carries out one disk operation, unless Abort was called before it.
+// wait is like once, but returns context.Canceled without issuing the operation if the command has been
+// aborted.
 func (c *Command) wait(op func(done func(error))) error {
 	if c.aborted.Load() {
 		return context.Canceled

@@ -7,7 +7,7 @@ import (
 	"petal/target/scsi"
 )
 
-// segment is one copy of an EXTENDED COPY. Its streams are equally long.
+// segment is one source and destination pair of an EXTENDED COPY. Its streams are equally long.
 type segment struct {
 	from, to stream
 	count    uint16 // number of segments of the parameter list that were merged into this one
@@ -139,5 +139,5 @@ func beginCopyParameters(c *Command) {
 	c.answer(copyLimits.AppendParameters(nil, c.path.unit.blockExp()), scsi.CDB(c.CDB).Length())
 }
 
-// blockExp returns the logical block length as a power of two.
+// blockExp returns the base-2 logarithm of the logical block length.
 func (u *Unit) blockExp() uint8 { return uint8(bits.TrailingZeros64(u.block)) }

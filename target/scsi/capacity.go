@@ -6,7 +6,7 @@ import "encoding/binary"
 type Capacity struct {
 	Blocks       uint64 // number of logical blocks, at least 1
 	BlockLength  uint32 // bytes
-	PhysicalExp  uint8  // logical blocks per physical block, as a power of two
+	PhysicalExp  uint8  // base-2 logarithm of the number of logical blocks per physical block
 	LowestLBA    uint16 // lowest aligned LBA
 	Provisioning bool   // LBPME
 	ReadsZeros   bool   // LBPRZ: unmapped blocks read as zeros

@@ -2,8 +2,8 @@ package scsi
 
 import "encoding/binary"
 
-// CDB is a command descriptor block (SPC-4 4.3). Its methods need the full length, which Lookup
-// checks.
+// CDB is a command descriptor block (SPC-4 4.3). Its methods assume that the CDB has the full length for its
+// opcode. Lookup checks this.
 type CDB []byte
 
 // Opcode is the OPERATION CODE, byte 0.

@@ -190,9 +190,9 @@ type Command struct {
 	Conflict Conflict
 	Timeout  uint16 // recommended timeout, seconds (RCTD)
 
-	// Usage is the CDB usage data of REPORT SUPPORTED OPERATION CODES (SPC-4 6.35.3): the opcode,
-	// then one bit for each bit of the CDB that the device server evaluates. The service action
-	// appears as its value.
+	// Usage is the CDB usage data of REPORT SUPPORTED OPERATION CODES (SPC-4 6.35.3). It has the layout of
+	// the CDB. The opcode and the service action appear with their values. Every other bit is set if the
+	// device server evaluates that bit of the CDB.
 	Usage []byte
 }
 

@@ -181,8 +181,8 @@ func AppendCopyStatus(b []byte, state CopyState, segments uint16, bytes uint32) 
 	return binary.BigEndian.AppendUint32(append(b, 0), bytes) // TRANSFER COUNT UNITS: bytes
 }
 
-// AppendParameters appends the parameter data of RECEIVE COPY OPERATING PARAMETERS. blockExp is
-// the logical block length as a power of two.
+// AppendParameters appends the parameter data of RECEIVE COPY OPERATING PARAMETERS. blockExp is the base-2
+// logarithm of the logical block length.
 func (l CopyLimits) AppendParameters(b []byte, blockExp uint8) []byte {
 	be := binary.BigEndian
 	var d [46]byte
@@ -195,15 +195,16 @@ func (l CopyLimits) AppendParameters(b []byte, blockExp uint8) []byte {
 	return append(b, d[:]...)
 }
 
-// putCounts writes the eight bytes that limit the descriptors of a list.
+// putCounts writes three limits of an EXTENDED COPY parameter list to the first eight bytes of d: the number
+// of CSCD descriptors, the number of segment descriptors, and their total length.
 func (l CopyLimits) putCounts(d []byte) {
 	binary.BigEndian.PutUint16(d[0:], uint16(l.Devices))
 	binary.BigEndian.PutUint16(d[2:], uint16(l.Segments))
 	binary.BigEndian.PutUint32(d[4:], uint32(l.descriptorBytes()))
 }
 
-// AppendVPD appends page 8Fh (SPC-4 7.8.17, SBC-3 6.5.6). blockExp is the logical block length as a power of
-// two. As in the standards, the offsets below are relative to the start of each descriptor.
+// AppendVPD appends page 8Fh (SPC-4 7.8.17, SBC-3 6.5.6). blockExp is the base-2 logarithm of the logical
+// block length. As in the standards, the offsets below are relative to the start of each descriptor.
 func (l CopyLimits) AppendVPD(b []byte, blockExp uint8) []byte {
 	be := binary.BigEndian
 	start := len(b)

@@ -67,8 +67,8 @@ func (q Inquiry) Append(b []byte) []byte {
 }
 
 // AppendInquiryAbsent appends the standard INQUIRY data of a LUN that has no logical unit (SPC-4 6.4.1).
-// first means LUN 0, which is reported as vacant instead of absent: initiators ask LUN 0 for the other LUNs,
-// and Windows stops scanning if no unit can exist there.
+// first is true for LUN 0, which is reported as PeripheralVacant instead of PeripheralAbsent. Initiators ask
+// LUN 0 for the list of the other LUNs, and Windows stops scanning if LUN 0 is reported as absent.
 func AppendInquiryAbsent(b []byte, first bool) []byte {
 	var d [36]byte
 	d[0] = PeripheralAbsent
@@ -120,7 +120,7 @@ type Identity struct {
 	PortGroup    uint16 // target port group
 	TargetName   string // iSCSI name of the target
 	PortalTag    uint16 // target portal group tag
-	WithoutPorts bool   // omit the association 1 descriptors
+	WithoutPorts bool   // omit the descriptors of the target port (association 1)
 }
 
 // Designation descriptor header fields (SPC-4 7.8.5).
@@ -139,8 +139,8 @@ const (
 	identityLong = 256 // limit on the length of one designator
 )
 
-// AppendVPDIdentification appends page 83h. It contains no SCSI name string of association 0,
-// because Linux would prefer that to the NAA identifier.
+// AppendVPDIdentification appends page 83h. The page contains no SCSI name string for the logical unit
+// (association 0), because Linux would use that string instead of the NAA identifier.
 func (id Identity) AppendVPDIdentification(b []byte) []byte {
 	start := len(b)
 	b = vpd(b, VPDIdentification)
@@ -242,9 +242,9 @@ func AppendVPDBlockCharacteristics(b []byte) []byte {
 	return closePage(b, start)
 }
 
-// AppendVPDProvisioning appends page B2h. It reports that the unit is thin provisioned, that UNMAP
-// and WRITE SAME with UNMAP are supported, and that unmapped blocks read as zeros. thresholdExp
-// is the threshold set size as a power of two of blocks; 0 means no thresholds.
+// AppendVPDProvisioning appends page B2h. It reports that the unit is thin provisioned, that UNMAP and WRITE
+// SAME with UNMAP are supported, and that unmapped blocks read as zeros. thresholdExp is the base-2 logarithm
+// of the number of blocks in a threshold set; 0 means no thresholds.
 func AppendVPDProvisioning(b []byte, thresholdExp uint8) []byte {
 	start := len(b)
 	b = append(vpd(b, VPDProvisioning), thresholdExp,

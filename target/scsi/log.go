@@ -28,8 +28,9 @@ const (
 	scopeShared    = 0x02
 )
 
-// Resources holds the values of log page 0Ch. Counts are in threshold sets (VPD page B2h). The available
-// space is shared with other units, and the used space belongs to this unit.
+// Resources holds the values of log page 0Ch. The counts are in units of one threshold set, whose size VPD
+// page B2h gives. The available space is shared with other logical units, and the used space belongs to this
+// one.
 type Resources struct {
 	Available, Used uint32
 	Percent         uint8 // percentage of the resources that is available
@@ -50,6 +51,6 @@ func AppendLogProvisioning(b []byte, first uint16, r Resources) []byte {
 	}
 	add(logAvailable, r.Available, scopeShared)
 	add(logUsed, r.Used, scopeDedicated)
-	add(logPercent, uint32(r.Percent)<<16, scopeShared) // this count has two bytes
+	add(logPercent, uint32(r.Percent)<<16, scopeShared) // this value occupies only the first two bytes of the field
 	return closePage(b, start)
 }

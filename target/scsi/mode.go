@@ -154,8 +154,8 @@ const (
 	ModeDPOFUA uint8 = 0x10
 )
 
-// AppendModeHeader appends the mode parameter header and block descriptor of MODE SENSE, for the
-// 6-byte CDB or the 10-byte one (long). descriptor is the length of the block descriptor, 8 or
+// AppendModeHeader appends the mode parameter header and block descriptor of MODE SENSE. long selects the
+// format for the 10-byte CDB instead of the 6-byte CDB. descriptor is the length of the block descriptor: 8,
 // 16, or 0 for none. CloseMode fills in the length field.
 func AppendModeHeader(b []byte, long bool, specific uint8, descriptor int, capacity Capacity) []byte {
 	if long {

@@ -69,7 +69,8 @@ func (t ReservationType) Exclusive() bool {
 // Registrants reports whether every registrant has access under t.
 func (t ReservationType) Registrants() bool { return t >= WriteExclusiveRegistrantsOnly }
 
-// AllRegistrants reports whether every registrant holds a reservation of type t.
+// AllRegistrants reports whether t is an All Registrants type, under which every registrant is a holder of
+// the reservation.
 func (t ReservationType) AllRegistrants() bool { return t >= WriteExclusiveAllRegistrants }
 
 // PersistentOutMax is the greatest parameter list length of PERSISTENT RESERVE OUT that is

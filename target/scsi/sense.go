@@ -121,8 +121,9 @@ type Sense struct {
 	Key  SenseKey
 	Code Code
 
-	// Info is the INFORMATION field, if HasInfo is set. It is the LBA of the block in error. For
-	// MISCOMPARE it is the byte offset of the first difference, and for CodeCopyUnderrun the number of blocks copied.
+	// Info is the INFORMATION field, and is valid if HasInfo is set. It is normally the LBA of the block in
+	// error. For MISCOMPARE it is the byte offset of the first difference. For CodeCopyUnderrun it is the
+	// number of blocks copied.
 	Info    uint64
 	HasInfo bool
 
@@ -157,7 +158,7 @@ func (s Sense) Append(b []byte, descriptor bool) []byte {
 func (s Sense) appendFixed(b []byte) []byte {
 	var d [18]byte
 	d[0] = 0x70
-	// The field has four bytes, so this format can't express a greater value.
+	// The INFORMATION field of the fixed format has four bytes, so a greater value is omitted.
 	if s.HasInfo && s.Info <= 0xFFFFFFFF {
 		d[0] |= 0x80 // VALID
 		binary.BigEndian.PutUint32(d[3:], uint32(s.Info))

@@ -41,7 +41,8 @@ const (
 	thresholdRising  = 0x01 // THRESHOLD ARMING 001b
 )
 
-// thresholdForms defines each descriptor. A resource is a parameter code of log page 0Ch.
+// thresholdForms holds the fixed fields of each descriptor. resource identifies the quantity that the
+// threshold applies to, by its parameter code in log page 0Ch.
 var thresholdForms = [thresholdKinds]struct{ flags, resource uint8 }{
 	ThresholdUsed:      {thresholdRising, logUsed},
 	ThresholdAvailable: {0, logAvailable},

@@ -10,7 +10,7 @@ type RODType uint32
 
 const (
 	RODPointInTime      RODType = 0x00800000 // in a request: the copy manager's default kind
-	RODChangeVulnerable RODType = 0x00800001 // the data at the token's creation, or an error if it has changed
+	RODChangeVulnerable RODType = 0x00800001 // the token yields the data as it was at the token's creation, or an error if the data has changed
 	RODPointInTimeAny   RODType = 0x0080FFFF // in a request: any kind
 	RODZero             RODType = 0xFFFF0001 // an infinite run of zeros; initiators create this token themselves
 )
@@ -64,7 +64,7 @@ type PopulateToken struct {
 // WriteUsingToken is the parameter list of WRITE USING TOKEN.
 type WriteUsingToken struct {
 	Immediate bool
-	Offset    uint64 // into the token's data, in blocks of the unit that is written
+	Offset    uint64 // where to start in the token's data, in blocks of the destination unit
 	Token     Token
 	Ranges    []BlockRange
 }
@@ -97,8 +97,8 @@ func ParseWriteUsingToken(b []byte, limits CopyLimits) (w WriteUsingToken, code 
 	return w, CodeNone
 }
 
-// parseRanges checks the lengths of a parameter list, and returns its range descriptors, which begin at
-// offset at. An incomplete last descriptor is ignored.
+// parseRanges checks the lengths of a parameter list, and returns its range descriptors. The parameter at is
+// the offset of the first descriptor, and most limits their number. An incomplete last descriptor is ignored.
 func parseRanges(b []byte, at, most int) (list []BlockRange, code Code) {
 	be := binary.BigEndian
 	if len(b) < at {

@@ -97,8 +97,8 @@ func ParseTransportID(b []byte) (t TransportID, n int, e *ParamError) {
 	return t, n, nil
 }
 
-// graphic reports whether a name has no control characters. iSCSI names are UTF-8, so bytes above
-// 7Fh are allowed. Spaces should not occur, but hypervisors send them.
+// graphic reports whether a name has no control characters. iSCSI names are UTF-8, so bytes above 7Fh are
+// allowed. Spaces are allowed too, because hypervisors send them although the standard forbids them.
 func graphic(s string) bool {
 	return !strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r == 0x7F })
 }

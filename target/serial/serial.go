@@ -4,20 +4,16 @@
 // A serial number wraps at 2^32, so there is no total order: a comes before b if b is reached
 // from a in fewer than 2^31 steps forward.
 //
-//	        a
-//	   .---------.
-//	 .'           '.
-//	|  after  |  before = the half circle that begins at a+1
-//	 '.           .'
-//	   '---------'
-//	     a + 2^31      neither before nor after a
+//	a+1 ... a+2^31-1    after a
+//	a+2^31              neither before nor after a
+//	a+2^31+1 ... a-1    before a
 package serial
 
 // Number is a serial number of one kind. Numbers of different kinds do not mix: a CmdSN cannot be compared
 // with a StatSN. Use Before and After to compare numbers, because < and > ignore wrapping.
 type Number[kind any] uint32
 
-// The kinds are distinct types without values.
+// These types serve only as type arguments, to make the kinds of Number distinct.
 type (
 	cmd  struct{}
 	stat struct{}
@@ -56,11 +52,11 @@ func (a Number[kind]) After(b Number[kind]) bool { return b.Before(a) }
 // that b comes first, that is the distance between them.
 func (a Number[kind]) Since(b Number[kind]) uint32 { return uint32(a - b) }
 
-// Window is a range of serial numbers from First to Last, including both. In the empty window
-// Last is First-1. That is how a target closes its command window: MaxCmdSN = ExpCmdSN-1 (section
+// Window is a range of serial numbers from First to Last, including both. In an empty window, Last is
+// First-1. A target closes its command window in this way, by setting MaxCmdSN to ExpCmdSN-1 (section
 // 4.2.2.1).
 //
-// Invariant: Last-First+1 < 2^31, so that all its numbers can be compared.
+// Invariant: Last-First+1 < 2^31, so that all numbers in the window can be compared.
 type Window[kind any] struct {
 	First, Last Number[kind]
 }

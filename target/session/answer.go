@@ -35,8 +35,8 @@ func (s *Session) answer(t *task) {
 	s.release(t)
 }
 
-// dataIn sends the first n bytes of t's data. It keeps PDUs within the length that the initiator
-// accepts, and sequences within MaxBurstLength (section 11.7).
+// dataIn sends the first n bytes of t's data in Data-In PDUs. No PDU is longer than the initiator accepts,
+// and no sequence of PDUs is longer than MaxBurstLength (section 11.7).
 func (s *Session) dataIn(t *task, n int, withStatus bool, residual iscsi.Residual) {
 	in := cursor{vec: t.In}
 	burst := 0

@@ -100,8 +100,8 @@ func attributeOf(a iscsi.TaskAttribute) attribute {
 	return simple // untagged tasks too (section 11.3.1.2)
 }
 
-// This sense data is for commands that never reach the device server. It has the fixed format (SPC-4, section
-// 4.5.3).
+// These are the sense data for errors that the session detects without the device server. They have the fixed
+// format (SPC-4, section 4.5.3).
 var (
 	senseMessageError = scsi.Sense{Key: scsi.KeyIllegalRequest, Code: scsi.CodeInvalidMessage}.Append(nil, false)
 	senseInvalidField = scsi.Sense{Key: scsi.KeyIllegalRequest, Code: scsi.CodeInvalidFieldInCDB}.Append(nil, false)
@@ -113,7 +113,8 @@ var (
 func refusal(c iscsi.SCSICommand) []byte {
 	switch {
 	case c.Attribute() >= iscsi.ACA:
-		// SAM-5, section 8.6.5: this target never establishes an ACA condition.
+		// The ACA attribute is valid only during an ACA condition, which this target never establishes
+		// (SAM-5, section 8.6.5).
 		return senseMessageError
 	case c.Read() && c.Write():
 		return senseInvalidField // bidirectional commands are not supported
@@ -138,8 +139,8 @@ func (s *Session) start(t *task, refused []byte) {
 	s.begin(t)
 }
 
-// affords reports whether t may borrow its memory now. Held tasks go first. The budgets do not apply while
-// the session has borrowed nothing, so no task starves.
+// affords reports whether t may borrow its buffer memory now. It may not while earlier tasks are held. A
+// session that has borrowed nothing may exceed the budgets, so that even the largest task eventually begins.
 func (s *Session) affords(t *task) bool {
 	return len(s.heldTasks) == 0 && s.fits(t.charge)
 }
@@ -246,7 +247,7 @@ func (s *Session) complete(t *task) {
 	}
 }
 
-// forget removes t from every table and list, and runs the tasks that waited for it.
+// forget removes t from the task table and from its task set, and runs the tasks that were ordered behind it.
 func (s *Session) forget(t *task) {
 	t.phase = answered
 	s.tasks.remove(t)

@@ -113,8 +113,8 @@ func (s *Session) RequestNegotiation(within time.Duration) {
 	})
 }
 
-// Drop ends the session after sending an asynchronous message with Time2Wait (wait) and Time2Retain (retain).
-// Serve then returns why.
+// Drop sends an asynchronous message which announces that the session will be dropped, and then ends the
+// session. wait and retain are the message's Time2Wait and Time2Retain. Serve returns the error why.
 func (s *Session) Drop(why error, wait, retain time.Duration) {
 	s.post(func() {
 		if s.dead || s.leave == sendingLast {

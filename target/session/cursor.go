@@ -7,8 +7,8 @@ type cursor struct {
 	at  int // offset within vec[0]
 }
 
-// next advances by up to n contiguous bytes and returns them. It returns fewer at the end of a buffer, and
-// none only if the list is exhausted or n is 0.
+// next returns the next contiguous bytes, at most n, and advances past them. It returns fewer than n at the
+// end of a buffer. It returns none only if the list is exhausted or n is 0.
 func (c *cursor) next(n int) []byte {
 	for len(c.vec) > 0 && c.at == len(c.vec[0]) {
 		c.vec, c.at = c.vec[1:], 0

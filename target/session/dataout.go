@@ -9,7 +9,7 @@ import (
 )
 
 // dataOut handles a SCSI Data-Out PDU (RFC 7143, section 11.7). It silently discards data for a task that has
-// ended or was aborted, because the initiator may have sent the data before it learned that.
+// ended or was aborted, because the initiator may have sent the data before it learned of the task's end.
 func (s *Session) dataOut(d iscsi.DataOut) error {
 	t := s.tasks.get(d.ITT())
 	if t == nil || t.aborted {
@@ -98,10 +98,13 @@ func (s *Session) checkSequence(t *task, d iscsi.DataOut, dataSN serial.DataSN) 
 	return nil
 }
 
-// failData fails a task because data is missing. The cause is a digest error, a digest error implied by
-// DataSN (section 7.9), or less data than was requested (section 11.4.7.2). Section 7.8 requires "CHECK
-// CONDITION [...] protocol service CRC error", but "the target MUST wait to receive all the data (signaled by
-// a data PDU with the Final bit set for all outstanding R2Ts)". No further R2T is sent.
+// failData makes a task fail because some of its data is missing. The cause is a digest error, a gap in
+// DataSN (which section 7.9 treats as a digest error), or less data than was requested (section 11.4.7.2).
+//
+// Section 7.8 requires "CHECK CONDITION [...] protocol service CRC error", but "the target MUST wait to
+// receive all the data (signaled by a data PDU with the Final bit set for all outstanding R2Ts)". failData
+// therefore only sets the result. The task sends no further R2T, and is answered when the outstanding data
+// has arrived.
 func (s *Session) failData(t *task, why string, sense []byte) {
 	s.log.Info("command failed because its data did not arrive intact", "why", why, "itt", t.itt, "lun", t.LUN)
 	t.dataLost, t.decided, t.want = true, true, 0
@@ -146,8 +149,8 @@ func pieces(vec *[][]byte, c *cursor, n int) [][]byte {
 	return *vec
 }
 
-// solicit requests the data that is still missing, with R2Ts of at most MaxBurstLength. At most
-// MaxOutstandingR2T of them are outstanding.
+// solicit sends R2Ts for the data that is still missing. Each R2T requests at most MaxBurstLength bytes, and
+// at most MaxOutstandingR2T of them are outstanding at a time.
 func (s *Session) solicit(t *task) {
 	if t.r2tSN == 0 {
 		t.asked = t.received

@@ -1,7 +1,7 @@
 // Package session implements the full-feature phase of one iSCSI session (RFC 7143) with a single connection
 // and ErrorRecoveryLevel 0. It handles the command window, data transfer in both directions, SCSI task
 // ordering and task management (SAM-5), text requests, NOP and logout. It does not listen or log in, and it
-// only transfers the data of SCSI commands: package lun, the device server, executes them.
+// does not execute SCSI commands. It transfers their data and passes them to package lun, the device server.
 //
 // Three kinds of goroutine work on a session. Only the one that holds the session lock changes its state:
 //
@@ -20,7 +20,7 @@
 //
 //	SCSI Command
 //	    |                 no budget
-//	    |------------------------------> held
+//	    |------------------------------> held     waits for buffer memory
 //	    v Begin                           | budget, in CmdSN order
 //	collecting <--------------------------'
 //	    |  immediate, unsolicited, solicited data
@@ -32,9 +32,9 @@
 //	answered     Data-In, status; Finish once the borrowed buffers have been sent
 //
 // If Begin already decides the result of a command, the task goes from collecting to answered once all its
-// unsolicited data has been received and discarded. An aborted task leaves any phase without a response,
-// except that a running task must first reach Done. A task management function is answered only when none of
-// its tasks can take effect any more.
+// unsolicited data has been received and discarded. An aborted task ends immediately, unless it is running;
+// then it ends when the device server calls Done. A task management function is answered only when none of
+// the tasks that it aborts can take effect any more.
 //
 // A RejectError rejects one PDU. Some rejects (see handleOrReject) and all other errors close the connection.
 package session

@@ -8,8 +8,8 @@ import (
 
 // keepalive detects a dead peer. If nothing arrives for Config.Ping, it sends a NOP-In. If nothing arrives
 // for PingTimeout after that, the session fails. Each session has one timer, which is reset once per
-// interval, not per command. A peer that is slowly reading a large response also counts as alive, because a
-// ping cannot overtake that response.
+// interval, not per command. A peer that is slowly reading a large response is also considered alive,
+// because it cannot receive the ping until it has read that response.
 //
 //	     heard            heard
 //	   .-------.        .-------.
@@ -23,8 +23,8 @@ type keepalive struct {
 	pinged bool
 }
 
-// discoveryIdle is how long a discovery session may be silent. Such sessions can't be pinged
-// (section 4.3: SendTargets and logout only).
+// discoveryIdle is how long a discovery session may be silent before it is closed. Such a session cannot be
+// pinged, because section 4.3 allows only SendTargets and logout in it.
 const discoveryIdle = time.Minute
 
 func (l *keepalive) start(s *Session) {
@@ -59,7 +59,7 @@ func (l *keepalive) tick(s *Session) {
 	s.now = s.clock()
 	heard, taken := s.bursts.Load(), s.taken.Load()
 	if taken != l.taken {
-		s.dataAt = s.now // an R2T may be queued behind the data being sent
+		s.dataAt = s.now // restart the data timeout, because the initiator may not yet have received a queued R2T
 	}
 	switch {
 	case s.starved():
@@ -78,8 +78,8 @@ func (l *keepalive) tick(s *Session) {
 }
 
 // starved reports whether a command is waiting for data and no data at all has arrived for dataTimeout. A
-// working initiator would have aborted the command by then, and its buffers must not stay in use
-// indefinitely.
+// working initiator would have aborted the command by then. The session is then ended, so that the command's
+// buffers do not stay in use indefinitely.
 func (s *Session) starved() bool {
 	late := s.now - int64(dataTimeout)
 	if s.dataAt > late {

@@ -8,8 +8,9 @@ const (
 	DefaultDepth = 128
 	// MaxDepth is the greatest value of Config.Depth.
 	MaxDepth = 1024
-	// DefaultBudget is how many bytes of data the commands in flight of one session may borrow from
-	// the device server. One command may always borrow lun.MaxTransfer.
+	// DefaultBudget is how many bytes of buffer memory the commands of one session may borrow from the device
+	// server at a time. A single command may always borrow up to lun.MaxTransfer, even if that exceeds the
+	// budget.
 	DefaultBudget = 64 << 20
 	// maxImmediate limits the immediate commands (SCSI and task management) in flight, which are not subject
 	// to the command window.

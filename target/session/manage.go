@@ -32,8 +32,8 @@ func (s *Session) manage(r iscsi.TaskRequest) error {
 	case iscsi.AbortTaskSet, iscsi.ClearTaskSet:
 		s.abortAll(onLUN(lu), false, func() { s.nexus.Manage(lun.Function(f), lu, reply) })
 	case iscsi.LogicalUnitReset, iscsi.TargetWarmReset, iscsi.TargetColdReset:
-		// The device server also aborts this session's tasks, through AbortAll. It does not know about tasks
-		// for a nonexistent logical unit, but those have no effect.
+		// The session need not abort its own tasks here, because the device server does so through AbortAll.
+		// That misses tasks for a nonexistent logical unit, but such tasks have no effect.
 		s.nexus.Manage(lun.Function(f), lu, reply)
 	case iscsi.TaskReassign:
 		s.taskReply(itt, f, iscsi.TaskReassignNotSupported)
@@ -92,7 +92,7 @@ func (s *Session) abortTask(r iscsi.TaskRequest, reply func(lun.Response)) {
 }
 
 // abort ends a task. If notify is set, the task is answered with TASK ABORTED; otherwise it gets no response.
-// The count of w includes the task until the task can no longer take effect.
+// The waiter w waits until the task can no longer take effect.
 func (s *Session) abort(t *task, notify bool, w *waiter) {
 	w.tasks++
 	t.waiters = append(t.waiters, w)
@@ -122,8 +122,8 @@ func (s *Session) abortAll(match func(*task) bool, notify bool, done func()) {
 	s.countDown(w)
 }
 
-// end finishes an aborted task. Data that still arrives for it is discarded, because its target transfer tags
-// are not reused.
+// end finishes an aborted task. Data that still arrives for the task is discarded. Such data cannot be
+// mistaken for that of a later task, because target transfer tags are not reused.
 func (s *Session) end(t *task) {
 	if t.phase == held {
 		s.heldTasks = slices.DeleteFunc(s.heldTasks, func(h *task) bool { return h == t })

@@ -11,8 +11,9 @@ const (
 	attributes // the number of attributes
 )
 
-// mustWait defines the ordering within a task set (SAM-5, section 8.7). A new task (row) stays dormant while
-// the set contains an earlier, unfinished task (column) whose cell is true.
+// mustWait defines the ordering within a task set (SAM-5, section 8.7). mustWait[a][b] is true if a new task
+// with the attribute a must stay dormant while the set contains an earlier, unfinished task with the
+// attribute b.
 var mustWait = [attributes][attributes]bool{
 	//            simple ordered headOfQueue    <- earlier, unfinished
 	simple:      {false, true, true},
@@ -20,11 +21,11 @@ var mustWait = [attributes][attributes]bool{
 	headOfQueue: {false, false, false},
 }
 
-// taskSet holds the unfinished tasks of one I_T_L nexus, in the order of their CmdSN. (The
-// control mode page says TST=001b: a task set per I_T nexus.)
+// taskSet holds the unfinished tasks of one I_T_L nexus, in the order of their CmdSN. Each I_T nexus has its
+// own task sets, which the control mode page reports as TST=001b.
 //
-// Invariant: unfinished counts the tasks in the list by attribute, and dormant counts those that
-// are not enabled.
+// Invariant: unfinished counts the tasks in the list by attribute, and dormant counts those that are not
+// enabled.
 type taskSet struct {
 	lun         uint64
 	first, last *task
@@ -48,7 +49,8 @@ func (s *taskSet) enter(t *task) {
 	}
 }
 
-// leave removes t, and appends the tasks that this enables to ready.
+// leave removes t from the set. It enables the tasks that no longer have to wait, appends them to ready, and
+// returns the extended slice.
 func (s *taskSet) leave(t *task, ready []*task) []*task {
 	if t.before != nil {
 		t.before.after = t.after

@@ -157,8 +157,9 @@ func (o *output) backlogged() bool {
 	return o.sending && o.filling.Pending() > backlogMax
 }
 
-// deadline marks the queued PDUs as the session's last, so that sendTimeout applies. The timeout starts only
-// when the connection blocks, so that a process that was paused briefly still sends them.
+// deadline marks the queued PDUs as the session's last, so that sendTimeout applies to them. The timeout does
+// not start until a write blocks. If it started now, a brief pause of this process could use it up before the
+// PDUs were sent.
 func (o *output) deadline() {
 	o.last = true
 	if o.sending {

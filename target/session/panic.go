@@ -5,8 +5,9 @@ import (
 	"runtime/debug"
 )
 
-// A panic in a session is a bug in petal. It ends the session but does not crash the node. If the session
-// lock was held, the session's state cannot be trusted. Otherwise only the one call has failed.
+// A panic in a session is a bug in petal. It ends the session but does not crash the node. If the panicking
+// goroutine held the session lock, the session's state cannot be trusted (recoverSession). Otherwise the
+// state is intact, and the panic is treated as an error of the call that panicked (recoverCall).
 
 var errBug = errors.New("session: dropped because of a bug in petal; the stack trace is in the log")
 

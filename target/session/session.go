@@ -36,8 +36,8 @@ type Observer interface {
 	Command(lu uint64, opcode byte, in, out int, status byte, took time.Duration)
 }
 
-// Config configures a session. Conn, In, Params and Nexus are required, everything else is
-// optional. A discovery session has no Nexus.
+// Config configures a session. Conn, In and Params are required. Nexus is required too, except for a
+// discovery session, which has none. All other fields are optional.
 type Config struct {
 	Conn   net.Conn
 	In     *iscsi.Reader // reads from Conn, after the last login request
@@ -83,8 +83,8 @@ type Session struct {
 
 	completed completions
 	calls     calls
-	// busy means that the holder of the session lock will check the two queues above before it unlocks, so no
-	// goroutine needs to be woken.
+	// busy is set while the holder of the session lock is certain to check completed and calls before it
+	// unlocks. A goroutine that adds to these queues then need not wake the pump.
 	busy     atomic.Bool
 	inFlight atomic.Int32
 	woken    atomic.Bool
@@ -120,14 +120,14 @@ type Session struct {
 	managing  int        // task management functions in progress
 	nextTTT   uint32
 	now       int64
-	dataAt    int64 // when the last Data-Out arrived
+	dataAt    int64 // when Data-Out last arrived; see starved
 
 	out       output
 	keepalive keepalive
 
 	dead  bool  // nothing is sent or accepted any more
 	err   error // why the session is dead
-	why   error // the value that err gets once the final PDUs are sent
+	why   error // the reason for closing the session; becomes err once the final PDUs are sent
 	reset bool  // cfg.Reset must be called
 	lost  bool  // the session ended without a logout, so the nexus was lost
 	leave leaving
@@ -207,8 +207,8 @@ func (s *Session) Stats() Stats {
 	}
 }
 
-// Close ends the session, and Serve then returns why. Close does not wait. The Done channel is closed when
-// the last task has ended.
+// Close ends the session, and makes Serve return the error why. Close does not wait. The Done channel is
+// closed when the last task has ended.
 func (s *Session) Close(why error) {
 	s.closing.Store(true)
 	s.post(func() { s.fail(why) })

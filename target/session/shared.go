@@ -29,8 +29,8 @@ func (p *share) room(n int) bool {
 		p.of.taken.Load()+int64(units(n)-p.bytes) <= p.of.limit
 }
 
-// set adjusts the share to n borrowed bytes. A share that is slightly too large is kept until nothing is
-// borrowed.
+// set adjusts the share when the session has borrowed n bytes in total. To touch the shared counter less
+// often, it keeps a surplus of up to four units until the session has returned all its memory.
 func (p *share) set(n int) {
 	want := units(n)
 	if p.of == nil || want == p.bytes || want < p.bytes && n > 0 && p.bytes-want <= 4*sharedUnit {

@@ -1,8 +1,8 @@
 package session
 
-// taskTable finds a task by its initiator task tag. It is a hash table whose chains run through the tasks
-// themselves, so it never allocates. Initiators use either consecutive tags or the index of a command slot,
-// so the low bits are well distributed.
+// taskTable finds a task by its initiator task tag. It is a hash table whose chains are linked through
+// task.chain, so it never allocates. The low bits of the tag serve as the hash. They are well distributed,
+// because initiators use either consecutive tags or the index of a command slot.
 type taskTable struct {
 	chains [tableChains]*task
 	count  int

@@ -23,12 +23,12 @@ type task struct {
 	session *Session
 	itt     uint32
 	phase   phase
-	// An immediate task takes no slot of the command window.
+	// immediate is set if the command has the I bit. Such a task takes no slot of the command window.
 	immediate bool
 	begun     bool // Begin was called, so Finish must be called too
 	decided   bool // Begin has already decided the result
 	dataLost  bool // data was lost: the task fails when all requested data has arrived
-	aborted   bool // ends without a response
+	aborted   bool // the task has been aborted, and ends without a response unless notify is set
 	notify    bool // the aborted task gets the status TASK ABORTED instead of no response
 	filling   bool // the reader is writing to the task's buffers without the session lock
 

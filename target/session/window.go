@@ -2,8 +2,8 @@ package session
 
 import "petal/target/serial"
 
-// window is the command window (RFC 7143, section 4.2.2.1). It is the only means of flow control:
-// the window admits only commands that can be served, and the target never answers TASK SET FULL.
+// window is the command window (RFC 7143, section 4.2.2.1). It is the only means of flow control. The window
+// admits only as many commands as the session can serve, so the target never answers TASK SET FULL.
 //
 // Invariant: MaxCmdSN never decreases, because initiators ignore a lower value.
 type window struct {

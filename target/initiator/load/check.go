@@ -48,8 +48,8 @@ type region struct {
 	zero        bool   // sectors that were never written read as zeros
 }
 
-// checkRead completes a read of units [first, first+count) that started at began, and returns the findings in
-// its data.
+// checkRead records the completion of a read of the units [first, first+count), and returns the findings in
+// its data. began is the time at which the read started.
 func (m *model) checkRead(r *region, first, count int, began uint64, data []byte) []Finding {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -70,8 +70,8 @@ func (m *model) checkRead(r *region, first, count int, began uint64, data []byte
 	return findings
 }
 
-// checkUnit checks the data of one unit and appends its findings. If all sectors are correct and come from
-// one write, it returns that write.
+// checkUnit checks the data of one unit and appends to findings. If all sectors are correct and come from one
+// write, same is true and op is the number of that write.
 func (m *model) checkUnit(r *region, l *list, floor, sector uint64, data []byte, findings *[]Finding) (op uint64, same bool) {
 	before := len(*findings)
 	same = true
@@ -135,8 +135,8 @@ func (r *region) checkSector(l *list, floor, sector uint64, s []byte) (op uint64
 	return op, Lost
 }
 
-// report appends one finding for a part of a unit that must be written atomically, but has bad sectors or
-// sectors from several writes.
+// report appends one finding for a part of a unit. The part is one that the disk must write atomically, and
+// it either has bad sectors or mixes sectors from several writes.
 func (m *model) report(r *region, l *list, floor, sector uint64, data []byte, bad []Kind, findings *[]Finding) {
 	f := Finding{Sector: sector, Count: len(bad), Kind: Torn, Allowed: describeVersions(l, floor), Time: time.Now()}
 	// Report a misplaced, corrupt or invented sector as such; that is more specific than "torn".

@@ -51,16 +51,16 @@ type Config struct {
 	// Seed determines offsets, mix and content. The same seed sends the same commands. 0 selects a
 	// random one, which the Result contains.
 	Seed uint64
-	// Offset and Size select the region to use, in bytes. Offset is a multiple of the disk's block length,
-	// and Size of the largest BlockSize. Size 0 means up to the end of the disk, but at most 16 GiB with
-	// Verify.
+	// Offset and Size select the region to use, in bytes. Offset must be a multiple of the disk's block
+	// length, and Size a multiple of the largest BlockSize. If Size is 0, the region extends to the end of
+	// the disk, but with Verify it is limited to 16 GiB.
 	Offset, Size int64
 	// Fill writes the whole region sequentially before the first job, so that reads find data and writes find
 	// allocated space. A run that continues from a VerifyState first checks the existing data.
 	Fill bool
-	// Overwrite allows writing to disks that hold data. Without it, Run returns a HoldsDataError
-	// before it writes anything, if one of the disks has a partition table or the signature of a
-	// file system or similar. It checks the whole disk, not only the region.
+	// Overwrite allows writing to disks that hold data. Without it, Run first looks on each disk for a
+	// partition table or the signature of a file system or similar. If it finds one, even outside the region,
+	// it returns a HoldsDataError and writes nothing.
 	Overwrite bool
 	// Prime reads the whole region sequentially before the first job (and after Fill), to warm the targets'
 	// caches.
@@ -77,8 +77,9 @@ type Config struct {
 	CheckOnly bool
 	// ExpectZeros requires unwritten areas to read as zeros, which is true only of a new disk.
 	ExpectZeros bool
-	// AtomicBytes is the size and alignment up to which a write must be atomic, even across a crash. It is a
-	// power of two from 512 to 64 KiB. The default is the disk's physical block length, but at most 4096.
+	// AtomicBytes is the size of the aligned pieces that the disk must write atomically, even across a crash.
+	// It is a power of two from 512 to 64 KiB. The default is the disk's physical block length, but at most
+	// 4096.
 	AtomicBytes int
 	// SyncEvery is the number of writes after which a session sends SYNCHRONIZE CACHE, when verifying a disk
 	// with a write cache. The default is 256.
@@ -87,8 +88,7 @@ type Config struct {
 	// Options apply to every session. Run sets Reconnect and OnEvent. The sessions are spread over
 	// Options.Portals.
 	Options initiator.Options
-	// Portals are additional portals of each disk, by URL. They are used in addition to those of
-	// Options.
+	// Portals[i] lists additional portals for the disk URLs[i]. They are used in addition to Options.Portals.
 	Portals [][]string
 	// Reconnect is how long a session tries to reconnect after it has lost its connection. If it is
 	// 0, a lost connection ends the run.
@@ -133,7 +133,7 @@ func (c Config) withDefaults() (Config, error) {
 		return c, configErrorf("%d process ids for %d URLs", len(c.PIDs), len(c.URLs))
 	}
 	if a := c.AtomicBytes; a != 0 && (a < SectorBytes || a > maxAtomicSectors*SectorBytes || a&(a-1) != 0) {
-		return c, configErrorf("%d is not a power of two from %d to %d", a, SectorBytes, maxAtomicSectors*SectorBytes)
+		return c, configErrorf("the size of atomic writes, %d, is not a power of two from %d to %d", a, SectorBytes, maxAtomicSectors*SectorBytes)
 	}
 	if len(c.Portals) > len(c.URLs) {
 		return c, configErrorf("portals are given for %d URLs, but there are only %d", len(c.Portals), len(c.URLs))

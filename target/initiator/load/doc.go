@@ -2,9 +2,10 @@
 // keep acknowledged writes. `petal bench` uses it. It works with any iSCSI target. It is not a conformance
 // suite.
 //
-// To measure, it runs jobs (block size, depth, mix, pattern) in sequence. With several URLs it runs every job
-// on each disk in turn, for several rounds in one process, so that other activity on the machine affects all
-// disks equally. The result is the median of the rounds' ratios.
+// To measure, it runs a sequence of jobs, each with its own block size, queue depth, read/write mix and access
+// pattern. To compare several disks, it runs every job on each disk in turn, and repeats this for several
+// rounds, so that other activity on the machine affects all disks equally. It computes the ratio between the
+// disks in each round, and reports the median of these ratios.
 //
 // To verify, it stamps every 512-byte sector that it writes with the write's number and the sector's address.
 // A model tracks, for every part of the disk, which writes a read may return. Every read is checked against

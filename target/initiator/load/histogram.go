@@ -18,7 +18,8 @@ type Histogram struct {
 	max    time.Duration
 }
 
-// bucket returns the index of d's bucket: its exponent, followed by its next subBits bits.
+// bucket returns the index of d's bucket. The high bits of the index are the binary exponent of d. The low
+// bits are the subBits bits of d that follow its leading 1.
 func bucket(d time.Duration) int {
 	v := uint64(max(d, 0))
 	if v < 1<<subBits {

@@ -12,7 +12,7 @@ const inFlight = math.MaxUint64
 // zeroes is a flag in the number of a write. It marks an UNMAP, after which the content is zeros.
 const zeroes = 1 << 63
 
-// version is one possible content of a unit: the data of write op.
+// version is one possible content of a unit, namely the data of the write with the number op.
 //
 // If sure is set, the write took effect at some moment between began and ended. Otherwise the write failed or
 // its session ended, and it took effect either in that interval or never.
@@ -22,9 +22,9 @@ type version struct {
 	sure         bool   // acknowledged
 }
 
-// unit is an aligned part of the disk, the size of the smallest write.
+// unit is an aligned part of the disk that is as large as the smallest write.
 //
-// Invariant: if the field versions is 0, write op is the unit's only possible content, and no operation on
+// Invariant: if the field versions is 0, the unit can only hold the data of the write op, and no operation on
 // the unit is in flight. Otherwise model.lists[versions] holds the possible contents, and op is unused.
 type unit struct {
 	op       uint64
@@ -37,8 +37,9 @@ type list struct {
 	users    int // number of reads and writes in progress on it
 }
 
-// crash is a moment at which a disk with a volatile cache may have lost the writes that were acknowledged
-// between the times synced and at.
+// crash records a moment at which the target may have crashed. A disk with a volatile cache may then have
+// lost the writes that were acknowledged after the last sync (the field synced) and before the crash (the
+// field at).
 type crash struct{ at, synced uint64 }
 
 // model tracks, for each unit of the region under test, every content that a read may return. It allows any
@@ -203,14 +204,16 @@ func (l *list) floor(ok func(version) bool) uint64 {
 	return floor
 }
 
-// permitted returns the earliest end time of a version that a read starting at began may see. Versions that
-// ended earlier were overwritten by a write that completed before the read started.
+// permitted returns a time that determines which versions in l a read may see. began is the start of that
+// read. A version that ended before the returned time is not permitted, because a write that completed before
+// the read started has overwritten it.
 func (m *model) permitted(l *list, began uint64) uint64 {
 	return l.floor(func(w version) bool { return w.ended < began && m.certain(w) })
 }
 
-// observed records that a read starting at began found only content op in unit i. If that write is durable,
-// every other write that completed before the read preceded it, and cannot reappear.
+// observed records that a read found only the data of the write op in unit i. began is the start of that
+// read. If op is durable, all other writes that completed before the read must have preceded op. Their data
+// cannot reappear, so observed removes their versions.
 func (m *model) observed(i int, op, began uint64) {
 	l := m.list(i)
 	k := slices.IndexFunc(l.versions, func(v version) bool { return v.op == op })

@@ -15,7 +15,7 @@ const progressEvery = 250 * time.Millisecond
 
 // Run generates the load that c describes. It returns an error if the Config is invalid, a login fails or a
 // session ends; the Result then covers the part that was done. I/O errors and the verifier's findings are
-// reported in the Result. When ctx is done, Run waits for the commands in flight.
+// reported in the Result. When ctx is done, Run starts no more commands and waits for those in flight.
 func Run(ctx context.Context, c Config) (Result, error) {
 	c, err := c.withDefaults()
 	if err != nil {

@@ -22,8 +22,8 @@ func (e HoldsDataError) Error() string {
 // signature is a magic string at a fixed offset that shows what a disk is used for.
 type signature struct {
 	what string
-	// at is the offset of the magic in bytes. A negative offset counts from the size of the disk, after that
-	// size is rounded down to a multiple of align (0 means 1).
+	// at is the offset of the magic in bytes. A negative offset is relative to the end of the disk. For this
+	// purpose the disk's size is rounded down to a multiple of align, unless align is 0.
 	at, align int64
 	magic     string
 }
@@ -34,8 +34,8 @@ const (
 	tailBytes = 1 << 20
 )
 
-// signatures are listed in search order. Those that describe the whole disk come before those that may be
-// leftovers at its end.
+// signatures lists the signatures in search order. Those at the end of the disk come last, because they may
+// be left over from an earlier use of the disk.
 var signatures = []signature{
 	{"a GPT partition table", 512, 0, "EFI PART"},
 	{"a GPT partition table", 4096, 0, "EFI PART"},

@@ -38,8 +38,9 @@ func putStamp(s []byte, run, op, sector uint64) {
 	binary.BigEndian.PutUint64(s[stampRun:], run)
 	binary.BigEndian.PutUint64(s[stampOp:], op)
 	binary.BigEndian.PutUint64(s[stampSector:], sector)
-	// The filler is a multiplied Weyl sequence. It is cheap and differs in every sector, so neither
-	// compression nor deduplication can make a target look faster than it is.
+	// The filler is pseudo-random (a Weyl sequence, mixed by a multiplication). It is cheap to compute and
+	// differs in every sector, so neither compression nor deduplication can make a target look faster than it
+	// is.
 	x := run ^ op*0x9E3779B97F4A7C15 ^ sector*0xD1B54A32D192ED03
 	for i := stampFiller; i+8 <= stampCRC; i += 8 {
 		x += 0x9E3779B97F4A7C15

@@ -11,10 +11,12 @@ import (
 	"path/filepath"
 )
 
-// The state file holds what a later process needs to check the disk. It is little-endian:
-//
-//	magic "PETALVS2" | stateHeader | units times u64 op, or ^0 if several are possible
-//	| for each of those, in order: u32 count, count times u64 op | u32 CRC32C of all before
+// The state file holds what a later process needs to check the disk. It is little-endian, and consists of:
+//  1. the magic "PETALVS2"
+//  2. a stateHeader
+//  3. for each unit, the number of the write that it holds (8 bytes), or the constant several
+//  4. for each unit marked as several, a count (4 bytes) and that many write numbers (8 bytes each)
+//  5. the CRC32C of all preceding bytes
 //
 // Version 1 had no Disk in the header. It is not supported.
 var stateMagic = [8]byte{'P', 'E', 'T', 'A', 'L', 'V', 'S', '2'}
@@ -37,7 +39,7 @@ const (
 // several marks a unit with more than one possible content in the file.
 const several = ^uint64(0)
 
-var errState = errors.New("not a verify state, or damaged")
+var errState = errors.New("the file is damaged, or is not the state file of a verified run")
 
 // saveState atomically writes m and r to path.
 func saveState(path string, r *region, m *model) error {

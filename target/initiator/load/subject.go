@@ -210,9 +210,9 @@ func (s *subject) begin(ctx context.Context, p plan, sessions, depth, blockSize 
 // cancelGrace is how long commands may take to complete once ctx is done.
 const cancelGrace = 5 * time.Second
 
-// drain waits until all operations of a phase have completed. It closes the sessions, which fails the
-// remaining operations, when limit has passed or when ctx has been done for cancelGrace. It skips cancelGrace
-// if a session is disconnected.
+// drain waits until all operations of a phase have completed. If they take longer than limit, it closes the
+// sessions, which fails the remaining operations. When ctx is done, the limit is reduced to cancelGrace, or
+// to zero if a session is disconnected.
 func (s *subject) drain(ctx context.Context, ph *phase, limit time.Duration) error {
 	done := make(chan struct{})
 	go func() {

@@ -1,10 +1,9 @@
-// Command gotgt serves one file as LUN 0 with gostor/gotgt, an iSCSI target
-// written in Go, so that `make bench` can measure petal beside it.
+// Command gotgt serves one file as LUN 0 with gostor/gotgt, an iSCSI target written in Go, so that `make
+// bench` can compare petal with it.
 //
-// It is a module of its own: petal's go.mod does not carry gotgt's
-// dependencies. gotgt listens on every address of the port, has no way to
-// change that, and offers write-back caching only (WCE=1): a write is
-// acknowledged from the page cache and SYNCHRONIZE CACHE is an fdatasync.
+// It is a separate module, so that petal's go.mod does not need gotgt's dependencies. gotgt always listens on
+// all addresses of the machine. It supports only write-back caching (WCE=1): it acknowledges a write when the
+// data is in the page cache, and implements SYNCHRONIZE CACHE with fdatasync.
 package main
 
 import (
