@@ -7,7 +7,8 @@ import (
 	"slices"
 )
 
-// The costs of a choice. Each is thousands of times the previous one.
+// These are the costs of choosing a room. Each is thousands of times the previous one, so that the lower
+// costs only break ties between the higher ones.
 const (
 	costStep    = 1                 // one step of a path; prevents cycles of zero cost
 	costPartial = costStep << 12    // a member whose copy is incomplete
@@ -44,7 +45,8 @@ func (t *task) keeps() bool {
 }
 
 // flow finds the cheapest choices for all tasks that give every room its share. It solves this as a min-cost
-// flow of copies:
+// flow of copies. The graph has a vertex for each cell (a pair of a gmap and a room), a vertex for each room,
+// and one hub at which all copies end:
 //
 //	tasks      cells: a gmap in a room      rooms      hub
 //	  o---------->o------------------------->o--------->o
@@ -52,8 +54,9 @@ func (t *task) keeps() bool {
 //
 // Each task starts with its own cheapest choice. The flow on an arc is bounded, so some vertices receive more
 // copies than they pass on (an excess) and others fewer (a deficit). Copies then move from excesses to
-// deficits along shortest paths. A step between two cells means that a task switches rooms. After each round,
-// the choices are the cheapest of all that leave the same excesses. At the end no excess remains.
+// deficits along shortest paths. A step between two cells means that a task switches rooms. The invariant
+// after each round is that no other set of choices with the same excesses is cheaper. At the end no excess
+// remains, so the choices are the cheapest that respect the shares.
 type flow struct {
 	*planner
 	bounds bounds
@@ -66,13 +69,14 @@ type flow struct {
 	arcs   []arc   // by source vertex
 	excess []int   // inflow minus outflow, in copies
 	dist   []int64 // distance from the nearest vertex with an excess
-	reach  []int64 // by gmap and site: an upper bound on the distances of their cells
+	reach  []int64 // by gmap and site: an upper bound on dist for the gmap's cells in that site
 }
 
 type arc struct{ flow, least, most int }
 
-// step is one step along a path. Either a task switches to the room of another cell or, with noTask, an arc
-// carries one more copy (one less if the step goes against the arc).
+// step is one step along a path. If task is set, that task switches to the room of the cell "to". If task is
+// noTask, the step follows an arc, which then carries one more copy, or one less if the step goes against the
+// arc's direction.
 type step struct {
 	to, task int32
 	cost     int64
@@ -178,7 +182,7 @@ func (f *flow) crowding(others []int32, site int32) (cost int64) {
 // fit measures how well a room suits the rooms that a task has already chosen. It breaks ties between rooms
 // of equal cost.
 type fit struct {
-	apart  int     // number of chosen rooms that are too far from this room on the ring to be its neighbours in a link
+	apart  int     // number of chosen rooms that are not neighbours of this room on the ring
 	full   float64 // number of links by which the room exceeds its share
 	shared int32   // number of tasks that use both this room and a chosen room
 }
@@ -280,8 +284,9 @@ func (f *flow) steps(vertex int32, more int64) iter.Seq[step] {
 }
 
 // swaps yields the steps that move a task from a cell to another cell, and returns false if yield asked to
-// stop. It examines rooms of equal cost site by site, and skips a site if no step into it can shorten a path.
-// Otherwise the running time would be proportional to the product of tasks and rooms.
+// stop. Apart from the task's options, all rooms of one site cost the same. swaps therefore examines the
+// rooms site by site, and skips a site if no step into it can shorten a path. Otherwise the running time
+// would be proportional to the product of tasks and rooms.
 func (f *flow) swaps(task, cell int32, more int64, yield func(step) bool) bool {
 	t, room := &f.tasks[task], cell%int32(len(f.rooms))
 	var rest [MaxShards]int32
@@ -322,7 +327,7 @@ func without(dst, rooms []int32, room int32) []int32 {
 	return dst
 }
 
-// search computes the distances. It reports whether a path leads from an excess to a deficit.
+// search computes dist for every vertex. It reports whether a path leads from an excess to a deficit.
 func (f *flow) search() (found bool) {
 	var queue []int32
 	queued := make([]bool, len(f.dist))

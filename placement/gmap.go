@@ -22,8 +22,8 @@ func (s *Positions) Add(p uint32) { s[p/8] |= 1 << (p % 8) }
 // Has reports whether the link at a position below MaxLinks is in the set.
 func (s *Positions) Has(p uint32) bool { return s[p/8]>>(p%8)&1 != 0 }
 
-// runBuckets is the number of consecutive buckets (1 MiB of a disk) that share a link in a uniform GMap, so
-// that a large command is one operation on one head.
+// runBuckets is the number of consecutive buckets that share a link in a uniform GMap. They cover 1 MiB of a
+// disk, so that a large command involves only one head.
 const runBuckets = 16
 
 // Errors that New, NewUniform, Restore and RestoreUniform wrap with the details and a remedy.
@@ -46,21 +46,22 @@ type Place struct {
 //	ring      A B C D A B ...      the first copy, which is the head candidate
 //	          B C D A B C ...      the second copy: the next on the ring
 //
-// There are two kinds. In a uniform GMap, link = bucket / 16 mod NumLinks. The number of links is independent
-// of the nodes, so links can move to other nodes. The other kind, created by New, has one link for each ring
-// position. Its buckets are assigned individually, so its Table must be stored.
+// There are two kinds of GMap. In a uniform GMap, link = bucket / 16 mod NumLinks. The number of links does
+// not depend on the number of nodes, so data can be rebalanced by moving whole links. The other kind, created
+// by New, has one link for each ring position. Its buckets are assigned individually, so its Table must be
+// stored.
 //
 // All methods may be called concurrently. Only Links and ShardServers allocate.
 type GMap struct {
 	ID       uint32
 	Scheme   Scheme
-	Copies   int             // of each bucket: Scheme.Copies()
+	Copies   int             // number of copies of each bucket: Scheme.Copies()
 	Ring     []NodeID        // distinct nodes; read-only
 	NumLinks int             // links are numbered from 0; the number is LinkID.Position
 	Table    [Buckets]uint16 // link of each bucket
-	Uniform  bool            // Ring and NumLinks determine everything else
+	Uniform  bool            // the other fields follow from Ring and NumLinks, so Table need not be stored
 
-	members [][]NodeID // by link; slices of a copy of Ring whose first nodes are repeated at the end
+	members [][]NodeID // initial nodes of each link; slices of one array, which holds Ring followed by its first nodes again
 }
 
 // New distributes the buckets evenly over nodes. Consecutive buckets go to consecutive nodes, and neighbours
@@ -76,8 +77,8 @@ func New(id uint32, scheme Scheme, nodes []Place) (*GMap, error) {
 	return g, nil
 }
 
-// LinksFor returns the number of links for a new uniform GMap on the given number of nodes. It is just enough
-// for even shares, because each link costs memory on its members.
+// LinksFor returns the number of links for a new uniform GMap on the given number of nodes. More links allow
+// more even shares, but each link costs memory on its members, so the number is no larger than necessary.
 func LinksFor(nodes int) int {
 	if nodes < 24 {
 		return MaxLinks / 2
@@ -146,9 +147,10 @@ func placesOf(ring []NodeID, limit int) []Place {
 	return places
 }
 
-// newGMap gives consecutive links consecutive first nodes on the ring. If the number of links is not a
-// multiple of the number of nodes, the remaining links are spread evenly around the ring, from a different
-// node in each gmap. The nodes' numbers of copies, and of heads, then differ by at most one.
+// newGMap assigns the links to nodes: link 0 starts at the first node of the ring, link 1 at the second, and
+// so on around the ring. If the number of links is not a multiple of the number of nodes, the remaining links
+// are spread evenly around the ring, beginning at a different node in each gmap. As a result, any two nodes
+// differ by at most one in their number of copies and in their number of heads.
 func newGMap(id uint32, scheme Scheme, ring []NodeID, links int) *GMap {
 	n, copies := len(ring), scheme.Copies()
 	g := &GMap{ID: id, Scheme: scheme, Copies: copies, Ring: ring, NumLinks: links, members: make([][]NodeID, links)}
@@ -205,8 +207,8 @@ func (g *GMap) Members(position uint32) []NodeID {
 	return g.members[position]
 }
 
-// ShardServers returns the nodes that initially hold the shards of a link, by place: the link's first member
-// and its successors on the ring. The link must exist.
+// ShardServers returns the nodes that initially hold the shards of a link, indexed by place. These are the
+// link's first member and its successors on the ring. The link must exist.
 func (g *GMap) ShardServers(position uint32) []NodeID {
 	k, m := g.Scheme.Shards()
 	at := slices.Index(g.Ring, g.members[position][0])

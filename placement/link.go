@@ -13,8 +13,8 @@ type NodeID uint32
 // Deprecated: Use NodeID.
 type Server = NodeID
 
-// LinkID identifies a link: all buckets of a GMap that start at the same ring position. The link is the unit
-// of configuration.
+// LinkID identifies a link by its GMap and its number within that GMap. All buckets of a link have the same
+// members and share one Config.
 type LinkID struct{ GMap, Position uint32 }
 
 func (l LinkID) String() string { return fmt.Sprintf("%d.%d", l.GMap, l.Position) }
@@ -75,7 +75,7 @@ func (s Stamp) String() string { return fmt.Sprintf("%d/%d", s.Ver, s.Seq) }
 // OpID identifies an initiator's command. It does not change when the command is resent (R12).
 type OpID struct {
 	Coordinator uint32 // node whose session received the command
-	Incarnation uint32 // of that node
+	Incarnation uint32 // incarnation of that node
 	Number      uint64
 }
 

@@ -19,8 +19,8 @@ func CompareBricks(a, b Brick) int {
 // Room is a brick on which the planner may place copies.
 type Room struct {
 	Brick
-	Site   string // of the node
-	Weight uint64 // capacity, in any unit; 0 means unknown and counts as the mean of the others
+	Site   string // site of the brick's node
+	Weight uint64 // capacity, in any unit; 0 means unknown, and the planner then uses the mean weight of the other rooms
 	Full   bool   // the brick keeps its copies, but receives no new ones
 }
 
@@ -46,19 +46,19 @@ type Holding struct {
 //   - The copies of a link are in different sites, or as few pairs as possible share a site.
 //   - As few new copies as possible are made. Existing members are kept, and a member with a complete copy is
 //     preferred to one that is still being filled.
-//   - A new member is a neighbour of the other members on a ring of all nodes, as in a new gmap. Failing
-//     that, it shares few links with them.
+//   - A new member is a neighbour of the other members on a ring of all nodes, as in a new gmap. If that is
+//     impossible, the plan prefers a brick that has few links in common with the other members.
 //
-// If anything has to change, the plan balances the shares to within one link.
+// The tolerance of 5 % applies only if no copy has to move. Otherwise the plan balances the shares to within
+// one link.
 //
-// Each room gets its share of every gmap, because the links of one gmap are equally full while different
-// gmaps may be anything from empty to full. Each room also gets its share of all gmaps together; otherwise
-// the same room would always receive the rounding remainder. Heads are balanced like copies, with as few
-// changes as possible.
+// Each gmap is balanced separately, because the links of one gmap hold equal amounts of data, while links of
+// different gmaps do not. The total over all gmaps is balanced too; otherwise one room could receive the
+// rounding remainder of every gmap. Heads are balanced like copies, with as few changes as possible.
 //
-// If a plan is only partly carried out, planning again needs no more new copies than that plan still lacks,
-// unless a room is full. The result does not depend on the order of the arguments. A brick that holds copies
-// but is not among the rooms has been removed or must be emptied.
+// Planning again in the middle of a plan adds no work: unless a room is full, the new plan makes at most as
+// many copies as the old plan had left to make. The result does not depend on the order of the arguments. If
+// a brick holds copies but is not among the rooms, the plan moves all its copies elsewhere.
 func Plan(rooms []Room, links []Holding) [][]Brick { return plan(rooms, links, false) }
 
 // PlanEven is like Plan, but shares are always kept to within one link.

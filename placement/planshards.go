@@ -8,7 +8,7 @@ import (
 // Sharding describes where the shards of a link with parity are stored. No node occupies two places.
 type Sharding struct {
 	Link   LinkID
-	Data   int // number of leading places that hold data shards and serve reads
+	Data   int // number of places that hold data shards and serve reads; they come first in Places
 	Places []ShardHolder
 }
 
@@ -23,15 +23,16 @@ type ShardHolder struct {
 // copies, or as PlanEven does if even is set. Shards are balanced separately from copies. In addition:
 //
 //   - A node that stays in a link keeps its place, because a different place holds different shards.
-//   - A move in progress continues as long as its destination is still chosen for the link. If its source
-//     node is chosen too, that node gets a different place, which must wait for the move.
+//   - A move in progress continues as long as the plan still uses its destination for the link. If the plan
+//     also uses the source node, that node gets a different place of the link, which it can take only after
+//     the move has finished.
 //   - Where there is a choice, a data place goes to the brick with the smallest proportion of data places.
 //   - A place stays on its current brick if no node has space for it.
 func PlanShards(rooms []Room, links []Sharding, even bool) [][]Brick {
 	holdings := make([]Holding, len(links))
 	for i, l := range links {
 		holdings[i] = Holding{Link: l.Link, Copies: len(l.Places)}
-		for _, p := range l.Places { // the planner prefers to keep a Whole copy
+		for _, p := range l.Places { // only the destination of a move is passed as Whole, so that the planner prefers it to the source
 			holdings[i].Have = append(holdings[i].Have, Copy{p.At, p.To.Server == 0}, Copy{p.To, true})
 		}
 	}
@@ -81,7 +82,8 @@ func (l *Sharding) keep(chosen []Brick, bias dataBias) (places, left []Brick) {
 	return places, chosen
 }
 
-// fill assigns newcomers to the places that keep left unassigned.
+// fill assigns newcomers to the places for which the method keep found no brick. The newcomers are the chosen
+// bricks whose nodes have no place in the link yet.
 func (l *Sharding) fill(places, newcomers []Brick, bias dataBias) {
 	var free []int
 	for i, p := range l.Places {

@@ -21,7 +21,7 @@ const MaxShards = 10
 
 var schemes = [...]struct {
 	name      string
-	copies, k int // with k data shards there are copies-1 parity shards
+	copies, k int // k is the number of data shards; the number of parity shards is copies-1
 }{
 	Stripe: {"stripe", 1, 0}, Mirror: {"mirror", 2, 0}, Mirror3: {"mirror3", 3, 0},
 	4: {"parity:2+1", 2, 2}, 5: {"parity:2+2", 3, 2},
@@ -92,9 +92,9 @@ func (s Scheme) Width() int {
 	return max(s.Copies(), k+m)
 }
 
-// Capacity returns how much data fits on nodes with the given space; for parity schemes, after sealing. A
-// node holds at most one copy or shard of a chunk, so a node that is far larger than the others cannot be
-// filled.
+// Capacity returns how much data fits on nodes that have the given amounts of space. For a parity scheme, it
+// assumes that all data is sealed. A node holds at most one copy or shard of a chunk, so a node that is far
+// larger than the others cannot be filled.
 func (s Scheme) Capacity(space []uint64) uint64 {
 	sum, width := uint64(0), uint64(s.Width())
 	for _, x := range space {

@@ -3,8 +3,8 @@ package placement
 import "math"
 
 // divide sets each room's share of the copies of a gmap's links, in proportion to its weight. A node gets at
-// most one copy of each link, and a full room gets at most what it already holds. The other rooms share the
-// rest.
+// most one copy of each link, and a full room gets at most as many copies as it already holds. The copies
+// that exceed these limits are divided among the other rooms.
 func (p *planner) divide(shares []float64, held []int, links, copies int) {
 	left, weight := float64(links*copies), 0.0
 	for _, w := range p.weights {
@@ -52,7 +52,7 @@ func near(share float64) (least, most int) {
 	return int(math.Ceil(max(0, share-slack))), int(math.Floor(share + slack))
 }
 
-// exact allows only the nearest whole numbers. The share may have a rounding error.
+// exact allows only the whole numbers next to the share. It tolerates a floating-point error in the share.
 func exact(share float64) (least, most int) {
 	return int(math.Floor(share + 1e-9)), int(math.Ceil(max(0, share-1e-9)))
 }

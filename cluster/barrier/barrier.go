@@ -2,17 +2,17 @@
 // longer take effect. Snapshots, resets and reservations first commit a new disk version to the cluster
 // state, and then raise a barrier:
 //
-//  1. The node asks every member in sync whether it has applied the new disk version and committed all
-//     commands that it admitted before. A member answers with the versions of its links for which that is
-//     true.
+//  1. The node asks every node that has a member in sync. That node waits until it has applied the new disk
+//     version and has committed all commands that it admitted before. It then answers with a list of its
+//     links and their versions.
 //  2. A link is complete when all its members in sync have answered for its current version.
 //  3. If a member loses its lease, the cluster excludes it. That changes the version of the link, so the
 //     other members are asked again (M13).
 //  4. If no member has a lease, the command CompleteBarrier gives the link a new version, so that the link
 //     must open again (R10) before it serves (M17).
 //
-// The end of a member's lease is not enough by itself, because a record that is durable only on that member
-// could still be committed when the link next opens. The rules are in docs/internals/protocol.md.
+// The barrier cannot simply ignore a member whose lease has expired, because a record that is durable only on
+// that member could still be committed when the link next opens. The rules are in docs/internals/protocol.md.
 package barrier
 
 import (
@@ -57,9 +57,9 @@ type Barrier struct {
 }
 
 // Raise calls done once no command that was admitted to the disks under an older disk version than the one in
-// s can still take effect. Several disks must have the same gmap, and their writes must be on hold. The error
-// is ErrTimeout if the timeout expires, the node loses its lease or the node closes. done may be called
-// before Raise returns, and its Barrier is never nil.
+// s can still take effect. If there is more than one disk, all must have the same gmap, and their writes must
+// be on hold. The error is ErrTimeout if the timeout expires, the node loses its lease or the node closes.
+// done may be called before Raise returns, and its Barrier is never nil.
 func (r *Raiser) Raise(s *meta.State, disks []meta.ID, timeout time.Duration, done func(*Barrier, error)) {
 	b := &Barrier{Disk: disks[0], raiser: r, have: map[replica.LinkVer]placement.Members{}}
 	d := s.DiskByID(b.Disk)
@@ -92,7 +92,7 @@ func keyOf(d *meta.Disk) placement.Key { return placement.Key{Family: d.Family, 
 func (b *Barrier) missing() []placement.NodeID {
 	s := b.raiser.State()
 	if d := s.DiskByID(b.Disk); d != nil && keyOf(d) != b.request.Message.Key {
-		return nil // the disk has switched to other data, which happens only after a barrier has completed
+		return nil // the disk has been replaced by its copy, which happens only after a barrier has completed
 	}
 	if slices.ContainsFunc(b.others, func(id meta.ID) bool { return s.DiskByID(id) == nil }) {
 		return nil // no member answers for a deleted disk; the caller checks Missing and raises another barrier
@@ -100,8 +100,9 @@ func (b *Barrier) missing() []placement.NodeID {
 	return b.Missing(s)
 }
 
-// Missing returns the nodes with members in sync that have not answered for the versions that their links have
-// in s. It is not empty if a link has changed since the barrier completed.
+// Missing returns the nodes whose answers the barrier still needs in state s. A node must answer for the
+// current version of each link in which it has a member in sync. After the barrier has completed, the result
+// is empty unless a link has changed since.
 func (b *Barrier) Missing(s *meta.State) (out []placement.NodeID) {
 	d := s.DiskByID(b.Disk)
 	if d == nil {

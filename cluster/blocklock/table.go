@@ -6,12 +6,13 @@
 //	shard 1   ...
 //
 // A request for blocks of one chunk enters one queue. A long request, for a range of chunks, enters all of
-// them. There is no deadlock, because no caller waits for a second lock while it holds one, and long requests
-// enter one at a time. Readers take no locks; they see committed data.
+// them. There is no deadlock, for two reasons: no caller waits for a second lock while it holds one, and long
+// requests enter the queues one at a time, so they have the same order in every queue. Readers take no locks;
+// they see committed data.
 //
-// Writes pass through two tables. The table at the head of a link decides their order. The table at the node
-// that received the commands ensures that the command that arrived first also reaches the head first, however
-// often it is retried.
+// Writes pass through two tables. The table at the head of a link decides their order. The table at the
+// coordinator sends conflicting commands to the head in the order in which they arrived, even if the earlier
+// command has to be retried.
 //
 // The package starts no goroutine and reads no clock.
 package blocklock
@@ -44,8 +45,8 @@ type Lock struct {
 	Key  placement.Key
 	Mask placement.Mask // blocks of the chunk
 
-	// Granted is called once if Acquire returned false. It runs in the goroutine that released the
-	// conflicting request, with no lock of the table held, and may call Release.
+	// If Acquire returned false, Granted is called once, when the request is granted. It runs in the
+	// goroutine that released the conflicting request, with no lock of the table held, and may call Release.
 	Granted func()
 
 	end        placement.Chunk // last chunk of a long request; otherwise Key.Chunk

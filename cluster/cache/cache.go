@@ -1,6 +1,6 @@
-// Package cache keeps verified blocks in memory: those that a brick has read and checked, and those that were
-// committed to it. It stores references, so a hit returns the same buffer that the drive or the network
-// filled, without a copy.
+// Package cache keeps verified blocks in memory: those that a brick has read and checked, and those of
+// committed writes. It stores references to buffers, so a hit returns the same buffer that the drive or the
+// network filled, without a copy.
 //
 // An entry holds up to 16 blocks of one chunk in one epoch, each in a reference-counted buffer:
 //
@@ -11,12 +11,14 @@
 //	BeginFill .. Put .. End ------'     blocks that were Put or Dropped since
 //	(read from the drive)               BeginFill are left out
 //
-// A block is cached at the epoch where it was found. That entry shares ("lends") it with the entries of the younger epochs
-// through which it was read. A disk therefore keeps its cache after a snapshot, clones share their common
-// blocks, and a hit takes one lookup however many epochs and clones there are.
+// A read starts at a disk's current epoch, and may find a block in an older one. The block is cached in the
+// entry of that older epoch, which "lends" it to the entry of the reader's epoch. A disk therefore keeps its
+// cache after a snapshot, clones share their common blocks, and a hit takes one lookup however many epochs
+// and clones there are.
 //
-// The budget is charged with the memory that entries pin, which is a whole 64 KiB buffer even if only one
-// block of it is cached. An entry that uses less than half of a buffer is compacted by copying.
+// The budget limits the memory that entries keep in use. An entry that refers to one block of a 64 KiB buffer
+// keeps the whole buffer in use, and is charged for all of it. An entry that uses less than half of a buffer
+// is compacted by copying.
 //
 // The cache knows nothing about drives, journals or durability; any entry may be dropped at any time.
 // policy.go chooses the entries to evict. All methods are safe for concurrent use and block only on short
@@ -35,11 +37,13 @@ const (
 	shardsMax     = 16
 	shardBytesMin = 4 << 20 // minimum budget of a shard; smaller caches have fewer shards
 
-	// entryBytes is the overhead charged for each entry: its struct, map slot and ghost slot.
+	// entryBytes is the overhead charged for each entry: its struct, its slot in the map, and its slot in the
+	// ghost table of the policy.
 	entryBytes = 384
 
 	// borrowersMax limits the entries that borrow blocks of one chunk, because each write to the chunk visits
-	// them. Further clones still get the blocks from memory, but only after a lookup in the brick's map.
+	// them. Clones beyond this limit still get the blocks from memory, but only after a lookup in the brick's
+	// map.
 	borrowersMax = 64
 )
 
@@ -57,11 +61,11 @@ type memory struct {
 	fills   sync.Pool // of *Fill
 }
 
-// shard is an independently locked share of the entries and the budget.
+// shard is a part of the entries and the budget that has a separate lock, to reduce contention.
 type shard struct {
 	mu        sync.Mutex
 	entries   map[placement.Key]*entry
-	borrowers map[placement.Key]*entry // by chunkKey; heads a list linked by entry.nextBorrower, latest first
+	borrowers map[placement.Key]*entry // by chunkKey: the chunk's entries that borrow blocks, latest first, linked by entry.nextBorrower
 	fills     map[placement.Key]*Fill  // by chunkKey
 	policy    policy
 
@@ -79,11 +83,11 @@ type entry struct {
 	hash    uint64
 	buf     [placement.BlocksPerChunk]*slab.Buf
 	slot    [placement.BlocksPerChunk]uint8           // index of the block within buf
-	lender  [placement.BlocksPerChunk]placement.Epoch // for the blocks in lent
+	lender  [placement.BlocksPerChunk]placement.Epoch // for each block in lent, the epoch that it is borrowed from
 	have    placement.Mask
 	lent    placement.Mask
 	seen    placement.Mask // blocks accessed since freq last grew
-	freq    uint8          // repeated accesses, up to freqMax
+	freq    uint8          // number of repeated accesses, up to freqMax
 	main    bool           // the entry is in the main queue
 	borrows bool           // the entry is in shard.borrowers; always true if lent is not empty
 	charge  int
@@ -215,9 +219,9 @@ func (c *Cache) Drop(key placement.Key, mask placement.Mask) {
 	c.free(&out)
 }
 
-// changed notes that blocks have changed in an epoch. A fill in flight must skip them. Younger epochs must
-// stop borrowing them, because the last writes before a snapshot can be committed after the first read at the
-// disk's new epoch.
+// changed notes that blocks have changed in an epoch. A fill in flight must skip these blocks, and younger
+// epochs must stop borrowing them. An epoch can still change after it has become a snapshot: the last writes
+// before the snapshot may be committed here after the first read at the disk's new epoch.
 func (s *shard) changed(key placement.Key, mask placement.Mask) {
 	if f := s.fills[chunkKey(key)]; f != nil {
 		f.stale |= mask
@@ -470,7 +474,7 @@ func (e *entry) pinned() (n int) {
 	return n
 }
 
-// set stores the blocks of mask&only. buf holds all blocks of mask, packed in order.
+// set stores the blocks that are in both mask and "only". buf holds all blocks of mask, packed in order.
 func (e *entry) set(mask, only placement.Mask, buf *slab.Buf, out *evicted) {
 	if mask &= placement.Full; mask&only == 0 {
 		return
@@ -496,7 +500,7 @@ func (e *entry) set(mask, only placement.Mask, buf *slab.Buf, out *evicted) {
 			}
 			e.buf[i], e.slot[i] = buf, at
 			if buf.IsZero() {
-				e.slot[i] = uint8(i) // so that neighbours make one run
+				e.slot[i] = uint8(i) // use consecutive positions, so that adjacent zero blocks form one run
 			}
 		}
 		at++
@@ -538,9 +542,8 @@ func (e *entry) unref(old []*slab.Buf, out *evicted) {
 	}
 }
 
-// compact copies blocks out of buffers of which less than half is used, so
-// that an entry never pins more than twice its data. It returns the blocks that
-// it has copied.
+// compact copies the entry's blocks out of each buffer of which it uses less than half, so that an entry
+// never pins more than twice the size of its data. It returns the blocks that it has copied.
 func (e *entry) compact(pool *slab.Pool, out *evicted) (moved placement.Mask) {
 	for i, b := range &e.buf {
 		if b == nil || b.Size() <= slab.Small || e.lent>>i&1 != 0 || e.refers(b, i) {

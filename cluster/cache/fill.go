@@ -13,7 +13,7 @@ import (
 //	 '-- a committed write or a Drop meanwhile marks its blocks stale ------'
 type Fill struct {
 	c       *Cache
-	key     placement.Key // key.Node is the epoch at which the reader reads
+	key     placement.Key // key.Node is the reader's epoch, the youngest that it searches
 	want    placement.Mask
 	stale   placement.Mask // overwritten or dropped since BeginFill; under the shard's lock
 	waiters *Waiter        // newest first
@@ -26,12 +26,12 @@ type Waiter struct {
 	next  *Waiter
 }
 
-// BeginFill announces a read of key from the drive. Call it before looking up the blocks; otherwise older
-// data could replace a write that is committed in between. The blocks in want are counted as accessed; want
-// is zero for a prefetch.
+// BeginFill announces a read of key from the drive. Call it before looking up where the blocks are stored.
+// Otherwise a write could be committed in between, and the fill would replace it with older data. The blocks
+// in want are counted as accessed; want is zero for a prefetch.
 //
-// BeginFill returns nil if the chunk already has a fill in flight. If w is not nil, it is notified when that
-// fill ends.
+// BeginFill returns nil if the chunk already has a fill in flight. In that case w, if it is not nil, is
+// notified when that fill ends.
 func (c *Cache) BeginFill(key placement.Key, want placement.Mask, w *Waiter) *Fill {
 	s, _ := c.shard(&key)
 	s.mu.Lock()
@@ -50,8 +50,8 @@ func (c *Cache) BeginFill(key placement.Key, want placement.Mask, w *Waiter) *Fi
 }
 
 // Get is like Cache.Get for blocks that the fill's reader found in an older epoch. It returns false if any of
-// them is not cached there, or was Put or dropped since BeginFill, in which case the cached block could be
-// newer than the one found.
+// the blocks is not cached there. It also returns false if any was written or dropped since BeginFill,
+// because the cached block could then be newer than the one that the reader found.
 func (f *Fill) Get(epoch placement.Epoch, first, count int, dst *Refs) bool {
 	want, key := placement.Span(first, count), f.key
 	key.Node = epoch
@@ -68,10 +68,10 @@ func (f *Fill) Get(epoch placement.Epoch, first, count int, dst *Refs) bool {
 }
 
 // Put caches verified blocks that were read from the drive. buf holds the blocks of mask, packed in order, or
-// is the pool's Zero. found is the subset of mask that belongs to the given epoch, and only those blocks are
-// cached. Put skips blocks that are already cached, or were Put or dropped since BeginFill. The caller keeps
-// its reference, and the memory must not be modified afterwards. If buf is nil, Put only makes the blocks
-// that are already cached available at the reader's epoch.
+// is the pool's Zero. The argument "found" is the subset of mask that belongs to the given epoch, and only
+// those blocks are cached. Put skips blocks that are already cached, or were written or dropped since
+// BeginFill. The caller keeps its reference, and the memory must not be modified afterwards. If buf is nil,
+// Put only makes the blocks that are already cached available at the reader's epoch.
 func (f *Fill) Put(epoch placement.Epoch, found, mask placement.Mask, buf *slab.Buf) {
 	c, key := f.c, f.key
 	s, h := c.shard(&key)

@@ -13,8 +13,8 @@ import "petal/placement"
 // Data that is read once, as by a backup, passes through a tenth of the budget and does not displace the
 // working set.
 //
-// An entry has 16 blocks, so sequential 4 KiB reads touch it 16 times. That is counted as one use: only a
-// second access to the same block counts as "again".
+// An entry has 16 blocks, so sequential 4 KiB reads touch it 16 times. Together these accesses are a single
+// use. An entry is "accessed again" only if the same block is accessed a second time.
 //
 // The caller of each method holds the shard's lock.
 type policy struct {
@@ -105,7 +105,7 @@ func (p *policy) victim() *entry {
 	return nil
 }
 
-// queue is a FIFO of entries, in at the head, out at the tail.
+// queue is a FIFO queue of entries, which enter at the head and leave at the tail.
 type queue struct {
 	ring  entry // ring.next is the head, ring.prev the tail
 	n     int
@@ -130,8 +130,9 @@ func (q *queue) remove(e *entry) {
 	q.bytes -= e.charge
 }
 
-// ghost approximately remembers the keys evicted from small. It is a hash table without chaining, in which a
-// newer key overwrites an older one; an age counted in evictions makes it act as a queue. A wrong answer only
+// ghost approximately remembers the keys that were recently evicted from the small queue. It is a hash table
+// without chaining, in which a newer key overwrites an older one. Each slot records when its key was evicted,
+// so that old keys can be ignored as if they had left a queue. A wrong answer is harmless, because it only
 // puts an entry in the wrong queue.
 type ghost struct {
 	slots []ghostSlot // length is a power of two

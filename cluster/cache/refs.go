@@ -14,7 +14,8 @@ func (r Ref) Bytes() []byte { return r.Buf.Bytes()[r.Off : r.Off+r.Len] }
 // Refs is a sequence of runs. Each holds one reference to its buffer.
 type Refs []Ref
 
-// Add appends n bytes of b, starting at off. It takes a reference unless they extend the last run.
+// Add appends n bytes of b, starting at off. It takes a new reference to b, unless the bytes only extend the
+// last run.
 func (r *Refs) Add(b *slab.Buf, off, n int) {
 	if k := len(*r); k > 0 {
 		if last := &(*r)[k-1]; last.Buf == b && last.Off+last.Len == off {

@@ -22,7 +22,7 @@ type brick struct {
 	index       [maxWrites]indexed       // by write
 	missing     uint8                    // missing blocks, as seen by reads
 	missed      uint8                    // missing blocks, as stored durably
-	resyncBound uint8                    // durable; records up to this link version may fail to name members that are out of sync
+	resyncBound uint8                    // durable; records up to this link version may not list the members out of sync as excluded
 	marks       [maxMembers]uint8        // durable marks for each member, not including those in recs
 	past        [maxBlocks]commitHistory // per bucket: committed records, not including those in recs
 }
@@ -66,12 +66,12 @@ func (d *brick) history(bucket uint8) commitHistory {
 type rec struct {
 	stamp     stamp
 	write     uint8 // ID of the write
-	val       uint8 // resulting block value: ID+1 of this write or, if recovered from destaged data, of a later one
+	val       uint8 // resulting block value: the write's ID+1, or that of a later write if the record was rebuilt from destaged data
 	bucket    uint8
 	block     uint8
 	excluded  placement.Members
 	durable   bool
-	committed bool // volatile
+	committed bool // not durable; a crash clears it
 	after     bool // appended after the block last became missing, so its commit makes the block present
 }
 

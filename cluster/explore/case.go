@@ -40,34 +40,38 @@ type Budget struct {
 	Deaths      uint8 // permanent losses of a member that was never complete
 }
 
-// Start selects the initial state of a search. Numbers below are members, counted from 0, unless they follow
-// "write".
+// Start selects the initial state of a search. In the comments below, "write 0" is the first write of the
+// case, and a bare number is a member, counted from 0.
 type Start uint8
 
 const (
-	Healthy             Start = iota // all members are in sync and open, and have leases
-	Added                            // the head made all writes but the last; the last node was added and is about to join
-	Arrived                          // as Added, but the node has joined and is missing those writes
-	Filled                           // as Arrived, but the node has copied them
-	DroppedWithoutLease              // as Replaced, but the last member lost raft and its lease, and does not know that it was dropped
-	DroppedWithLease                 // as Degraded; then the last member lost raft and was replaced, but still has its lease
-	RecordLostInMove                 // while replacing member 1, member 2 lost its last record; 1 was dropped; 0 and 2 restarted
-	Replaced                         // the head made all writes but the last; the last member was excluded and replaced while down
-	Degraded                         // the last member was excluded and is back; head 0 made all writes but the last
-	Joined                           // as Degraded, but the member has rejoined and is missing those writes
-	SourceDown                       // as Joined; then the head went down and was excluded, and the other member made the last write
-	HeadWithTail                     // the head was excluded with write 0 in its tail and is back; the other member made write 1
-	TwoOut                           // members 1 and 2 of three were excluded and have restarted; head 0 made all writes but the last
-	SourceDownOfThree                // 1 and 2 missed all writes but the last; 1 rejoined without them; 0 is excluded and down; 2 has restarted
-	CommitUnheard                    // as SourceDownOfThree, but 2 has write 0 and does not know that it was committed
-	HeadWithTailOfThree              // as HeadWithTail; 2 was out meanwhile, rejoined, and is the only member in sync
-	Marked                           // 1 missed write 0, copied it, and made write 1, which 0 lacks; 1 was excluded and has restarted
-	JoinInterrupted                  // the last member received the last write while rejoining and lost it when both crashed; both are back
-	Remembered                       // as CommitUnheard, but 1 was excluded after 2, remembers 2 as empty, and did not see 2 receive write 0
+	Healthy Start = iota // all members are in sync and open, and have leases
+	Added                // the head made all writes but the last; the last node was added and is about to join
+	Arrived              // as Added, but the node has joined and is missing those writes
+	Filled               // as Arrived, but the node has copied them
+	// as Replaced, but the last member was partitioned from raft, lost its lease, and does not know that it
+	// was dropped
+	DroppedWithoutLease
+	DroppedWithLease // as Degraded; then the last member was partitioned from raft and replaced, but still has its lease
+	RecordLostInMove // 2 was added to replace 1, and lost its last record; 1 was dropped; 0 and 2 have restarted
+	Replaced         // the head made all writes but the last; the last member was excluded and replaced while down
+	Degraded         // the last member was excluded and is back; head 0 made all writes but the last
+	Joined           // as Degraded, but the member has rejoined and is missing those writes
+	SourceDown       // as Joined; then the head went down and was excluded, and the other member made the last write
+	HeadWithTail     // the head was excluded with write 0 in its tail and is back; the other member made write 1
+	TwoOut           // members 1 and 2 of three were excluded and have restarted; head 0 made all writes but the last
+	// 1 and 2 missed all writes but the last; 1 has rejoined but not copied them; 0 is down and excluded; 2
+	// has restarted
+	SourceDownOfThree
+	CommitUnheard       // as SourceDownOfThree, but 2 has write 0 and does not know that it was committed
+	HeadWithTailOfThree // as HeadWithTail; 2 was out meanwhile, rejoined, and is the only member in sync
+	Marked              // 1 missed write 0, copied it, and made write 1, which 0 lacks; 1 was excluded and has restarted
+	JoinInterrupted     // the last member received the last write while rejoining and lost it when both crashed; both are back
+	Remembered          // as CommitUnheard, but 1 was out of sync while 2 received write 0, and so believes that 2 is empty
 )
 
-// Broken is a set of rules to break on purpose. They are the rules that code outside the state machine
-// enforces.
+// Broken is a set of rules to break on purpose. It covers the rules that are enforced outside the state
+// machine; link.Fault covers the others.
 type Broken uint32
 
 const (
@@ -95,7 +99,7 @@ const (
 	BlankOnce                                 // a new link version clears a member's blank flag
 )
 
-// trusts reports whether a restarted head relies on its marks.
+// trusts reports whether a restarted head uses the resync bound to decide that its marks are complete.
 func (k *Case) trusts() bool { return k.copies() < 3 || k.Trust }
 
 // moves reports whether the link's membership may change.

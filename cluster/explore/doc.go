@@ -9,7 +9,7 @@
 //	members  nodes that join and leave the link                          members.go
 //	monitor  the register states that explain the answers so far         monitor.go
 //	start    the initial states                                          start.go
-//	search   breadth first, so the trace of a violation is a shortest    search.go
+//	search   breadth first, so a violation gets its shortest trace       search.go
 //
 // A Case limits the writes, reads and faults: crashes, broken connections, partitions from raft, corruption of a
 // journal's last record, fences, aborted joins, block fetches, and members that are added, dropped or lost before
@@ -18,7 +18,8 @@
 //
 // The model makes these simplifications:
 //
-//   - A read takes no time. A write is invoked when it is admitted, which permits the fewest answers.
+//   - A read takes no time. A write is considered to start only when it is admitted. Both choices make the
+//     check as strict as possible.
 //   - Nodes apply one raft command at a time, but at any moment.
 //   - A lease is a flag that the leader can wait for.
 //   - Both ends of a connection notice its loss together, but messages from a crashed node may still arrive.
@@ -26,8 +27,8 @@
 //     order, but there is no order between them.
 //   - States are identified by a 64-bit hash.
 //
-// TestSmall searches these cases completely and finds no violation. The numbers are states, moves and depth, and r is
-// the number of copies.
+// TestSmall searches these cases completely and finds no violation. The three numbers are the states, the
+// moves and the depth of the search. r is the number of copies.
 //
 //	crash                   1 write, 2 reads, 1 crash                  33,072     79,980   35
 //	cut                     2 writes, 2 reads, 2 disconnects            7,485     26,034   22

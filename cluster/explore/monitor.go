@@ -8,7 +8,7 @@ import "slices"
 
 func bit(value, effect uint8) uint32 { return 1 << (uint32(value)<<maxWrites + uint32(effect)) }
 
-// closure adds the states in which any of the block's writes in flight have taken effect.
+// closure adds the states that result if any of the block's writes in flight take effect.
 func (w *world) closure(k *Case, block uint8) {
 	for grew := true; grew; {
 		grew = false

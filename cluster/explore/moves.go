@@ -7,7 +7,8 @@ import (
 	"petal/placement"
 )
 
-// moveKind is the kind of a step in the search. The letters refer to the fields of move.
+// moveKind is the kind of a step in the search. In the comments below, a, b and c are the fields of the type
+// move.
 type moveKind uint8
 
 const (

@@ -12,7 +12,7 @@ import (
 type state struct {
 	k *Case
 	w world
-	m [maxMembers]*link.Machine // by node; the placeholder idle if the node has no state machine
+	m [maxMembers]*link.Machine // by node; equal to the field idle if the node has no state machine
 
 	idle   *link.Machine
 	made   [maxMembers][maxMembers]*link.Machine // state machines for reuse, by node and slot
@@ -136,7 +136,7 @@ func (s *state) propose(x int, e *link.Effect) {
 }
 
 // commit makes a record visible. At the head it also answers the client, because a client that resends the
-// write there learns that it took effect (R12).
+// write to the head would learn that it took effect (R12).
 func (s *state) commit(x int, r link.Record) {
 	w := &s.w
 	if !w.nodes[x].brick.commit(uint8(r.Bucket), small(r.Stamp)) {
@@ -219,8 +219,8 @@ func (s *state) sendWhole(x int, e *link.Effect) {
 }
 
 // collectSyncPoint computes the blocks of a sync point: the marked blocks, and the blocks that the joining
-// member once had but, judging by its last stamp, has lost. If the lost blocks are unknown, it uses all
-// blocks that the head has.
+// member has lost. The member has lost blocks if it reports an earlier last stamp than it once had. If the
+// lost blocks are unknown, it uses all blocks that the head has.
 func (s *state) collectSyncPoint(x int, e *link.Effect) {
 	d := &s.w.nodes[x].brick
 	b, prev := uint8(e.Bucket), small(e.Prev)
@@ -257,8 +257,8 @@ func (s *state) collectSyncPoint(x int, e *link.Effect) {
 	}
 }
 
-// trusted returns the resync bound, the link version up to which records may fail to name the joining member,
-// or 0 if the bound is unknown.
+// trusted returns the resync bound, or 0 if the bound is unknown. The bound is the last link version whose
+// records may not list the joining member as excluded.
 func (s *state) trusted(x int, session uint8) uint8 {
 	v := &s.w.nodes[x]
 	if !s.k.trusts() {

@@ -141,7 +141,8 @@ func (q *searcher) trace(id int32, last move) []string {
 //   - A node that is not a member neither serves nor sends. It applies all commands that do not make it a
 //     member, and its connections come up.
 //   - A message with an older link version than its receiver's is dropped whenever it arrives.
-//   - The moment at which a crashed node's connection closes matters only to a join.
+//   - The connection of a crashed node closes as soon as it is empty. The moment matters only while a member
+//     is joining.
 func (s *state) doUnobservable() {
 	w := &s.w
 	for x := range s.k.Members {

@@ -208,9 +208,9 @@ func (s *state) crashBeforeCommitIsHeard() {
 	}
 }
 
-// remembered builds the start state Remembered. Member 2 is excluded before it has any data. Member 1 learns
-// of that and is then excluded too. Member 2 rejoins, stores write 0, and is excluded again before it learns of the commit.
-// The rest is as in SourceDownOfThree.
+// remembered builds the start state Remembered. Member 2 is excluded before it has any data. Member 1 applies
+// that exclusion and is then excluded too. Member 2 rejoins, stores write 0, and is excluded again before it
+// learns of the commit. The rest is as in SourceDownOfThree.
 func (s *state) remembered() {
 	s.all(move{kind: mvCrash, a: 2}, move{kind: mvDisconnect, a: 0, b: 2}, move{kind: mvDisconnect, a: 1, b: 2}, move{kind: mvExclude, a: 2},
 		move{kind: mvFence, a: 1}, move{kind: mvDisconnect, a: 0, b: 1}, move{kind: mvExclude, a: 1})
@@ -246,7 +246,7 @@ func (s *state) all(moves ...move) {
 }
 
 // recordLostInMove adds a third member and corrupts a record that the new member has received. The head then
-// crashes and restarts, so it no longer knows which records that member had.
+// crashes and restarts, so it has forgotten which records that member had.
 func (s *state) recordLostInMove() {
 	s.addLastNode()
 	s.all(move{kind: mvAdmit, c: 1}, move{kind: mvDestage}, move{kind: mvCorrupt, a: 2}, move{kind: mvDisconnect, b: 2},

@@ -2,23 +2,24 @@ package link
 
 import "petal/placement"
 
-// bucket tracks how far the records of one bucket have progressed, here and at the other members. The records
-// after committed form a linked list in Machine.pending.
+// bucket tracks how far the records of one bucket have progressed, on this member and on the others. The
+// records that are not committed yet form a linked list in Machine.pending.
 //
 // Invariant: committed <= have[self] <= last.
 type bucket struct {
 	last      placement.Stamp // last record accepted
 	committed placement.Stamp // last record committed
-	// last record known to be durable at each member; the records after it list a member that is out of sync
-	// as excluded
+	// have holds, for each member, the last record that is known to be durable there. If the member is out of
+	// sync, all later records list it in Record.Excluded.
 	have           [placement.MaxSlots]placement.Stamp
 	first          int32           // first record of the list, as index in Machine.pending + 1
 	tail           int32           // last record of the list
 	firstUndurable int32           // first record of the list that is not durable here
-	joinStamp      placement.Stamp // head: the joiner's last record; joiner: the sync point being stored
-	// members out of sync that some records here do not list as excluded, because a rejoin was in progress
+	joinStamp      placement.Stamp // on the head, the joiner's last record; on the joiner, the sync point being stored
+	// unmarked holds the members out of sync that were rejoining when some record of this bucket arrived.
+	// Such a record does not list them in Record.Excluded, although they may lack it.
 	unmarked  placement.Members
-	following placement.Members // members out of sync that have a sync point and receive every later write (R9)
+	following placement.Members // members out of sync that have a sync point, and therefore receive every later write (R9)
 	held      bool              // head: writes are blocked until the sync point is sent
 	sending   bool              // head: EffectSendSyncPoint is in progress
 	unacked   bool              // head: the sync point was sent but is not acknowledged yet
@@ -26,7 +27,7 @@ type bucket struct {
 	queued    bool              // the bucket is in Machine.committedQueue
 }
 
-// everWritten reports whether the bucket has any record, here or at the joiner.
+// everWritten reports whether the bucket has any record, on this member or on the joiner.
 func (b *bucket) everWritten() bool {
 	return b.last != placement.Stamp{} || b.joinStamp != placement.Stamp{}
 }
@@ -131,8 +132,8 @@ func (m *Machine) find(from int32, s placement.Stamp) *pendingRecord {
 	return nil
 }
 
-// markDurable records that the record is durable here. It reports whether the bucket's
-// durable prefix grew.
+// markDurable notes that the record with stamp s is durable on this member. It reports whether have[self]
+// advanced, which requires that all earlier records are durable too.
 func (m *Machine) markDurable(b *bucket, s placement.Stamp) bool {
 	sl := m.find(b.firstUndurable, s)
 	if sl == nil || sl.durable {

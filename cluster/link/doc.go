@@ -3,9 +3,9 @@
 //
 // A Machine is the deterministic state machine of one member of one link. It takes events (writes,
 // acknowledgements, configurations, leases, reconnections) and returns effects. It uses no goroutines,
-// clocks, drives, sockets or randomness, and never depends on map order. The code that performs the effects
-// is called the shell. Package replica is the shell that ships; package explore runs the same Machine through
-// every order of events in small cases.
+// clocks, drives, sockets or randomness, and never depends on map order. The code that drives a Machine and
+// performs its effects is called the shell. In a running node, package replica is the shell. Package explore
+// is a second shell, for tests: it runs the same Machine through every order of events in small cases.
 //
 // A link has one, two or three members, plus one while its data moves to another node. Its configuration
 // (placement.Config), which is part of the cluster state, lists the members that are in sync and makes one of
@@ -21,8 +21,10 @@
 //	   |<-------------| Commit: visible, answered (R2, R4)  |
 //	   |              |- Committed, or on the next Replicate>| Commit: visible
 //
-// "Ver" is the configuration's version. A record is "in doubt" at a member that has stored it but does
-// not know whether it is committed. A "mark" notes that a member out of sync lacks a block.
+// "Ver" is the configuration's version. A record is "in doubt" at a member that has stored it but does not
+// know whether it is committed. A "mark" notes that a member out of sync lacks a block. The "joiner" is the
+// member that is currently rejoining. The "index" is the shell's memory of which blocks the latest committed
+// records wrote (R11).
 //
 // The rules of docs/internals/protocol.md are implemented here:
 //
@@ -39,9 +41,9 @@
 //	R14 versions    the brick stores a version before it opens           machine.go
 //
 // A new member joins in the same way as a member that was out of sync (R9), except that it is blank: it
-// copies everything, regardless of what the head remembers about its slot. A Machine represents one member in
-// one slot. When the member is dropped or becomes blank, the shell discards the Machine and creates a new one
-// without records.
+// copies everything, regardless of what the head remembers about the previous member in its slot. A Machine
+// represents one member in one slot. When the member is removed from the link or becomes blank, the shell
+// discards the Machine and creates a new one without records.
 //
 // Packages meta and replica implement R6, R12, R13 and the use of leases for exclusion.
 package link

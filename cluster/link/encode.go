@@ -8,8 +8,9 @@ import (
 )
 
 // AppendState appends a canonical encoding of the Machine's state to b, for package explore. Two Machines
-// that will behave identically have the same encoding. Progress times are omitted, so the two may still
-// differ in when they report a member that does not answer.
+// that will behave identically have the same encoding. The encoding omits the times at which other members
+// last made progress. Two Machines with the same encoding may therefore complain about a silent member at
+// different times.
 func (m *Machine) AppendState(b []byte) []byte {
 	u := func(vs ...uint64) {
 		for _, v := range vs {

@@ -22,16 +22,16 @@ const (
 	FaultNoHold                              // a bucket admits writes while its sync point is being prepared
 	FaultDropMarksEarly                      // marks are dropped when the sync point is sent, before the member is in sync
 	FaultAckSyncPointEarly                   // a sync point is acknowledged before it is stored
-	FaultForgetProposed                      // a join can be aborted after it was proposed
+	FaultForgetProposed                      // a join can be aborted after the head has proposed Rejoined
 	FaultFinishEarly                         // a sync point is finished before the tail is discarded
 	FaultNoIndex                             // opening (R10) ignores records that have left the journal (M12)
-	FaultKeepKnown                           // an excluded member keeps its knowledge of the other members
+	FaultKeepKnown                           // an excluded member keeps knownAbsent and lastInSync
 	FaultTrustBlank                          // the head applies its knowledge of a slot's previous member to the new member
 )
 
 func (m *Machine) broken(f Fault) bool { return m.o.Fault&f != 0 }
 
-// acceptUnordered is Accept without R3.
+// acceptUnordered replaces Accept under FaultNoOrder. It accepts records in any order, which breaks R3.
 func (m *Machine) acceptUnordered(b *bucket, s placement.Stamp) Verdict {
 	if !b.committed.Before(s) || m.find(b.first, s) != nil {
 		return Duplicate
@@ -39,7 +39,7 @@ func (m *Machine) acceptUnordered(b *bucket, s placement.Stamp) Verdict {
 	return Take
 }
 
-// insertAt is push without R3: it appends an out-of-order record to the list.
+// insertAt replaces push under FaultNoOrder. It appends an out-of-order record to the list.
 func (m *Machine) insertAt(b *bucket, r Record) {
 	last := b.last
 	m.push(b, r)

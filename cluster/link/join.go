@@ -18,14 +18,14 @@ import (
 //	member -> head    Ack, once that is durable; it then receives the bucket's records
 //	head   -> member  Opened: every bucket without a sync point is empty
 //	head              proposes Rejoined
-//	all in sync       under the version that includes the member: drop its marks, then open
+//	all in sync       apply the version that includes the member, drop the marks for it, and open
 //
-// With three copies, a second member may be out of sync at the same time. Each sync point then also carries
-// the marks for that member and the bucket's history, which shows how much of that member's tail was
-// committed. The joiner dropped this information when it fell out of sync. It stores the head's copy
-// before it acknowledges, so that it can let the second member rejoin if it becomes the next head. A marked
-// block that the joiner is missing also stays missing on the second member, until a member that has the block
-// returns.
+// With three copies, a second member may be out of sync at the same time. The joiner may become the next
+// head, and must then be able to let the second member rejoin. For that it needs the marks for the second
+// member, and the bucket's history, which shows how much of the second member's tail was committed. The
+// joiner dropped both when it fell out of sync. Each sync point therefore carries the head's marks and
+// history, and the joiner stores them before it acknowledges. If both members lack a block, the block stays
+// missing on both until a member that has it returns.
 //
 // Before it proposes Rejoined, the head may abort the join if the member disconnects. It first marks the
 // records in flight that do not list the member as excluded. After the proposal the head must not abort: raft
@@ -46,7 +46,8 @@ type joining struct {
 const joinWindow = 8
 
 // followers returns the members out of sync that receive the bucket's records. These are the members that
-// have a sync point. Once Rejoined is proposed, the joiner also follows every bucket that was never written.
+// have a sync point for the bucket. A bucket that was never written gets no sync point; the joiner receives
+// its records once the head has proposed Rejoined.
 func (m *Machine) followers(b *bucket) placement.Members {
 	if m.join.proposed && !b.everWritten() {
 		return b.following.With(m.join.member)
@@ -54,7 +55,8 @@ func (m *Machine) followers(b *bucket) placement.Members {
 	return b.following
 }
 
-// revisit makes startSyncPoints return to a bucket that it skipped because the bucket was empty at the time.
+// revisit is called when bucket n gets a record. If startSyncPoints has skipped the bucket because it was
+// empty, revisit makes startSyncPoints examine it again.
 func (m *Machine) revisit(n placement.Bucket, b *bucket) {
 	j := &m.join
 	if j.active && !j.proposed && int(n) < j.next && !b.held && b.following == 0 {
@@ -87,8 +89,8 @@ func (m *Machine) receiveRejoin(from placement.Member, msg *Msg, now time.Durati
 	}
 }
 
-// startSyncPoints holds the next buckets and starts their sync points. It proposes Rejoined when every bucket
-// has a sync point.
+// startSyncPoints blocks the writes of the next few buckets and starts their sync points. It proposes
+// Rejoined when every bucket that was ever written has a sync point.
 func (m *Machine) startSyncPoints(now time.Duration) {
 	j := &m.join
 	if !j.active || !j.complete || j.proposed {
@@ -130,13 +132,16 @@ func (m *Machine) sendSyncPoint(n placement.Bucket, b *bucket) {
 }
 
 // common returns the last record of a bucket that both the joiner and the head have. That is the lower of two
-// stamps: the last record that the joiner reports, and the stamp "has", which is the last of the head's
-// records that was durable at the joiner; the head knows it because no record up to it lists the joiner as
-// excluded. If the joiner reports a lower stamp, its drive has lost the end of its journal, and it needs the
+// stamps:
+//   - The last record that the joiner reports.
+//   - The stamp "has": the last of the head's records that is known to have been durable on the joiner. The
+//     later records list the joiner as excluded.
+//
+// If the joiner reports a stamp below "has", its drive has lost the end of its journal, and it needs the
 // records between the two stamps again.
 //
-// After a restart, the head can determine "has" only for buckets that it has not written since the
-// joiner's last record. For the other buckets, known is false.
+// After a restart, the head can determine "has" only for buckets that it has not written since the joiner's
+// last record. For the other buckets, the result "known" is false.
 func (m *Machine) common(b *bucket) (common, has placement.Stamp, known bool) {
 	x := m.join.member
 	switch {
@@ -184,8 +189,9 @@ func (m *Machine) syncPointAcked(from placement.Member, n placement.Bucket, b *b
 	m.startSyncPoints(now)
 }
 
-// abortJoin cancels a join that has not been proposed yet. Records in flight that do not list the joiner as
-// excluded are marked before they are committed without it (R8).
+// abortJoin cancels a join, unless the head has already proposed Rejoined. The records in flight are then
+// committed without waiting for the joiner. If such a record does not list the joiner as excluded, its blocks
+// are first marked for the joiner (R8).
 func (m *Machine) abortJoin(now time.Duration) {
 	j := m.join
 	if !j.active || j.proposed && !m.broken(FaultForgetProposed) {

@@ -7,7 +7,7 @@ type lease struct {
 	until   time.Duration // expiry time; 0 if there is no lease
 	applied uint64        // last applied raft index
 	live    bool          // the lease has taken effect, and leaseEnded has not handled its end yet
-	next    struct {      // a grant whose index is not applied yet
+	next    struct {      // a grant that waits until the node has applied its raft index
 		until time.Duration
 		index uint64
 	}
@@ -18,9 +18,11 @@ func (m *Machine) leased(now time.Duration) bool {
 	return now < m.grant.until || m.broken(FaultNoLease) || m.broken(FaultSoloNoLease) && m.alone()
 }
 
-// granted handles a lease grant. If the previous lease has expired, Step has already handled that. A grant
-// takes effect only when the node has applied the raft log up to index. A newer grant does not replace an unexpired
-// one that is still waiting. Otherwise a node that applies the log slowly might never get a lease.
+// granted handles a lease grant. If the previous lease has expired, Step has already handled the expiry.
+//
+// A grant takes effect only when the node has applied the raft log up to index, and waits in lease.next until
+// then. If an unexpired grant is already waiting there, the newer grant is ignored. Otherwise a node that
+// applies the log slowly might never get a lease, because each grant would be replaced before it took effect.
 func (m *Machine) granted(until time.Duration, index uint64, now time.Duration) {
 	g := &m.grant
 	switch {
@@ -68,7 +70,7 @@ func (m *Machine) checkLapse(now time.Duration) {
 }
 
 // leaseEnded treats the end of a lease as a restart (R5). Records that are not yet durable on every member
-// are committed or discarded when the link opens with its next version (R10).
+// stay in doubt. They are committed or discarded when the link opens with its next version (R10).
 func (m *Machine) leaseEnded() {
 	if !m.grant.live {
 		return
@@ -79,8 +81,8 @@ func (m *Machine) leaseEnded() {
 	}
 }
 
-// reopen proposes a new link version if this member is Closed because its lease expired, and has a lease
-// again.
+// reopen proposes a new link version if this member has a lease again, after the expiry of the previous lease
+// made it Closed.
 func (m *Machine) reopen() {
 	if m.state == Closed && m.cause == CauseLapsed && m.grant.live {
 		m.propose(ProposeReopen, m.o.Self)

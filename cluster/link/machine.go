@@ -19,8 +19,9 @@ import (
 //	 everywhere (R10)     v
 //	                     Open
 //
-// Settling, Opening and Open change to Closed when the lease ends, the member is fenced or the brick fails.
-// A member stays Closed until the link has a new version ("ver" in the diagram).
+// Settling, Opening and Open change to Closed when the lease ends, the member is fenced or the brick fails. A
+// member stays Closed until the link has a new version ("ver" in the diagram). The "union" is the set of
+// records that are durable on any member in sync.
 type State uint8
 
 const (
@@ -67,7 +68,8 @@ func SetIntervals(m *Machine, admission, complain time.Duration) {
 const DefaultWindow = 1 << 16
 
 // Machine is the state machine of one member of one link. It is not safe for concurrent use. The shell must
-// hold one mutex from a call of Admit or Accept until the Step that reports the appended record.
+// protect it with a mutex. After Admit or Accept has returned Take, the shell must keep holding that mutex
+// until it has passed EventAppended to Step.
 type Machine struct {
 	o     Options
 	all   placement.Members // slots that have a member
@@ -79,10 +81,10 @@ type Machine struct {
 
 	recordedVer uint64 // link version that the brick has stored (R14)
 	undurable   int    // records accepted but not yet durable
-	marking     int    // EffectMark in flight
-	discarding  int    // EffectDiscard in flight
-	storing     int    // sync points whose last part is being stored
-	dropping    int    // EffectDropMarks in flight
+	marking     int    // number of EffectMark in flight
+	discarding  int    // number of EffectDiscard in flight
+	storing     int    // number of sync points whose last part is being stored
+	dropping    int    // number of EffectDropMarks in flight
 	failed      bool   // the brick failed to store a record; the member cannot rejoin before EventRepaired
 
 	open           opening
@@ -96,10 +98,10 @@ type Machine struct {
 	pages   []*page
 	pending []pendingRecord
 	free    int32 // first free entry of pending, +1
-	used    int   // entries of pending in use
+	used    int   // number of entries of pending in use
 
 	committedQueue []placement.Bucket // buckets with commits that have not been announced to the other members
-	entries        []Entry            // backing array of the lists in out
+	entries        []Entry            // backing array of the Msg.List fields in the effects that Step returns
 	out            []Effect
 	checks         int // number of calls of check
 }
@@ -123,9 +125,9 @@ func New(o Options) *Machine {
 }
 
 // Restore loads the state of a bucket after a restart: the last committed stamp, and the prepared records in
-// stamp order. All calls must precede the first event. Restore returns the number of prepared records that it
-// keeps, which are those before the first gap. The shell discards the rest; no member has acknowledged them
-// (R3).
+// stamp order. All calls must precede the first event. Restore keeps the prepared records up to the first gap
+// in their stamps, and returns their number. The shell discards the rest, which is safe because a record
+// after a gap has never been acknowledged (R3).
 func (m *Machine) Restore(b placement.Bucket, committed placement.Stamp, prepared []Record) int {
 	if m.state != Idle {
 		panic("link: Restore called in state " + m.state.String())
@@ -260,10 +262,10 @@ func (m *Machine) apply(c placement.Config, index uint64, now time.Duration) {
 }
 
 // dropVoidMarks drops the marks that a new configuration makes obsolete (R9). This member neither opens nor
-// asks to rejoin until they are durably dropped. There are three kinds:
+// asks to rejoin until they are durably dropped. Three kinds of marks are obsolete:
 //
-//   - Marks for members in sync, which keep their own list of missing blocks. If these marks were kept, such
-//     a member could be asked after its next absence to copy blocks that it has already copied.
+//   - Marks for members in sync, because these members keep their own list of missing blocks. Otherwise a
+//     member that rejoins after its next absence could be asked to copy the same blocks again.
 //   - All marks, if this member is out of sync, because it stops seeing the link's writes. The head sends
 //     current marks when this member rejoins.
 //   - Marks for members that have left the link.

@@ -7,8 +7,8 @@ import (
 )
 
 // receive handles a message. It drops messages that do not apply to the current state, and messages of
-// another link version (R1). A message of an older version is obsolete. A message of a newer version is sent
-// again after this member has reported that it has applied that version.
+// another link version (R1). A message of an older version is obsolete. A message of a newer version is not
+// lost: the sender repeats it once this member reports that it has applied that version.
 func (m *Machine) receive(from placement.Member, msg *Msg, now time.Duration) {
 	if from == m.o.Self || from >= placement.MaxSlots || int(msg.Bucket) >= placement.Buckets {
 		return
@@ -57,7 +57,8 @@ func (m *Machine) receiveCommitted(from placement.Member, list []Entry) {
 		return
 	}
 	for _, e := range list {
-		// On a member out of sync, a bucket without a sync point may have a tail that the head never saw.
+		// A member out of sync skips the buckets that have no sync point yet. Such a bucket may still have a
+		// tail that the head never saw, and that must not be committed.
 		if b := m.look(e.Bucket); b != nil && (m.state != Out || b.following.Has(m.o.Self)) {
 			m.commitUpTo(b, e.Stamp)
 		}
@@ -77,8 +78,9 @@ func (m *Machine) receiveAsk(from placement.Member) {
 	}
 }
 
-// peerUp handles a new connection, on which nothing has been sent yet. A member repeats its outstanding
-// request to the head, and an open head resends the messages that the member may have missed.
+// peerUp handles a new connection, on which nothing has been sent yet. If p is the head, this member repeats
+// its Summary or its request to rejoin. If this member is the head and is Open, it resends the messages that
+// p may have missed.
 func (m *Machine) peerUp(p placement.Member, now time.Duration) {
 	if p >= placement.MaxSlots || p == m.o.Self {
 		return

@@ -15,10 +15,10 @@ import (
 //	all    -> head    Ack
 //	head   -> all     Opened, once behind is 0; all members commit everything and serve
 //
-// Each version has one head, which never reuses a number, so records with equal stamps are identical. Each member
-// has a prefix of a bucket's records (R3). The union of the durable records of a bucket is therefore held by
-// the member with the highest last stamp. A member alone in sync follows the same steps without sending
-// messages.
+// Each link version has one head, which never reuses a sequence number, so records with equal stamps are
+// identical. Each member has a prefix of a bucket's records (R3). The member with the highest last stamp
+// therefore has the union, which is every record of the bucket that is durable on any member. A member alone
+// in sync follows the same steps without sending messages.
 type opening struct {
 	summaries placement.Members // head: members whose Summary is complete
 	planned   bool              // head: behind is valid
@@ -26,9 +26,10 @@ type opening struct {
 	opened    bool              // not head: the head has sent Opened
 }
 
-// beginOpening starts the exchange. All records of this member must be durable. Members out of sync may lack
-// the records in doubt even if the journal does not list them as excluded, so these records are marked before
-// they are committed (R7, R8).
+// beginOpening starts the exchange. All records of this member must be durable.
+//
+// A member that is out of sync may lack a record in doubt, even if the record does not list that member as
+// excluded. The records in doubt are therefore marked for such members before they are committed (R7, R8).
 func (m *Machine) beginOpening(now time.Duration) {
 	m.open = opening{}
 	m.each(func(_ placement.Bucket, b *bucket) {
@@ -47,9 +48,9 @@ func (m *Machine) beginOpening(now time.Duration) {
 	m.exchange(now)
 }
 
-// exchange performs this member's next step of the exchange, once its marks are durable. If it started
-// earlier, a sync point could arrive while the member cannot yet commit the common records, and the member
-// would discard them.
+// exchange performs this member's next step of the exchange. It does nothing until this member's marks are
+// durable, because a record cannot be committed while it is being marked. If a sync point arrived during that
+// time, this member would discard the common records instead of committing them.
 func (m *Machine) exchange(now time.Duration) {
 	switch {
 	case m.state != Opening || m.marking != 0:
@@ -185,7 +186,8 @@ func (m *Machine) unionStamp(b *bucket) placement.Stamp {
 	return to
 }
 
-// requestMissing asks a member that has the bucket up to stamp to for the records that the head lacks.
+// requestMissing requests the records of bucket n that the head lacks. It asks a member whose last durable
+// stamp equals "to".
 func (m *Machine) requestMissing(n placement.Bucket, b *bucket, to placement.Stamp) {
 	for k := m.others(); k != 0; k = k.Without(k.First()) {
 		if b.have[k.First()] == to {
@@ -217,7 +219,8 @@ func (m *Machine) sendMissing(n placement.Bucket, b *bucket, to placement.Stamp)
 	}
 }
 
-// checkBehind updates opening.behind if the member, which may be this one, has all records of the bucket.
+// checkBehind decrements opening.behind if member "who" has received all records of the bucket. That member
+// may be the head itself, which then passes the records on to the other members.
 func (m *Machine) checkBehind(n placement.Bucket, b *bucket, who placement.Member, now time.Duration) {
 	if !m.open.planned || b.have[who] != m.unionStamp(b) {
 		return
@@ -229,8 +232,8 @@ func (m *Machine) checkBehind(n placement.Bucket, b *bucket, who placement.Membe
 	m.tryOpen(now)
 }
 
-// receiveOpened handles MsgOpened. For a member in sync it means that the union is durable everywhere. For a
-// rejoining member it means that every bucket without a sync point is empty.
+// receiveOpened handles MsgOpened. For a member in sync, the message means that every record is durable on
+// every member in sync. For a rejoining member, it means that every bucket without a sync point is empty.
 func (m *Machine) receiveOpened(from placement.Member, session uint64, now time.Duration) {
 	if m.state == Out && from == m.cfg.Head && session == m.session {
 		m.syncPointsDone = true
@@ -290,9 +293,9 @@ func (m *Machine) tryOpen(now time.Duration) {
 	}
 }
 
-// resetHave sets bucket.have when the link opens. Members in sync have every record. Members that have just
-// fallen out of sync have the records committed before this opening, because all later records list them as
-// excluded.
+// resetHave sets bucket.have when the link opens. Members in sync have every record. A member that has just
+// fallen out of sync is known to have the records up to "whole", the last stamp that was committed before
+// this opening. All later records list that member as excluded.
 func (m *Machine) resetHave(b *bucket, whole placement.Stamp) {
 	for i := range placement.MaxSlots {
 		switch who := placement.Member(i); {

@@ -55,8 +55,8 @@ func (m *Machine) ackSet(bk *bucket) placement.Members { return m.cfg.InSync | b
 
 // mayCommit reports whether the bucket's first record in doubt may be committed (R2). The record must be
 // durable on every member of the ackSet, and its marks must be durable (R8). A member alone in sync also
-// needs a lease at this moment (R5). With a second member no lease is needed, because that member rejects
-// records of an old link version.
+// needs a lease at this moment (R5). With a second member in sync, no lease is needed: if this head had been
+// replaced, the second member would have rejected the record for its old link version.
 func (m *Machine) mayCommit(b *bucket, now time.Duration) bool {
 	if b.first == 0 {
 		return false
@@ -108,8 +108,9 @@ func (m *Machine) acceptReplicate(from placement.Member, msg *Msg, bk *bucket) V
 	switch m.state {
 	case Open:
 	case Out:
-		// A rejoining member accepts records only for buckets that have a sync point. The exception is a
-		// bucket that was never written, once all other buckets have their sync points (R9).
+		// A rejoining member accepts records only for buckets that have a sync point (R9). A bucket that was
+		// never written gets no sync point, so its records are accepted once the head has reported that all
+		// sync points are done.
 		if !bk.following.Has(m.o.Self) && !(m.syncPointsDone && bk.last == placement.Stamp{}) {
 			return OutOfDate
 		}
@@ -150,8 +151,8 @@ func (m *Machine) acceptRecover(from placement.Member, msg *Msg, bk *bucket) Ver
 }
 
 // MayRead reports whether this member may serve a read of b. The caller sets conflict if the brick has a
-// prepared record for one of the blocks; only the head knows whether such a record is committed (R4). The
-// shell redirects reads of blocks that the brick reports as missing (R9).
+// prepared record for one of the blocks; only the head knows whether such a record is committed (R4). MayRead
+// does not check for missing blocks (R9); the shell redirects a read if the brick reports one.
 //
 //	Serve      read, then call StillMayRead before using the data
 //	GoToHead   a record for these blocks is in doubt here

@@ -42,8 +42,9 @@ func (m *Machine) replicate(r Record, b *bucket, now time.Duration) {
 	}
 }
 
-// addUnmarked notes the members out of sync that a record does not list as excluded, which happens while they
-// are rejoining. If the join is aborted, this member's records do not show that they lack the write.
+// addUnmarked adds to bucket.unmarked the members out of sync that r does not list as excluded. The head
+// omits a member from that list while the member is rejoining. If the join is then aborted, that member may
+// lack the write, and the records stored here do not show it.
 func (m *Machine) addUnmarked(r Record, b *bucket) {
 	b.unmarked |= m.absent().Without(m.o.Self) &^ r.Excluded
 }
@@ -107,7 +108,8 @@ func (m *Machine) durable(r Record, failed bool, now time.Duration) {
 	m.settle(now)
 }
 
-// durableGrew handles the growth of a bucket's durable prefix on this member.
+// durableGrew is called when have[self] of a bucket has advanced, that is, when more of its records are
+// durable on this member.
 func (m *Machine) durableGrew(n placement.Bucket, b *bucket, now time.Duration) {
 	switch {
 	case m.state == Opening && m.Head():

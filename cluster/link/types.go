@@ -69,8 +69,8 @@ type EventKind uint8
 
 const (
 	// EventConfig reports that the raft log is applied up to Index and that the link's configuration is
-	// Config. The shell passes it whenever the log advances, so that lease grants take effect (R5), but not
-	// before this process's own Start command is applied.
+	// Config. The shell passes it whenever the log advances, so that waiting lease grants take effect (R5).
+	// The shell must not pass it before the node has applied the Start command of the running process.
 	EventConfig EventKind = iota + 1
 	// EventLease reports that the node was granted a lease until Until, which takes effect once Index is
 	// applied. If Until is zero, the node has given up its lease.
@@ -85,8 +85,8 @@ const (
 	EventAppended
 	// EventDurable reports that Rec is durable in the brick or, if Failed is set, that it never will be.
 	EventDurable
-	// EventMessage reports that Msg arrived from Member. For a Replicate or Recover for which Accept returned
-	// Take, the shell passes EventAppended instead.
+	// EventMessage reports that Msg arrived from Member. If the message carries a record and Accept has
+	// returned Take, the shell passes EventAppended instead.
 	EventMessage
 	EventMarked          // EffectMark of Rec is durable
 	EventDiscarded       // EffectDiscard of Rec is durable
@@ -144,23 +144,24 @@ const (
 	// in sync (R14), and then to pass EventVersionRecorded.
 	EffectRecordVersion
 	// EffectSendRange asks the shell to send Member the records of Bucket after Prev up to Stamp, in order,
-	// each as a Recover with Members added to its Excluded. For records that have left the journal, the shell
-	// takes the data from the chunks and the stamps from the index (R11).
+	// each as a MsgRecover. The shell adds Members to the Excluded field of each message. For records that
+	// have left the journal, the shell takes the data from the chunks and the stamps from the index (R11).
 	//
 	// If the index has dropped those records, the shell sends a SyncPoint instead, with Session 0, Stamp and
-	// Prev. It lists every block of the bucket that this member has (not its missing blocks), and includes
-	// the marks and history that accompany every SyncPoint.
+	// Prev. That message lists every block of the bucket that this member has (not its missing blocks), and
+	// includes the marks and history that accompany every SyncPoint.
 	EffectSendRange
 	// EffectSendSyncPoint asks the shell to send Member a SyncPoint whose Prev is Common, and then to pass
 	// EventSyncPointSent. Meanwhile the bucket has no records in flight and admits none.
 	//
-	// The shell must first store durably that this member's records of Bucket up to Stamp are committed. This
-	// member may end up with the only copy of the marked blocks, and must not mistake them for a tail after a
-	// crash.
+	// The shell must first store durably that this member's records of Bucket up to Stamp are committed.
+	// Otherwise, after a crash, this member could mistake these records for a tail and discard them, although
+	// it may have the only copy of their blocks.
 	//
-	// The SyncPoint lists the blocks of Bucket that are marked for Member, and the blocks of all records in
-	// the index after Prev up to Till that do not list Member as excluded. If the index lacks some of those
-	// records, or if All is set, it instead lists every block of the bucket that this member has (not its
+	// The SyncPoint lists the blocks of Bucket that are marked for Member. It also lists the blocks of the
+	// records after Prev up to Till, which Member once had but has lost. The shell finds these records in the
+	// index (R11), and may skip those that list Member as excluded. If the index lacks some of the records, or
+	// if All is set, the SyncPoint instead lists every block of the bucket that this member has (not its
 	// missing blocks).
 	//
 	// If Blank is set, Member's data is invalid. The SyncPoint lists every block of the bucket that this
@@ -168,9 +169,9 @@ const (
 	//
 	// If All is set, the Machine does not know the last common record. The shell looks it up in the bucket's
 	// history: it is the highest committed stamp not after Prev. If the history does not reach back that far,
-	// the shell uses the zero Stamp, unless this member is missing blocks of the bucket. In that case it
-	// sends no SyncPoint, because Member might discard a committed tail that is the last copy of those
-	// blocks.
+	// the shell uses the zero Stamp, which makes Member discard its whole tail. That is unsafe if this member
+	// is missing blocks of the bucket, because the tail might hold the last copy of those blocks. In that
+	// case the shell sends no SyncPoint.
 	//
 	// Every SyncPoint also carries the bucket's history and its marks for all other members out of sync,
 	// because Member may be the next head and have to let them rejoin.
@@ -202,14 +203,18 @@ var effectNames = [...]string{
 func (k EffectKind) String() string { return name(effectNames[:], uint8(k), "effect") }
 
 // Proposal is a change of the configuration that the Machine requests from package meta. A proposal is
-// ignored if the link's Ver has changed in the meantime.
+// ignored if the link's version has changed in the meantime.
 type Proposal uint8
 
 const (
-	ProposeRejoined Proposal = iota + 1 // Member is in sync: it has all blocks except those it knows to be missing; refused only for an old Ver
-	ProposeComplain                     // the head cannot replicate to Member or, if Member is the proposer, its brick has failed
-	ProposeReopen                       // request for a new version with the same members, after an expired lease was replaced (R5)
-	ProposeFenced                       // this member has stopped, as EventFence requested
+	// Member is in sync: it has all blocks except those that it knows to be missing; refused only if Ver is
+	// outdated
+	ProposeRejoined Proposal = iota + 1
+	ProposeComplain          // the head cannot replicate to Member or, if Member is the proposer, its brick has failed
+	// this member's lease expired and it has a new one, so the link needs a new version with the same members
+	// (R5)
+	ProposeReopen
+	ProposeFenced // this member has stopped, as EventFence requested
 )
 
 var proposalNames = [...]string{ProposeRejoined: "rejoined", ProposeComplain: "complain", ProposeReopen: "reopen", ProposeFenced: "fenced"}

@@ -2,7 +2,7 @@ package peer
 
 import "time"
 
-// drift is a divisor: two clocks diverge by at most 1/drift of the elapsed time, since each may be off by 1 %
+// Two clocks diverge by at most 1/drift of the elapsed time, because each may be off by 1 %
 // (docs/internals/protocol.md, Leases).
 const drift = 50
 
@@ -28,7 +28,7 @@ func (o *offsets) sample(t0, r, now time.Duration) {
 	*o = offsets{true, low, now}
 }
 
-// age returns an upper bound on the time since the peer's clock showed the value sent. Without a sample it
+// age returns an upper bound on the time since the peer's clock showed the value "sent". Without a sample it
 // returns the maximum age.
 func (o *offsets) age(sent, now time.Duration) time.Duration {
 	if !o.known {

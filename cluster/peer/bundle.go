@@ -53,7 +53,7 @@ const (
 // session is one lifetime of a bundle, from forming to closing.
 type session struct {
 	number      uint64 // chosen by the dialling node; zero means no session
-	incarnation uint64 // of the peer
+	incarnation uint64 // incarnation of the peer
 }
 
 // bundle is a set of connections that are either all up or all down.
@@ -65,7 +65,7 @@ type bundle struct {
 	which   int
 	classes []wire.Class
 
-	dialNow chan struct{} // cuts short the pause before the next dial; capacity 1
+	dialNow chan struct{} // a send ends the pause before the next dial early; capacity 1
 
 	// ready holds the connections that Send uses; nil unless the bundle is up.
 	ready [wire.Classes]atomic.Pointer[conn]
@@ -82,7 +82,7 @@ type bundle struct {
 	timer     times.Timer
 	reason    error         // why the last session ended, or why no new one could be formed
 	since     time.Duration // when the bundle came up
-	release   string        // of the peer's program
+	release   string        // release of the peer's program
 	announced string        // the peer's address, as of the last connection
 	stopped   bool
 	resets    uint64
@@ -97,8 +97,8 @@ func (b *bundle) opt() *Options { return &b.peer.all.opt }
 // later reports whether session s supersedes session t.
 func (b *bundle) later(s, t session) bool {
 	// Raft must work before a node has an incarnation, so the raft bundle compares only session numbers.
-	// These start from the time of day and normally increase across restarts. If they do not, the peer must
-	// wait until the old session times out.
+	// Session numbers start from the time of day, so they normally increase across restarts. If the peer's
+	// clock was set back, the peer must wait until the old session times out.
 	if b.which == bundleData && s.incarnation != t.incarnation {
 		return s.incarnation > t.incarnation
 	}
@@ -156,8 +156,9 @@ func (b *bundle) has(class wire.Class) bool {
 	return slices.ContainsFunc(b.conns, func(c *conn) bool { return c.class == class })
 }
 
-// setIncarnation records the incarnation that answered a session dialled by this node. The same incarnation
-// must answer all connections of the session, and it must not be older than one already seen.
+// setIncarnation records the incarnation of the peer that answered a session dialled by this node. It returns
+// an error unless the same incarnation answers all connections of the session, and is not older than one
+// already seen.
 func (b *bundle) setIncarnation(number, incarnation uint64) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -331,7 +332,7 @@ func (b *bundle) send(class wire.Class, m *wire.Message) bool {
 	case queued:
 		return true
 	case overfull:
-		if b.which == bundleData { // raft can tolerate the loss of a message
+		if b.which == bundleData { // a full raft queue only drops the message, because raft tolerates lost messages
 			b.mu.Lock()
 			if slices.Contains(b.conns, c) {
 				b.end(fmt.Errorf("%v: more than %d bytes or %d messages are waiting to be sent", class, queueBytesMax, queueMessagesMax))

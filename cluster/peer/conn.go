@@ -22,8 +22,8 @@ type conn struct {
 	window int64 // maximum bytes that the peer may have sent and this node not yet handled
 
 	offsets     offsets // used by the reader only
-	incarnation uint64  // of the peer
-	release     string  // of the peer's program
+	incarnation uint64  // incarnation of the peer
+	release     string  // release of the peer's program
 	announced   string  // the address at which the peer wants to be dialled
 
 	lastReceive time.Duration // local time at which tick last saw new bytes; guarded by bundle.mu

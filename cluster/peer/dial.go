@@ -17,7 +17,7 @@ import (
 // dialAlways dials whenever the bundle is idle, until it is stopped.
 func (b *bundle) dialAlways() {
 	first, most := b.opt().backoff()
-	wait, logged := first, "" // the last error logged, to avoid repeating it
+	wait, logged := first, "" // logged is the last error that was logged, to avoid repeating it
 	for attempt := 0; ; attempt++ {
 		s, ok := b.beginDial()
 		if !ok {

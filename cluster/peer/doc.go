@@ -9,19 +9,19 @@
 //	           batches all queued messages        64 KiB: straight into slab memory
 //
 // The node with the higher ID dials. IDs increase over time, so a new node dials the nodes whose addresses it
-// received when it joined. It can therefore connect to a node that does not know its address, even one that
-// was down while the membership changed. Because only one side dials, sessions have a single numbering, and
-// no rule is needed for simultaneous dials.
+// received when it joined. The older nodes need not know the new node's address, so even one that was down
+// during the join gets connected. Because only one side dials, no rule is needed for simultaneous dials.
 //
-// The connections of a pair form two bundles. Each bundle is up or down as a whole:
+// The connections of a pair form two bundles. Each bundle is up or down as a whole. Each attempt to bring a
+// bundle up starts a new session, which the dialling node numbers. The bundles are:
 //
 //	data   replicate, request, background   reported by Handler.Up and Down
 //	raft   raft                             best effort, not reported
 //
-// Raft and lease traffic has a separate bundle because it must continue when data traffic is stalled: a
-// broken or congested data connection may cost a link one of its members, but must not cost a node its lease.
-// The data classes fail together, so that all messages in flight between two nodes are lost at a single
-// point, of which both nodes are notified.
+// Raft and lease traffic has a separate bundle because it must continue when data traffic is stalled. A
+// broken or congested data connection may cause a member to be excluded from a link, but must not cause a
+// node to lose its lease. The three data connections fail together, so that all messages in flight between
+// two nodes are lost at the same moment, and both nodes are notified of it.
 //
 //	        Hello (higher session)               all three Ready
 //	idle ------------------------> forming ------------------------> up
@@ -29,8 +29,8 @@
 //	  |      goroutines have exited;  v                               v
 //	  '------ Down, if it was up --- closing <------------------------'
 //
-// A bundle leaves closing only after Receive has returned for every message that it delivered, and a Hello
-// for a new session or incarnation waits until then. No message from a peer's earlier incarnation is
+// A bundle leaves the state "closing" only after Receive has returned for every message that it delivered. A
+// Hello for a new session or incarnation waits until then. No message from a peer's earlier incarnation is
 // therefore handled after its new incarnation has connected (R13). A Hello names the cluster, both nodes, the
 // incarnation and the session (R1). With TLS, the certificate must name the same cluster and node.
 //
@@ -42,11 +42,13 @@
 // requests one. When a connection reaches that limit, its bundle is therefore closed and immediately
 // redialled with new keys.
 //
-// Message age (R13). Each side sends pings. A Pong returns the ping's send time t0 and the peer's clock
-// reading r, which was taken after t0. So t0 - r is a lower bound on the offset between the two clocks. The
-// reader uses the highest bound seen, reduced by 2 % of the time since its measurement to allow for drift.
-// This makes Message.Age an upper bound: a message is never considered younger than it is. Using the smallest
-// observed one-way delay would be as cheap, but is wrong for as long as every message is delayed.
+// The age of a message (R13) is estimated without synchronized clocks. Each side sends pings. The Pong
+// carries the ping's send time t0, on this node's clock, and the time r at which the peer answered, on the
+// peer's clock. The peer answered after t0, so t0 - r is a lower bound on this node's clock minus the peer's.
+// The reader uses the highest bound seen, reduced by 2 % of the time since its measurement to allow for
+// drift. This makes Message.Age an upper bound: a message is never considered younger than it is. The usual
+// alternative is to assume that the fastest message seen so far took no time. That is as cheap, but
+// underestimates the age if every message is delayed.
 //
 // The rules R1 to R14 are in docs/internals/protocol.md.
 package peer

@@ -11,9 +11,10 @@ import (
 	"petal/placement"
 )
 
-// locateAlways finds members that have swapped or rotated their addresses. The cluster state records a new
-// address only when a majority is connected, so the nodes must find each other without it. While a member is
-// not connected, locateAlways asks which node answers at the other addresses that the cluster has recorded.
+// locateAlways finds members that have taken each other's addresses. The cluster state can record a new
+// address only when a majority is connected, so the nodes must be able to find each other without that. While
+// a member is not connected, locateAlways asks which node answers at each of the other addresses that the
+// cluster has recorded.
 func locateAlways(p *Peers) {
 	for {
 		tick := make(chan struct{})
@@ -32,12 +33,12 @@ func locateAlways(p *Peers) {
 	}
 }
 
-// unexplained returns the recorded addresses to which a disconnected member may have moved. It omits addresses that are
-// occupied, and those at which every disconnected member is already being dialled. The result is empty if a single
-// member is down.
+// unexplained returns the recorded addresses to which a disconnected member may have moved. It omits the
+// addresses that this node or a connected member uses. It also omits an address if every disconnected member
+// is already being dialled there. The result is therefore empty if a single member is down.
 func unexplained(p *Peers) []string {
 	all, occupied := p.opt.Recorded(), []string{p.opt.Advertise}
-	var tried [][]string // for each member that is not connected
+	var tried [][]string // the addresses being dialled, for each member that is not connected
 	for id, peer := range *p.table.Load() {
 		addrs, b := p.addrs(id), peer.bundle[bundleRaft]
 		all = append(all, addrs...)
@@ -67,8 +68,9 @@ func recordFound(p *Peers, id placement.NodeID, addr string) {
 	peer.bundle[bundleRaft].skipPause()
 }
 
-// Identify returns the node of this cluster that answers at an address, or 0 if none does. It sends a Hello that names
-// this node as the receiver. Every other node refuses such a Hello, and the refusal contains its number.
+// Identify returns the node of this cluster that answers at an address, or 0 if none does. It sends a Hello
+// that names this node as the receiver. Every other node refuses such a Hello, and includes its own ID in the
+// refusal.
 func Identify(ctx context.Context, p *Peers, addr string) placement.NodeID {
 	ctx, cancel := context.WithTimeout(ctx, p.opt.handshake())
 	defer cancel()

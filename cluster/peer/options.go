@@ -38,7 +38,7 @@ type Peer struct {
 	Name  string           // for the log
 	// Generation increases when another machine takes the node's place. Earlier machines are refused.
 	Generation uint64 `json:",omitempty"`
-	PublicKey  []byte `json:",omitempty"` // of the node's certificate; set only in a JoinAnswer
+	PublicKey  []byte `json:",omitempty"` // public key in the node's certificate; set only in a JoinAnswer
 }
 
 // Options configures New. Cluster, Self, Pool and Handler are required, as is TLS unless Plain is set.
@@ -46,10 +46,11 @@ type Options struct {
 	Cluster     [16]byte
 	Self        placement.NodeID
 	Incarnation uint64 // if 0, only the raft class connects until Start is called
-	Release     string // of this program
-	Generation  uint64 // of this machine; see Peer.Generation
+	Release     string // release of this program
+	Generation  uint64 // generation of this machine; see Peer.Generation
 
-	// Listen lists the addresses to listen on, as host:port. Listeners are used too, and Close closes them.
+	// Listen lists the addresses to listen on, as host:port. Listeners holds further sockets that are already
+	// listening; Close closes them too.
 	Listen    []string
 	Listeners []net.Listener
 
@@ -66,11 +67,12 @@ type Options struct {
 	// Advertise is the host:port at which other nodes dial this node. It may be empty if they already know
 	// it.
 	Advertise string
-	// Recorded, if set, returns a copy of the addresses that the cluster has recorded for this node. Missing
-	// members are then sought there, and at the addresses of the other members.
+	// Recorded, if set, returns a copy of the addresses that the cluster has recorded for this node. If it is
+	// set, Peers looks for disconnected members at these addresses and at those of the other members (see
+	// locateAlways).
 	Recorded func() []string
-	// WasRemoved reports whether a non-member used to be a member. If it is nil, only the nodes that SetPeers
-	// has dropped count as removed.
+	// WasRemoved reports whether a non-member used to be a member. If it is nil, a node is considered removed
+	// only if SetPeers has dropped it.
 	WasRemoved func(placement.NodeID) bool
 	// Expelled, if set, is called when a peer states definitely that this node is no longer a member. It is
 	// called from any goroutine and must not block.
@@ -139,9 +141,10 @@ func (o *Options) defaults() error {
 	return nil
 }
 
-// silence is how long a connection may be silent before it counts as lost. A shorter time gains nothing,
-// because a dead node's lease must expire first. TCP_USER_TIMEOUT is no substitute: it misses a stopped
-// process, and it closes a connection whose buffers stay full because the receiver is slow.
+// silence is how long a connection may be silent before it is considered lost. A shorter time gains nothing,
+// because the cluster cannot continue without a dead node until that node's lease has expired.
+// TCP_USER_TIMEOUT is no substitute: it misses a stopped process, and it closes a connection whose buffers
+// stay full because the receiver is slow.
 func (o *Options) silence() time.Duration { return o.Times.Current().Lease }
 
 func (o *Options) pingEvery() time.Duration { return o.Times.Current().Renewal }

@@ -129,7 +129,8 @@ func (p *Peers) SetPeers(peers []Peer) {
 	}
 	p.table.Store(&table)
 	for _, old := range gone {
-		// Stop on another goroutine, because the caller may be running on a connection that stop waits for.
+		// Stop the peer on another goroutine. The caller may be the reader of one of the peer's connections,
+		// and stop waits for those readers.
 		p.wg.Go(func() { p.retire(old) })
 	}
 	p.mu.Unlock()
@@ -169,9 +170,9 @@ func (p *Peers) newPeer(id placement.NodeID) *peer {
 }
 
 // lookup returns the peer that sent a Hello, or nil and the reason to refuse it. A node that has a
-// certificate of this cluster but is not a known member may use the raft class. It may have joined while this
-// node was down, and may be the only node that can bring this one up to date. In the raft class, therefore,
-// only a node that was definitely removed gets unknownNode.
+// certificate of this cluster but is not a known member is allowed to use the raft class. That node may have
+// joined while this node was down, and may be the only node that can bring this one up to date. In the raft
+// class, therefore, only a node that was definitely removed gets unknownNode.
 func (p *Peers) lookup(id placement.NodeID, class wire.Class) (*peer, refusal) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -13,14 +13,14 @@ import (
 const (
 	probeByte    = '?' // begins neither a TLS handshake nor a frame
 	probePackets = 200
-	probeLargest = 16 << 10 // bytes in a packet; only loopback allows more
+	probeLargest = 16 << 10 // maximum bytes in a packet; only the loopback interface allows more
 )
 
 // Path describes the network to another node, as Probe has measured it.
 type Path struct {
 	Packet      int // bytes of data in a full packet
 	LocalPacket int // bytes that this machine's interface would allow
-	Sent, Lost  int // packets
+	Sent, Lost  int // numbers of packets
 	// Blocked means that small packets arrive, but full ones do not. A switch with a smaller MTU has this effect.
 	Blocked bool
 }
@@ -43,7 +43,8 @@ func Probe(ctx context.Context, addr string) (Path, error) {
 	}
 	p := Path{Packet: min(int(info.Snd_mss), probeLargest), LocalPacket: min(int(info.Advmss), probeLargest)}
 	_, err = conn.Write([]byte{probeByte})
-	// The pauses keep the probe from filling a queue itself, and the kernel from joining the packets.
+	// Pause between the packets, so that the probe does not itself overflow a queue, and so that the kernel
+	// does not combine the packets.
 	pace, packet := time.NewTicker(time.Millisecond), make([]byte, p.Packet)
 	defer pace.Stop()
 	for i := 0; i < probePackets && err == nil; i++ {

@@ -70,8 +70,8 @@ func (p *sendBatch) reset() {
 	*p = sendBatch{heads: p.heads[:0], refs: p.refs[:0], items: p.items[:0]}
 }
 
-// control holds the pending connection control messages. Only the latest of each kind matters. They need no
-// credit, because credit itself is sent this way.
+// control holds the pending connection control messages. Only the latest of each kind matters. They are
+// exempt from flow control, because the messages that grant credit are among them.
 type control struct {
 	ping, pong, credit bool
 	pongAt             time.Duration
@@ -137,7 +137,8 @@ func (q *queue) setControl(f func(c *control)) {
 	q.mu.Unlock()
 }
 
-// allow raises the total number of bytes that the receiver accepts. It returns false if total has decreased.
+// allow raises the total number of bytes that the receiver accepts. It returns false if the new total is
+// lower than the previous one.
 func (q *queue) allow(total int64) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -149,10 +150,12 @@ func (q *queue) allow(total int64) bool {
 	return true
 }
 
-// take blocks until there is something to write. current is the writer's batch; once it is fully written,
-// take swaps it with the pending batch. bytes and messages are the amounts written since the last call. The
-// writer must next write the control messages c, then n messages of current. ok is false if the queue is
-// closed.
+// take blocks until there is something to write. current is the writer's batch; once that is fully written,
+// take swaps it with the pending batch. The arguments "bytes" and "messages" are the amounts that the writer
+// has written since the last call.
+//
+// The writer must next write the control messages c, and then n messages of its batch. ok is false if the
+// queue is closed.
 func (q *queue) take(current *sendBatch, bytes int64, messages int) (n int, c control, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

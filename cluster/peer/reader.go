@@ -93,7 +93,8 @@ func (r *reader) readData(n int) error {
 	return nil
 }
 
-// readBody reads an n-byte body that follows head bytes of header and detail, within the buffer if it fits.
+// readBody reads a body of n bytes. The argument "head" is the length of the header and detail that precede
+// it. If the whole message fits in the reader's buffer, the body is not copied.
 func (r *reader) readBody(head, n int) error {
 	if head+n <= len(r.buf) {
 		if err := r.fill(head + n); err != nil {
@@ -105,7 +106,7 @@ func (r *reader) readBody(head, n int) error {
 	}
 	h := append(make([]byte, 0, wire.HeaderSize+wire.MaxDetail), r.buf[r.head:r.head+head]...)
 	r.head += head
-	b := make([]byte, n) // rare: a part of a snapshot, or a long list
+	b := make([]byte, n) // rare: a part of a raft snapshot, or a long list
 	got := copy(b, r.buf[r.head:r.tail])
 	r.head += got
 	k, err := io.ReadFull(r.c.net, b[got:])

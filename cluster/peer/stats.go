@@ -36,7 +36,7 @@ type Status struct {
 	Resets           uint64        // how often the data classes lost their connections
 	Why              error         // why the data classes are not connected
 	DeniesMembership bool          // the peer reports that this node is no longer a member
-	Superseded       bool          // the peer knows a newer or another process running as this node
+	Superseded       bool          // the peer knows of another process that runs as this node, or of a later start
 	Class            [wire.Classes]ClassStats
 }
 
@@ -79,8 +79,8 @@ func (p *peer) status(s *Status) {
 
 // Heard reports whether a node is connected and has sent something recently. Both sides ping every
 // connection, so a running node is heard even when it is idle. Heard becomes false as soon as the connections
-// close, and at most 0.45 Times.Lease plus one Times.Renewal after the last byte. It is for status reports
-// only; data safety must not depend on it.
+// close. If they stay open but silent, it becomes false at most 0.45 Times.Lease plus one Times.Renewal after
+// the last byte arrived. It is for status reports only; data safety must not depend on it.
 func (p *Peers) Heard(id placement.NodeID) bool {
 	peer := (*p.table.Load())[id]
 	if peer == nil {
@@ -104,7 +104,7 @@ func (b *bundle) quiet() (d time.Duration, connected bool) {
 	}
 	var last time.Duration
 	for _, c := range b.conns {
-		if c.counters.recvBytes.Load() != c.lastBytes { // since the last tick
+		if c.counters.recvBytes.Load() != c.lastBytes { // bytes have arrived since the last tick
 			return 0, true
 		}
 		last = max(last, c.lastReceive)

@@ -133,8 +133,8 @@ func (w *writer) sendRecords(n int) error {
 	return w.flush()
 }
 
-// add encrypts the records that b completes, and keeps the remainder for the next record. Whole records
-// within b are not copied.
+// add appends b to the plaintext. It encrypts each TLS record that becomes full, and keeps the remainder for
+// the next record. Records that lie entirely within b are encrypted without being copied.
 func (w *writer) add(b []byte) error {
 	n := min(len(b), recordMax-len(w.joined))
 	if w.joined = append(w.joined, b[:n]...); n == len(b) {
@@ -177,7 +177,7 @@ func (w *writer) count(bytes int64) {
 type gather struct {
 	net.Conn
 
-	mu   sync.Mutex // TLS may also write during a read: alerts, new keys
+	mu   sync.Mutex // needed because TLS may also write during a read, for alerts and key updates
 	held bool
 	buf  []byte
 }

@@ -12,11 +12,13 @@ import (
 )
 
 // backfill copies this member's missing blocks from the other members in the background (R9), within limits
-// on chunks in flight and bytes per second. It proposes Filled when no block is missing, or when no member
-// has any of the blocks that are still missing.
+// on chunks in flight and bytes per second. It works in passes, each of which requests every missing block
+// once. It proposes Filled when no block is missing, or when no member has any of the blocks that are still
+// missing.
 //
-// Blocks can be missing although the cluster state does not record it. That happens if this member has lost
-// records that the other members have already dropped from their history when the link opens (R10, R11).
+// A member can have missing blocks even if the cluster state does not list it as filling. That happens when
+// the link opens and this member lacks records that the other members have forgotten. They then send it a
+// list of blocks to copy instead (R10, R11).
 type backfill struct {
 	l             *linkMember
 	next          brick.Mark // the next listing starts after this mark
@@ -24,15 +26,15 @@ type backfill struct {
 	inFlight      int
 	listing       bool
 	queued        bool          // waiting in the node's copy queue
-	since         time.Duration // start time; links are copied oldest first, so that later links can rejoin meanwhile
+	since         time.Duration // time at which copying began; the oldest link is served first, and the others can rejoin meanwhile
 	sleeping      bool          // a timer will call wake
 	full          bool          // the brick has no space for the copies
 	copied        uint64        // blocks copied since the last rejoin
 	left          uint64        // blocks left to copy, as of the last listing; notListed before the first
-	moves         uint64        // moves that this member has committed
+	moves         uint64        // number of moves (records of a merge) that this member has committed
 	rate          rateMeter
-	unanswered    int           // marks in this pass for which some member did not answer
-	absent        uint64        // blocks in this pass that no member in sync has
+	unanswered    int           // number of chunks in this pass for which some member did not answer
+	absent        uint64        // number of blocks in this pass that no member in sync has
 	lastAbsent    uint64        // value of absent in the previous pass
 	lastAbsentVer uint64        // link version of the previous pass
 	backoff       time.Duration // delay after a pass that copied nothing
@@ -47,13 +49,15 @@ const (
 	backfillBatch  = 256 // marks listed at a time
 	backfillRetry  = 500 * time.Millisecond
 	backfillIdle   = 30 * time.Second // maximum delay between two passes that copy nothing
-	// backfillLostAfter is the backoff at which unavailable blocks are considered lost. By then all members
-	// have reported them absent for about that long. Giving up sooner is unsafe, because a briefly
-	// unreachable drive also fails its reads, and this member may be about to replace that drive.
+	// backfillLostAfter is the value of backfill.backoff at which unavailable blocks are considered lost. By
+	// then, all members have been reporting for about that long that they cannot read the blocks. Giving up
+	// sooner is unsafe: a drive that is only briefly unreachable also fails its reads, and its copy may be
+	// removed as soon as this member proposes Filled.
 	backfillLostAfter = 16 * backfillRetry
 )
 
-// notListed means that no listing has been made, so only the brick's count is known.
+// notListed is the value of backfill.left before the first listing of the missing blocks. Until then, only
+// the brick's count of missing blocks is known.
 const notListed = ^uint64(0)
 
 func (p *backfill) init(l *linkMember) { p.l, p.left = l, notListed }
@@ -151,9 +155,10 @@ func (p *backfill) listMissing() {
 	})
 }
 
-// countLeft updates the number of blocks left to copy, from a listing that started after from. The brick's
-// count (stored) lags, because it includes copied blocks until they reach the map. A listing that contains
-// all missing blocks is exact. The mutex is held.
+// countLeft updates the number of blocks left to copy. p.list holds a new listing, which starts after the
+// mark "from". The argument "stored" is the brick's count of missing blocks. That count can be too high,
+// because a copied block stays in it until the block is destaged. If one listing contains all missing blocks,
+// countLeft therefore counts the listing instead. The mutex is held.
 func (p *backfill) countLeft(from brick.Mark, stored uint64) {
 	listed := uint64(0)
 	for _, m := range p.list {
@@ -169,8 +174,9 @@ func (p *backfill) countLeft(from brick.Mark, stored uint64) {
 	}
 }
 
-// endPass finishes a pass over all missing blocks. The next pass requests the remaining blocks again, with
-// exponential backoff if all members have reported that they do not have them. The mutex is held.
+// endPass finishes a pass over all missing blocks. The next pass requests the remaining blocks again. If all
+// members have reported that they lack these blocks, the delay before the next pass doubles each time. The
+// mutex is held.
 func (p *backfill) endPass() {
 	p.lastAbsent, p.lastAbsentVer = p.absent, p.l.ver
 	switch {
@@ -191,9 +197,13 @@ func (p *backfill) endPass() {
 	p.wake()
 }
 
-// proposeDespiteLoss proposes Filled although blocks are missing, because waiting for them would block the
-// removal of members forever. The caller has asked all other members in sync. Every member out of sync must be
-// blank. The blocks stay missing, read as medium errors, and are requested again periodically. The mutex is held.
+// proposeDespiteLoss proposes Filled although blocks are still missing. Otherwise this member would stay
+// incomplete forever, and no other member could be removed from the link. The caller must have asked all
+// other members in sync for the blocks. proposeDespiteLoss does nothing if a member out of sync may still
+// return with them.
+//
+// The blocks stay missing. A read of them returns a medium error, and backfill keeps requesting them
+// periodically. The mutex is held.
 func (p *backfill) proposeDespiteLoss() {
 	if p.l.awaited() == 0 {
 		p.l.suspicions.add(p.l, placement.Key{})
@@ -270,8 +280,9 @@ func (p *backfill) copyChunk(m brick.Mark, sources placement.Members, allAnswere
 }
 
 // receive appends the blocks that a source has sent and asks the remaining sources for the rest. It ignores
-// the reply if the link's version has changed since the request, because a later sync point may have made the
-// blocks missing again. A move since the request may have done the same.
+// the reply if the link's version has changed since the request, or if this member has received a move since
+// then. A later sync point or a move may have made the blocks missing again, and the reply would then hold
+// outdated data.
 func (p *backfill) receive(m brick.Mark, f *fetch, ver, moves uint64, left placement.Members, allAnswered bool) {
 	l := p.l
 	l.lock()

@@ -42,7 +42,8 @@ func (t *task) background() {
 }
 
 // findSeals adds to the record the seals that the child epoch of a merge has and its parent lacks. It sets
-// op.Bad to the blocks whose seals the parent already has; that result is valid even if the record fails.
+// op.Bad to the blocks whose seals the parent already has. op.Bad is valid even if the record is not
+// committed afterwards.
 func (t *task) findSeals() error {
 	l, r := t.l, t.rec
 	l.lock()
@@ -74,8 +75,9 @@ func (t *task) childKey() placement.Key {
 	return k
 }
 
-// childChanged reports whether the operation's blocks were written in the child epoch since the task examined it. A
-// move's list of blocks may then be incomplete, and the stripes of seals may have been deleted. The mutex is held.
+// childChanged reports whether the operation's blocks were written in the child epoch since the task examined
+// that epoch. If so, the task's record is outdated: a move may omit the new blocks, and a seal may name a
+// stripe that has been deleted. The mutex is held.
 func (t *task) childChanged() bool { return t.watch.written[t.childKey()]&t.op.mask() != 0 }
 
 // mergesInto reports whether a merge may be moving blocks into the key's epoch.
@@ -109,13 +111,13 @@ func (l *linkMember) leavesSpaceToHosts() bool {
 	return s != nil && s.LinkInfo(l.id).Coming.Has(l.self) && l.store.nearlyFull(s)
 }
 
-// losses detects changes to the set of lost blocks of a link since its last scrub.
+// losses detects whether the set of lost blocks of a link has changed since the link's last scrub.
 type losses struct {
 	known   map[placement.Key]placement.Mask
 	changed bool
 }
 
-// note checks whether a committed record changes the set of lost blocks.
+// note sets x.changed if a committed record overwrites a lost block or declares a block lost.
 func (x *losses) note(r *brick.Record) {
 	if len(x.known) > 0 && (x.known[r.Key]&r.Mask != 0 || r.Kind == brick.Move && x.known[r.ChildKey()] != 0) ||
 		r.Kind == brick.Seal && r.Seals.Lost() != 0 {
@@ -123,7 +125,8 @@ func (x *losses) note(r *brick.Record) {
 	}
 }
 
-// WatchLoss watches some blocks of a chunk. LossChanged returns true after a record for any of them is committed.
+// WatchLoss registers lost blocks of a chunk. LossChanged returns true once a record for any of them is
+// committed.
 func (h Head) WatchLoss(k placement.Key, m placement.Mask) {
 	h.l.lock()
 	defer h.l.unlockAndRun()

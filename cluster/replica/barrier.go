@@ -32,19 +32,19 @@ type DiskVer struct {
 	VVer   uint64
 }
 
-// barrierRequest is another node's, or this node's, request for a barrier.
+// barrierRequest is a request for a barrier. It may come from this node or from another.
 type barrierRequest struct {
 	id    BarrierID
 	disks []DiskVer
 	until time.Duration // time at which the requesting node gives up
 	done  func([]LinkVer)
-	vvers map[diskKey]uint64 // required vver for each epoch that the disks have written to; set by begin
+	vvers map[diskKey]uint64 // for each epoch that the disks have written to, the vver that the barrier enforces; set by begin
 
 	// Guarded by Server.mu.
 	left    int // members that have not answered
 	answers []answer
 
-	dead atomic.Bool // expired or answered
+	dead atomic.Bool // the request has expired or has been answered
 }
 
 // answer records that one member of this node has completed a barrier.
@@ -58,13 +58,14 @@ type answer struct {
 const barriersMax = 1024
 
 // Barrier calls done when no operation on the disks that was admitted under a lower VVer can still take
-// effect through this node. The node refuses such operations once it has applied the new VVer. When done is
-// called, the operations admitted here earlier are committed, and so are those of earlier heads (R10).
-// There must be at least one disk, and all disks must have the same gmap.
+// effect through this node. The node refuses such operations once it has applied the new VVer. By the time
+// done is called, the operations that this node admitted earlier are committed, and so are the operations
+// that earlier heads admitted (R10). There must be at least one disk, and all disks must have the same gmap.
 //
-// done receives this node's links of that gmap, each with the Ver under which the guarantee holds. It is
-// called at most once, without locks, and not before all VVers have been applied here. It is not called if an
-// earlier request for the same barrier is still open, or if the request expires after Times.Barrier.
+// done receives this node's links of that gmap, each with the link version under which the guarantee holds.
+// done is called at most once, without locks, and only after this node has applied the VVers of all the
+// disks. It is never called if an earlier request for the same barrier is still open, or if the barrier does
+// not complete within Times.Barrier.
 func (s *Server) Barrier(id BarrierID, disks []DiskVer, done func([]LinkVer)) {
 	now := s.now()
 	q := &barrierRequest{id: id, disks: disks, until: now + s.c.Times.Current().Barrier, done: done}
@@ -121,8 +122,8 @@ func (s *Server) startBarrier(q *barrierRequest) {
 	s.barrierAnswered(q, nil)
 }
 
-// begin returns the disks' gmap on the first call at which v has the required version of every disk, and nil
-// on all other calls. Server.mu is held.
+// begin starts the request once v has the required version of every disk, and returns the disks' gmap. It
+// returns nil if v is too old or if the request has already started. Server.mu is held.
 func (q *barrierRequest) begin(v *view) (gmap *placement.GMap) {
 	if q.vvers != nil {
 		return nil
@@ -134,7 +135,8 @@ func (q *barrierRequest) begin(v *view) (gmap *placement.GMap) {
 			return nil
 		}
 		gmap = d.gmap
-		for _, epoch := range d.lineage[:cmp.Or(d.own, len(d.lineage))] { // a received disk does not descend from its first epoch
+		// own is 0 for a received disk, whose lineage does not contain its first epoch
+		for _, epoch := range d.lineage[:cmp.Or(d.own, len(d.lineage))] {
 			k := diskKey{x.Family, epoch}
 			vvers[k] = max(vvers[k], x.VVer)
 		}
@@ -162,8 +164,8 @@ func (s *Server) barrierAnswered(q *barrierRequest, a *answer) {
 }
 
 // answered combines the members' answers. It returns each link for which all of this node's members in sync
-// have answered, with the lowest version among the answers. A member in sync whose brick is not open cannot
-// be skipped, because its records in doubt may still be committed.
+// have answered, with the lowest version among the answers. A member whose brick is not open gives no answer.
+// If that member is in sync, its link is not returned, because its records in doubt may still be committed.
 func (v *view) answered(by []answer) (links []LinkVer) {
 	slices.SortFunc(by, func(a, b answer) int { return cmp.Or(compareLinks(a.Link, b.Link), cmp.Compare(a.Ver, b.Ver)) })
 	for i, x := range by {
@@ -223,9 +225,10 @@ func (l *linkMember) leaveBarriers(t *task) {
 	l.checkBarriers()
 }
 
-// checkBarriers completes the barriers that have nothing left to wait for. That is safe in two cases: an open
-// link has committed everything that earlier heads admitted, and the records of a member out of sync cannot
-// newly take effect.
+// checkBarriers completes the barriers that have nothing left to wait for. It does so only if this member is
+// open or out of sync, because only then is the answer final:
+//   - An open member has committed everything that earlier heads admitted.
+//   - A member out of sync cannot make a record take effect that has not taken effect already.
 func (l *linkMember) checkBarriers() {
 	switch l.m.State() {
 	case link.Open, link.Leaving, link.Out:

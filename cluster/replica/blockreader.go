@@ -14,9 +14,9 @@ import (
 )
 
 // blockReader reads whole blocks of a task's chunk, for a Read or for the read-modify-write of partial
-// blocks. If blocks are missing or unreadable here, the head fetches them from another member in sync,
-// whereas other members redirect the reader to the head. Any member can read sealed blocks from their shards
-// and referenced blocks from their source.
+// blocks. If blocks are missing or unreadable on the head, it fetches them from another member in sync. Any
+// other member redirects the operation to the head instead. Every member can read sealed blocks from their
+// shards, and referenced blocks from their source snapshot.
 //
 //	MayRead -> brick -> StillMayRead -> then
 //	   ^         |            |
@@ -27,9 +27,9 @@ type blockReader struct {
 	rd       brick.ReadOp
 	then     func(*task)
 	onShards func(*shard.Blocks, bool) // takeShards, bound once
-	spare    cache.Refs                // memory for merge
+	spare    cache.Refs                // spare memory for the method merge
 
-	gate       *readGate         // gate through which the read started; nil if the state machine allowed the read
+	gate       *readGate         // the read gate that allowed the read; nil if the state machine allowed it
 	ver        uint64            // version under which the read was allowed
 	head       bool              // this member was the head at that time
 	lacking    placement.Mask    // blocks still to be fetched from other members
@@ -37,7 +37,7 @@ type blockReader struct {
 	unanswered bool              // a member that was asked has not answered
 	fetched    shard.Blocks      // blocks from other members and from shards
 	reference  *meta.Reference   // the chunk's reference, or nil
-	inGap      bool              // blocks that rd.Lineage does not hold are lost
+	inGap      bool              // the chunk lies in a gap, so blocks that no epoch of rd.Lineage holds are lost
 	failed     *placement.Seals  // seals whose shards the previous attempt could not read
 }
 
@@ -52,8 +52,8 @@ func (x *blockReader) reset() {
 	x.rd.Lineage, x.rd.Err, x.then, x.gate, x.failed, x.reference = nil, nil, nil, nil, nil, nil
 }
 
-// start reads count blocks beginning at first. On success it calls then, with the blocks in rd.Bufs.
-// Otherwise it answers the task with an error.
+// start reads count blocks beginning at first. On success it calls the function "then", with the blocks in
+// rd.Bufs. Otherwise it answers the task with an error.
 func (x *blockReader) start(first, count int, then func(*task)) {
 	x.rd.First, x.rd.Count, x.then = first, count, then
 	if x.t.op.Kind == Read && x.enterGate() {
@@ -104,7 +104,7 @@ func (x *blockReader) restart() {
 	switch st {
 	case wire.OK:
 		x.issue()
-	case admitted: // parked
+	case admitted: // the task is parked, and will be retried
 	case tookEffect:
 		t.reply(wire.OK)
 	default:
@@ -112,8 +112,8 @@ func (x *blockReader) restart() {
 	}
 }
 
-// allowed reports whether the task may read now (R4, R5). A task that will write must run on the head,
-// because the data that it reads becomes part of the write, and only an open head is sure to have every
+// allowed reports whether the task may read now (R4, R5). A task that reads in order to write must run on the
+// head. The data that it reads becomes part of the write, and only an open head is sure to have every
 // committed record (R10).
 func (x *blockReader) allowed(now time.Duration) wire.Status {
 	t, l := x.t, x.t.l
@@ -159,7 +159,7 @@ func (x *blockReader) read() {
 		return
 	}
 	if bad != 0 {
-		for _, epoch := range t.d.lineage { // only the epoch that holds the blocks is repaired
+		for _, epoch := range t.d.lineage { // try every epoch; the repair has an effect only in the epoch that holds the blocks
 			t.l.repair(placement.Key{Family: t.op.Key.Family, Node: epoch, Chunk: t.op.Key.Chunk}, bad, func() {})
 		}
 	}
@@ -228,9 +228,13 @@ func (x *blockReader) endLost(lost placement.Mask) {
 	t.reply(wire.Medium)
 }
 
-// takeShards continues with the blocks read from shards. A stripe may have been deleted since its seal was
-// looked up, because its blocks were rewritten or sealed again or their epoch was dropped. The head deletes
-// stripes, so only the head declares a block lost, and only after it finds the same seal a second time.
+// takeShards continues with the blocks that were read from shards. The argument "sure" is true if every place
+// has answered.
+//
+// A block whose shards were not found is not necessarily lost. Its stripe may have been deleted after the
+// seal was looked up, because the block was rewritten or sealed again, or because its epoch was dropped. Only
+// the head, which deletes stripes, can rule that out. It repeats the read, and declares the block lost only
+// if it finds the same seal again.
 func (x *blockReader) takeShards(got *shard.Blocks, sure bool) {
 	t := x.t
 	x.fetched.Take(got, got.Have)
@@ -251,8 +255,8 @@ func (x *blockReader) takeShards(got *shard.Blocks, sure bool) {
 	}
 }
 
-// complete finishes a read after all sources have been tried. lost holds the sealed blocks with too few
-// shards.
+// complete finishes a read after all sources have been tried. The argument "lost" holds the sealed blocks for
+// which too few shards were readable.
 func (x *blockReader) complete(lost placement.Mask) {
 	if x.lacking |= lost; x.lacking != 0 {
 		x.endIncomplete()
@@ -263,8 +267,8 @@ func (x *blockReader) complete(lost placement.Mask) {
 }
 
 // endIncomplete fails a read with unavailable blocks. The status is a medium error only if every member that
-// may hold the blocks has reported that it does not. Those are the members in sync and, for blocks missing
-// here, also the members out of sync that are not blank.
+// may hold the blocks has reported that it does not. Any member in sync may hold them. If the blocks are
+// missing here, rather than damaged, a member out of sync may hold them too, unless it is blank.
 func (x *blockReader) endIncomplete() {
 	t := x.t
 	if x.unanswered || t.l.memberUnreachable() || x.rd.Missing&x.lacking != 0 && t.l.mayReturn() {
@@ -308,9 +312,9 @@ func (x *blockReader) dropFetched() {
 	x.lacking, x.toAsk, x.unanswered = 0, 0, false
 }
 
-// stillValid reports whether the data that was read may be used. If the read gate is open under the same link
-// version as at the start, it has been open throughout: once the gate closes, even because the lease expired,
-// only a new version reopens it.
+// stillValid reports whether the data that was read may be used. If the read started through the read gate,
+// it is enough that the gate is still open under the same link version. The gate cannot have closed in
+// between, because a closed gate reopens only under a new version, even after the expiry of a lease.
 func (x *blockReader) stillValid(now time.Duration) bool {
 	l := x.t.l
 	if g := x.gate; g != nil {

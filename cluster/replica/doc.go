@@ -16,9 +16,10 @@
 //	              a brick of this node
 //
 // A link.Machine ("the state machine") makes the protocol's decisions, but never sees data. This package
-// is its shell and handles the data: it does the read-modify-write for partial blocks and for COMPARE AND
-// WRITE, appends records to the journal in stamp order, copies the blocks that a member lacks (R9), and sends
-// the replies. The cluster state and the lease come from package meta, through Apply and SetLease.
+// drives the state machine, performs its effects and handles the data: it does the read-modify-write for
+// partial blocks and for COMPARE AND WRITE, appends records to the journal in stamp order, copies the blocks
+// that a member lacks (R9), and sends the replies. The cluster state and the lease come from package meta,
+// through Apply and SetLease.
 //
 // This package is not the coordinator. It sees one chunk at a time and knows nothing about commands,
 // initiators or reservations. It knows only that a disk has a version (VVer), and that an operation with an
@@ -26,7 +27,8 @@
 //
 // The package uses callbacks and starts no goroutines. It takes the time from a Clock and is deterministic:
 // the same calls give the same results in the same order. All methods may be called from any goroutine.
-// Callbacks run without locks held.
+// Callbacks run without locks held. In the comments of this package, "the mutex" is the mutex of one
+// linkMember.
 //
 // The rules R1 to R14 are described in docs/internals/protocol.md.
 package replica

@@ -14,8 +14,8 @@ import (
 
 // earlyMarks sends a blank member the lists of blocks to copy before it rejoins (R9). The member must copy
 // every bucket in full, and listing a large bucket takes tenths of a second. If the list were part of the
-// sync point, the bucket's writes would be blocked for that long. So the head delays the member's Rejoin
-// instead:
+// sync point, the bucket's writes would be blocked for that long. So the head sends the lists first, and
+// delays the member's Rejoin until they are sent:
 //
 //	member -> head    Rejoin
 //	head   -> member  for each bucket, a list of all its blocks; the head notes the
@@ -24,8 +24,9 @@ import (
 //	                  the blocks of later records
 //
 // Extra blocks in a list are harmless, because the member has no data. If the member disconnects or the
-// version changes, the head sends all lists again. A node sends the lists for one link at a time, because
-// listing takes CPU time from hosts, and because this spreads out the sync points of its links.
+// version changes, the head sends all lists again. A node sends the lists for one link at a time. That limits
+// the CPU time that listing takes from hosts, and it keeps the sync points of many links from blocking writes
+// at the same moment.
 type earlyMarks struct {
 	l        *linkMember
 	member   placement.Member
@@ -35,8 +36,8 @@ type earlyMarks struct {
 
 	upTo   map[placement.Bucket]placement.Stamp // last committed record that each bucket's list covers
 	bucket placement.Bucket                     // the bucket being sent
-	begun  bool                                 // part of its list has been sent
-	marks  []brick.Mark                         // the rest of its list
+	begun  bool                                 // part of that bucket's list has been sent
+	marks  []brick.Mark                         // the unsent rest of that list
 }
 
 const (
@@ -66,7 +67,7 @@ func (l *linkMember) holdRejoin(from placement.Member, msg *link.Msg) bool {
 // earlyMarksQueue holds the links for which this node has lists to send, and serves them in order.
 type earlyMarksQueue struct {
 	mu      sync.Mutex
-	waiting []*earlyMarks // if not empty, next is running or scheduled
+	waiting []*earlyMarks // if not empty, the method next is running or scheduled
 }
 
 func (q *earlyMarksQueue) add(x *earlyMarks) {
@@ -94,8 +95,8 @@ func (q *earlyMarksQueue) next() {
 }
 
 // sendNext sends the next part of the lists, or passes the Rejoin to the state machine after the last part.
-// It returns the delay before the next call; over is true if the link should leave the queue. The mutex is
-// not held, because the brick's map has to be read.
+// It returns the delay before the next call; over is true if the link should leave the queue. The caller must
+// not hold the mutex, because sendNext reads the brick's map.
 func (x *earlyMarks) sendNext() (pause time.Duration, over bool) {
 	l, s := x.l, x.l.s
 	l.lock()
@@ -164,7 +165,8 @@ func (x *earlyMarks) list() bool {
 }
 
 // since returns the blocks of the records that were committed after the lists were made. It returns false if
-// the member has not received all lists, or if the history lacks some of the records. The mutex is held.
+// the member has not received all lists, or if the store's history has forgotten some of the records. The
+// mutex is held.
 func (x *earlyMarks) since(e *link.Effect) (marks []brick.Mark, ok bool) {
 	if x == nil || !x.complete || x.member != e.Member || x.ver != e.Ver {
 		return nil, false

@@ -24,17 +24,19 @@ type fetch struct {
 	until time.Duration
 	done  func(*fetch)
 
-	// The reply. Requested blocks that are in none of data, zeros, seals and bad were never written.
+	// The remaining fields hold the reply. If a requested block is in none of the sets data, zeros, seals and
+	// bad, it was never written.
 	status wire.Status
 	data   placement.Mask
 	zeros  placement.Mask
 	bad    placement.Mask
 	seals  placement.Seals
 	sum    [placement.BlocksPerChunk]uint32
-	refs   cache.Refs // the whole blocks in data, in order
+	refs   cache.Refs // contents of the blocks in the set "data", in order
 }
 
-// codeRaw in a Fetch message requests a single epoch. The message's VVer field carries fetch.floor.
+// codeRaw in the Code of a Fetch message stands for fetch.raw. The VVer field of that message carries
+// fetch.floor.
 const codeRaw = 1
 
 // fetch asks a member for blocks. f.done is called once, without the mutex, and f.refs is released when it
@@ -82,7 +84,7 @@ func (l *linkMember) endFetch(f *fetch, st wire.Status) {
 	}
 }
 
-// endFetches fails the requests for which over returns true. The mutex is held.
+// endFetches fails the requests for which the function "over" returns true. The mutex is held.
 func (l *linkMember) endFetches(over func(*fetch) bool) {
 	for i := 0; i < len(l.fetches); {
 		if f := l.fetches[i]; over(f) {
@@ -150,12 +152,12 @@ type fetchReply struct {
 	m  wire.Message
 	rd brick.ReadOp
 
-	copies bool // the requester is copying a single epoch
+	copies bool // the fetch is for a background copy or a repair, and reads a single epoch
 	floor  placement.Epoch
 }
 
 // answerFetch handles another member's fetch. It refuses if a record for the blocks is in doubt here, because
-// the other member may already know that the record is committed (R4).
+// that record may already be committed, and the older data would then be outdated (R4).
 func (l *linkMember) answerFetch(from placement.Member, m *wire.Message) {
 	x := &fetchReply{l: l, to: from, copies: m.Code&codeRaw != 0, floor: placement.Epoch(m.VVer)}
 	x.m = wire.Message{Kind: wire.Fetched, Link: l.id, Ver: m.Ver, Key: m.Key, Index: m.Index}

@@ -6,10 +6,12 @@ import (
 	"petal/placement"
 )
 
-// In a gap (meta.Gap), a read searches only the epochs that are younger than the loss. A block that none of them holds is
-// lost (docs/internals/protocol.md, Giving up data).
+// A gap (meta.Gap) is the part of a disk in links that have lost data. In a gap, a read searches only the
+// epochs that were created after the loss. A block that none of them holds is lost
+// (docs/internals/protocol.md, Giving up data).
 
-// gapAt reports whether a chunk of the disk lies in a gap. If so, it returns the epochs that may be read, which can be none.
+// gapAt reports whether a chunk of the disk lies in a gap. If so, it also returns the epochs that may be
+// read; the list is empty if the gap hides all epochs.
 func (d *diskView) gapAt(f placement.Family, c placement.Chunk) (above []placement.Epoch, ok bool) {
 	if d.gaps == nil {
 		return nil, false
@@ -28,9 +30,10 @@ func (d *diskView) hidesWrites(k placement.Key) bool {
 	return ok && len(above) == 0
 }
 
-// gapChunks returns a search function. Given a chunk, that function returns the first selected chunk at or after it
-// that lies in a gap, or maxChunk+1 if there is none. Only a gap that hides one of the disk's n youngest epochs is
-// considered. The arguments must not decrease.
+// gapChunks returns a function that finds the next chunk in a gap. That function returns the first chunk at
+// or after its argument that lies in a gap and for which "selected" is true, or maxChunk+1 if there is none.
+// Its argument must not decrease from one call to the next. Gaps that hide none of the disk's n youngest
+// epochs are ignored.
 func (d *diskView) gapChunks(f placement.Family, n int, selected func(placement.Chunk) bool) func(placement.Chunk) placement.Chunk {
 	next, known := placement.Chunk(maxChunk+1), d.gaps == nil
 	return func(from placement.Chunk) placement.Chunk {
@@ -38,7 +41,7 @@ func (d *diskView) gapChunks(f placement.Family, n int, selected func(placement.
 			return next
 		}
 		next, known = maxChunk+1, true
-		for c := from; c < from+placement.Buckets; c++ { // the links repeat after that many chunks
+		for c := from; c < from+placement.Buckets; c++ { // the assignment of chunks to links repeats after Buckets chunks
 			if above, ok := d.gapAt(f, c); ok && len(above) < n && selected(c) {
 				next = c
 				break
@@ -57,8 +60,9 @@ type suspicions struct {
 	keys []placement.Key
 }
 
-// add makes Head.LossChanged return true, so that a scrub determines which blocks are lost. A chunk that fails
-// repeatedly causes one scrub. The zero key stands for the blocks that are missing here. The mutex is held.
+// add requests a scrub, which determines which blocks are lost, by making Head.LossChanged return true. Each
+// chunk causes only one scrub, even if it fails repeatedly. The zero key stands for all blocks that are
+// missing here. The mutex is held.
 func (x *suspicions) add(l *linkMember, k placement.Key) {
 	if x.ver != l.ver {
 		*x = suspicions{ver: l.ver}

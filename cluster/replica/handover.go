@@ -11,13 +11,14 @@ import (
 )
 
 // In a link with three copies, a sync point carries more than the blocks that the receiver lacks (R9). It
-// also hands over the bucket's history and the marks for the other members that are out of sync, so that the
-// receiver can let those members rejoin if it becomes the head. The receiver writes all of this to one
-// journal in order of arrival, so it is durable when the sync point is.
+// also hands over the bucket's history (brick.History) and the marks for the other members that are out of
+// sync, so that the receiver can let those members rejoin if it becomes the head. These messages precede the
+// sync point, and the receiver writes them to its journal in order of arrival. They are therefore durable by
+// the time the sync point is durable. Their bodies are:
 //
 //	LinkControl, codeHistory   from u64, then ver u64 and seq u64 of each version's last record
-//	LinkControl, codeMarks     members u8, then marks as in Missing
-//	LinkControl, codeKeep      marks as in Missing: the blocks that the receiver keeps although
+//	LinkControl, codeMarks     members u8, then marks as in wire.Missing
+//	LinkControl, codeKeep      marks as in wire.Missing: the blocks that the receiver keeps although
 //	                           the sync point marks all its blocks as missing
 
 // handOver sends the history and marks that accompany a sync point. The mutex is not held.
@@ -71,9 +72,9 @@ func (l *linkMember) sendControl(e *link.Effect, code uint8) bool {
 	return l.sendTo(e.Member, m)
 }
 
-// acceptsHandover reports whether to accept data that accompanies a sync point. The message may belong to an earlier
-// rejoin attempt: under the same version its content is still true, or at worst marks too many blocks. The
-// mutex is held.
+// acceptsHandover reports whether to accept data that accompanies a sync point. It also accepts a message
+// from an earlier attempt to rejoin, as long as the link version is the same. The content of such a message
+// is still true, or at worst marks too many blocks. The mutex is held.
 func (l *linkMember) acceptsHandover(from placement.Member, m *wire.Message) bool {
 	c := l.m.Config()
 	if l.closed {
@@ -105,14 +106,14 @@ func (l *linkMember) receiveHistory(from placement.Member, m *wire.Message) {
 	}
 	l.lock()
 	if l.acceptsHandover(from, m) {
-		delete(l.keepBlocks, m.Bucket) // a sync point begins with its history
+		delete(l.keepBlocks, m.Bucket) // the history is the first message of a sync point, so any older list is obsolete
 		l.store.AddHistory(l.id, m.Bucket, h)
 	}
 	l.unlockAndRun()
 }
 
-// sendKeep sends a member the blocks of a bucket for which it must keep its own data, because they are
-// missing here.
+// sendKeep sends a member a list of the blocks of a bucket that are missing here. The receiver must keep its
+// own data for these blocks, because it cannot copy them from this member.
 func (l *linkMember) sendKeep(e *link.Effect, marks []brick.Mark) bool {
 	l.lock()
 	defer l.unlockAndRun()
@@ -187,9 +188,10 @@ func parseMarks(m *wire.Message, skip int) (marks []brick.Mark, ok bool) {
 // resendAfter is the minimum interval between two requests of askResend.
 const resendAfter = 50 * time.Millisecond
 
-// askResend asks the head to resend unacknowledged records (R3) after one arrived damaged. It sends a
-// Summary, to which the head of an open link responds by resending them. Otherwise the head would time out
-// and have this member excluded.
+// askResend asks the head to resend the unacknowledged records (R3), after one of them arrived damaged. The
+// request is a Summary, because the head of an open link responds to a Summary by resending. Without the
+// request, the head would wait in vain for the acknowledgement, and would then ask for this member's
+// exclusion.
 func (l *linkMember) askResend(from placement.Member) {
 	l.lock()
 	defer l.unlockAndRun()
@@ -201,9 +203,12 @@ func (l *linkMember) askResend(from placement.Member) {
 	l.sendTo(from, l.message(&link.Msg{Kind: link.MsgSummary, Ver: l.ver, First: true, Last: true}))
 }
 
-// findCommon uses the bucket's history to find the last record shared with a member whose contents are
-// unknown. It returns false if the history is too short and this node misses blocks of the bucket, because
-// the member would then discard a tail that may be their last copy. The mutex is not held.
+// findCommon sets e.Common to the last record that this member shares with the rejoining member. It looks the
+// record up in the bucket's history (brick.History), because the state machine does not know it.
+//
+// If the history does not reach back far enough, the rejoining member will discard its whole tail. That is
+// unsafe if blocks of the bucket are missing here, because the tail may hold their last copy. findCommon
+// returns false in that case. The mutex is not held.
 func (l *linkMember) findCommon(e *link.Effect) bool {
 	h := l.store.History(l.id, e.Bucket)
 	common, ok := h.Common(e.Prev)

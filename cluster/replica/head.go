@@ -11,8 +11,8 @@ import (
 	"petal/placement"
 )
 
-// Head is the handle through which background work acts as the head of a link, under one version. Its methods
-// are safe for concurrent use.
+// Head is the handle through which background work acts as the head of a link. It is valid for one version of
+// the link. Its methods are safe for concurrent use.
 type Head struct {
 	Link  placement.LinkID
 	Ver   uint64
@@ -54,8 +54,8 @@ func (h Head) Reopen() {
 	h.l.s.c.Propose(Proposal{Kind: Reopen, Link: h.Link, Member: h.l.self, By: h.l.self, Ver: h.Ver})
 }
 
-// Changes counts a family's committed records in a parity link, excluding seals. The counts are meaningful
-// only for detecting a change under one version.
+// Changes counts a family's committed records in a parity link, excluding seals. The absolute values mean
+// nothing. Compare two values from the same link version to detect a change.
 type Changes struct{ Writes, Zeros uint64 }
 
 // Changes returns the counts of a family.
@@ -85,8 +85,10 @@ func (l *linkMember) countChange(r *brick.Record) {
 }
 
 // Watch records which blocks of a family are written at one member, including writes in flight when the watch
-// starts. For all other blocks, data read after the start is current. Checksums cannot detect such writes:
-// all blocks that end with their own CRC32C, as in some file systems, have the same checksum.
+// starts. For all other blocks, data read after the start is current.
+//
+// Comparing checksums would not detect every write. Some file systems end each block with the CRC32C of its
+// contents, and all such blocks have the same checksum.
 type Watch struct {
 	l       *linkMember
 	family  placement.Family
@@ -106,8 +108,9 @@ func (l *linkMember) watch(f placement.Family) *Watch {
 	return l.startWatch(&Watch{l: l, family: f, written: map[placement.Key]placement.Mask{}})
 }
 
-// WatchSeals starts a watch that records only seals. A merge moves seals from one epoch to another, so a slow
-// listing may miss them in both epochs.
+// WatchSeals starts a watch that records only seals. A caller that lists the seals of a family needs it,
+// because a merge can move a seal from an epoch that is not listed yet to one that has been listed. The
+// listing would miss that seal.
 func (h Head) WatchSeals(f placement.Family) *Watch {
 	h.l.lock()
 	defer h.l.unlockAndRun()
@@ -158,12 +161,13 @@ func (w *Watch) Stop() {
 	w.l.watches = slices.DeleteFunc(w.l.watches, func(x *Watch) bool { return x == w })
 }
 
-// Seal writes a record that redirects reads of the blocks to shards and frees their copies. It skips blocks
-// that w has seen written; w must have started before the blocks were read. A seal therefore never changes a
-// block's contents, and needs no lock, operation ID or vver.
+// Seal writes a record that redirects reads of the blocks to shards and frees their copies. The watch w must
+// have started before the caller read the blocks, and Seal skips the blocks that have been written since. A
+// seal therefore never changes a block's contents, and needs no lock, operation ID or vver.
 //
-// done is called once, without locks. OK means that the record is committed. Otherwise it will never be
-// committed under this version, but opening the next version may still commit it.
+// done is called once, without locks. OK means that the record is committed. After any other status, the
+// record will not be committed under this link version, but the opening of the next version may still commit
+// it.
 func (h Head) Seal(w *Watch, key placement.Key, seals placement.Seals, done func(wire.Status)) {
 	l := h.l
 	t := l.s.newTask()

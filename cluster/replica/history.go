@@ -11,7 +11,8 @@ import (
 
 // history is an index of the records that were recently committed on one brick, for all its links. The node
 // uses it to list the blocks that a lagging member lacks (R11), and to recognize an operation that is sent a
-// second time (R12).
+// second time (R12). Package link calls it "the index". It is not the history of a bucket (brick.History),
+// which holds only the last stamp of each link version.
 //
 //	      floor of each bucket
 //	        v
@@ -31,16 +32,18 @@ type history struct {
 	next  uint64 // position of the next entry
 	gmaps map[uint32]*bucketHistories
 
-	opIndex map[placement.OpID]uint64 // positions of the entries before indexed; nil until the first lookup
+	opIndex map[placement.OpID]uint64 // position of each operation's entry, for the positions below indexed; nil until the first lookup
 	indexed uint64
 
-	knownOps map[placement.OpID]time.Duration // expiry times of operations committed by others before this member rejoined
+	// operations that took effect but have no entry, such as those from before a rejoin, with their expiry
+	// times
+	knownOps map[placement.OpID]time.Duration
 }
 
 // bucketHistories locates the history of each bucket of a gmap.
 type bucketHistories [placement.Buckets]struct {
 	last  uint64          // position of the bucket's newest entry + 1; 0 if none
-	from  uint64          // earlier positions belong to a previous membership and are ignored
+	from  uint64          // entries before this position date from an earlier membership of the brick in the link, and are ignored
 	floor placement.Stamp // records up to this stamp are not in the history
 }
 
@@ -55,19 +58,20 @@ type committedRecord struct {
 	mask   placement.Mask
 }
 
-// historyMax is the most records that a journal of 1 GiB can hold. So every record that one member can lose
-// from its journal is still in the history of the others (R11), as are the operations of the last seconds
-// (R12). An entry takes 72 bytes. If a needed record has been dropped anyway, the bucket's floor reveals the
-// gap, and more blocks are copied.
+// historyMax is the normal capacity of the history, and equals the number of records that a journal of 1 GiB
+// can hold. Every record that one member can lose from its journal is therefore still in the history of the
+// others (R11). So are the operations of the last few seconds (R12). An entry takes 72 bytes. If a record is
+// needed after it has been dropped, the bucket's floor shows that, and the whole bucket is copied instead.
 const (
 	historyPage = 1 << 12
 	historyMax  = 1 << 18
-	// historyLimit is the hard limit, which applies if more than historyMax records are committed within
-	// keepOpsFor. It suffices for 100,000 records per second.
+	// historyLimit is the hard limit on entries. The history grows beyond historyMax if that is necessary to
+	// remember operations for keepOpsFor. The limit suffices for 100,000 records per second.
 	historyLimit = 1 << 20
 
-	// keepOpsFor is the minimum time for which operations are remembered, up to historyLimit. It grows with
-	// the cluster's times. No coordinator resends an operation after that time (R13).
+	// keepOpsFor is the minimum time for which operations are remembered, unless the history reaches
+	// historyLimit. The method keep extends it if the cluster's time scale is raised. No coordinator resends
+	// an operation after that time (R13).
 	keepOpsFor = 10 * time.Second
 
 	// opsMax is the maximum number of a bucket's recent operations that are sent to a rejoining member.
@@ -79,8 +83,8 @@ func (h *history) init(t times.Source) {
 	h.gmaps = map[uint32]*bucketHistories{}
 }
 
-// keep returns how long operations are remembered. Coordinators send no command older than two leases, and
-// heads admit it within one more lease.
+// keep returns how long operations are remembered. Four lease times are enough, because a coordinator sends
+// no command that is older than two lease times, and a head admits the command within one more.
 func (h *history) keep() time.Duration { return max(keepOpsFor, 4*h.times.Longest().Lease) }
 
 func (h *history) at(pos uint64) *committedRecord {
@@ -139,8 +143,8 @@ func (h *history) add(r *brick.Record, now time.Duration) {
 	h.mu.Unlock()
 }
 
-// restore adds the records found in the journal. The first record of a bucket, and each sync point, set the
-// floor, because the records before them are unknown.
+// restore adds the records found in the journal. A bucket's floor is set to its first record or, if it has
+// sync points (entries with an empty mask), to the last of those, because the earlier records are unknown.
 func (h *history) restore(recent []brick.Recent) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -202,8 +206,8 @@ func (h *history) tookEffect(id placement.OpID) bool {
 	}
 }
 
-// lookUp adds at most one page of entries to the index and looks up the operation. The result done is final
-// only if over is true.
+// lookUp adds at most one page of entries to opIndex, and looks up the operation. If "over" is false, the
+// operation was not found but opIndex is still incomplete, so the caller must call lookUp again.
 func (h *history) lookUp(id placement.OpID) (done, over bool) {
 	if _, ok := h.knownOps[id]; ok {
 		return true, true
@@ -220,7 +224,7 @@ func (h *history) lookUp(id placement.OpID) (done, over bool) {
 }
 
 // since calls f for the records of a bucket after prev up to last, oldest first. If the history lacks some of
-// them, it returns false without calling f. f must not use the history.
+// these records, the result is false and f is not called. f must not use the history.
 func (h *history) since(gmap uint32, b placement.Bucket, prev, last placement.Stamp, f func(*committedRecord)) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()

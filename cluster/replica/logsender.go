@@ -12,8 +12,9 @@ import (
 )
 
 // logSender sends a member the records of a bucket that it lacks, in order and with their original stamps
-// (R10). A record that is not known to be committed is sent with its data from the journal. A committed record
-// is sent with the current contents of its blocks, which is safe because all later records are sent too.
+// (R10). A record that is not known to be committed is sent with its data from the journal. A committed
+// record is sent with the current contents of its blocks. These may come from a later record, which is safe
+// because all later records are sent too.
 type logSender struct {
 	l    *linkMember
 	e    link.Effect
@@ -30,7 +31,7 @@ type rangeRecord struct {
 	excluded placement.Members
 	zero     bool // the record has no data
 	seals    *placement.Seals
-	child    placement.Epoch // for a move in doubt
+	child    placement.Epoch // the child epoch, if the record is a move in doubt
 	flags    wire.Flags
 	task     *task // holds the data of a record in doubt; nil for a committed record
 	sum      [placement.BlocksPerChunk]uint32
@@ -55,7 +56,7 @@ func (l *linkMember) sendRange(e link.Effect) {
 			continue
 		}
 		if s := t.rec.Stamp(); e.Prev.Before(s) && !e.Stamp.Before(s) {
-			t.users.Add(1) // dropped by release
+			t.users.Add(1) // keep the task until x.release
 			moved = moved || t.isMove() && l.s.view.Load().childGone(t.rec)
 			x.recs = append(x.recs, rangeRecord{
 				stamp: s, op: t.rec.Op, key: t.rec.Key, mask: t.rec.Mask, excluded: t.rec.Excluded | e.Members,
@@ -118,7 +119,8 @@ func (x *logSender) read() {
 		x.release()
 		return
 	}
-	if erased := r.key.Node != 1 && x.rd.Absent&r.mask != 0; x.rd.Err != nil || erased { // in the first epoch, absent means zeros
+	// absent blocks have been erased, except in the first epoch, where absent means zeros
+	if erased := r.key.Node != 1 && x.rd.Absent&r.mask != 0; x.rd.Err != nil || erased {
 		x.rd.Bufs.Release()
 		x.sendSyncPoint() // the blocks are unreadable here, sealed or erased; the member will fetch them
 		return
@@ -186,8 +188,8 @@ func (x *logSender) release() {
 	}
 }
 
-// sendSyncPoint sends a list of blocks to fetch in place of the records. It lists the records' blocks, or the
-// whole bucket if the history lacks some of the records (R11).
+// sendSyncPoint sends a list of blocks to fetch in place of the records. It lists the blocks of these
+// records, or the whole bucket if the store's history has forgotten some of them (R11).
 func (x *logSender) sendSyncPoint() {
 	l := x.l
 	defer x.release()

@@ -24,8 +24,8 @@ func (x *loopback) send(s *Server, m *wire.Message) {
 	queued := *m
 	queued.Body, queued.Data = slices.Clone(m.Body), nil
 	if n := m.DataLength(); n > 0 {
-		// Copy the data: after a failure the caller may reuse the memory of a write, and this copy may be the
-		// one that takes effect.
+		// Copy the data. The caller may reuse the memory of a write that it believes has failed, although
+		// this message can still make the write take effect.
 		buf := s.c.Pool.Get(n)
 		copyBlocks(buf.Bytes(), m.Data)
 		queued.Data = cache.Refs{{Buf: buf, Len: n}}

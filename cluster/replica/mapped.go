@@ -12,12 +12,14 @@ import (
 
 // Mapped lists the chunks from key.Chunk to last that hold data of the disk identified by key, or that have
 // missing blocks. It includes only chunks of the given links (positions in the disk's gmap). The argument
-// most limits the number of chunks. done receives them in ascending order; more is true if there may be
-// others.
+// "most" limits the number of chunks. done receives them in ascending order, and its argument "more" is true
+// if there may be others.
 //
-// If since is an epoch in the disk's lineage, Mapped lists the blocks that were written, zeroed or given a
-// reference after that epoch. For a merge that keeps the child epochs, it lists the covered blocks of the
-// merged epoch or, without since, the blocks that should move into the youngest child.
+// If the argument "since" is an epoch in the disk's lineage, Mapped lists the blocks that were written,
+// zeroed or given a reference after that epoch.
+//
+// The key may also identify a merge that keeps the child epochs. If "since" is set, Mapped then lists the
+// covered blocks of the merged epoch. Otherwise it lists the blocks that should move into the youngest child.
 //
 // The status is NotReady unless this node is the head of all the links. Mapped may block on the drive.
 func (s *Server) Mapped(links *placement.Positions, key placement.Key, since placement.Epoch, last placement.Chunk, most int,
@@ -43,8 +45,8 @@ func (s *Server) Mapped(links *placement.Positions, key placement.Key, since pla
 		done(nil, false, wire.NotReady)
 		return
 	}
-	// Each brick with further chunks has listed the maximum number, so the sorted list has no gaps up to that
-	// length.
+	// A brick that has further chunks has listed exactly "most" of them. No chunk is therefore absent from
+	// the first "most" entries of the sorted list.
 	slices.SortFunc(list, func(a, b MappedChunk) int { return cmp.Compare(a.Chunk, b.Chunk) })
 	done(list[:min(most, len(list))], more || len(list) > most, wire.OK)
 }
@@ -124,10 +126,10 @@ func (st *store) candidates(d *diskView, key placement.Key, q mappedQuery, last 
 }
 
 // maskOf returns the blocks of a chunk that match the query. A referenced block is reported as holding data,
-// although its source may have a hole there. So is a lost block of a gap.
+// although its source may have a hole there. A lost block in a gap is also reported as holding data.
 func (st *store) maskOf(d *diskView, f placement.Family, q mappedQuery, c placement.Chunk) (placement.Mask, error) {
 	r, above := d.referenceAt(c)
-	ends := r != nil && len(above) <= q.layers // the epochs below do not decide what the chunk holds
+	ends := r != nil && len(above) <= q.layers // a reference hides the older epochs, so they need not be searched
 	if young, inGap := d.gapAt(f, c); inGap {
 		above, ends = young, len(young) < q.layers
 	}
@@ -145,7 +147,8 @@ func (st *store) maskOf(d *diskView, f placement.Family, q mappedQuery, c placem
 	return data | ^written, err
 }
 
-// Written is a flag in Mapped's argument since. It makes Mapped omit references.
+// Written is a flag that can be added to the argument "since" of Mapped. Mapped then lists only blocks that
+// were written or zeroed, and omits references.
 const Written placement.Epoch = 1 << 31
 
 // mappedQuery selects the blocks that Mapped lists.
@@ -155,8 +158,8 @@ type mappedQuery struct {
 	zeros  bool              // include zeroed blocks
 }
 
-// since selects the disk's epochs that are younger than epoch, or all if it is 0. It returns false if the
-// disk does not read that epoch.
+// since returns a query for the disk's epochs that are younger than the given epoch, or for all its epochs if
+// the argument is 0. It returns false if the epoch is not in the disk's lineage.
 func (d *diskView) since(epoch placement.Epoch) (mappedQuery, bool) {
 	switch {
 	case d == nil:
@@ -223,13 +226,15 @@ func (s *Server) Flush(done func(error)) {
 			if x := first.Load(); x != nil {
 				err = *x
 			}
-			// The caller may be Commit, under a member's mutex.
+			// Call done later, because the brick may run this function from within Commit, under a member's
+			// mutex.
 			s.c.Clock.AfterFunc(0, func() { done(s.flushed(err)) })
 		})
 	}
 }
 
-// flushed returns the outcome of a flush. Once a lazy write has been lost, every flush reports it.
+// flushed returns the outcome of a flush. Once a lazy write (Op.Lazy) has failed to become durable, every
+// flush reports it.
 func (s *Server) flushed(err error) error {
 	if lost := s.lazy.lost.Load(); lost != nil {
 		return *lost

@@ -9,8 +9,9 @@ import (
 	"petal/placement"
 )
 
-// The messages of package link are encoded as follows. A message's list becomes Progress elements. A value that has
-// no field in wire.Message is stored in a field that its kind does not use.
+// The table below shows how each link.Msg (left) is encoded as a wire.Message (right). Msg.List is encoded as
+// wire.Progress elements. A value that has no field of its own in wire.Message is stored in a field that this
+// kind of message does not otherwise use.
 //
 //	Replicate            Replicate, with the record's data; for a move, VVer holds the child epoch
 //	Recover              Replicate with FlagRecovery; Committed holds Prev
@@ -19,9 +20,10 @@ import (
 //	Ack, Summary, Opened, Rejoin: the wire kind of the same name; Index holds Session
 //	Committed, Ask       LinkControl with codeCommitted or codeAsk
 //
-// First and Last are bits of Code. This package also sends LinkControl messages that the state machine does not
-// see: before a SyncPoint, the bucket's recent operations (R12), history and marks for other members (R9);
-// and before a blank member rejoins, the blocks that it must copy.
+// First and Last are bits of Code. This package also sends LinkControl messages that the state machine does
+// not see. Before a SyncPoint, it sends the bucket's recent operations (R12), the bucket's history, and the
+// marks for other members (R9). Before a blank member rejoins, it sends the lists of blocks that the member
+// must copy.
 const (
 	codeFirst     = 1 << 0
 	codeLast      = 1 << 1
@@ -34,7 +36,9 @@ const (
 
 	codeEarlyMarks = codeMarks | codeKeep // to a blank member, before its sync points
 
-	codeWhole = 1 << 2 // in the first part of a SyncPoint: all the receiver's blocks of the bucket are missing, except those sent with codeKeep
+	// codeWhole is set in the first part of a SyncPoint. The receiver must treat all its blocks of the bucket
+	// as missing, except those that were sent with codeKeep.
+	codeWhole = 1 << 2
 )
 
 var wireKinds = [...]wire.Kind{

@@ -10,9 +10,12 @@ import (
 // (docs/internals/protocol.md, Merging). It sets op.Bad to all blocks if the record is ready, and leaves it empty
 // if the blocks must be copied instead.
 //
-// A move carries no data, but like any record it makes the copy of an absent member obsolete. It is therefore allowed
-// only while every member is in sync and complete. Otherwise it could hide the only good copy of a block. Chunks with
-// seals are left to MoveSeals, because a tally can watch the records of that operation.
+// A move carries no data, but like any record it makes the copy of an absent member obsolete. It is therefore
+// allowed only while every member is in sync and complete. Otherwise it could hide the only good copy of a
+// block.
+//
+// A chunk with seals is not moved either; the merge uses MoveSeals for it. The records of MoveSeals list
+// their seals, so a tally that is running at the same time sees them (see WatchSeals).
 func prepareMove(t *task) wire.Status {
 	l, r := t.l, t.rec
 	l.lock()
@@ -41,8 +44,9 @@ func prepareMove(t *task) wire.Status {
 // isMove reports whether the task has the record of a move. t may be nil.
 func (t *task) isMove() bool { return t != nil && t.rec.Kind == brick.Move }
 
-// childGone reports whether the epoch that a move empties has been dropped. A member that lacks such a move has lost the
-// record, and may have freed the child's blocks since.
+// childGone reports whether the child epoch, which a move empties, has been dropped from the cluster state.
+// The move must then not be repeated on a member that lacks it. That member has lost the record, and may
+// since have freed the child's blocks.
 func (v *view) childGone(move *brick.Record) bool {
 	if v.state == nil {
 		return false
@@ -51,9 +55,12 @@ func (v *view) childGone(move *brick.Record) bool {
 	return f != nil && move.Child < f.NextEpoch && !f.Keeps(move.Child)
 }
 
-// hideIfMerged handles a move that this member receives in an opening after the child epoch is gone. It records the
-// parent's blocks as missing, because the move would leave the parent's older data in place. This happens only if the
-// sender's cluster state is older, because sendRange otherwise sends a list of blocks. The mutex is held.
+// hideIfMerged handles a move that this member receives while the link opens. If the child epoch has already
+// been dropped, the move finds no blocks to transfer, and would leave outdated data in the parent.
+// hideIfMerged therefore records the parent's blocks as missing.
+//
+// This happens only if the sender has an older cluster state than this node. Otherwise sendRange sends a list
+// of blocks instead of the move. The mutex is held.
 func hideIfMerged(l *linkMember, r *brick.Record) {
 	if l.s.view.Load().childGone(r) {
 		l.addMissing(r.Bucket, changedBy(r)[:1])

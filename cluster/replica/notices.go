@@ -10,8 +10,8 @@ import (
 // noticeDelay is the time within which the head announces commits to the other members (R4).
 const noticeDelay = time.Millisecond
 
-// notices lists the members that have commits to announce. A node has about a hundred links with little to
-// announce each, so they share a timer and their messages are sent together.
+// notices lists the members that have commits to announce. A node has about a hundred links, and each has
+// little to announce. They therefore share one timer, so that their messages are sent together.
 type notices struct {
 	mu      sync.Mutex
 	members []*linkMember // if not empty, the timer is running

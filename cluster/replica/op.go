@@ -19,10 +19,14 @@ const (
 	CompareAndWrite               // writes the second half of Buf if the bytes equal the first half
 
 	// The remaining kinds are for background work. They affect every block that the byte range touches.
-	Erase     // erases the blocks in the child epoch of a merge; the parent must have them
-	MoveSeals // copies the blocks' seals from the child epoch of a merge to the parent; Bad returns those that the parent already had
-	Lose      // marks the blocks as lost in a merge or a copy; reads return a medium error until they are rewritten
-	Move      // moves the chunk from the child epoch of a merge to the parent; Bad is empty if the head has declined
+	Erase // erases the blocks in the child epoch of a merge; the parent must already hold them
+	// MoveSeals copies the blocks' seals from the child epoch of a merge to the parent. Result.Bad lists the
+	// blocks whose seals the parent already had.
+	MoveSeals
+	Lose // marks the blocks as lost in a merge or a copy; reads return a medium error until they are rewritten
+	// Move moves the chunk from the child epoch of a merge to the parent. Result.Bad lists all blocks if the
+	// chunk was moved, and is empty if the head has declined.
+	Move
 )
 
 var opKindNames = [...]string{
@@ -38,7 +42,7 @@ func (k OpKind) String() string {
 }
 
 // Op is an operation on a byte range of one chunk: an initiator's command, or the part of a command that lies
-// in the chunk. The caller sets the fields before Result, calls Server.Do, and must not touch the op until
+// in the chunk. The caller sets all fields except Result and calls Server.Do. It must not touch the op until
 // Done is called, which happens exactly once. The op may then be reused.
 type Op struct {
 	Kind OpKind
@@ -51,7 +55,7 @@ type Op struct {
 	// Lazy allows a write to be acknowledged before it is durable (docs/internals/target.md).
 	Lazy bool
 
-	// Key identifies the chunk, and the disk by its first epoch.
+	// Key identifies the chunk. Key.Family and Key.Node (the disk's first epoch) identify the disk.
 	Key placement.Key
 	// From and To are byte offsets in the chunk. They are multiples of 512, and From < To.
 	From, To uint32
@@ -65,8 +69,8 @@ type Op struct {
 
 	// For a Write, Buf holds the whole blocks that [From, To) touches, in order; bytes outside the range are
 	// ignored and may be overwritten. For a CompareAndWrite, Buf holds To-From bytes to compare, followed by
-	// as many to write. Do takes its own references. The memory must not be modified before Done, nor
-	// afterwards if the op succeeded.
+	// as many to write. Do takes its own references. The caller must not modify the memory before Done is
+	// called. If the op succeeds, the caller must never modify it again.
 	Buf *slab.Buf
 	// Sum holds, for each block of a Write, the CRC32C of the part that lies within [From, To). The checksums
 	// of whole blocks are stored unchanged.

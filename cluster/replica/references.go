@@ -19,7 +19,7 @@ type ReadSource func(s *meta.State, from meta.Source, off uint64, buf []byte, do
 
 // layer holds the references of one epoch of a disk's lineage.
 type layer struct {
-	epochs int // number of epochs that are read before these references
+	epochs int // number of epochs at the start of the lineage that a read searches before these references
 	meta.References
 }
 
@@ -34,8 +34,8 @@ func layersOf(f *meta.Family, lineage []placement.Epoch) (all []layer) {
 	return all
 }
 
-// referenceAt returns a chunk's youngest reference and the epochs read before it, or nil and the whole
-// lineage.
+// referenceAt returns a chunk's youngest reference, and the epochs that a read searches before it follows
+// that reference. If the chunk has no reference, referenceAt returns nil and the whole lineage.
 func (d *diskView) referenceAt(c placement.Chunk) (*meta.Reference, []placement.Epoch) {
 	for _, l := range d.layers {
 		if rest := l.From(c); len(rest) > 0 && rest[0].At <= c {
@@ -57,14 +57,15 @@ func (d *diskView) nextReferenced(n int, c placement.Chunk) placement.Chunk {
 	return next
 }
 
-// reads reports whether a disk still reads an epoch. If not, the epoch may have been erased, so the absence
-// of a block there proves nothing.
+// reads reports whether an epoch is still in a disk's lineage. If it is not, a merge may have erased the
+// epoch's blocks, so a block that is absent there may nevertheless have been written.
 func (s *Server) reads(disk placement.Key, epoch placement.Epoch) bool {
 	d := s.view.Load().disk(disk)
 	return d != nil && slices.Contains(d.lineage, epoch)
 }
 
-// floor returns the epoch whose reference or gap ends the read, or 0 if the read covers the whole lineage.
+// floor returns the oldest epoch that the read searches if a reference or a gap hides the older ones. It
+// returns 0 if the read searches the whole lineage.
 func (x *blockReader) floor() placement.Epoch {
 	if x.reference == nil && !x.inGap {
 		return 0
@@ -91,8 +92,10 @@ func (x *blockReader) readSource() {
 	x.readAbsent(absent, 0)
 }
 
-// readAbsent reads the blocks in the mask absent from the source, with one request that includes the blocks
-// between them, and then those in the mask later. If the source has lost a block in between, the request is split around it.
+// readAbsent reads the blocks in the mask "absent" from the source snapshot, and afterwards the blocks in the
+// mask "later". It uses one request for the whole range from the first absent block to the last, which may
+// include blocks that are not needed. If the source has lost one of those, sourceFailed splits the request so
+// that it skips the lost block.
 func (x *blockReader) readAbsent(absent, later placement.Mask) {
 	t, first := x.t, firstBlock(absent)
 	buf, off := t.s.c.Pool.Get((lastBlock(absent)-first+1)*bs), x.reference.OffsetOf(t.op.Key.Chunk)
@@ -115,7 +118,8 @@ func (x *blockReader) readAbsent(absent, later placement.Mask) {
 	})
 }
 
-// sourceFailed fails or splits a request of readAbsent.
+// sourceFailed handles an error of readAbsent. It fails the read, unless only unneeded blocks are lost, in
+// which case it splits the request.
 func (x *blockReader) sourceFailed(err error, absent, later placement.Mask) {
 	lost, cause := lostBlocks(err, x.reference.OffsetOf(x.t.op.Key.Chunk))
 	before := absent & (lost&-lost - 1)

@@ -104,7 +104,8 @@ func (r *request) answer() {
 	room.Return()
 }
 
-// data adds the bytes that were read to m. Blocks in the pool's zero buffer are only flagged in m.Zeros.
+// data adds the bytes that were read to m. Blocks that point to the pool's shared buffer of zeros are not
+// sent, but listed in m.Zeros.
 func (r *request) data(m *wire.Message) {
 	block := uint32(r.first())
 	for _, ref := range r.Bufs {

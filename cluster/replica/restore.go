@@ -51,8 +51,8 @@ func sortedKeys(m map[placement.Bucket]placement.Stamp) []placement.Bucket {
 	return keys
 }
 
-// restoreBucket loads one bucket into the state machine. Records after a gap were never acknowledged, and are
-// abandoned.
+// restoreBucket loads one bucket into the state machine. If a record is absent from the sequence of stamps,
+// the records after it were never acknowledged, and are abandoned.
 func (l *linkMember) restoreBucket(b placement.Bucket, committed placement.Stamp, prepared []*brick.Record) {
 	slices.SortFunc(prepared, func(a, b *brick.Record) int {
 		return cmp.Or(cmp.Compare(a.Ver, b.Ver), cmp.Compare(a.Seq, b.Seq))

@@ -8,15 +8,17 @@ import (
 	"petal/placement"
 )
 
-// resyncBound is the last version of a link under which other members were in sync or rejoining. Records up
-// to that version may fail to list a member that is now out of sync as excluded, but all later records list it (R8).
-// After a restart, the head does not know which records the other member has. If that member turns out to
-// have every record up to the bound, the head can still rely on its marks, and the member copies only the
-// blocks that it missed instead of whole buckets.
+// resyncBound lets a head that has restarted send a rejoining member only the blocks that it missed, instead
+// of whole buckets.
+//
+// The bound is the last version of the link under which other members were in sync or rejoining. Every record
+// of a later version lists the members out of sync as excluded, so their marks cover it (R8). Records up to
+// the bound may not list them. After a restart, the head does not know which of these older records the other
+// member has. If the member reports that it has all of them, the marks are a complete list of what it lacks.
 //
 // The bound is stored in the superblock before the version opens or its first sync point is sent, so it
-// survives changes of membership. It is invalid if records were lost from the journal, because those may have
-// included marks.
+// survives changes of membership. It is invalid if records were lost from the journal, because the lost
+// records may have included marks.
 type resyncBound struct {
 	bound   uint64 // the bound before the other member's current attempt to rejoin; 0 if unknown
 	durable uint64 // the bound including this attempt, as stored in the superblock
@@ -31,8 +33,9 @@ func (x *resyncBound) init(l *linkMember) {
 	}
 }
 
-// endAttempt finishes the other member's attempt to rejoin. The bound rises, because that member may lose the
-// records that it received during the attempt.
+// endAttempt finishes the other member's attempt to rejoin, and raises the bound to include that attempt. The
+// records that were written during the attempt do not list the member as excluded, but the member may have
+// lost them.
 func (x *resyncBound) endAttempt() { x.bound, x.session = x.durable, 0 }
 
 // lastUnmarked returns the last record of a bucket that may fail to list the rejoining member as excluded. It
@@ -48,7 +51,8 @@ func (l *linkMember) lastUnmarked(e *link.Effect) (till placement.Stamp, ok bool
 	}
 	h := l.store.History(l.id, e.Bucket)
 	till, ok = h.Common(placement.Stamp{Ver: x.bound, Seq: math.MaxUint64})
-	// A bucket without records needed no sync point, so the bound was not updated for it.
+	// If the bucket had no records up to the bound, the bound is not reliable for it. An empty bucket needs
+	// no sync point, so a member may have started to rejoin without raising the bound.
 	return till, ok && till != placement.Stamp{}
 }
 

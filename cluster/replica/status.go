@@ -62,8 +62,8 @@ func (s *Server) Throttle(n int) time.Duration { return s.fill.take(s.now(), n) 
 func (s *Server) SetFillRate(bytesPerSecond int64) { s.fill.set(bytesPerSecond) }
 
 // Close stops the Server. Operations in flight are answered with NotReady, although some may still take
-// effect, and no new operations start. Close the transport before calling Close, and the bricks afterwards;
-// they may still make records durable.
+// effect, and no new operations start. Close the transport before calling Close. Close the bricks afterwards,
+// because they may still be making records durable.
 func (s *Server) Close() {
 	if s.closed.Swap(true) {
 		return

@@ -67,9 +67,10 @@ type waiter struct {
 	again func()
 }
 
-// room reports whether a copy that was requested at time since may start, which requires a free slot and no
-// older waiter. If not, again is called when a slot may be free, unless the queue is full. A caller that is
-// refused must call next, because an older waiter may be able to start.
+// room reports whether a copy that was requested at the time "since" may start. That requires a free slot and
+// no older waiter. Otherwise room queues the function "again", which is called when a slot may be free. If
+// the queue is full, the function is dropped. A caller that is refused must call next, because an older
+// waiter may be able to start.
 func (x *copyQueue) room(most int, since time.Duration, again func()) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()

@@ -29,17 +29,18 @@ type view struct {
 // part holds a subset of the families. Successive views share unchanged parts.
 type part map[placement.Family]*familyView
 
-// familyView is a family of epochs. A new one is made whenever the family, or a disk or snapshot in it, changes.
+// familyView describes a family. A new familyView is created whenever the family changes, or a disk or
+// snapshot in it.
 type familyView struct {
 	gmap uint32
 	next placement.Epoch
 	// seen is the highest epoch of any received record. If seen >= next, this node's cluster state is out of
 	// date.
 	seen *atomic.Uint32
-	// disks caches a *diskView for each first epoch that operations have named. A family can have thousands
-	// of disks and many more snapshots, so their views are built on demand. Successive familyViews share the
-	// cache for as long as no lineage changes. An entry that points to another familyView is outdated, except
-	// for its lineage.
+	// disks caches a *diskView for each disk that operations have named, indexed by the disk's first epoch. A
+	// family can have thousands of disks and many more snapshots, so their views are built on demand.
+	// Successive familyViews share the cache for as long as no lineage changes. If an entry's field "family"
+	// points to another familyView, the entry is outdated, and only its lineage may be reused.
 	disks *sync.Map
 }
 
@@ -48,17 +49,19 @@ func (f *familyView) in(gmap uint32) bool { return f != nil && f.gmap == gmap }
 
 // behind reports whether this node has a record of an epoch that its cluster state does not contain yet. The
 // node must serve no reads of the family until it has caught up, because the record may have been
-// acknowledged.
+// acknowledged, and a read would not search its epoch.
 func (f *familyView) behind() bool { return f.seen.Load() >= uint32(f.next) }
 
-// followedBy returns the view of the family now. f and then describe its previous version, or are both nil.
+// followedBy returns the view for "now", the new version of a family. The argument "then" is the previous
+// version, and f is its view. Both are nil for a new family.
 func (f *familyView) followedBy(then, now *meta.Family) *familyView {
 	if f == nil {
 		return &familyView{gmap: now.GMap, next: now.NextEpoch, seen: new(atomic.Uint32), disks: new(sync.Map)}
 	}
 	next := &familyView{gmap: now.GMap, next: now.NextEpoch, seen: f.seen, disks: f.disks}
 	now.EpochsSince(then, func(was, is *meta.Epoch) {
-		// A removed epoch changes no lineage, but may leave an entry behind that nothing would replace.
+		// Start a new cache if an epoch has a new parent, which changes lineages. Also do so if an epoch was
+		// removed, because its entry would otherwise stay in the cache forever.
 		if was != nil && (is == nil || is.Parent != was.Parent) && next.disks == f.disks {
 			next.disks = new(sync.Map)
 		}
@@ -150,7 +153,8 @@ func (v *view) onBrick(id placement.LinkID, brick uint32) *linkView {
 	return nil
 }
 
-// hasSoleCopy reports whether the brick holds an in-sync copy of any link that has no other complete copy.
+// hasSoleCopy reports whether the brick has a member in sync of some link in which no other member has a
+// complete copy.
 func (v *view) hasSoleCopy(brick uint32) bool {
 	return slices.ContainsFunc(v.links, func(l linkView) bool {
 		return l.brick == brick && l.config.InSync.Has(l.self) && l.config.InSync&^l.filling.With(l.self) == 0

@@ -28,7 +28,7 @@ func (b *Blocks) set(i int, buf *slab.Buf, at int, sum uint32) {
 	}
 }
 
-// Add adds the blocks in m. data and sums hold them consecutively.
+// Add adds the blocks in m. data and sums hold the contents and checksums of only these blocks, in order.
 func (b *Blocks) Add(m placement.Mask, data cache.Refs, sums []uint32) {
 	off := 0
 	for i := range m.All() {
@@ -46,7 +46,7 @@ func (b *Blocks) AddZeros(m placement.Mask, pool *slab.Pool) {
 	}
 }
 
-// Take adds the blocks in m that are present in from. It leaves from unchanged.
+// Take adds those blocks in m that the set "from" has. It does not modify "from".
 func (b *Blocks) Take(from *Blocks, m placement.Mask) {
 	for i := range (m & from.Have).All() {
 		b.set(i, from.buf[i], int(from.at[i]), from.Sum[i])
@@ -74,7 +74,7 @@ func (b *Blocks) bytes(i int) []byte {
 	return b.buf[i].Bytes()[int(b.at[i])*placement.BlockSize:][:placement.BlockSize]
 }
 
-// sums returns the checksums packed consecutively.
+// sums returns the checksums of the blocks in b.Have, in order and without gaps.
 func (b *Blocks) sums() (sums [placement.BlocksPerChunk]uint32) {
 	n := 0
 	for i := range b.Have.All() {

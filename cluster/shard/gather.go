@@ -18,8 +18,8 @@ type Stripe struct {
 	Want  placement.ShardSet
 	Shard [placement.MaxShards]Blocks
 
-	// Sure is set by Gather if every holder that it asked has answered, so a block that is still absent is
-	// lost.
+	// Sure is set by Gather if every holder that it asked has answered. A block that is still absent is then
+	// known to be lost.
 	Sure bool
 
 	asked, waiting, answered Holders
@@ -50,7 +50,7 @@ func (l Link) known(x *Stripe, row int) placement.ShardSet {
 	return known
 }
 
-// Compute reconstructs the wanted shards in each row that has k other shards.
+// Compute reconstructs the wanted shards in each row in which k other shards are known.
 func (l Link) Compute(x *Stripe) {
 	rows, pool := x.Lacking(), l.s.c.Pool
 	if rows == 0 {
@@ -143,7 +143,8 @@ func (g *gather) step() {
 	}
 }
 
-// short returns how many more shards a stripe will need after the holders in coming have answered.
+// short returns how many more shards a stripe will need, assuming that the holders in "coming" deliver
+// theirs.
 func (g *gather) short(x *Stripe, coming Holders) (n int) {
 	for row := range x.Lacking().All() {
 		if known := g.known(x, row) | coming.At() | coming.To(); x.Want&^known != 0 {
@@ -153,8 +154,12 @@ func (g *gather) short(x *Stripe, coming Holders) (n int) {
 	return n
 }
 
-// choose returns the holders to ask next. In order of preference these are the holders of the wanted shards,
-// this node, the other holders, the destinations of moving places, and holders that appear to be down.
+// choose returns the holders to ask next. It prefers them in this order:
+//  1. the holders of the wanted shards
+//  2. holders on this node
+//  3. the other current holders
+//  4. the destinations of moving places
+//  5. holders that appear to be down
 func (g *gather) choose(x *Stripe) (ask Holders) {
 	present := x.Seal.Shards(g.K, g.M)
 	turns := [...]Holders{HoldersOf(x.Want&present, 0), HoldersOf(present, 0), HoldersOf(present, 0), HoldersOf(0, present), HoldersOf(present, present)}
@@ -229,8 +234,9 @@ func (c *gatherCall) take(st wire.Status, _ []byte) {
 }
 
 // Read reads the sealed blocks of a chunk for a host. got holds the blocks that match the checksums in seals.
-// got is valid, and seals must stay valid, until done returns. If sure is true, no holder has the remaining
-// blocks. Corrupt blocks are rewritten in their shard.
+// got is valid, and seals must stay valid, until done returns. If "sure" is true, every holder that was asked
+// has answered, so the other blocks cannot be read or reconstructed. If Read reconstructs a corrupt block, it
+// also rewrites that block in its shard.
 func (s *Service) Read(link placement.LinkID, key placement.Key, seals *placement.Seals, done func(got *Blocks, sure bool)) {
 	r, _ := reads.Get().(*read)
 	if r == nil {
@@ -272,7 +278,8 @@ func (r *read) next() {
 	seal := r.seals.Seal[bits.TrailingZeros16(uint16(r.left))]
 	r.stripe = Stripe{Seal: seal, Rows: r.seals.Under(seal), Want: 1 << r.place()}
 	r.left &^= r.stripe.Rows
-	// Reuse a gather only if its single call finished in time; any other may still receive answers.
+	// Reuse the previous gather only if it made a single call, which finished in time. Otherwise it may still
+	// receive late answers.
 	if r.g == nil || r.g.calls != 1 || r.g.first.late == nil {
 		r.g = &gather{stripes: []*Stripe{&r.stripe}, code: codeRead, done: r.take}
 	}

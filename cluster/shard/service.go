@@ -35,7 +35,8 @@ type Config struct {
 	Repair func(link placement.LinkID, brick uint32, key placement.Key, bad placement.Mask, done func())
 }
 
-// Service both makes and answers the calls shown in the package comment.
+// Service makes calls to the bricks of any node, and answers the calls to this node's bricks. See the package
+// comment.
 type Service struct {
 	c        Config
 	holder   holder

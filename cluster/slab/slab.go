@@ -3,8 +3,9 @@
 // buffer. O_DIRECT needs the alignment, and the reference count lets the journal, the cache and a response
 // share the buffer without a copy.
 //
-// A pool grows by arenas. They are mapped on demand and not touched before they are needed, so an
-// idle pool costs only address space:
+// A pool grows in units called arenas. Each arena holds buffers of one size, or class. Arenas are mapped on
+// demand and not touched before they are needed, so an idle pool costs only address space. A free buffer is
+// "warm" if its pages are resident, and "cold" if they are not:
 //
 //	arena   | buf | buf | buf | ...                one class each: 4, 16 or 64 KiB
 //	         mmap'd memory; headers (Buf) are one Go allocation per arena
@@ -98,7 +99,7 @@ type Buf struct {
 	refs  atomic.Int32
 	n     int32 // length asked for
 	class uint8
-	fixed bool // the shared zero buffer: not counted, never freed
+	fixed bool // the shared zero buffer, which has no reference count and is never freed
 	mem   unsafe.Pointer
 	pool  *Pool
 	next  *Buf // free list
@@ -185,8 +186,8 @@ func (c *class) push(b *Buf) {
 }
 
 // warm makes a cold buffer of class c usable. It first returns free memory of other classes to the system, if
-// there is more than spareBytes or the limit requires it. A workload that changes from large blocks to small
-// ones therefore needs no more memory than the larger of its two phases.
+// more than spareBytes are free or the pool would exceed its limit. A workload that changes from large blocks
+// to small ones therefore needs no more memory than the larger of its two phases.
 func (p *Pool) warm(c int) *Buf {
 	size := int64(classSize[c])
 	if p.free() > spareBytes {
@@ -222,8 +223,8 @@ func (p *Pool) grow(c int) {
 	}
 }
 
-// cool returns at least want bytes of warm free memory to the system if it can, largest buffers first. It
-// returns the number of bytes released.
+// cool returns warm free memory to the system, largest buffers first, until it has released "want" bytes or
+// none is left. It returns the number of bytes released.
 func (p *Pool) cool(want int64) (got int64) {
 	for c := classes - 1; c >= 0; c-- {
 		for got < want {
@@ -282,9 +283,9 @@ func (p *Pool) Discard() error {
 type Stats struct {
 	Limit       int64
 	InUse       int64  // lent
-	Free        int64  // touched, and kept for the next Get
+	Free        int64  // resident, and kept for the next Get
 	Mapped      int64  // address space
-	Beyond      int64  // lent beyond the limit at present
+	Beyond      int64  // currently lent beyond the limit
 	Emergencies uint64 // number of Gets that went beyond the limit
 }
 

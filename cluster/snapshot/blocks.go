@@ -41,7 +41,7 @@ func (r *blockRun) chunk() replica.MappedChunk {
 
 func (r *blockRun) advance(n int) { r.off, r.len = r.off+uint64(n), r.len-n }
 
-// page is a part of a list of chunks. The next part begins at the chunk next.
+// page is a part of a list of chunks. The following page begins at the chunk "next".
 type page struct {
 	found []replica.MappedChunk
 	next  placement.Chunk
@@ -66,16 +66,19 @@ const unreadable = "a block cannot be read, and a node or drive that is down may
 type blockCopier struct {
 	m        *Manager
 	from, to *volume.Volume
-	gmap     uint32 // the placement that from reads
+	gmap     uint32 // the gmap of the source volume
 
-	// onLoss, if not nil, is called after blocks were marked as lost. They count as copied only when it has succeeded.
+	// onLoss, if not nil, is called after blocks were marked as lost. The blocks are treated as copied only
+	// if onLoss succeeds.
 	onLoss func(*job.Task) error
 }
 
-// copy copies a run, and removes blocks from r as they become durable. Blocks without a good copy are marked as lost in
-// the destination, so that the work can continue. However, copy returns the volume.MediumError instead if an
-// unavailable node may have the block, if a drive's read errors have lasted less than Times.Replace, or if a node is
-// too old to mark blocks.
+// copy copies a run, and removes blocks from r as they become durable. Blocks without a good copy are marked
+// as lost in the destination, so that the work can continue. In these cases, copy returns the
+// volume.MediumError instead:
+//   - An unavailable node may have the block.
+//   - A drive returns read errors for the block, and has done so for less than Times.Replace.
+//   - Some node runs a version of petal that cannot mark blocks as lost.
 func (c *blockCopier) copy(t *job.Task, r *blockRun) error {
 	for r.len > 0 {
 		err := c.copyPrefix(t, r)
@@ -99,9 +102,10 @@ func (c *blockCopier) copy(t *job.Task, r *blockRun) error {
 	return nil
 }
 
-// confirmLoss handles a run whose first block was unreadable; before is the cluster state at that time. A
-// drive may fail for a moment, so confirmLoss reads the run again after Times.Lease, and marks the first
-// blocks as lost if they are still unreadable. It may return nil without having advanced r.
+// confirmLoss handles a run whose first block was unreadable; the argument "before" is the cluster state at
+// the time of that read. A drive may fail for a moment, so confirmLoss reads the run again after Times.Lease,
+// and marks the first blocks as lost if they are still unreadable. It may return nil without having advanced
+// r.
 func (c *blockCopier) confirmLoss(t *job.Task, before *meta.State, r *blockRun) error {
 	if err := t.Sleep(c.m.c.Times.Current().Lease); err != nil {
 		return err
@@ -111,7 +115,8 @@ func (c *blockCopier) confirmLoss(t *job.Task, before *meta.State, r *blockRun) 
 	if !ok || bad.Offline {
 		return err
 	}
-	if bad.Off > r.off || c.m.c.State().Versions(c.gmap) != before.Versions(c.gmap) { // a member may have left meanwhile
+	// if a link has changed, a member with a good copy may have just left
+	if bad.Off > r.off || c.m.c.State().Versions(c.gmap) != before.Versions(c.gmap) {
 		return nil
 	}
 	c.m.c.Log.Error("blocks without a good copy stay unreadable after a merge or a copy", "offset", r.off, "bytes", min(int(bad.N), r.len))
@@ -133,8 +138,8 @@ func (c *blockCopier) lose(t *job.Task, r *blockRun, bad *volume.MediumError) er
 	return nil
 }
 
-// copyPrefix reads a run, and copies its first blocks: either blocks of zeros, which it unmaps, or blocks of data. It
-// removes them from the run when they are durable.
+// copyPrefix reads a run and copies its first blocks, up to the first change between zeros and data. It
+// unmaps blocks of zeros instead of writing them. It removes the blocks from the run when they are durable.
 func (c *blockCopier) copyPrefix(t *job.Task, r *blockRun) error {
 	n, err := job.Call(t, func(done func(int, error)) {
 		off := r.off
@@ -170,8 +175,8 @@ func (c *blockCopier) copyPrefix(t *job.Task, r *blockRun) error {
 
 var zeroBlock [placement.BlockSize]byte
 
-// uniformPrefix returns the length in bytes of the leading blocks of vec that are either all zero blocks or
-// all data blocks.
+// uniformPrefix returns the length in bytes of the longest prefix of vec that consists either only of zero
+// blocks or only of other blocks, and which of the two it is.
 func uniformPrefix(vec [][]byte) (n int, zero bool) {
 	for _, part := range vec {
 		for len(part) > 0 {
@@ -190,7 +195,7 @@ func uniformPrefix(vec [][]byte) (n int, zero bool) {
 	return n, zero
 }
 
-// copyVec fills to with the first bytes of from.
+// copyVec fills the buffers in "to" with the first bytes of the buffers in "from".
 func copyVec(to, from [][]byte) {
 	var rest []byte
 	for _, b := range to {

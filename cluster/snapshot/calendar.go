@@ -22,7 +22,7 @@ func LoadZone(name string) (*time.Location, error) {
 	return zone, nil
 }
 
-// period returns the last scheduled time of a snapshot that is not after now, and the following one.
+// period returns the two consecutive snapshot times of a schedule for which start <= now < end.
 //
 // An interval of whole days follows the calendar, so each interval has exactly one snapshot even when daylight saving
 // time begins or ends. A shorter interval follows the present offset from UTC, so that snapshots continue during an
@@ -49,8 +49,8 @@ func wallTime(t time.Time, zone *time.Location) time.Time {
 	return t.UTC().Add(time.Duration(offset) * time.Second)
 }
 
-// firstTime returns the first time at which the clocks of a zone show wall. If they skip that time, it returns the time
-// at which they would have shown it.
+// firstTime returns the first moment at which the clocks of a zone show the time "wall". If the clocks skip
+// that time, it returns the moment at which they would have shown it without the skip.
 func firstTime(wall time.Time, zone *time.Location) time.Time {
 	withOffsetAt := func(t time.Time) time.Time { return wall.Add(t.Sub(wallTime(t, zone))).In(zone) }
 	before, after := withOffsetAt(wall.Add(-day)), withOffsetAt(wall.Add(day))

@@ -12,8 +12,8 @@ import (
 	"petal/placement"
 )
 
-// convert performs a pass of a conversion (see meta.Conversion). It copies the snapshots that are older than
-// the snapshot of the pass, and then that snapshot.
+// convert performs a pass of a conversion (see meta.Conversion). Each pass has its own snapshot of the disk.
+// convert first copies the snapshots that are older than that one, and then the pass's own snapshot.
 func (c *copier) convert(t *job.Task, pass uint32) error {
 	for advanced := false; ; advanced = true {
 		d, _, err := c.disks()
@@ -41,8 +41,8 @@ func (c *copier) convert(t *job.Task, pass uint32) error {
 	}
 }
 
-// clearBeyondNext erases the end of the copy if the next snapshot is smaller than its base. Otherwise that data
-// would reappear in a later, larger snapshot.
+// clearBeyondNext erases the end of the copy if the next snapshot is smaller than the base, whose contents
+// the copy currently has. Otherwise the data beyond the end would reappear in a later, larger snapshot.
 func (c *copier) clearBeyondNext(t *job.Task, pass uint32) error {
 	return c.retry(t, func() error {
 		_, base, next, err := c.reading(pass)
@@ -53,18 +53,18 @@ func (c *copier) clearBeyondNext(t *job.Task, pass uint32) error {
 	})
 }
 
-// differences lists the blocks in which the snapshot next, whose volume is v, may differ from base. If base is
-// nil, it lists the blocks that hold data.
+// differences lists the blocks in which the snapshot "next" may differ from the snapshot "base". v is the
+// volume of "next". If "base" is nil, differences lists the blocks that hold data.
 //
-// Usually next descends from base. If it does not, the list includes the changes of both since their branches
-// diverged, or all data of both if they are unrelated.
+// Usually "next" descends from "base". If it does not, the list includes the changes of both since their
+// branches diverged, or all data of both if they are unrelated.
 func (c *copier) differences(t *job.Task, s *meta.State, base, next *meta.Snapshot, v *volume.Volume, from placement.Chunk) (page, error) {
 	if base == nil {
 		return changed(t, v, 0, from)
 	}
 	common := next.CommonEpoch(s, base)
 	switch {
-	case (base.Gaps == nil) != (next.Gaps == nil): // only one of them can read the common data
+	case (base.Gaps == nil) != (next.Gaps == nil): // a gap hides the common data from one of the two snapshots
 		common = 0
 	case common == base.Epoch:
 		return changed(t, v, common, from)

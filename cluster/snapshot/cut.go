@@ -23,15 +23,15 @@ type CutDisk struct {
 
 	Replica metapb.ReplicaRule // with the zero value, a disk that is rolled back must not be a replica
 
-	// OfCut and Created identify the original cut of a snapshot that was received from elsewhere. They are zero for a
-	// new snapshot.
+	// OfCut and Created identify the cut that originally created the snapshot, if the snapshot was received
+	// from another disk or cluster. They are zero for a new snapshot.
 	OfCut   meta.ID
 	Created time.Time
 }
 
-// Take takes snapshots of disks, all at the same moment, or rolls disks back. Writes wait for it, and reads continue.
-// If a write to one of the disks was acknowledged before another write was sent, the snapshots contain the second write
-// only if they contain the first.
+// Take takes snapshots of disks, all at the same moment, or rolls disks back. Meanwhile, writes to the disks
+// wait and reads continue. The snapshots are consistent with each other: if they contain a write, they also
+// contain every write to these disks that was acknowledged before that write was sent.
 //
 // The result is durable on return. If the nodes take too long, the error is job.Temporary and nothing has changed.
 func (m *Manager) Take(ctx context.Context, disks []CutDisk, labels []string) (*meta.State, error) {
@@ -60,7 +60,7 @@ func (m *Manager) Delete(ctx context.Context, disk, name string) error {
 // With cmd.HoldOn, reads are held too, and the hold continues after the cut.
 type cut struct {
 	m      *Manager
-	caller string // for the events; see meta.WithCaller
+	caller string // who requested the cut, for the event log; see meta.WithCaller
 	cmd    *metapb.Cut
 	done   func(*meta.State, error)
 
@@ -121,7 +121,7 @@ func (x CutDisk) encode(s *meta.State) (*metapb.CutDisk, error) {
 	return p, s.CheckCut(owner, "", x.BackTo)
 }
 
-// byGMap groups the disks by their placement. It leaves out disks that have been deleted.
+// byGMap groups the disks by their gmap. It leaves out disks that have been deleted.
 func (c *cut) byGMap(s *meta.State) (groups [][]meta.ID) {
 	at := map[uint32]int{}
 	for _, id := range c.disks {
@@ -138,8 +138,8 @@ func (c *cut) byGMap(s *meta.State) (groups [][]meta.ID) {
 	return groups
 }
 
-// probe checks that all members answer, so that writes are not held for a cut that will fail. One disk of each
-// placement is enough, because the same members answer for all.
+// probe checks that all members answer, so that writes are not held for a cut that will fail. It probes one
+// disk of each gmap, because the same members answer for all disks of a gmap.
 func (c *cut) probe(s *meta.State, done func(error)) {
 	groups := c.byGMap(s)
 	for i := range groups {
@@ -199,7 +199,7 @@ func (c *cut) commit() {
 	})
 }
 
-// abort releases the hold. If that proposal fails, the leader releases it.
+// abort releases the hold. If the proposal fails, the leader releases the hold when it times out.
 func (c *cut) abort(err error) {
 	c.m.c.Propose(meta.Command(&metapb.ReleaseHold{Cut: c.cmd.Cut}), func(*meta.State, error) { c.done(nil, err) })
 }

@@ -8,14 +8,14 @@ import (
 
 const (
 	driveErrorsMax = 4096
-	// driveErrorsKept is how long a block is remembered after its last failure, as a multiple of the argument wait of
-	// lasted.
+	// A block is forgotten if it has not failed for driveErrorsKept times the duration that the caller passes
+	// to driveErrors.lasted.
 	driveErrorsKept = 12
 )
 
-// driveErrors remembers when a drive first failed to read each block. Unlike a wrong checksum, such an error is often
-// temporary, as when a loose cable is the cause. The zero value is ready for use, and is safe for
-// concurrent use.
+// driveErrors remembers when a drive first failed to read each block. Unlike a wrong checksum, a read error
+// is often temporary; the cause may be a loose cable, for example. The zero value is ready for use, and is
+// safe for concurrent use.
 type driveErrors struct {
 	mu     sync.Mutex
 	blocks map[failingBlock]failures
@@ -28,7 +28,8 @@ type failingBlock struct {
 
 type failures struct{ first, last time.Duration }
 
-// lasted records a failed read, and reports whether the block has been failing for at least wait.
+// lasted records a failed read, and reports whether the block has been failing for at least the duration
+// "wait".
 func (x *driveErrors) lasted(b failingBlock, now, wait time.Duration) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()

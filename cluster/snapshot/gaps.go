@@ -9,9 +9,10 @@ import (
 	"petal/cluster/phrase"
 )
 
-// gapItems lists, for each placement, the disks whose current epoch is hidden by a gap (meta.Gap). Writes to the gap wait
-// until a cut has given the disk a new epoch. A second cut by another node only adds an epoch, which is merged later. A
-// replica needs no cut, because it takes no writes.
+// gapItems returns one item for each gmap with disks whose current epoch is hidden by a gap (meta.Gap).
+// Writes to the gap wait until a cut has given the disk a new epoch, and the item makes that cut. If another
+// node makes the cut too, the disk only gets an extra epoch, which is merged later. A replica needs no cut,
+// because it takes no writes.
 func (m *Manager) gapItems() (items []job.Item) {
 	s := m.c.State()
 	var gmaps []uint32

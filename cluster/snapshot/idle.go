@@ -12,10 +12,11 @@ import (
 // its disks, which is too slow to repeat every few seconds for thousands of disks.
 type idleSchedules struct {
 	state   *meta.State
-	changed map[meta.ID]bool // disks whose snapshots differ between state and the state before it
+	changed map[meta.ID]bool // disks whose snapshots have changed since the previous round
 
-	// These map a schedule to the start of the period in which it had no work. A schedule is replaced, never
-	// modified.
+	// These map each idle schedule to the start of the period in which it had no work, for the previous round
+	// and for the current one. A pointer can serve as the key because a schedule is never modified, only
+	// replaced.
 	before, now map[*meta.Schedule]time.Time
 }
 
@@ -37,7 +38,8 @@ func (c *idleSchedules) work(x *meta.Schedule, zone *time.Location, now time.Tim
 		_, due = dueAt(s, x, zone, now)
 		prunes = len(prunable(s, x, zone)) > 0
 	}
-	// A replication or a copy can release an expired snapshot without changing any snapshot.
+	// An expired snapshot is kept while a replication or a copy reads it. That can end without a change to
+	// any snapshot, so the schedules of such disks are never remembered as idle.
 	retains := func(id meta.ID) bool { return s.Replication(id) != nil || s.CopyOf(id) != nil }
 	if !due && !prunes && !slices.ContainsFunc(x.Disks, retains) {
 		c.now[x] = at

@@ -14,7 +14,7 @@ import (
 	"petal/placement"
 )
 
-// A copy by reference has two steps (see "References" in the description of the protocol):
+// A copy by reference has two steps (docs/internals/protocol.md, References):
 //
 //	SourceAsync   finds or takes a snapshot, the source, that has the current contents of the source range
 //	ReferAsync    makes the destination range read from that snapshot
@@ -24,9 +24,10 @@ import (
 // Range is N bytes of a disk at the offset Off.
 type Range struct{ Off, N uint64 }
 
-// SourceAsync calls done with the name of a snapshot that has, in the given ranges, the contents that the
-// disk had at some moment since the call. The name is empty if SourceAsync declines. The snapshot exists for
-// at least half of meta.SourceLife, unless an administrator deletes it.
+// SourceAsync finds or takes a snapshot of a disk, and calls done with its name. In the given ranges, the
+// snapshot has the contents that the disk had at some moment during the call. The name is empty if
+// SourceAsync declines. The snapshot exists for at least half of meta.SourceLife, unless an administrator
+// deletes it.
 func (m *Manager) SourceAsync(disk meta.ID, ranges []Range, done func(snapshot string)) {
 	m.findSource(disk, ranges, func(name string) {
 		if name != "" {
@@ -37,8 +38,9 @@ func (m *Manager) SourceAsync(disk meta.ID, ranges []Range, done func(snapshot s
 	})
 }
 
-// findSource calls done with the name of the disk's latest source, if that is recent or in use and the ranges
-// have not been written since.
+// findSource calls done with the name of the disk's latest source if that source can be reused, and otherwise
+// with the empty name. A source can be reused if it is recent or still referenced, and the ranges have not
+// been written since it was taken.
 func (m *Manager) findSource(disk meta.ID, ranges []Range, done func(snapshot string)) {
 	s := m.c.State()
 	x := latestSource(s, disk)
@@ -82,7 +84,7 @@ func latestSource(s *meta.State, disk meta.ID) *meta.Snapshot {
 }
 
 // cutForCopies takes a new source snapshot of a disk if that is allowed, and calls done in any case. A disk
-// gets at most one in five Times.Lease, because each snapshot delays its writes.
+// gets at most one source within five times Times.Lease, because each snapshot delays its writes.
 func (m *Manager) cutForCopies(disk meta.ID, done func()) {
 	s, now := m.c.State(), m.c.Wall()
 	d, sources := s.DiskByID(disk), s.Sources(disk)
@@ -100,7 +102,7 @@ func (m *Manager) cutForCopies(disk meta.ID, done func()) {
 	}
 	id := m.c.NewID() // the name must be unique, so that an old copy token cannot match a later snapshot
 	name := fmt.Sprintf("offload-%s-%x", now.UTC().Format(time.DateOnly), id[:6])
-	// each caller checks the state for the result
+	// The result is ignored here, because each waiting caller looks for the snapshot in the cluster state.
 	m.TakeAsync([]CutDisk{{Disk: d.Name, Snapshot: name}}, []string{meta.SourceLabel}, func(*meta.State, error) {
 		m.mu.Lock()
 		all := m.sourceCuts[disk]
@@ -112,12 +114,14 @@ func (m *Manager) cutForCopies(disk meta.ID, done func()) {
 	})
 }
 
-// ReferAsync makes whole chunks of a disk read from a source, beginning at the source's offset off. It counts
-// as a write that is admitted at the call, so it has no effect after a later revocation has completed.
+// ReferAsync makes whole chunks of a disk read from a source, beginning at the source's offset off. The
+// reference is treated like a write that was admitted at the time of the call. If a host's right is revoked
+// later, the reference cannot take effect after that revocation has completed.
 //
 // After done(true, nil) the reference is durable, and all nodes read through it. After done(false, nil) the
-// caller must copy the data, and meanwhile each block may be old or new. After an error the reference may
-// still take effect within Times.Lease by the nodes' clocks, in the blocks that have not been written since.
+// caller must copy the data, and meanwhile each block may be old or new. After an error, the reference may
+// still take effect within Times.Lease, as measured by the nodes' clocks. It then affects only the blocks
+// that have not been written since.
 func (m *Manager) ReferAsync(disk meta.ID, to Range, from meta.Source, off uint64, done func(ok bool, err error)) {
 	s := m.c.State()
 	d, source := s.DiskByID(disk), s.Snapshot(from.Disk, from.Snapshot)
@@ -138,7 +142,7 @@ type referral struct {
 	m         *Manager
 	v         *volume.Volume
 	disk      meta.ID
-	vver      uint64 // of the disk at the time of the call
+	vver      uint64 // the disk's vver at the time of the call
 	began     time.Duration
 	to        Range
 	reference meta.Reference
@@ -151,7 +155,7 @@ type referral struct {
 func (x *referral) decline() { x.done(false, nil) }
 
 // ifBlank proposes the reference if the disk's current epoch has no data in the range, because such data
-// would hide the reference. If there is data, it calls the function otherwise.
+// would hide the reference. If there is data, it calls the function "otherwise".
 func (x *referral) ifBlank(otherwise func()) {
 	s := x.m.c.State()
 	d := s.DiskByID(x.disk)
@@ -189,8 +193,9 @@ func (x *referral) propose() {
 	})
 }
 
-// confirm checks the range again when all members know of the reference. An earlier write of part of a block
-// may have filled the rest of the block with old data, which would hide the reference.
+// confirm checks the range again when all members know of the reference. A host may have written part of a
+// block since the first check. The head has then filled the rest of that block with the old data, which would
+// hide the reference.
 func (x *referral) confirm(err error) {
 	if err != nil {
 		x.done(false, err)

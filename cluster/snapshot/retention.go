@@ -7,8 +7,8 @@ import (
 	"petal/cluster/meta"
 )
 
-// expired returns the snapshots that a schedule does not keep. all is in the order of meta.State.Scheduled,
-// newest first. Days, weeks and months begin at midnight in zone.
+// expired returns the snapshots that a schedule does not keep. The list "all" must be ordered as by
+// meta.State.Scheduled, newest first. Days, weeks and months begin at midnight in zone.
 func expired(all []*meta.Snapshot, keep meta.Keep, zone *time.Location) []*meta.Snapshot {
 	kept := map[*meta.Snapshot]bool{}
 	for _, snap := range all[:min(len(all), max(1, keep.Last))] {
@@ -24,12 +24,14 @@ func expired(all []*meta.Snapshot, keep meta.Keep, zone *time.Location) []*meta.
 	return slices.DeleteFunc(slices.Clone(all), func(x *meta.Snapshot) bool { return kept[x] })
 }
 
-// keepPeriods marks the newest snapshot of each of the last n periods. start returns the beginning of the
-// period that contains a time.
+// keepPeriods marks the newest snapshot of each of the last n periods. The function "start" returns the
+// beginning of the period that contains a time.
 //
-// If an older snapshot has a later time than a newer one, either of the two may have a wrong time. Up to n
-// such periods are kept in addition, until n regular ones follow them. So snapshots with a wrong time never
-// displace the others, and all of them expire eventually.
+// After a clock error, a snapshot can have a later time than one that was taken after it, and it is unknown
+// which of the two times is wrong. The period of such an out-of-order snapshot is not one of the n regular
+// periods. Up to n of these extra periods are kept in addition, until the snapshots taken after them fill all
+// n regular periods. Snapshots with a wrong time therefore never displace the others, and they all expire
+// eventually.
 func keepPeriods(kept map[*meta.Snapshot]bool, all []*meta.Snapshot, n int, start func(time.Time) time.Time) {
 	var previous, earliest time.Time
 	regular, extra := 0, 0

@@ -35,7 +35,7 @@ const (
 	ScheduleJob = meta.ScheduleTrouble // the result of meta.State.ScheduleSubject
 	MergeJob    = meta.MergeTrouble    // the number of the family
 	CopyJob     = "copy"               // the ID of the new disk, in hexadecimal
-	GapJob      = "gap"                // the number of the placement
+	GapJob      = "gap"                // the number of the gmap
 	CleanupJob  = "cleanup"            // the ID of the snapshot's disk, in hexadecimal
 )
 
@@ -66,8 +66,8 @@ type Manager struct {
 	c Config
 
 	reserved sync.Map      // the names of the temporary snapshots that requests to this node are using
-	idle     idleSchedules // belongs to scheduleItems
-	merged   mergePosition // belongs to the merge that is running
+	idle     idleSchedules // used only by scheduleItems
+	merged   mergePosition // used only by the merge that is running
 
 	driveErrors driveErrors
 

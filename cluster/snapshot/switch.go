@@ -5,22 +5,24 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// Switch makes a disk continue with the data of its copy, which may have another scheme or placement. Hosts' reads and
-// writes wait from BeginSwitch until End, but at most for Times.Admission: then the leader ends the hold, and End fails.
+// Switch is a switch in progress, which replaces the data of a disk with its copy, which may have another
+// scheme or gmap. Hosts' reads and writes wait from BeginSwitch until End, but for at most Times.Admission.
+// After that time the leader ends the hold, and End fails.
 //
-// After a switch the disk has the family, scheme and placement of the copy, and the copy is gone. The disk keeps its
-// ID, name, LUNs, reservations, size, schedules and snapshots.
+// After a switch the disk has the family, scheme and gmap of the copy, and the copy is gone. The disk keeps
+// its ID, name, LUNs, reservations, size, schedules and snapshots.
 type Switch struct {
 	cut      *cut
 	disk, to meta.ID
 }
 
-// BeginSwitch pauses the commands to a disk, and takes a snapshot with the given name. The argument to names
-// an unused copy of an earlier snapshot. The caller must durably write the changes between the two snapshots
-// to that copy, and call End.
+// BeginSwitch pauses the commands to a disk, and takes a snapshot with the given name. The argument "to"
+// names the copy, a disk that is not in use and has the contents of an earlier snapshot. The caller must
+// durably write the changes between the two snapshots to that copy, and call End.
 //
-// The cluster deletes the snapshot about 10 seconds after the switch. Until then, nodes use its family to
-// find out whether writes without an answer were carried out. The snapshot may also exist after a failure.
+// The cluster deletes the snapshot about 10 seconds after the switch. Until then it keeps the old family in
+// existence, so that coordinators can ask the old heads whether unanswered writes took effect. The snapshot
+// may also exist after a failure.
 func (m *Manager) BeginSwitch(disk, to, name string, done func(*Switch, error)) {
 	s := m.c.State()
 	d, other := s.Disk(disk), s.Disk(to)
@@ -42,9 +44,9 @@ func (m *Manager) BeginSwitch(disk, to, name string, done func(*Switch, error)) 
 	c.begin([]CutDisk{{Disk: disk, Snapshot: name}})
 }
 
-// End completes the switch durably. copied is the result of copying the changes; if it is an error, End
-// aborts the switch. After an error the disk continues with its old data; if the error is job.Temporary,
-// another switch may succeed.
+// End completes the switch durably. The argument "copied" is the error from copying the changes; if it is not
+// nil, End aborts the switch. After an error the disk continues with its old data; if the error is
+// job.Temporary, another switch may succeed.
 func (x *Switch) End(copied error, done func(error)) {
 	c := x.cut
 	c.done = func(_ *meta.State, err error) { done(err) }

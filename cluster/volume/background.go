@@ -7,13 +7,14 @@ import (
 	"petal/placement"
 )
 
-// The operations in this file are for merges and disk copies (docs/internals/protocol.md, Merging). Each affects all
-// blocks that the n bytes at off touch, which must lie in one chunk. The effect is durable when done receives
-// no error. All nodes must run petal 0.3 or later.
+// The operations in this file are for merges and disk copies (docs/internals/protocol.md, Merging). The n
+// bytes at off must lie in one chunk, and the operation affects every block that they touch. The effect is
+// durable when done receives no error. All nodes must run petal 0.3 or later.
 
-// Move moves a chunk from the child epoch to the parent, in the merge whose volume is v. No data is sent, because each
-// member changes its own map. If moved is false, the head has declined, and the caller must copy the blocks. The error
-// is syscall.ENOSPC if the head's brick must first catch up with earlier moves.
+// Move moves a chunk from the child epoch to the parent, in the merge whose volume is v (see
+// Coordinator.Merge). No data is sent, because each member changes its own map. If moved is false, the head
+// has declined, and the caller must copy the blocks. The error is syscall.ENOSPC if too many earlier moves
+// are still waiting to be destaged on the head's brick.
 func Move(v *Volume, c placement.Chunk, done func(moved bool, err error)) {
 	v.background(replica.Move, uint64(c)*placement.ChunkSize, placement.ChunkSize, func(m placement.Mask, err error) { done(m != 0, err) })
 }
@@ -32,7 +33,8 @@ func (v *Volume) MoveSeals(off uint64, n int, done func(moved placement.Mask, er
 			done(0, err)
 			return
 		}
-		v.background(replica.MoveSeals, off, n, done) // a reply lists only the seals that the parent had before the op, so ask again
+		// a reply lists only the seals that the parent had before the op, so repeat the op to get the result
+		v.background(replica.MoveSeals, off, n, done)
 	})
 }
 

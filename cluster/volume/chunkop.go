@@ -13,9 +13,10 @@ import (
 	"petal/placement"
 )
 
-// chunkOp is the part of a command that lies in one chunk. It is sent to the nodes of the chunk's link until
-// one has performed it or the command times out. A writing op holds a lock on its blocks throughout, so that
-// writes take effect in the order in which this node received them, however often they are resent.
+// chunkOp is the part of a command that lies in one chunk. The coordinator sends it to members of the chunk's
+// link until one of them has performed it or the command times out. A writing op holds a lock on its blocks
+// throughout, so that writes take effect in the order in which this node received them, however often they
+// are resent.
 //
 //	start -> locked -> sent <----> waiting      (redirect, link opening, peer down)
 //	                    |  \         |
@@ -23,8 +24,8 @@ import (
 //	                    v            v
 //	                       ended
 //
-// At most one attempt, on one node, is in flight at any time. Ops are pooled, so their func values are
-// allocated only once.
+// Each time that the op is sent to a node is an attempt. At most one attempt is in flight at any time. Ops
+// are pooled, so their func values are allocated only once.
 type chunkOp struct {
 	replica.Op
 	v     *Volume
@@ -33,8 +34,8 @@ type chunkOp struct {
 	lock  blocklock.Lock
 	held  bool // lock is held
 
-	// The remaining fields belong to the coordinator. The goroutine that removes the op from one of the
-	// coordinator's lists, under that list's lock, owns the op.
+	// The remaining fields belong to the coordinator. The coordinator keeps ops in lists, each with a lock.
+	// The goroutine that removes an op from its list becomes the op's owner.
 	place      opPlace
 	node       placement.NodeID // node of the current or last attempt
 	began      uint32           // Coordinator.tick when the op started; 0 if it has not started
@@ -44,7 +45,7 @@ type chunkOp struct {
 	cancelling bool
 	relocated  bool          // the disk has switched to its copy; after the cancellation, send the op to the new location
 	orphan     bool          // the command has failed, but the write may still take effect; see lapse.go
-	cancelErr  error         // the command's error if the cancellation succeeds
+	cancelErr  error         // the error to give the command if the cancellation succeeds
 	due        time.Duration // time of the next attempt, while waiting
 	next, prev *chunkOp
 
@@ -55,9 +56,9 @@ type chunkOp struct {
 	hint          placement.NodeID // node that the last reply redirected to, or 0
 	avoid         placement.NodeID // for a read: the node that failed to serve the last attempt
 	slot          int              // index of the op in its command
-	attemptHalves atomic.Int32     // how many of sendLocal and Done have finished in a local attempt
+	attemptHalves atomic.Int32     // number of the two calls sendLocal and Done that have finished in a local attempt
 	atReplica     bool             // this node's replica is using the embedded Op
-	refsDropped   atomic.Int32     // for a detached op: how many of the command and the replica have released it
+	refsDropped   atomic.Int32     // for a detached op: how many of its two users, the command and the replica, have released it
 }
 
 // opPlace identifies the list that an op is in.
@@ -134,9 +135,10 @@ func (p *chunkOp) startUnlocked(st *volumeState, lazy bool) {
 	p.v.c.send(p)
 }
 
-// prepare assigns the op its ID and the volume's current state, and starts counting its age. The op also ages
-// while it waits for a lock, because the lock's holder is in a coordinator's list and so keeps the ticks
-// running.
+// prepare assigns the op its ID and the volume's current state, and starts counting its age.
+//
+// The age is counted in ticks, which advance only while some op is in a list of the coordinator. An op that
+// waits for a lock is in no list. It still ages, because the op that holds the lock is in one.
 func (p *chunkOp) prepare(st *volumeState, lazy bool) {
 	p.began = p.v.c.tick.Load()
 	p.VVer, p.Key, p.Lazy = st.vver, st.key(p.span.chunk), lazy
@@ -145,10 +147,10 @@ func (p *chunkOp) prepare(st *volumeState, lazy bool) {
 
 // refresh updates the op to the volume's current state. It fails if that state forbids the op.
 func (p *chunkOp) refresh(st *volumeState) error {
-	if st.vver == p.VVer && st.family == p.Key.Family { // a snapshot changes its family without a new version
+	if st.vver == p.VVer && st.family == p.Key.Family { // check the family too, because a conversion moves a snapshot without changing its vver
 		return nil
 	}
-	if st.revoked > p.VVer { // some host's rights were revoked; only the SCSI layer can tell whether this op is affected
+	if st.revoked > p.VVer { // some host has lost a right; only the SCSI layer knows whether that affects this op
 		return ErrBusy
 	}
 	end := p.span.offset() + uint64(p.span.bytes()-1)
@@ -165,7 +167,7 @@ func (p *chunkOp) refresh(st *volumeState) error {
 	p.VVer = st.vver
 	switch key := st.key(p.span.chunk); {
 	case key == p.Key:
-	case p.inDoubt: // if the op took effect at the old location, the disk's copy includes it, so cancel before resending
+	case p.inDoubt: // if an earlier attempt took effect, the disk's copy already has the write, so cancel before resending
 		p.cancelling, p.relocated, p.hint = true, true, 0
 	default:
 		p.Key, p.hint = key, 0
@@ -185,7 +187,7 @@ func (p *chunkOp) route() *route {
 	return noRoute
 }
 
-// pastEnd reports whether the op trims data beyond the disk's end.
+// pastEnd reports whether the op belongs to TrimBeyondEnd.
 func (p *chunkOp) pastEnd() bool {
 	z, ok := p.owner.(*longZero)
 	return ok && z.pastEnd
@@ -220,7 +222,7 @@ func (p *chunkOp) detach(err error) {
 	p.unref()
 }
 
-// resolved unregisters an orphan whose outcome is final or has become irrelevant.
+// resolved unregisters an orphan when its outcome is final or no longer matters.
 func (p *chunkOp) resolved() {
 	if c := p.v.c; c.orphans.remove(p) {
 		c.Wake()

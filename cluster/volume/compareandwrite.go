@@ -8,10 +8,10 @@ import (
 	"petal/placement"
 )
 
-// CompareAndWrite compares the bytes at off with compare and, if they are equal, writes data. This is atomic
-// with respect to all other writes. The two slices must have the same length, and cover whole logical blocks
-// within one 4 KiB block. done receives the offset of the first byte that differs, or -1 once data is
-// durable.
+// CompareAndWrite compares the bytes at off with the slice "compare" and, if they are equal, replaces them
+// with the slice "data". This is atomic with respect to all other writes. The two slices must have the same
+// length, and cover whole logical blocks within one 4 KiB block. done receives the offset of the first byte
+// that differs, or -1 if the bytes were equal and the write is durable.
 func (v *Volume) CompareAndWrite(off uint64, compare, data []byte, done func(miscompare int, err error)) {
 	st, n := v.state.Load(), len(compare)
 	err := v.checkWrite(st, off, uint64(n))

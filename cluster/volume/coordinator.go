@@ -28,7 +28,7 @@ type Brick interface {
 	Failed(placement.LinkID) error
 	// Missing returns why the brick that stores a link could not be opened, or nil if it is open or opening.
 	Missing(placement.LinkID) error
-	Usage(placement.Family, placement.Epoch) int64 // of the whole family if the epoch is 0
+	Usage(placement.Family, placement.Epoch) int64 // bytes in use by one epoch, or by the whole family if the epoch is 0
 }
 
 // Sender sends messages to other nodes.
@@ -80,11 +80,12 @@ type localNode struct {
 
 const flightShards = 16
 
-// flightShard holds a subset of the ops in flight, selected by the number in their ID.
+// flightShard holds a subset of the ops in flight, selected by the number in their ID. The ops are divided in
+// this way to reduce lock contention. It has nothing to do with the shards of parity disks.
 type flightShard struct {
 	mu            sync.Mutex
 	by            map[uint64]*chunkOp
-	reads, writes opList // reads holds only timed reads, which may be hedged; all other ops are in writes
+	reads, writes opList // reads holds only the reads whose latency is measured, which may be hedged; writes holds all other ops
 	_             [8]byte
 }
 
@@ -212,8 +213,8 @@ func (c *Coordinator) send(p *chunkOp) {
 }
 
 // sendLocal passes the op to this node's replica. If Done is called before Do returns, as for a cached read,
-// the op is never tracked. Otherwise sendLocal tracks it, and the result is handled by sendLocal or by Done,
-// whichever finishes last.
+// the op is never tracked. Otherwise sendLocal tracks the op, which may race with Done. Whichever of the two
+// finishes last handles the result.
 func (c *Coordinator) sendLocal(p *chunkOp, r *route) {
 	m := c.localReplica()
 	if m == nil {
@@ -300,7 +301,7 @@ func (c *Coordinator) sendRemote(p *chunkOp, r *route, to placement.NodeID) {
 	c.copies.begin(p)
 	id := p.ID
 	p.Again = true
-	c.track(p) // the reply may arrive before Send returns
+	c.track(p) // track the op first, because the reply may arrive before Send returns
 	sent := c.net.Send(to, m)
 	m.Data.Release()
 	data := m.Data
@@ -341,7 +342,7 @@ func (c *Coordinator) untrack(s *flightShard, p *chunkOp) {
 	c.outstanding.Add(-1)
 }
 
-// count increments outstanding for an op that is being added to a list, and starts the ticks if necessary.
+// count increments c.outstanding for an op that is being added to a list, and starts the ticks if necessary.
 func (c *Coordinator) count(p *chunkOp) {
 	c.outstanding.Add(1)
 	if p.began == 0 {
@@ -352,8 +353,9 @@ func (c *Coordinator) count(p *chunkOp) {
 	}
 }
 
-// A command's age is counted in ticks, which is cheaper than reading the clock for each op. After ageMax
-// ticks, between 14/16 and all of Times.Command has passed.
+// A command's age is counted in ticks, which is cheaper than reading the clock for each op. Times.Command is
+// divided into ageTicks ticks. A command starts between two ticks, so after ageMax ticks its age is at least
+// 14/16 of Times.Command, and at most Times.Command.
 const (
 	ageTicks = 16
 	ageMax   = ageTicks - 1
@@ -464,14 +466,14 @@ func (c *Coordinator) attemptEnded(p *chunkOp) {
 	p.Bufs.Release()
 	p.Again, p.avoid = true, p.node
 	if !p.cancelling {
-		p.inDoubt = p.wasInDoubt // this attempt had no effect, except in the default case below
+		p.inDoubt = p.wasInDoubt // assume that this attempt had no effect; the default case below handles the statuses that leave this open
 	}
 	switch p.Status {
 	case wire.Redirect, wire.MissingHere:
 		c.counts.redirects.Add(1)
 		if p.hint = p.Head; p.hint == p.node {
 			p.hint = 0
-			if !p.writes() && !p.mayFetch { // the head lacks blocks: let it fetch them, or report that no member has them
+			if !p.writes() && !p.mayFetch { // the head itself lacks blocks, so ask it again and allow it to fetch them from other members
 				p.hint, p.mayFetch = p.node, true
 			}
 		}

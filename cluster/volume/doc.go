@@ -12,9 +12,10 @@
 //	Brick
 //
 // The coordinator is not a member of any link. Package replica implements the members, and checks every
-// message against the protocol's rules. The coordinator's knowledge of other nodes is therefore only a hint.
-// The coordinator also does not start the node, run raft or obtain leases; package cluster does that and
-// passes it the results.
+// message against the protocol's rules. It is therefore harmless if the coordinator's knowledge of other
+// nodes is outdated. The coordinator also does not start the node, run raft or obtain leases; package cluster
+// does that and passes it the results.
 //
-// The rules R1 to R14 are described in docs/internals/protocol.md.
+// In this package, "the replica" means this node's replica.Server, not a replicated disk. The rules R1 to R14
+// are described in docs/internals/protocol.md.
 package volume

@@ -16,10 +16,10 @@ type closedError struct{}
 func (closedError) Error() string   { return "cluster: the volume is closed" }
 func (closedError) Temporary() bool { return false }
 
-// ErrBusy is the error of a command that was not performed and never will be. A command that touches several
-// chunks, or partial blocks, may have taken effect in some of them. The cause lies outside this node: the
-// nodes that hold the data did not accept the command before it timed out, or a reservation changed while it
-// was in flight. The error has a Busy method, which errors.As can find.
+// ErrBusy is the error of a command that has not completed, and that will have no further effect. If the
+// command touches several chunks or partial blocks, some of its parts may already have taken effect. The
+// cause lies outside this node: the nodes that hold the data did not accept the command before it timed out,
+// or a reservation changed while it was in flight. The error has a Busy method, which errors.As can find.
 var ErrBusy error = busyError{}
 
 type busyError struct{}
@@ -50,7 +50,8 @@ func (e *MediumError) Temporary() bool { return false }
 // BadRange returns the first unreadable byte range of the disk.
 func (e *MediumError) BadRange() (off, n uint64) { return e.Off, e.N }
 
-// Cause returns why the range is unreadable, for a member that has read it through a reference.
+// Cause returns why the range is unreadable. Package replica calls it when a read of a reference's source has
+// failed, and passes the cause on.
 func (e *MediumError) Cause() replica.Cause {
 	switch {
 	case e.Final:
@@ -88,9 +89,9 @@ func Unavailable(err error) bool {
 	return unreachable || errors.Is(err, ErrBusy)
 }
 
-// errIsolated is the error of a command that needs nodes which are in service, but which this node has been
-// unable to reach for a long time. It closes the session, so that the initiator switches to a node that can
-// reach them.
+// errIsolated is the error of a command whose data is on nodes that are in service, but that this node has
+// been unable to reach for a long time. The error closes the session, so that the initiator switches to a
+// node that can reach them.
 var errIsolated error = &unreachableError{errors.New("the nodes that hold it are up, but this node cannot connect to them")}
 
 // statusError is a node's reply status as an error.

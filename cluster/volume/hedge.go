@@ -9,17 +9,17 @@ import (
 	"petal/placement"
 )
 
-// This file implements hedged reads. If a read has been waiting for longer than another copy needs for nearly
-// all reads, it is sent to that copy too, and the command uses the first good reply. Both nodes obey R4 and
-// R5, so neither reply is stale. Hedges are limited to one per hedgeCost reads, with a small burst allowance,
-// so that they add little load when all copies are slow.
+// This file implements hedged reads. A read is late if it has waited for longer than another copy takes to
+// answer nearly all its reads. A late read is sent to that copy too, and the command uses the first good
+// reply. Both nodes obey R4 and R5, so neither reply is stale. Hedges are limited to one per hedgeCost reads,
+// with a small burst allowance, so that they add little load when all copies are slow.
 //
 //	first  ----------- sent ------------------ late ......... reply, ignored
 //	second                    '--- sent ------------ reply, used
 const (
 	lateMin          = 2 * time.Millisecond // minimum age of a late read
 	hedgeIntervalMin = time.Millisecond     // minimum interval between two scans for late reads
-	hedgeCost        = 50                   // reads that earn one hedge
+	hedgeCost        = 50                   // one hedge is allowed for this many reads
 	hedgesSavedMax   = 16                   // maximum number of unused hedges that accumulate
 )
 
@@ -157,8 +157,8 @@ func (h *hedge) opEnded(p *chunkOp, err error, detached bool) (notify bool) {
 	return false
 }
 
-// dropLoser drops the losing op of a decided hedge if it is in flight. Otherwise the op's current owner will
-// notice that the hedge is decided.
+// dropLoser drops the losing op of a decided hedge if it is in flight. Otherwise another goroutine is
+// handling that op, and drops it when it notices that the hedge is decided.
 func (c *Coordinator) dropLoser(number uint64) {
 	s := c.shard(number)
 	s.mu.Lock()
@@ -172,7 +172,7 @@ func (c *Coordinator) dropLoser(number uint64) {
 	case p.atReplica: // it is freed when the replica finishes
 		p.unref()
 	default:
-		c.copies.end(p, c, true) // the time so far is a lower bound on the latency
+		c.copies.end(p, c, true) // record the time so far as a sample, although it is only a lower bound on the latency
 		p.free()
 	}
 }

@@ -9,8 +9,8 @@ import (
 )
 
 // When the lease ends (R5), the other nodes may continue without this one, so it must not answer any command.
-// Its sessions are closed. Commands in flight must not delay that, so each fails immediately with an error
-// that leaves its outcome unknown. Their ops are handled as follows:
+// Its sessions are closed. Commands in flight must not delay the closing, so each fails immediately with an
+// error that leaves its outcome unknown. Their ops are handled as follows:
 //
 //   - A read, or a write that no node has received, is dropped.
 //   - A write that may still take effect becomes an orphan. It stays in the coordinator's lists without a
@@ -73,8 +73,8 @@ func (c *Coordinator) SetLapsed(lapsed bool) { c.lapsed.Store(lapsed) }
 // Lapsed returns the value last passed to SetLapsed.
 func (c *Coordinator) Lapsed() bool { return c.lapsed.Load() }
 
-// AbortAll fails every command in flight, after SetLapsed(true). It may be called repeatedly; code that adds
-// an op to a list calls it if the lease has ended in the meantime.
+// AbortAll fails every command in flight. Call it after SetLapsed(true). It may be called repeatedly: code
+// that adds an op to a list calls it again if the lease has ended in the meantime.
 func (c *Coordinator) AbortAll() {
 	var kept []*chunkOp
 	var cancels []cancelRequest

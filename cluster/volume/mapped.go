@@ -60,10 +60,12 @@ func (a *pendingCalls) down(peer placement.NodeID) {
 const mappedMax = 1024
 
 // listMapped asks a head for the chunks from key.Chunk to last that hold data in the given links. done
-// receives them in order; more is true if there are further chunks. The reply has at most 1<<most chunks (a
-// node with an older version may send more), or as many as fit if most is 0. If since is one of the epochs
-// that the disk reads from, the reply lists the blocks written or zeroed after it. done may run before
+// receives them in order, and its argument "more" is true if there are further chunks. done may run before
 // listMapped returns.
+//
+// The reply has at most 1<<most chunks, or as many as fit if "most" is 0. A node that runs an older version
+// of petal may send more. If "since" is an epoch in the disk's lineage, the reply lists the blocks that were
+// written or zeroed after that epoch.
 func (c *Coordinator) listMapped(h *headLinks, key placement.Key, since placement.Epoch, last placement.Chunk, most uint8, done mappedFunc) {
 	if h.node == c.self {
 		if m := c.localReplica(); m != nil {

@@ -9,7 +9,8 @@ import (
 	"petal/placement"
 )
 
-// readOp is a read command. After the read succeeds, it also represents the loan of the data. It is pooled.
+// readOp is a read command. After a successful read, the caller receives it as the value "loan", and passes
+// it to Release when it has finished with the data. It is pooled.
 type readOp struct {
 	v    *Volume
 	off  uint64
@@ -81,7 +82,7 @@ func (v *Volume) prefetch(st *volumeState, off uint64, n int) {
 }
 
 func (op *readOp) opDone(p *chunkOp, err error, detached bool) {
-	slot := p.slot // before partDone, which may free p
+	slot := p.slot // read the slot first, because partDone may free p
 	op.errs[slot] = err
 	if detached {
 		op.ops[slot] = nil

@@ -13,8 +13,9 @@ import (
 //	                              next     window      ahead
 //
 // A stream is a series of reads in which each starts where the previous one ended. From the third read on, a
-// stream has a prefetch window, which doubles with each refill up to windowMax. Random reads never get a
-// window; each one replaces the least recently used stream.
+// stream has a prefetch window, which doubles with each prefetch up to windowMax. A read that continues no
+// stream starts a new one, which replaces the least recently used stream. Random reads therefore never get a
+// window.
 type readahead struct {
 	mu      sync.Mutex
 	clock   uint64
@@ -36,9 +37,9 @@ const (
 	windowMax   = 2 << 20
 )
 
-// observe records a read of n bytes at off on a disk of size bytes, and returns the chunks to prefetch, from
-// <= c < to. It does nothing if another goroutine holds the mutex, because a missed read only shrinks the
-// window slightly.
+// observe records a read of n bytes at off on a disk of size bytes, and returns the half-open range [from,
+// to) of chunks to prefetch. It does nothing if another goroutine holds the mutex, because a missed read only
+// shrinks the window slightly.
 func (r *readahead) observe(off uint64, n int, size uint64) (from, to placement.Chunk) {
 	if !r.mu.TryLock() {
 		return 0, 0

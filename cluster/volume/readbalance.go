@@ -9,10 +9,12 @@ import (
 	"petal/placement"
 )
 
-// A read goes to the copy in sync that is expected to answer first. The estimate is the node's average
-// service time multiplied by its queue length, which is this node's outstanding reads plus the queue that it
-// last reported. When a node fails, the nodes that shared chunks with it must serve those chunks alone. They
-// then receive fewer of the reads that others can serve, so the extra load spreads over the cluster.
+// A read goes to the copy in sync that is expected to answer first. The estimate for a node is its average
+// service time multiplied by its queue length. The queue length is the number of reads that this coordinator
+// has outstanding there, plus the length that the node last reported.
+//
+// When a node fails, the nodes that shared chunks with it must serve those chunks alone, and their queues
+// grow. Reads of their other chunks then go to other copies, so the extra load spreads over the cluster.
 const (
 	remoteCost  = 50 * time.Microsecond // how much faster a remote copy must be to win over a local one
 	probeEvery  = 50                    // one in this many reads goes to the copy with the worst estimate, to measure it again
@@ -26,7 +28,7 @@ const (
 type copyTable struct {
 	nodes atomic.Pointer[[]*copyState] // indexed by NodeID
 	reads atomic.Uint64                // reads that had a choice of copies
-	paid  atomic.Uint64                // how many of those have been spent on hedges
+	paid  atomic.Uint64                // number of those reads that have been used up to pay for hedges
 }
 
 // copyState is the copyTable entry of one node. Times are in nanoseconds.
@@ -95,8 +97,8 @@ func (t *copyTable) setLive(ids []placement.NodeID, now time.Duration) {
 // SetLive records which nodes have a lease, according to the leader.
 func (c *Coordinator) SetLive(ids []placement.NodeID) { c.copies.setLive(ids, c.clock.Now()) }
 
-// Isolated reports whether a node has kept its lease while unreachable from this node for so long that it
-// cannot simply be dead.
+// Isolated reports whether a node is alive but unreachable from this node. That is the case if the node has
+// been unreachable for longer than a lease lasts, and still has a lease.
 func (c *Coordinator) Isolated(id placement.NodeID) bool {
 	s := c.copies.of(id)
 	return s != nil && s.isolated(c.clock.Now(), c.isolatedAfter())
@@ -211,7 +213,8 @@ func (c *Coordinator) choose(p *chunkOp, r *route) placement.NodeID {
 		e := s.estimate()
 		if id != c.self {
 			e += int64(remoteCost)
-			// most of a parity disk is sealed, so this candidate would have to ask the shard's holder
+			// Most of a parity disk is sealed, so this candidate would probably have to fetch the data from
+			// the shard's holder. Add the cost of that request.
 			if h := t.of(holder); holder != 0 && holder != id && h != nil {
 				e += h.estimate() + int64(remoteCost)
 			}

@@ -7,8 +7,8 @@ import (
 	"petal/placement"
 )
 
-// The delay before an op is resent starts at retryMin and doubles up to retryMax. A new cluster state or
-// connection cuts it short.
+// The delay before an op is resent starts at retryMin and doubles up to retryMax. A new cluster state or a
+// new connection ends the delay early.
 const (
 	retryMin = time.Millisecond
 	retryMax = 64 * time.Millisecond
@@ -96,8 +96,8 @@ func (c *Coordinator) expiryError(p *chunkOp) error {
 	return err
 }
 
-// isolatedAfter returns how long a node must have a lease while unreachable to be considered isolated from
-// this node. A dead node loses its lease sooner.
+// isolatedAfter returns how long a node must be unreachable, while it keeps its lease, before it is
+// considered isolated from this node. A dead node would have lost its lease within that time.
 func (c *Coordinator) isolatedAfter() time.Duration {
 	t := c.times.Current()
 	return t.Lease + t.Renewal
@@ -281,8 +281,8 @@ func (p *chunkOp) cancelRequest() cancelRequest {
 	return cancelRequest{p.ID, p.node, p.route().link, p.Key, p.atReplica}
 }
 
-// cancelAt asks a node to cancel an op. The outcome is decided by the first reply, whether to the op or to
-// the cancellation.
+// cancelAt asks a node to cancel an op. The op stays in flight, so the node may reply to both the op and the
+// cancellation. The first reply decides the outcome.
 func (c *Coordinator) cancelAt(x cancelRequest) {
 	c.counts.cancels.Add(1)
 	if x.local {

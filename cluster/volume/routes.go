@@ -22,7 +22,7 @@ type route struct {
 	link placement.LinkID
 	placement.Config
 	nodes  []placement.NodeID // indexed by Member; 0 for an empty slot
-	copies int                // number of distinct member nodes
+	copies int                // number of distinct nodes among the members
 	data   []meta.ShardPlace  // places of the data shards, for a parity link
 }
 
@@ -118,8 +118,9 @@ func (r *routes) heads() (all []headLinks) {
 	return all
 }
 
-// adjacent returns the link and head of chunk c, and the last of the consecutive chunks in the same link that
-// fit in one reply.
+// adjacent returns the link and head of chunk c. It also returns the last chunk of the run that starts at c
+// and stays in the same link. The run is limited to the number of chunks that the first step of a mapQuery
+// requests.
 func (r *routes) adjacent(f placement.Family, c, last placement.Chunk) ([]headLinks, placement.Chunk) {
 	l, to := r.linkOf(f, c), c
 	for to < last && to-c < 1<<querySteps[0]-1 && r.linkOf(f, to+1) == l {

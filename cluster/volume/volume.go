@@ -25,13 +25,13 @@ import (
 // is atomic within each chunk but not across chunks, so a failed write may have taken effect in some chunks.
 //
 // An op that fails for a transient reason is retried until Times.Command after the command started (R13), and
-// is then canceled at the head (R12). Only then does the command fail: with ErrBusy if its remaining ops are
-// certain never to take effect, and otherwise with an error that leaves the outcome unknown.
+// is then canceled at the head (R12). Only then does the command fail. The error is ErrBusy if the command's
+// unfinished ops are certain never to take effect. Any other error leaves the outcome unknown.
 //
 // Write-back caching applies only to chunks whose only copy is on this node. All other writes are durable
-// when they are acknowledged, regardless of WriteCache. The reason is that an initiator learns of a lost
-// cache only through the end of its session, and another node can lose its cache without ending the sessions
-// on this one.
+// when they are acknowledged, regardless of WriteCache. The reason is that an initiator can tell that cached
+// writes were lost only because its session ends. If another node cached the writes and crashed, the sessions
+// on this node would continue, and the initiator would not notice the loss.
 type Volume struct {
 	c         *Coordinator
 	id        meta.ID
@@ -48,8 +48,8 @@ type Volume struct {
 	close    sync.Once
 }
 
-// volumeState holds the properties that may change while the disk is in use. A command uses the state from
-// its start, except for the routes.
+// volumeState holds the properties that may change while the disk is in use. A command uses the state that
+// was current when it started, but always follows the latest routes.
 type volumeState struct {
 	location
 	size      uint64 // bytes
@@ -57,7 +57,7 @@ type volumeState struct {
 	writeBack bool
 	vver      uint64
 	revoked   uint64        // the last disk version that revoked a host's access
-	slowed    time.Duration // delay added to each write
+	slowed    time.Duration // delay added to the reply of each write, so that a copy of the disk can catch up
 }
 
 func newVolume(c *Coordinator, d *meta.Disk, r *routes) *Volume {

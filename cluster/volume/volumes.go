@@ -56,7 +56,7 @@ func (c *Coordinator) Volume(s *meta.State, id meta.ID) (*Volume, error) {
 		if d == nil || applied == nil || v.opened == s.Index() || !applied.Copy.TakenOver(d.Copy) {
 			return v, nil
 		}
-		v.shut() // it belongs to a copy job, and Apply is about to close it
+		v.shut() // the volume belongs to an earlier attempt of a copy job, and Apply is about to close it
 	}
 	if d == nil {
 		return nil, &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("disk %x", id[:])}
@@ -88,9 +88,9 @@ func (c *Coordinator) Snapshot(s *meta.State, x *meta.Snapshot) (*Volume, error)
 	return v, nil
 }
 
-// Merge returns the volume through which a merge is performed: it reads from the child epoch and writes to the
-// parent. It stays open while the merge is pending. s is the cluster state in which the caller found the
-// merge.
+// Merge returns the volume through which a merge is performed. Reads of that volume come from the child
+// epoch, and writes go to the parent. The volume stays open while the merge is pending. s is the cluster
+// state in which the caller found the merge.
 func (c *Coordinator) Merge(s *meta.State, x meta.Merge) (*Volume, error) {
 	vs := &c.volumes
 	vs.mu.Lock()
@@ -147,7 +147,7 @@ func (c *Coordinator) Apply(s *meta.State) {
 		if now != nil && (then == nil || !then.Copy.TakenOver(now.Copy)) {
 			update(now)
 		} else if v := vs.open[then.ID]; v != nil && now != nil && v.opened >= s.Index() {
-			update(now) // it was opened after the copy job had lost the disk
+			update(now) // the volume is at least as new as s, so it was opened after the takeover of the copy
 		} else if v != nil {
 			v.shut()
 			delete(vs.open, then.ID)

@@ -14,7 +14,8 @@ import (
 // equals lun.MaxTransfer.
 const maxTransfer = 32 << 20
 
-// writeOp is a command that writes: Reserve followed by Write, Zero, or CompareAndWrite. It is pooled.
+// writeOp is a command that writes. That is a Write (which starts with Reserve), a Zero or a CompareAndWrite.
+// It is pooled.
 type writeOp struct {
 	v    *Volume
 	off  uint64
@@ -52,8 +53,9 @@ func (op *writeOp) recycle() {
 	writeOps.Put(op)
 }
 
-// Reserve lends memory for a write of n bytes at off. The memory lies in whole 4 KiB slab blocks, so that it
-// never has to be copied. The caller must pass the loan to either Write or Release.
+// Reserve lends memory for a write of n bytes at off. The memory is aligned within 4 KiB slab blocks as the
+// data is on the disk, so that it never has to be copied. The caller must pass the loan to either Write or
+// Release.
 func (v *Volume) Reserve(off uint64, n int) (vec [][]byte, loan any, err error) {
 	if n <= 0 || n > maxTransfer {
 		return nil, nil, syscall.EINVAL
@@ -133,7 +135,7 @@ func (op *writeOp) start(st *volumeState, lazy bool) {
 
 func (op *writeOp) opDone(p *chunkOp, err error, detached bool) {
 	if err != nil {
-		first := err // taking the address of a copy keeps err off the heap
+		first := err // taking the address of err itself would move it to the heap on every call
 		op.err.CompareAndSwap(nil, &first)
 	}
 	if detached {

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// zeroChunksMax is the maximum number of chunks for which Zero simply sends an op per chunk. For a longer
-	// range it takes a single lock and first finds the chunks that hold data.
+	// zeroChunksMax is the maximum number of chunks for which Zero simply sends an op per chunk. A longer
+	// range uses a longZero.
 	zeroChunksMax = 64
 
 	// zeroInFlight is the maximum number of concurrent ops of a longZero.
@@ -83,13 +83,13 @@ type longZero struct {
 
 	mu       sync.Mutex
 	running  bool // a call of step is running
-	steps    int  // calls of step that the running call has not handled yet
+	steps    int  // number of calls of step that the running call has not handled yet
 	inFlight int
 	queue    []span // spans to be zeroed
 	asking   bool
 	err      error
 
-	first, last placement.Chunk // whole chunks
+	first, last placement.Chunk // first and last chunk that the range covers completely
 	at          location        // the disk's location at the start of this pass
 	heads       []headLinks     // heads that have not finished listing
 	from        placement.Chunk // first chunk of the next request to heads[0]

@@ -138,7 +138,7 @@ func (m *Message) checkSpan(r *row) error {
 	touched := SpanMask(m.From, m.To)
 	switch {
 	case r.form == formReply && m.Mask == 0:
-		return nil // no data; From is a byte offset or unused
+		return nil // a Reply without data uses From only for the offset of a miscompare
 	case r.form == formReply && m.Mask&^touched != 0:
 		return corrupt("%v of bytes %d to %d with data of blocks %#x", m.Kind, m.From, m.To, m.Mask)
 	case touched == 0 || m.From%sectorSize != 0 || m.To%sectorSize != 0:

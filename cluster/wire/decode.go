@@ -6,9 +6,10 @@ import (
 	"petal/placement"
 )
 
-// Decode fills m from head, which holds a header and the detail of the length that Lengths returned. It does
-// not retain head. Afterwards m.Data and m.Body are empty but keep their capacity. Next on the wire is either
-// DataLength bytes of data, or a body for DecodeBody.
+// Decode fills m from the slice "head", which holds a header followed by its detail. Header.Lengths gives the
+// length of the detail. Decode does not retain the slice. Afterwards m.Data and m.Body are empty but keep
+// their capacity. The caller then reads the payload, which is either DataLength bytes of data, or a body to
+// pass to DecodeBody.
 //
 // The error is ErrVersion or ErrCorrupt, after which m must not be used.
 func (m *Message) Decode(head []byte) (err error) {
@@ -151,8 +152,8 @@ func (d *details) u64() uint64 {
 // HasBody reports whether the payload of messages of kind k is a body.
 func (k Kind) HasBody() bool { return kinds[k].form == formBody }
 
-// DecodeBody verifies body against the checksum in head, from which m was decoded, and sets m.Body to it
-// without copying.
+// DecodeBody verifies the body against its checksum, and sets m.Body to it without copying. The slice "head"
+// is the one that was passed to Decode, and holds the checksum.
 func (m *Message) DecodeBody(head, body []byte) error {
 	if le.Uint32(head[HeaderSize+4:]) != Sum(body) {
 		return corrupt("body checksum mismatch in %v", m.Kind)

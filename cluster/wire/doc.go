@@ -1,10 +1,10 @@
-// Package wire defines the messages between the nodes of a cluster: one Message type
-// for all kinds, a table of the kinds, and the codec. It never blocks, and validates
-// everything that it decodes. Package peer handles connections, credits and
-// time. The packages that send a message define its meaning (replica, meta).
+// Package wire defines the messages between the nodes of a cluster: one Message type for all kinds, a table
+// of the kinds, and the codec. It never blocks, and validates everything that it decodes. Package peer
+// handles connections, credits and time. The meaning of a message is defined by the package that sends it,
+// such as replica or shard.
 //
-// A message is a header, a detail whose parts depend on the kind, and a
-// payload: blocks of data or a body, never both.
+// A message has three parts: a fixed header, a "detail" whose fields depend on the kind, and a payload. The
+// payload is either "data", which is the contents of disk blocks, or a "body", which is any other bytes.
 //
 //	+-----------+---------------------------------+------------------------+
 //	| header 64 | detail: fields of the kind, CRC | payload: data, or body |
@@ -28,8 +28,8 @@
 //	54  6  sent: microseconds of the sender's clock, modulo 2^48 (R13)
 //	60  4  CRC32C of the preceding bytes and of the detail
 //
-// The detail starts with a fixed 8-byte word. The fields listed in the kind's row
-// of the table follow, in this order:
+// The detail starts with a fixed 8-byte word. It continues with the fields that the table in kind.go lists
+// for the kind, in this order:
 //
 //	+0  1  status   +1  1  excluded   +2  1  code   +3  1  pair   +4  4  CRC32C of the body
 //	key        8  family u32, epoch u32

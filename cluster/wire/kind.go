@@ -51,13 +51,14 @@ const (
 	Read            Kind = 17 // to any member: read [From, To)
 	Zero            Kind = 18 // to the head: make [From, To) read as zeros
 	CompareAndWrite Kind = 19 // to the head: the data is the expected bytes, then the new bytes
-	Reply           Kind = 20 // answers any of these, with its Op
+	Reply           Kind = 20 // answers any of these requests, and carries the request's Op
 	Cancel          Kind = 21 // to the head: cancel the command Op (R12)
 	CancelReply     Kind = 22 // Status OK: the command has taken effect; Canceled: it never will
 
-	// Mapped covers the chunks from Key.Chunk to Index in Link, or in the links in the body
-	// (placement.Positions). If an epoch (u32) follows in the body, only data written after it is listed. The
-	// reply lists at most 1<<Code chunks, or as many as fit if Code is 0.
+	// Mapped asks about the chunks from Key.Chunk to Index. The body lists the links to include
+	// (placement.Positions); without a body, only Link is included. If an epoch (u32) follows in the body,
+	// the reply lists only data that was written after that epoch. The reply lists at most 1<<Code chunks, or
+	// as many as fit if Code is 0.
 	Mapped      Kind = 23 // to the head: list the chunks that have data
 	MappedReply Kind = 24 // body: chunks and masks
 	Flush       Kind = 25 // to a member: make lazy writes durable
@@ -66,9 +67,9 @@ const (
 	// Background requests to the head, for the blocks that [From, To) touches. Reply answers them. They need
 	// petal 0.3 or later.
 	Erase     Kind = 27 // erase the blocks in the child epoch of a merge
-	MoveSeals Kind = 28 // copy the blocks' seals from the child epoch of a merge to the parent; Bad of the Reply: blocks that already had them
+	MoveSeals Kind = 28 // copy the blocks' seals from a merge's child epoch to the parent; the Reply's Bad lists those that it already had
 	Lose      Kind = 29 // mark the blocks as lost
-	Move      Kind = 30 // move a chunk from a merge's child epoch to the parent; the Reply's Bad is full if it moved
+	Move      Kind = 30 // move a chunk from a merge's child epoch to the parent; the Reply's Bad lists all blocks if it moved
 
 	// Between members of one link. All carry Link and Ver. Index identifies the rejoin attempt, and package
 	// replica defines Code.
@@ -79,7 +80,7 @@ const (
 	Opened      Kind = 36 // the configuration Ver is open: commit and serve
 	Rejoin      Kind = 37 // an excluded member has returned; body: Progress list, including its tail (R9)
 	Missing     Kind = 38 // the blocks of the bucket that the receiver lacks, up to Stamp; body: Mark list (R9, R11)
-	LinkControl Kind = 39 // announces or requests the commit positions; body: Progress list (R4)
+	LinkControl Kind = 39 // other control messages of a link, selected by Code; for example, the announcement of commits (R4)
 
 	// Copying in the background.
 	Fetch   Kind = 48 // requests the blocks of Mask; Index identifies the request; VVer is the oldest epoch to read, or 0
@@ -88,14 +89,14 @@ const (
 	// Calls to a brick, for shards and scrubs (package shard). Op identifies the call, Ver is the link's
 	// version, and VVer is the version of its shard places. They need petal 0.2 or later.
 	Call     Kind = 50 // Code selects the operation; body: Mark list
-	Put      Kind = 51 // blocks of a shard, number Index in its run; FlagMore: the run continues
-	Got      Kind = 52 // the stored blocks of the Index-th chunk that a Call reads; the blocks of Bad exist but are unreadable
+	Put      Kind = 51 // the blocks of one shard; Index is its position in the run, and FlagMore means that the run continues
+	Got      Kind = 52 // the stored blocks of chunk number Index of a Call that reads; the blocks of Bad exist but are unreadable
 	CallDone Kind = 53 // completes a Call or a run of Put; body: depends on Code
 
 	// Consensus. This package does not interpret these bodies.
 	Raft        Kind = 64 // between the raft instances of two nodes
-	Barrier     Kind = 65 // requests that nothing older than VVer take effect; Index identifies the request; body: more disks
-	BarrierDone Kind = 66 // nothing older will take effect; body: links and their versions
+	Barrier     Kind = 65 // asks for a barrier at disk version VVer (package barrier); Index identifies the request; body: further disks
+	BarrierDone Kind = 66 // answers Barrier; body: the links for which the barrier is complete, and their versions
 
 	// For administrators.
 	Sessions     Kind = 67 // requests the node's session counts; Index identifies the request
@@ -134,7 +135,7 @@ const (
 	formSpan               // data of [From, To): a piece for each block that it touches
 	formPair               // data of [From, To) twice, inside one block
 	formReply              // data of [From, To), but only of the blocks of Mask
-	formBlocks             // whole blocks: those of Mask, none with FlagZero
+	formBlocks             // the whole blocks of Mask; no data if FlagZero is set
 )
 
 // Maximum body sizes, in bytes.

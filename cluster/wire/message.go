@@ -15,11 +15,11 @@ import (
 // Coordinators).
 type Load struct {
 	Queue uint32 // operations queued at the node's drives
-	Avail uint64 // bytes that the node can still allocate
+	Avail uint64 // free space of the sender's brick
 }
 
-// Message is a message of any kind. The kind's row in the table lists the fields that it carries. Other
-// fields are not sent, and are zero at the receiver.
+// Message is a message of any kind. The kind's row in the table "kinds" lists the fields that it carries.
+// Other fields are not sent, and are zero at the receiver.
 //
 // The sender may reuse a message immediately. Body is copied if necessary, but Data is sent by reference and
 // must not be modified until it has been written. The receiver owns a message until Receive returns, and may
@@ -51,12 +51,12 @@ type Message struct {
 
 	Stamp     placement.Stamp
 	Committed placement.Stamp
-	Excluded  placement.Members // out-of-date members that lack this record (R8)
+	Excluded  placement.Members // members out of sync that lack this record (R8)
 
 	Load  Load
 	Head  placement.NodeID // hint: the node to ask instead
 	Index uint64           // a raft index or a counter
-	At    time.Duration    // an echoed reading of the receiver's clock, in whole microseconds
+	At    time.Duration    // the Sent of the message that this one answers, in whole microseconds
 
 	// Sum[i] is the CRC32C of the i-th piece of Data: see Pieces.
 	Sum  [placement.BlocksPerChunk]uint32
@@ -73,8 +73,8 @@ type Message struct {
 }
 
 // Pair identifies the sending and the receiving member of a link. It is needed while a node has two members,
-// because the link is moving between the node's bricks. The zero Pair means each node's only member, and is
-// the only value that petal 0.1 understands.
+// because the link is moving between the node's bricks. The zero Pair is used if each of the two nodes has
+// only one member. It is the only value that petal 0.1 understands.
 type Pair uint8
 
 func PairOf(from, to placement.Member) Pair { return 1<<7 | Pair(from)<<3 | Pair(to) }
@@ -89,8 +89,9 @@ func (p Pair) valid() bool {
 	return p == 0 || p>>7 == 1 && from < placement.MaxSlots && to < placement.MaxSlots
 }
 
-// Room is a share of a connection's flow control window. It is returned to the sender when Receive returns,
-// unless the receiver calls Keep to hold it until Return. An overloaded receiver thus slows down its senders.
+// Room is the part of a connection's flow control window that a message occupies. Normally it is returned to
+// the sender when Receive returns. A receiver that works on the message for longer calls Keep, and calls
+// Return when it has finished. An overloaded receiver thus slows down its senders.
 type Room struct {
 	From  interface{ ReturnRoom(bytes int) }
 	Bytes int
@@ -233,7 +234,7 @@ const (
 	Invalid     Status = 3  // the request is not valid, and never will be
 	Medium      Status = 4  // the blocks of Bad are unavailable on every copy
 	Redirect    Status = 5  // ask Head, whose link is at Ver
-	OldVVer     Status = 6  // the sender's disk version is outdated, and VVer is the receiver's: reread the cluster state and resend
+	OldVVer     Status = 6  // the sender's disk version is older than VVer, the receiver's: reread the cluster state and resend
 	NotReady    Status = 7  // the link is opening or a member is unreachable: try again
 	NoLease     Status = 8  // the receiver may not serve (R5): try another node, or try again
 	TooOld      Status = 9  // the command was in transit for too long (R13): try again if time is left

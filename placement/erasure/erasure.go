@@ -34,9 +34,9 @@ type task struct {
 	from, want placement.ShardSet
 }
 
-// Fill computes the shards in "want" from the first k shards in "have". To encode, pass the data shards and
-// the parity shards, respectively. The row's slices for these shards must have equal lengths; the others are
-// not touched. Fill returns ErrTooFew, or an error if the lengths differ.
+// Fill computes the shards in "want" from the first k shards in "have". To compute parity, pass the data
+// shards as "have" and the parity shards as "want". The row's slices for these shards must have equal
+// lengths; the others are not touched. Fill returns ErrTooFew, or an error if the lengths differ.
 func (c *Coder) Fill(row *Row, have, want placement.ShardSet) (err error) {
 	t, parts := task{k: c.K, m: c.M, want: want}, c.parts[:0]
 	for i := range (have &^ want).All() {

@@ -46,7 +46,8 @@ func NewIdentity(key Key, cert, authority []byte) (*Identity, error) {
 		return nil, err
 	}
 	// Validity dates are checked only by the peer, so that an expired certificate can be loaded and renewed.
-	// A certificate from an older authority is allowed; see Store.
+	// The certificate may have been signed by an older authority, because a crash during Store can leave that
+	// combination.
 	if err := leaf.CheckSignatureFrom(ca); err != nil && generation(leaf.Issuer) >= Generation(ca) {
 		return nil, fmt.Errorf("pki: the certificate was signed by another authority: %w", err)
 	}
@@ -111,8 +112,10 @@ func (id *Identity) AuthorityPEM() []byte { return certPEM(id.authority.Load()) 
 func (id *Identity) NotAfter() time.Time { return id.current.Load().Leaf.NotAfter }
 
 // Due returns the time until the certificate should be renewed, which is when a third of its lifetime
-// remains. Zero or less means immediately. That includes a certificate that is not yet valid because the
-// clock was ahead when it was issued: peers would refuse it, and its regular renewal might be years away.
+// remains. Zero or less means immediately.
+//
+// A certificate that is not yet valid is also due immediately. That happens if the clock was ahead when the
+// certificate was issued. Peers would refuse it, and its regular renewal might be years away.
 func (id *Identity) Due(now time.Time) time.Duration {
 	leaf := id.current.Load().Leaf
 	if now.Before(leaf.NotBefore) {
@@ -121,9 +124,9 @@ func (id *Identity) Due(now time.Time) time.Duration {
 	return leaf.NotAfter.Add(-leaf.NotAfter.Sub(leaf.NotBefore.Add(clockError)) / 3).Sub(now)
 }
 
-// ServerConfig returns the TLS configuration for accepting connections. protocol is the ALPN name that
-// requires a certificate of this cluster, and open is the ALPN name that requires none. Other protocols are
-// refused.
+// ServerConfig returns the TLS configuration for accepting connections. The arguments are ALPN names. A
+// client that asks for "protocol" must present a certificate of this cluster, and a client that asks for
+// "open" needs none. Other protocols are refused.
 func (id *Identity) ServerConfig(protocol, open string) *tls.Config {
 	c := id.config(protocol)
 	c.ClientAuth = tls.RequireAnyClientCert // VerifyConnection checks the certificate

@@ -54,7 +54,7 @@ func Load(dir string) (*Identity, error) {
 	}
 	if ca, err := parseCert(authority); err != nil {
 		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, fileAuthority), err)
-	} else if err := ca.CheckSignatureFrom(ca); err != nil { // other damage is detected by comparing the whole certificate
+	} else if err := ca.CheckSignatureFrom(ca); err != nil { // the certificate is self-signed, so this check detects a damaged file
 		return nil, fmt.Errorf("%s: invalid signature: %w", filepath.Join(dir, fileAuthority), err)
 	}
 	id, err := NewIdentity(Key{key}, pem.EncodeToMemory(cert), authority)
