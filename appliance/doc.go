@@ -13,5 +13,5 @@
 //	SIGTERM, STOPPING=1           refuse logins; complete commands in flight; flush; close
 //
 // A second signal kills the process immediately. That is safe, because acknowledged writes are always
-// durable. Draining only spares initiators a lost connection.
+// durable. The orderly stop serves only to spare initiators a lost connection.
 package appliance

@@ -84,7 +84,7 @@ type tcpListener struct {
 	newServer func(net.Listener) (*http.Server, net.Listener) // nil until adminListeners.serve
 }
 
-// open opens the listeners. Requests are answered only after serve.
+// open opens the listeners. They answer no requests until serve is called.
 func (d *adminListeners) open(at config.Admin) error {
 	d.metrics.key, d.remote.key = "admin.metrics", "admin.listen"
 	d.certificate.Store(keypair.Load(at)) // a bad certificate must not keep the node from serving disks
@@ -127,7 +127,7 @@ func (d *adminListeners) serve(b adminHandlers, log *slog.Logger) {
 			ErrorLog: warn}, &limitedListener{l, make(chan struct{}, maxScrapes)}
 	}
 	d.remote.newServer = func(l net.Listener) (*http.Server, net.Listener) {
-		quiet := slog.NewLogLogger(log.Handler(), slog.LevelDebug) // strangers must not flood the log
+		quiet := slog.NewLogLogger(log.Handler(), slog.LevelDebug) // anybody can cause handshake errors, so log them only at the debug level
 		l = tls.NewListener(&limitedListener{l, make(chan struct{}, maxRemote)}, d.withCertificate(b.tls))
 		return &http.Server{Handler: b.remote, ReadHeaderTimeout: scrapeLimit, ReadTimeout: 3 * scrapeLimit,
 			WriteTimeout: changeLimit, IdleTimeout: scrapeLimit, MaxHeaderBytes: maxHeader, ErrorLog: quiet}, l
@@ -214,9 +214,9 @@ func (d *adminListeners) close() {
 	}
 }
 
-// Limits for TCP connections. scrapeLimit is the timeout for idle connections and for reading a request, and
-// changeLimit for an API operation. maxScrapes and maxRemote are numbers of connections. maxHeader is in
-// bytes.
+// These are the limits for TCP connections. scrapeLimit is the timeout for idle connections and for reading a
+// request, and changeLimit is the timeout for an API operation. maxScrapes and maxRemote limit the
+// connections to the metrics listener and to the API listener. maxHeader is in bytes.
 const (
 	scrapeLimit = 10 * time.Second
 	changeLimit = 5 * time.Minute
@@ -256,9 +256,9 @@ func (c *countedConn) Close() error {
 	return c.Conn.Close()
 }
 
-// withCertificate returns a configuration that presents admin.certificate, if set, to browsers, and the
-// cluster's certificate to other clients. Petal's clients of every version trust only the cluster's
-// authority. Unlike browsers, they do not offer HTTP/2.
+// withCertificate returns a TLS configuration that presents admin.certificate, if that is set, to browsers.
+// Petal's own clients get the cluster's certificate, because they trust only the cluster's authority. A
+// browser is recognized by its offer of HTTP/2, which no version of petal's client makes.
 func (d *adminListeners) withCertificate(cluster *tls.Config) *tls.Config {
 	c := cluster.Clone()
 	c.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {

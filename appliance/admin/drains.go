@@ -13,8 +13,9 @@ import (
 	"petal/placement"
 )
 
-// partsToDrain returns the links and places that a drain has to take off a node. A node that is down cannot free
-// the data of deleted disks and snapshots, but that data does not prevent its removal.
+// partsToDrain returns the links whose copies or shards a drain has to move off a node. If the node is down,
+// it leaves out the links that hold only deleted disks and snapshots. The node cannot free that data, but it
+// can be removed anyway.
 func partsToDrain(s *meta.State, node *meta.Node) []placement.LinkID {
 	parts := s.PartsOf(node.ID)
 	if node.Down.IsZero() {

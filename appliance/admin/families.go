@@ -30,7 +30,8 @@ type base struct {
 	bytes    uint64 // total bytes stored in them
 }
 
-// including describes the epoch at together with its ancestors. That is the base of each child of the epoch.
+// including describes an epoch together with its ancestors. The result is the base on which each child of the
+// epoch builds.
 func (t tree) including(f *meta.Family, at placement.Epoch) base {
 	b, known := t.upTo[epoch{f.ID, at}]
 	if !known && at != 0 {
@@ -65,8 +66,9 @@ func clonesOf(s *meta.State, x *meta.Snapshot) []string {
 	return names
 }
 
-// originOf reports whether a disk is a clone, and returns the snapshot from which it was cloned, as DISK@NAME. The name
-// is "" if the snapshot was deleted, or if it belongs to the disk itself, as it does for a received disk.
+// originOf reports whether a disk is a clone, and returns the snapshot from which it was cloned, as
+// DISK@NAME. The name is "" if that snapshot was deleted. It is also "" if the snapshot belongs to the disk
+// itself, which is the case for a disk that was received from a stream.
 func originOf(s *meta.State, d *meta.Disk) (snapshot string, clone bool) {
 	f := s.Family(d.Family)
 	if !f.Has(d.FirstEpoch) {

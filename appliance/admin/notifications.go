@@ -23,7 +23,8 @@ func (a status) TestNotify(ctx context.Context) ([]api.Notified, error) {
 	return out, nil
 }
 
-// alertJob returns the job that records lasting conditions in the cluster state, which makes them alert.
+// alertJob returns the job that records lasting conditions in the cluster state. Recording a condition
+// creates an event, which is then sent as an alert.
 func (a status) alertJob() job.Job {
 	var recorder health.Recorder
 	record := func(t *job.Task) error {

@@ -66,8 +66,9 @@ func parseWindow(text string) (*[2]uint32, error) {
 	return &[2]uint32{seconds(from), seconds(until)}, nil
 }
 
-// describeScrub summarizes the scrubs of all links. A link that was never scrubbed is overdue only after this
-// node has run for one interval, so that a cluster is not overdue right after an upgrade.
+// describeScrub summarizes the scrubs of all links. A link that was never scrubbed counts as overdue only
+// after this node has run for one scrub interval. Otherwise all links would be overdue right after an upgrade
+// from a version without scrubs.
 func describeScrub(s *meta.State, started, now time.Time) api.Scrub {
 	x := s.Scrub()
 	out := api.Scrub{Every: uint32(x.Every / time.Second), Rate: x.Rate, Between: wholeDay}

@@ -67,7 +67,7 @@ func (a targets) afterChange(ctx context.Context, name, what string, err error) 
 	return a.Target(ctx, name)
 }
 
-// afterAccessChange is afterChange for a change that may open disks to every initiator.
+// afterAccessChange is like afterChange, but also warns if the change has opened disks to every initiator.
 func (a targets) afterAccessChange(ctx context.Context, name, what string, err error) (api.Target, error) {
 	if err == nil {
 		warnOpen(ctx, a.node.State(), name, "")
@@ -94,8 +94,8 @@ func (a targets) DeleteTarget(ctx context.Context, name string, force bool) erro
 	return a.commit(ctx, a.node.Targets.DeleteTarget(ctx, name), "target deleted", "target", name, "force", force)
 }
 
-// checkTargetUnused returns a target if no initiator uses it or force is set. inUse reports that hosts may
-// still try to use it.
+// checkTargetUnused returns the named target. Unless force is true, it fails if an initiator is logged in to
+// the target. The result inUse reports that hosts may still try to use the target.
 func (a targets) checkTargetUnused(ctx context.Context, name string, force bool) (t api.Target, inUse bool, err error) {
 	t, err = a.Target(ctx, name)
 	if inUse = force; err == nil && !force {

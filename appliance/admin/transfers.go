@@ -20,9 +20,9 @@ import (
 // transfers sends and receives the contents of disks.
 type transfers struct{ *core }
 
-// Send writes a stream of a snapshot, or of its changes since another one. If no snapshot is named, it sends
-// a temporary one. That needs petal 0.3 on all nodes, because older nodes would delete the snapshot too
-// early.
+// Send writes a stream of a snapshot, or of its changes since another one. If no snapshot is named, Send
+// takes a temporary snapshot and sends that. This needs petal 0.3 on all nodes, because older nodes would
+// delete the temporary snapshot too early.
 func (a transfers) Send(ctx context.Context, disk string, of api.Contents, to io.Writer) error {
 	if of == (api.Contents{}) && a.node.State().Supports(meta.TemporarySnapshots) {
 		return a.withSnapshot(ctx, disk, forExport, func(snapshot string) error {
@@ -95,7 +95,7 @@ func (a transfers) storedGuard(disk string) *cluster.Guard {
 		return nil
 	}
 	g, _, err := a.node.Targets.GuardOf(s, d)
-	if err != nil { // --to and --open work even if the secrets cannot be read
+	if err != nil { // do not fail: a request with --to or --open does not need the unreadable secrets
 		return &cluster.Guard{Closed: true}
 	}
 	return g
@@ -125,7 +125,8 @@ func guardOfStream(node *cluster.Node, h stream.Header) (*cluster.Guard, error) 
 	return g, nil
 }
 
-// validAccess applies the checks of the commands that would set the same rules for a target.
+// validAccess reports whether the access rules in a stream are valid. It makes the same checks as the
+// commands that set such rules for a target.
 func validAccess(x *stream.Access) bool {
 	if len(x.Initiators) > meta.MaxACL || len(x.Accounts) > meta.MaxUsers+1 || len(x.Subnets) > meta.MaxSubnets {
 		return false
@@ -148,16 +149,16 @@ func validAccess(x *stream.Access) bool {
 	return true
 }
 
-// storeGuard updates the access rules of an unexported disk that has received a stream. A stream without
-// rules keeps the old ones, so the disk never becomes less restricted than its source once was.
+// storeGuard updates the access rules of an unexported disk that has received a stream. If the stream has no
+// rules, the disk keeps its old ones, so that it never becomes less restricted than its source once was.
 func storeGuard(ctx context.Context, node *cluster.Node, disk string, g *cluster.Guard) error {
 	s := node.State()
 	d := s.Disk(disk)
 	if g == nil || d == nil || len(s.Exports(d.ID)) > 0 {
 		return nil
 	}
-	// Keep the old rules if they are equivalent: on a disk that has yielded they name groups and portals,
-	// which a stream cannot.
+	// Keep the old rules if they are equivalent to the new ones. If the disk was once an ordinary disk of
+	// this cluster, its rules may name groups and portals, which a stream cannot express.
 	if old, _, err := node.Targets.GuardOf(s, d); err == nil && len(s.Guards(d.ID)) > 0 && (old.Equal(g) || old.Portable(s).Equal(g)) {
 		return nil
 	}

@@ -47,9 +47,9 @@ func (r *reader) checkAddresses(c *Config) {
 	}
 }
 
-// Overlap reports whether a process cannot listen on both addresses (host:port), because the ports are equal
-// and one host equals or includes the other. An empty host and [::] include all addresses, and 0.0.0.0
-// includes all IPv4 addresses. An invalid address overlaps nothing.
+// Overlap reports whether two listen addresses (host:port) conflict. They do if their ports are equal and one
+// host equals or includes the other. An empty host and [::] include all addresses, and 0.0.0.0 includes all
+// IPv4 addresses. An invalid address overlaps nothing.
 func Overlap(a, b string) bool {
 	x, xPort, ok := hostOf(a)
 	y, yPort, also := hostOf(b)

@@ -52,8 +52,8 @@ func (e Errors) Error() string {
 	return strings.Join(parts, "\n")
 }
 
-// Hint returns the advice for the last error. The text of the Error method includes the advice for the
-// others.
+// Hint returns the advice for the last error. The advice for the other errors is part of the text that the
+// method Error returns.
 func (e Errors) Hint() string { return e[len(e)-1].Advice }
 
 func (e Errors) sorted() Errors {

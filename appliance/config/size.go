@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// sizeUnits holds the first letters of the powers of 1024 and of 1000, in order.
+// sizeUnits holds the first letters of the unit prefixes (kilo, mega, ...) in ascending order.
 const sizeUnits = "kmgtpe"
 
 // ParseSize parses a number of bytes and rounds fractions up. It accepts a plain number ("4096"),

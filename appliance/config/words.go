@@ -17,8 +17,8 @@ func Words(lists ...string) (words []string) {
 // web page or an email.
 func invisible(r rune) bool { return unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) }
 
-// wordList returns the words of a list in petal.toml, which is an array of strings or one string. For errors,
-// items describes the elements and form is the hint.
+// wordList returns the words of a list in petal.toml, which may be an array of strings or a single string.
+// The last two arguments are for error messages: items describes the elements, and form is the hint.
 func wordList(value any, items, form string) (words []string, err error) {
 	if s, ok := value.(string); ok {
 		return Words(s), nil

@@ -65,7 +65,8 @@ func reportOnNode(name string) *report {
 	return &report{subject: api.Subject{Kind: "node", Name: name}}
 }
 
-// add records a finding. The message of a finding about a node gets the node's name as a prefix, and its fix runs there.
+// add records a finding. If the finding is about a node, add puts the node's name in front of the message,
+// and marks the fix as one to run on that node.
 func (r *report) add(c code, fix api.Fix, format string, args ...any) {
 	message := fmt.Sprintf(format, args...)
 	if r.subject.Kind == "node" {

@@ -19,17 +19,17 @@ import (
 // In a cluster every node is a target port group, and every portal group of a node is a target port. Their
 // numbers are derived from the node's number, so they are unique in the cluster and are never reused:
 //
-//	target port group            node
-//	target portal group tag,     (portal group - 1) x 4096 + node
-//	relative target port
+//	target port group         node
+//	target portal group tag   (portal group - 1) x 4096 + node
+//	relative target port      the same as the tag
 //
 // The cluster state lists the portals of each node as "HOST:PORT,GROUP".
 
 // maxNodeID is the greatest node number that leaves enough bits for the portal group.
 const maxNodeID = 1<<12 - 1
 
-// takeoverLeases is the maximum time, in lease periods, until other nodes take over from a failed one, even
-// if it was the raft leader.
+// takeoverLeases is the longest time until other nodes take over from a failed one, as a multiple of the
+// lease time. It holds even if the failed node was the raft leader.
 const takeoverLeases = 3
 
 func portTag(group uint16, node placement.NodeID) uint16 {
@@ -50,8 +50,9 @@ func portOwner(s *meta.State, self placement.NodeID, port uint16) (here, down bo
 	return id == self, member == nil || !member.Down.IsZero()
 }
 
-// Announce returns this node's portals in the form that the cluster state stores. A wildcard portal is listed
-// with each current address of the machine, or left out if they are unknown (see AddressProblem).
+// Announce returns this node's portals in the form that the cluster state stores. A portal with a wildcard
+// address is listed once for each current address of the machine. If those addresses cannot be determined,
+// the portal is left out (see AddressProblem).
 func Announce(portals []config.Portal) (out []string) {
 	for _, p := range portals {
 		address := cmp.Or(p.Advertise, p.Listen)
@@ -144,8 +145,8 @@ func nodePorts(s *meta.State, self placement.NodeID, own []config.Portal, leased
 	return groups, peers
 }
 
-// ReplacePortals changes the open portals from now to next. It reopens a portal whose group has changed.
-// After an error the portals are unchanged.
+// ReplacePortals replaces the open portals, which the first list describes, by those in the second list. It
+// reopens a portal whose group has changed. After an error the portals are unchanged.
 func (e *Exporter) ReplacePortals(now, next []config.Portal) error {
 	same := func(p config.Portal) func(config.Portal) bool {
 		return func(q config.Portal) bool { return p.Listen == q.Listen && p.Group == q.Group }

@@ -45,8 +45,8 @@ func offeredAt(t *meta.Target, tag uint16) bool {
 	return t.Offered(placement.NodeID(tag&maxNodeID), GroupOf(tag))
 }
 
-// offered returns the target's view of the ports: only those that offer it, and no empty groups. It does not
-// modify its argument.
+// offered returns the ports that offer this target. It leaves out port groups that have no such port, and
+// does not modify its argument.
 func (x *exportedTarget) offered(all *lun.Ports) *lun.Ports {
 	if len(x.target.Nodes)+len(x.target.PortalGroups) == 0 {
 		return all // an unrestricted target needs no copy

@@ -36,8 +36,8 @@ type BrickReport struct {
 const maxProblems = 1000
 
 // CheckBrick verifies the superblock, the journal, the map and every block checksum of a brick, and changes
-// nothing. No node may have the brick open. If nodeDir, the directory of the brick's node, is given, problems
-// name disks instead of numbers.
+// nothing. No node may have the brick open. nodeDir is the directory of the brick's node, and may be empty.
+// If it is given, the report names the affected disks instead of giving only their family numbers.
 func CheckBrick(dir, nodeDir string) (BrickReport, error) {
 	r := BrickReport{Path: dir, Problems: []string{}}
 	path, err := filepath.Abs(dir)
@@ -72,8 +72,8 @@ func CheckBrick(dir, nodeDir string) (BrickReport, error) {
 
 const checkMemory = 64 << 20 // bytes of buffers
 
-// disksFile, in the node's directory, maps families to disk names for CheckBrick. Nothing else depends on the
-// file, so it need not be durable.
+// disksFile names a file in the node's directory that maps families to disk names. Only CheckBrick reads it,
+// so it need not be durable.
 const disksFile = "disks.json"
 
 type diskNote struct {
@@ -173,7 +173,7 @@ func describeLocation(p brick.Problem, names map[placement.Family][]diskNote) st
 	return fmt.Sprintf("%s, LBA %s", oneOf(disks), strings.Join(ranges, ", "))
 }
 
-// oneOf names the disks of a family. Any of them may read a block of the family.
+// oneOf lists the disks of a family as alternatives, because a block of the family may belong to any of them.
 func oneOf(disks []diskNote) string {
 	var names []string
 	for _, d := range disks {

@@ -15,9 +15,10 @@ import (
 	"petal/cluster/phrase"
 )
 
-// PrepareBrick prepares a directory as an additional brick of a node. If root calls it, it creates the
-// directory for the node's user. It refuses a directory that contains other files. Without force it also
-// refuses one on the same file system as another brick, and one whose drive is not mounted.
+// PrepareBrick prepares a directory as an additional brick of a node. If the caller is root, it creates the
+// directory for the node's user. It refuses a directory that contains other files. Unless force is true, it
+// also refuses a directory on the same file system as another brick, and a directory whose drive is not
+// mounted.
 func PrepareBrick(conf *config.Config, b config.Brick, force bool) error {
 	refuse := func(why, advice string) error {
 		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("brick %s: %s", b.Path, why), Advice: advice}
@@ -101,7 +102,8 @@ func sameFileSystem(a, b string) bool {
 	return errX == nil && errY == nil && x.Sys().(*syscall.Stat_t).Dev == y.Sys().(*syscall.Stat_t).Dev
 }
 
-// ReplaceFile replaces a file atomically and durably. The new file gets the owner and mode of like.
+// ReplaceFile replaces a file atomically and durably. The new file gets the owner and the mode that the last
+// argument describes.
 func ReplaceFile(name, text string, like fs.FileInfo) (err error) {
 	next, err := os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".*")
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 type RunningNode struct {
 	PID    int
 	User   string   // runs the node
-	Bricks []string // paths that it uses or is still closing; none becomes the mount point of a new drive
+	Bricks []string // paths that the node uses or is still closing; a new drive is never mounted at one of them
 }
 
 // MountDrive creates a file system on an empty drive, adds it to fstab and mounts it, as Setup does. It returns
@@ -34,7 +34,7 @@ func (m *Machine) MountDrive(ctx context.Context, name string, node RunningNode,
 	m.readSignatures(ctx, only)
 	d := &only[0]
 	switch {
-	case d.brick() != nil || d.user() != "": // planDrives decides
+	case d.brick() != nil || d.user() != "": // planDrives handles these cases
 	case !d.empty():
 		return "", config.WithHint(fmt.Errorf("%s is not empty: %s", d, d.contents()),
 			"choose another drive; if the contents of this one are not needed, erase it with `wipefs --all "+d.Path+"`")
@@ -47,7 +47,7 @@ func (m *Machine) MountDrive(ctx context.Context, name string, node RunningNode,
 	}
 	_, noXFS := exec.LookPath("mkfs.xfs")
 	f := &facts{user: node.User, uuid: newUUID, xfs: noXFS == nil, systemd: m.exists("/run/systemd/system"), devices: only,
-		fstab: "# " + strings.Join(node.Bricks, " ") + "\n" + table} // freeMountPoint skips these paths
+		fstab: "# " + strings.Join(node.Bricks, " ") + "\n" + table} // a comment line with the bricks' paths makes freeMountPoint skip them
 	steps, places, err := planDrives(f, []string{name})
 	if err != nil {
 		return "", err
@@ -59,7 +59,8 @@ func (m *Machine) MountDrive(ctx context.Context, name string, node RunningNode,
 }
 
 // showMount makes sure that a mount is visible in the mount namespace of the node. Otherwise the node would
-// find the directory below it, on the system drive. systemd usually propagates new mounts to the service.
+// use the bare mount point, which is on the system drive. systemd usually propagates new mounts to the
+// service by itself.
 func (m *Machine) showMount(ctx context.Context, place string, pid int) error {
 	visible := func() bool {
 		_, err := m.run(ctx, "", "findmnt", "--task", strconv.Itoa(pid), "--mountpoint", place)
@@ -77,8 +78,8 @@ func (m *Machine) showMount(ctx context.Context, place string, pid int) error {
 		"check that the drive is mounted there, run `systemctl restart petal`, and then this command again")
 }
 
-// UnmountDrive takes the drive of a removed brick out of fstab and unmounts it, without waiting for the drive. It
-// does nothing unless Setup or MountDrive has added the drive, and reports whether that was so.
+// UnmountDrive takes the drive of a removed brick out of fstab and unmounts it, without waiting for the
+// drive. It does so only if Setup or MountDrive has added the drive, and otherwise returns false.
 func (m *Machine) UnmountDrive(ctx context.Context, place string, progress func(string)) (bool, error) {
 	table, err := m.readFile(fstab)
 	if err != nil {

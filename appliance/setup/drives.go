@@ -11,8 +11,8 @@ import (
 	"petal/cluster/phrase"
 )
 
-// brickLabel is the label of the file systems that setup creates. Setup never reformats a file system with this
-// label, because it comes from an interrupted setup or holds a brick with data.
+// brickLabel is the label of the file systems that setup creates. Setup never reformats a file system with
+// this label, because such a file system either comes from an interrupted setup or holds a brick with data.
 const brickLabel = "petal-brick"
 
 // device is a block device as lsblk describes it.
@@ -98,9 +98,9 @@ func emptyDrives(all []device) (paths []string) {
 	return paths
 }
 
-// planDrives returns the steps that create and mount a file system on each drive, and the mount points. It refuses
-// a drive that is in use. It also refuses a drive that is not empty, unless the drive was named by its serial
-// number.
+// planDrives returns the steps that create and mount a file system on each drive, and the mount points. It
+// refuses a drive that is in use. It also refuses a drive that is not empty, unless the user has named the
+// drive by its serial number, which counts as permission to erase it.
 func planDrives(f *facts, names []string) (steps []step, places []string, err error) {
 	table := f.fstab
 	for _, name := range names {
@@ -129,7 +129,8 @@ func planDrives(f *facts, names []string) (steps []step, places []string, err er
 		place := mountPoint(table, fs.UUID)
 		if place == "" {
 			place = freeMountPoint(table)
-			// The machine boots even if the drive is missing. The node starts after the drive is mounted.
+			// With these options, the machine boots even if the drive is missing, and the node starts only
+			// after the drive is mounted.
 			line := fmt.Sprintf("UUID=%s %s %s noatime,nofail,x-systemd.before=petal.service,%s 0 0\n", fs.UUID, place, fs.Type, setupMark)
 			if table != "" && !strings.HasSuffix(table, "\n") {
 				line = "\n" + line

@@ -20,7 +20,8 @@ import (
 	"petal/appliance/offline"
 )
 
-// Machine is the computer to set up. Setup changes it only through the function run, which tests replace.
+// Machine is the computer to set up. Setup changes it only by running programs through the field run, which
+// tests replace.
 type Machine struct {
 	root string // prefix for the paths of files that setup reads; empty except in tests
 	run  func(ctx context.Context, input string, words ...string) (output string, err error)

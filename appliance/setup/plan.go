@@ -180,8 +180,9 @@ func (o *Options) planMembership(f *facts) []step {
 	return []step{{description: "create a cluster with this node as its first member", run: []string{"petal", "cluster", "init", "--config", nextConfig}}}
 }
 
-// planConfig returns the steps that write petal.toml. They install the file only after the node has joined or
-// created its cluster, so that a setup that fails earlier asks the same questions when it is run again.
+// planConfig returns the steps that write petal.toml. The file gets its final name only after the node has
+// joined or created its cluster. If setup fails before that, the next run finds no new file, and so asks the
+// same questions again.
 func (f *facts) planConfig(text string, membership []step) []step {
 	steps := []step{
 		{description: "write " + config.DefaultFile,

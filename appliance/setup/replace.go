@@ -7,8 +7,9 @@ import (
 	"petal/appliance/config"
 )
 
-// With Options.Replace, the machine takes the place of a dead node. With a token, the cluster decides which bricks
-// are adopted. Without one, the node was alone and is restored from its bricks.
+// If Options.Replace is set, the machine takes the place of a dead node. If a token is given too, the machine
+// contacts the dead node's cluster, which decides which bricks are adopted. Without a token, the dead node
+// must have been the only one in its cluster, and it is restored from its bricks.
 
 // adopt fills in the options that follow from a replacement. Unless the user has named a place for the data, it
 // chooses the drives that an earlier setup has formatted.
@@ -40,8 +41,8 @@ func brickDrives(all []device) (paths []string) {
 	return paths
 }
 
-// replaces reports whether the machine has yet to take the dead node's place. It refuses a machine on which
-// another node runs.
+// replaces reports whether a replacement was requested and has not happened yet. It returns an error if
+// another node already runs on the machine.
 func (o *Options) replaces(f *facts) (bool, error) {
 	switch {
 	case o.Replace == "":
@@ -57,7 +58,7 @@ func (o *Options) replaces(f *facts) (bool, error) {
 
 // planReplace returns the steps that take the dead node's place, with the configuration in nextConfig.
 func (o *Options) planReplace(f *facts, bricks []config.Brick) (steps []step) {
-	for _, b := range bricks { // the user may have had another ID before the machine was reinstalled
+	for _, b := range bricks { // the service's user may have had a different uid before the machine was reinstalled
 		steps = append(steps, step{run: []string{"chown", "-R", "-h", f.user + ":" + f.user, b.Path}})
 	}
 	s := step{description: "restore node " + o.Replace + " from its bricks", reports: true,

@@ -112,9 +112,9 @@ func (s sandbox) check(conf *config.Config) (errs config.Errors) {
 	return errs
 }
 
-// CheckService checks that the systemd service can use the paths in conf, which was read from file. An unusable
-// path is an error if the service reads this file and is enabled or running. Otherwise it is only a warning,
-// because the node may be meant to run without the service.
+// CheckService checks that the systemd service can use the paths in conf, which was read from the given file.
+// An unusable path is an error if that file is the service's configuration and the service is enabled or
+// running. Otherwise it is only a warning, because the node may be meant to run without the service.
 func (m *Machine) CheckService(ctx context.Context, conf *config.Config, file string) (warnings config.Errors, err error) {
 	abs, _ := filepath.Abs(file) // on an error, the file is treated as not being the service's
 	serviceFile := resolved(abs) == resolved(config.DefaultFile)
@@ -141,9 +141,9 @@ func checkServiceDir(dir string) error {
 	return nil
 }
 
-// dropInText returns the settings that let the service write to directories. Each path has the prefix "-", so that a
-// missing directory does not prevent the start. Home directories become visible, read-only, only if one of the
-// directories lies there.
+// dropInText returns the systemd settings that let the service write to directories. Each path has the prefix
+// "-", so that a missing directory does not prevent the start. If one of the directories is below a home
+// directory, the settings also make the home directories visible, but read-only.
 func dropInText(dirs []string) string {
 	text := "[Service]\n"
 	if slices.ContainsFunc(dirs, func(dir string) bool { return within(resolved(dir), homeDirs) }) {
@@ -186,8 +186,9 @@ func (m *Machine) PrepareBrick(ctx context.Context, conf *config.Config, b confi
 	if err := offline.PrepareBrick(conf, b, force); err != nil {
 		return err
 	}
-	// The drop-in takes effect at the service's next start. A drive that was mounted after the service
-	// started is writable now, but also needs the drop-in to remain writable after a restart.
+	// The drop-in takes effect at the service's next start. Write it even if the service can already write to
+	// the drive: that is true of a drive that was mounted after the service started, but only until the next
+	// restart.
 	if s.obstacle(b.Path, true) != "" {
 		steps := planDropIn(append(slices.Clone(conf.Bricks), b))
 		// ReadWritePaths= applies only to a directory that exists, so create a missing one as the node's

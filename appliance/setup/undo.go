@@ -14,8 +14,8 @@ import (
 // undoneConfig is where Undo keeps the petal.toml that setup wrote.
 const undoneConfig = config.DefaultFile + ".undone"
 
-// Undo reverses a setup and returns the descriptions of its steps. It keeps the node's data, unless
-// destroy is the name of the node.
+// Undo reverses a setup and returns the descriptions of its steps. It keeps the node's data if destroy is
+// empty. To erase the data too, pass the node's name as destroy.
 func (m *Machine) Undo(ctx context.Context, destroy string, progress func(step string)) ([]string, error) {
 	f, err := m.inspect(ctx, &Options{})
 	if err != nil {
@@ -83,8 +83,9 @@ func planUndo(f *facts, exists func(string) bool, destroy string) (steps []step,
 	return steps, nil
 }
 
-// eraseDirs returns the steps that empty the service's directory and the bricks that are not on drives that setup
-// has mounted. A directory that never held a brick is left alone.
+// eraseDirs returns the steps that empty the service's directory and the directories of the bricks. It skips
+// the bricks on drives that setup has mounted, because those drives are erased as a whole. A directory that
+// never held a brick is left alone.
 func eraseDirs(conf *config.Config, places []string, exists func(string) bool) (steps []step) {
 	erase := func(dir string, but ...string) {
 		run := []string{"find", dir, "-xdev", "-mindepth", "1"}

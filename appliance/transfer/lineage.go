@@ -11,8 +11,9 @@ import (
 	"petal/placement"
 )
 
-// LatestCut returns the latest set of snapshots that were taken of all disks at the same moment, in the order
-// of disks, or nil. It ignores snapshots that a rollback has left behind.
+// LatestCut returns the latest set of snapshots that were taken of all the disks at the same moment, or nil.
+// The result has the same order as disks. It ignores snapshots from which a disk no longer descends because
+// of a rollback.
 func LatestCut(s *meta.State, disks []meta.ID) []*meta.Snapshot {
 	var cut []*meta.Snapshot
 	for _, first := range history(s, disks[0]) {
@@ -55,16 +56,17 @@ func AwaitsExport(s *meta.State, d *meta.Disk) bool {
 	return !d.Replica && len(s.Exports(d.ID)) == 0 && len(past) > 0 && ContentsID(past[0]) != meta.UUID(past[0].AsDisk().ID)
 }
 
-// The source of a replica may delete a snapshot and use its name again. The replica then renames its
-// older snapshot, so that one name means the same contents in both clusters and nothing is lost.
+// The source of a replica may delete a snapshot and use its name again. When the new snapshot arrives, the
+// replica renames its older one. Each name then means the same contents in both clusters, and nothing is
+// lost.
 
 // mayRename reports whether a disk renames its snapshot when it receives another one with the same name.
 func mayRename(s *meta.State, d *meta.Disk) bool {
 	return d.Replica && s.Supports(meta.SnapshotRenames)
 }
 
-// freeSnapshotName renames a replica's snapshot that has the same name as the arriving one, but other
-// contents. The new name ends with the snapshot's creation time.
+// freeSnapshotName renames a replica's snapshot if it has the same name as the arriving snapshot but
+// different contents. The new name ends with the snapshot's creation time.
 func freeSnapshotName(ctx context.Context, node *cluster.Node, disk, name, contents string) error {
 	s := node.State()
 	d := s.Disk(disk)

@@ -12,10 +12,11 @@ import (
 	"petal/placement"
 )
 
-// A stream marks the blocks that are permanently lost, so that one such block does not stop the sending of all others. The
-// receiver makes them unreadable too.
+// A stream marks the blocks that are permanently lost, so that one lost block does not prevent all others
+// from being sent. The receiver makes the marked blocks unreadable too.
 
-// extentsAround reads ranges that have unreadable blocks. It fails unless the loss of all of those is final.
+// extentsAround reads ranges that contain unreadable blocks, and marks those blocks as lost in the result. It
+// fails if any of them may not be sent as lost (see sendsAsLost).
 func (c *contents) extentsAround(ranges ...api.Range) (list []stream.Extent, _ error) {
 	for _, r := range ranges {
 		for r.Length > 0 {
@@ -40,9 +41,13 @@ func (c *contents) extentsAround(ranges ...api.Range) (list []stream.Extent, _ e
 	return list, nil
 }
 
-// sendsAsLost reports whether a stream marks an unreadable range as lost and continues. A range that was merely unreadable for
-// a moment would stay lost at the receiver, so a scrub must have confirmed the loss, and an error of a drive must have lasted.
-// An incremental stream does not pass on a gap, because the receiver may have the only good copy of it.
+// sendsAsLost reports whether a stream should mark an unreadable range as lost and continue. The range would
+// then stay lost at the receiver, even if it was unreadable here only for a moment. The loss must therefore
+// be certain: either it is recorded as final, or a scrub has confirmed it. If the drive reports an error,
+// that error must also have lasted for some time.
+//
+// An incremental stream never marks a gap as lost, because the receiver may have the only good copy of that
+// data.
 func (c *contents) sendsAsLost(bad *volume.MediumError) bool {
 	s := c.node.State()
 	x := s.Snapshot(c.disk.ID, c.snapshot.Name)
@@ -62,7 +67,8 @@ func (c *contents) sendsAsLost(bad *volume.MediumError) bool {
 	return lasting && last.Awaited == 0 && (listed || last.Lost > 0 && len(last.Findings) == meta.MaxFindings)
 }
 
-// errCannotLose is the error for a stream with lost blocks while some node cannot mark blocks as lost.
+// errCannotLose refuses a stream with lost blocks if some node of this cluster is too old to mark blocks as
+// lost.
 var errCannotLose = &api.Error{Kind: api.Invalid, Message: "the snapshot has lost blocks, which only petal 0.3 can receive",
 	Advice: "upgrade all nodes of the receiving cluster"}
 
