@@ -7,13 +7,14 @@ import (
 	"strings"
 )
 
-// AccessToken allows its holder to administer a cluster over the network. Its text is
-// "petal-access-" and the base64 (RFC 4648 section 5, no padding) of
+// AccessToken allows its holder to administer a cluster over the network. Its text form is the prefix
+// "petal-access-", followed by these bytes in base64 (RFC 4648 section 5, no padding):
 //
-//	 0  1  version
-//	 1 32  SHA-256 of the certificate of the cluster's authority
-//	33 32  secret
-//	65  4  the first 4 bytes of the SHA-256 of everything before
+//	offset  length
+//	 0       1      version
+//	 1      32      SHA-256 of the certificate of the cluster's certificate authority
+//	33      32      secret
+//	65       4      the first 4 bytes of the SHA-256 of all preceding bytes
 type AccessToken struct {
 	Authority [32]byte // lets the client verify the cluster's nodes
 	Secret    [32]byte // lets the nodes verify the client
@@ -65,7 +66,7 @@ const (
 
 var roles = []Role{Viewer, Operator, Admin}
 
-// May reports whether r includes the role need.
+// May reports whether the role r permits everything that the given role permits.
 func (r Role) May(need Role) bool {
 	needed := slices.Index(roles, need)
 	return needed >= 0 && slices.Index(roles, r) >= needed

@@ -67,10 +67,12 @@ type NodeSession struct {
 	Session
 }
 
-// ActivityService collects the current activity of all nodes. Its methods wait at most half a second (a quarter of
-// a lease) for a node to respond, and do not wait for nodes that are down or Silent.
+// ActivityService collects the current activity of all nodes. Its methods wait at most half a second (a
+// quarter of a lease) for a node to respond. They do not wait for nodes that are down or that have stopped
+// responding (Node.Silent).
 type ActivityService interface {
-	// Activity takes a fifth of a second, unless it was called recently.
+	// Activity needs a fifth of a second to measure the load, unless a recent call provides the starting
+	// values.
 	Activity(ctx context.Context) (Activity, error)
 	AllSessions(ctx context.Context) ([]NodeSession, error)
 }

@@ -2,7 +2,7 @@ package api
 
 import "context"
 
-// BrickReplacement asks a node to put one of its own bricks in the place of another.
+// BrickReplacement asks a node to replace one of its bricks with another.
 type BrickReplacement struct {
 	Old        string `json:"old" doc:"path of the brick to remove"`
 	New        string `json:"new,omitempty" doc:"path of a brick in service, or the same as old if an empty drive is mounted there"`
@@ -16,9 +16,9 @@ type BrickReplaced struct {
 	Links    int  `json:"links" doc:"number of links that have yet to leave the old brick"`
 }
 
-// ReplaceBrick takes the next step of a replacement on the node that the client talks to. A brick that is out of
-// service is removed immediately. A working brick is drained first, so the caller must repeat the call until the result
-// has Finished set.
+// ReplaceBrick takes the next step of a replacement on the node that the client talks to. If the old brick is
+// out of service, it is removed immediately. If it still works, it is drained first, and the caller must
+// repeat the call until the result has Finished set.
 func (c *Client) ReplaceBrick(ctx context.Context, r BrickReplacement) (out BrickReplaced, err error) {
 	err = c.call(ctx, "POST", "/v1/bricks/replace", r, &out)
 	return out, err

@@ -170,8 +170,9 @@ func answeredError(resp *http.Response, text []byte) *Error {
 	return e
 }
 
-// restore reverses the server's redaction of an error for a request with secrets. It replaces placeholders such as
-// <user> with the values that were sent, except for the secrets, so that the user sees which value is meant.
+// restore reverses the redaction of an error. When a request contains secrets, the server replaces its values
+// in the error with placeholders such as <user>. restore puts the values from body back, except for the
+// secrets, so that the user sees which value is meant.
 func restore(e *Error, body any) *Error {
 	if e == ErrOlder || body == nil || !protocol.TakesSecrets(reflect.TypeOf(body)) {
 		return e
@@ -274,7 +275,7 @@ func (c *Client) SetCHAP(ctx context.Context, target string, account CHAPAccount
 	return get[Target](ctx, c, "PUT", targetPath(target)+"/chap", account)
 }
 
-// DiscoveryCHAP returns the users of discovery sessions.
+// DiscoveryCHAP returns the CHAP user names that discovery sessions require.
 func (c *Client) DiscoveryCHAP(ctx context.Context) (CHAP, error) {
 	return get[CHAP](ctx, c, "GET", "/v1/discovery/chap", nil)
 }
@@ -310,8 +311,8 @@ func (c *Client) DrainNode(ctx context.Context, name string, on bool) error {
 	return c.call(ctx, "PUT", "/v1/nodes/"+url.PathEscape(name)+"/drain", protocol.OnBody{On: on}, nil)
 }
 
-// MaintainNode starts or ends a maintenance, during which a node may be off without its data being recreated
-// elsewhere.
+// MaintainNode starts or ends the maintenance of a node. During maintenance the node may be off, and petal
+// does not rebuild its copies on other nodes.
 func (c *Client) MaintainNode(ctx context.Context, name string, on bool) (Maintenance, error) {
 	return get[Maintenance](ctx, c, "PUT", "/v1/nodes/"+url.PathEscape(name)+"/maintenance", protocol.OnBody{On: on})
 }
@@ -350,8 +351,8 @@ func (c *Client) Moves(ctx context.Context) (Moves, error) {
 	return get[Moves](ctx, c, "GET", "/v1/moves", nil)
 }
 
-// ReportEnd reports that the process with the given incarnation of a node has ended. Only a supervisor that has
-// seen the process end may call it, and only on the admin socket.
+// ReportEnd reports that a node's process has exited. incarnation identifies the process. Only a supervisor
+// that has seen the process exit may call ReportEnd, and only on the admin socket.
 func (c *Client) ReportEnd(ctx context.Context, name string, incarnation uint64) error {
 	return c.call(ctx, "POST", "/v1/nodes/"+url.PathEscape(name)+"/ended", protocol.EndBody{Incarnation: incarnation}, nil)
 }
@@ -376,7 +377,7 @@ func (c *Client) RemoveAccess(ctx context.Context, name string) error {
 	return c.call(ctx, "DELETE", "/v1/access/"+url.PathEscape(name), nil, nil)
 }
 
-// Links lists the groups of nodes that hold the same data.
+// Links lists the links. A link is a group of bricks that hold copies of the same data.
 func (c *Client) Links(ctx context.Context) ([]Link, error) {
 	return get[[]Link](ctx, c, "GET", "/v1/links", nil)
 }
@@ -391,7 +392,8 @@ func (c *Client) Events(ctx context.Context, after uint64) ([]Event, error) {
 	return get[[]Event](ctx, c, "GET", fmt.Sprintf("/v1/events?after=%d", after), nil)
 }
 
-// Throttle limits how fast the node copies the data that it lacks, in bytes per second, until its next start.
+// Throttle limits how fast the node copies the data that it lacks, in bytes per second. The limit applies
+// until the node is restarted.
 func (c *Client) Throttle(ctx context.Context, rate int64) error {
 	return c.call(ctx, "PUT", "/v1/throttle", protocol.ThrottleBody{Rate: rate}, nil)
 }

@@ -50,7 +50,8 @@ type Receive struct {
 	ReadOnly   bool     `query:"read_only" doc:"a new disk refuses writes"`
 }
 
-// Changes calls each for the ranges that hold data or have changed, in order.
+// Changes lists the ranges of a disk that hold data or, if Contents.Since is set, that have changed. It
+// passes them to the callback in ascending order.
 func (c *Client) Changes(ctx context.Context, disk string, of Contents, each func(Range) error) error {
 	return c.stream(ctx, diskPath(disk)+"/changes"+of.query(), func(body io.Reader) error {
 		for d := json.NewDecoder(body); ; {
@@ -67,9 +68,10 @@ func (c *Client) Changes(ctx context.Context, disk string, of Contents, each fun
 	})
 }
 
-// Send writes a snapshot, or the changes since an earlier one, in the stream format. If of is empty, it sends a
-// temporary snapshot of the disk, which is deleted afterwards even if the request fails. A cluster with nodes
-// before petal 0.3 refuses that as Invalid.
+// Send writes a snapshot, or the changes since an earlier snapshot, in the stream format. If the Contents
+// argument is empty, the cluster takes a temporary snapshot of the disk and sends that. It deletes this
+// snapshot afterwards, even if the request fails. A cluster with nodes older than petal 0.3 refuses an empty
+// Contents with the kind Invalid.
 func (c *Client) Send(ctx context.Context, disk string, of Contents, to io.Writer) error {
 	return c.stream(ctx, diskPath(disk)+protocol.ContentsPath+of.query(), func(body io.Reader) error {
 		_, err := io.Copy(to, body)

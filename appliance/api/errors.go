@@ -63,9 +63,9 @@ func IsKind(err error, kind Kind) bool {
 // anyToken matches access tokens, also in lower case, and the tokens with which nodes join.
 var anyToken = regexp.MustCompile(`petal-(access-|A)[\w-]{60,}`)
 
-// Excerpt makes a text safe for a response or a log. It hides tokens, which users sometimes paste in place of a
-// name. If the text is then longer than limit bytes, it replaces the middle with a mark that gives the number of
-// omitted bytes. limit must be at least 64.
+// Excerpt makes a text safe for a response or a log. It hides tokens, which users sometimes paste in place of
+// a name. If the text is then longer than limit bytes, it replaces the middle with a note of how many bytes
+// were omitted. limit must be at least 64.
 func Excerpt(text string, limit int) string {
 	if strings.Contains(text, "petal-") {
 		text = anyToken.ReplaceAllLiteralString(text, "[token]")
@@ -73,7 +73,7 @@ func Excerpt(text string, limit int) string {
 	if len(text) <= limit {
 		return text
 	}
-	const room = 32 // for the mark
+	const room = 32 // bytes reserved for the note
 	keep := (limit - room) / 2
 	head, tail := strings.ToValidUTF8(text[:keep], ""), strings.ToValidUTF8(text[len(text)-keep:], "")
 	return fmt.Sprintf("%s[%d bytes cut]%s", head, len(text)-len(head)-len(tail), tail)

@@ -27,7 +27,8 @@ type CHAPUser struct {
 	CHAP
 }
 
-// TargetLimits replaces those restrictions of a target that are not nil. An empty list means no restriction.
+// TargetLimits is a request to change the restrictions of a target. A nil field leaves that restriction
+// unchanged, and an empty list removes it.
 type TargetLimits struct {
 	Subnets      *[]string `json:"subnets,omitempty" maxItems:"256" doc:"subnets that may log in, such as 192.0.2.0/24; empty: all"`
 	Nodes        *[]string `json:"nodes,omitempty" maxItems:"256" doc:"nodes that offer the target; empty: all"`
@@ -79,7 +80,8 @@ func (c *Client) DeleteGroup(ctx context.Context, name string) error {
 	return c.call(ctx, "DELETE", "/v1/groups/"+url.PathEscape(name), nil, nil)
 }
 
-// MaskLUN replaces the initiators and groups that see a LUN. With an empty list, all that may log in see it.
+// MaskLUN replaces the list of initiators and groups that see a LUN. If the list is empty, every initiator
+// that may log in sees the LUN.
 func (c *Client) MaskLUN(ctx context.Context, target string, lun uint16, initiators []string) (Target, error) {
 	return get[Target](ctx, c, "PUT", fmt.Sprintf("%s/luns/%d/mask", targetPath(target), lun),
 		protocol.HostsBody{Initiators: append([]string{}, initiators...)})
@@ -106,7 +108,8 @@ func (c *Client) RenameTarget(ctx context.Context, target string, r Rename) (Tar
 	return get[Target](ctx, c, "POST", targetPath(target)+"/rename", r)
 }
 
-// ShareDisk exports a disk, makes it write-through, and shows it to exactly these initiators.
+// ShareDisk prepares a disk for use by several hosts. It exports the disk, makes it write-through, and makes
+// it visible to exactly these initiators.
 func (c *Client) ShareDisk(ctx context.Context, disk string, initiators []string) (Share, error) {
 	return get[Share](ctx, c, "POST", "/v1/disks/"+url.PathEscape(disk)+"/share", protocol.HostsBody{Initiators: append([]string{}, initiators...)})
 }

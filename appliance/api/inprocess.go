@@ -9,10 +9,10 @@ import (
 	"petal/appliance/api/internal/protocol"
 )
 
-// NewHandlerClient returns a client that calls the API's network handler within this process, as if the holder of
-// token had sent its requests from the address from. Roles, limits and the audit log apply as usual, and the log
-// attributes the requests to the dashboard. Responses are buffered in memory, so the client is not suitable for
-// the contents of disks.
+// NewHandlerClient returns a client that calls the API's network handler directly, within this process. The
+// handler treats each request as if it had arrived over the network, with the given token and from the given
+// address. Roles, limits and the audit log apply as usual, and the log attributes the requests to the
+// dashboard. Responses are buffered in memory, so the client is not suitable for the contents of disks.
 func NewHandlerClient(remote http.Handler, token, from string) *Client {
 	return &Client{timeout: protocol.Timeout, token: token, http: http.Client{Transport: handlerTransport{remote, from}}}
 }

@@ -30,8 +30,9 @@ type AcceptedLoss struct {
 	Losses  []string `json:"losses" doc:"one sentence for each known loss"`
 }
 
-// AcceptLoss gives up the data on bricks that are out of service. This cannot be undone. Hosts get a medium error for the
-// blocks of which no other current copy exists, and the cluster rebuilds everything else.
+// AcceptLoss gives up the data on bricks that are out of service. This cannot be undone. If a block has no
+// current copy on another brick, hosts get a medium error when they read it. The cluster rebuilds the
+// redundancy of all other blocks.
 func (c *Client) AcceptLoss(ctx context.Context, a AcceptLoss) (AcceptedLoss, error) {
 	return get[AcceptedLoss](ctx, c, "POST", "/v1/loss", a)
 }

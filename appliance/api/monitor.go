@@ -20,7 +20,8 @@ type Notified struct {
 	Error    string `json:"error,omitempty" doc:"absent if the receiver accepted the message"`
 }
 
-// Diagnostics is the part of a debug bundle that no other request returns. It contains no secrets.
+// Diagnostics holds the information for a debug bundle that no other request provides. It contains no
+// secrets.
 type Diagnostics struct {
 	Config json.RawMessage `json:"config" doc:"every key of petal.toml, as last loaded by the node"`
 	Log    string          `json:"log" doc:"the latest lines of the log of this process"`
@@ -37,8 +38,8 @@ func (c *Client) Diagnostics(ctx context.Context) (Diagnostics, error) {
 	return get[Diagnostics](ctx, c, "GET", "/v1/diagnostics", nil)
 }
 
-// Fetch returns the unparsed response to a GET request. takes is how long the node is expected to work on the
-// request, and is added to the client's timeout.
+// Fetch returns the unparsed response to a GET request. The parameter takes is how long the node is expected
+// to work on the request. It is added to the client's timeout.
 func (c *Client) Fetch(ctx context.Context, path string, takes time.Duration) ([]byte, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, takes+c.timeout, errTimeout)
 	defer cancel()
@@ -57,7 +58,8 @@ func (c *Client) Fetch(ctx context.Context, path string, takes time.Duration) ([
 	return body, nil
 }
 
-// Cause returns the suffix " (by CALLER)" for the text of an event that a request has caused, or "".
+// Cause returns the suffix " (by CALLER)" to append to the event's text. It returns "" if no request caused
+// the event.
 func (e Event) Cause() string {
 	if e.By == "" {
 		return ""

@@ -61,7 +61,7 @@ type Switched struct {
 	Snapshot string `json:"snapshot" doc:"after a takeover, the snapshot that the disks start from; after a yield, the snapshot of their old contents"`
 }
 
-// Reached is a request for the amount of a snapshot that has been received already.
+// Reached is a request that asks how much of a snapshot a disk has already received.
 type Reached struct {
 	ID    string `query:"id" doc:"contents ID of the snapshot that is being sent"`
 	Since string `query:"since" doc:"contents ID of the stream's base snapshot; default: a full stream"`

@@ -100,8 +100,9 @@ type AccessService interface {
 	Revoke(ctx context.Context, r Revoke) (Revocation, error)
 }
 
-// SyncService lets a program that switches between nodes avoid reading outdated state. Without a call of
-// Sync, a node responds from the cluster state that it has received so far.
+// SyncService is for programs that switch between nodes and must not read outdated state. A node normally
+// responds from the cluster state that it has received so far, which may lack a change that was just made
+// through another node.
 type SyncService interface {
 	Sync(ctx context.Context) error
 }

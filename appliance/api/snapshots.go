@@ -37,7 +37,7 @@ const SnapshotLost = "lost"
 // String returns DISK@NAME.
 func (s Snapshot) String() string { return s.Disk + "@" + s.Name }
 
-// SnapshotSearch selects snapshots among those of all disks. At least one field must be set.
+// SnapshotSearch is a filter that is applied to the snapshots of all disks. At least one field must be set.
 type SnapshotSearch struct {
 	Name string // if not empty, only snapshots of this name
 	Cut  string // if not empty, only snapshots with this Snapshot.Cut
@@ -128,9 +128,10 @@ type Schedule struct {
 	Error string `json:"error,omitempty" doc:"why the schedule is failing or late, and what to do; ignored in requests"`
 }
 
-// Keep is the retention policy of a schedule. The schedule keeps its Last newest snapshots, and one snapshot
-// (the newest) for each of the Hourly most recent hours that have any. Daily, Weekly and Monthly work like
-// Hourly.
+// Keep is the retention policy of a schedule. Last is the number of most recent snapshots to keep. Hourly is
+// the number of hours for which one snapshot is kept in addition: the schedule finds the most recent hours
+// that have snapshots, and keeps the newest snapshot of each. Daily, Weekly and Monthly do the same for days,
+// weeks and months.
 type Keep struct {
 	Last    int `json:"last" minimum:"0"`
 	Hourly  int `json:"hourly" minimum:"0"`

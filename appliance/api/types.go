@@ -50,7 +50,7 @@ type Copy struct {
 	Waits    string `json:"waits,omitempty" doc:"why the copy is waiting; it is retried"`
 }
 
-// Export is a place where a disk can be reached.
+// Export is a target and a LUN at which hosts can reach a disk.
 type Export struct {
 	Target string `json:"target"`
 	LUN    uint16 `json:"lun"`

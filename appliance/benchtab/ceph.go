@@ -20,7 +20,7 @@ import (
 const (
 	cephOSDs   = 4
 	cephGroups = 128     // placement groups: with two copies, 64 on each OSD
-	cephSpare  = 2 << 30 // bytes of an OSD beyond the region's size, for RocksDB and its log
+	cephSpare  = 2 << 30 // extra bytes that an OSD has beyond the size of the measured region, for RocksDB and its log
 
 	// cephStartLimit leaves time for writing the OSDs' files.
 	cephStartLimit = 10 * time.Minute
@@ -89,15 +89,17 @@ osd pool default pg autoscale mode = off
 rbd cache = false
 `
 
-// cephQuiet lists the subsystems on the I/O path. Unless they are switched off, their debug logs are kept in
-// memory even when they are not written.
+// cephQuiet lists the Ceph subsystems on the I/O path, whose debug logs are switched off. By default Ceph
+// collects these logs in memory even if it never writes them, which costs CPU time.
 const cephQuiet = `asok auth bdev bluefs bluestore buffer context crush finisher heartbeatmap
 	lockdep mon monc ms objclass objecter optracker osd paxos perfcounter rados rbd rocksdb throttle timer tp`
 
-// parentScript starts each input line as a child process, because CPU time is measured for one process and
-// its descendants. If one child exits, all are killed, so that a degraded cluster is never measured. They are
-// also killed on SIGTERM and at the end of the input. The script runs in its own process group, which "kill
-// 0" refers to.
+// parentScript is a shell script that starts each line of its input as a child process. The daemons need this
+// common parent because CPU time is measured for one process and its descendants.
+//
+// If one child exits, all are killed, so that a degraded cluster is never measured. They are also killed on
+// SIGTERM and at the end of the input. The script runs in its own process group, so "kill 0" reaches only the
+// script and its children.
 const parentScript = `trap 'kill -KILL 0' TERM
 while read -r line; do
 	{ $line </dev/null; echo "$line: ended with status $?"; kill -KILL 0; } &
@@ -108,8 +110,8 @@ kill -KILL 0`
 type ceph struct {
 	*setting
 	parent *server
-	input  *os.File // of the parent
-	osds   []string // their UUIDs
+	input  *os.File // the standard input of parentScript
+	osds   []string // the UUIDs of the OSDs
 }
 
 // startCeph starts a monitor, the OSDs, and a tgtd that serves an RBD image with two copies. The monitor
@@ -174,8 +176,8 @@ func (c *ceph) format(ctx context.Context) error {
 	return c.runAll(ctx, steps...)
 }
 
-// writeZeros creates a fully written file. BlueStore expects a device and writes new data to new places, so
-// in a sparse file it would pay for block allocation throughout the measurement.
+// writeZeros creates a fully written file. BlueStore expects a device and writes new data to new places. In a
+// sparse file, the file system would therefore have to allocate blocks throughout the measurement.
 func writeZeros(ctx context.Context, path string, size int64) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
@@ -214,7 +216,7 @@ func (c *ceph) startParent() error {
 	c.parent, c.input = v, w
 	v.after = append(v.after, func() {
 		w.Close()
-		// The children hold their ports and files slightly longer than the parent lives.
+		// Wait for the children, which keep their ports and files for a moment after the parent has exited.
 		for end := time.Now().Add(10 * time.Second); syscall.Kill(-v.pid, 0) == nil && time.Now().Before(end); {
 			time.Sleep(50 * time.Millisecond)
 		}
@@ -259,7 +261,8 @@ func (c *ceph) makeImage(ctx context.Context) error {
 
 // export starts tgtd with the image as LUN 1.
 func (c *ceph) export(ctx context.Context) error {
-	// Each command occupies a thread; the default of 16 would halve the queue depth of the deepest jobs.
+	// Each command occupies a thread of tgtd. The default of 16 threads would limit the jobs with a queue
+	// depth of 32 to half of that.
 	if err := c.spawn("tgtd --nr_iothreads 32 " + strings.Join(c.tgtdArgs(), " ")); err != nil {
 		return err
 	}

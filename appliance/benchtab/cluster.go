@@ -12,12 +12,14 @@ import (
 	"strings"
 )
 
-// deadNode is the node that is killed. It is not the first node, which the others join.
+// deadNode is the number of the node that is killed. It is not 1, because the other nodes join the cluster
+// through the first node.
 const deadNode = 3
 
-// startCluster starts a cluster with a mirrored disk, reachable at the first node and at the result's
-// portals. If dead is set, the cluster runs without a supervisor and one node is killed once the disk exists.
-// Failover is complete before the first measured job, because the whole region is written first.
+// startCluster starts a cluster with a mirrored disk. The URL of the result leads to the first node, and its
+// portals lead to the other live nodes. If dead is set, the cluster runs without a supervisor and one node is
+// killed once the disk exists. Failover is complete before the first measured job, because the whole region
+// is written first.
 func startCluster(ctx context.Context, s *setting, dead bool, flags ...string) (*server, error) {
 	nodes := s.options.nodes
 	if dead {
@@ -115,8 +117,8 @@ func (g cpuGroups) budget(cores float64) [][2]string {
 	return [][2]string{{"cpu.cfs_period_us", strconv.Itoa(cpuPeriodMicros)}, {"cpu.cfs_quota_us", quota}}
 }
 
-// hold moves the process named in pidFile into a new group that is limited to the given number of cores. Call
-// release after the process has exited, to remove the group.
+// hold limits a process to the given number of cores, by moving it into a new cgroup. pidFile contains the
+// process ID. Call release after the process has exited, to remove the cgroup.
 func (g cpuGroups) hold(pidFile, name string, cores float64) (release func(), err error) {
 	pid, err := os.ReadFile(pidFile)
 	if err != nil {

@@ -26,12 +26,12 @@ const (
 	goalCephRead  = 5.0
 )
 
-// goalDegraded is the read goal for a cluster with a dead node, as a fraction of the surviving nodes' share
-// of the healthy result.
+// goalDegraded is the goal for reads from a cluster with a dead node. Ideally, such a cluster of N nodes
+// reaches (N-1)/N of the IOPS of a healthy one. The goal is this fraction of the ideal.
 const goalDegraded = 0.85
 
-// heldJobs returns the jobs for the pair with CPU budgets. The sessions divide evenly among the live nodes,
-// with or without a dead node.
+// heldJobs returns the jobs for the pair whose nodes have CPU budgets. The number of sessions is a multiple
+// of both N and N-1, so they divide evenly among the live nodes, with or without a dead node.
 func heldJobs(nodes int) []load.Job {
 	sessions := nodes * (nodes - 1)
 	return []load.Job{
@@ -113,7 +113,8 @@ func atLeast(j load.JobResult, what string, ratio, goal float64) string {
 	return fmt.Sprintf("%s: %.2f times %s (wanted %g at least): %s", j.Job.Name, ratio, what, goal, word(ratio >= goal))
 }
 
-// atMost treats a ratio of 0 as a miss, because it means that nothing was measured.
+// atMost returns the verdict for a ratio that must not exceed goal. It treats a ratio of 0 as a miss, because
+// 0 means that nothing was measured.
 func atMost(j load.JobResult, what string, ratio, goal float64) string {
 	return fmt.Sprintf("%s: %.2f times %s (wanted %g at most): %s", j.Job.Name, ratio, what, goal, word(ratio > 0 && ratio <= goal))
 }

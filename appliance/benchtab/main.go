@@ -189,7 +189,8 @@ func run(ctx context.Context, args []string) error {
 	return errors.Join(err, failed)
 }
 
-// fails reports whether an error in one pair fails a run of the given number of pairs.
+// fails reports whether err, the error of one pair, makes the whole run fail. pairs is the number of pairs in
+// the run. A peer that is not installed fails the run only if there is no other pair.
 func fails(err error, pairs int) bool {
 	return pairs == 1 || !errors.Is(err, errNotInstalled)
 }

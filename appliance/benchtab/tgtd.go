@@ -17,8 +17,8 @@ import (
 
 const tgtdTarget = "iqn.2026-11.tgtd:bench"
 
-// cachingOff is the caching mode page with WCE=0, as tgt-admin's `write-cache
-// off` sets it; tgtd then calls fdatasync after every write.
+// cachingOff is the caching mode page with WCE=0. It is the value that tgt-admin sets for `write-cache off`.
+// With it, tgtd calls fdatasync after every write.
 const cachingOff = "mode_page=8:0:18:0x10:0:0xff:0xff:0:0:0xff:0xff:0xff:0xff:0x80:0x14:0:0:0:0:0:0"
 
 // tgtdLimits raise tgtd's defaults (8 KiB segments, 64 KiB first burst, R2T for everything), which would slow
@@ -57,8 +57,8 @@ func startTGTD(ctx context.Context, s *setting) (*server, error) {
 	return v, nil
 }
 
-// control returns tgtd's control port. The number names a socket, so it must be unique among the tgtd
-// processes, and below 32768.
+// control returns the number of tgtd's control port. It is not a TCP port but part of a socket's name. It
+// must be unique among the tgtd processes, and below 32768.
 func (s *setting) control() string {
 	return strconv.Itoa(s.port % 32768)
 }

@@ -47,8 +47,8 @@ func (c *cluster) client(address string) (*api.Client, error) {
 	return client, nil
 }
 
-// ask runs f on a node that has applied all changes made so far, so that "not found" can be trusted. If that
-// node fails during the call, f is restarted on the next node.
+// ask calls f with a client for a petal node that has applied all changes made so far, so that "not found"
+// can be trusted. If that node fails during the call, ask calls f again with a client for the next node.
 func ask[T any](ctx context.Context, c *cluster, f func(*api.Client) (T, error)) (none T, _ error) {
 	var failures []string
 	first := int(c.first.Load())

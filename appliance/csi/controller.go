@@ -120,7 +120,9 @@ func (c *controller) deleteVolume(ctx context.Context, petal *api.Client, id str
 			d.Snapshots--
 		}
 	}
-	if d.Snapshots > 0 { // fail even if kept is set, because nothing would delete the disk once only foreign snapshots remain
+	// Some snapshots were not created by Kubernetes. Fail even if kept is set: the driver deletes a renamed
+	// disk only when Kubernetes deletes its last snapshot, so these snapshots would keep the disk forever.
+	if d.Snapshots > 0 {
 		return status.Errorf(codes.FailedPrecondition,
 			"volume %s has snapshots that Kubernetes did not create: delete them and their schedule first; see `petal snapshot list %[1]s`", id)
 	}
@@ -256,8 +258,8 @@ func (c *controller) ListVolumes(ctx context.Context, r *spec.ListVolumesRequest
 	})
 }
 
-// GetCapacity reports how much data still fits with the scheme of a class. Disks are thin-provisioned, so a
-// volume may be larger. All sites share the same space.
+// GetCapacity reports how much data still fits with the scheme of a storage class. Disks are
+// thin-provisioned, so a volume may be larger than the result. All sites share the same space.
 func (c *controller) GetCapacity(ctx context.Context, r *spec.GetCapacityRequest) (*spec.GetCapacityResponse, error) {
 	want, err := parseClass(r.Parameters, nil)
 	if err != nil {

@@ -9,9 +9,9 @@
 //	group snapshot     snapshots taken together under one name; its ID is that name
 //	deleted volume     a disk renamed to ID.gone, kept as long as it has snapshots
 //
-// Each call is a sequence of API requests that can be interrupted at any point and restarted on any petal
-// node. Kubernetes may send publish, snapshot and volume calls to three different controllers, so these calls
-// never rely on a shared lock.
+// Each CSI call is a sequence of API requests that can be interrupted at any point and restarted on any petal
+// node. Kubernetes may send the calls for publishing, for snapshots and for volumes to three different
+// controller processes. Calls of different kinds therefore cannot rely on a lock to exclude each other.
 //
 // The node service has no token and never uses the API. It attaches disks through package host.
 package csi

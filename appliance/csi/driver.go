@@ -26,7 +26,8 @@ const Name = "csi.petal"
 // siteKey is the topology key, and therefore a label on Kubernetes nodes.
 const siteKey = Name + "/site"
 
-// Config configures a driver. Nodes enables the controller and StateDir the node service; both may be set.
+// Config configures a driver. Setting Nodes enables the controller, and setting StateDir enables the node
+// service. Both may be set.
 type Config struct {
 	Socket  string // path of the unix socket to listen on
 	Version string
@@ -205,7 +206,8 @@ func (i *identity) GetPluginCapabilities(context.Context, *spec.GetPluginCapabil
 }
 
 // page returns the requested page of a list that is sorted by ID, and the token for the next page. A token
-// holds the last ID returned, so entries may be added and removed between pages.
+// holds the last ID returned instead of an index, so it stays valid if entries are added or removed between
+// pages.
 func page[T any](list []T, id func(T) string, token string, most int32) (part []T, next string, err error) {
 	const mark = "after:"
 	after, ok := strings.CutPrefix(token, mark)

@@ -38,8 +38,8 @@ func (c *controller) GetMetadataDelta(r *spec.GetMetadataDeltaRequest, stream sp
 	return c.listRanges(stream.Context(), r.TargetSnapshotId, r.BaseSnapshotId, &ranges{next: r.StartingOffset, most: r.MaxResults, send: send})
 }
 
-// ranges batches ranges into messages. It skips ranges that it has already seen, so the listing can be
-// restarted on another petal node.
+// ranges batches ranges into messages. It skips ranges that it has already seen, so that a listing can be
+// restarted on another petal node without sending a range twice.
 type ranges struct {
 	next int64 // ranges that end at or before this offset are skipped
 	most int32 // ranges per message; 0 means maxRanges

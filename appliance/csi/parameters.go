@@ -153,7 +153,7 @@ func noParameters(values map[string]string) error {
 	return nil
 }
 
-// allows reports whether scheme satisfies the class.
+// allows reports whether a disk with the given scheme satisfies the storage class.
 func (c class) allows(scheme string) bool {
 	return c.scheme == "" || c.scheme == scheme || strings.HasPrefix(scheme, c.scheme+":")
 }
@@ -163,7 +163,8 @@ const (
 	sizeStep    = 4096 // suits both block sizes
 )
 
-// sizeFor returns a volume size in bytes that is within r and is no smaller than least.
+// sizeFor returns a volume size in bytes that is within the range r. The parameter least is an additional
+// lower bound.
 func sizeFor(r *spec.CapacityRange, least uint64) (uint64, error) {
 	if r.GetRequiredBytes() < 0 || r.GetLimitBytes() < 0 {
 		return 0, invalid("a capacity can't be negative")
@@ -177,7 +178,7 @@ func sizeFor(r *spec.CapacityRange, least uint64) (uint64, error) {
 	return size, nil
 }
 
-// use is how a volume is used.
+// use describes the way in which Kubernetes wants to use a volume.
 type use struct {
 	block    bool
 	fsType   string // empty: the existing file system, or ext4 for a blank volume

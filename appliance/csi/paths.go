@@ -10,8 +10,9 @@ import (
 // pathsInterval is how often the node service checks for missing paths.
 const pathsInterval = 30 * time.Second
 
-// keepPaths adds paths to petal nodes that were down when a volume was staged, until ctx is done. open-iscsi
-// only restores sessions that were established before.
+// keepPaths periodically logs in to the petal nodes that were down when a volume was staged, until ctx is
+// done. open-iscsi does not do this by itself, because it only restores sessions that were established
+// before.
 func (n *node) keepPaths(ctx context.Context, calls *calls) {
 	for {
 		select {
@@ -26,8 +27,8 @@ func (n *node) keepPaths(ctx context.Context, calls *calls) {
 	}
 }
 
-// addPaths logs in to the portals of a volume that respond again. It skips a volume without any session, as
-// after a reboot, because the kubelet stages the volumes that it still needs.
+// addPaths logs in to those portals of a volume that respond again. It skips a volume that has no session at
+// all, which is the case after a reboot. The kubelet stages such a volume again if it is still needed.
 func (n *node) addPaths(ctx context.Context, calls *calls, volume string, sessions map[string]int) {
 	note, _, _ := n.notes.read(volume)
 	if have := sessions[note.Target]; have == 0 || have >= len(note.Portals) {
@@ -39,7 +40,7 @@ func (n *node) addPaths(ctx context.Context, calls *calls, volume string, sessio
 		return
 	}
 	defer leave()
-	had := host.Sessions()[note.Target] // these sessions may be to other portals, which have since failed
+	had := host.Sessions()[note.Target] // count again, now that no other call is working on the volume
 	if had == 0 || len(portals) == 0 {
 		return
 	}

@@ -20,12 +20,13 @@ func stagedOptions(c *spec.VolumeCapability, readOnly bool) []string {
 	return options
 }
 
-// remountFailed remounts the file system at the staging path dir if it has failed, which happens when an
-// outage lasts longer than multipath queues I/O. The kubelet does not stage a volume again for a replacement
-// pod.
+// remountFailed remounts the file system at the staging path dir if it has failed. A file system fails when
+// an outage lasts longer than the time for which multipath queues I/O. The driver has to repair this itself,
+// because the kubelet does not stage a volume again when it replaces a pod.
 //
-// While any process has the failed file system open, a new mount would get the same failed instance. The call
-// then fails, and the kubelet retries it. The note records that dir must be remounted.
+// While any process has the failed file system open, a new mount would get the same failed instance.
+// remountFailed then returns an error, and the kubelet retries the call. Until the retry succeeds, the
+// volume's note records that dir must be remounted.
 func (n *node) remountFailed(ctx context.Context, volume string, note *note, dev host.Device, dir, kind string, options []string) error {
 	inUse := func(how string) error {
 		return status.Errorf(codes.FailedPrecondition, "the file system of volume %s has failed after I/O errors, and is still in use %s: "+

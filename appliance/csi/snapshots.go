@@ -34,9 +34,9 @@ func (c *controller) knows(s api.Snapshot) bool {
 	return c.owns(volumeOf(s.Disk)) && (kind == kindSingle || kind == kindGroup)
 }
 
-// atDisk calls f with the name of a volume's disk. If f returns NotFound, atDisk tries the name of the
-// deleted volume's disk (ID.gone). Disks are renamed only in that direction, so a concurrent rename cannot
-// hide a disk.
+// atDisk calls f with the name of a volume's disk. If f returns NotFound, atDisk calls it again with the name
+// that the disk has after the volume is deleted (ID.gone). A disk is only ever renamed from the first name to
+// the second, so trying them in this order finds it even during a concurrent rename.
 func atDisk[T any](volume string, f func(disk string) (T, error)) (T, error) {
 	answer, err := f(volume)
 	if isKind(err, api.NotFound) {
@@ -59,7 +59,8 @@ func (c *controller) snapshot(ctx context.Context, petal *api.Client, id string)
 	return api.Snapshot{}, &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("snapshot %q was not created by this driver", id)}
 }
 
-// own returns the snapshots in list that the driver has created and that match accepts, sorted by ID.
+// own filters list. It returns the snapshots that the driver has created and for which match returns true,
+// sorted by ID.
 func own(c *controller, list []api.Snapshot, match func(api.Snapshot) bool) []api.Snapshot {
 	list = slices.DeleteFunc(list, func(s api.Snapshot) bool { return !match(s) || !c.knows(s) })
 	slices.SortFunc(list, func(a, b api.Snapshot) int { return cmp.Compare(snapshotID(a), snapshotID(b)) })
@@ -207,7 +208,8 @@ func (c *controller) CreateVolumeGroupSnapshot(ctx context.Context, r *spec.Crea
 	return &spec.CreateVolumeGroupSnapshotResponse{GroupSnapshot: describeGroup(made)}, nil
 }
 
-// members returns the snapshots of a group. It fails if listed is not empty and omits one of them.
+// members returns the snapshots of a group. listed holds the snapshot IDs from the request. If listed is not
+// empty, members fails unless it includes every snapshot of the group.
 func (c *controller) members(ctx context.Context, petal *api.Client, group string, listed []string) ([]api.Snapshot, error) {
 	members, err := c.named(ctx, petal, kindGroup, group)
 	for _, s := range members {

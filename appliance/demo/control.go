@@ -19,7 +19,7 @@ import (
 
 const killTimeout = 10 * time.Second
 
-// NodeIn returns the node with a name such as "3" or "n3" of the demo in dir, or nil if there is none.
+// NodeIn returns a node of the demo in dir, or nil if there is no such node. name has the form "3" or "n3".
 func NodeIn(dir, name string) *Node {
 	i, err := strconv.Atoi(strings.TrimPrefix(name, "n"))
 	if err != nil || i < 1 || !isNode(dir, i) {
@@ -28,8 +28,8 @@ func NodeIn(dir, name string) *Node {
 	return &Node{index: i, dir: nodeDir(dir, i)}
 }
 
-// Find returns the directory of a demo. It uses named if that is not empty. Otherwise it chooses the demo of
-// the node in PETAL_ADMIN or, failing that, the only running demo.
+// Find returns the directory of a demo. If the argument is not empty, that is the directory. Otherwise Find
+// chooses the demo of the node in PETAL_ADMIN or, failing that, the only running demo.
 func Find(named string) (string, error) {
 	if named != "" {
 		dir, err := filepath.Abs(named)
@@ -130,8 +130,8 @@ func Restart(ctx context.Context, nodes []*Node) error {
 	return nil
 }
 
-// process is a handle (a pidfd, Linux 5.3) of a process that need not be a child of this one. Unlike a process ID,
-// it cannot refer to a later process, and it can be waited for.
+// process is a handle (a pidfd, Linux 5.3) for a process that need not be a child of this one. Unlike a
+// process ID, the handle is never reused for another process, and it allows waiting for the process to exit.
 type process struct{ fd int }
 
 // openProcess returns a handle of a process. The error is os.ErrProcessDone if there is no

@@ -37,8 +37,9 @@ const (
 type Config struct {
 	Dir string // keeps the nodes' data; empty means a temporary directory
 
-	// Nodes and Port apply to a new directory. A directory from an earlier demo keeps its own values, and
-	// a different value is an error if ExactNodes or ExactPort is set.
+	// Nodes and Port apply to a new directory. A directory from an earlier demo keeps the values that it was
+	// created with. If ExactNodes or ExactPort is set, requesting a different value for such a directory is
+	// an error.
 	Nodes, Port           int
 	ExactNodes, ExactPort bool
 
@@ -112,9 +113,9 @@ func (d *Demo) choosePort() (int, error) {
 	return asked, nil
 }
 
-// supervise watches the node's process, whether this demo or `petal demo start` started it. Whenever a process
-// ends, supervise calls ended and notifies the cluster, which then does not have to wait for the node's lease to
-// expire.
+// supervise watches the node's process, whether this demo or `petal demo start` started it. Whenever the
+// process exits, supervise calls the function ended and notifies the cluster. The cluster then does not have
+// to wait for the node's lease to expire.
 func (d *Demo) supervise(ctx context.Context, n *Node, ended func()) {
 	select {
 	case <-n.exited:
@@ -325,8 +326,8 @@ func (d *Demo) Exec(ctx context.Context, cmd *exec.Cmd) (status int, err error) 
 	return 0, err
 }
 
-// Wait supervises the nodes until ctx ends, and calls ended whenever the process of a node ends. A demo with a
-// single node instead fails when that node ends.
+// Wait supervises the nodes until ctx is done, and calls the function ended whenever the process of a node
+// exits. If the demo has only one node, Wait instead returns an error when that node exits.
 func (d *Demo) Wait(ctx context.Context, ended func(node int)) error {
 	if len(d.Nodes) > 1 {
 		for _, n := range d.Nodes {

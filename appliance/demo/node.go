@@ -89,7 +89,7 @@ func (n *Node) start() error {
 	return n.launch(os.O_TRUNC, &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGTERM})
 }
 
-// launch starts the node's process. mode says whether its log is truncated or appended to.
+// launch starts the node's process. mode is os.O_TRUNC or os.O_APPEND, and applies to its log file.
 func (n *Node) launch(mode int, attr *syscall.SysProcAttr) error {
 	log, err := os.OpenFile(n.log(), os.O_CREATE|os.O_WRONLY|mode, 0o600)
 	if err != nil {
@@ -266,8 +266,8 @@ func (n *Node) stop() {
 }
 
 // successor returns the process ID of the node's successor, which is a process that `petal demo start` has
-// started. It reads the node's pid file, and returns 0 if that process does not serve this directory or is
-// the one that n has started.
+// started in place of the original one. It takes the ID from the node's pid file. It returns 0 if that
+// process does not serve this directory, or if it is the process that n itself has started.
 func (n *Node) successor() int {
 	text, err := os.ReadFile(filepath.Join(n.dir, "pid"))
 	if err != nil {
@@ -309,8 +309,8 @@ func (n *Node) awaitSuccessorEnd(ctx context.Context) (incarnation uint64) {
 	}
 }
 
-// successorPoll is how often the demo checks whether a dead node was restarted and, while the new process
-// runs, whether the demo is ending.
+// successorPoll is the polling interval of awaitSuccessorEnd. At this interval the demo checks whether a dead
+// node was restarted. While the new process runs, it checks whether the demo is ending.
 const successorPoll = 100 * time.Millisecond
 
 // endProcess stops a process that is not a child of the demo. It sends SIGTERM, waits, and then

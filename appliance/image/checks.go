@@ -18,8 +18,8 @@ func checkParallels(f file) error {
 	return f.contains(headerSize, 4*uint64(binary.LittleEndian.Uint32(header[32:])))
 }
 
-// checkBochs rejects an image with an extent beyond the end of the file. qemu-img does not report the file
-// offsets of extents.
+// checkBochs rejects an image with an extent beyond the end of the file. The general check, checkMap, cannot
+// do this, because qemu-img does not report the file offsets of extents in this format.
 func checkBochs(f file) error {
 	const unallocated, maxExtents = 0xffffffff, 1 << 20
 	header, err := f.bytesAt(0, 84)
@@ -49,8 +49,8 @@ type qcowTables struct {
 }
 
 // checkQcow rejects a qcow or qcow2 image whose tables or compressed clusters extend beyond the end of the
-// file. It also rejects an image with an external data file, which qemu-img would open even to describe the
-// image.
+// file. It also rejects an image with an external data file. That must happen before qemu-img runs, because
+// even `qemu-img info` would open the data file.
 func checkQcow(f file) error {
 	const maxL1Entries, maxL2Size = 4 << 20, 2 << 20 // as in QEMU
 	const dataFile, otherCompression, extendedL2 = 1 << 2, 1 << 3, 1 << 4
@@ -112,7 +112,8 @@ func (t qcowTables) checkCompressed(entry uint64) error {
 	if entry&(1<<62) == 0 || cut == nil {
 		return nil
 	}
-	// The length is rounded up to sectors, so only decompression shows whether the last cluster of a file is complete.
+	// The cluster seems to extend beyond the file. Its recorded length is rounded up to whole sectors,
+	// however, so it may still be complete. Only decompressing it can show that.
 	stored := io.NewSectionReader(t, int64(offset), int64(sectors*sectorSize))
 	var plain io.Reader = flate.NewReader(stored)
 	if t.zstd {

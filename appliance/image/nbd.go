@@ -26,9 +26,9 @@ type nbdRequest struct {
 	Length         uint32
 }
 
-// serveNBD serves an empty, write-only disk and forwards the writes, which must be in ascending order. It
-// returns nil when the client disconnects for any reason; the client's exit status shows whether it wrote
-// everything.
+// serveNBD serves an empty, write-only disk of size bytes on conn, and forwards each write to the given
+// io.WriterAt. The writes must be in ascending order. It returns nil when the client disconnects for any
+// reason; the client's exit status shows whether it wrote everything.
 func serveNBD(conn io.ReadWriter, to io.WriterAt, size uint64) error {
 	be := binary.BigEndian
 	greeting := be.AppendUint32(be.AppendUint64([]byte(nbdGreeting), size), nbdFlags)

@@ -9,10 +9,11 @@ import (
 	"petal/appliance/stream"
 )
 
-// WriteStream writes the source as a stream with header h, and sets the size in the header. If h has no block
-// size, the source's is used. If the source has none either, the block size is 4096 for a disk with a GUID
-// partition table for that size, and otherwise 512. The last block is padded with zeros. After an error the
-// stream has no end frame.
+// WriteStream writes the source as a stream with the header h, and sets the size in the header. The last
+// block is padded with zeros. After an error the stream has no end frame.
+//
+// If h has no block size, the source's is used. If the source has none either, WriteStream looks for a GUID
+// partition table. It uses 4096 if it finds a table that was written for 4096-byte blocks, and 512 otherwise.
 func (s *Source) WriteStream(ctx context.Context, to io.Writer, h stream.Header) error {
 	if h.BlockSize == 0 && (s.BlockSize == 512 || s.BlockSize == 4096) {
 		h.BlockSize = s.BlockSize
@@ -31,10 +32,12 @@ func (s *Source) WriteStream(ctx context.Context, to io.Writer, h stream.Header)
 	return p.w.EndAt(p.size())
 }
 
-// keepAlive is how long a packer may skip zeros without sending a frame. A node disconnects an idle sender.
+// keepAlive is how long a packer may skip zeros without sending a frame. After that it sends the zeros as an
+// extent, because a node disconnects an idle sender.
 const keepAlive = 10 * time.Second
 
-// packer turns ascending writes into a stream. It delays the header until it has seen the start of the disk.
+// packer turns ascending writes into a stream. It delays the header until it has seen the start of the disk,
+// from which it may have to guess the block size.
 type packer struct {
 	to io.Writer
 	h  stream.Header  // h.Size is not rounded to blocks, and is 0 while it is unknown
@@ -102,8 +105,8 @@ func (p *packer) flush() (err error) {
 	return p.w.Add(stream.Pack(list))
 }
 
-// blockSizeOfGPT returns the block size of the disk that begins with head. The header of a GUID partition table is in the
-// second block.
+// blockSizeOfGPT guesses the block size of the disk that begins with head. The header of a GUID partition
+// table is in the second block, so its offset is the block size. Without such a header the result is 512.
 func blockSizeOfGPT(head []byte) int {
 	const magic = "EFI PART"
 	if string(head[4096:][:len(magic)]) == magic && string(head[512:][:len(magic)]) != magic {

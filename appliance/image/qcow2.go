@@ -87,7 +87,8 @@ func (q *qcow2) flush(tableToo bool) error {
 	return err
 }
 
-// addCounts appends the reference counts and their table. Every cluster, including these, has a count of 1.
+// addCounts appends the blocks of reference counts and the table that lists these blocks. Every cluster has a
+// count of 1, including the clusters that addCounts itself appends.
 func (q *qcow2) addCounts() (tableOffset, tableClusters uint64, err error) {
 	be := binary.BigEndian
 	blocks, total := uint64(0), q.end/clusterSize

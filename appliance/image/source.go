@@ -108,7 +108,7 @@ func (f file) detect() (string, error) {
 	return detect(f.name, ends{head, trailer})
 }
 
-// open runs the checks that qemu-img lacks and returns the contents of the image.
+// open returns the contents of the image. It first makes the checks that qemu-img does not make.
 func (f file) open(ctx context.Context, format string) (*Source, error) {
 	var err error
 	switch format {
@@ -147,8 +147,8 @@ func (f file) raw(size uint64) *Source {
 	})
 }
 
-// FromReaderAt returns size bytes of raw data as a source. nextData returns the first offset at or after its
-// argument that may hold non-zero data.
+// FromReaderAt returns a source that reads size bytes of raw data from r. nextData lets the source skip
+// holes. Given an offset, it returns the first offset at or after it where there may be non-zero data.
 func FromReaderAt(r io.ReaderAt, size uint64, nextData func(offset uint64) uint64) *Source {
 	return &Source{Size: size, Copy: func(ctx context.Context, to io.WriterAt) error {
 		buf := make([]byte, stream.MaxData)

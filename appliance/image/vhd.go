@@ -6,12 +6,13 @@ import (
 	"encoding/binary"
 )
 
-// vhdCookie begins the footer of a VHD image, which is its last sector. A dynamic image also starts with a copy.
+// vhdCookie is the signature at the start of a VHD footer. The footer is the last sector of the image. A
+// dynamic image also has a copy of it in its first sector.
 const vhdCookie = "conectix"
 
-// openVHD opens a VHD image. It reads a fixed image directly, because qemu-img would mistake a footer in the
-// guest's first sector for the real one. It rejects a differencing image, which qemu-img would read as if it
-// had no parent.
+// openVHD opens a VHD image. It reads a fixed image directly, without qemu-img. The first sector of such an
+// image is the virtual machine's data, and if that looked like a footer, qemu-img would use it instead of the
+// real one. openVHD rejects a differencing image, which qemu-img would read as if it had no parent.
 func openVHD(ctx context.Context, f file) (*Source, error) {
 	const fixed, differencing = 2, 4
 	footer, err := f.bytesAt(f.size-min(f.size, sectorSize), sectorSize)
@@ -86,8 +87,8 @@ func vhdxItem(f file, guid string) (uint64, error) {
 
 const vhdxRegionTable = 192 << 10 // its offset in the file
 
-// checkVHDX rejects an image with a block beyond the end of the file. qemu-img does not report the file
-// offsets of blocks.
+// checkVHDX rejects an image with a block beyond the end of the file. The general check, checkMap, cannot do
+// this, because qemu-img does not report the file offsets of blocks in this format.
 func checkVHDX(f file) error {
 	const hasParent, present, minBlock, maxBlock, maxSize = 1 << 33, 6, 1 << 20, 256 << 20, 64 << 40
 	parameters, err1 := vhdxItem(f, vhdxParameters)
@@ -102,7 +103,8 @@ func checkVHDX(f file) error {
 	case block < minBlock || block > maxBlock || size > maxSize:
 		return damaged(f.name, "its block size (%d bytes) or disk size (%d bytes) is invalid", block, size)
 	}
-	// Each run of entries for 4 GiB of the disk is followed by one entry for a bitmap.
+	// In the block table, the entries for each 4 GiB of the disk are followed by one entry for a bitmap,
+	// which is skipped.
 	perRun, table := 4<<30/block, binary.LittleEndian.Uint64(region)
 	for at := uint64(0); at < size; table += 8 * (perRun + 1) {
 		run, err := f.bytesAt(table, 8*min(perRun, divideUp(size-at, block)))

@@ -45,8 +45,9 @@ func (s *sequential) Write(offset uint64, data []byte) error {
 
 func (s *sequential) Finish() error { return s.Write(s.size, nil) }
 
-// raw writes a raw image. It holds back the start of the disk, with the partition table and file system
-// signatures, until the rest is durable, so that an incomplete image is not mistaken for a valid disk.
+// raw writes a raw image. It writes the start of the disk last, after the rest is durable. The start holds
+// the partition table and the file system signatures, so an incomplete image is not mistaken for a valid
+// disk.
 type raw struct {
 	to    Medium
 	start []byte

@@ -26,8 +26,8 @@ const (
 	maxChain           = 16      // certificates that are sent to a browser
 )
 
-// keyPair collects the certificates and private keys in files as vendors and Windows deliver them:
-// PEM in any usual text encoding, or DER, with the chain in any order.
+// keyPair collects the certificates and private keys from a set of files. It accepts the forms that vendors
+// and Windows deliver: PEM in any usual text encoding, or DER, with the chain in any order.
 type keyPair struct {
 	certificates []*x509.Certificate
 	keys         []crypto.Signer
@@ -50,8 +50,8 @@ func readKeyPair(files ...string) (*tls.Certificate, error) {
 	return p.assemble()
 }
 
-// pemBlock is more tolerant than package pem, which skips blocks that are indented or that lack a
-// line break between them. That happens when files are pasted or joined.
+// pemBlock matches a PEM block. It is more tolerant than package pem, which skips blocks that are indented or
+// that lack a line break between them. Such blocks result when files are pasted or joined.
 var pemBlock = regexp.MustCompile(`(?s)-----BEGIN ([A-Z0-9 #]+)-----(.*?)-----END [A-Z0-9 #]+-----`)
 
 // add parses the contents of one file.
@@ -100,7 +100,8 @@ func encryptedKeyError(file string) error {
 		"save it without a password, in a file that only petal can read: openssl pkey -in "+file+" -out dashboard.key")
 }
 
-// addDER parses certificates or a key in binary form. Its errors name the containers that it cannot open.
+// addDER parses certificates or a key in binary form. If the data is in a container format that petal cannot
+// open, such as PKCS #12, the error names the format.
 func (p *keyPair) addDER(file string, der []byte) error {
 	certificates, certErr := x509.ParseCertificates(der)
 	if len(certificates) > 0 {
@@ -147,8 +148,8 @@ func parsePrivateKey(der []byte) crypto.Signer {
 	return signer
 }
 
-// assemble chooses the certificate for a key and orders its chain. Of several, it takes the one that expires
-// last.
+// assemble chooses the certificate that matches one of the private keys, and puts its chain in order. If
+// several certificates match, it takes the one that expires last.
 func (p *keyPair) assemble() (*tls.Certificate, error) {
 	switch {
 	case p.skipped != nil && (len(p.certificates) == 0 || len(p.keys) == 0):

@@ -89,7 +89,8 @@ type anyLevel struct{ slog.Handler }
 
 func (anyLevel) Enabled(context.Context, slog.Level) bool { return true }
 
-// logTailBytes is the minimum that a Tail keeps. It uses up to twice as much memory.
+// logTailBytes is how many bytes of the latest lines a Tail keeps at least. A Tail uses up to twice that much
+// memory.
 const logTailBytes = 512 << 10
 
 // Tail keeps the latest lines that are written to it. It is safe for concurrent use.

@@ -15,31 +15,32 @@ import (
 	"petal/cluster/job"
 )
 
-// The intervals of a courier. Those without a unit are multiples of notify.gather.
+// These are the intervals of a courier. The constants without a unit are multiples of the setting
+// notify.gather.
 const (
 	lookEvery     = time.Second
 	betweenSends  = 6               // minimum pause, so that a long burst of events does not become many messages
-	longestRetry  = 30              // limit of the pause, which doubles after each failure
-	turnLimit     = 3 * sendLimit   // how long a node that is up may keep the turn
-	quorumStagger = 5 * time.Minute // without a quorum, the extra wait per connected node with a lower number
+	longestRetry  = 30              // maximum pause after failures; the pause doubles after each failure
+	turnLimit     = 3 * sendLimit   // how long other nodes wait for a sender that is up but does not finish
+	quorumStagger = 5 * time.Minute // delays the report of a lost quorum by this much for each connected node with a lower number
 )
 
 // The limits of a courier, in events.
 const (
 	maxPending = 1000
 	maxOwn     = 10
-	skipAfter  = 200 // record progress after this many events without an alert, before they leave the log
+	skipAfter  = 200 // advance Progress after this many events that need no message, so that they do not count as missed when the log drops them
 )
 
-// courier sends to one receiver. Only the goroutine that runs look may use its mutable fields, except for
-// ownFailure and works.
+// courier sends the messages for one receiver, the webhook or mail. Only the goroutine that runs the method
+// look may use its mutable fields, except for ownFailure and works.
 type courier struct {
 	receiver
 	node   Node
 	outage func() time.Duration
 	log    *slog.Logger
 
-	ownFailure atomic.Pointer[string] // why the events in own could not be delivered; nil if they were
+	ownFailure atomic.Pointer[string] // why the events in quorumWatch.own could not be delivered; nil if they were
 	works      atomic.Bool            // a test message was delivered since look last ran
 
 	conf config.Notify // the configuration when look last ran
@@ -60,7 +61,8 @@ type backlog struct {
 	missedTo uint64      // number of the last dropped event
 }
 
-// quorumWatch tracks the node's quorum. Its loss cannot be logged as an event of the cluster.
+// quorumWatch tracks whether the node has a quorum. A node without a quorum cannot add events to the
+// cluster's log, so the courier queues the events about the quorum here.
 type quorumWatch struct {
 	lost     time.Time   // when the quorum was lost; zero while the node has one
 	reported bool        // an event about the loss is queued in own, or was delivered
@@ -69,7 +71,8 @@ type quorumWatch struct {
 	tried    time.Time
 }
 
-// look is one attempt of the courier's job. It returns the result of a delivery, or job.ErrInterrupted if none was due.
+// look runs the courier's job once, and sends a message if one is due. It returns the result of the delivery,
+// or job.ErrInterrupted if no message was due.
 func (c *courier) look(t *job.Task) error {
 	conf := c.node.Config()
 	if c.works.Swap(false) || !reflect.DeepEqual(conf, c.conf) { // the cause of a failure may be gone
@@ -149,8 +152,8 @@ func (c *courier) deliver(ctx context.Context, events []api.Event, missed uint64
 	return err
 }
 
-// sendEvents takes the next step in delivering the cluster's events. If the cluster refuses the new Progress,
-// the next call starts over.
+// sendEvents takes the next step in delivering the cluster's events. Each step stores a new Progress in the
+// cluster state. If that is refused, for example because another node was faster, the next call starts over.
 func (c *courier) sendEvents(ctx context.Context, v View) error {
 	p := v.Progress
 	next := func(to Progress) bool {
@@ -196,14 +199,15 @@ func (c *courier) pause(v View) time.Duration {
 		return 0
 	case p.Failures == 0:
 		return betweenSends * c.conf.Gather
-	case p.Sender == v.Self: // let another node try first, which may reach the receiver
+	case p.Sender == v.Self: // this node failed last; give another node, which may be able to reach the receiver, time to try first
 		return c.retryAfter(p.Failures) + 2*c.conf.Gather
 	default:
 		return c.retryAfter(p.Failures)
 	}
 }
 
-// collect updates c.pending. Events up to the number through are done; last is the newest event in the log.
+// collect updates c.pending from the event log. The events with numbers up to the parameter through need no
+// more sending. last is the number of the newest event in the log.
 func (c *courier) collect(through, last uint64) {
 	c.pending = slices.DeleteFunc(c.pending, func(e api.Event) bool { return e.Number <= through })
 	if through >= c.missedTo {

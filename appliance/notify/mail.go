@@ -128,7 +128,9 @@ func submit(c *smtp.Client, conf config.Notify, letter []byte) (step string, err
 	var refused partlyError
 	for _, to := range conf.MailTo {
 		var answer *textproto.Error
-		if err = c.Rcpt(to); errors.As(err, &answer) { // even a temporary refusal: one full mailbox must not block the others
+		// skip the recipient even if the refusal is temporary, so that one full mailbox does not block the
+		// others
+		if err = c.Rcpt(to); errors.As(err, &answer) {
 			refused = append(refused, to)
 		} else if err != nil {
 			return "the recipient " + to, err
@@ -210,8 +212,8 @@ func compose(conf config.Notify, m *Message) []byte {
 	return b.Bytes()
 }
 
-// encodeHeader encodes a line according to RFC 2047. It inserts a space into text that already looks encoded,
-// which a mail reader would otherwise decode.
+// encodeHeader encodes a line according to RFC 2047. If the text happens to contain "=?", which begins an
+// encoded word, encodeHeader inserts a space there. A mail reader would otherwise try to decode that text.
 func encodeHeader(line string) string {
 	return strings.ReplaceAll(mime.QEncoding.Encode("utf-8", strings.ReplaceAll(line, "=?", "= ?")), "?= =?", "?=\r\n =?")
 }

@@ -46,7 +46,8 @@ func newMessage(st api.Status, events []api.Event, missed uint64) *Message {
 	return m
 }
 
-// span identifies the events by their numbers, or by node and time if they have no numbers.
+// span returns the part of the message ID that identifies the events. This is the range of their numbers or,
+// if they have no numbers, the node's name and a time.
 func (m *Message) span() string {
 	if len(m.Events) == 0 {
 		return fmt.Sprintf("%s.%d", m.Node, time.Now().UnixMilli())
@@ -58,7 +59,8 @@ func (m *Message) span() string {
 	return fmt.Sprintf("%d-%d", first.Number, last.Number)
 }
 
-// title describes the first alert that is still open, or else the last event.
+// title returns the title of the message. It describes the first alert that no later event in the message
+// resolves. If there is no such alert, it describes the last event.
 func (m *Message) title() string {
 	head := "petal " + api.OneLine(cmp.Or(m.Cluster, m.Node)) + ": "
 	if len(m.Events) == 0 {

@@ -1,15 +1,19 @@
 // Package notify sends the events that raise or resolve alerts, by webhook and mail. Package health decides
 // which events those are.
 //
-// Every node runs a courier for each receiver in its configuration. The couriers share one Progress per
-// receiver, which is part of the cluster state, and change it by compare-and-swap:
+// The webhook and mail are called receivers. Every node runs a courier, which is a background sender, for
+// each receiver in its configuration. The queue of unsent events is the cluster's event log. The couriers of
+// all nodes share one Progress per receiver, which is part of the cluster state. Before a courier sends a
+// message, it claims the right to do so by changing the Progress with compare-and-swap. This is called taking
+// the turn:
 //
 //	events wait --gather--> take the turn --> send --> record the last event, or the failure
 //
-// So one node sends for all, and any other node can continue where it stopped. A node that fails between
-// sending and recording causes a duplicate, never a loss. The queue is the cluster's event log.
+// Only one node therefore sends each message, and any other node can continue where that node stopped. If a
+// node fails after sending a message but before recording that, the message is sent twice. It is never lost.
 //
-// A node without a quorum can neither log an event nor take a turn, so it reports that condition by itself.
+// A node without a quorum can neither log an event nor take a turn, so it sends a message about its lost
+// quorum without coordinating with other nodes.
 package notify
 
 import (
@@ -97,8 +101,8 @@ func New(node Node, outage func() time.Duration, log *slog.Logger) *Notifier {
 }
 
 // Job returns the job that sends the messages. The job has no pause after a failure, because the couriers
-// derive their pauses from the shared Progress. The runner never reports its failures, because a report would
-// be one more event that cannot be delivered.
+// derive their pauses from the shared Progress. The job runner does not report the job's failures, because
+// such a report would be one more event that cannot be delivered.
 func (n *Notifier) Job() job.Job {
 	var items []job.Item
 	for _, c := range n.couriers {
@@ -108,8 +112,8 @@ func (n *Notifier) Job() job.Job {
 		Every: min(lookEvery, n.node.Config().Gather/2), ReportAfter: job.Never}
 }
 
-// Outcomes returns an entry for each configured receiver. Its error is why the latest message could not be
-// delivered, by this node or by another one.
+// Outcomes returns an entry for each configured receiver. If the latest message to that receiver could not be
+// delivered, whichever node tried, the entry's Error gives the reason.
 func (n *Notifier) Outcomes() (out []api.Notified) {
 	for _, c := range n.couriers {
 		if !c.set(n.node.Config()) {

@@ -16,7 +16,8 @@ import (
 	"petal/appliance/config"
 )
 
-// web follows no redirect, because that would turn the POST into a GET without the message.
+// web is the HTTP client for webhooks. It follows no redirect, because that would turn the POST into a GET
+// without the message.
 var web = &http.Client{
 	Transport:     &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10},
 	CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },

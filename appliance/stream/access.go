@@ -11,7 +11,8 @@ type Access struct {
 	// TLS include them.
 	Accounts map[string]Account `json:"accounts,omitempty"`
 
-	// Closed means that the disk has rules which the stream does not carry, or that no initiator has access.
+	// Closed means that the received disk must not be exported by default. Either the source disk has
+	// rules that the stream does not carry, or it allows no initiator.
 	Closed bool `json:"closed,omitempty"`
 }
 

@@ -22,6 +22,7 @@
 //
 // The body of an extent frame is one zstd frame with at most 4096 extents and 1 MiB of data. Each extent is an 8-byte
 // offset, an 8-byte length and the data. If the highest bit of the length is set, the extent is all zeros and has no data.
+// If the next bit is set too, the extent's contents are lost (see [Extent]).
 // Extents ascend and do not overlap. A range that no extent covers is zero in a full stream, and unchanged in an
 // incremental one.
 //

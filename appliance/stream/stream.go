@@ -59,8 +59,9 @@ type Header struct {
 	From      uint64    `json:"from,omitempty"`     // disk offset at which this stream resumes an interrupted one
 	Access    *Access   `json:"access,omitempty"`   // nil: the disk has no access rules
 
-	// Unsized means that only the end frame has the size of the disk. A Writer then needs Size to be 0, which
-	// makes older versions of petal reject the stream immediately. A Reader sets Size to MaxUnsized.
+	// Unsized means that the size of the disk was unknown when the stream began, so only the end frame has
+	// it. A Writer must then be given a Size of 0, which makes older versions of petal reject the stream
+	// immediately. A Reader sets Size to MaxUnsized.
 	Unsized bool `json:"unsized,omitempty"`
 }
 
@@ -83,7 +84,7 @@ func (h Header) String() string {
 type Extent struct {
 	Offset, Length uint64 // bytes
 	Data           []byte // nil: zeros, unless Lost is set
-	Lost           bool   // the sender cannot read the range, and neither may the receiver
+	Lost           bool   // the sender could not read the range, so reads of it must also fail at the receiver
 }
 
 // Damage is the error for a corrupt or truncated stream.

@@ -37,8 +37,8 @@ type useSample struct {
 // useHistory holds the samples of one brick, the oldest first.
 type useHistory []useSample
 
-// with returns the history plus s, without the samples that are no longer needed. It also drops samples that
-// are later than s, because the clock must have been set back.
+// with returns the history with the sample s appended, and without the samples that are no longer needed. It
+// also drops samples that are later than s, which exist only if the clock has been set back.
 func (h useHistory) with(s useSample) (out useHistory) {
 	const hour = int64(time.Hour / time.Second)
 	for _, x := range h {
@@ -54,8 +54,11 @@ func (h useHistory) with(s useSample) (out useHistory) {
 }
 
 // growth returns the growth in bytes per second and the observed period in seconds, or zeros if there are too
-// few samples. A single import or deletion is not a trend, so it ignores the step that deviates most from the
-// mean. A step spans two intervals, because a sample may fall in the middle of an import.
+// few samples.
+//
+// A single import or deletion is not a trend. growth therefore finds the short stretch of the history whose
+// growth deviates most from the mean, and leaves it out. A stretch is two sampling intervals long, because a
+// sample may fall in the middle of an import.
 func (h useHistory) growth() (rate, watched float64) {
 	if len(h) < growthMinSamples {
 		return 0, 0
@@ -67,7 +70,8 @@ func (h useHistory) growth() (rate, watched float64) {
 	furthest := -1.0
 	for i := range len(h) - 2 {
 		bytes, seconds := between(i, i+2)
-		// Never ignore a step that covers most of the period, such as one during which the node was off.
+		// Never leave out a stretch that covers most of the period, such as one during which the node was
+		// off.
 		if off := math.Abs(bytes - seconds*grown/watched); off > furthest && seconds <= watched/2 {
 			furthest, rate = off, (grown-bytes)/(watched-seconds)
 		}
@@ -75,8 +79,9 @@ func (h useHistory) growth() (rate, watched float64) {
 	return rate, watched
 }
 
-// forecast returns the growth over the whole history. If the growth of the last hour is faster and would fill
-// the brick within a day, it returns that instead, so that a quiet week cannot hide a surge.
+// forecast returns the growth in bytes per second, and the period in seconds over which it was measured. That
+// period is normally the whole history. If the growth of the last hour is faster and would fill the brick
+// within a day, forecast uses only the last hour, so that a quiet week cannot hide a surge.
 func (h useHistory) forecast(available uint64, now time.Time) (rate, watched float64) {
 	rate, watched = h.growth()
 	first := slices.IndexFunc(h, func(s useSample) bool { return s.Unix >= now.Add(-time.Hour).Unix() })

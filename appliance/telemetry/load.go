@@ -17,7 +17,8 @@ type tally struct {
 	errors uint64
 }
 
-// combine sets each counter of t to f of that counter and the corresponding counter of o.
+// combine merges o into t. It sets each counter of t to f(own, other), where own is that counter and other is
+// the corresponding counter of o.
 func (t *tally) combine(o *tally, f func(own, other uint64) uint64) {
 	for i := range t.flows {
 		own, other := &t.flows[i], &o.flows[i]
@@ -34,7 +35,8 @@ func (t *tally) add(o *tally) { t.combine(o, func(a, b uint64) uint64 { return a
 // rateUnit is the common period to which the tallies of nodes are scaled before they are added.
 const rateUnit = 1000 * time.Second
 
-// addRate adds o, which covers span, scaled to rateUnit.
+// addRate adds the counts of o to t. o was counted over the duration span, so its counts are first scaled to
+// rateUnit.
 func (t *tally) addRate(o *tally, span time.Duration) {
 	factor := float64(rateUnit) / float64(span)
 	t.combine(o, func(a, b uint64) uint64 { return a + uint64(float64(b)*factor+0.5) })
@@ -54,8 +56,8 @@ func (t *tally) load() api.Load {
 	return api.Load{Read: flows[0], Write: flows[1], Errors: float64(t.errors) / rateUnit.Seconds()}
 }
 
-// latencyAt returns the latency in seconds of the command with the given rank. It interpolates within a
-// bucket.
+// latencyAt returns the latency in seconds of the command at position rank, if all commands are sorted by
+// latency. It interpolates within a bucket.
 func latencyAt(buckets *[latencyBuckets]uint64, rank float64) float64 {
 	for b, n := range buckets {
 		if n > 0 && rank <= float64(n) {

@@ -121,8 +121,8 @@ func (s *sessionMetrics) Command(lun uint64, opcode byte, in, out int, status by
 	l.ops[operationOf(opcode)].count(d, in+out, status != 0)
 }
 
-// Closed keeps the series, because a counter that vanishes looks like a reset. Forget removes them with their
-// disk.
+// Closed does nothing. The session's series are kept, because to Prometheus a counter that vanishes looks
+// like a reset. Forget removes them when their disk is deleted.
 func (s *sessionMetrics) Closed() {}
 
 func (s *sessionMetrics) resolve(lun uint64) *lunMetrics {
@@ -150,7 +150,7 @@ func diskAt(s *meta.State, name string, lun uint16) string {
 	return ""
 }
 
-// series returns the series of a disk and an initiator. A deleted disk counts as noDisk.
+// series returns the series of a disk and an initiator. Commands for a deleted disk are counted under noDisk.
 func (m *Metrics) series(disk, initiator string) *lunMetrics {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -198,7 +198,7 @@ const (
 // bucketOf returns the first bucket whose upper bound is at least d.
 func bucketOf(d time.Duration) int {
 	steps := uint64(max(d-1, 0) / (firstBound / bucketParts))
-	shift := max(bits.Len64(steps)-3, 0) // keep three bits: 4 to 7, or less in the first buckets
+	shift := max(bits.Len64(steps)-3, 0) // keep the top three bits of steps; their value is 4 to 7, or less in the first buckets
 	return min(shift*bucketParts+int(steps>>shift), latencyBuckets-1)
 }
 

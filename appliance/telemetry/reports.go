@@ -89,7 +89,8 @@ func appendTally(b []byte, t *tally) []byte {
 	return b
 }
 
-// appendTallies drops the tallies with the fewest commands if not all fit.
+// appendTallies appends the tallies of disks or hosts. If not all of them fit, it omits those with the fewest
+// commands.
 func appendTallies(b []byte, m tallies) []byte {
 	commands := make(map[string]uint64, len(m))
 	for name, t := range m {

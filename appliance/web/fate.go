@@ -14,12 +14,14 @@ type fate struct {
 	Stops    diskGroup
 	Runs     diskGroup
 	Unserved diskGroup // already unavailable
-	// Earlier holds the disks that would lose snapshots from before a change of scheme.
+	// Earlier holds the disks that would lose snapshots which were taken before a change of the disk's
+	// scheme.
 	Earlier diskGroup
-	// Unsure means that some data is already unavailable. No risks are reported for such data, although the
-	// node may have its last copy.
+	// Unsure means that the prediction may be incomplete, because some data is already unavailable. The
+	// cluster reports no risks for such data, although this node may have its last copy.
 	Unsure bool
-	// Hosts with sessions on the node. CutOff would lose their last path to some target; Rerouted would not.
+	// CutOff and Rerouted list the hosts that have sessions on the node. Those in CutOff would lose their
+	// last path to some target. Those in Rerouted have other paths.
 	CutOff, Rerouted []string
 }
 
@@ -77,8 +79,8 @@ func fateOf(n api.Node, disks []api.Disk, sessions []api.NodeSession) fate {
 	return f
 }
 
-// hostsAt splits the hosts with sessions on a node into those that would lose a target without it, and the
-// rest.
+// hostsAt lists the hosts that have sessions on a node. cutOff are those that would lose their last path to
+// some target if the node failed, and rerouted are the rest.
 func hostsAt(node string, sessions []api.NodeSession) (cutOff, rerouted []string) {
 	type path struct{ host, target string }
 	elsewhere := map[path]bool{}

@@ -79,9 +79,9 @@ func (l *lists) changed() {
 	}
 }
 
-// Some lists query all nodes, and so are slow when a node has failed. If an older list is cached, a page
-// therefore waits for the new one only for the time moment. keptAtMost limits the age of a cached list, and
-// fetchLimit the duration of a fetch.
+// Fetching some lists queries all nodes, which is slow when a node has failed. If an older list is cached, a
+// page therefore waits only briefly for the new one. The constant moment is the length of that wait.
+// keptAtMost limits the age of a cached list, and fetchLimit limits the duration of a fetch.
 const (
 	moment     = 100 * time.Millisecond
 	keptAtMost = 10 * time.Second
@@ -174,8 +174,8 @@ func (k *cached[T]) get(ctx context.Context) (value T, err error) {
 	}
 }
 
-// peek is like get, but waits at most for the time moment. If nothing is cached by then, it returns the zero
-// value.
+// peek is like get, but never waits longer than the constant moment. If nothing is cached by then, it returns
+// the zero value.
 func (k *cached[T]) peek() (T, error) {
 	last, next := k.renew()
 	if last == nil {
@@ -184,8 +184,8 @@ func (k *cached[T]) peek() (T, error) {
 	return soonest(last, next)
 }
 
-// soonest returns the result of next if that fetch ends within the time moment of its start, and otherwise
-// last.
+// soonest returns the result of the fetch next if it completes quickly, and otherwise the earlier result
+// last. The constant moment limits the wait, counted from the start of the fetch. next may be nil.
 func soonest[T any](last, next *answer[T]) (T, error) {
 	if next != nil {
 		select {

@@ -17,9 +17,9 @@ import (
 	"petal/appliance/api"
 )
 
-// Limits on logins. A login expires after loginIdle without a request. If a token has more than loginsOfToken
-// logins on a node, the least recently used one ends. Each login has a burst limit and a rate limit for
-// requests.
+// These are the limits on logins. A login expires after loginIdle without a request. If a token has more than
+// loginsOfToken logins on a node, the least recently used one ends. Each login may send a burst of
+// requestsAtOnce requests, and then requestsASecond each second.
 const (
 	loginIdle       = 12 * time.Hour
 	loginsOfToken   = 32
@@ -112,8 +112,8 @@ func setCookie(w http.ResponseWriter, value string, maxAge int) {
 
 var errLoggedOut = errors.New("not logged in")
 
-// identify returns the login and the caller of a request. The error is errLoggedOut, or the reason why the
-// caller must wait.
+// identify returns the login and the caller of a request. The error is errLoggedOut if the user must log in.
+// Any other error is temporary, such as too many wrong tokens from the same address.
 func (d *dashboard) identify(r *http.Request) (*login, api.Caller, error) {
 	x := d.logins.of(r)
 	if x == nil {

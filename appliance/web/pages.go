@@ -124,7 +124,7 @@ type holding struct {
 	Percent  int
 }
 
-// holdings merges the links of one disk that have the same nodes in the same states.
+// holdings groups the links of one disk. Links that have the same nodes in the same states form one holding.
 func holdings(links []api.Link) (out []holding) {
 	sameSet := func(a, b []string) bool {
 		return len(a) == len(b) && !slices.ContainsFunc(a, func(s string) bool { return !slices.Contains(b, s) })

@@ -77,7 +77,8 @@ const (
 	labelRunes = 14
 )
 
-// picture is the input for a ring. If picked.Kind is "disk", links holds only that disk's links.
+// picture is the input for drawing a ring. picked is the selected node or disk, if any. If a disk is
+// selected, links holds only that disk's links.
 type picture struct {
 	nodes    []api.Node
 	links    []api.Link
@@ -207,8 +208,9 @@ func usedOf(bricks []api.BrickSpace) (used, total uint64) {
 	return used, total
 }
 
-// rimPart divides a node's rim into equal segments, whose number is the argument of. It returns the SVG paths
-// of segment i and of its filled part. filled is a fraction from 0 to 1.
+// rimPart divides a node's rim into equal segments, and returns two SVG paths for segment i: the whole
+// segment and its filled part. The third parameter is the number of segments. filled is a fraction from 0 to
+// 1.
 func rimPart(radius float64, i, of int, filled float64) (track, used string) {
 	radius *= 0.84
 	gap := min(0.03, 0.25/float64(of))
@@ -273,8 +275,9 @@ func (p picture) drawLinks(nodes []ringNode) (out []ringLine) {
 	return out
 }
 
-// curve returns a path from the edge of one node to the edge of another. A smaller bulge bends it more toward
-// the ring's centre; aside shifts its middle to the right.
+// curve returns a path from the edge of one node to the edge of another. The smaller the parameter bulge is,
+// the more the path bends toward the ring's centre. The parameter aside shifts the middle of the path to the
+// right.
 func curve(a, b ringNode, bulge, aside float64) string {
 	dx, dy := b.At.X-a.At.X, b.At.Y-a.At.Y
 	far := math.Hypot(dx, dy)
@@ -282,7 +285,8 @@ func curve(a, b ringNode, bulge, aside float64) string {
 	return fmt.Sprintf("M%v Q%v %v", a.At.toward(via, a.Radius+2), via, b.At.toward(via, b.Radius+3))
 }
 
-// drawMove draws an arrow. The arrow for a missing copy starts at the centre.
+// drawMove draws the arrow for a move. If the move replaces a missing copy, it has no source node, and the
+// arrow starts at the centre.
 func drawMove(nodes []ringNode, from, to int, m api.Move) ringLine {
 	if from < 0 {
 		return ringLine{Path: fmt.Sprintf("M0 0 L%v", nodes[to].At.toward(xy{0, 0.1}, nodes[to].Radius+3)), Tooltip: moveTitle(m)}

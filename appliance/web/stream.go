@@ -12,9 +12,9 @@ import (
 	"petal/appliance/api"
 )
 
-// An event stream polls for changes and sends a heartbeat several times a second, so that a page shows the
-// failure of any node, including the one that serves the page, within two seconds. maxStreams is below the
-// port's connection limit, so that streams cannot lock out API clients.
+// An event stream polls for changes and sends a heartbeat several times a second. A page therefore shows the
+// failure of any node within two seconds, even if that node is the one serving the page. maxStreams is below
+// the port's connection limit, so that streams cannot lock out API clients.
 const (
 	beat       = 200 * time.Millisecond
 	writeLimit = 10 * time.Second
@@ -137,7 +137,7 @@ func (d *dashboard) stream(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// news returns a function that returns the next event of one stream.
+// news returns a function for one stream. Each call of that function returns the stream's next event.
 func (d *dashboard) news(of subject) func() (event, data string) {
 	var (
 		seen, ticked time.Time

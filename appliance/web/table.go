@@ -22,7 +22,7 @@ type table[T any] struct {
 	text    int              // number of leading columns that a search covers
 }
 
-// rowsOnPage keeps pages quick, however long a list is.
+// rowsOnPage limits the rows on one page, so that pages load quickly however long a list is.
 const rowsOnPage = 50
 
 // listing is one page of a table.

@@ -25,8 +25,8 @@ type view struct {
 	loadErrors []string // errors of lists that could not be loaded
 }
 
-// read returns a cached list. It records an error in v.loadErrors instead of failing, because the rest of the
-// page is still worth showing.
+// read returns a cached list. If the list cannot be loaded, read records the error in v.loadErrors instead of
+// failing, because the rest of the page is still worth showing.
 func read[T any](v *view, k *cached[T]) T {
 	value, err := k.get(v.r.Context())
 	v.note(err)
@@ -39,7 +39,7 @@ func (v *view) note(err error) {
 	}
 }
 
-// activity returns the current load. The first page may be rendered before any is available.
+// activity returns the current load. The result is empty if the first measurement has not finished yet.
 func (v *view) activity() api.Activity {
 	a, err := v.d.lists.activity.peek()
 	v.note(err)

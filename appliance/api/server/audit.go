@@ -12,9 +12,11 @@ import (
 	"petal/appliance/api/internal/protocol"
 )
 
-// Change is an audit record: who sent a request, from where, and with which result. If the Service has a method
-// Audited(Change), it is called for every change, every read that is more than a listing (contents, differences,
-// diagnostics and profiles), and every request that is refused before it reaches the Service.
+// Change is an audit record: who sent a request, from where, and with which result. If the Service has a
+// method Audited(Change), the server calls it for these requests:
+//   - every change
+//   - every read that is more than a listing (contents, differences, diagnostics and profiles)
+//   - every request that is refused before it reaches the Service
 type Change struct {
 	Who     string
 	What    string      // the operation, for example "create disk"
@@ -24,12 +26,13 @@ type Change struct {
 	From    string // the sender's address and port, or "admin socket" and the sender's process
 	Via     string // "dashboard" if the request came from one of its forms
 	Read    bool   // the request changes nothing
-	Started bool   // the request may take long; a transfer gets a second record when it ends
+	Started bool   // the record marks the start of a long request; a transfer gets a second record when it ends
 	Bytes   int64  // bytes moved by a download or an upload
 }
 
-// The limits for one value in an audit record, in bytes. Every string of an accepted request fits, but a list may
-// not.
+// These are the limits for one value in an audit record, in bytes. maxAuditValue applies to accepted
+// requests. It is enough for any valid string, but a long list may be shortened. maxRefusedValue applies to
+// refused requests.
 const (
 	maxAuditValue   = 4096
 	maxRefusedValue = 256
@@ -82,7 +85,7 @@ func requestOf(tree map[string]any, limit int) (out []slog.Attr) {
 	return out
 }
 
-// withoutSecrets returns a copy of a tree without its secret fields and those that are null.
+// withoutSecrets returns a copy of a tree that omits the secret fields and the null fields.
 func withoutSecrets(tree any) any {
 	switch tree := tree.(type) {
 	case []any:
@@ -107,8 +110,8 @@ const profilesPath = "/debug/pprof/"
 
 var errNoRoute = &api.Error{Kind: api.NotFound, Message: "there is no such operation"}
 
-// auditOthers limits and audits the requests that reach no operation of the API: those for
-// profiles, and those that the mux refuses.
+// auditOthers limits and audits the requests that do not reach an operation of the API. These are the
+// requests for Go profiles, and the requests that match no route.
 func auditOthers(s api.Service, mux *http.ServeMux) http.Handler {
 	audited := auditorOf(s)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

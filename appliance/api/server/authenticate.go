@@ -19,10 +19,11 @@ import (
 // Authenticator admits network requests that have a valid access token. Its fields must be set before the first
 // request.
 type Authenticator struct {
-	// Known returns the holder of the secret with the given SHA-256, or an *api.Error with the reason for refusing
-	// it.
+	// Known looks up a token by the SHA-256 of its secret, and returns the token's holder. If the token must
+	// be refused, it returns an *api.Error with the reason.
 	Known func(hash [32]byte) (api.Caller, error)
-	// Refused is called for each request without a valid token. why begins with its method and path.
+	// Refused is called for each request without a valid token. The text why begins with the request's method
+	// and path.
 	Refused func(from netip.Addr, why string)
 	// Current, if not nil, returns an *api.Error if the node cannot know whether tokens have been revoked. Tokens
 	// are then accepted only for the status, the metrics and /openapi.json.
@@ -32,8 +33,8 @@ type Authenticator struct {
 	wrong map[netip.Addr]*rate.Limiter // for addresses that have sent wrong tokens
 }
 
-// An address may send wrongBurst wrong tokens, and then wrongPerSecond. Beyond that, all its requests are refused
-// for a while. At most maxWrongAddrs addresses are tracked.
+// An address may send a burst of wrongBurst wrong tokens, and after that wrongPerSecond each second. While it
+// exceeds this rate, all its requests are refused. At most maxWrongAddrs addresses are tracked.
 const (
 	wrongBurst     = 30
 	wrongPerSecond = 1
@@ -59,8 +60,9 @@ func (g *Authenticator) wrap(next http.Handler) http.Handler {
 	})
 }
 
-// Admit returns the holder of a token that arrived with r somewhere other than in its Authorization header. Wrong
-// tokens count against the sender's address in the same way. The error is an *api.Error.
+// Admit checks a token that the request r carries somewhere other than in its Authorization header, and
+// returns the token's holder. A wrong token is counted against the sender's address, as it is in that header.
+// The error is an *api.Error.
 func (g *Authenticator) Admit(r *http.Request, token string) (api.Caller, error) {
 	return g.admit(r, "Bearer "+token)
 }
@@ -126,7 +128,7 @@ func (g *Authenticator) tries(from netip.Addr) *rate.Limiter {
 func (g *Authenticator) count(from netip.Addr) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.wrong == nil || len(g.wrong) >= maxWrongAddrs { // an attacker with that many addresses would not be slowed down anyway
+	if g.wrong == nil || len(g.wrong) >= maxWrongAddrs { // forget all addresses; an attacker with that many could not be slowed down anyway
 		g.wrong = map[netip.Addr]*rate.Limiter{}
 	}
 	if g.wrong[from] == nil {
@@ -139,13 +141,13 @@ func (g *Authenticator) count(from netip.Addr) {
 // require it are not served over the network.
 const onSocket api.Role = "socket"
 
-// includes reports whether the role have allows the operations that require the role need.
+// includes reports whether a caller with the first role may use the operations that require the second.
 func includes(have, need api.Role) bool { return have == onSocket || have.May(need) }
 
 // Attributor is a Service that needs to know its callers.
 type Attributor interface {
-	// Attribute returns the context for one request. who is the Name of its Caller, and from is the
-	// zero Addr on the admin socket.
+	// Attribute returns the context for one request. The parameter who is the Name of the request's Caller.
+	// The parameter from is the sender's address, which is zero on the admin socket.
 	Attribute(ctx context.Context, who string, from netip.Addr) context.Context
 }
 

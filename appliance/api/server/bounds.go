@@ -17,7 +17,7 @@ import (
 
 // The limits for a request and for the error that refuses it. docs/api.md lists them.
 const (
-	maxBody     = 1 << 20             // bytes of a body, exclusive; an access list of 1024 names fits
+	maxBody     = 1 << 20             // a body must be shorter than this many bytes; enough for an access list of 1024 names
 	bodyTimeout = 5 * time.Second     // for the arrival of a body
 	maxPath     = 4096                // bytes of a path, as it is sent
 	maxText     = protocol.MaxText    // bytes of a name or another value in the path, the query or the body
@@ -61,8 +61,8 @@ func checkURL(u *url.URL) error {
 	return nil
 }
 
-// readBody reads the JSON body of a request and checks it against the limits. After that, parsing
-// and validating it take little time and memory.
+// readBody reads the JSON body of a request and checks it against the limits. A body within the limits takes
+// little time and memory to parse and validate.
 func readBody(w http.ResponseWriter, r *http.Request) ([]byte, error) {
 	tooLong := overLimit("a body of too many bytes", maxBody-1)
 	if r.ContentLength >= maxBody {
@@ -76,7 +76,7 @@ func readBody(w http.ResponseWriter, r *http.Request) ([]byte, error) {
 	case err != nil:
 		return nil, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("the body of the request was incomplete, or took longer than %v", bodyTimeout),
 			Advice: "send it again"}
-	case len(body) == 0: // the validation refuses it if the operation needs one
+	case len(body) == 0: // huma's validation refuses an empty body if the operation needs one
 		return nil, nil
 	}
 	return body, checkJSON(body)

@@ -104,11 +104,12 @@ func writeError(w http.ResponseWriter, err error) {
 	w.Write(append(text, '\n'))
 }
 
-// lingerLimit is how long the rest of a refused request is discarded.
+// lingerLimit is how long the server keeps reading and discarding the body of a refused request.
 const lingerLimit = time.Second
 
-// lingering flushes the response of writeError, and then discards what the client is still sending. If the
-// connection were closed first, the client could see a broken pipe instead of the response.
+// lingering wraps a handler that may refuse a request with writeError. After a refusal, it flushes the
+// response and then discards what the client is still sending. If the connection were closed first, the
+// client could see a broken pipe instead of the response.
 func lingering(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		next.ServeHTTP(w, r)
@@ -125,8 +126,9 @@ func lingering(next http.Handler) http.Handler {
 // be a word of the message itself, and no valid secret is that short.
 const minBare = 8
 
-// redact replaces the values of a request's body in a message with placeholders such as <user>. It does this for
-// all fields, because the sender may have put a secret into the wrong one.
+// redact finds the values of a request's body in a message, and replaces them with placeholders such as
+// <user>. It does this for all fields, not only the secret ones, because the sender may have put a secret
+// into the wrong field.
 func redact(message string, body any) string {
 	var found []protocol.Field
 	for _, f := range protocol.FieldsOf(body) {

@@ -105,8 +105,9 @@ func callOf(ctx context.Context) *call {
 
 var errAborted = errors.New("the request was aborted")
 
-// serve takes each request through the same steps: the role, the limits, huma's validation and the
-// Service (both in next), and the audit.
+// serve takes each request through the same steps. It checks the caller's role and the size limits. It then
+// calls next, in which huma validates the request and the Service executes it. Finally it writes the audit
+// record.
 func (o *operation) serve(h huma.Context, next func(huma.Context)) {
 	r, w := humago.Unwrap(h)
 	c := &call{operation: o, origin: originOf(r.Context()), record: recordOf(r, o.summary, !o.secret)}
@@ -161,15 +162,16 @@ func (c *call) checkToken() error {
 	return nil
 }
 
-// A transfer checks its token as data flows, and also every watchInterval, because it may be waiting for the
-// client or the Service. If the token is no longer accepted, the transfer has watchGrace to send the reason before
-// its connection fails.
+// A transfer checks its token as data flows. It also checks it every watchInterval, because no data flows
+// while it waits for the client or the Service. If the token is no longer accepted, the transfer has the time
+// watchGrace to send the reason to the client. After that, reads and writes on its connection fail.
 const (
 	watchInterval = 200 * time.Millisecond
 	watchGrace    = 500 * time.Millisecond
 )
 
-// watch ends a transfer when its token is no longer accepted, until stop is called.
+// watch checks the token of a transfer in the background, and ends the transfer if the token is no longer
+// accepted. The returned function stops the checks.
 func (c *call) watch(control *http.ResponseController) (stop func()) {
 	var watcher sync.WaitGroup
 	stopped := make(chan struct{})

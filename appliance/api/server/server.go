@@ -116,6 +116,6 @@ func Listen(path string) (net.Listener, error) {
 	if err != nil {
 		return nil, fmt.Errorf("admin socket %s: %w", path, err)
 	}
-	l.(*net.UnixListener).SetUnlinkOnClose(false) // the short path may be invalid by then
+	l.(*net.UnixListener).SetUnlinkOnClose(false) // Close must not unlink the short path, which is valid only until release is called
 	return l, nil
 }

@@ -124,9 +124,10 @@ func (p *downloadWriter) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// download returns the handler of an operation that responds with a stream of any length, which f writes.
-// An error that occurs after the response has started is sent in a trailer. If the client would ignore
-// the trailer, the response is aborted instead, so that a part cannot be mistaken for the whole.
+// download returns the handler of an operation that responds with a stream of any length. f writes the
+// stream. An error that occurs after the response has started is sent in a trailer. If the client would
+// ignore the trailer, the response is aborted instead, so that the client cannot mistake a partial stream for
+// a complete one.
 func download[I any](contentType string, f func(context.Context, *I, io.Writer) error) handler {
 	return register(func(ctx context.Context, in *I, _ *[]string) (*huma.StreamResponse, error) {
 		return &huma.StreamResponse{Body: func(c huma.Context) {

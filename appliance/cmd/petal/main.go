@@ -1,5 +1,4 @@
-// Command petal is all of petal: the daemon (`petal serve`) and the tools to
-// talk to it.
+// Command petal contains both the daemon (`petal serve`) and the commands that administer it.
 package main
 
 import (

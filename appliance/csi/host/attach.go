@@ -70,8 +70,8 @@ func (h Host) iscsiadm(d Disk, args ...string) (err error) {
 	return err
 }
 
-// Attach logs in to the disk's portals and returns its multipath device. One working portal is enough; missed
-// reports the failures of the others.
+// Attach logs in to the disk's portals and returns its multipath device. One working portal is enough. The
+// error missed reports the failures of the other portals.
 func (h Host) Attach(ctx context.Context, d Disk, account Account) (dev Device, missed, err error) {
 	if len(d.sessions()) < len(d.Portals) {
 		if err := h.prepare(d, account); err != nil {
@@ -103,12 +103,13 @@ func (h Host) Attach(ctx context.Context, d Disk, account Account) (dev Device, 
 }
 
 const (
-	pathTimeout   = 30 * time.Second // wait for all paths of a map before accepting just one
-	portalTimeout = 5 * time.Second  // wait for a portal to accept a connection
+	pathTimeout   = 30 * time.Second // how long to wait for all paths of a multipath map before accepting just one
+	portalTimeout = 5 * time.Second  // how long to wait for a portal to accept a connection
 )
 
-// probe classifies the portals by trying to connect to each. It saves time, because iscsiadm takes 15 s to
-// give up even on a portal that refuses the connection.
+// probe tries to connect to each portal. It returns the portals that accept the connection, those that time
+// out, and the errors of the others. This saves time, because iscsiadm takes 15 s to give up even on a portal
+// that refuses the connection.
 func (d Disk) probe() (answering, silent []string, refused error) {
 	errs := make([]error, len(d.Portals))
 	var wg sync.WaitGroup
@@ -157,8 +158,9 @@ func (d Disk) Answering() []string {
 	return answering
 }
 
-// prepare registers the disk with multipath, regardless of find_multipaths, and with open-iscsi. Sessions are
-// not restored at boot, and a login to an unresponsive portal is not retried.
+// prepare registers the disk with multipath and with open-iscsi. The registration makes multipath create a
+// map whatever its setting find_multipaths is. open-iscsi is configured not to restore the sessions at boot,
+// and not to retry a login to an unresponsive portal.
 func (h Host) prepare(d Disk, account Account) error {
 	if err := h.run("multipath", "-a", d.multipathID()); err != nil {
 		return err
@@ -208,7 +210,8 @@ func (h Host) Detach(ctx context.Context, d Disk) error {
 	return except(h.run("multipath", "-w", d.multipathID()), 1) // 1: the WWID was not registered
 }
 
-// removeMap removes the disk's multipath map. It retries, because udev opens a device after each change.
+// removeMap removes the disk's multipath map. It retries, because udev briefly opens a device after each
+// change, and an open map cannot be removed.
 func (h Host) removeMap(ctx context.Context, d Disk) error {
 	return await(ctx, func() error {
 		dev, found := d.Device()
@@ -227,8 +230,8 @@ func (h Host) removeMap(ctx context.Context, d Disk) error {
 	})
 }
 
-// Grow resizes the paths and the map of a disk to the disk's current size, which must be no smaller than
-// least bytes.
+// Grow resizes the paths and the multipath map of a disk to the disk's current size. The parameter least is
+// the size in bytes that the disk is expected to have; Grow fails if it stays smaller.
 func (h Host) Grow(ctx context.Context, d Disk, dev Device, least int64) error {
 	return await(ctx, func() error {
 		size := int64(0)

@@ -12,10 +12,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ReadOnly returns a device with the same contents that refuses writes, which a read-only mount of a device
-// file does not do. Unless the disk itself is read-only, the result is a loop device. All readers on the
-// machine share that device, and Detach removes it. It uses direct I/O, because other machines may write to
-// the disk.
+// ReadOnly returns a device that has the same contents as d but refuses writes. A read-only mount of the
+// device file would not be enough, because it still allows writes to the device.
+//
+// If the disk itself is read-only, the result is d. Otherwise it is a loop device, which all readers on the
+// machine share and Detach removes. The loop device uses direct I/O, because a cache would miss the writes of
+// other machines.
 func (d Device) ReadOnly() (Device, error) {
 	if slices.ContainsFunc(glob(d.dir+"/slaves/*"), func(path string) bool { return attribute(path, "ro") == "1" }) {
 		return d, nil
@@ -38,9 +40,9 @@ func (d Device) Serves(path string) bool {
 	return d.IsAt(path) || slices.ContainsFunc(d.views(), func(v Device) bool { return v.IsAt(path) })
 }
 
-// views returns the loop devices that ReadOnly has created. The kubelet creates loop devices too, but from
-// device files outside /dev. The backing file name in /sys cannot be used, because it changes when the
-// driver's container is replaced.
+// views returns the loop devices that ReadOnly has created for d. The kubelet creates loop devices for d too,
+// but from device files outside /dev, so views checks the name of the backing file. It gets that name with an
+// ioctl, because the name in /sys changes when the driver's container is replaced.
 func (d Device) views() (found []Device) {
 	for _, dir := range glob("/sys/block/loop*/loop") {
 		view := Device{filepath.Dir(dir)}

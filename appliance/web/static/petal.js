@@ -25,7 +25,8 @@ function scaled(n, step, units) {
   return n === 0 ? "0" : short(n) + units[i];
 }
 
-// Each line is [flow, key, dash pattern]. The y axis extends at least to "least".
+// kinds describes each kind of chart. Each entry of "lines" is [read or write, field of the sample, dash pattern].
+// "least" is the minimum height of the y axis, and "write" formats the labels of that axis.
 const kinds = {
   iops: { lines: [["read", "iops"], ["write", "iops"]], least: 10, write: (n) => scaled(n, 1000, ["", "k", "M"]) },
   bytes: {
@@ -88,12 +89,13 @@ function connectLater(why) {
   retry = setTimeout(connect, 2000);
 }
 
-// alive records an event from the node. If the connection then stays silent, watch reopens it.
+// alive is called for each event from the node. It clears the warning and restarts the timer that detects silence.
 function alive() {
   mark("lost", false);
   watch(silenceLimit);
 }
 
+// watch shows the warning if no event arrives for limit milliseconds, and reconnects five seconds later.
 function watch(limit) {
   clearTimeout(watchdog);
   watchdog = setTimeout(() => {
@@ -102,7 +104,8 @@ function watch(limit) {
   }, limit);
 }
 
-// connect opens the stream, unless the page is hidden or paused: browsers allow only six connections per host.
+// connect opens the stream, unless the page is hidden or paused. Such pages must not hold a connection, because
+// browsers allow only six connections per host.
 function connect() {
   disconnect();
   if (document.hidden || document.body.classList.contains("paused")) return;

@@ -45,8 +45,8 @@ type (
 	DashboardKey struct{}
 )
 
-// Request bodies that the client's methods take as separate arguments. The type names are the
-// schema names in /openapi.json, so they must not change.
+// These types are the JSON bodies of requests whose fields the client's methods take as separate arguments.
+// The type names are the schema names in /openapi.json, so they must not change.
 type (
 	MapBody struct {
 		Disk       string   `json:"disk"`
@@ -73,8 +73,9 @@ type (
 	}
 )
 
-// ShortPath returns a path to the same socket that fits into a Unix socket address, which holds at
-// most 107 bytes. On Linux it reaches a long path through an open directory, which release closes.
+// ShortPath returns a path to the same socket that fits into a Unix socket address, which holds at most 107
+// bytes. If path is too long, ShortPath on Linux opens the socket's directory and returns a path through
+// /proc/self/fd. That path is valid until the caller calls release, which closes the directory.
 func ShortPath(path string) (short string, release func(), err error) {
 	if len(path) < 100 || runtime.GOOS != "linux" {
 		return path, func() {}, nil

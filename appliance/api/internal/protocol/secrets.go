@@ -10,8 +10,9 @@ import (
 	"strings"
 )
 
-// IsSecret reports whether a field with the given name holds a secret. The name is the only thing that marks a
-// field as secret, and with it every operation that takes the field.
+// IsSecret reports whether a field with the given name holds a secret. There is no other way to mark a field
+// as secret. An operation whose request has such a field is automatically treated as taking secrets (see
+// TakesSecrets).
 func IsSecret(field string) bool {
 	field = strings.ToLower(field)
 	return strings.Contains(field, "secret") || strings.Contains(field, "password") || strings.HasSuffix(field, "token")
