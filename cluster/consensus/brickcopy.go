@@ -12,9 +12,9 @@ import (
 	"petal/placement"
 )
 
-// EncodeChanges returns the log entries that follow index after and end with s, encoded for a brick's copy of
-// the state. The group must have applied s. The result is nil if the log has dropped these entries, or if one
-// of them changes raft's members, which only raft can apply.
+// EncodeChanges returns the log entries that lead from the state with the given index to the state s, encoded
+// for a brick's copy of the state. The group must have applied s. The result is nil if the log has dropped
+// these entries, or if one of them changes raft's members, because only raft can apply such an entry.
 func (g *Group) EncodeChanges(after uint64, s *meta.State) []byte {
 	if after >= s.Index() {
 		return nil
@@ -35,9 +35,9 @@ func (g *Group) EncodeChanges(after uint64, s *meta.State) []byte {
 	return s.EncodeChanges(changes)
 }
 
-// refuseIfRestored returns an error if this node is the only voter and its log ends before Config.Witnessed.
-// The check must precede the election: each election lengthens the log, so a few refused starts would hide
-// the evidence.
+// refuseIfRestored returns an error if this node is the only voter and its log ends before the index that
+// Config.Witnessed returns. The check must precede the election, because each election lengthens the log.
+// After a few refused starts, the log would otherwise no longer look too short.
 func (g *Group) refuseIfRestored() error {
 	if g.cfg.Witnessed == nil {
 		return nil

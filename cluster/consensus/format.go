@@ -14,17 +14,20 @@ import (
 	"petal/placement"
 )
 
-// An older version of petal ignores the parts of the state that it does not know, and would read disks as
-// zeros. The format number of the state file is therefore the lowest release that may open the directory,
-// which is the cluster's release (State.Release). The number is durable before the log receives the entry
-// that raises the release, and thus before anything that only the new release understands. It never
-// decreases.
+// An older version of petal ignores the parts of the state that it does not know, and would then read disks
+// as zeros. It must therefore not open a directory whose state has such parts. To prevent that, the state
+// file has a format number, which is the lowest release that may open the directory. It equals the cluster's
+// release (State.Release), and never decreases.
+//
+// The new number is made durable before the log receives the entry that raises the cluster's release. It is
+// thus durable before any entry that only the new release understands.
 
 // upgrades holds the releases that members will have once the whole log is committed.
 type upgrades map[placement.NodeID]uint32
 
-// logged records the upgrades in entries that are in the log or are about to be. An entry that raft replaces
-// later stays recorded, because raising the format too early does no harm.
+// logged records the upgrades that the given entries contain. The entries are in the log, or are about to be.
+// If raft later replaces one of them, its upgrade stays recorded, because raising the format too early does
+// no harm.
 func (u upgrades) logged(s *meta.State, entries []*raftpb.Entry) {
 	for _, e := range entries {
 		var p metapb.Proposal
@@ -52,8 +55,8 @@ func (u upgrades) logged(s *meta.State, entries []*raftpb.Entry) {
 
 func (u upgrades) raise(id placement.NodeID, release uint32) { u[id] = max(u[id], release) }
 
-// formatWith returns the format number that the state file needs before the entries, which follow the state
-// s, may be logged.
+// formatWith returns the format number that the state file must have before the given entries may be written
+// to the log. s is the state that precedes the entries.
 func (g *Group) formatWith(s *meta.State, entries []*raftpb.Entry) uint32 {
 	if g.wal.format >= meta.Release || s.Index() == 0 { // at index 0 there is no file yet
 		return g.wal.format
@@ -68,8 +71,8 @@ func (g *Group) formatWith(s *meta.State, entries []*raftpb.Entry) uint32 {
 	return max(low, g.wal.format, stateFileFormat)
 }
 
-// storedState returns the state that new entries follow: a leader's snapshot that is not durable yet, or else
-// the applied state.
+// storedState returns the state that precedes new entries. That is the applied state, unless a snapshot from
+// the leader is still being written.
 func (g *Group) storedState() *meta.State {
 	for _, w := range slices.Backward(g.wal.queue) {
 		if w.state != nil {

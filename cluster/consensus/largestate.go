@@ -20,8 +20,8 @@ type encoder struct {
 	ready    *raftpb.Snapshot // the prepared snapshot, until raft takes it or the log is trimmed
 }
 
-// aside runs work without the lock, and then calls done under the lock, unless the group has failed. work takes
-// a time that is proportional to the size of s.
+// aside runs work, which encodes or writes the state s, without holding the lock. It then calls done under
+// the lock, unless the group has failed. If s is large, work runs on a separate goroutine.
 func aside(g *Group, s *meta.State, work func() error, done func(error)) {
 	if s.SnapshotCount() < largeState {
 		g.later(func() {
@@ -40,8 +40,9 @@ func aside(g *Group, s *meta.State, work func() error, done func(error)) {
 	}()
 }
 
-// Snapshot returns the applied state, or a recent one if it is large. Raft asks again after
-// ErrSnapshotTemporarilyUnavailable.
+// Snapshot returns the applied state for raft to send to a follower. A large state is encoded in the
+// background. Snapshot returns ErrSnapshotTemporarilyUnavailable meanwhile, and when raft asks again, the
+// result may be slightly older than the applied state.
 func (s *storage) Snapshot() (*raftpb.Snapshot, error) {
 	g, v := s.group, s.group.view
 	snapshot := &raftpb.Snapshot{Metadata: metadata(v)}
@@ -55,7 +56,8 @@ func (s *storage) Snapshot() (*raftpb.Snapshot, error) {
 	e := &g.wal.encoder
 	ready := e.ready
 	e.ready = nil
-	// The log must continue where the snapshot ends, and a follower refuses a snapshot that does not list it.
+	// Use the prepared snapshot only if the log still continues where it ends, and if raft's members have not
+	// changed since. A follower refuses a snapshot that does not list it as a member.
 	if first, _ := s.FirstIndex(); ready != nil && ready.Metadata.GetIndex()+1 >= first &&
 		ready.Metadata.ConfState.Equivalent(snapshot.Metadata.ConfState) == nil {
 		return ready, nil

@@ -16,8 +16,9 @@ import (
 )
 
 // election is a follower's election timer. Followers do not use raft's own timer, because its random source
-// cannot be seeded. After Times.Election without a message from the leader, a follower forgets the leader.
-// After a random timeout between one and two times Times.Election, it campaigns.
+// cannot be seeded for a simulation. After Times.Election without a message from the leader, a follower
+// forgets the leader. After a random timeout between Times.Election and twice that time, it starts an
+// election.
 type election struct {
 	heard   time.Duration // time of the last message from the leader, or of the last vote
 	timeout time.Duration
@@ -59,8 +60,9 @@ func (g *Group) isLeader() bool { return g.rn.BasicStatus().RaftState == raft.St
 // leaderID returns the leader as far as this node knows, or 0.
 func (g *Group) leaderID() placement.NodeID { return placement.NodeID(g.rn.BasicStatus().Lead) }
 
-// raft runs f, which calls the raft library. The library panics if its invariants are broken, which invalid
-// messages or lost writes can cause. Such a panic fails the group and not the process.
+// raft runs f, which calls the raft library. The library panics if its invariants are broken, for example by
+// invalid messages or lost writes. raft recovers from such a panic and fails the group, so that the process
+// keeps running.
 func (g *Group) raft(f func() error) {
 	if g.failed != nil {
 		return
@@ -76,8 +78,9 @@ func (g *Group) raft(f func() error) {
 	}
 }
 
-// receiveRaft handles a raft message. data is the content of its snapshot, if it has one. counted is true if the sender
-// is the machine that represents its node in raft's membership. Otherwise its answers are dropped.
+// receiveRaft handles a raft message. If the message carries a snapshot, data is the snapshot's content.
+// counted must be true if the sender is the machine that represents its node in raft's membership. If it is
+// false, any message that would count towards a quorum is dropped.
 func (g *Group) receiveRaft(from placement.NodeID, counted bool, body, data []byte) {
 	var m raftpb.Message
 	if proto.Unmarshal(body, &m) != nil || !g.validMessage(from, &m) || !counted && isAnswer(m.GetType()) {
@@ -275,7 +278,7 @@ func (g *Group) applyNormal(e *raftpb.Entry) {
 	g.unblock(p)
 	switch p.Command.Kind.(type) {
 	case *metapb.Command_FenceConfirm, *metapb.Command_Filled:
-		if g.leader.leading { // the controller's next step is due; after a fence, hosts wait for it
+		if g.leader.leading { // run the controller without waiting for a tick, because after a fence hosts wait for its next step
 			g.later(func() { g.enter(g.tickLeader) })
 		}
 	}

@@ -19,7 +19,8 @@ type scaling struct {
 }
 
 // followScale updates the group's intervals. It must be called whenever the applied state may have changed
-// the scale, before the lock is released or anything is derived from that state.
+// the scale. The call must come before the lock is released, and before anything else is derived from that
+// state.
 func followScale(g *Group) {
 	x, old := &g.scale, g.cfg.Times
 	scales, step := meta.TimeScales(g.view)
@@ -39,8 +40,9 @@ func followScale(g *Group) {
 // tooOld reports whether a request was already older than a lease when the scale last changed.
 func (x *scaling) tooOld(age, now time.Duration) bool { return x.step > 0 && now-age < x.sentAfter }
 
-// nextStep returns the command for the next step of a change, or nil if none is due. The caller must have been the
-// leader since the time elected, and must have applied the entries of earlier leaders.
+// nextStep returns the command for the next step of a change of the time scale, or nil if no step is due. The
+// caller must be the leader, and must have applied the entries of earlier leaders. The second argument is the
+// time of its election.
 func (x *scaling) nextStep(now, elected time.Duration) *metapb.Command {
 	var due time.Duration
 	switch s := x.scales; {
@@ -59,7 +61,7 @@ func (x *scaling) nextStep(now, elected time.Duration) *metapb.Command {
 	return meta.Command(&metapb.AdvanceTimeScale{Step: x.step})
 }
 
-// drainTime returns the time after which the present leases have expired, and no command that began during
-// them can take effect. Nodes may differ in Command and Admission, but times.Check limits their sum to three
-// leases.
+// drainTime returns how long to wait until the present leases have expired and no command that began during
+// them can take effect any more. A command can take effect for Command plus Admission. Nodes may configure
+// these two differently, but times.Check limits their sum to three lease times.
 func drainTime(t times.Times) time.Duration { return t.Guard + 3*t.Lease }

@@ -21,12 +21,18 @@ import (
 //	16  8  length of the message
 //	24     Snapshot message (metapb)
 //
-// Only the format changes in place (format.go). Otherwise the file is replaced: (1) write a temporary file,
-// (2) sync it, (3) rename it, (4) sync the directory, (5) trim the log. A crash before step 3 leaves the old
-// file, the whole log and a temporary file that is overwritten later. After step 3, the old or the new file
-// is complete. After step 4, the log may hold entries that the file includes, which replay skips. If the
-// snapshot came from the leader, the log may also lack entries or have different ones, and the next start
-// continues after the snapshot.
+// Only the format is changed in place (format.go). For any other change, the file is replaced in these steps:
+//  1. Write a temporary file.
+//  2. Sync it.
+//  3. Rename it.
+//  4. Sync the directory.
+//  5. Trim the log.
+//
+// A crash before step 3 leaves the old file, the whole log, and a temporary file that is overwritten later. A
+// crash after step 3 leaves either the old or the new file, and that file is complete. A crash after step 4
+// may leave entries in the log that the new file already includes; replay skips them. If the snapshot came
+// from the leader, the log may instead end before the snapshot or conflict with it. The next start then
+// discards the log and continues after the snapshot.
 const (
 	stateFileMagic  = "PETALSNP"
 	stateFileFormat = 2 // the format of petal 0.1

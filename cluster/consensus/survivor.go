@@ -14,9 +14,9 @@ type Survivor struct {
 	state *meta.State
 }
 
-// OpenSurvivor opens a group's directory for Recover. It treats all entries of the log as committed, because
-// any of them may have been, and committing the others is harmless. The stored state does not change before
-// Recover. cfg needs FS, Dir, Self, Clock, Rand and Times.
+// OpenSurvivor opens a group's directory for Recover. It treats all entries of the log as committed. Any of
+// them may have been committed by the lost majority, and committing the others does no harm. The stored state
+// does not change before Recover. cfg needs FS, Dir, Self, Clock, Rand and Times.
 func OpenSurvivor(cfg Config) (*Survivor, error) {
 	cfg.Manual, cfg.survivor, cfg.Transport = true, true, noTransport{}
 	if err := cfg.check(); err != nil {

@@ -19,8 +19,8 @@ type electorate struct {
 		Nodes() []*meta.Node
 	}
 	self placement.NodeID // the leader
-	// live reports whether a node has a lease, and ready whether its log is nearly complete. silent returns
-	// how long the node has had no lease.
+	// live reports whether a node has a lease, and ready reports whether its log is nearly complete. silent
+	// returns how long the node has had no lease.
 	live, ready func(placement.NodeID) bool
 	silent      func(placement.NodeID) time.Duration
 	replace     time.Duration // Times.Replace
@@ -99,7 +99,8 @@ func (e *electorate) swap() (in, out []placement.NodeID) {
 	keep, lost := e.incumbents()
 	want := votersFor(e.staying())
 	candidates := e.candidates(keep)
-	// Choose one at a time, because best must count the new voters at each site too.
+	// Choose one voter at a time, because each choice changes the number of voters per site that best
+	// compares.
 	for len(keep)+len(in) < want && len(candidates) > 0 {
 		best := e.best(candidates, append(slices.Clone(keep), in...))
 		in = append(in, best)
@@ -173,8 +174,8 @@ func (e *electorate) best(candidates, voters []placement.NodeID) placement.NodeI
 	})
 }
 
-// worst chooses the voter to demote, which is never the leader. It prefers a node without a lease, then the
-// site with the most voters, then the highest number.
+// worst chooses the voter to demote, which is never the leader. It prefers a node without a lease, then a
+// node in the site with the most voters, and then the node with the highest number.
 func (e *electorate) worst(voters []placement.NodeID) placement.NodeID {
 	return slices.MaxFunc(voters, func(a, b placement.NodeID) int {
 		if a == e.self || b == e.self {

@@ -44,8 +44,8 @@ func (g *Group) persistHeld() {
 	}
 }
 
-// writeFile runs f, which writes s to the state file, outside the lock, and then calls done under the lock. If f
-// fails the group fails, because the content of the file is unknown.
+// writeFile runs f outside the lock, and then calls done under the lock. f must write the state s to the
+// state file. If f fails, the group fails too, because the content of the file is then unknown.
 func (g *Group) writeFile(s *meta.State, f func() error, done func()) {
 	g.wal.writing = true
 	aside(g, s, f, func(err error) {
@@ -144,8 +144,8 @@ func (g *Group) appendRecord(m *metapb.Record, durable func()) journal.LSN {
 	return rec.LSN
 }
 
-// recordsOf returns the records that w needs, which may be none. The commit index is stored only along with
-// other changes, because raft can learn it again.
+// recordsOf returns the records that w needs, which may be none. A change of the commit index alone needs no
+// record, because raft can learn that index again after a restart.
 func (g *Group) recordsOf(w *walWrite, mark *metapb.Mark) []*metapb.Record {
 	m, h := w.m, g.wal.hard
 	urgent := mark != nil
@@ -240,10 +240,11 @@ func (g *Group) compact() {
 	})
 }
 
-// trim drops the part of the log that a snapshot covers. It must wait until the snapshot's mark is durable,
-// because that record carries raft's term and vote, and a trimmed segment may be overwritten immediately.
+// trim drops the part of the log that a snapshot covers. It may be called only after the record with the
+// snapshot's mark is durable. That record repeats raft's term and vote, whose earlier copies are lost as soon
+// as a trimmed segment is overwritten.
 func (g *Group) trim(w *walWrite) {
-	g.wal.encoder.ready, g.wal.received = nil, nil // nothing may have needed them, and they can be large
+	g.wal.encoder.ready, g.wal.received = nil, nil // free these if they were never used, because they can be large
 	if keep := g.keepFrom(w.trim); keep > 0 {
 		g.storage.Compact(keep - 1)
 	}

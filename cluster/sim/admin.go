@@ -97,7 +97,8 @@ func (s *Sim) churn(rng *rand.Rand) {
 	}))
 }
 
-// command proposes a command and tolerates its refusal, because it may race with others.
+// command proposes a command. A refusal does not fail the run, because the command may race with other
+// commands.
 func (s *Sim) command(m *machine, cmd *metapb.Command) {
 	s.tracef("operator: through %d: %T", m.id, cmd.Kind)
 	m.proc.propose(cmd, func(_ *meta.State, err error) { s.tracef("operator: %T: %v", cmd.Kind, err) })

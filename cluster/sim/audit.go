@@ -211,7 +211,7 @@ func (s *Sim) compareEpochs(bricks []opened, f *meta.Family) {
 	}
 }
 
-// compareCovered checks that no block is stored twice after all snapshots have been deleted.
+// compareCovered checks that no block is stored in two epochs, once all snapshots have been deleted.
 func (s *Sim) compareCovered(bricks []opened, d *meta.Disk) {
 	if d.Epoch == 1 || s.cfg.Faults&Snapshots == 0 {
 		return
@@ -265,9 +265,9 @@ func (o opened) has(st *meta.State, l placement.LinkID) bool {
 	return member
 }
 
-// checkBlank checks that a replacement drive is recognized as empty when its node begins to serve (R14).
-// Clients could not detect a violation: an empty drive lacks each bucket's last stamp, which causes a full
-// copy anyway.
+// checkBlank checks that a replacement drive is recognized as empty when its node begins to serve (R14). This
+// needs a direct check, because clients would not notice a violation. An empty drive lacks the last stamp of
+// each bucket, so its node would copy all data in any case.
 func (s *Sim) checkBlank(m *machine, b *store, st *meta.State) {
 	number, _ := b.number(m, st)
 	for _, id := range st.LinksOn(m.id, number) {
@@ -283,7 +283,8 @@ func (s *Sim) checkBlank(m *machine, b *store, st *meta.State) {
 }
 
 // checkBricks runs the equivalent of `petal brick check` on a stopped machine. Unless corruption was
-// injected, its bricks must hold what was written. Other copies would hide such damage from clients.
+// injected, its bricks must hold what was written. Clients would not notice damage to a single brick, because
+// they read the other copies.
 func (s *Sim) checkBricks(m *machine) {
 	for _, b := range m.bricks() {
 		s.checkBrick(m, b)
@@ -307,8 +308,8 @@ func (s *Sim) checkBrick(m *machine, b *store) {
 	}
 }
 
-// copyOf returns the checksums of a chunk's copy. It does not verify the data, which may have injected
-// corruption that the next read repairs.
+// copyOf returns the checksums of a brick's copy of a chunk. It does not verify the data against them,
+// because the data may still have injected corruption that the next read would repair.
 func copyOf(b *brick.Brick, k placement.Key) (sums brick.Sums, err error) {
 	err = b.Sums(k, &sums)
 	if k.Node == 1 { // the first epoch has no parent, so a zeroed block reads like an unwritten one

@@ -142,8 +142,8 @@ func (a *shardAudit) take(x stripe, k, m int) *erasure.Row {
 }
 
 // checkSpace checks that every group of K adjacent chunks uses at most 5 % more space than it would as one
-// stripe. It measures the head's copy, because members differ in how many blocks they keep in the slots of
-// shared extents. Chunks that use only such slots are exempt.
+// stripe. It measures only the head's copy, because the members differ in how many blocks they keep in the
+// slots of shared extents. A chunk that is stored entirely in such slots is exempt.
 func (a *shardAudit) checkSpace(b opened, chunks []brick.Listed) {
 	takes, needs, counted := map[placement.Key]int{}, map[placement.Key]int{}, map[stripe]bool{}
 	var groups []placement.Key

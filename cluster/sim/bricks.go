@@ -149,7 +149,7 @@ func (n *nemesis) brickFault() {
 		n.failMap(m, b)
 	case 5:
 		st := m.proc.state()
-		number, _ := b.number(m, st) // spare a brick without data, which the empty directory would replace permanently
+		number, _ := b.number(m, st) // do not hide a brick without data, because the empty directory would replace it permanently
 		m.kill("for a brick to be missing")
 		if number != 0 && len(st.PartsOn(m.id, number)) > 0 && !slices.ContainsFunc(m.bricks(), func(b *store) bool { return b.blank }) {
 			b.away = newStore(m, b.path, rng)
@@ -165,8 +165,9 @@ func (n *nemesis) brickFault() {
 	}
 }
 
-// drainBrick starts to drain a brick if the machine has another one, or stops the drain. A fully drained
-// brick is removed.
+// drainBrick takes the next step in draining a brick. If the brick is not draining, it starts a drain,
+// provided that the machine has another brick. If the brick is draining, it removes the brick if that is
+// empty, and otherwise stops the drain.
 func (n *membership) drainBrick(m *machine, b *store) {
 	s := n.s
 	via := s.reachAny(s.faults.bricks)

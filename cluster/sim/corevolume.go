@@ -292,8 +292,9 @@ func (op *coreOp) cancel() {
 	b.replica.Cancel(op.id, op.key, func(st wire.Status, _ placement.NodeID) { op.cancelled(st) })
 }
 
-// cancelled handles the answer to cancel. OK means that the command had already succeeded. This holds for
-// COMPARE AND WRITE too, because a miscompare is not recorded as done.
+// cancelled handles the answer to cancel. OK means that the command had already succeeded. Even for COMPARE
+// AND WRITE, OK means that the data was written, because the head does not remember a miscompare as a
+// completed operation.
 func (op *coreOp) cancelled(st wire.Status) {
 	switch st {
 	case wire.OK:

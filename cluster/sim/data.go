@@ -5,14 +5,15 @@ import (
 	"encoding/binary"
 )
 
-// sectorBytes is the size of a self-describing sector. Every sector of a disk is either zero, or records
-// which attempt wrote it and where. The filling is derived from these two numbers:
+// sectorBytes is the size of a sector. Every sector of a simulated disk is either zero, or describes itself:
+// it holds the number of the attempt that wrote it (value) and its own position (sector). The filling is
+// derived from these two numbers. The sizes are in bytes:
 //
 //	| value 8 | sector 8 | filling 496 |
 //
-// A torn, misplaced or invented sector is therefore evident without a checker. A sector has no CRC of its
-// own: with a trailing CRC, all sectors would have the same CRC32C, and petal's checksums could not tell them
-// apart.
+// A torn, misplaced or invented sector can therefore be recognized by itself. A sector deliberately has no
+// CRC of its own. If it ended with one, all sectors would have the same CRC32C, and petal's checksums could
+// not tell them apart.
 const sectorBytes = 512
 
 // value identifies the content of a sector: the number of the attempt that wrote it, or 0.

@@ -26,14 +26,15 @@ type disk struct {
 	full bool
 	// dead makes every operation fail with EIO, also in later processes.
 	dead bool
-	// refuse makes the next write or sync fail with EIO, if the file's name begins with the field only. If
-	// syncs is set, only a sync fails. The failure sets hurt and stores the file's name in lost. Later syncs
-	// of that file report success although the kernel has discarded the data, so the process must not rely on
-	// the drive afterwards.
+	// refuse makes the next write or sync fail with EIO. Two fields restrict it: the file's name must begin
+	// with the prefix in only, and if syncs is set, the operation must be a sync.
+	//
+	// The failure sets hurt and stores the file's name in lost. As on Linux, later syncs of that file report
+	// success although the data was discarded. The process must therefore not rely on the drive afterwards.
 	refuse, hurt bool
 	syncs        bool
 	only, lost   string
-	// crashIn counts operations down to a crash in the middle of one; 0 means no crash.
+	// crashIn is the number of operations until the machine crashes in the middle of one; 0 means no crash.
 	crashIn int
 	onCrash func()
 	// onChange, if set, is called before each operation that crashIn counts.
@@ -81,7 +82,7 @@ func (l *lives) check(kind vfs.Kind, name string) error {
 	return nil
 }
 
-// change is check for operations that modify the drive. It also triggers the crash that crashIn has
+// change is like check, for operations that modify the drive. It also triggers the crash that crashIn has
 // scheduled.
 func (l *lives) change(kind vfs.Kind, name string) error {
 	if err := l.check(kind, name); err != nil {

@@ -24,7 +24,7 @@ func (n *nemesis) refuseNext(m *machine, d *disk) {
 	n.s.report.Counts.Refusals++
 	d.refuse, d.only, d.syncs = true, "", false
 	wait := n.long()
-	if d != m.node && n.looks.IntN(4) > 0 { // otherwise it nearly always hits the journal
+	if d != m.node && n.looks.IntN(4) > 0 { // aim at the data files, because the next write nearly always goes to the journal
 		d.only, d.syncs = "data", n.looks.IntN(2) == 0
 		wait /= 4 // restart before the lost data is overwritten, which would hide the loss
 	}

@@ -41,10 +41,13 @@
 //	heartbeats are aborted and resent         heartbeat.go   Hosts
 //	copies by map, and deletion of sources    references.go  References
 //
-// The faults never exceed what the scheme must survive. Faults that destroy data hit a single victim, and its
-// neighbours on the ring are spared all faults; if links move, all other machines are spared. Two faults are
-// not simulated. Errors in Pebble's manifest and compactions occur in Pebble's own goroutines, whose timing
-// no seed controls. Corruption of the raft log would require the node to be removed and to join again.
+// The faults never exceed what the scheme must survive. Faults that destroy data hit a single machine, called
+// the victim. The victim's neighbours on the ring hold the other copies of its data, so they get no faults at
+// all. In a run in which links move, any machine may get such a copy, so only the victim gets faults.
+//
+// Two kinds of faults are not simulated. One is errors in Pebble's manifest and compactions, because they occur
+// in Pebble's own goroutines, whose timing no seed controls. The other is corruption of the raft log, after
+// which the node would have to be removed and to join again.
 //
 // The simulator is not a model: it contains no code of the protocol. Nor is it a proof: it tests whole
 // clusters at random, whereas package explore searches one link exhaustively.

@@ -12,8 +12,8 @@ import (
 // Faults is a set of kinds of faults.
 type Faults uint32
 
-// The kinds of faults. Revoke, Resize, Churn, Members, Drain, Balance, and Snapshots to Schedules are normal
-// operations that run concurrently with the faults.
+// These are the kinds of faults. Some are really normal operations that run concurrently with the faults:
+// Revoke, Resize, Churn, Members, Drain, Balance, Snapshots, Scrubs, Hosts, References and Schedules.
 const (
 	PowerOff   Faults = 1 << iota // a machine loses power, between or in the middle of writes
 	Kill                          // kill -9 of a process
@@ -36,7 +36,7 @@ const (
 	DeadDisk                      // the victim's brick dies, and is replaced by an empty one
 	MapError                      // Pebble can't write or read the files of a brick's map
 	Members                       // machines join and are removed
-	RotJournal                    // like Rot, in the victim's journal; while it is down, in its superblock too
+	RotJournal                    // like Rot, but in the victim's journal, and also in its superblock while the machine is down
 	Drain                         // a machine is drained, and perhaps accepts data again
 	Balance                       // automatic rebalancing is turned off and on
 	Lost                          // a machine is down for so long that its data is rebuilt elsewhere
@@ -76,9 +76,9 @@ const harmful = Rot | DeadDisk | RotJournal | LoseBrick
 // moving faults change the members of links.
 const moving = Members | Drain | Lost
 
-// nemesis injects faults. Those that destroy data hit a single victim, and in such a run no fault makes the
-// other copies of the victim's data unavailable. A block therefore never suffers more than its scheme must
-// survive.
+// nemesis injects faults. The faults that destroy data hit a single machine, called the victim. In a run that
+// has a victim, no fault makes the other copies of the victim's data unavailable. A block therefore never
+// suffers more failures than its scheme must survive.
 type nemesis struct {
 	s      *Sim
 	rng    *rand.Rand
@@ -140,8 +140,8 @@ func (n *nemesis) choose(l *placement.LinkID) {
 }
 
 // protect exempts the victim's neighbours from faults, so that each of the victim's links always has an
-// available member. With three copies, the third may still fail. If links move, any machine may become a
-// member, so the method target then picks only the victim.
+// available member. If a link has three copies, its third member may still fail. In a run in which links
+// move, any machine may become a member of the victim's links, so nemesis.target picks only the victim.
 func (n *nemesis) protect() {
 	ring := n.s.gmap().Ring
 	v := slices.Index(ring, n.victim)
@@ -300,7 +300,7 @@ func (n *nemesis) network(k Faults) {
 		net.edge(a.id, b.id).slow = n.s.scaled(between(n.rng, time.Millisecond, 1500*time.Millisecond))
 	case LossyRaft:
 		net.edge(a.id, b.id).lossy = n.rng.Float64()
-		if n.looks.IntN(2) == 0 { // the machine serves until its lease expires, without learning of any change
+		if n.looks.IntN(2) == 0 { // drop all its raft messages, so that it serves until its lease expires without learning of any change
 			heal = n.each(a, func(way *edge) { way.lossy = 1 })
 		}
 	}

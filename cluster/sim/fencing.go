@@ -7,15 +7,16 @@ import (
 	"petal/cluster"
 )
 
-// The hosts of a failover cluster fence each other with a reservation. The nodes handle it as package lun
-// does: the stored value names the holder, a node admits a write if the value that it knows allows that, and
-// a change is a compare-and-swap. The guarantee is:
+// The hosts of a failover cluster fence each other with a reservation. The simulated nodes handle the
+// reservation as package lun does. The stored value names the holder, and is changed by compare-and-swap. A
+// node admits a write if the latest value that the node knows allows the write. The guarantee is:
 //
 //	Once a host has been notified that it holds the disk, no write of another host that was
 //	admitted under an older value may newly take effect.
 //
-// This covers a preempted host, and a host that wrote while nobody held the disk. It also holds if the new
-// holder repeats its command through another node and finds that the first try succeeded.
+// The other host may have been preempted, or may have written while nobody held the disk. The guarantee also
+// holds if the new holder repeats its command through another node, and is notified there that the first try
+// succeeded.
 
 // guarded is the part of the disk that the reservation protects.
 type guarded struct {
@@ -64,8 +65,8 @@ func (w *fullNode) reservations() *cluster.Reservations {
 // mine returns the value of the reservation while this host holds it. The value is empty while no host does.
 func (f *fencer) mine() []byte { return []byte{byte(f.id)} }
 
-// write keeps up to three writes in flight through random nodes. A fenced host continues, because it is not
-// notified.
+// write keeps up to three writes in flight through random nodes. A host keeps trying even after it has been
+// fenced, because it is not notified of that.
 func (f *fencer) write() {
 	if f.over() {
 		return

@@ -146,8 +146,8 @@ func (w *fullNode) step() bool {
 	return w.node.Step()
 }
 
-// refusal reports whether a node has refused a brick because of a corrupt journal, so that its drive must be
-// replaced.
+// refusal reports whether err means that a node has refused a brick because its journal is corrupt. The
+// brick's drive must then be replaced.
 func refusal(err error) bool {
 	return errors.Is(err, meta.ErrInvalid) || errors.Is(err, brick.ErrCorrupt) || errors.Is(err, journal.ErrUnreadable)
 }

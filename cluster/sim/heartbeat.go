@@ -40,7 +40,7 @@ func (b *heartbeat) beat() {
 				b.escalate(a)
 			case a.until-a.at > timeout:
 				b.s.report.Counts.Aborts++
-				if a.outcome != never { // omit a cancelled command, so that the run fails if it took effect
+				if a.outcome != never { // do not record a cancelled command as aborted, so that the run fails if it took effect anyway
 					b.aborted = append(b.aborted, a.v)
 				}
 				b.retry()

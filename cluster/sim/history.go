@@ -117,11 +117,12 @@ func (h *history) check(limit time.Duration) (bad []unorderedBlock, gaveUp int) 
 	return bad, gaveUp
 }
 
-// resolveAttempts simplifies attempts with an unknown outcome, so that the checker has fewer orders to try:
-//   - An attempt whose value was seen took effect before the observing command returned.
-//   - An attempt whose value was never seen is omitted. A miscompare that it could explain is accepted
-//     unconditionally.
-//   - Zeros have no unique value, so their outcome stays unknown.
+// resolveAttempts simplifies the attempts with an unknown outcome, so that the checker has fewer orders to
+// try:
+//   - If some command has seen the attempt's value, the attempt took effect before that command returned.
+//   - If no command has seen the value, the attempt is omitted. It may still have caused a miscompare, so any
+//     miscompare that it could explain is accepted without a check.
+//   - An attempt that writes zeros has no unique value, so its outcome stays unknown.
 func resolveAttempts(all []*attempt) []attempt {
 	seenBy := map[value]int64{} // earliest return of a command that saw the value
 	for _, a := range all {

@@ -52,8 +52,8 @@ type machine struct {
 // was any.
 type process interface {
 	step() bool
-	// started reports whether the process believes that it is serving. volume is then not nil if the disk
-	// exists and initiators could have sessions with the node.
+	// started reports whether the process believes that it is serving. If it does, the method volume returns
+	// the disk, provided that the disk exists and initiators could have sessions with the node.
 	started() bool
 	volume() servedDisk
 	state() *meta.State
@@ -141,8 +141,9 @@ func (m *machine) kill(why string) {
 		d.refuse = false
 	}
 	if m.alive() {
-		// The old process may still be using its maps, so the new one gets clones. They use a separate random
-		// source, because the number of draws depends on Pebble's background work.
+		// The old process may still be using the file systems of its maps, so the new process gets clones of
+		// them. Cloning uses a separate random source, because the number of draws depends on Pebble's
+		// background work.
 		for _, b := range m.bricks() {
 			b.maps = b.maps.CrashClone(pebblefs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 1))})
 		}

@@ -37,8 +37,8 @@ const (
 // flushCategory is Pebble's category for the files that a flush writes.
 const flushCategory pebblefs.DiskWriteCategory = "pebble-memtable-flush"
 
-// fails returns the injected error of an operation, or nil. Pebble retries a failed flush in real time until
-// the process ends, so retries are slowed down.
+// fails returns the injected error of an operation, or nil. It delays every failure after the first, because
+// Pebble retries a failed flush in real time until the process ends, and would otherwise spin.
 func (f *mapFault) fails(op mapOp, name string) error {
 	if mapOp(f.flush.Load()) != op {
 		return nil

@@ -98,8 +98,8 @@ func (n *membership) remove(m *machine) {
 	}
 }
 
-// watch periodically looks for removed machines. They keep running for a while, because they are not
-// notified.
+// watch periodically looks for machines that have been removed from the cluster. Such a machine keeps running
+// for a while, because it is not notified of its removal.
 func (n *membership) watch() {
 	n.look()
 	n.s.e.after(n.s.scaled(100*time.Millisecond), nil, nil, n.watch)

@@ -11,14 +11,15 @@ import (
 	"petal/placement"
 )
 
-// network carries messages between processes as package peer does. Each pair has a data connection with three
-// ordered classes, which is up or down as a whole, and a best-effort channel for the raft class.
+// network carries messages between processes as package peer does. Each pair of processes has a data
+// connection and a best-effort channel for raft messages. The data connection carries three classes of
+// messages, each in order, and is up or down for all of them together.
 //
 //	         dial              both greeted                  partition, death, timeout
 //	closed --------> dialling --------------> up at both ----------------------> closed, at different times at each end
 //
-// Each end loses the messages in flight from the moment that it closes. No message of an old connection
-// arrives on a new one.
+// From the moment that one end closes, the messages in flight to that end are lost. No message of an old
+// connection arrives on a new one.
 type network struct {
 	e     *engine
 	rng   *rand.Rand

@@ -55,8 +55,8 @@ func (u *upkeep) anyScheme() placement.Scheme {
 	return all[u.rng.IntN(len(all))]
 }
 
-// nextScheme draws the scheme of a copy of the disk. It is no wider than the first one, since the other
-// machines may be drained.
+// nextScheme draws the scheme for a copy of the disk. The result needs no more machines than the disk's first
+// scheme, because the other machines may have been drained.
 func (u *upkeep) nextScheme() placement.Scheme {
 	if !u.s.scheme.Seals() {
 		return u.s.scheme
@@ -95,8 +95,8 @@ func (u *upkeep) see(to *machine, m *wire.Message) {
 	}
 }
 
-// look checks the results that heads have recorded in the state. Parity would hide a shard that petal itself
-// has lost, so no client could detect the loss.
+// look checks the results that heads have recorded in the state. Clients would not notice if petal itself
+// lost a shard, because their data would be reconstructed from parity.
 func (u *upkeep) look(st *meta.State) {
 	s := u.s
 	for _, id := range st.Links() {

@@ -26,7 +26,7 @@ func (n *nemesis) rots(m *machine) bool {
 func (n *nemesis) rot() {
 	chance, rare := []float64{0.003, 0.02, 0.1}[n.rng.IntN(3)], []float64{0, 0.001, 0.01}[n.decay.IntN(3)]
 	if n.s.scheme.Seals() {
-		chance *= 4 // shards cause few requests
+		chance *= 4 // there are fewer requests for shards, so each needs a higher chance
 	}
 	n.latent = map[sector]bool{}
 	m := n.s.machine(n.victim)
@@ -91,8 +91,8 @@ func (n *nemesis) unreadable(op vfs.Op) (bad bool) {
 	return bad
 }
 
-// beforeStart runs before a machine restarts. It may corrupt the victim's journal and superblock, if all its
-// data exists elsewhere. On other machines it sometimes checks the bricks.
+// beforeStart runs before a machine restarts. If the machine is the victim and all its data exists elsewhere,
+// beforeStart may corrupt its journal and superblock. On other machines it sometimes checks the bricks.
 func (n *nemesis) beforeStart(m *machine) {
 	if !n.rots(m) {
 		if m.doubted || n.looks.IntN(8) == 0 {

@@ -156,9 +156,9 @@ func (s *Sim) chooseFaults(rng *rand.Rand, machinesToo bool) {
 	}
 }
 
-// chooseFaults draws the first firstKinds kinds of faults from the main random stream; the first firstBenign
-// of them are benign. Later kinds use separate streams, so that adding a kind leaves the runs of half of all
-// seeds unchanged.
+// chooseFaults draws some kinds of faults from the main random stream. These are the lowest firstKinds bits
+// of Faults, of which the lowest firstBenign are benign. Later kinds use separate streams, so that adding a
+// kind leaves the runs of half of all seeds unchanged.
 const (
 	firstBenign = 17
 	firstKinds  = 19
@@ -381,8 +381,8 @@ func (s *Sim) readAll() {
 	}
 }
 
-// insist returns a function that reports whether a command has completed, and sends the command if it is not
-// in flight.
+// insist returns a function for Sim.until that reports whether a command has completed. Each call sends the
+// command again if it has neither completed nor is in flight.
 func (s *Sim) insist(k kind, off uint64, n int) func() bool {
 	c := &client{s: s, rng: s.work.rng, stop: true}
 	return func() bool {

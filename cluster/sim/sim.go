@@ -11,7 +11,7 @@ import (
 	"petal/placement"
 )
 
-// Config describes a run. The seed decides the numbers, the faults and the scheme if their fields are zero.
+// Config describes a run. If a number, the set of faults or the scheme is left zero, the seed chooses it.
 type Config struct {
 	Seed     uint64
 	Machines int // 3 to 9
@@ -92,7 +92,7 @@ type Sim struct {
 
 	observed   *meta.State // the newest state that any node has applied
 	scheduled  []*snapshot // snapshots that the schedule has taken, oldest first
-	lastUnheld int64       // logical time at which the disk's writes were last observed not to be paused for a snapshot
+	lastUnheld int64       // logical time at which the disk was last seen without a hold for a snapshot
 	late       *machine    // see delayAnswers
 
 	scheme    placement.Scheme

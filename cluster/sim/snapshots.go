@@ -144,10 +144,11 @@ func (s *Sim) deleteSnapshots() {
 	}
 }
 
-// readSnapshots reads every block that was ever touched from each snapshot, alternately directly and through
-// a clone. Each block must have a value that a read could have returned at the time of the snapshot, and all
-// blocks must be from the same moment. All differences from the previous snapshot must be reported as
-// changes.
+// readSnapshots reads every block that was ever touched from each snapshot. It reads half of the snapshots
+// directly, and the others through a clone. It checks three things:
+//   - Each block has a value that a read could have returned at the time of the snapshot.
+//   - All blocks of a snapshot are from the same moment.
+//   - All differences from the previous snapshot are reported as changes.
 func (s *Sim) readSnapshots() {
 	m := s.members()[0]
 	disk := m.proc.state().Disk(diskName)
@@ -271,8 +272,8 @@ func (s *Sim) readSnapshot(m *machine, snap *meta.Snapshot, block uint64) (c con
 	return c, ended
 }
 
-// atOneMoment returns an error if seen contains a write but lacks another write that was acknowledged before
-// that one was sent.
+// atOneMoment checks that the blocks in seen are from one moment. It returns an error if they contain a write
+// B but lack a write A that was acknowledged before B was sent.
 func (h *history) atOneMoment(seen map[uint64]content) error {
 	var last, lacks *attempt // the last-sent write that is present, and the first-acknowledged one that is missing
 	for _, b := range slices.Sorted(maps.Keys(seen)) {
