@@ -259,6 +259,7 @@ type workload struct {
 
 	link   *placement.LinkID // if set, all chunks are in this link
 	hot    []uint64          // chunks
+	hosts  uint64            // the chunk of the clustered hosts, which is not hot; in link, if possible
 	blocks []int             // within a chunk
 	unit   int               // logical block length, bytes
 	pause  time.Duration     // usual upper limit of the time between a client's commands
@@ -284,6 +285,13 @@ func (w *workload) choose(g *placement.GMap) {
 	for c := first; c < diskChunks && len(w.hot) < most; c++ {
 		if w.link == nil || linkOf(c) == *w.link {
 			w.hot = append(w.hot, c)
+		}
+	}
+	for c := range uint64(diskChunks) {
+		if !slices.Contains(w.hot, c) {
+			if w.hosts = c; w.link == nil || linkOf(c) == *w.link {
+				break
+			}
 		}
 	}
 	w.blocks = [][]int{{0}, {0, 1, 15}, {0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15}}[w.rng.IntN(3)]

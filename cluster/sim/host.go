@@ -3,7 +3,6 @@ package sim
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"petal/placement"
@@ -19,21 +18,8 @@ type host struct {
 	until time.Duration // it starts no commands after this time
 }
 
-// hostsChunk returns a chunk for the hosts, which no client uses. If possible, the chunk is in the link on
-// which the faults concentrate.
-func (s *Sim) hostsChunk() (chunk uint64) {
-	for c := range uint64(diskChunks) {
-		if !slices.Contains(s.work.hot, c) {
-			if chunk = c; s.work.link == nil || s.linkOf(c*placement.BlocksPerChunk) == *s.work.link {
-				break
-			}
-		}
-	}
-	return chunk
-}
-
 func (s *Sim) startHosts(until time.Duration) {
-	off, id := s.hostsChunk()*placement.ChunkSize, s.cfg.Clients+len(s.machines)
+	off, id := s.work.hosts*placement.ChunkSize, s.cfg.Clients+len(s.machines)
 	newHost := func() host {
 		id++
 		rng := s.e.rng(fmt.Sprint("host ", id))

@@ -52,7 +52,7 @@ func (s *Sim) startMappers() {
 	for _, name := range []string{diskName, secondName} {
 		s.propose(m, meta.Command(&metapb.UpdateDisk{Name: name, ByMap: new(true)}))
 	}
-	taken := append(slices.Clone(s.work.hot), s.hostsChunk())
+	taken := append(slices.Clone(s.work.hot), s.work.hosts)
 	for c := uint64(diskChunks - areaChunks); len(s.mappers) < 3; c -= areaChunks {
 		if slices.ContainsFunc(taken, func(t uint64) bool { return c <= t && t < c+areaChunks }) {
 			continue
