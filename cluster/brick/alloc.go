@@ -37,11 +37,12 @@ const (
 // The states are not stored. Open marks the extents that the map or the journal references as used, and
 // returns the space of all others to the file system.
 //
-// Space is reserved before a record is journalled. Reservations are counted against the free and resting
-// extents, and the destager redeems them.
+// Space is reserved before a record is journalled. A reservation names no particular extent; it only
+// guarantees that enough extents are free or resting. The destager later exchanges the reservation for an
+// extent.
 type allocator struct {
 	fs         vfs.FS
-	limit      int64 // extents this brick may hold (used, free and resting)
+	limit      int64 // maximum number of extents that this brick may hold (used, free and resting)
 	ballast    ballast
 	growMu     sync.Mutex // serializes grow and punch; taken before mu
 	punchLater bool       // Open left punchUnused to punchInBackground; set only during Open
@@ -54,8 +55,8 @@ type allocator struct {
 	used           int64
 	free           int64 // backed (allocated by the file system), unused and not resting
 	reserved       int64 // for records that are not destaged yet
-	borrowed       int64 // extents taken from the file system's reserve for merges; other records must leave this many free
-	leastUnclaimed int64 // minimum of unclaimed() since the last giveBack
+	borrowed       int64 // extents taken from the file system's reserve for merges; other records must leave this many extents free
+	leastUnclaimed int64 // lowest value of unclaimed() since the last call of giveBack
 	resting        []restingExtent
 	frags          fragTable
 	cursor         int         // file at which the next search starts
@@ -79,7 +80,7 @@ type dataFile struct {
 	backed      [fileWords]uint64
 	mapped      [fileWords]uint64                  // referenced by the map; a subset of used
 	slots       [filePieces]*[pieceExtents]slotUse // slot usage of frag extents; nil if the piece has none
-	dirtyPieces uint32                             // one bit for each piece that changed since the inventory was written
+	dirtyPieces uint32                             // one bit for each piece (see inventory.go) that has changed since the inventory was written
 }
 
 func dataName(i int) string { return fmt.Sprintf("data/%08x", i) }
@@ -196,8 +197,9 @@ func (a *allocator) unclaimed() int64 {
 
 func (a *allocator) unclaimedLocked() int64 { return a.free + a.deferred.promisable - a.reserved }
 
-// take returns a free extent. If reserved is true, it redeems an earlier reservation. ok is false if no
-// extent is free; the caller may then flush the map to free the resting extents.
+// take returns a free extent. If "reserved" is true, the extent is taken in exchange for an earlier
+// reservation. ok is false if no extent is free; the caller may then flush the map to free the resting
+// extents.
 func (a *allocator) take(reserved bool) (extent uint64, ok bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -257,7 +259,7 @@ func (a *allocator) takeRow(n int) (row []uint64) {
 	return nil
 }
 
-// rest keeps a used extent from being reused until release.
+// rest makes a used extent a resting one, which is not reused until the method release frees it.
 func (a *allocator) rest(extent uint64, punch bool) {
 	a.mu.Lock()
 	a.resting = append(a.resting, restingExtent{extent, punch})
@@ -285,8 +287,8 @@ func (a *allocator) restingCount() (extents, slots int) {
 }
 
 // release frees the given numbers of the oldest resting extents and slots. The map must have been flushed
-// since they were passed to rest or restSlot. The space of an extent whose data was unmapped is returned to
-// the file system (punched), unless reservations need it.
+// since they were passed to rest or restSlot. If an extent became unused because its data was zeroed or
+// erased, its space is returned to the file system (punched), unless reservations need it.
 func (a *allocator) release(extents, slots int) error {
 	a.mu.Lock()
 	batch := slices.Clone(a.resting[:extents])

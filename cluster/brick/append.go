@@ -48,10 +48,11 @@ type Record struct {
 	Bucket   placement.Bucket
 	Ver, Seq uint64 // the record's stamp; if zero, BucketProgress ignores the record
 	Op       OpID
-	Excluded placement.Members // members of the link that are out of date and lack this record (R8)
+	Excluded placement.Members // members of the link that are out of sync and lack this record (R8)
 
-	// Merge is set if the record moves blocks from an epoch to its parent. The same amount of space is freed
-	// shortly afterwards, so the record may use the brick's reserve (see MergeRoom).
+	// Merge is set if the record belongs to a merge, which copies blocks from an epoch to its parent. The
+	// same amount of space is freed shortly afterwards, so the record may use the brick's reserve (see
+	// MergeRoom).
 	Merge bool
 
 	// Done is called once for each record that Append accepted. A nil error means that the record is durable
@@ -153,7 +154,7 @@ func (b *Brick) newPendingRecord(r *Record, journalled bool) *pendingRecord {
 		p.typ = typeErase
 	case r.Kind == Move && b.moves.enter(b, r.Key, r.ChildKey()):
 		p.typ = typeMove
-	case r.Kind == Move: // the merge is over, so the parent needs nothing from the child
+	case r.Kind == Move: // one of the two epochs is being dropped, so the merge is over and the parent needs nothing from the child
 		p.typ, p.key, p.mask = typeErase, r.ChildKey(), placement.Full
 	default:
 		p.typ = typeWrite
@@ -200,8 +201,8 @@ func (b *Brick) encode(r *Record, p *pendingRecord) {
 	}
 }
 
-// scarceExtents is a threshold for allocator.slack. Below it, a write consults the map to see whether it
-// needs an extent. Above it, every write reserves one.
+// scarceExtents is a threshold for allocator.slack. While the slack is above it, every write simply reserves
+// an extent. Below it, a write first consults the map to see whether it needs one.
 const scarceExtents = 1024
 
 func (b *Brick) setWatermarks(h *header) {
@@ -218,7 +219,7 @@ func (b *Brick) reserveSpace(p *pendingRecord) error {
 	s := b.pending.shard(p.key)
 	s.mu.Lock()
 	c := s.get(p.key)
-	c.addOpen(p) // from here on the chunk stays in the index, and keeps its reservation
+	c.addOpen(p) // while the record is open, the chunk stays in the index and keeps its reservation
 	if !p.typ.stores() || !tight && b.tryReserveSpace(p, c) {
 		s.mu.Unlock()
 		return nil
@@ -268,9 +269,10 @@ func (b *Brick) tryReserveSpace(p *pendingRecord, c *pendingChunk) bool {
 	return c.reserved
 }
 
-// reserveScarceSpace reserves an extent only if the map shows that the record cannot overwrite its blocks in
-// place, and asks the file system for more space if necessary. kept is true if no pending record frees the
-// chunk's slots. The call may wait for the drive, so the caller must hold no lock.
+// reserveScarceSpace reserves space for a record when little is left. It consults the map, and reserves an
+// extent only if the record cannot overwrite its blocks in place. It asks the file system for more space if
+// necessary. The argument "kept" is true if no pending record frees the chunk's slots. The call may wait for
+// the drive, so the caller must hold no lock.
 func (b *Brick) reserveScarceSpace(p *pendingRecord, kept bool) (reserved bool, err error) {
 	var e entry
 	if err := b.pmap.lookup(p.key, &e); err != nil {
@@ -327,7 +329,7 @@ func (r *Record) partDone(err error) {
 
 // Commit makes the record readable. The records of one bucket must be committed once each, in stamp order,
 // after Append has returned. Only a Lazy record may be committed before Done. Commit does not block. It may
-// increase LSN, if the record was relocated in the journal after Done.
+// increase r.LSN, if the record was relocated in the journal after Done.
 func (b *Brick) Commit(r *Record) {
 	p := r.p
 	s := b.pending.shard(p.key)
@@ -347,13 +349,13 @@ func (b *Brick) Commit(r *Record) {
 	if b.o.Cache != nil { // under the lock, so that readers see the index and the cache change together
 		switch {
 		case p.typ == typeMarks || p.typ == typeRepair: // the contents do not change
-		case p.key.Family.IsShards(): // shards are cold data
+		case p.key.Family.IsShards(): // shards are not expected to be read soon
 			b.o.Cache.Drop(p.key, p.mask)
 		case p.typ == typeZero && newest:
 			b.o.Cache.Put(p.key, p.mask, b.o.Pool.Zero())
 		case p.buf != nil && newest && p.typ.ordered():
 			b.o.Cache.Put(p.key, p.mask, p.buf)
-		default: // the record has no data in memory, is not the newest, or is conditional
+		default: // the record has no data in memory, is not the newest, or is a fill
 			b.o.Cache.Drop(p.key, p.mask)
 		}
 	}
@@ -361,9 +363,9 @@ func (b *Brick) Commit(r *Record) {
 	b.updateState(p, stateCommitted, 0)
 }
 
-// updateState adds flags to a record's state. When the record becomes ready for destaging, updateState
-// releases its buffer if the data can be read from an extent, or if memory is short and the data can be read
-// from the journal.
+// updateState adds flags to a record's state. When the record becomes ready for destaging, updateState may
+// release its buffer. It always does so for an extent-write, whose data can be read from the extent. For
+// other records it does so only if memory is short, because the data must then be read back from the journal.
 //
 // The destager may destage a ready record and reuse the struct at any time. The buffer is therefore released
 // under the shard's lock, which the destager must take first.
@@ -389,7 +391,7 @@ func (b *Brick) Abandon(r *Record, done func(error)) {
 	p := r.p
 	s := b.pending.shard(p.key)
 	s.mu.Lock()
-	p.pinned = true // a relocated copy could stay in the journal after the abort record is trimmed
+	p.pinned = true // forbid relocation, because a copy could stay in the journal after the abort record has been trimmed
 	s.mu.Unlock()
 	b.appendOwn(header{Type: typeAbort, Target: uint64(p.origin())}, func(err error) {
 		if err == nil {

@@ -29,8 +29,8 @@ type Options struct {
 	JournalBytes  int64 // default 1 GiB
 	SegmentBytes  int64 // default 64 MiB
 	CapacityBytes int64 // size limit, including journal and map; 0 means all of the file system except a reserve of 2%
-	MapCacheBytes int64 // the map's cache, default 64 MiB; a thousandth of the data's size holds the whole map
-	PendingBytes  int64 // memory for data awaiting destage, default 64 MiB; any excess is reread from the journal
+	MapCacheBytes int64 // size of the map's cache, default 64 MiB; a thousandth of the data's size is enough for the whole map
+	PendingBytes  int64 // memory for data awaiting destage, default 64 MiB; data beyond that is read back from the journal
 	OpenFiles     int   // data files (1 GiB each) to keep open; default 1/8 of the process's limit, at most 16384
 	Readers       int   // concurrent reads, default 32; use 64 for NVMe and 8 for a hard drive
 	Writers       int   // concurrent batches of extent-writes, default 3
@@ -46,8 +46,8 @@ type Options struct {
 	HoldPrepared bool
 
 	// OnLost decides whether to open a brick whose journal has lost acknowledged records. It is used only
-	// with HoldPrepared. Open calls it with Lost, Gaps and LostUnknown filled in, before changing anything
-	// because of the loss. If OnLost returns an error, Open returns that error and leaves the brick
+	// with HoldPrepared. Open calls it before it acts on the loss, with the fields Lost, Gaps and LostUnknown
+	// of the Recovery filled in. If OnLost returns an error, Open returns that error and leaves the brick
 	// unchanged. If OnLost is nil, the brick is opened.
 	OnLost func(*Recovery) error
 
@@ -96,7 +96,7 @@ func (o *Options) setDefaults() {
 	if o.MapFS == nil {
 		o.MapFS = realMapFS{pebblefs.Default}
 	}
-	if o.Now == nil { // if the wall clock were set back, destaging would stop until it caught up
+	if o.Now == nil { // do not use the plain wall clock: if it were set back, destaging would stop until it caught up
 		began := time.Now()
 		o.Now = func() time.Time { return began.Add(time.Since(began)) }
 	}
@@ -135,21 +135,23 @@ type Brick struct {
 	destager   destager
 	doneOps    doneOps
 
-	// LSN of the last record that needs no destage, such as a marker; its presence proves that all earlier
-	// records are durable
+	// markerLSN is the LSN of the last durable record that needs no destage, such as a marker. That record
+	// proves to recovery that all earlier records were durable.
 	markerLSN atomic.Uint64
 
 	flushMu    sync.Mutex
 	flushes    []flushWait
 	flushWaits atomic.Int64
 
-	usageMu          sync.Mutex
-	usage            usage                  // space used in extents, according to the map
-	dropped          map[placement.Key]bool // families and epochs dropped since Open, keyed by epochOf; their records never reach the map
-	missingBlocks    map[LinkID]int64       // number of missing blocks in the map
-	markedChunks     map[memberKey]int64    // number of chunks with marks in the map
-	dirtyCounts      map[countKey]int64     // changed counts that are not in the map's inventory yet
-	rebuildInventory bool                   // Open must rewrite the whole inventory
+	usageMu sync.Mutex
+	usage   usage // space used in extents, according to the map
+	// dropped holds the families and epochs that were dropped since Open, keyed by epochOf. Their records are
+	// never entered in the map.
+	dropped          map[placement.Key]bool
+	missingBlocks    map[LinkID]int64    // number of missing blocks in the map
+	markedChunks     map[memberKey]int64 // number of chunks with marks in the map
+	dirtyCounts      map[countKey]int64  // changed counts that are not in the map's inventory yet
+	rebuildInventory bool                // Open must rewrite the whole inventory
 
 	failure     atomic.Pointer[error]
 	spare       spareMeter

@@ -192,7 +192,7 @@ func (c *checker) pending(log []loggedRecord) {
 		if h.Type.hides() || h.Type == typeRepair || h.Type == typeMove {
 			c.inJournal[h.Key] |= h.Mask
 		}
-		if h.Type == typeMove { // later records of the parent may have been destaged into the child's extent
+		if h.Type == typeMove { // do not verify the child's extent, because later records of the parent may have been destaged into it
 			c.inJournal[h.childKey()] = placement.Full
 		}
 	}
@@ -240,7 +240,8 @@ func (c *checker) entry(k placement.Key, e *entry) {
 }
 
 // inventory compares the map's inventory with the map's entries. It does nothing if the map is damaged, or if
-// the inventory is out of date (see inventoryValid), because the brick never uses such an inventory.
+// the inventory is out of date (see inventoryValid). An outdated inventory is not a defect, because the brick
+// never uses it.
 func (c *checker) inventory() error {
 	c.b.alloc.useMapped()
 	c.sum.Extents = c.b.alloc.used

@@ -17,17 +17,18 @@ type Over struct {
 }
 
 // Covered finds the covered blocks of the epoch from.Node. A block is covered if every disk and snapshot that
-// could read it has overwritten or zeroed it in a younger epoch. over lists all epochs between those readers
-// and from.Node, youngest first. Covered calls f for each chunk from from.Chunk to last that has covered
-// blocks, in order, until f returns false.
+// could read it has overwritten or zeroed it in a younger epoch. The list "over" holds all epochs through
+// which these disks and snapshots read from.Node, youngest first. Covered calls f for each chunk from
+// from.Chunk to last that has covered blocks, in order, until f returns false.
 //
-// If others is true, Covered reports the blocks that are not covered instead, and only in chunks for which
-// the youngest epoch has an extent or a shard. Copying those blocks to the youngest epoch would free the
-// older epoch's extent.
+// If "others" is true, Covered instead reports the blocks that are not covered. It then reports only chunks
+// for which the youngest epoch already has an extent or a shard. Copying those blocks to the youngest epoch
+// would free the older epoch's extent.
 //
-// Only blocks that are in the map can cover others, so a crash never uncovers a block. Missing blocks cover
-// nothing, because they may turn out never to have been written. The running time is proportional to the data
-// in the youngest epoch and its ancestors in over. Covered may wait for the drive.
+// Covered uses only the map and ignores pending records, so a block that it reports is still covered after a
+// crash. Missing blocks cover nothing, because they may turn out never to have been written. The running time
+// is proportional to the data in the youngest epoch and those of its ancestors that are in "over". Covered
+// may wait for the drive.
 func (b *Brick) Covered(from placement.Key, over []Over, last placement.Chunk, others bool, f func(placement.Chunk, placement.Mask) bool) error {
 	epochs := make([]placement.Epoch, 0, len(over)+1)
 	var path []placement.Epoch // the youngest epoch, followed by its ancestors in over
@@ -52,8 +53,8 @@ func (b *Brick) Covered(from placement.Key, over []Over, last placement.Chunk, o
 	})
 }
 
-// coveredAt returns the blocks that Covered reports for one chunk, according to the map. epochs lists the
-// epochs of over, followed by the examined epoch.
+// coveredAt returns the blocks that Covered reports for one chunk, according to the map. The list "epochs"
+// holds the epochs of "over", followed by the examined epoch.
 func (b *Brick) coveredAt(k placement.Key, epochs []placement.Epoch, over []Over, others bool) (placement.Mask, error) {
 	has, extent := make([]placement.Mask, len(epochs)), false
 	err := b.pmap.lookupAlong(k, epochs, func(n placement.Epoch, e *entry) bool {

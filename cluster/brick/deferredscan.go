@@ -21,7 +21,7 @@ import (
 // After a crash during the scan, the next Open defers the scan again.
 type deferredScan struct {
 	promisable int64                    // extents that may still be reserved
-	claims     map[uint64]placement.Key // extents that journal records reference, and their chunks; the zero key means a torn record
+	claims     map[uint64]placement.Key // the chunk for each extent that a journal record references; the zero key means that the record is torn
 	taken      map[uint64]bool          // extents that torn records reference, but that another chunk uses
 }
 
@@ -94,7 +94,8 @@ func (b *Brick) finishScan() error {
 	return b.claimInventory(b.destager.marked)
 }
 
-// sameExtent checks that the map uses an extent for the same chunk as the record that also references it.
+// sameExtent is called for an extent that both the map and a journal record of chunk k reference. It returns
+// an error unless the map also uses the extent for chunk k.
 func (b *Brick) sameExtent(k placement.Key, extent uint64) error {
 	var e entry
 	if err := b.pmap.lookup(k, &e); err != nil {

@@ -50,7 +50,7 @@ type destager struct {
 	lastNext journal.LSN // the journal's next LSN at the last call of writeMarker
 	value    []byte
 	refs     cache.Refs             // scratch space for cached
-	chosen   map[placement.Key]bool // the chunks of the batch
+	chosen   map[placement.Key]bool // the chunks that are in the batch
 	moves    []*pendingRecord       // the moves that chooseChunks has found
 	done     []*pendingRecord       // the records of the batch
 
@@ -74,7 +74,7 @@ func (b *Brick) flushMap() error {
 		return err
 	}
 	extents, slots := b.alloc.restingCount()
-	applied := b.order.finish(nil) // also passes trailing markers, which belong to no batch
+	applied := b.order.finish(nil) // also advances past markers at the end of the journal, which belong to no batch
 	if err := b.checkpointProgress(applied); err != nil {
 		return err
 	}
@@ -160,15 +160,19 @@ func (b *Brick) destageBatch(upTo int64) (n int, err error) {
 }
 
 // chooseChunks fills the batch with the chunks of the oldest ready records. It stops at the first control
-// record and returns it. All ready records of a chunk must go in one batch. After a crash the map may already
-// contain an extent-write, and destaging an older record alone would overwrite that newer data.
+// record and returns it.
+//
+// All ready records of a chunk must go into one batch. After a crash, recovery may replay records whose
+// effect is already in the map. If one of them is an extent-write, destaging only an older record of the
+// chunk would overwrite the newer data in its extent.
 func (b *Brick) chooseChunks(upTo int64) (control *pendingRecord) {
 	d := &b.destager
 	if clear(d.chosen); d.chosen == nil {
 		d.chosen = map[placement.Key]bool{}
 	}
 	records, bytes := 0, 0
-	// Records that follow an unfinished extent-write may be undone with it after a crash.
+	// Destage no record that follows an unfinished extent-write in the journal. If a crash tears the
+	// extent-write, recovery may have to undo those records too.
 	before := journal.LSN(b.order.settled.Load()) + 1
 	b.order.ready(func(p *pendingRecord) bool {
 		if p.typ.control() {
@@ -196,8 +200,8 @@ func (b *Brick) chooseChunks(upTo int64) (control *pendingRecord) {
 	return control
 }
 
-// collect adds each chunk's ready records to its plan. They may be more than chooseChunks counted, so the
-// chunks that exceed the batch's size wait for the next batch.
+// collect adds each chunk's ready records to its plan. There may be more of them than chooseChunks counted.
+// If the batch becomes too large, its remaining chunks are left for the next batch.
 func (d *destager) collect(b *Brick, before journal.LSN) {
 	n, bytes := 0, 0
 	for i, p := range d.batch {
@@ -300,8 +304,8 @@ func (b *Brick) buildRuns(w []blockWrite) (rest []blockWrite, err error) {
 	return nil, nil
 }
 
-// tryFile opens a data file. others is the number of files that the caller already holds. tryFile returns nil
-// if the caller must release those files first.
+// tryFile opens a data file. The argument "others" is the number of files that the caller already holds.
+// tryFile returns nil if the caller must release those files first.
 func (b *Brick) tryFile(index, others int) (*openFile, error) {
 	if others == 0 {
 		return b.awaitFile(index, vfs.Direct)
@@ -341,8 +345,8 @@ func (d *destager) releaseRuns(x *openFiles) {
 	d.dirty, d.parts, d.runs = d.dirty[:0], d.parts[:0], d.runs[:0]
 }
 
-// applyBatch writes the batch to the map and then removes its records from the pending index. This order
-// ensures that a reader that misses a record in the index finds its effect in the map.
+// applyBatch writes the batch to the map and then removes its records from the pending index. Because of this
+// order, a reader always finds a record's effect in the index, in the map, or in both.
 func (b *Brick) applyBatch() error {
 	d := &b.destager
 	batch := b.pmap.db.NewBatch()
@@ -376,7 +380,7 @@ func (b *Brick) applyBatch() error {
 		}
 	}
 	stale.end()
-	for _, p := range slices.Backward(d.batch) { // a child gives up its places before the parent takes them
+	for _, p := range slices.Backward(d.batch) { // go backwards, so that in a move the child gives up its space before the parent takes it
 		b.addUsage(epochOf(p.key), p.after.blocks()-p.before.blocks())
 		b.addUsage(sealsOf(p.key), int64(p.after.Sealed.Len()-p.before.Sealed.Len()))
 		b.alloc.replaceMapped(&p.before, &p.after)
@@ -452,8 +456,8 @@ func (b *Brick) finishChunk(p *chunkPlan) {
 		}
 		delete(s.chunks, p.key)
 	case p.after.Kind != kindExtent && (len(p.freed)+len(p.slots) > 0 || p.after.blocks() < p.before.blocks()) && !c.reserved:
-		// A later record may have no reservation because it was to be written in
-		// place. That place has been freed, so the record needs a reservation.
+		// A later record of the chunk may have no reservation, because it was going to overwrite blocks in
+		// place. This batch has freed the space of those blocks, so the record needs a reservation after all.
 		c.reserved = true
 		b.alloc.forceReserve(1)
 	}

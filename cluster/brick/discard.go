@@ -28,9 +28,9 @@ func (b *Brick) Links() (known []LinkID) {
 // Discard erases everything that the brick stores for a link: the given families' data in the link's buckets,
 // the link's marks and missing blocks, and the progress of its buckets. done is called when all of this is
 // durable, which takes several destage batches. done must not block, and may be called before Discard returns
-// if the brick has failed. A crash may leave some data, but then also leaves the link's progress, so Links
-// still returns the link. Until done is called, the link must have no prepared records and no records or
-// reads in flight.
+// if the brick has failed. The link's progress is erased last. If a crash interrupts the discard, Links
+// therefore still returns the link. Until done is called, the link must have no prepared records and no
+// records or reads in flight.
 //
 // Discard works in pieces so that other work can continue. It may wait for the drive.
 func (b *Brick) Discard(link LinkID, buckets func(placement.Bucket) bool, families []placement.Family, done func(error)) {
@@ -172,9 +172,10 @@ func (s *bucketSet) next(f placement.Family, from placement.Chunk) placement.Chu
 	return maxChunk + 1
 }
 
-// redoDiscards completes, during Open, the discards that are in the journal but not in the map. The link may
-// have been assigned to this brick again since the discard. In that case it must neither read data from
-// before the discard nor lose the marks made after it. None of the link's later records is in the map yet.
+// redoDiscards completes, during Open, the discards that are in the journal but not in the map. It must do so
+// before the brick serves, because the link may have been assigned to this brick again. The new member must
+// not read data from before the discard, and a late discard must not erase the new member's marks. Erasing is
+// safe at this point, because none of the link's later records is in the map yet.
 func (b *Brick) redoDiscards() error {
 	var all []*pendingRecord
 	b.order.ready(func(p *pendingRecord) bool {
@@ -202,8 +203,10 @@ func (b *Brick) redoDiscards() error {
 }
 
 // destageDiscard applies one record of a Discard to the map. The record erases either a piece of a family or
-// the link's own state. more is true if the family may have more entries. During Open the record is finished
-// only when no entry remains, because the crash may have restored entries that zeroing had deleted.
+// the link's own state. The result "more" is true if the family may have more entries.
+//
+// During Open, the record is applied repeatedly until no entry remains. The map may then hold more entries
+// than when the record was written, because the crash may have restored entries that zeroing had deleted.
 func (b *Brick) destageDiscard(p *pendingRecord) (more bool, err error) {
 	f := p.key.Family
 	x := b.erase(p)
@@ -228,8 +231,8 @@ func (b *Brick) destageDiscard(p *pendingRecord) (more bool, err error) {
 	return more, err
 }
 
-// buckets erases a family's entries in a set of buckets. most limits their number; 0 means no limit. It
-// reports whether more may remain.
+// buckets erases a family's entries in a set of buckets. The argument "most" limits their number; 0 means no
+// limit. It reports whether more may remain.
 func (x *erasure) buckets(f placement.Family, set *bucketSet, most uint64) (more bool, err error) {
 	n := uint64(0)
 	var e entry
@@ -253,8 +256,8 @@ func (x *erasure) buckets(f placement.Family, set *bucketSet, most uint64) (more
 	return false, err
 }
 
-// eraseLink erases the link's marks, missing blocks and progress from the map, except for what has
-// been committed since the discard.
+// eraseLink erases the link's marks, missing blocks and progress from the map. It keeps the progress of
+// records that have been committed since the discard.
 func (b *Brick) eraseLink(x *erasure, p *pendingRecord) error {
 	link := p.progress.link
 	b.usageMu.Lock()

@@ -20,6 +20,7 @@
 //	map/       Pebble without a write-ahead log; keys and values   value.go
 //	data/      files of 1 GiB, 16384 extents each                  alloc.go
 //	ballast    space for the map when the file system is full      ballast.go
+//	state.0    a copy of the cluster state, in turn with state.1   statefiles.go
 //
 // A brick neither orders records nor talks to other bricks. Its caller decides the order of records, when
 // they are committed, and what to do about a bad block. A brick guarantees that:
@@ -29,6 +30,17 @@
 //   - a read returns the data last written, or a MediumError that names the block;
 //   - there is always space to destage acknowledged data.
 //
-// Package vfs lists the assumptions about the drive. super.go, destage.go, replay.go and alloc.go describe
-// what a crash leaves of the data that they write. Rules R1 to R14 are in docs/internals/protocol.md.
+// The comments in this package use these terms:
+//
+//   - An extent-write is a record whose data goes directly to an extent instead of the journal.
+//   - A record is settled when its extent, if it has one, is completely written. It is torn if a crash
+//     interrupted its write.
+//   - A record is open from Append until it is committed or abandoned, and pending until it is destaged.
+//   - A fill is a record that supplies missing blocks (AppendFill).
+//   - A control record affects more than one chunk, for example by dropping an epoch.
+//   - The applied mark is the LSN up to which the effect of every record is in the map.
+//   - "The shard's lock" is the lock of one part of the pending index. It has nothing to do with parity.
+//
+// Package vfs lists the assumptions about the drive. The comments in super.go, destage.go, replay.go and
+// alloc.go describe the states that a crash can leave. Rules R1 to R14 are in docs/internals/protocol.md.
 package brick

@@ -13,9 +13,10 @@ type DoneOp struct {
 	Op   OpID
 }
 
-// doneOps remembers the operations of recently destaged records. An operation may be retried for several
-// seconds (R12, R13), even after all nodes that remember it have crashed, and by then its record may have
-// been trimmed. Each map flush therefore stores the list before the journal is trimmed:
+// doneOps remembers the operations of recently destaged records. A coordinator may resend an operation for
+// several seconds (R12, R13), and the operation must be recognized even if all members have crashed in the
+// meantime. By then its record may have been trimmed from the journal. Each map flush therefore stores the
+// list before the journal is trimmed:
 //
 //	"mdone-ops" -> array of { gmap u32, position u32, coordinator u32, incarnation u32, number u64 }, little-endian
 //

@@ -93,12 +93,14 @@ func (x *pendingIndex) epochs(f placement.Family, dst []placement.Epoch) []place
 // dropEpochEntries is the number of map entries that one record of DropEpoch erases. Tests change it.
 var dropEpochEntries = 1 << 13
 
-// DropEpoch erases an epoch other than the family's first, which only DropFamily erases. done is called when the whole
-// epoch is durably erased, which takes several destage batches. done must not block, and may be called before DropEpoch
-// returns if the brick has failed. A crash may leave part of the epoch; the caller must then call DropEpoch again. No
-// read may need the epoch any more, and its number must never be reused. Its records may still be prepared or arrive
-// late, as with DropFamily. The drop waits for all earlier moves from or into the epoch. Each must be abandoned, or
-// destaged and flushed.
+// DropEpoch erases an epoch. It cannot erase the family's first epoch; only DropFamily does that. done is
+// called when the whole epoch is durably erased, which takes several destage batches. done must not block,
+// and may be called before DropEpoch returns if the brick has failed. A crash may leave part of the epoch;
+// the caller must then call DropEpoch again.
+//
+// No read may need the epoch any more, and its number must never be reused. Records of the epoch may still be
+// prepared or arrive late, as with DropFamily. The drop begins only when every earlier move from or into the
+// epoch has been abandoned or is durable in the map.
 //
 // DropEpoch works in pieces so that other work can continue. It does not wait for the drive.
 func (b *Brick) DropEpoch(f placement.Family, epoch placement.Epoch, done func(error)) {
@@ -108,7 +110,7 @@ func (b *Brick) DropEpoch(f placement.Family, epoch placement.Epoch, done func(e
 	}
 	k := placement.Key{Family: f, Node: epoch}
 	b.moves.drop(k, func() {
-		b.dropChunks(k, 0, func(err error) { // the destager determines the later pieces
+		b.dropChunks(k, 0, func(err error) { // start with a piece of one chunk; the later pieces are chosen in the destager, which may read the map
 			b.moves.dropped(k)
 			done(err)
 		})

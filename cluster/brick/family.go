@@ -13,10 +13,12 @@ import (
 
 func blocks(m placement.Mask) int { return bits.OnesCount16(uint16(m)) }
 
-// appendOwn journals an internal record without data. It calls then when the record is durable or has failed.
+// appendOwn journals an internal record without data. It calls the function "then" when the record is durable
+// or has failed.
 func (b *Brick) appendOwn(h header, then func(error)) { b.journalOwn(h, then, nil) }
 
-// appendControl journals a control record. It calls then when the record has been destaged or has failed.
+// appendControl journals a control record. It calls the function "then" when the record has been destaged or
+// has failed.
 func (b *Brick) appendControl(h header, then func(error)) {
 	b.journalOwn(h, func(err error) {
 		if err != nil {
@@ -212,7 +214,7 @@ func (x *erasure) extent(e uint64) {
 	}
 }
 
-// stale erases the stale index's entries for the chunks that the function argument selects.
+// stale erases entries from the stale index, for the chunks for which the function "of" returns true.
 func (x *erasure) stale(of func(placement.Key) bool) error {
 	return errors.Join(x.staleUnder(keyMissing, missingKeySize, of), x.staleUnder(keyMarks, marksKeySize, of))
 }

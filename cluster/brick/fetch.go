@@ -100,8 +100,9 @@ type gather struct {
 
 var gathers = sync.Pool{New: func() any { return new(gather) }}
 
-// readTogether reads the runs that are in extents concurrently, if there are several, and returns the blocks
-// that it read. It leaves failed runs to readRun, which can also wait for a file.
+// readTogether reads several runs from extents concurrently, and returns the blocks that it read. It reads
+// nothing if there is only one run. If a read fails or a file cannot be opened immediately, it leaves these
+// blocks to readRun.
 func (b *Brick) readTogether(at *places, want placement.Mask, to *target) (done placement.Mask) {
 	if at.firstRun(want, to) == want {
 		return 0

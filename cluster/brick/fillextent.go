@@ -10,8 +10,9 @@ import (
 // extent, like an extent-write, so that the data is written only once. It returns false if the fill must go
 // through the journal.
 //
-// Other fills are conditional, because they must not replace newer data. This one is unconditional, because
-// the whole chunk is missing at its position in the journal:
+// Other fills are conditional: they affect only the blocks that are still missing, because they must not
+// replace newer data. This fill needs no such condition, because the whole chunk is known to be missing at
+// the fill's position in the journal:
 //
 //	before it   the chunk has no open record, the committed records and the map show
 //	            only missing blocks, and no discard is in progress
@@ -32,7 +33,7 @@ func (b *Brick) fillExtent(r *Record) bool {
 	s.mu.Unlock()
 	var e entry
 	if !missing || b.pmap.lookup(r.Key, &e) != nil {
-		return false // a write may be in the middle of its destage; the destager reports a failed lookup
+		return false // not all blocks are missing, or the lookup failed; the fill then goes through the journal, and the destager reports the error
 	}
 	b.discards.RLock() // a discard that begins now enters the journal after this fill
 	defer b.discards.RUnlock()
@@ -43,8 +44,8 @@ func (b *Brick) fillExtent(r *Record) bool {
 	return true
 }
 
-// discards counts the discards in progress for each link, from before they enter the journal until their
-// effect is in the map. The zero link counts drops of whole families.
+// discards counts the discards in progress for each link. A discard is counted from just before it enters the
+// journal until its effect is in the map. Drops of whole families are counted under the zero LinkID.
 type discards struct {
 	sync.RWMutex
 	began  uint64
@@ -78,8 +79,9 @@ func (x *discards) idle(link LinkID) (began uint64, none bool) {
 	return x.began, x.active[link]+x.active[LinkID{}] == 0
 }
 
-// appendExtent is the part of fillExtent that needs the shard's lock. missing holds the blocks that are
-// missing according to the map, and destages is the shard's destage count from before that lookup.
+// appendExtent is the part of fillExtent that needs the shard's lock. The argument "missing" holds the blocks
+// that are missing according to the map, and "destages" is the value of s.destages from before the caller
+// read the map.
 func (b *Brick) appendExtent(r *Record, s *pendingShard, destages uint64, missing placement.Mask) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -102,9 +104,9 @@ func (b *Brick) appendExtent(r *Record, s *pendingShard, destages uint64, missin
 	return true
 }
 
-// allMissing reports whether the chunk has no open records and all its blocks are missing. below holds the
-// blocks that are missing according to the map. c is nil if the chunk is not in the index. The caller holds
-// the shard's lock.
+// allMissing reports whether the chunk has no open records and all its blocks are missing. The argument
+// "below" holds the blocks that are missing according to the map. c is nil if the chunk is not in the index.
+// The caller holds the shard's lock.
 func (c *pendingChunk) allMissing(below placement.Mask) bool {
 	if c == nil {
 		return below == placement.Full

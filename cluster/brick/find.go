@@ -10,12 +10,14 @@ import (
 // map. Epochs without pending records share one map lookup.
 //
 // The two lookups at an epoch must be consistent. Otherwise a reader could see only some blocks of a record
-// that was committed and destaged between them. The destager increments the shard's destage count before it
-// changes the map, so an unchanged count proves that nothing was missed.
+// that was committed and destaged between them. The destager increments pendingShard.destages before it
+// changes the map. If that count is the same after both lookups, they are consistent; otherwise they are
+// repeated.
 //
-// Each epoch is searched slightly later than its child. In between, a block may be written in the child, and
-// a merge may then zero the parent's copy, which has become covered. A block that reads as zeros at an older
-// epoch is therefore trusted only if two consecutive searches agree.
+// Each epoch is searched slightly later than its child. In between, a host may write a block in the child,
+// and a merge may then zero the parent's copy, which nothing needs any more. The search would return zeros,
+// which were never the block's contents. If a block reads as zeros at an older epoch, find therefore searches
+// again, until two consecutive searches agree.
 func (b *Brick) find(op *ReadOp, at *places) error {
 	if err := b.findOnce(op, at); err != nil || len(op.Lineage) == 1 {
 		return err
@@ -77,8 +79,8 @@ func (at *places) found(epoch placement.Epoch, m placement.Mask) {
 	}
 }
 
-// busy returns the length of the shortest prefix of lineage that includes every epoch at which the chunk has
-// committed records in the index.
+// busy returns how many epochs at the start of lineage must be searched in the pending index. That is the
+// length of the shortest prefix that includes every epoch in which the chunk has committed records.
 func (x *pendingIndex) busy(k placement.Key, lineage []placement.Epoch) (n int) {
 	s := x.shard(k)
 	s.mu.Lock()
@@ -152,11 +154,11 @@ func (b *Brick) findAt(key placement.Key, want placement.Mask, at *places) (plac
 type pendingSearch struct {
 	left  placement.Mask // blocks that are not found yet
 	gone  placement.Mask // blocks that are absent at this epoch
-	above *overlay       // fills and repairs to apply to the blocks of left
+	above *overlay       // newer fills and repairs, to be applied to the blocks in left when they are found
 }
 
-// from searches p and the older records of its chunk. It stops at a move that includes any block in x.left, and returns
-// that move. The caller holds the shard's lock.
+// from searches p and the older records of its chunk. If it reaches a move that includes any block in x.left,
+// it stops and returns that move. The caller holds the shard's lock.
 func (x *pendingSearch) from(p *pendingRecord, at *places) (move *pendingRecord) {
 	for ; p != nil && x.left != 0; p = p.older {
 		hit := x.left & p.mask

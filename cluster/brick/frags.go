@@ -14,8 +14,9 @@ import (
 //	     ^                            |         ^                             |
 //	     '------(no slot taken)-------+---------+----(some slots are free)----'
 //
-// Each epoch has at most one open extent, and takes its slots in order. The blocks of a batch are therefore
-// adjacent, and an extent usually belongs to a single epoch and is freed with it.
+// Each epoch has at most one open extent, from which it takes slots in order. The blocks of a destage batch
+// are therefore adjacent. An extent also usually belongs to a single epoch, and becomes free when that epoch
+// is dropped.
 
 // slotUse records which slots of an extent are taken.
 type slotUse struct {
@@ -28,7 +29,7 @@ type slotUse struct {
 type fragTable struct {
 	open    map[placement.Key]uint64 // each epoch's open extent
 	opener  map[uint64]placement.Key // inverse of open
-	roomy   []uint64                 // extents that regained room for fragsMax slots; entries may be out of date
+	roomy   []uint64                 // extents that again have room for fragsMax slots; entries may be out of date
 	gaps    []uint64                 // extents in which any slot became free; entries may be out of date
 	resting []slot
 }
@@ -127,7 +128,7 @@ func (a *allocator) openFrags(epoch placement.Key, extent uint64) {
 	a.frags.setOpen(epoch, extent)
 }
 
-// restSlot keeps a used slot from being reused until release.
+// restSlot makes a used slot a resting one, which is not reused until allocator.release frees it.
 func (a *allocator) restSlot(s slot) {
 	a.mu.Lock()
 	a.frags.resting = append(a.frags.resting, s)

@@ -52,8 +52,9 @@ func (m *spareMeter) measure(a *allocator) {
 	m.last.Store(spare)
 }
 
-// get returns the result of allocator.spare, or unknownSpare. It waits at most spareTimeout, and only once while
-// the drive hangs.
+// get returns the result of allocator.spare, or unknownSpare. It waits at most spareTimeout for a new
+// measurement, and then returns the previous one. While the drive hangs, later calls return the previous
+// measurement without waiting.
 func (m *spareMeter) get(a *allocator, stop <-chan struct{}) int64 {
 	if !m.mu.TryLock() {
 		return m.last.Load()

@@ -12,12 +12,13 @@ import (
 )
 
 // The allocator grows by asking the file system to allocate space for extents ("backing" them). It first
-// fills the holes in existing files, and then adds a file. An unbacked extent takes no space (see
-// punchUnused), so the allocator knows in advance how much space growing will take, and never uses the file
-// system's reserve by accident.
+// fills the holes in existing files, and then adds a file. An unbacked extent takes no space, because
+// punchUnused frees such space at each start. The allocator therefore knows in advance how much space growing
+// will take, and never uses the file system's reserve by accident.
 
-// ampleBytes is the free space above which growAhead allocates new extents instead of counting on resting
-// ones. Below it, the journal or other users of the file system may need the space.
+// ampleBytes is the free space above which growAhead allocates new extents instead of waiting for resting
+// ones to become free. With less free space, the journal or other users of the file system may need the
+// space.
 const ampleBytes = 8 << 30
 
 // growAhead preallocates free extents and the ballast. While space is ample it ignores resting extents,
@@ -70,8 +71,8 @@ func (a *allocator) surplus() int64 {
 	return 0
 }
 
-// takeLast appends free extents from the end of the file, and marks them as used. most limits the length of
-// the result.
+// takeLast appends free extents from the end of the file, and marks them as used. The argument "most" limits
+// the length of the result.
 func (d *dataFile) takeLast(extents []uint64, most int) []uint64 {
 	for w := fileWords - 1; w >= 0; w-- {
 		for m := d.backed[w] &^ d.used[w]; m != 0 && len(extents) < most; m = d.backed[w] &^ d.used[w] {
@@ -84,16 +85,17 @@ func (d *dataFile) takeLast(extents []uint64, most int) []uint64 {
 	return extents
 }
 
-// punchNowBelow is the free space below which Open runs punchUnused itself. Otherwise it runs in the
-// background, because punching can take tens of seconds while hosts wait.
+// punchNowBelow is a threshold for the free space of the file system. Below it, Open runs punchUnused before
+// it returns. Otherwise punchUnused runs in the background, because punching can take tens of seconds, during
+// which hosts would wait.
 const punchNowBelow = 1 << 30
 
-// backReserved allocates space for the extents that were reserved before a restart. They had space then, so
-// it checks neither the brick's limit nor the file system's reserve. If canWait is true, it may leave
-// punchUnused to punchInBackground.
+// backReserved allocates space for the extents that were reserved before a restart. The records that need
+// them were already accepted, so backReserved ignores the brick's limit and the file system's reserve. If
+// canWait is true, it may leave punchUnused to punchInBackground.
 func (a *allocator) backReserved(canWait bool) error {
 	if a.usedUnknown.Load() {
-		return nil // it is not known which extents could be punched or backed
+		return nil // the map has not been scanned, so it is unknown which extents may be punched or backed
 	}
 	spare, err := a.spare()
 	if err != nil {
@@ -118,9 +120,9 @@ func (a *allocator) backReserved(canWait bool) error {
 }
 
 // keepAllocated satisfies reservations with unused extents that are still allocated from before a restart. If
-// they were punched first, another program on a full file system could take their space. keepAllocated finds
-// such extents by writing to them, because a full XFS refuses to allocate even a range that is allocated
-// already.
+// they were punched first, another program on a full file system could take their space. To find out whether
+// an extent is still allocated, keepAllocated writes to it. It cannot use fallocate for that, because a full
+// XFS refuses that call even for a range that is already allocated.
 func (a *allocator) keepAllocated() error {
 	a.growMu.Lock() // no extent becomes backed meanwhile, and no file is added
 	defer a.growMu.Unlock()
@@ -162,8 +164,8 @@ func (b *Brick) punchInBackground() {
 }
 
 // punchUnused frees the space of the extents that were allocated but unused before Open. That is safe because
-// all used extents are known, and a crash cannot restore a map that references others. punchUnused returns
-// early when stop returns true.
+// all used extents are known, and a crash cannot restore an older map that references any other extent.
+// punchUnused returns early when stop returns true.
 func (a *allocator) punchUnused(stop func() bool) error {
 	a.mu.Lock()
 	files := slices.Clone(a.files)
@@ -212,9 +214,9 @@ func (a *allocator) punchUnusedIn(d *dataFile, f vfs.File, stop func() bool) err
 	return f.Sync()
 }
 
-// grow allocates space for up to stepExtents extents, unless the slack is already at least want. It returns
-// false if the brick's limit is reached or the file system is full. If polite is false, it ignores the limit
-// and the file system's reserve.
+// grow allocates space for up to stepExtents extents, unless the slack is already at least "want". It returns
+// false if the brick's limit is reached or the file system is full. If the argument "polite" is false, it
+// ignores the limit and the file system's reserve.
 func (a *allocator) grow(want int64, polite bool) (bool, error) {
 	if a.usedUnknown.Load() {
 		return false, nil
@@ -327,8 +329,9 @@ func (a *allocator) allocate(d *dataFile, from, end int) error {
 	return err
 }
 
-// hole finds the first unbacked extent at or after at. It returns the range from there to the next multiple
-// of stepExtents, shortened to contain at most n unbacked extents.
+// hole returns a range of extents to allocate. The range starts at the first unbacked extent at or after the
+// index "at". It ends at the next multiple of stepExtents, or earlier if it would contain more than n
+// unbacked extents.
 func (d *dataFile) hole(at int, n int64) (from, end int) {
 	for ; at < extentsPerFile; at = (at/64 + 1) * 64 {
 		m := ^(d.backed[at/64] | d.used[at/64]) >> (at % 64) << (at % 64)

@@ -10,7 +10,7 @@ import (
 )
 
 // The brick stores a record header in the opaque Head field of each journal record. The format is
-// little-endian and frozen.
+// little-endian and must never change.
 //
 //	 0  version   u8   4 for typeErase and typeMove, 3 for typeFillExtent to typeFillSeal, otherwise 2; a reader rejects unknown versions
 //	 1  type      u8   recordType
@@ -36,7 +36,8 @@ import (
 //	    origin    u64  relocated only: LSN of the record that this copy replaces
 //
 // Version 1 ends at offset 88 and has only the types write, extent, zero, abort, drop and marker. Only
-// standalone nodes wrote version 1. Such a record therefore belongs to the link at position 0 of gmap 1, and is committed once durable.
+// standalone nodes wrote version 1. A record of version 1 therefore belongs to the link at position 0 of gmap
+// 1, and is committed once durable.
 const (
 	headerVersion = 4 // the newest version
 	headerSize    = 96
@@ -59,17 +60,17 @@ const (
 	typeAbort      recordType = 4 // the record with LSN target is void
 	typeDrop       recordType = 5 // erase the whole family
 	typeConfig     recordType = 6 // reserved: a link's configuration
-	typeMarks      recordType = 7 // the excluded members lack the blocks of mask (R8); no data changes
+	typeMarks      recordType = 7 // the members in excluded lack the blocks of mask (R8); no data changes
 	typeCheckpoint recordType = 8 // reserved: what a peer has checkpointed
-	typeMarker     recordType = 9 // carries only the fields committed and settled
+	typeMarker     recordType = 9 // a marker; carries only the fields committed and settled
 
 	typeMissing    recordType = 10 // this copy lacks the blocks of mask, and another has them (R9)
 	typeFill       recordType = 11 // like typeWrite, but only for blocks that are missing at this point
 	typeFillZero   recordType = 12 // like typeFill, with zeros
 	typeFillAbsent recordType = 13 // like typeFill, for blocks that were never written in this epoch
 	typeRepair     recordType = 14 // like typeWrite, but only for blocks that already have the same checksum
-	typeDropMarks  recordType = 15 // the excluded members' marks from link versions below Ver are void
-	typeDiscard    recordType = 16 // erase the family's data in the buckets; family 0: the link's marks and progress
+	typeDropMarks  recordType = 15 // the marks for the members in excluded are void if they are from link versions below Ver
+	typeDiscard    recordType = 16 // erase the family's data in the buckets; with family 0, erase the link's marks and progress
 	typeSyncPoint  recordType = 17 // (Ver, Seq) is the bucket's last stamp, regardless of earlier records
 	typeHistory    recordType = 18 // (Ver, Seq) is the bucket's last stamp in link version Ver; versions below target are unknown
 

@@ -41,8 +41,8 @@ func (at *places) sums(absent placement.Mask) Sums {
 
 // Keys appends to dst the keys of a family in a bucket that have data, zeros or missing blocks in the map, or
 // committed records in the pending index. The keys are sorted by chunk and then by epoch, newest first. They
-// start after the key "from", or at the beginning if that is zero, and end when dst reaches its capacity; if
-// dst is not full, there are no more. Keys may wait for the drive.
+// start after the key "from", or at the beginning if that is zero. Keys stops when dst reaches its capacity,
+// so if dst is not full, there are no more keys. Keys may wait for the drive.
 func (b *Brick) Keys(f placement.Family, bucket placement.Bucket, from placement.Key, dst []placement.Key) ([]placement.Key, error) {
 	next := func(c placement.Chunk) placement.Chunk { return bucketChunk(f, bucket, c) }
 	err := b.walk(f, next, from, cap(dst)-len(dst), func(k placement.Key, _ *pebble.Iterator) error {
@@ -61,8 +61,8 @@ type Listed struct {
 }
 
 // List is like Keys, but also returns the state of each chunk as of the call or later. A listed chunk may
-// have become empty. next defines the set of chunks to list: it returns the set's first chunk at or after its
-// argument, or NoChunk.
+// have become empty. The function "next" defines the set of chunks to list: it returns the set's first chunk
+// at or after its argument, or NoChunk.
 func (b *Brick) List(f placement.Family, next func(placement.Chunk) placement.Chunk, from placement.Key, most int) (list []Listed, err error) {
 	err = b.walk(f, next, from, most, func(k placement.Key, it *pebble.Iterator) error {
 		list = append(list, Listed{Key: k, Pending: it == nil})

@@ -10,8 +10,8 @@ import (
 
 // readLanes batches extent reads into shared system calls. A lane is a permit for one system call in flight.
 // A read that finds a free lane runs alone. Other reads queue up, and are submitted together when a lane
-// becomes free. Only a few threads then wait for the drive; one thread for each read would cost more than the
-// read itself.
+// becomes free. Only a few threads then wait for the drive. A separate thread for each read would cost more
+// CPU time than the read itself.
 //
 // The reads of a batch complete together, so one bad sector delays the others. A read therefore waits only
 // briefly for a lane, and after a timeout or an error all reads bypass the lanes for a while.

@@ -16,8 +16,8 @@ type bucketID struct {
 	bucket placement.Bucket
 }
 
-// limits holds the stamp of the first torn or lost record of each affected bucket. The bucket's progress must
-// stay below that stamp.
+// limits holds a limit for each bucket that has a torn or lost record. The limit is the stamp of the first
+// such record, and the bucket's progress must stay below it.
 type limits struct {
 	at      map[bucketID]placement.Stamp
 	givenUp map[bucketID]*GivenUp // buckets whose lost records no other member has; see Recovery.GivenUp
@@ -62,8 +62,8 @@ func (x *limits) apply(b *Brick) {
 	}
 }
 
-// undoBehindTorn voids the records in doubt that follow a torn or lost record of their bucket, and appends
-// them to torn.
+// undoBehindTorn voids the records in doubt that follow a torn or lost record of their bucket. It appends
+// them to the list "torn", and returns that list.
 func (b *Brick) undoBehindTorn(log []loggedRecord, torn []*loggedRecord, x *limits) []*loggedRecord {
 	if !b.o.HoldPrepared {
 		return torn
@@ -133,9 +133,11 @@ func (b *Brick) findLost(applied journal.LSN, jr *journal.Recovery, log []logged
 		HintLoss}
 }
 
-// findGaps deduces the stamps of lost records, and returns a lower bound on their number. It relies on two
-// facts. The sequence numbers of a link version start at 1 and have no gaps. The map stores each bucket's
-// last committed stamp, which may be later than the stamps left in the journal.
+// findGaps deduces the stamps of lost records from the records that remain, and returns a lower bound on
+// their number. It relies on two facts:
+//   - The sequence numbers of a link version start at 1 and are consecutive.
+//   - The map stores each bucket's last committed stamp, which may be later than the stamps left in the
+//     journal.
 func (b *Brick) findGaps(log []loggedRecord, rec *Recovery) (count int) {
 	seen := map[bucketID]placement.Stamp{}
 	gap := func(id bucketID, from, to placement.Stamp) {
@@ -154,7 +156,7 @@ func (b *Brick) findGaps(log []loggedRecord, rec *Recovery) (count int) {
 		h := &log[i].header
 		s := h.stamp()
 		if !h.Type.ordered() && h.Type != typeSyncPoint || s == (placement.Stamp{}) || log[i].superseded || log[i].destaged && h.Origin != 0 {
-			continue // a relocated record reveals nothing about its original neighbours
+			continue // skip; in particular, a relocated record reveals nothing about the records next to its original
 		}
 		id := bucketID{h.Link, h.Bucket}
 		was, ok := seen[id]
@@ -177,9 +179,11 @@ func (b *Brick) findGaps(log []loggedRecord, rec *Recovery) (count int) {
 	return count
 }
 
-// limitGaps sets the limit of each bucket that has a gap to the start of the gap. For a link in rec.GivenUp
-// the limit is later, because the records that all other members lack must be kept. It is the first record in
-// doubt that follows those records.
+// limitGaps sets the limit of each bucket that has lost records. Normally the limit is the first lost record,
+// so that the later records in doubt are undone.
+//
+// A link in rec.GivenUp is different, because it must keep the records that all other members lack. The limit
+// of its buckets is the first record in doubt after those records.
 func (b *Brick) limitGaps(rec *Recovery, log []loggedRecord, x *limits) {
 	links := map[LinkID]*GivenUp{}
 	for i := range rec.GivenUp {
@@ -225,7 +229,7 @@ func (r *loggedRecord) inDoubt() bool {
 	return r.header.Type.ordered() && r.header.stamp() != (placement.Stamp{}) && !r.void && !r.committed && !r.destaged
 }
 
-// commitGivenUp marks the remaining records in doubt as committed, in the buckets of x.givenUp.
+// commitGivenUp commits the records that are still in doubt in the buckets of x.givenUp.
 func (x *limits) commitGivenUp(log []loggedRecord) {
 	for i := range log {
 		if h := &log[i].header; x.givenUp[bucketID{h.Link, h.Bucket}] != nil && log[i].inDoubt() {

@@ -19,13 +19,15 @@ import (
 )
 
 // pmap is the brick's map from chunks to extents. It is a Pebble database without a write-ahead log, because
-// the journal serves as its log. After a crash it holds a prefix of the committed batches. The applied mark,
-// an LSN stored in the map, identifies the last of them.
+// the journal serves as its log. A crash loses the most recent batches, but keeps all earlier ones. The
+// applied mark, an LSN stored in the map, shows where they end: the effect of every record up to that LSN is
+// in the map.
 //
-// Three rules keep this true: every batch sets the mark; a flush precedes journal.Trim; and no table is ever
-// ingested, because that would break the order.
+// Three rules keep this true: every batch sets the applied mark; the map is flushed before the journal is
+// trimmed; and Pebble's Ingest is never used, because an ingested table could become durable before earlier
+// batches.
 type pmap struct {
-	skips atomic.Uint64 // seeks with which lookupAlong has skipped other branches
+	skips atomic.Uint64 // number of seeks with which lookupAlong has skipped other branches
 
 	db           *pebble.DB
 	cache        *pebble.Cache
@@ -95,7 +97,8 @@ func openMap(fsys pebblefs.FS, dir string, readOnly bool, cache int64, files int
 }
 
 // start opens Pebble in a separate goroutine, because a fatal error ends the calling goroutine (see Fatalf).
-// A read-only map is opened directly, because a fatal error is then a panic.
+// A read-only map is opened in the caller's goroutine, because Fatalf then panics instead, and the caller
+// recovers.
 func (m *pmap) start(dir string, o *pebble.Options) (err error) {
 	if o.ReadOnly {
 		m.db, err = pebble.Open(dir, o)
@@ -205,8 +208,9 @@ func (m *pmap) lookup(k placement.Key, e *entry) error {
 }
 
 // lookupAlong calls f with a chunk's entries at the epochs of a lineage, newest first, until f returns false.
-// The entries of a chunk are adjacent, so one seek finds them all, unless entries of other branches lie in
-// between. A further seek skips those, so the cost does not grow with the number of clones.
+// The entries of a chunk are adjacent, so one seek finds them all, unless entries of other branches of the
+// snapshot tree lie in between. One further seek skips each group of those, so the cost does not grow with
+// the number of clones.
 func (m *pmap) lookupAlong(k placement.Key, lineage []placement.Epoch, f func(placement.Epoch, *entry) bool) error {
 	if err := m.beginRead(); err != nil {
 		return err
@@ -330,9 +334,10 @@ func (m *pmap) split(parts int) (at [][]byte) {
 	return at
 }
 
-// hotEntries is a direct-mapped cache of decoded entries, including absent ones. The caller of put passes the
-// generation that get returned before the map was read, and put does nothing if the shard has changed since.
-// The cache therefore never holds an outdated entry.
+// hotEntries is a direct-mapped cache of decoded entries, including absent ones. After a miss, a caller reads
+// the map and calls put. The map may change in between, so get returns a generation number, which increases
+// with each change. The caller passes it to put, and put does nothing if it has increased. The cache
+// therefore never holds an outdated entry.
 type hotEntries struct {
 	shards [hotShards]hotShard
 }

@@ -10,7 +10,7 @@ import (
 )
 
 // realMapFS is the operating system's file system. It reads and syncs the map's tables through package vfs,
-// like data files, so that a map that waits for the drive does not stall the node.
+// as is done for data files, so that the rest of the node keeps running while the map waits for the drive.
 type realMapFS struct{ pebblefs.FS }
 
 type realMapFile struct {

@@ -6,18 +6,21 @@ import (
 	"petal/placement"
 )
 
-// AddMarks records that members of a link lack blocks, in addition to the marks made by records that exclude
-// those members (R8). ver is the link version under which the marks are made; see DropMarks. done is called
-// when they are durable or have failed. done must not block, and may be called before AddMarks returns if the
-// brick has failed or marks is empty. AddMarks panics if there are more than MarksMax marks.
+// AddMarks marks blocks that some members of a link lack (R8). A record marks its own blocks for the members
+// in Record.Excluded; AddMarks is for all other marks. ver is the link version under which the marks are
+// made; see DropMarks.
+//
+// done is called when the marks are durable or have failed. done must not block, and may be called before
+// AddMarks returns if the brick has failed or marks is empty. AddMarks panics if there are more than MarksMax
+// marks.
 func (b *Brick) AddMarks(link LinkID, members placement.Members, marks []Mark, ver uint64, done func(error)) {
 	b.appendStale(typeMarks, link, members, marks, ver, nil, done)
 }
 
 // Marks appends to dst the blocks of a bucket that member m of a link lacks: the marks from AddMarks and from
 // records that exclude m, unless they were dropped. They are sorted by family, chunk and epoch, newest epoch
-// first. They start after the key "from", or at the beginning if that is zero, and end when dst reaches its
-// capacity; if dst is not full, there are no more. Marks may wait for the drive.
+// first. They start after the key "from", or at the beginning if that is zero. Marks stops when dst reaches
+// its capacity, so if dst is not full, there are no more marks. Marks may wait for the drive.
 //
 // The marks of prepared records are included, so a caller that copies the blocks to the member must wait
 // until those records are committed (see Conflict).
@@ -28,9 +31,9 @@ func (b *Brick) Marks(link LinkID, m placement.Member, bucket placement.Bucket, 
 	return b.mergeStale(dst, bucket, marksPrefix(space, bucket), b.progress.voidAt(space), from, pending)
 }
 
-// DropMarks erases the member's marks from link versions below ver. The member was in sync in that version,
-// so it has recorded the blocks that it still lacks as missing blocks. Marks of version ver or higher are
-// kept, even if they were made before this call. done is called as in AddMarks.
+// DropMarks erases the member's marks from link versions below ver. These marks are obsolete if the member is
+// in sync under ver, because the member then keeps its own list of missing blocks. Marks of version ver or
+// higher are kept, even if they were made before this call. done is called as in AddMarks.
 func (b *Brick) DropMarks(link LinkID, m placement.Member, ver uint64, done func(error)) {
 	h := header{Type: typeDropMarks, Link: link, Ver: ver, Excluded: placement.Members(0).With(m)}
 	b.appendOwn(h, func(err error) {

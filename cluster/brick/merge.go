@@ -7,9 +7,9 @@ import (
 )
 
 // Where a merge cannot use a move (move.go), it writes the blocks to the parent and then erases them from the
-// child. It then needs a little temporary space, even on a full brick. That space is borrowed from the file
-// system's reserve, beyond the brick's capacity. Other records cannot use borrowed extents, so they remain
-// available for the next step of the merge.
+// child. Between the two steps it needs a little extra space, even on a full brick. That space is borrowed
+// from the file system's reserve, beyond the brick's capacity. Other records cannot use borrowed extents, so
+// they remain available for the next step of the merge.
 
 // Bounds of borrowing, in extents.
 const (
@@ -17,12 +17,12 @@ const (
 	borrowStep = 1 << 20 / extentSize
 )
 
-// MergeRoom returns the number of bytes available to records with Merge when there is no space for other
-// records. It is cheap and does not wait for the drive.
+// MergeRoom returns the number of bytes that records with Record.Merge can still use when there is no space
+// for other records. It is cheap and does not wait for the drive.
 func (b *Brick) MergeRoom() uint64 {
 	a := &b.alloc
 	more := int64(0)
-	if !b.spare.late.Load() { // otherwise the file system does not respond
+	if !b.spare.late.Load() { // do not ask a file system that is not responding
 		more = a.borrowable()
 	}
 	a.mu.Lock()
@@ -81,8 +81,9 @@ func (a *allocator) addBorrowed(n int64) {
 	a.borrowed += n
 }
 
-// repay cancels all borrowing. It is called when the brick has grown within its limits, which shows that the
-// borrowed extents are within them too. The caller holds growMu.
+// repay cancels all borrowing. It is called when the brick has been able to grow without exceeding its
+// limits. The borrowed extents are then within the limits too, and become ordinary extents. The caller holds
+// growMu.
 func (a *allocator) repay() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -97,8 +98,8 @@ func prefersSlots(b *Brick) bool {
 
 // mergesIntoSlots reports whether a chunk that would normally get an extent takes slots instead, because a
 // merge wrote it and the brick is nearly full. The blocks may have come from slots, and an extent would take
-// several times their space. alone is true if the plan includes all pending records of the chunk; otherwise
-// mergesIntoSlots reserves an extent for the remaining records.
+// several times their space. The argument "alone" is true if the plan includes all pending records of the
+// chunk. If it does not, mergesIntoSlots reserves an extent for the remaining records.
 func (b *Brick) mergesIntoSlots(p *chunkPlan, alone bool) bool {
 	if !p.records[0].merge || p.after.Valid == placement.Full {
 		return false

@@ -13,10 +13,10 @@ import (
 // blocks or a later record overwrites them. Records appended before the call stay hidden even if they are
 // committed later.
 //
-// If last is not zero, it becomes the bucket's sync point: every record up to that stamp is considered
-// committed (see BucketProgress), and its blocks are either present or recorded as missing by this call or an
-// earlier one. After a crash no record up to the sync point is in doubt. Later records must have greater
-// stamps.
+// If the stamp "last" is not zero, it becomes the bucket's sync point, and every record up to that stamp is
+// considered committed (see BucketProgress). The blocks of those records must be present on this brick, or
+// recorded as missing by this call or an earlier one. After a crash no record up to the sync point is in
+// doubt. Later records must have greater stamps.
 //
 // done is called when all of this is durable and in effect, or has failed. It must not block, and may be
 // called before AddMissing returns if the brick has failed. AddMissing panics if there are more than MarksMax
@@ -55,7 +55,8 @@ func (b *Brick) dropCached(marks []Mark) {
 //   - Kind may be Absent, which means that the blocks were never written in this epoch.
 //   - The record has no stamp and needs no Commit; it is in effect at Done(nil).
 //
-// The caller must drop a fill if its data was requested before the latest AddMissing of its blocks.
+// The caller must not append data that it requested before the latest AddMissing of these blocks, because
+// that data may be outdated.
 func (b *Brick) AppendFill(r *Record) error {
 	switch r.Kind {
 	case Write:
@@ -119,8 +120,8 @@ func (b *Brick) Missing(link LinkID, from Mark, dst []Mark) ([]Mark, error) {
 	}
 }
 
-// missingIn implements Missing for one bucket. The stale index lists the chunks that may have missing blocks,
-// and each of them is looked up.
+// missingIn implements Missing for one bucket. The stale index only lists the chunks that may have missing
+// blocks, so missingIn looks each of them up.
 func (b *Brick) missingIn(link LinkID, bucket placement.Bucket, after placement.Key, pending []Mark, dst []Mark) ([]Mark, error) {
 	candidates := make([]Mark, 0, 256)
 	for {
@@ -205,8 +206,8 @@ func (x *progressTable) find(link LinkID, bucket placement.Bucket) *bucketProgre
 	return nil
 }
 
-// MissingCount estimates the number of missing blocks of a link, as the count in the map plus the blocks
-// reported since. It is meant for showing progress; only Missing is exact.
+// MissingCount estimates the number of missing blocks of a link, as the count in the map plus the blocks of
+// the AddMissing calls that are not destaged yet. It is meant for showing progress; only Missing is exact.
 func (b *Brick) MissingCount(link LinkID) (n int64) {
 	b.usageMu.Lock()
 	n = b.missingBlocks[link]
@@ -228,9 +229,9 @@ func (b *Brick) MissingCount(link LinkID) (n int64) {
 	return n
 }
 
-// Conflict reports whether an open, ordered record touches any block of m at any epoch of the lineage (R4). A
-// record is open from Append until it is committed or abandoned. Conflict is fast, because it reads neither
-// the drive nor the map.
+// Conflict reports whether a record in doubt touches any block of m at any epoch of the lineage (R4). It
+// considers the records from Append that are neither committed nor abandoned yet. Conflict is fast, because
+// it reads neither the drive nor the map.
 func (b *Brick) Conflict(f placement.Family, lineage []placement.Epoch, c placement.Chunk, m placement.Mask) bool {
 	k := placement.Key{Family: f, Chunk: c}
 	s := b.pending.shard(k) // the same for all epochs

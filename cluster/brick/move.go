@@ -21,11 +21,13 @@ import (
 //
 //   - A read of the parent continues at the child's older records (findMoved).
 //   - A move is destaged after all earlier records of both epochs, and before all later ones (planMove).
-//   - Recovery replays neither a move that is in the map nor those earlier records (skipBeforeMoves).
+//   - If a move is in the map, recovery replays neither the move nor the earlier records of its chunk
+//     (skipBeforeMoves).
 //   - An epoch is not dropped until its moves are durable in the map (moveGate).
 
-// MovesMax is the number of pending moves (Stats.PendingMoves) at which the caller should pause. Moves take
-// almost no room in the journal, so nothing else limits the copying that they leave to the destager.
+// MovesMax is the number of pending moves (Stats.PendingMoves) at which the caller should pause. A move takes
+// almost no room in the journal, but may make the destager copy blocks. The size of the journal therefore
+// does not limit this backlog, as it does for writes.
 const MovesMax = 2048
 
 // ChildKey returns the key of the chunk that a record of kind Move empties.
@@ -47,13 +49,14 @@ func addTwin(b *Brick, move *pendingRecord, child placement.Epoch) {
 	s.get(twin.key).addOpen(twin)
 }
 
-// isTwin reports whether p is the child's half of a move. That half has no place in the order of the journal, and
-// never becomes ready by itself.
+// isTwin reports whether p is the child's half of a move. That half has no entry in Brick.order, and is
+// destaged only together with the parent's half.
 func (p *pendingRecord) isTwin() bool { return p.twin != nil && p.typ != typeMove }
 
-// findMoved is findAt for a chunk that has a pending move into the key's epoch. It reads the entries of all
-// epochs concerned from one state of the map. That state may already include some of the pending records, which is
-// harmless as long as they are all still in the index.
+// findMoved is findAt for a chunk that has a pending move into the key's epoch. It reads the map entries of
+// all the epochs involved in one consistent lookup. The entries may already include the effect of some
+// pending records. That is harmless as long as all those records are still in the index, so findMoved starts
+// over if any was removed in the meantime.
 func findMoved(b *Brick, key placement.Key, want placement.Mask, at *places) (gone placement.Mask, err error) {
 	s := b.pending.shard(key)
 	for {
@@ -105,8 +108,8 @@ func (s *pendingShard) movedEpochs(k placement.Key) []placement.Epoch {
 	return epochs
 }
 
-// followMoves locates blocks in one epoch as of its record p, and returns those that are absent. The caller holds
-// the shard's lock.
+// followMoves locates blocks in one epoch, ignoring the records that are newer than p, and returns the blocks
+// that are absent. Where it meets a move, it continues in the child epoch. The caller holds the shard's lock.
 func followMoves(epoch placement.Epoch, p *pendingRecord, entries map[placement.Epoch]entry, want placement.Mask, at *places) placement.Mask {
 	search := pendingSearch{left: want}
 	for move := search.from(p, at); move != nil; move = search.from(move.older, at) {
@@ -150,10 +153,10 @@ type moveGate struct {
 	held     []heldDrop
 }
 
-// moves counts the moves of one epoch that are not durable in the map.
+// moves counts the moves from or into one epoch that are not durable in the map yet.
 type moves struct {
 	all   int
-	ended int // those that have left the pending index
+	ended int // how many of them have left the pending index, and only wait for a flush of the map
 }
 
 type heldDrop struct {

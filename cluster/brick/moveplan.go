@@ -8,16 +8,17 @@ import (
 )
 
 const (
-	// moveBytes is the size that a move adds to a batch. It is the largest amount that a move copies between two
-	// extents.
+	// moveBytes is the size with which a move is counted towards batchBytes. It is the most that a move
+	// copies between two extents.
 	moveBytes = placement.ChunkSize / 2
 
 	// moveRetryFor is how long a move is postponed while the drive fails to read the blocks that it copies.
 	moveRetryFor = 5 * time.Second
 )
 
-// collectMoves adds two plans to the batch for each chosen move that is the oldest record of both its epochs: the
-// parent's plan, and then the child's. The batch has no other plans for these keys, because collect stops at a move.
+// collectMoves adds the moves that chooseChunks has found to the batch, if they have no older records left in
+// either epoch. It adds two plans for each move: the parent's, and then the child's. The batch has no other
+// plans for these keys, because collect stops at a move.
 func (d *destager) collectMoves(b *Brick, before journal.LSN) {
 	for _, move := range d.moves {
 		s := b.pending.shard(move.key)
@@ -82,9 +83,10 @@ func planMove(b *Brick, p *chunkPlan) error {
 	return nil
 }
 
-// placeMoved chooses the parent's place after a move. kept are the valid blocks from the parent, and moved are
-// those from the child. If either side has an extent, the result takes the extent that holds more of these blocks.
-// Otherwise it takes over the slots, unless there are too many and the brick has room for an extent.
+// placeMoved chooses where the parent's blocks are stored after a move. The mask "kept" holds the valid
+// blocks that come from the parent, and "moved" holds those from the child. If either epoch has an extent,
+// the parent gets the extent that already holds more of these blocks. Otherwise the parent takes over the
+// slots. If there are too many slots and the brick has room, it gets a new extent instead.
 func placeMoved(b *Brick, p *chunkPlan, kept, moved placement.Mask) (err error) {
 	parent, child, e := &p.before, &p.child.before, &p.after
 	if parent.Kind != kindExtent {
@@ -143,8 +145,9 @@ func (p *chunkPlan) freeUnused(parent *entry) {
 	}
 }
 
-// postponeMove reduces the two plans of a move to no change, so that a brief failure of the drive loses no
-// block. It returns false if the reads have been failing for moveRetryFor.
+// postponeMove is called when the blocks that a move copies cannot be read. It empties the two plans of the
+// move, so that a later batch tries again and a brief failure of the drive loses no block. It returns false,
+// and changes nothing, if the reads have been failing for moveRetryFor.
 func postponeMove(b *Brick, p *chunkPlan) bool {
 	move := p.records[0]
 	if move.failedAt == 0 {

@@ -16,14 +16,14 @@ import (
 //
 // Invariant: applied <= committed, applied <= settled, and both <= last.
 //
-// A record is added when it is durable, and no watermark passes a gap. A lazy record that was committed early
-// therefore advances the watermarks only once it is durable.
+// A record is added when it is durable, and no watermark advances past an LSN whose record has not been
+// added. A lazy record that was committed early therefore advances the watermarks only once it is durable.
 type order struct {
 	mu    sync.Mutex
 	base  journal.LSN      // LSN of the record in slots[first]
 	slots []*pendingRecord // ring, length a power of two
 	first int
-	n     int               // slots in use, gaps included
+	n     int               // number of slots in use, including those whose records have not been added yet
 	dirty []*bucketProgress // buckets whose progress is not in the map yet
 
 	committed atomic.Uint64 // every record up to here is committed

@@ -2,17 +2,18 @@ package brick
 
 import "petal/placement"
 
-// overlay holds the conditional records that are newer than a block's last unconditional one. The effect of a
-// fill or a repair depends on the block's state at that position in the journal:
+// overlay holds the fills and repairs that a search has passed on its way to a block's last ordinary record.
+// Fills and repairs are conditional: their effect depends on the block's state at their position in the
+// journal:
 //
 //	record    takes effect if the block is       and makes it
 //	fill      missing                            the record's data, zeros, sealed or absent
 //	repair    present, with the same checksum    the same data, in a readable place
 //
 // The condition is evaluated only when the block is read or destaged. The order in which records become
-// durable therefore does not matter, and recovery reaches the same result. For example, given missing(5)
-// write(7) fill(9), the write wins even if it is committed after the fill; if it is abandoned, the fill takes
-// effect.
+// durable therefore does not matter, and recovery reaches the same result. For example, suppose that a block
+// is made missing at LSN 5, written at LSN 7 and filled at LSN 9. The write wins, even if it is committed
+// after the fill. If the write is abandoned, the fill takes effect.
 //
 // A fill whose data went to an extent (fillExtent) is unconditional and never part of an overlay.
 type overlay struct {
@@ -43,8 +44,8 @@ func (o *overlay) add(p *pendingRecord, m placement.Mask) *overlay {
 	return o
 }
 
-// over returns the location of block i after the overlay's records are applied. below is its location before
-// that. The caller holds the shard's lock.
+// over returns the location of block i after the overlay's records are applied. The argument "below" is its
+// location without them. The caller holds the shard's lock.
 func (o *overlay) over(i int, below place) place {
 	if o == nil {
 		return below
@@ -61,8 +62,8 @@ func (o *overlay) over(i int, below place) place {
 	return below
 }
 
-// fromMap looks up the blocks of left in a map entry, and returns those that are absent at this epoch. The
-// caller holds the shard's lock.
+// fromMap looks up the blocks of the mask "left" in a map entry, and returns those that are absent at this
+// epoch. The caller holds the shard's lock.
 func (o *overlay) fromMap(e *entry, left placement.Mask, at *places) placement.Mask {
 	gone := left&^(e.held()|e.Zero) | o.absent(left&e.Missing)
 	for i := range at {
@@ -81,7 +82,8 @@ func (o *overlay) fromMap(e *entry, left placement.Mask, at *places) placement.M
 	return gone
 }
 
-// absent returns the blocks of m that the overlay fills as absent. The blocks of m must be missing.
+// absent returns those blocks of m for which the overlay has a fill of type typeFillAbsent. The blocks of m
+// must be missing.
 func (o *overlay) absent(m placement.Mask) (gone placement.Mask) {
 	if o == nil {
 		return 0

@@ -43,7 +43,8 @@ func (b *Brick) destageLoop() {
 		}
 		b.writeMarker()
 		if err := b.destageRound(); err != nil {
-			if !b.stopping() || !vfs.Full(err) && !errors.Is(err, errNotScanned) { // on these errors during Close, Close reports the outcome itself
+			// during Close, these two errors do not fail the brick; Close reports the outcome itself
+			if !b.stopping() || !vfs.Full(err) && !errors.Is(err, errNotScanned) {
 				b.fail(err)
 			}
 			return
@@ -88,9 +89,10 @@ func (b *Brick) stopping() bool {
 	}
 }
 
-// dueAge returns the minimum age of the records to destage in this round. The age drops as the journal or
-// memory fills. It is also zero after many extent-writes, which gain nothing by waiting. Destaging them frees
-// the extents that they replace, and reused extents are faster to write than newly allocated ones.
+// dueAge returns the minimum age of the records to destage in this round. The age drops to zero as the
+// journal or memory fills. It is also zero after many extent-writes, because their data is already in place
+// and they gain nothing by waiting. Destaging them frees the extents that they replace, and reused extents
+// are faster to write than newly allocated ones.
 func (b *Brick) dueAge() time.Duration {
 	d := &b.destager
 	used, capacity := b.journal.Fill()
@@ -105,8 +107,11 @@ func (b *Brick) dueAge() time.Duration {
 	return b.o.DestageAge
 }
 
-// mapFlushDue reports whether the map should be flushed: the journal needs room, resting extents are needed
-// or numerous, a drop is waiting for moves, or there are changes and the last flush was long ago.
+// mapFlushDue reports whether the map should be flushed. That is the case if:
+//   - the drop of an epoch is waiting for moves to become durable,
+//   - the journal needs room,
+//   - resting extents are needed or have become numerous, or
+//   - there are changes and the last flush was long ago.
 func (b *Brick) mapFlushDue() bool {
 	d := &b.destager
 	if b.moves.needsFlush() {

@@ -28,7 +28,7 @@ type pendingRecord struct {
 	lsn       atomic.Uint64 // current position in the journal
 	originLSN atomic.Uint64 // LSN before any relocation, which orders the record; zero until the record is durable
 	stamp     placement.Stamp
-	progress  *bucketProgress // of the record's bucket
+	progress  *bucketProgress // progress of the record's bucket
 	pos       journal.Position
 	extent    uint64 // typeExtent, typeFillExtent: the extent; typeDropEpoch: the last chunk
 	buf       *slab.Buf
@@ -61,8 +61,8 @@ func (p *pendingRecord) LSN() journal.LSN { return journal.LSN(p.lsn.Load()) }
 // origin returns the LSN that orders the record among others, or zero until it is durable.
 func (p *pendingRecord) origin() journal.LSN { return journal.LSN(p.originLSN.Load()) }
 
-// setLSN records the LSN at which the record is durable. ord is its first LSN, which differs if the record
-// was relocated.
+// setLSN records the LSN at which the record is durable. ord is the record's original LSN, which differs from
+// lsn if the record was relocated.
 func (p *pendingRecord) setLSN(lsn, ord journal.LSN) {
 	p.lsn.Store(uint64(lsn))
 	p.originLSN.Store(uint64(ord))
@@ -220,7 +220,7 @@ func hashKey(k placement.Key) uint64 {
 	return h * 0xd6e8feb86659fd93
 }
 
-// shard returns the shard of a chunk, which is the same for all its epochs.
+// shard returns the shard of the index that holds a chunk. It is the same for all epochs of the chunk.
 func (x *pendingIndex) shard(k placement.Key) *pendingShard {
 	k.Node = 0
 	return &x.shards[hashKey(k)>>58]
@@ -236,9 +236,9 @@ func (s *pendingShard) get(k placement.Key) *pendingChunk {
 	return c
 }
 
-// collect returns the chunk's records that may be destaged, oldest first. It stops at the first that may not,
-// because a record must never reach the map before an older record of its chunk or an older control record.
-// It also stops at a move, which collectMoves handles. The caller holds the shard's lock.
+// collect returns the chunk's records that may be destaged, oldest first. It stops at the first record that
+// may not, because a record must never reach the map before an older record of its chunk or an older control
+// record. It also stops at a move, which collectMoves handles. The caller holds the shard's lock.
 func (c *pendingChunk) collect(dst []*pendingRecord, before journal.LSN) []*pendingRecord {
 	for p := c.open; p != nil; p = p.older {
 		if l := p.origin(); l != 0 {
@@ -257,9 +257,9 @@ func (c *pendingChunk) collect(dst []*pendingRecord, before journal.LSN) []*pend
 	return dst
 }
 
-// beforeErase shortens a chunk's records so that blocks are not erased from an epoch too early. A merge
-// copies blocks to an older epoch and then erases them here. The erase must wait until the copy is destaged,
-// because a map lookup must find the blocks in one of the two epochs. The caller holds s.mu.
+// beforeErase cuts a chunk's list of records short at the first erase that must not be destaged yet. A merge
+// copies blocks to an older epoch and then erases them in this one. The erase must wait until the copy is
+// destaged, because a map lookup must always find the blocks in one of the two epochs. The caller holds s.mu.
 func (s *pendingShard) beforeErase(records []*pendingRecord) []*pendingRecord {
 	for i, p := range records {
 		if p.typ != typeErase && p.typ != typeFillAbsent {

@@ -9,9 +9,10 @@ import (
 // come from Append or from Recovery.Prepared. As with Read, op receives the verified blocks of the record's
 // Mask, in order. The only inputs in op are Done and Owner. Only Write records have data.
 //
-// If the record is from Recovery, the destage of a later record may have overwritten a block in its extent.
-// The later record was committed before the crash but is in doubt again, and both will be committed or
-// abandoned together. ReadPrepared then returns the later record's block and updates Sum to match.
+// An extent-write from Recovery may have lost some of its data. Before the crash, a later record may have
+// been committed and destaged into the same extent. ReadPrepared then returns the later record's blocks in
+// place of the overwritten ones, and updates Sum to match. That is safe because the crash has left both
+// records in doubt, and they will be committed or abandoned together.
 func (b *Brick) ReadPrepared(r *Record, op *ReadOp) {
 	op.b, op.Err, op.Bufs, op.record = b, b.Failed(), op.Bufs[:0], r
 	op.Missing, op.Zero, op.Absent, op.prefetch = 0, 0, 0, false

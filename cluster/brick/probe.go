@@ -14,8 +14,8 @@ func (b *Brick) Probe(done func(error)) {
 	})
 }
 
-// lookups counts the map lookups in flight. Lookups that begin after a call of await are counted separately
-// from earlier ones. Scans are not counted, because they may take a long time.
+// lookups counts the map lookups in flight. It has two counters, so that await can wait for the earlier
+// lookups while new ones keep starting. Scans are not counted, because they may take a long time.
 type lookups struct {
 	inFlight [2]atomic.Int64
 	phase    atomic.Uint32          // the low bit selects the counter for new lookups

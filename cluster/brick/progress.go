@@ -35,7 +35,7 @@ type progressTable struct {
 	mu    sync.Mutex
 	links map[LinkID]*[placement.Buckets]*bucketProgress
 
-	voidMarks map[memberKey]uint64 // marks that were made under a lower version than this are void
+	voidMarks map[memberKey]uint64 // for each member: its marks from link versions below this one are void
 }
 
 func (x *progressTable) init() {
@@ -78,9 +78,10 @@ func (x *progressTable) buckets(link LinkID) (all []*bucketProgress) {
 // crashes. f must not call the brick.
 //
 // After Open, the brick has every record up to Durable. If a record was torn or is corrupt, Open undoes the
-// bucket's later records that are in doubt. This is safe because acknowledgements are sent in stamp order
-// (R3), so no other node has seen those records acknowledged. While records are in flight, Durable is the
-// stamp of the last record that is Done.
+// bucket's later records that are in doubt. After a torn record this is safe because a member acknowledges
+// records in stamp order (R3), so it has never acknowledged the later ones. After a corrupt record, the other
+// members resend them (but see Recovery.GivenUp). While records are in flight, Durable is the stamp of the
+// last record that is Done.
 func (b *Brick) BucketProgress(link LinkID, f func(placement.Bucket, Progress)) {
 	for _, l := range b.progress.buckets(link) {
 		b.order.mu.Lock()
@@ -161,7 +162,7 @@ func (o *order) undoDurable(p *pendingRecord) {
 //
 //	'l' | gmap u32 | position u32 | bucket u16, big-endian
 //	    -> ver u64, seq u64, little-endian; then the history: from u64, and ver u64, seq u64
-//	       of each end except the last, which is the same stamp. Older maps have no history.
+//	       of each of History.Ends except the last, which equals the first stamp. Older maps have no history.
 //	"mlasts"
 //	    -> u64: the stored progress includes all records up to this LSN
 const (
@@ -232,9 +233,13 @@ func (l *bucketProgress) parse(v []byte) bool {
 	return true
 }
 
-// saveProgressAhead saves the progress of records that are destaged while an older record is still pending.
-// Recovery replays such records, and needs the progress to know that they were committed. The progress of all
-// other records is only in the journal until the next map flush.
+// saveProgressAhead handles the records of a batch that lie beyond the applied mark, because an older record
+// is still pending. After a crash, recovery replays these records although they are in the map, and it must
+// know that they were committed. saveProgressAhead therefore adds the progress of their buckets to the batch.
+// It also lists the records that recovery must not replay at all (see relocate).
+//
+// The progress of all other records is stored at the next map flush. Until then, recovery gets it from the
+// journal.
 func (b *Brick) saveProgressAhead(batch *pebble.Batch, done []*pendingRecord, applied journal.LSN) error {
 	for _, p := range done {
 		if p.LSN() <= applied {

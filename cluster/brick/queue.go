@@ -55,9 +55,10 @@ func (q *queue[T]) pop(wait bool) (v T, ok bool) {
 // record waits for the others in its batch.
 const batchMax = 32
 
-// popBatch appends the oldest items to dst. If there are any, the caller must call done later. If wait is
-// true, popBatch blocks until an item is queued or, while another batch is in flight, until a full batch is
-// queued. Items thus accumulate and share a sync, like the records of a journal group.
+// popBatch appends the oldest items to dst. If there are any, the caller must call done later. If "wait" is
+// true, popBatch blocks until an item is queued. While another batch is in flight, it blocks until a full
+// batch is queued or the other batch is done. Items thus accumulate and share a sync, like the records of a
+// journal group.
 func (q *queue[T]) popBatch(dst []T, wait bool) []T {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -35,7 +35,7 @@ type ReadOp struct {
 	Bufs cache.Refs
 	Err  error
 	// Missing lists the blocks that this copy lacks and another has (R9). If there are any, Err is
-	// ErrBlocksMissing, or a *MediumError for other blocks.
+	// ErrBlocksMissing, or a *MediumError if other blocks of the read are unreadable.
 	Missing placement.Mask
 	Zero    placement.Mask // with Raw: blocks that were written as zeros
 	Absent  placement.Mask // with Raw: blocks that were never written in any epoch of Lineage
@@ -188,8 +188,8 @@ func (b *Brick) runRead(op *ReadOp) {
 
 // serve locates, reads and verifies the blocks of op. A block that fails its checksum may have been
 // overwritten or moved since the lookup, so serve starts over. It reports the block as bad only after two
-// mismatches in the same place. One is not enough, because the block may have been overwritten during the
-// read and then restored to its earlier contents.
+// mismatches in the same place. One mismatch is not enough, even if the place and its checksum are unchanged:
+// the block may have been overwritten during the read, and then overwritten again with its earlier contents.
 func (b *Brick) serve(op *ReadOp, fill *cache.Fill) error {
 	for again := false; ; {
 		if err := b.Failed(); err != nil {
@@ -277,8 +277,8 @@ func (b *Brick) collectRun(op *ReadOp, i, n int) {
 }
 
 // borrow takes blocks from the cache instead of the drive, if they are cached at the epochs where find
-// located them. It does so only if that saves a whole request to the drive, so the cache never increases the
-// number of requests.
+// located them. It does so only if all blocks of one request to the drive are cached. Taking only some of
+// them could split the request in two.
 func (op *ReadOp) borrow(f *cache.Fill) {
 	end := op.First + op.Count
 	for i, n := op.First, 1; i < end; i, n = i+n, 1 {

@@ -9,7 +9,8 @@ import (
 )
 
 // readOnly is a file system that discards changes. Data written to an open file can be read back until the
-// file is closed. It lets Check open a journal, which writes when it is opened, without modifying the brick.
+// file is closed. Opening a journal writes to it, so Check uses this type to open the journal without
+// modifying the brick.
 type readOnly struct{ vfs.FS }
 
 func (readOnly) Remove(string) error { return nil }

@@ -25,22 +25,26 @@ type Recovery struct {
 	ScanDeferred   bool  // the entries are read while the brick serves, and Extents is an estimate
 	InventoryWrong bool  // the map's inventory did not agree with its entries
 	Replayed       int   // records that were not in the map yet
-	Verified       int   // extents read to see whether their write had completed
+	Verified       int   // number of extents that were read to see whether their write had completed
 	Torn           int   // extent-writes that the crash interrupted; Open undoes them
 	// Lost lists the durable records whose headers are corrupt; this brick has lost their data. It is set
 	// only with AcceptLoss or HoldPrepared, since Open fails otherwise. Gaps holds the stamps of the lost
-	// records, as far as neighbouring records reveal them. LostUnknown counts the remaining ones: if it is
-	// not zero, any link of this brick may lack data.
+	// records, as far as neighbouring records reveal them. LostUnknown is the number of lost records whose
+	// stamps are unknown. If it is not zero, any link of this brick may lack data.
 	Lost        []LostRange
 	Gaps        []Gap
 	LostUnknown int
 	LostIn      []string // the damaged files
-	// GivenUp is set by OnLost to the links whose lost records no other member has. In all other links, the
-	// records in doubt after a gap are undone, because the other members will resend them together with the
-	// lost ones. In the links of GivenUp, this member alone acknowledged the records that all other members
-	// lack. Open therefore commits a bucket's records in doubt up to the last such record. The bucket's last
-	// stamp then becomes (GivenUp.Ver, 1), which no other member can have, so a rejoining member copies the
-	// whole bucket. If LostUnknown is not zero, this applies to every bucket of those links.
+	// GivenUp is set by OnLost. It lists the links whose lost records no other member has.
+	//
+	// In all other links, Open undoes the records in doubt that follow a lost record, because the other
+	// members will resend them together with the lost ones.
+	//
+	// In a link of GivenUp, the records that all other members lack may have been acknowledged by this member
+	// alone. Open therefore commits a bucket's records in doubt up to the last such record. The bucket's last
+	// stamp then becomes (GivenUp.Ver, 1). No other member can have that stamp, so a rejoining member copies
+	// the whole bucket. This applies to the buckets that have lost records or, if LostUnknown is not zero, to
+	// every bucket of the link.
 	GivenUp []GivenUp
 	// Corrupt lists the records with an intact header but corrupt data, oldest first. Reading their blocks
 	// returns a medium error until they are overwritten or repaired.
@@ -57,8 +61,8 @@ type Recovery struct {
 }
 
 // Recent describes a record that was found in the journal. An entry with an empty Mask is a sync point (see
-// AddMissing): the bucket's records up to its Stamp are not all listed. A move has two entries with the
-// same stamp, one for each epoch.
+// AddMissing). It means that the list may omit records of the bucket up to its Stamp. A move has two entries
+// with the same stamp, one for each epoch.
 type Recent struct {
 	Link     LinkID
 	Bucket   placement.Bucket
@@ -245,8 +249,8 @@ func (b *Brick) openData() error {
 	return nil
 }
 
-// abortAll journals abort records for the torn records, newest first, so that a crash never leaves a record
-// undone while later ones are not. Until all aborts are durable, the watermarks in new records must stay
+// abortAll journals abort records for the torn records, newest first. A crash in the middle then cannot leave
+// a valid record after an aborted one. Until all aborts are durable, the watermarks in new records must stay
 // below the torn records. Otherwise, if a crash lost an abort, recovery would take the torn record for a
 // complete one.
 func (b *Brick) abortAll(torn []*loggedRecord) error {

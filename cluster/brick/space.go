@@ -82,9 +82,9 @@ func (b *Brick) Provisioned(f placement.Family, lineage []placement.Epoch, c pla
 // of the family. It considers both the map and committed records that are not destaged yet. An error is
 // yielded last. Mapped may wait for the drive.
 //
-// If epochs is not nil, Mapped yields the chunks that have anything, including zeroed blocks, in one of those
-// epochs, which must not include the family's first. The map entries of other epochs are not read, but chunks
-// with pending records in other epochs may be yielded too.
+// If the list "epochs" is not nil, Mapped instead yields the chunks that have any blocks in one of those
+// epochs, including zeroed blocks. The list must not include the family's first epoch. Mapped may yield extra
+// chunks that have pending records in other epochs.
 func (b *Brick) Mapped(f placement.Family, from, last placement.Chunk, epochs []placement.Epoch) iter.Seq2[placement.Chunk, error] {
 	return func(yield func(placement.Chunk, error) bool) {
 		enough, next := errors.New("enough"), from
@@ -126,8 +126,9 @@ func (b *Brick) Mapped(f placement.Family, from, last placement.Chunk, epochs []
 	}
 }
 
-// scanFamily calls f, in order, for each chunk in [from, last] that has data or missing blocks in some map entry
-// of the family. It skips the chunk's further entries, of which each clone can have some.
+// scanFamily calls f, in order, for each chunk in [from, last] that has data or missing blocks in some map
+// entry of the family. It then skips the chunk's remaining entries, which can be many if the family has many
+// clones.
 func (b *Brick) scanFamily(family placement.Family, from, last placement.Chunk, f func(placement.Chunk) error) error {
 	lo, _ := familyBounds(family)
 	at := func(c placement.Chunk) []byte { return binary.BigEndian.AppendUint64(slices.Clip(lo), uint64(c)) }

@@ -107,7 +107,7 @@ func (g *staleCall) recordDone(_ *Record, err error) {
 	}
 }
 
-// appendStale journals one internal record for each mark, followed by last if it is not nil.
+// appendStale journals one internal record for each mark, followed by the record "last" if that is not nil.
 func (b *Brick) appendStale(typ recordType, link LinkID, members placement.Members, marks []Mark, ver uint64, last *header, end func(error)) {
 	if len(marks) > MarksMax {
 		panic("brick: too many marks")
@@ -190,7 +190,7 @@ func (p *pendingRecord) marksMember(m placement.Member, ver uint64) bool {
 
 // pendingStale returns a bucket's marks for member m, or its missing blocks if missing is true, from the
 // records that are not in the map yet, including prepared ones. The result is sorted by key, and has only
-// keys greater than the last argument.
+// keys greater than the key "after".
 func (x *progressTable) pendingStale(l *bucketProgress, m placement.Member, missing bool, after placement.Key) (marks []Mark) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -214,8 +214,8 @@ func (x *progressTable) pendingStale(l *bucketProgress, m placement.Member, miss
 var errStop = errors.New("enough")
 
 // mergeStale appends a bucket's stale index entries to dst. It merges the pending entries with those that the
-// map has under prefix, except for marks from link versions below void. The entries are sorted by key, start
-// behind the key "after", and end when dst is full.
+// map has under prefix, except for marks from link versions below the argument "void". The entries are sorted
+// by key and start after the key "after". mergeStale stops when dst is full.
 func (b *Brick) mergeStale(dst []Mark, bucket placement.Bucket, prefix []byte, void uint64, after placement.Key, pending []Mark) ([]Mark, error) {
 	add := func(k placement.Key, m placement.Mask) error {
 		if n := len(dst); n > 0 && dst[n-1].Bucket == bucket && dst[n-1].Key == k {
@@ -311,8 +311,9 @@ func (n *staleBatch) addMissing(p *chunkPlan) error {
 	return n.batch.Set(k, missingValue(p.after.Missing), nil)
 }
 
-// addMarks writes the marks for member m in the bucket of p.records[i]. The call for the bucket's first
-// record writes the marks of all its records, and later calls do nothing.
+// addMarks adds to the batch the marks that a chunk's records make for member m. It is called for each record
+// p.records[i] that excludes m. The first call for a bucket writes the marks of all its records, and the
+// later calls do nothing.
 func (n *staleBatch) addMarks(p *chunkPlan, i int, m placement.Member) error {
 	l := p.records[i].progress
 	space := memberKey{l.link, m}

@@ -13,8 +13,8 @@ import (
 // StateSource supplies the cluster state of which a brick keeps a copy. Its methods are called by
 // the journal's committer, and must not wait for the brick.
 type StateSource interface {
-	// Index returns the index of the newest state that a record given to the brick may depend on.
-	// It is called before every write of the journal and must be cheap.
+	// Index returns the index of the current state. No record that has been given to the brick may depend on
+	// a newer state. It is called before every write of the journal and must be cheap.
 	Index() uint64
 	// Whole encodes the state that Index refers to, and returns its index. It may be called
 	// concurrently with the other methods.
@@ -39,10 +39,11 @@ const (
 // would otherwise wait while it is encoded and written. Tests lower it.
 var stateAhead int64 = 4 << 20
 
-// stateCopy writes the brick's copy of the cluster state; statefiles.go has the format. The journal calls update before
-// each write, so no record becomes durable before the state that it depends on. After KeepState, only the committer
-// uses the fields that are not atomic, except that writeAhead owns the file that is not in use until it has sent its
-// result.
+// stateCopy writes the brick's copy of the cluster state; statefiles.go has the format. The journal calls
+// update before each write, so no record becomes durable before the state that it depends on.
+//
+// After KeepState, only the journal's committer uses the fields that are not atomic. The exception is the
+// file that is not in use, which belongs to the goroutine of writeAhead while that runs.
 type stateCopy struct {
 	b      *Brick
 	source StateSource
@@ -52,7 +53,7 @@ type stateCopy struct {
 	end    int64 // end of the records that this process wrote to that file; 0 if none
 	whole  int64 // size of the first of those records
 
-	ahead chan writtenState // receives the result of writeAhead; nil unless that was started for the current file
+	ahead chan writtenState // receives the result of writeAhead; nil if writeAhead has not been started since the last change of files
 
 	lagging  atomic.Bool
 	failedAt time.Time
@@ -203,7 +204,7 @@ func (c *stateCopy) put(file int, at int64, r *stateRecord) error {
 	return nil
 }
 
-// markGap records that the state has reached an index that the copy lacks.
+// markGap writes a gap record, which shows that the cluster state has reached an index that the copy lacks.
 func (c *stateCopy) markGap(index uint64) error {
 	f, size := c.files[c.file], c.sizes[c.file]
 	if size == 0 { // there has never been a copy

@@ -22,15 +22,15 @@ import (
 //	32  length  u64  bytes of data
 //	40  data
 //
-// The first record of a file is a whole state, and changes are appended to it. When the file is
-// full, the whole state is written to the beginning of the other file. So a crash can only tear a
-// record that nothing depends on yet. Records left over from a file's earlier use have lower
-// indexes than its first record and are ignored.
+// The first record of a file is a whole state, and changes are appended to it. When the file is full, the
+// whole state is written to the beginning of the other file. The previous copy stays intact meanwhile, so a
+// crash can only tear a record that nothing depends on yet. Records left over from a file's earlier use have
+// lower indexes than its first record and are ignored.
 //
 // A large state is written to the other file ahead of time, while changes are still appended to the
 // current one. The newest copy is therefore the one whose changes reach furthest.
 //
-// A gap has no data. It records that the state reached an index that could not be copied.
+// A record of the kind "gap" has no data. It shows that the state reached an index that could not be copied.
 const (
 	stateMagic  = "petalsta"
 	stateHeader = 40

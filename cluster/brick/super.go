@@ -61,17 +61,18 @@ type Identity struct {
 type LinkID = placement.LinkID
 
 // LinkVersion is the brick's own record of a link's configuration (R14). Ver is the highest version under
-// which this brick took part in the link, and Solo is true if it was the only member. Records of versions up
-// to ResyncBound may lack marks for a member that is currently out of sync (R8); zero means that this applies
-// to all versions.
+// which this brick took part in the link, and Solo is true if all other members were then out of sync.
+//
+// Records of versions up to ResyncBound may lack marks for a member that is currently out of sync (R8). If
+// ResyncBound is zero, the bound is unknown, and records of any version may lack them.
 type LinkVersion struct {
 	Ver         uint64
 	Solo        bool
 	ResyncBound uint32
 }
 
-// Router assigns buckets to the bricks of a node. Each of the bricks keeps a copy, and the copy with the
-// highest version is current.
+// Router is a table that assigns buckets to the bricks of a node. It is part of the superblock's format, but
+// nodes leave it empty, because the cluster state assigns whole links to bricks.
 type Router struct {
 	Version uint64
 	Bricks  [][16]byte

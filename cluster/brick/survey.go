@@ -10,10 +10,10 @@ import (
 	"petal/placement"
 )
 
-// Survey calls found for each epoch that a closed brick has in its map or journal. The key holds the highest
-// chunk seen, and an epoch may be reported several times. A family's first epoch represents the whole family,
-// and is reported with the highest chunk of any epoch. Survey changes nothing and reads no data. After an
-// error the reports may be incomplete.
+// Survey calls the function "found" for each epoch that a closed brick has in its map or journal. An epoch
+// may be reported several times, and the highest Key.Chunk in these calls is the epoch's last chunk. A
+// family's first epoch represents the whole family: it is also reported with the chunks of all other epochs.
+// Survey changes nothing and reads no data. After an error the reports may be incomplete.
 func Survey(o Options, found func(placement.Key)) (err error) {
 	o.setDefaults()
 	defer recoverFatal(&err)

@@ -9,7 +9,7 @@ import (
 )
 
 // A map value locates the blocks of one chunk that were written in one epoch. The format is little-endian and
-// frozen.
+// must never change.
 //
 //	 0  kind     u8   low 4 bits: valueKind; high 4 bits: format, 3 with more than fragsMax slots, else 2 if there are seals, else 1
 //	 1  extent   u40  kindExtent only; otherwise 0
@@ -25,7 +25,9 @@ import (
 const (
 	valueFormat = 3 // the newest
 	valueFixed  = 12
-	fragsMax    = 4 // maximum valid blocks of a kindFrags entry, unless a merge made it; keeps the value shorter than a full extent's
+	// fragsMax is the maximum number of valid blocks of a kindFrags entry; only a merge creates entries with
+	// more. The limit keeps the encoded value shorter than that of a full extent.
+	fragsMax = 4
 )
 
 type valueKind uint8

@@ -87,7 +87,7 @@ func (w *extentWriter) file(b *Brick, index int, whole bool) (f *openFile, err e
 	if whole {
 		f, err = b.awaitFile(index, vfs.Direct|vfs.DSync)
 	} else if f, err = b.tryFile(index, n); f == nil && err == nil {
-		if err = w.finish(b); err == nil { // other writers may wait for the files that this one has open
+		if err = w.finish(b); err == nil { // finish and release this writer's files first, because other writers may be waiting for them
 			w.putFiles(&b.alloc.open)
 			f, err = b.awaitFile(index, vfs.Direct)
 		}
