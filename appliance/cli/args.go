@@ -52,7 +52,9 @@ func reorder(app *cli.App, argv []string) ([]string, error) {
 			args = append(args, word)
 		}
 	}
-	for i := 0; i < len(flags); i++ { // a flag that preceded the command may belong to a different command
+	// Check the flags again, now that the command is known. A flag that preceded the command may belong to a
+	// different command.
+	for i := 0; i < len(flags); i++ {
 		taken, err := takeFlag(strings.Join(path, " "), known, flags[i], flags[i+1:], usage)
 		if err != nil {
 			return nil, err
@@ -81,8 +83,8 @@ func appFlags() []cli.Flag {
 	return []cli.Flag{cli.HelpFlag, cli.VersionFlag}
 }
 
-// takeFlag returns how many of the next words belong to the flag word. usage names the command's
-// arguments, for a user who has written an argument as a flag.
+// takeFlag checks the flag in word, and returns how many of the next words are its value (0 or 1). usage
+// names the command's arguments. It appears in the hint, in case the user has written an argument as a flag.
 func takeFlag(command string, known []cli.Flag, word string, next []string, usage string) (int, error) {
 	name, _, hasValue := strings.Cut(strings.TrimLeft(word, "-"), "=")
 	var names []string
@@ -137,8 +139,8 @@ func unknownCommand(app *cli.App, path []string, commands []*cli.Command, word s
 	return config.Usage(fmt.Sprintf("%s: unknown command %q", strings.Join(path, " "), word), hint)
 }
 
-// commandsNamed returns all commands with the given name, for a user who has omitted the group or used the wrong
-// one.
+// commandsNamed returns all commands with the given name, in any group. They are suggested to a user who has
+// omitted the group or used the wrong one.
 func commandsNamed(name, path string, commands []*cli.Command) (found []string) {
 	for _, c := range commands {
 		here := path + " " + c.Name

@@ -157,7 +157,7 @@ func (c *call) untilSignal() (context.Context, context.CancelFunc) {
 	return ctx, cancel
 }
 
-// within is like untilSignal, with a time limit.
+// within is like untilSignal, but the context also ends when limit has passed.
 func (c *call) within(limit time.Duration) (context.Context, context.CancelFunc) {
 	ctx, cancel := c.untilSignal()
 	limited, stop := context.WithTimeout(ctx, limit)

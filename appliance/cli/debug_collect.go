@@ -46,7 +46,8 @@ var (
 	// anyToken matches join and access tokens. Petal logs none, but other programs write to the same
 	// logs.
 	anyToken = regexp.MustCompile(`petal-[A-Za-z0-9_-]{80,}`)
-	// arguments matches the raw argument values in a stack trace, which are memory contents.
+	// arguments matches the raw argument values in a stack trace. They are removed, because they are memory
+	// contents and could include secrets.
 	arguments = regexp.MustCompile(`(?m)\([{0_.][^()]*\)$`)
 )
 
@@ -94,8 +95,9 @@ func collectBundle(ctx context.Context, from bundleSources, cpu time.Duration) *
 	return b
 }
 
-// addState adds the result of every GET request that has no path parameter and is allowed for the viewer
-// role, which cannot see secrets. It finds these requests in the node's OpenAPI description.
+// addState adds the results of the API's GET requests, which it finds in the node's OpenAPI description. It
+// skips requests with a path parameter. It also skips those that need more than the viewer role, so that the
+// results contain no secrets.
 func (b *bundle) addState(ctx context.Context, node *api.Client) {
 	var doc struct {
 		Paths map[string]struct {
@@ -156,8 +158,9 @@ func (b *bundle) addProfiles(ctx context.Context, node *api.Client, cpu time.Dur
 
 func withoutArguments(stacks []byte) []byte { return arguments.ReplaceAll(stacks, []byte("(...)")) }
 
-// addMachine adds the parts that do not need a running node. The configuration is parsed and encoded again,
-// because its file may contain secrets, even in comments.
+// addMachine adds the parts that do not need a running node. It does not copy the configuration file, which
+// may contain secrets, even in comments. It parses the file and encodes the settings without the
+// secrets.
 func (b *bundle) addMachine(ctx context.Context, from bundleSources) {
 	about := fmt.Appendf(nil, "time %s\npetal %s\n%s %s/%s, %d processors\n", time.Now().Format(time.RFC3339),
 		appliance.Version, runtime.Version(), runtime.GOOS, runtime.GOARCH, runtime.NumCPU())

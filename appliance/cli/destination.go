@@ -25,8 +25,8 @@ type destination struct {
 }
 
 // writeTo calls write to produce the contents of path, or of standard output if path is "-". If writeTo
-// returns nil, the contents are durable. If write fails or ctx ends, no new file remains, and a file on
-// standard output is truncated to its old length.
+// returns nil, the contents are durable. If write fails or ctx ends, writeTo leaves no new file behind. If
+// standard output is a regular file, writeTo then truncates it to its old length.
 func (c *call) writeTo(ctx context.Context, path string, write func(*destination) error) error {
 	if path == "-" {
 		if isTerminal(c.out) {
@@ -96,8 +96,8 @@ func (c *call) writeOpened(ctx context.Context, f *os.File, name string, write f
 		}
 		out.room = uint64(end)
 	}
-	// Do not use interruptible here, because write must have returned before the file is truncated. Writes to
-	// a file or device do not block, so write returns soon after ctx ends.
+	// Do not use interruptible here, because write must have returned before the file is truncated. Unlike a
+	// pipe, a file or device does not block writes indefinitely, so write returns soon after ctx ends.
 	if err = write(out); err == nil {
 		err = f.Sync()
 	} else if ctx.Err() != nil {
@@ -107,7 +107,7 @@ func (c *call) writeOpened(ctx context.Context, f *os.File, name string, write f
 		f.Truncate(info.Size())
 	}
 	if regular && out.file != nil {
-		f.Seek(0, io.SeekEnd) // for the next program that writes to the same output
+		f.Seek(0, io.SeekEnd) // move to the end, so that the next program that writes to the same output appends to it
 	}
 	return writeHint(err)
 }
@@ -150,15 +150,16 @@ func createFile(path string) (*newFile, error) {
 	return createHidden(path)
 }
 
-// directoryOf is filepath.Dir without cleaning, which would be wrong for ".." after a symbolic link.
+// directoryOf is like filepath.Dir, but does not clean the path. Cleaning would give the wrong directory if
+// ".." follows a symbolic link.
 func directoryOf(path string) string {
 	dir, _ := filepath.Split(path)
 	return dir + "."
 }
 
-// createHidden is createFile for file systems that have no unnamed files, such as NFS and exFAT. It starts a
-// shell that removes the temporary name when the shell's standard input is closed, so the name disappears
-// even if this process is killed.
+// createHidden is like createFile, for file systems that have no unnamed files, such as NFS and exFAT. It
+// gives the file a temporary name. It also starts a shell that waits until its standard input is closed and
+// then removes that name. The name therefore disappears even if this process is killed.
 func createHidden(path string) (*newFile, error) {
 	file, err := os.CreateTemp(directoryOf(path), ".petal-incomplete-")
 	if failed, ok := errors.AsType[*fs.PathError](err); ok {

@@ -31,8 +31,8 @@ func (c *call) result(v any, human func(w io.Writer)) error {
 	return e.Encode(v)
 }
 
-// done is like show for a command that changes something. It prints {what: thing} with --json, and nothing
-// otherwise.
+// done is like show, for a command that changes something. With --json it prints an object with one field,
+// such as {"deleted": "data"}. Otherwise it prints nothing.
 func (c *call) done(what, thing string, err error) error {
 	return show(c, map[string]string{what: thing}, err, func(io.Writer, map[string]string) {})
 }

@@ -80,8 +80,8 @@ func (p *checkedStream) show(offset uint64) {
 }
 
 // untilError turns any error of a reader into io.EOF, so that an upload ends normally instead of closing the
-// connection. The node can then still respond, which it does only after it has stopped processing the
-// truncated stream.
+// connection. The command then receives the node's response, and thereby knows that the node has finished
+// processing the truncated stream.
 type untilError struct{ io.Reader }
 
 func (r untilError) Read(b []byte) (int, error) {

@@ -11,27 +11,34 @@ import (
 )
 
 const (
-	// monitorSlack is how late the Go runtime's monitor thread (sysmon) may wake up. While any goroutine runs, the
-	// monitor looks for system calls that block a processor. It tries to do so every 20 us, which the kernel's
-	// default timer slack stretches to 70 us. With one write at a time, that costs a fifth of a cluster's CPU
-	// time. Reads and writes of data release their processors themselves (see package vfs), so they do not depend
-	// on the monitor. Less frequent calls do, so the slack must stay small.
+	// monitorSlack is the timer slack of the Go runtime's monitor thread (sysmon), which is how late the
+	// kernel may wake it.
+	//
+	// While any goroutine runs, the monitor looks for system calls that block a processor. It tries to do so
+	// every 20 us, which the kernel's default slack stretches to 70 us. If hosts send one write at a time,
+	// these wakeups cost a fifth of a cluster's CPU time.
+	//
+	// A larger slack does not delay reads and writes of data, because they release their processors
+	// themselves (see package vfs). Other blocking system calls still depend on the monitor, so the slack
+	// must not be much larger than this.
 	monitorSlack  = time.Millisecond
 	defaultSlack  = 50 * time.Microsecond // the kernel's default timer slack
 	relaxedMarker = "PETAL_RELAXED"       // set in the environment of the re-executed process
 )
 
-// parentDeath is the signal that the process gets when its parent ends, or 0. Linux keeps this setting for
-// each thread. Only the first thread has it, and package variables are initialized on that thread.
+// parentDeath is the signal that the process gets when its parent exits, or 0. Linux keeps this setting for
+// each thread, and only the first thread has it. It is therefore read while package variables are
+// initialized, which happens on that thread.
 var parentDeath = func() (signal int32) {
 	unix.Syscall(unix.SYS_PRCTL, unix.PR_GET_PDEATHSIG, uintptr(unsafe.Pointer(&signal)), 0)
 	return signal
 }()
 
 // relaxMonitor raises the timer slack of the monitor thread to monitorSlack. A thread inherits its slack from
-// its creator, and the runtime creates the monitor before any Go code runs. So the process increases its
-// slack and executes itself again, with the same process ID and arguments. The other threads then restore the
-// default. If any step fails, nothing changes.
+// its creator, and the runtime creates the monitor before any Go code runs. The process therefore increases
+// its own slack and executes itself again, with the same process ID and arguments. In the new program,
+// tightenThreads restores the default for all threads that run goroutines. If any step fails, nothing
+// changes.
 func relaxMonitor() {
 	if os.Getenv(relaxedMarker) != "" {
 		os.Unsetenv(relaxedMarker)
@@ -48,7 +55,8 @@ func relaxMonitor() {
 	if err != nil || unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(monitorSlack), 0, 0, 0) != nil {
 		return
 	}
-	unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(parentDeath), 0, 0, 0) // only this thread survives the exec, and it may not be the first
+	// only this thread survives the exec, so it needs the setting that the first thread had
+	unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(parentDeath), 0, 0, 0)
 	unix.Exec(self, os.Args, append(os.Environ(), relaxedMarker+"=1"))
 	setSlack() // the exec has failed
 }
@@ -56,9 +64,10 @@ func relaxMonitor() {
 // setSlack gives the calling thread the kernel's default timer slack.
 func setSlack() { unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(defaultSlack), 0, 0, 0) }
 
-// tightenThreads restores the kernel's default slack for the threads that currently run goroutines, and so for the
-// threads that they create. The runtime's own one or two threads keep the monitor's slack. Worker threads need the
-// default because they sleep briefly before they steal work, and more slack would delay that work.
+// tightenThreads restores the kernel's default slack for the threads that currently run goroutines. Threads
+// that they create later inherit it. The runtime's own one or two threads keep the monitor's slack. Worker
+// threads need the default because they sleep briefly before they steal work, and more slack would delay that
+// work.
 func tightenThreads() {
 	threads, err := os.ReadDir("/proc/self/task")
 	if err != nil {

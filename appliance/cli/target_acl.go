@@ -36,7 +36,9 @@ func runTargetACL(c *call) error {
 		return err
 	}
 	change := c.IsSet("add") || c.IsSet("remove") || c.Bool("clear")
-	if from != nil && change { // the state between the two requests could allow more than both the old and the new rules
+	// Changing both the networks and the initiators would need two requests. Between them, the target could
+	// admit more initiators than under either the old or the new rules.
+	if from != nil && change {
 		return c.misuse("--from cannot be combined with --add, --remove or --clear", "use two commands, and run the more restrictive one first")
 	}
 	if from != nil {
@@ -88,9 +90,9 @@ func permits(initiator string, list []string, groups []api.Group) bool {
 	})
 }
 
-// confirmLostAccess warns about logged-in initiators that would lose access when the list of a target or a
-// LUN changes from before to after. At a terminal it asks for confirmation; a script continues without
-// confirmation.
+// confirmLostAccess warns about logged-in initiators that would lose access when an access list or a LUN's
+// mask changes. before and after are the old and the new list, and the last parameter is the text of the
+// warning. At a terminal it asks for confirmation; a script continues without confirmation.
 func confirmLostAccess(c *call, node *api.Client, target string, before, after []string, what string) error {
 	if len(after) == 0 {
 		return nil
@@ -102,7 +104,7 @@ func confirmLostAccess(c *call, node *api.Client, target string, before, after [
 	if err != nil {
 		return err
 	}
-	groups, _ := node.Groups(c.ctx()) // petal 0.1 has no groups; on an error, the warning names too many initiators
+	groups, _ := node.Groups(c.ctx()) // ignore the error, since petal 0.1 has no groups; at worst the warning names too many initiators
 	var lose []string
 	for _, l := range in {
 		if permits(l.Initiator, before, groups) && !permits(l.Initiator, after, groups) {

@@ -40,8 +40,8 @@ func runGroupRemove(c *call) error {
 	return changeGroup(c, api.GroupChange{Remove: c.split(c.Args().Tail(), members)})
 }
 
-// changeGroup applies a change and prints the group. It ignores empty names, such as a comma between spaces. That
-// is safe, because an omitted name grants no access.
+// changeGroup applies a change and prints the group. It ignores empty names, which result from a stray comma.
+// That is safe, because an omitted name grants no access.
 func changeGroup(c *call, change api.GroupChange) error {
 	empty := func(name string) bool { return name == "" }
 	change.Add, change.Remove = slices.DeleteFunc(change.Add, empty), slices.DeleteFunc(change.Remove, empty)

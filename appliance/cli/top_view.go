@@ -138,7 +138,7 @@ func (v *topView) rows() []api.NamedLoad {
 
 // fitColumns returns the columns that fit beside the names, and the width that remains for the names.
 func fitColumns(width, names int) (columns []topColumn, left int) {
-	const enough = 20 // characters that suffice to distinguish a name from others
+	const enough = 20 // the minimum width for names, which is enough to tell them apart
 	columns = slices.Clone(topColumns)
 	for need := 0; ; need++ {
 		left = width

@@ -7,8 +7,10 @@ import (
 	"petal/appliance/api/internal/protocol"
 )
 
-// handler registers the operation of a route. The functions in this file make one from a Service
-// method, and are named after the method's arguments. An "action" returns only an error.
+// handler registers the operation of a route. The functions in this file make a handler from a Service
+// method. Each is named after the arguments that the method takes: nameBody, for example, is for a method
+// with a name and a body. The functions whose names end in "action" are for methods that return only an
+// error.
 type handler func(*router, route)
 
 type response[T any] struct {
