@@ -53,8 +53,9 @@ type command struct {
 	count  int
 }
 
-// The timeouts of hosts. A silent path is considered lost after hostTimeout (NOP-Out 5 s + 5 s). Its commands
-// are resent after replacement, which is the minimum that petal requires of hosts (R13).
+// These are the timeouts of hosts. A host considers a silent path lost after hostTimeout, which is 5 s until
+// it sends a NOP-Out and 5 s for the answer. It resends the path's commands after a further wait of length
+// replacement, which is the minimum that petal requires of hosts (R13).
 const (
 	hostTimeout = 10 * time.Second
 	replacement = 5 * time.Second
@@ -100,8 +101,8 @@ func (c *client) try() {
 	m.kick()
 }
 
-// whole reports whether a volume executes the command atomically. It must lie in one chunk, and a zero must
-// cover only whole blocks or lie within one block.
+// whole reports whether a volume executes the command atomically. For that, the command must lie in one
+// chunk. A command that zeroes data must also either cover only whole blocks or lie within one block.
 func (op *command) whole() bool {
 	last := op.off + uint64(op.n) - 1
 	if op.off/placement.ChunkSize != last/placement.ChunkSize {
@@ -171,7 +172,7 @@ func (c *client) begin(m *machine, op *command, v value) {
 	}
 }
 
-// sectors returns the sectors of their block that the bytes [off, end) cover, as a mask.
+// sectors returns a mask of the sectors that the bytes [off, end) cover. The bytes must lie within one block.
 func sectors(off, end uint64) uint8 {
 	first := off % placement.BlockSize / sectorBytes
 	n := (end - off) / sectorBytes
@@ -349,8 +350,9 @@ func (w *workload) draw(c *client) *command {
 	return op
 }
 
-// drawSealed may adapt the command to a parity disk, and reports whether it did. Later chunks are written
-// less often, so that some stay sealed for long. Some commands write or unmap whole stripes.
+// drawSealed may adapt the command to a parity disk, and reports whether it did. It turns most writes to the
+// later chunks of the workload into reads, so that some chunks stay sealed for a long time. It also makes a
+// few commands write or unmap whole stripes.
 func (w *workload) drawSealed(r *rand.Rand, op *command) bool {
 	chunk := op.off / placement.ChunkSize
 	at := slices.Index(w.hot, chunk)

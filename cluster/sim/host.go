@@ -60,8 +60,8 @@ func (h *host) failOver() { h.node = h.s.otherNode(h.node, h.rng) }
 
 var errSilent = errors.New("sim: no answer")
 
-// await returns a function that passes its first result to then. After a timeout, then receives errSilent
-// instead.
+// await returns a function that passes the first error it receives to the given callback. If that function is
+// not called before a timeout, the callback receives errSilent instead.
 func (h *host) await(then func(error)) func(error) {
 	ended := false
 	end := func(err error) {
@@ -74,9 +74,9 @@ func (h *host) await(then func(error)) func(error) {
 	return end
 }
 
-// issue sends a command for one logical block through a machine, and returns its attempt. It calls then when
-// the command completes or the path times out. After a timeout the outcome is unknown, and the attempt stays
-// open until the caller ends it.
+// issue sends a command for one logical block through a machine, and returns its attempt. It calls the
+// callback when the command completes or the path times out. After a timeout the outcome is unknown, and the
+// attempt stays open until the caller ends it.
 func (h *host) issue(m *machine, k kind, off uint64, expect value, then func(*attempt)) *attempt {
 	s := h.s
 	op, v := &command{kind: k, off: off, n: s.work.unit, expect: make([]byte, s.work.unit)}, s.work.value()

@@ -14,9 +14,9 @@ import (
 )
 
 // This file tests copying by map, which creates references to a snapshot instead of copying data. Hosts copy
-// within the disk, and to and from a second disk. A copied sector names its original location, so it cannot
-// be part of the history. Instead, each host tracks the content of its own areas, and runs one operation at a
-// time. At most one write races with each copy.
+// within the disk, and to and from a second disk. A copied sector still holds the position at which it was
+// first written (see sectorBytes), so the history's checks would reject it. Instead, each host tracks the
+// content of its own areas, and runs one operation at a time. At most one write races with each copy.
 
 // referencesFrom is the first seed that may enable References.
 const referencesFrom = 8_500_000
@@ -152,7 +152,8 @@ func (x *mapper) fresh(a *area, at, n int) []byte {
 	return p
 }
 
-// change picks a random part of the n bytes at first, and new data or zeros for it.
+// change picks a random part of the n bytes that begin at offset first. It returns the part's offset, and new
+// data or zeros for it.
 func (x *mapper) change(a *area, first, n int) (at int, p []byte) {
 	unit := x.s.work.unit
 	at = x.rng.IntN(n/unit) * unit
@@ -350,9 +351,9 @@ func (c *mapping) refer(then func()) {
 	})
 }
 
-// settle checks the result once the copy and the write have ended. A failed copy is abandoned, and must not
-// take effect later. That guarantee depends on the clocks, so in runs with ClockJump the host repeats a
-// failed copy as a plain write.
+// settle checks the result once the copy and the write have ended. The host abandons a copy that has failed,
+// and that copy must not take effect later. Petal can guarantee this only if the clocks are right. In runs
+// with ClockJump, the host therefore repeats a failed copy as a plain write.
 func (c *mapping) settle(made bool, err error, writtenLast []byte, then func()) {
 	c.s.tracef("mapper %d: the reference is made: %v, %v", c.id, made, err)
 	others := [][]byte{writtenLast}

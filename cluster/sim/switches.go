@@ -22,7 +22,7 @@ func (s *Sim) switchDisk(m *machine, rng *rand.Rand) {
 		return
 	}
 	links, scheme := s.links(), s.scheme
-	if s.cfg.Faults&harmful == 0 { // otherwise the faults must spare the other copies of the victim's data
+	if s.cfg.Faults&harmful == 0 { // keep the placement in a run with a victim, because only its present neighbours are spared from faults
 		links = []uint32{0, 16, 32}[rng.IntN(3)]
 		if scheme = s.upkeep.nextScheme(); scheme.Seals() {
 			links = max(links, 16)
@@ -106,7 +106,8 @@ func (n *nemesis) loseAnswers() {
 	})
 }
 
-// deafen may keep a machine from hearing that the disk has switched, while it serves until its lease ends.
+// deafen may drop all raft messages of one machine, so that it does not learn that the disk has switched and
+// keeps serving until its lease ends.
 func (n *nemesis) deafen() {
 	if !n.has(LossyRaft) || n.looks.IntN(2) == 0 {
 		return

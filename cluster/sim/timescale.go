@@ -12,8 +12,8 @@ import (
 // rescaleFrom is the first seed that may change the time scale.
 const rescaleFrom = 8_700_000
 
-// startRescaling changes the cluster's time scale up to the time until, if the configuration or the seed asks
-// for that.
+// startRescaling keeps changing the cluster's time scale until the given time, if the configuration or the
+// seed asks for that.
 func startRescaling(s *Sim, until time.Duration) {
 	rng := s.e.rng("time scale")
 	if !s.cfg.Bare && (s.cfg.Rescale || s.cfg.Seed >= rescaleFrom && rng.IntN(3) == 0) {
