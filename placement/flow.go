@@ -125,7 +125,7 @@ func (f *flow) run() [][]int32 {
 	return out
 }
 
-// begin assigns a task its cheapest rooms. first is the first cell of the task's gmap.
+// begin assigns a task its cheapest rooms. The argument "first" is the first cell of the task's gmap.
 func (f *flow) begin(task, first int32) {
 	t := &f.tasks[task]
 	for len(t.chosen) < t.want {
@@ -154,8 +154,8 @@ func (f *flow) begin(task, first int32) {
 	}
 }
 
-// price returns the cost of a room for a task that has already chosen the rooms in others, or false if the
-// task cannot use the room.
+// price returns the cost of a room for a task that has already chosen the rooms in the list "others", or
+// false if the task cannot use the room.
 func (f *flow) price(t *task, others []int32, room int32) (int64, bool) {
 	cost, ok := t.cost(room)
 	if !ok && (!t.open || f.rooms[room].Full) {

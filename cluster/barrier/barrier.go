@@ -158,7 +158,7 @@ func (b *Barrier) complete() {
 	})
 }
 
-// Handle makes a node answer barriers. await has the contract of replica.Server.Barrier.
+// Handle makes a node answer barriers. The function "await" has the contract of replica.Server.Barrier.
 func Handle(q *query.Service, await func(replica.BarrierID, []replica.DiskVer, func([]replica.LinkVer))) {
 	q.HandleRaw(wire.Barrier, 0, func(from placement.NodeID, m *wire.Message) {
 		disks, ok := parseVers(m.Body, func(family, epoch uint32, vver uint64) replica.DiskVer {

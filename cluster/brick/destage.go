@@ -34,8 +34,9 @@ import (
 //	             from the journal
 //	later        nothing is lost; replaying the records above the mark changes nothing
 //
-// Thus the map never references data that is not on the drive, an extent is never reused while a crash could
-// restore an entry that references it, and no record is trimmed before its effect is durable in the map.
+// This order gives three guarantees. The map never references data that is not on the drive. An extent is
+// never reused while a crash could restore an entry that references it. No record is trimmed before its
+// effect is durable in the map.
 type destager struct {
 	kick     chan struct{}
 	batch    []*chunkPlan // plans in the slice's spare capacity are reused

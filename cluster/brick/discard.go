@@ -128,8 +128,8 @@ func (x *discardCall) familyDone(f placement.Family, err error) {
 	}
 }
 
-// scanBuckets calls do, in key order, for each of a family's map entries whose bucket is in the set, until do
-// returns an error. It seeks past the other buckets.
+// scanBuckets calls the function "do", in key order, for each of a family's map entries whose bucket is in
+// the set. It stops when that function returns an error. It seeks past the other buckets.
 func (b *Brick) scanBuckets(f placement.Family, set *bucketSet, do func(*pebble.Iterator, placement.Key) error) error {
 	lo, hi := familyBounds(f)
 	return b.pmap.iterate(lo, hi, func(it *pebble.Iterator) error {

@@ -23,8 +23,8 @@ import (
 // applied mark, an LSN stored in the map, shows where they end: the effect of every record up to that LSN is
 // in the map.
 //
-// Three rules keep this true: every batch sets the applied mark; the map is flushed before the journal is
-// trimmed; and Pebble's Ingest is never used, because an ingested table could become durable before earlier
+// Three rules keep this true. Every batch sets the applied mark. The map is flushed before the journal is
+// trimmed. Pebble's Ingest is never used, because an ingested table could become durable before earlier
 // batches.
 type pmap struct {
 	skips atomic.Uint64 // number of seeks with which lookupAlong has skipped other branches

@@ -205,7 +205,8 @@ func (g *moveGate) len() int {
 	return g.pending
 }
 
-// drop calls begin as soon as the epoch has no moves. The caller must call dropped when the drop is complete.
+// drop calls the function "begin" as soon as the epoch has no moves. The caller must call dropped when the
+// drop is complete.
 func (g *moveGate) drop(epoch placement.Key, begin func()) {
 	g.mu.Lock()
 	wait := g.epochs[epoch].all > 0

@@ -40,8 +40,8 @@ func (x *lookups) ended() {
 	}
 }
 
-// await calls f when all lookups in flight have completed. A lookup that begins concurrently may be left to
-// the next call. await must not be called again before f has been called.
+// await calls f when all lookups in flight have completed. It may or may not wait for a lookup that begins
+// during the call. await must not be called again before f has been called.
 func (x *lookups) await(f func()) {
 	x.onIdle.Store(&f)
 	if before := (x.phase.Add(1) - 1) & 1; x.inFlight[before].Load() == 0 {

@@ -78,10 +78,11 @@ func (x *progressTable) buckets(link LinkID) (all []*bucketProgress) {
 // crashes. f must not call the brick.
 //
 // After Open, the brick has every record up to Durable. If a record was torn or is corrupt, Open undoes the
-// bucket's later records that are in doubt. After a torn record this is safe because a member acknowledges
-// records in stamp order (R3), so it has never acknowledged the later ones. After a corrupt record, the other
-// members resend them (but see Recovery.GivenUp). While records are in flight, Durable is the stamp of the
-// last record that is Done.
+// bucket's later records that are in doubt. The records after a torn one were never acknowledged, because a
+// member acknowledges records in stamp order (R3). The records after a corrupt one are resent by the other
+// members (but see Recovery.GivenUp).
+//
+// While records are in flight, Durable is the stamp of the last record that is Done.
 func (b *Brick) BucketProgress(link LinkID, f func(placement.Bucket, Progress)) {
 	for _, l := range b.progress.buckets(link) {
 		b.order.mu.Lock()
@@ -184,7 +185,7 @@ func linkBounds(prefix byte, link LinkID) (lo, hi []byte) {
 	return lo, keyAfter(lo)
 }
 
-// keyAfter returns the first key after all that begin with k, or nil if there is none.
+// keyAfter returns the smallest key that is greater than all keys with the prefix k, or nil if there is none.
 func keyAfter(k []byte) []byte {
 	k = slices.Clone(k)
 	for i := len(k) - 1; i >= 0; i-- {

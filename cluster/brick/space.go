@@ -33,9 +33,10 @@ func (b *Brick) Usage(f placement.Family, n placement.Epoch) int64 {
 	return b.usage[placement.Key{Family: f, Node: n}] * placement.BlockSize
 }
 
-// Space returns the brick's space in bytes. used includes the reservations of records that are not destaged
-// yet. avail is how much more data the brick can accept. total is their sum, and may shrink when other users
-// fill the file system. Space is cheap and does not wait for the drive.
+// Space returns the brick's space in bytes. The result "used" includes the reservations of records that are
+// not destaged yet, and "avail" is how much more data the brick can accept. The result "total" is the sum of
+// the two, and may shrink when other users fill the file system. Space is cheap and does not wait for the
+// drive.
 func (b *Brick) Space() (used, avail, total uint64) {
 	a := &b.alloc
 	a.mu.Lock()

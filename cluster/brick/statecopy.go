@@ -176,8 +176,8 @@ func (c *stateCopy) appendChanges(w writtenState) (appended bool, err error) {
 	return true, c.put(w.file, w.end, &r)
 }
 
-// writeAhead writes the whole state to the file that is not in use. After a failure, write tries again when
-// it needs the file, and handles the error.
+// writeAhead writes the whole state to the file that is not in use. It does not report an error. If it fails,
+// the method write repeats the work when it needs the file, and handles the error then.
 func (c *stateCopy) writeAhead(file int, result chan<- writtenState) {
 	data, index, err := c.source.Whole()
 	r := stateRecord{kind: stateWhole, index: index, data: data}

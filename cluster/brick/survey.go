@@ -43,8 +43,8 @@ func Survey(o Options, found func(placement.Key)) (err error) {
 	return errors.Join(b.pmap.lastKeys(keyData, 5, parseKey, report), b.pmap.lastKeys(keyEpoch, 9, parseEpochKey, report), b.surveyJournal(report))
 }
 
-// lastKeys calls f with the last key of each group of keys that begin with the byte kind. prefix is the
-// number of leading bytes that the keys of a group have in common.
+// lastKeys examines the keys whose first byte is "kind". It groups them by their first "prefix" bytes, and
+// calls f with the last key of each group.
 func (m *pmap) lastKeys(kind byte, prefix int, parse func([]byte) (placement.Key, error), f func(placement.Key)) error {
 	return m.iterate([]byte{kind}, []byte{kind + 1}, func(it *pebble.Iterator) error {
 		var group []byte

@@ -529,7 +529,7 @@ func (e *entry) clear(mask placement.Mask, out *evicted) {
 	e.unref(old[:n], out)
 }
 
-// unref releases the buffers in old that no slot uses any more. old may contain duplicates.
+// unref releases those buffers in the list "old" that no slot uses any more. The list may contain duplicates.
 func (e *entry) unref(old []*slab.Buf, out *evicted) {
 	for i, b := range old {
 		again := false

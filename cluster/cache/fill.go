@@ -28,7 +28,7 @@ type Waiter struct {
 
 // BeginFill announces a read of key from the drive. Call it before looking up where the blocks are stored.
 // Otherwise a write could be committed in between, and the fill would replace it with older data. The blocks
-// in want are counted as accessed; want is zero for a prefetch.
+// in the mask "want" are counted as accessed; the mask is empty for a prefetch.
 //
 // BeginFill returns nil if the chunk already has a fill in flight. In that case w, if it is not nil, is
 // notified when that fill ends.

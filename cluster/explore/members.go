@@ -64,7 +64,7 @@ func (s *state) discardAll(x int) {
 	v.endAttempt()
 }
 
-// connected reports whether x has a connection to the node who-1. who is 0 for an empty slot.
+// connected reports whether x has a connection to the node who-1. The argument "who" is 0 for an empty slot.
 func (s *state) connected(x int, who uint8) bool {
 	return who != 0 && int(who) != x+1 && s.w.net[pairOf(x, int(who)-1)] == netUp
 }

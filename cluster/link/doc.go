@@ -40,10 +40,10 @@
 //	R11 index       EffectSendRange makes the shell read the index       open.go
 //	R14 versions    the brick stores a version before it opens           machine.go
 //
-// A new member joins in the same way as a member that was out of sync (R9), except that it is blank: it
-// copies everything, regardless of what the head remembers about the previous member in its slot. A Machine
-// represents one member in one slot. When the member is removed from the link or becomes blank, the shell
-// discards the Machine and creates a new one without records.
+// A new member joins in the same way as a member that was out of sync (R9), except that it is blank. A blank
+// member copies everything, regardless of what the head remembers about the previous member in its slot. A
+// Machine represents one member in one slot. When the member is removed from the link or becomes blank, the
+// shell discards the Machine and creates a new one without records.
 //
 // Packages meta and replica implement R6, R12, R13 and the use of leases for exclusion.
 package link

@@ -38,8 +38,8 @@ func (m *Machine) receive(from placement.Member, msg *Msg, now time.Duration) {
 	}
 }
 
-// acknowledgeAgain answers a record that this member already has. If the record is not
-// durable yet, the acknowledgement follows when it is.
+// acknowledgeAgain handles a record that this member already has, by repeating the acknowledgement. If the
+// record is not durable yet, it is acknowledged later, when it becomes durable.
 func (m *Machine) acknowledgeAgain(from placement.Member, msg *Msg) {
 	b := m.look(msg.Bucket)
 	if b == nil || m.Accept(from, msg) != Duplicate {

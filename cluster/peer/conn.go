@@ -19,7 +19,7 @@ type conn struct {
 	net    net.Conn // raw, or TLS over it
 	gather *gather  // batches TLS records; nil without TLS
 	queue  *queue
-	window int64 // maximum bytes that the peer may have sent and this node not yet handled
+	window int64 // limit on the bytes that the peer has sent and this node has not handled yet
 
 	offsets     offsets // used by the reader only
 	incarnation uint64  // incarnation of the peer

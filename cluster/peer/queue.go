@@ -150,9 +150,9 @@ func (q *queue) allow(total int64) bool {
 	return true
 }
 
-// take blocks until there is something to write. current is the writer's batch; once that is fully written,
-// take swaps it with the pending batch. The arguments "bytes" and "messages" are the amounts that the writer
-// has written since the last call.
+// take blocks until there is something to write. The argument "current" is the writer's batch. Once that
+// batch is fully written, take swaps it with the pending batch. The arguments "bytes" and "messages" are the
+// amounts that the writer has written since the last call.
 //
 // The writer must next write the control messages c, and then n messages of its batch. ok is false if the
 // queue is closed.

@@ -149,8 +149,8 @@ func (r *reader) countReceived(n int) {
 	}
 }
 
-// deliver passes a control message to the connection, and any other message to the handler. bytes is the
-// message's length on the wire.
+// deliver passes a control message to the connection, and any other message to the handler. The argument
+// "bytes" is the message's length on the wire.
 func (r *reader) deliver(bytes int) error {
 	c, m := r.c, &r.m
 	now := c.bundle.opt().Clock.Now()

@@ -18,14 +18,14 @@ type barrier struct {
 	left int // uncommitted operations that were admitted under an older VVer
 }
 
-// BarrierID identifies a barrier by the requesting node and a number chosen by that node, which repeats the
-// request until it is answered.
+// BarrierID identifies a barrier by the requesting node and a number that the node has chosen. The requesting
+// node repeats the request with the same ID until it is answered.
 type BarrierID struct {
 	Asker  placement.NodeID
 	Number uint64
 }
 
-// DiskVer is a version of the disk that is identified by its family and first epoch.
+// DiskVer is a version of a disk. The family and the first epoch identify the disk.
 type DiskVer struct {
 	Family placement.Family
 	Epoch  placement.Epoch
@@ -135,7 +135,8 @@ func (q *barrierRequest) begin(v *view) (gmap *placement.GMap) {
 			return nil
 		}
 		gmap = d.gmap
-		// own is 0 for a received disk, whose lineage does not contain its first epoch
+		// d.own is 0 for a disk that was received from a stream, because its lineage need not contain its
+		// first epoch.
 		for _, epoch := range d.lineage[:cmp.Or(d.own, len(d.lineage))] {
 			k := diskKey{x.Family, epoch}
 			vvers[k] = max(vvers[k], x.VVer)
@@ -228,7 +229,7 @@ func (l *linkMember) leaveBarriers(t *task) {
 // checkBarriers completes the barriers that have nothing left to wait for. It does so only if this member is
 // open or out of sync, because only then is the answer final:
 //   - An open member has committed everything that earlier heads admitted.
-//   - A member out of sync cannot make a record take effect that has not taken effect already.
+//   - A member out of sync commits only records that the head has already committed.
 func (l *linkMember) checkBarriers() {
 	switch l.m.State() {
 	case link.Open, link.Leaving, link.Out:

@@ -36,8 +36,8 @@ func (s *Server) Cancel(id placement.OpID, key placement.Key, done func(st wire.
 }
 
 // memberOf returns this node's member of a chunk's link, or nil. It finds the link through the key's family
-// and not through the disk, because the disk may have moved to another family. known is false if the family
-// does not exist.
+// and not through the disk, because the disk may have moved to another family. The result "known" is false if
+// the family does not exist.
 func (s *Server) memberOf(key placement.Key) (l *linkMember, known bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -16,7 +16,7 @@
 //	              a brick of this node
 //
 // A link.Machine ("the state machine") makes the protocol's decisions, but never sees data. This package
-// drives the state machine, performs its effects and handles the data: it does the read-modify-write for
+// drives the state machine, performs its effects and handles the data. It does the read-modify-write for
 // partial blocks and for COMPARE AND WRITE, appends records to the journal in stamp order, copies the blocks
 // that a member lacks (R9), and sends the replies. The cluster state and the lease come from package meta,
 // through Apply and SetLease.

@@ -28,7 +28,8 @@ func (b *Blocks) set(i int, buf *slab.Buf, at int, sum uint32) {
 	}
 }
 
-// Add adds the blocks in m. data and sums hold the contents and checksums of only these blocks, in order.
+// Add adds the blocks in m. The arguments "data" and "sums" hold the contents and checksums of only these
+// blocks, in order.
 func (b *Blocks) Add(m placement.Mask, data cache.Refs, sums []uint32) {
 	off := 0
 	for i := range m.All() {

@@ -233,10 +233,10 @@ func (c *gatherCall) take(st wire.Status, _ []byte) {
 	c.g.step()
 }
 
-// Read reads the sealed blocks of a chunk for a host. got holds the blocks that match the checksums in seals.
-// got is valid, and seals must stay valid, until done returns. If "sure" is true, every holder that was asked
-// has answered, so the other blocks cannot be read or reconstructed. If Read reconstructs a corrupt block, it
-// also rewrites that block in its shard.
+// Read reads the sealed blocks of a chunk for a host. done receives the blocks that match the checksums in
+// the seals. These blocks are valid until done returns, and the caller must not change the seals before then.
+// If "sure" is true, every holder that was asked has answered, so the other blocks cannot be read or
+// reconstructed. If Read reconstructs a corrupt block, it also rewrites that block in its shard.
 func (s *Service) Read(link placement.LinkID, key placement.Key, seals *placement.Seals, done func(got *Blocks, sure bool)) {
 	r, _ := reads.Get().(*read)
 	if r == nil {

@@ -99,7 +99,7 @@ func (m *Message) detail(b []byte, r *row, payload int) error {
 }
 
 // lengths checks the lengths of the payload and of the checksums against the fields, and decodes the
-// checksums and seals. sums is the rest of the detail.
+// checksums and seals. The argument "sums" is the rest of the detail.
 func (m *Message) lengths(sums []byte, r *row, payload int) error {
 	n := 0
 	if r.fields&fieldSums != 0 {
