@@ -16,8 +16,9 @@ import (
 const lateAfter = time.Minute
 
 // isLate reports whether a snapshot is overdue, given when the newest one was made and the interval between
-// them. Creating and sending a snapshot may take another half interval. A creation time equally far in the
-// future also counts as late, because the real age is then unknown.
+// snapshots. It allows an extra half interval, or at least lateAfter, for creating and sending the snapshot.
+// If the newest snapshot is dated that far in the future, it also counts as late, because its real age is
+// then unknown.
 func isLate(made, now time.Time, every time.Duration) bool {
 	return now.Sub(made).Abs() > every+max(every/2, lateAfter)
 }
@@ -63,8 +64,8 @@ func (c *checker) checkJobs() {
 			c.found = append(c.found, late)
 		}
 	}
-	// The cluster state has no troubles while any node runs petal 0.2, so the next two checks do not rely on
-	// them.
+	// The cluster state cannot hold troubles while any node runs petal 0.2. The next two checks therefore
+	// detect blocked merges and waiting copies directly.
 	waits := func(f *meta.Family) bool { return slices.ContainsFunc(s.Merges(f), s.MergeAwaitsSpace) }
 	if !s.Supports(meta.MovingMerges) && slices.ContainsFunc(s.Families(), waits) {
 		c.add(mergeFailing, wholeCluster, "deleted snapshots keep their space: a brick is too full to merge them before all nodes are upgraded",
@@ -78,8 +79,9 @@ func (c *checker) checkJobs() {
 	}
 }
 
-// lateSchedule returns a condition if the newest snapshot of a schedule is too old. A node that has just started does
-// not report that, because it is about to create the snapshot that was missed.
+// lateSchedule reports whether the newest snapshot of a schedule is too old, and returns the condition for
+// that case. A node that has just started never reports a schedule as late, because it is about to create the
+// missed snapshot.
 func lateSchedule(s *meta.State, x *meta.Schedule, started, now time.Time) (api.Condition, bool) {
 	name, last := s.ScheduleSubject(x), s.LastScheduled(x)
 	late := !last.IsZero() && isLate(last, now, x.Every) && now.Sub(started) > lateAfter
@@ -113,10 +115,12 @@ func (c *checker) checkReplications() {
 	}
 }
 
-// promisedInterval returns how often the other cluster should get a snapshot: the shortest interval of the
-// schedules that include all disks of the replication. A schedule that includes only some of them never
-// produces a snapshot that can be sent. If there are only such schedules, their longest interval is used. The
-// result is 0 if no schedule applies.
+// promisedInterval returns how often the other cluster should get a snapshot, or 0 if no schedule applies.
+//
+// If the replication has no interval of its own, the result is the shortest interval among the schedules that
+// include all of its disks. A schedule that includes only some of the disks never produces a snapshot that
+// can be sent. If there are only such schedules, the result is their longest interval, so that the
+// replication is eventually reported as late.
 func promisedInterval(s *meta.State, x *meta.Replication) time.Duration {
 	if x.Every > 0 {
 		return x.Every
@@ -187,7 +191,8 @@ func DiskNames(s *meta.State, ids []meta.ID) (out []string) {
 	return out
 }
 
-// SnapshotOfCut returns the snapshot of a disk that was made in a cut, or nil.
+// SnapshotOfCut returns the snapshot of a disk that belongs to the given cut, or nil. A cut is a set of
+// snapshots of several disks that were made at the same instant.
 func SnapshotOfCut(s *meta.State, disk, cut meta.ID) *meta.Snapshot {
 	all := s.Snapshots(disk)
 	if at := slices.IndexFunc(all, func(x *meta.Snapshot) bool { return x.Cut == cut }); at >= 0 {

@@ -35,8 +35,8 @@ func (c *checker) checkDrains() {
 	}
 }
 
-// roomFor returns the fix for a node whose drain is blocked. That is the argument add if the node is up, and otherwise
-// the fix that replaces the node.
+// roomFor returns the fix for a node whose drain is blocked. If the node is up, it returns add unchanged. If
+// the node is down, it returns the fix that replaces the node.
 func roomFor(s *meta.State, node *meta.Node, add api.Fix) api.Fix {
 	if node.Down.IsZero() {
 		return add

@@ -60,8 +60,8 @@ var alerts = map[meta.EventCode]alert{
 	meta.CopyLoss:            {raises, CopyDamaged, ""},
 }
 
-// alertOf returns the alert of an event, or the zero value. Events about lost data and about troubles alert
-// even if the table alerts does not list them.
+// alertOf returns the alert of an event, or the zero value if the event does not alert. Besides the events in
+// the alerts table, all events about lost data and about troubles alert.
 func alertOf(e *meta.Event) alert {
 	if a, ok := alerts[e.Code]; ok {
 		return a
@@ -110,16 +110,18 @@ func LastEvent(s *meta.State) uint64 {
 	return 0
 }
 
-// tracker follows the event log from its beginning and pairs alerts with their resolutions. A node that is down
-// during its maintenance raises no alert, unless it is still down when the maintenance ends.
+// tracker follows the event log from its beginning, and pairs each alert with the event that resolves it. A
+// node that goes down during its maintenance raises no alert, unless it is still down when the maintenance
+// ends.
 type tracker struct {
 	open       map[string]bool   // by api.Event.Subject
-	subjects   map[string]string // api.Event.Subject of the open alerts about disks, by topic and disk ID
+	subjects   map[string]string // maps a topic and a disk ID to the api.Event.Subject of the open alert, which contains the disk's name at that time
 	maintained map[placement.NodeID]bool
 	excused    map[placement.NodeID]bool // went down during its maintenance, and is still down
 }
 
-// newTracker reconstructs the state before the oldest event, by undoing the events on the present state.
+// newTracker returns a tracker for the moment before the oldest event in the log. It starts from the present
+// state of the nodes, and undoes the events from newest to oldest.
 func newTracker(s *meta.State, all []*meta.Event) *tracker {
 	t := &tracker{map[string]bool{}, map[string]string{}, map[placement.NodeID]bool{}, map[placement.NodeID]bool{}}
 	for _, node := range s.Nodes() {

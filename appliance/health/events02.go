@@ -7,8 +7,9 @@ import (
 	"petal/cluster/meta"
 )
 
-// textRule recognizes an event of petal 0.1 or 0.2. These versions write no codes, and drop the codes of other
-// versions when they store the state. No other code may depend on the text of an event.
+// textRule recognizes an event of petal 0.1 or 0.2 by its text. These versions write events without codes.
+// When they store the cluster state, they also drop the codes that newer versions have written. Nothing
+// outside this file may depend on the text of an event.
 type textRule struct {
 	code meta.EventCode // the rule applies only to events of this code's kind
 	text *regexp.Regexp // its capture group, if any, matches the name of the subject
@@ -44,7 +45,8 @@ var textRules = []textRule{
 	rule(meta.ClockJumped, ``),
 }
 
-// withCodes returns a copy of the log in which the events that a textRule recognizes have a code and a subject's name.
+// withCodes returns a copy of the event log. If an event has no code and a textRule recognizes it, the copy
+// of that event gets the rule's code and the name of its subject.
 func withCodes(events []*meta.Event) []*meta.Event {
 	out := slices.Clone(events)
 	for i, e := range events {

@@ -13,7 +13,8 @@ import (
 )
 
 // Members returns the conditions of nodes and bricks that are out of service. These conditions do not make
-// the reporting node's status degraded. That node's own failed bricks do, so Problems returns them instead.
+// the status of the reporting node degraded. A failed brick of the reporting node does make it degraded, so
+// Problems returns that condition instead.
 func Members(s *meta.State, f Facts) (out []api.Condition) {
 	for _, node := range s.Nodes() {
 		switch {
@@ -95,8 +96,8 @@ func replaced(s *meta.State, node *meta.Node) time.Time {
 	return node.Down.Add(times.Default().Replace * time.Duration(cmp.Or(s.TimesPermille(), 1000)) / 1000)
 }
 
-// outage returns the condition of a member whose node is down or whose brick has failed. source reports that other
-// members have its data, and spare that another node could take a copy.
+// outage returns the condition of a member whose node is down or whose brick has failed. source is true if
+// other members have the member's data. spare is true if another node could store a copy of that data.
 func (m memberView) outage(source, spare bool) api.Condition {
 	if m.down.IsZero() {
 		return BrickFailed.of(m.brick, m.brickName+" failed at "+localTime(m.failed)+": the node is up, but does not serve the data on that brick",

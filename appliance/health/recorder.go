@@ -16,17 +16,18 @@ const (
 	// briefly late after the cluster has been off, and a disk with one copy is unavailable while its node
 	// restarts.
 	recordAfter = 30 * time.Second
-	// maxRecorded limits the troubles of one code. A condition that many subjects share usually has a single
-	// cause.
+	// maxRecorded is the largest number of troubles that are recorded for one code. More would add little,
+	// because a condition that many subjects share usually has a single cause.
 	maxRecorded = 32
 )
 
-// worsensTo maps a condition to the worse one that can replace it. Such a replacement does not resolve the
-// alert.
+// worsensTo maps a condition to the worse condition that can replace it. When that happens, the alert for the
+// first condition stays open.
 var worsensTo = map[Code]Code{replicationLate: replicationFailing, diskUnavailable: diskPartLost, snapshotUnavailable: snapshotLost}
 
-// Recorder turns lasting conditions that have no event of their own into troubles, so that they alert. Each node has
-// one. The zero value is ready for use. It is not safe for concurrent use.
+// Recorder records lasting conditions as troubles in the cluster state, so that they alert. It handles only
+// the conditions that have no event of their own. Each node has one Recorder. The zero value is ready for
+// use. It is not safe for concurrent use.
 type Recorder struct {
 	since map[conditionKey]time.Time // when this node first saw each present condition
 }

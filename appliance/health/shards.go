@@ -16,10 +16,11 @@ type shardsView struct {
 	spare  bool // a node is up that could take over a lost place
 }
 
-// placeView describes a place as if it were a member: always in sync, and filling while it lacks shards.
+// placeView describes a shard place in the terms of a link member. A place always counts as in sync, and
+// counts as filling while it lacks shards.
 type placeView struct {
 	memberView
-	to string // the node that is getting its shards
+	to string // the node to which the place's shards are moving, if any
 }
 
 // viewShards describes the places of a link. homes lists the nodes that could take over a place.

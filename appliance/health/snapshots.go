@@ -12,9 +12,9 @@ import (
 	"petal/placement"
 )
 
-// A snapshot normally shares the placement of its disk, whose conditions then apply to both. This file reports
-// the other snapshots: those that a change of scheme has left in an earlier placement, and those that have lost
-// data.
+// A snapshot normally shares the placement of its disk, so the disk's conditions cover the snapshot too. This
+// file reports on the two exceptions: snapshots that kept their old placement when the disk changed its
+// scheme, and snapshots that have lost data.
 
 // OfSnapshot returns the value of api.Snapshot.Health.
 func (j Disks) OfSnapshot(x *meta.Snapshot) string {
@@ -31,8 +31,8 @@ func (j Disks) OfSnapshot(x *meta.Snapshot) string {
 // snapshotSet is a list of snapshots, sorted by disk.
 type snapshotSet []*meta.Snapshot
 
-// separateSnapshots returns the snapshots whose health can differ from that of their disks. It omits those with gaps,
-// which checkGaps reports.
+// separateSnapshots returns the snapshots whose health can differ from that of their disks. It omits
+// snapshots that have lost whole links, because checkGaps reports those.
 func separateSnapshots(j Disks) snapshotSet {
 	return slices.DeleteFunc(meta.Unconverted(j.s), func(x *meta.Snapshot) bool {
 		d := j.s.DiskByID(x.Disk)
@@ -84,8 +84,8 @@ func (all snapshotSet) conversions(s *meta.State) (fixes []api.Fix) {
 	return fixes
 }
 
-// deletion returns the fix that deletes the snapshots. A replication that builds on one of them cannot
-// continue, and must be deleted first.
+// deletion returns the fix that deletes the snapshots. If a replication uses one of them as its base, the
+// replication cannot continue without it, so the fix deletes the replication first.
 func (all snapshotSet) deletion(s *meta.State) api.Fix {
 	description, command := "if nobody needs "+phrase.Pick(len(all), "it, delete the snapshot", "them, delete the snapshots"), ""
 	var ended []*meta.Replication
@@ -146,8 +146,8 @@ func (all snapshotSet) condition(j Disks, d *meta.Disk, state string) api.Condit
 		all.deletion(j.s))
 }
 
-// SnapshotObstacle returns why snapshots from before a change of scheme prevent the drain of a node, and
-// the possible fixes. why is "" if no such snapshot does.
+// SnapshotObstacle returns why the drain of a node is blocked by snapshots that predate a change of scheme,
+// and the possible fixes. The reason is "" if no such snapshot blocks the drain.
 func SnapshotObstacle(s *meta.State, node *meta.Node, now time.Time) (why string, fixes []api.Fix) {
 	j := NewDisks(s, true)
 	return separateSnapshots(j).obstacle(j, node, now)

@@ -35,7 +35,7 @@ func All(st api.Status) (out []api.Condition) {
 // Group is a condition together with the disks that have it.
 type Group struct {
 	api.Condition
-	Disks []string // begins with "" if the condition holds regardless of disks
+	Disks []string // the first entry is "" if the condition was also added as a general one, without a disk
 }
 
 // Groups merges the conditions of many disks, most of which are the same. The zero value is empty.
@@ -51,7 +51,9 @@ func (g *Groups) Add(disk string, conditions ...api.Condition) {
 	}
 	for _, c := range conditions {
 		key := c.Code + c.Message
-		if c.Subject.Kind == "disk" { // merge only if nothing but the name differs: one disk's fix can destroy another's data
+		// Merge only if everything but the disk's name is equal, because the fix for one disk can destroy the
+		// data of another.
+		if c.Subject.Kind == "disk" {
 			key = c.Code + strings.Replace(c.String(), strconv.Quote(disk), "", 1)
 		}
 		group := g.index[key]
@@ -75,8 +77,9 @@ func Summary(st api.Status) []*Group {
 	return g.List
 }
 
-// Text returns the message, followed by the disks to which it applies unless that is obvious. total is the number of
-// disks that were added.
+// Text returns the group's message, followed by the disks to which it applies. The list is omitted if the
+// condition is general, applies to all disks, or already names its only disk. total is the number of disks
+// that were added to the Groups.
 func (g *Group) Text(total int) string {
 	switch {
 	case g.Disks[0] == "":

@@ -1,4 +1,5 @@
-// Package operator tests that every failure has a way out. Only tests import it.
+// Package operator tests that an administrator can recover from every failure by following the advice that
+// petal prints. Only tests import it.
 //
 // An Operator knows nothing but the output of `petal cluster status --json`. It runs the fixes that are printed there,
 // and supplies a machine, a drive, addresses or a backup when a fix asks for one. A Plan, which a seed determines,
@@ -13,6 +14,6 @@
 //   - a block is lost although a good copy of it survived the failures (see oracle);
 //   - a host reads wrong data instead of an error, unless the operator has asked for older data.
 //
-// There are two worlds. The tests of this package run the shipped CLI, API and nodes on the simulated machines of
-// package sim, and repeat exactly from their seeds. Package integration runs real processes.
+// World has two implementations. The tests of this package run the shipped CLI, API and nodes on the simulated
+// machines of package sim, and repeat exactly from their seeds. Package integration runs real processes.
 package operator

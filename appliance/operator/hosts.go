@@ -20,14 +20,15 @@ const (
 // ErrMedium is the error of a read that has ended with MEDIUM ERROR.
 var ErrMedium = errors.New("medium error")
 
-// Hosts reads and writes disks through any node that serves them. Offsets and lengths are in bytes. The callbacks may
-// run on any goroutine, also before the method returns.
+// Hosts reads and writes disks through any node that serves them. Offsets and lengths are in bytes. The
+// callbacks may run on any goroutine, and may run before the method returns.
 type Hosts interface {
 	Read(disk string, off, n int, done func([]byte, error))
 	Write(disk string, off int, data []byte, done func(error))
 }
 
-// version identifies what one write has put into one block. No two are equal. 0 stands for any other content.
+// version identifies the data that one write has put into one block. Every written block gets a new version.
+// Version 0 stands for data that no write of the test has produced.
 type version uint64
 
 const magic = 0x6f70657261746f72
@@ -48,8 +49,9 @@ func versionOf(block []byte) version {
 	return v
 }
 
-// content lists the versions that a block may have: that of the last acknowledged write, and those of failed writes,
-// which may have taken effect. It is replaced, never modified.
+// content lists the versions that a block may have. These are the version of the last acknowledged write, and
+// the versions of later writes that failed but may still have taken effect. A content slice is never modified
+// in place, because the images of snapshots share it.
 type content []version
 
 // image is what a disk or a snapshot should hold.
@@ -147,7 +149,7 @@ func (l *load) write(d *image, block, n int, done func(error)) {
 	})
 }
 
-// read reads n blocks of a disk, and passes on those that differ from the image.
+// read reads n blocks of a disk, and calls done with the blocks that differ from the image.
 func (l *load) read(want *image, block, n int, done func([]misread, error)) {
 	l.hosts.Read(want.name, block*BlockSize, n*BlockSize, func(data []byte, err error) {
 		var wrong []misread

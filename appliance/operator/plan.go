@@ -59,7 +59,7 @@ type Plan struct {
 	Scenario func(*Script, World)
 }
 
-// NodeName returns the name of the node with an index, beginning at 0.
+// NodeName returns the name of the node with index i. Index 0 is n1.
 func NodeName(i int) string { return fmt.Sprint("n", i+1) }
 
 // NewPlan returns the plan of a seed, with failures of the given kinds. At least one node keeps its system disk,
@@ -114,7 +114,7 @@ func (p Plan) Fills(node string, brick int) bool {
 	return slices.ContainsFunc(p.Failures, func(f Failure) bool { return f.Kind == Full && f.Node == node && f.Brick == brick })
 }
 
-// addNode is the background work of rebalancing after another node has joined.
+// addNode is a special entry of Plan.Work. It joins another node, which causes the cluster to rebalance.
 const addNode = "setup"
 
 func pick[T any](rng *rand.Rand, from ...T) T { return from[rng.IntN(len(from))] }
