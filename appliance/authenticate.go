@@ -53,7 +53,7 @@ func callerOf(t meta.Access, known bool, authority [32]byte, now time.Time) (api
 	case t.Expired(now):
 		why = fmt.Sprintf("token %s expired at %s", t.Name, t.Expires.Format(time.RFC3339))
 	case t.Authority != authority: // petal 0.2 replaces the token's authority when a node is removed
-		why = fmt.Sprintf("token %s was created before a node was removed", t.Name)
+		why = fmt.Sprintf("token %s is no longer valid, because a node was removed after the token was created", t.Name)
 	default:
 		return api.Caller{Name: "token " + t.Name, Role: api.Role(t.Role)}, nil
 	}
@@ -108,7 +108,7 @@ func (t *tokenTrust) check(ctx context.Context) error {
 		since = fmt.Sprintf("for more than %v", limit)
 	}
 	return &api.Error{Kind: api.Unavailable,
-		Message: "this node has had no quorum " + since + " and cannot know whether the token was removed, so it answers only status requests",
+		Message: "this node has had no quorum " + since + ", so it cannot check that the token is still valid; it answers only status requests",
 		Advice:  "ask another node, or log in to this node and omit --node; `petal status` shows what is wrong"}
 }
 

@@ -34,7 +34,7 @@ func TestCallerOf(t *testing.T) {
 		want      string
 	}{
 		{false, authority, now, "does not know"},
-		{true, [32]byte{2}, now, "before a node was removed"},
+		{true, [32]byte{2}, now, "a node was removed after"},
 		{true, authority, now.Add(time.Second), "expired at"},
 	} {
 		if who, err := callerOf(token, x.known, x.authority, x.now); err == nil || who != (api.Caller{}) || !strings.Contains(err.Error(), x.want) {

@@ -199,7 +199,7 @@ func (a *appliance) introduce(ctx context.Context) bool {
 			return false
 		}
 		if err != nil {
-			why := fmt.Sprintf("the node's %s in petal.toml: no effect: %v", what, err)
+			why := fmt.Sprintf("the cluster did not accept the node's %s from petal.toml: %v", what, err)
 			a.log.Warn(why, "hint", meta.HintOf(err))
 			refused = &why
 		}

@@ -42,7 +42,7 @@ func Run(ctx context.Context, conf *config.Config, reload Reload, logTo io.Write
 	}
 	if err := a.start(ctx); err != nil {
 		if ctx.Err() != nil && errors.Is(err, ctx.Err()) {
-			a.log.Info("stopped before it was ready")
+			a.log.Info("the node was stopped before it was ready")
 			return nil
 		}
 		return err
@@ -248,7 +248,7 @@ func (a *appliance) stop() error {
 	err = a.node.Close(ctx)
 	if errors.Is(err, context.DeadlineExceeded) {
 		err = config.WithHint(fmt.Errorf("the bricks did not close within %v: %w", CloseLimit, err),
-			"nothing acknowledged is lost; the next start recovers from the journal")
+			"no acknowledged write is lost; the next start recovers them from the journal")
 	}
 	select {
 	case <-a.followed:

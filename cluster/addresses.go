@@ -29,7 +29,7 @@ func claimAddresses(b *base, s *meta.State, cmd *metapb.Start) {
 		cmd.TakeAddresses = true
 	case recorded:
 		cmd.Addresses = nil
-		b.opt.Log.Warn("this node's address is recorded for another node, which can be corrected only at a start after all nodes run petal 0.3",
+		b.opt.Log.Warn("the cluster has recorded this node's address for another node; to correct that, upgrade all nodes to petal 0.3, then restart this node",
 			"address", addr)
 	}
 }

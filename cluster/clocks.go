@@ -78,7 +78,7 @@ func clockText(node string, ahead time.Duration) string {
 	if ahead < 0 {
 		direction = "behind"
 	}
-	return fmt.Sprintf("the clock of node %s differs from the other nodes: it is %v %s, "+
-		"which affects schedules, the expiry of tokens and the times of events",
+	return fmt.Sprintf("the clock of node %s differs from the other nodes: it is %v %s; "+
+		"this affects snapshot schedules, the expiry of tokens and the times of events",
 		node, ahead.Abs().Round(time.Second), direction)
 }

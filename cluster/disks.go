@@ -154,7 +154,7 @@ func (n *Node) resumeTrims() {
 		}
 		v.TrimBeyondEnd(func(err error) {
 			if err != nil {
-				n.opt.Log.Info("could not trim a disk that was shrunk", "disk", d.Name, "error", err)
+				n.opt.Log.Info("could not free the space beyond the new end of a disk that was shrunk", "disk", d.Name, "error", err)
 			}
 		})
 	}

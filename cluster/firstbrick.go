@@ -75,9 +75,10 @@ func describeFirstBrick(s *meta.State, cmd *metapb.Start, x *openingBrick) error
 	accept := "`petal serve --accept-loss-of " + x.Path + "`"
 	switch {
 	case super == nil && len(node.Bricks) > 0 && !x.AcceptLoss:
-		return &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("brick %x", node.Bricks[0][:]), Why: "the node has kept its data there before",
-			Advice: "mount the drive that holds it, or correct the path in the configuration; if it is permanently lost, " + accept +
-				" starts with an empty brick (the lost one had the only complete copy of " + s.DisksOnlyOn(node.ID) + ")"}
+		return &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("brick %x", node.Bricks[0][:]),
+			Why: "it holds this node's data, but the configured directory contains no brick",
+			Advice: "mount the drive that holds it, or correct the path in the configuration; if the drive is permanently lost, run " + accept +
+				" to start with an empty brick (the lost brick had the only complete copy of " + s.DisksOnlyOn(node.ID) + ")"}
 	case super == nil:
 		x.id.Brick = x.n.env.newID()
 		if err := brick.Create(x.n.brickOptions(x.configuredBrick, 0), x.id); err != nil {
@@ -88,10 +89,11 @@ func describeFirstBrick(s *meta.State, cmd *metapb.Start, x *openingBrick) error
 	case isFurther(node, super.Brick): // opening it as the first would discard its data
 		return &meta.Error{Kind: meta.ErrInUse, Thing: fmt.Sprintf("brick %x", super.Brick),
 			Why: fmt.Sprintf("it is listed first in the configuration, but this node's first brick is %x", node.Bricks[0][:]),
-			Advice: "restore the previous order of the bricks in the configuration; if the first is permanently lost, " +
+			Advice: "restore the previous order of the bricks in the configuration; if the original first brick is permanently lost, " +
 				"put an empty directory in its place and run " + accept}
 	case len(node.Bricks) > 0 && node.Bricks[0] != meta.ID(super.Brick) && !x.AcceptLoss:
-		return &meta.Error{Kind: meta.ErrInvalid, Thing: fmt.Sprintf("brick %x", super.Brick), Why: fmt.Sprintf("this node's brick is %x", node.Bricks[0][:]),
+		return &meta.Error{Kind: meta.ErrInvalid, Thing: fmt.Sprintf("brick %x", super.Brick),
+			Why:    fmt.Sprintf("it is not the brick that this node used before, which is %x", node.Bricks[0][:]),
 			Advice: "correct the path in the configuration; to replace a lost brick with an empty one, run " + accept}
 	case x.newer != nil:
 		return x.newer

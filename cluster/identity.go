@@ -66,8 +66,8 @@ func readIdentity(fsys vfs.FS) (*identity, error) {
 	}
 	id := new(identity)
 	if err := json.Unmarshal(b, id); err != nil || id.Node == 0 || id.Cluster == (hexID{}) {
-		return nil, &meta.Error{Kind: meta.ErrInvalid, Thing: identityName, Why: fmt.Sprintf("not readable (%v)", err),
-			Advice: "remove the file, and it is recreated from the node's certificate; without a certificate, " +
+		return nil, &meta.Error{Kind: meta.ErrInvalid, Thing: identityName, Why: fmt.Sprintf("the file is not readable (%v)", err),
+			Advice: "remove the file, and petal recreates it from the node's certificate; if the certificate is lost too, " +
 				meta.AdviceRetake}
 	}
 	return id, nil
@@ -94,7 +94,7 @@ func (n *Node) refuseWithoutState(id *identity) error {
 		return nil
 	}
 	return &meta.Error{Kind: meta.ErrNotFound, Thing: "the cluster state in the directory meta",
-		Why:    fmt.Sprintf("%s says that this is node %d of cluster %x", identityName, id.Node, id.Cluster),
+		Why:    fmt.Sprintf("it is missing, although the file %s shows that this is node %d of cluster %x", identityName, id.Node, id.Cluster),
 		Advice: meta.AdviceRetake}
 }
 
@@ -195,5 +195,5 @@ func (n *Node) handleExpelled(by placement.NodeID) {
 
 func (n *Node) notMemberError(by string) error {
 	return &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("node %d", n.self), Why: "it is no longer a member of the cluster" + by,
-		Advice: "let it join again, with an empty directory and brick; if another machine has taken its place, give this one a new name"}
+		Advice: "empty the node's directory and bricks, and let it join again; if another machine has taken its place, give this machine a new name"}
 }

@@ -41,8 +41,8 @@ func Init(ctx context.Context, opt Options, name string) error {
 }
 
 func alreadyMemberError(opt *Options, id *identity) error {
-	return &meta.Error{Kind: meta.ErrExists, Thing: opt.Dir, Why: fmt.Sprintf("it is node %d of cluster %x", id.Node, id.Cluster),
-		Advice: "start it, or give an empty directory; if it cannot start, add --replace with its name"}
+	return &meta.Error{Kind: meta.ErrExists, Thing: opt.Dir, Why: fmt.Sprintf("this directory already belongs to node %d of cluster %x", id.Node, id.Cluster),
+		Advice: "start that node, or give an empty directory for a new node; if that node cannot start, repeat this command with --replace and its name"}
 }
 
 // JoinRequest describes a node that asks to become a member.
@@ -335,7 +335,8 @@ func (n *Node) Introduce(ctx context.Context, i Introduction) error {
 	cmd, news := &metapb.UpdateNode{Node: uint32(n.self)}, false
 	if i.Name != "" && i.Name != node.Name {
 		if !s.Supports(meta.NodeRenames) {
-			return &meta.Error{Kind: meta.ErrInvalid, Thing: fmt.Sprintf("name %q", i.Name), Why: "renaming a node needs petal 0.2 on all nodes",
+			return &meta.Error{Kind: meta.ErrInvalid, Thing: fmt.Sprintf("name %q", i.Name),
+				Why:    "a node can be renamed only when all nodes run petal 0.2 or later",
 				Advice: "upgrade all nodes, then start this one again"}
 		}
 		cmd.Name, news = i.Name, true

@@ -93,7 +93,7 @@ func (k *keyring) update(own *pki.Identity, wrapped, former []byte) error {
 	return k.set(next)
 }
 
-const adviceKey = "copy it from another node, which has the same key, or restore it from a backup; otherwise remove it and set all CHAP secrets again"
+const adviceKey = "copy the file from another node, or restore it from a backup; if you cannot, remove the file and set all CHAP secrets again"
 
 // loadKey reads keyFile, or creates it with a random key.
 func loadKey(fsys vfs.FS, random func([]byte)) (secretKey, error) {

@@ -31,7 +31,8 @@ func Open(opt Options) (*Node, error) {
 	}
 	if opt.networked() {
 		if id == nil && lostState(env) {
-			return nil, &meta.Error{Kind: meta.ErrInUse, Thing: "brick " + env.Bricks[0].Path, Why: "the node's own state is empty", Advice: adviceEmpty}
+			return nil, &meta.Error{Kind: meta.ErrInUse, Thing: "brick " + env.Bricks[0].Path,
+				Why: "it holds data, but the node's directory has no cluster state", Advice: adviceEmpty}
 		}
 		if id == nil {
 			return nil, ErrNoCluster
@@ -82,7 +83,7 @@ func openBrickDir(path string, log *slog.Logger) (vfs.FS, error) {
 		return nil, fmt.Errorf("brick %s: %w", path, err)
 	}
 	if !dir.Direct() {
-		log.Warn("the file system has no O_DIRECT: the brick goes through the page cache, with O_DSYNC", "brick", path)
+		log.Warn("the file system does not support direct I/O (O_DIRECT), so the brick uses the page cache with synchronous writes (O_DSYNC)", "brick", path)
 	}
 	return dir, nil
 }

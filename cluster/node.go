@@ -204,8 +204,8 @@ func (n *Node) openGroup() (err error) {
 	return nil
 }
 
-const adviceEmpty = "start the node with the directory it had before (dir); if that is lost, " + meta.AdviceRetake +
-	"; a new node needs an empty brick directory"
+const adviceEmpty = "start the node with the directory that it had before (node.dir); if that directory is lost, " + meta.AdviceRetake +
+	"; if this is meant to be a new node, give it an empty brick directory"
 
 // bootstrap creates a cluster if the node is new and has not joined one.
 func (n *Node) bootstrap(id *identity) error {
@@ -217,7 +217,7 @@ func (n *Node) bootstrap(id *identity) error {
 		if err == nil {
 			return fmt.Errorf("brick %s: %w", n.opt.Bricks[i].Path, &meta.Error{Kind: meta.ErrInUse,
 				Thing: fmt.Sprintf("brick %x of cluster %x", super.Brick, super.Cluster),
-				Why:   "the node's own state is empty", Advice: adviceEmpty})
+				Why:   "it holds data, but the node's directory has no cluster state", Advice: adviceEmpty})
 		}
 		if !errors.Is(err, brick.ErrNoBrick) {
 			return fmt.Errorf("brick %s: %w", n.opt.Bricks[i].Path, err)

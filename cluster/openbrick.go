@@ -102,7 +102,7 @@ func openBricks(n *Node, incarnation uint64, list []*openingBrick) error {
 			}
 			x.await(x.done)
 		case !isClosed(x.examined):
-			n.opt.Log.Warn("the drive of a brick does not respond; the node serves the others", "path", x.Path)
+			n.opt.Log.Warn("the drive of a brick does not respond; the node continues with its other bricks", "path", x.Path)
 			n.run(x.resumeLate)
 			continue
 		case !x.identify():
@@ -145,8 +145,8 @@ func (x *openingBrick) identify() bool {
 		x.id.Brick = x.super.Brick
 		if _, known := x.n.State().Node(x.n.self).BrickWithID(x.id.Brick); !known && len(x.super.Links) > 0 {
 			err = &meta.Error{Kind: meta.ErrInUse, Thing: fmt.Sprintf("brick %x", x.id.Brick),
-				Why:    "it holds data of this node, but the node has continued without it",
-				Advice: "remove it from petal.toml, or replace it with an empty directory; keep it for as long as its data may be needed"}
+				Why:    "its data is out of date, because the node has continued without this brick",
+				Advice: "remove the brick from petal.toml, or put an empty directory in its place; do not erase the brick while you may still need its data"}
 		}
 	}
 	if err == nil {
@@ -248,7 +248,7 @@ func (x *openingBrick) fail(err error) {
 	defer x.finish()
 	n, s := x.n, x.n.State()
 	n.bricks.markFailed(x.configuredBrick, err)
-	n.opt.Log.Error("a brick could not be opened; the node serves the others", "path", x.Path, "error", err, "hint", meta.HintOf(err))
+	n.opt.Log.Error("a brick could not be opened; the node continues with its other bricks", "path", x.Path, "error", err, "hint", meta.HintOf(err))
 	node := s.Node(n.self)
 	if node == nil {
 		return

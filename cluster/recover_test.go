@@ -113,7 +113,7 @@ func recoverServesNoOlderCopyUnasked(t *testing.T) {
 		t.Error("an older copy is served without ForceLink")
 	}
 	for _, id := range c.nodes[1].State().LinksOf(2) {
-		if err := c.nodes[1].ForceLink(t.Context(), id, 2, true, "test"); err != nil && !strings.Contains(err.Error(), "in sync") {
+		if err := c.nodes[1].ForceLink(t.Context(), id, 2, true, "test"); err != nil && !strings.Contains(err.Error(), "already has a current copy") {
 			t.Error(err)
 		}
 	}

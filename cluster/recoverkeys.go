@@ -67,7 +67,7 @@ func (r *Recovery) inspectKeys(opt *Options, own *pki.Identity) error {
 	default:
 		return &meta.Error{Kind: meta.ErrNotFound, Thing: "the keys of node " + r.Server,
 			Why:    "the nodes named with --keep cannot authenticate this node without them",
-			Advice: "recover from one of those nodes, or restore " + keyFile + " and the directory tls from a backup"}
+			Advice: "recover from one of those nodes, or restore " + keyFile + " and the subdirectory tls of the node's directory from a backup"}
 	}
 	if k.member && (own == nil || r.Secrets.Authority) {
 		k.certificate = filepath.Join(opt.Dir, "tls")

@@ -66,7 +66,7 @@ func planReplacement(opt *Options, env Env, cluster meta.ID, name string, unused
 		case super.Cluster != cluster:
 			return nil, &meta.Error{Kind: meta.ErrInUse, Thing: "brick " + found.Path,
 				Why:    fmt.Sprintf("it belongs to cluster %x, but the token is for cluster %x", super.Cluster, cluster),
-				Advice: "use a token of the brick's cluster, or give this machine the drives of " + name + " or empty ones"}
+				Advice: "use a token from the cluster that the brick belongs to, or give this machine the drives of " + name + " or empty drives"}
 		case r.Owner != 0 && r.Owner != placement.NodeID(super.Server):
 			return nil, &meta.Error{Kind: meta.ErrInUse, Thing: "brick " + found.Path,
 				Why:    fmt.Sprintf("it belongs to node number %d, but another brick of this machine belongs to node number %d", super.Server, r.Owner),

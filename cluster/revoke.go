@@ -56,8 +56,9 @@ func (x *Trust) revokeOnce(ctx context.Context) error {
 	}
 	for _, node := range members {
 		if s.PublicKey(node.ID) == nil {
-			return &meta.Error{Kind: meta.ErrNotYet, Thing: "node " + node.Name, Why: "it could not receive the new key, because its own key is unknown",
-				Advice: "start it with the directory tls with which it joined, or remove it: `petal node remove " + node.Name + "`"}
+			return &meta.Error{Kind: meta.ErrNotYet, Thing: "node " + node.Name,
+				Why:    "the cluster cannot send it the new key, because the cluster does not know the node's public key",
+				Advice: "start that node with the subdirectory tls that it had when it joined, or remove the node: `petal node remove " + node.Name + "`"}
 		}
 	}
 	cmd, err := x.successor(s, present, key, members)

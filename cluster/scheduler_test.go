@@ -120,7 +120,7 @@ func TestScheduleFails(t *testing.T) {
 		c.set("c", 9, c.data)
 		c.pass(2)
 		c.has(c.log, "b", 2)
-		failing := []string{"schedule a is failing: it cannot create a snapshot: disk \"data\"", "schedule c is failing"}
+		failing := []string{"schedule a is failing: a snapshot could not be created: disk \"data\"", "schedule c is failing"}
 		c.told("schedule", failing...)
 		if n.State().Trouble(meta.ScheduleTrouble, "a") == nil {
 			t.Error("the state does not have the failure")

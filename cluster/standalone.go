@@ -76,9 +76,9 @@ func (a *standalone) check(ctx context.Context, id *identity) error {
 	if len(holds) > 0 {
 		return &meta.Error{Kind: meta.ErrInUse, Thing: a.opt.Dir,
 			Why: "this node is a standalone cluster that holds " + phrase.Some(holds) + ", which joining another cluster would destroy",
-			Advice: "make this node the first of the cluster instead (`petal cluster init` here, `petal node join` on the others); " +
-				"or start it without [cluster] in petal.toml, copy what you need, delete the rest (`petal disk delete`, `petal target delete`), " +
-				"stop it and join again; or use an empty directory and an empty brick"}
+			Advice: "to keep the data, make this node the first of the cluster (`petal cluster init` here, `petal node join` on the others). " +
+				"To join anyway, use an empty directory and an empty brick, or empty this node first: start it without [cluster] in petal.toml, " +
+				"copy what you need, run `petal disk delete` and `petal target delete`, and stop it again"}
 	}
 	return a.checkBricks(s.ClusterID())
 }
@@ -91,7 +91,7 @@ func (a *standalone) checkBricks(own meta.ID) error {
 			return fmt.Errorf("brick %s: %w", a.opt.Bricks[i].Path, &meta.Error{Kind: meta.ErrInUse,
 				Thing: fmt.Sprintf("brick %x of cluster %x", super.Brick, super.Cluster),
 				Why:   "it does not belong to this node",
-				Advice: "to take the place of the dead node that it belongs to, add --replace NAME; " +
+				Advice: "if the brick belongs to a dead node that this machine should replace, add --replace NAME; " +
 					"otherwise correct the path in the configuration, or give an empty directory"})
 		}
 	}

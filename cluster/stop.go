@@ -31,7 +31,7 @@ func (n *Node) Close(ctx context.Context) error {
 	} else if n.bricks.awaitUnlessHanging(ctx, release) {
 		return cmp.Or(first, <-released)
 	}
-	n.opt.Log.Warn("a drive does not respond, so the node stops without closing all bricks; the next start recovers them")
+	n.opt.Log.Warn("a drive does not respond, so the node stops without closing all bricks; they will be recovered from their journals at the next start")
 	return cmp.Or(first, ctx.Err())
 }
 

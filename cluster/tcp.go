@@ -25,7 +25,7 @@ type tcp struct {
 	extraAddrs []string      // Options.Peers
 }
 
-const adviceTLS = "restore the tls directory with which this node joined; if it is lost, " + meta.AdviceRetake
+const adviceTLS = "restore the subdirectory tls that this node had when it joined; if it is lost, " + meta.AdviceRetake
 
 // transportOf returns the Env.Transport of a real node.
 func transportOf(opt *Options, id *identity) func(placement.NodeID, Handler) (Transport, error) {

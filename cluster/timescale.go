@@ -10,7 +10,7 @@ import (
 func followScale(b *base, s *meta.State) {
 	scales, _ := meta.TimeScales(s)
 	if b.times.Follow(scales, b.env.Clock.Now()) && (scales != times.Scales{Current: b.opt.Times.Permille()}) {
-		b.opt.Log.Info("using the cluster's time scale; `petal cluster set --time-scale` changes it, but petal.toml does not",
+		b.opt.Log.Info("using the cluster's time scale, which overrides petal.toml; change it with `petal cluster set --time-scale`",
 			"scale", scales.Current.String(), "changing", scales.Changing(), "host_timeout", b.times.Longest().HostTimeout().String())
 	}
 }

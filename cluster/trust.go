@@ -38,7 +38,7 @@ func (x *Trust) authority() (*pki.Authority, error) {
 // openAuthority decrypts the key of an authority in the cluster state.
 func (x *Trust) openAuthority(cert, encrypted []byte) (*pki.Authority, error) {
 	if len(cert) == 0 {
-		return nil, &meta.Error{Kind: meta.ErrNotFound, Thing: "the cluster's authority", Advice: "create the cluster with `petal cluster init`"}
+		return nil, &meta.Error{Kind: meta.ErrNotFound, Thing: "the cluster's certificate authority", Advice: "create the cluster with `petal cluster init`"}
 	}
 	key, err := x.ring.decrypt(caOwner, encrypted)
 	if err != nil {
@@ -192,12 +192,12 @@ func (x *Trust) replaceAuthority() {
 	cmd, err := x.nextAuthority(s)
 	if err != nil {
 		x.replacing.Store(false)
-		x.opt.Log.Error("the cluster's authority could not be replaced: a removed node still knows its key", "error", err)
+		x.opt.Log.Error("the cluster's certificate authority could not be replaced, so a removed node still knows its key", "error", err)
 		return
 	}
 	x.ProposeAsync(meta.Command(cmd), func(_ *meta.State, err error) {
 		if x.replacing.Store(false); err != nil {
-			x.opt.Log.Info("the cluster's authority has not been replaced yet", "reason", err)
+			x.opt.Log.Info("the cluster's certificate authority has not been replaced yet", "reason", err)
 			return
 		}
 		x.later(x.reencrypt)
@@ -362,7 +362,7 @@ func (x *Trust) reencrypt() {
 func (x *Trust) checkKey() {
 	_, err := x.authority()
 	if lost := lostSecrets(x.State(), x.ring); errors.Is(err, meta.ErrDecrypt) || lost.Discovery || len(lost.Targets) > 0 {
-		x.opt.Log.Error("the key does not decrypt the cluster's secrets: logins with CHAP are refused, and no node can join through this one",
+		x.opt.Log.Error("this node's key does not decrypt the cluster's secrets, so the node refuses logins with CHAP and cannot admit new nodes",
 			"file", filepath.Join(x.opt.Dir, keyFile), "hint", adviceKey)
 	}
 }

@@ -93,12 +93,12 @@ func TestRemovedNodeKnowsNothing(t *testing.T) {
 		t.Error("the holder of an access token does not recognize the cluster after the removal")
 	}
 	s := one.State()
-	if !slices.ContainsFunc(s.Events(), func(e *meta.Event) bool { return strings.Contains(e.Text, "new authority") }) {
-		t.Error("no event reports the new authority")
+	if !slices.ContainsFunc(s.Events(), func(e *meta.Event) bool { return strings.Contains(e.Text, "new certificate authority") }) {
+		t.Error("no event reports the new certificate authority")
 	}
 	_, sealed := s.CA()
 	if _, err := removed.Trust.ring.decrypt(caOwner, sealed); err == nil {
-		t.Error("the removed node decrypts the key of the new authority")
+		t.Error("the removed node decrypts the key of the new certificate authority")
 	}
 	if _, err := removed.Targets.DecryptCHAP(after, s.Target(after).CHAP); err == nil {
 		t.Error("the removed node decrypts a later secret")
@@ -148,7 +148,7 @@ func TestRemovedNodeKnowsNothing(t *testing.T) {
 			case <-time.After(10 * time.Millisecond):
 				continue
 			case <-limit.Done():
-				t.Errorf("node %d has no certificate of the new authority: %v", i+1, err)
+				t.Errorf("node %d has no certificate of the new certificate authority: %v", i+1, err)
 			}
 			break
 		}

@@ -81,11 +81,12 @@ const (
 func (a tokens) CreateToken(ctx context.Context, t api.NewToken) (api.Token, error) {
 	life, uses := cmp.Or(time.Duration(t.Seconds)*time.Second, defaultTokenLife), cmp.Or(t.Uses, 1)
 	if t.Seconds < 0 || t.Seconds > int64(maxTokenLife/time.Second) || uses < 1 || uses > maxTokenUses {
-		return api.Token{}, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("a join token cannot be valid for %v and %d uses", life, uses),
-			Advice: fmt.Sprintf("the limits are %v and %d uses", maxTokenLife, maxTokenUses)}
+		return api.Token{}, &api.Error{Kind: api.Invalid,
+			Message: fmt.Sprintf("the lifetime (%v) or the number of uses (%d) of the join token is out of range", life, uses),
+			Advice:  fmt.Sprintf("the limits are %v and %d uses", maxTokenLife, maxTokenUses)}
 	}
 	if a.conf.Cluster.Listen == "" {
-		return api.Token{}, &api.Error{Kind: api.Invalid, Message: "this node has no address for other nodes",
+		return api.Token{}, &api.Error{Kind: api.Invalid, Message: "other nodes cannot join, because this node has no address at which they could reach it",
 			Advice: "set cluster.listen in petal.toml, run `petal cluster init`, and restart the node"}
 	}
 	token, expires, err := a.node.Trust.CreateToken(ctx, life, uses)

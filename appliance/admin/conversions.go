@@ -86,12 +86,12 @@ func warnLeftBehind(ctx context.Context, s *meta.State, d *meta.Disk, moving []*
 			}
 		}
 	}
-	why := "because of lost data"
+	why := "because some data is lost"
 	if !s.Supports(meta.Conversions) {
 		why = "because not all nodes run petal 0.3"
 		if s.Replication(d.ID) != nil {
-			api.Warn(ctx, fmt.Sprintf("disk %s is replicated: after this change it must be sent in full to a new replica, %s; "+
-				"`petal replicate list` will show how", d.Name, why))
+			api.Warn(ctx, fmt.Sprintf("after this change, the replication of disk %s must start over with a new replica, %s; "+
+				"`petal replicate list` will show how to do that", d.Name, why))
 		}
 	}
 	if len(left) > 0 {
@@ -99,6 +99,7 @@ func warnLeftBehind(ctx context.Context, s *meta.State, d *meta.Disk, moving []*
 			phrase.Named("snapshot", left), d.Name, phrase.Pick(len(left), "its", "their"), why, phrase.Pick(len(left), "it", "them")))
 	}
 	if len(cloned) > 0 {
-		api.Warn(ctx, fmt.Sprintf("%s of disk %s will keep the old scheme, and the old copy of the shared data", phrase.Named("clone", cloned), d.Name))
+		api.Warn(ctx, fmt.Sprintf("%s of disk %s will keep the old scheme, "+
+			"so the data that is shared now will be stored twice", phrase.Named("clone", cloned), d.Name))
 	}
 }

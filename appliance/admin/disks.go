@@ -112,8 +112,8 @@ func (a disks) setSource(ctx context.Context, spec *cluster.DiskSpec, d api.NewD
 	}
 	if d.Size != 0 || d.BlockSize != 0 || d.Scheme != "" && !d.Copy {
 		return &api.Error{Kind: api.Invalid,
-			Message: fmt.Sprintf("disk %q: a clone has the size, block size and scheme of its snapshot, "+
-				"and a copy the size and block size of its disk", d.Name),
+			Message: fmt.Sprintf("disk %q: you cannot choose the size or block size of a clone or a copy, "+
+				"or the scheme of a clone; they are inherited from the source", d.Name),
 			Advice: "omit those options; `petal disk resize` can change the size afterwards"}
 	}
 	if d.Copy {

@@ -69,7 +69,8 @@ func accessList(names []string) (list []string, err error) {
 			name = group
 		} else if err != nil {
 			return nil, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("initiator %q: %v", typed, err),
-				Advice: "open-iscsi has its name in /etc/iscsi/initiatorname.iscsi; `petal session list` shows the names of those that are logged in"}
+				Advice: "a Linux host stores its initiator name in /etc/iscsi/initiatorname.iscsi; " +
+					"`petal session list` shows the initiators that are logged in"}
 		}
 		if !slices.Contains(list, name) {
 			list = append(list, name)

@@ -27,7 +27,7 @@ type exportRequest struct {
 func checkOpen(open, noExport bool, initiators []string) error {
 	if open && (noExport || len(initiators) > 0) {
 		return &api.Error{Kind: api.Invalid, Message: "a disk cannot be open to every initiator and also restricted or not exported",
-			Advice: "omit open, or omit initiators and no_export"}
+			Advice: "omit the field `open`, or omit the fields `initiators` and `no_export`"}
 	}
 	return nil
 }
@@ -39,8 +39,8 @@ func (w exportRequest) inherits(ctx context.Context, disk string, g *cluster.Gua
 		return g
 	}
 	if !w.open && len(g.Accounts)+len(g.Subnets) > 0 {
-		api.Warn(ctx, fmt.Sprintf("disk %s gets only the list of initiators that you gave, and not the CHAP accounts and subnets of its source; "+
-			"`petal target chap` and `petal target acl` set those", disk))
+		api.Warn(ctx, fmt.Sprintf("disk %s is restricted to the initiators that you gave, and does not inherit the CHAP accounts and subnets of its source; "+
+			"set them with `petal target chap` and `petal target acl`", disk))
 	}
 	return nil
 }
@@ -65,7 +65,7 @@ func inheritGuard(ctx context.Context, node *cluster.Node, spec *cluster.DiskSpe
 	}
 	spec.Guard = exportRequest{initiators: spec.ACL, open: d.Open}.inherits(ctx, d.Name, g)
 	if spec.Guard != nil && len(skipped) > 0 {
-		api.Warn(ctx, fmt.Sprintf("disk %s is in targets with different access rules; disk %s does not get those of %s",
+		api.Warn(ctx, fmt.Sprintf("disk %s is exported by several targets with different access rules; disk %s does not inherit the rules of %s",
 			source.Name, d.Name, phrase.Some(skipped)))
 	}
 	if spec.Guard != nil && g.Closed && d.Target == "" {
@@ -107,8 +107,8 @@ func warnInherited(ctx context.Context, disk string, g *cluster.Guard) {
 	switch {
 	case g == nil:
 	case g.Closed:
-		api.Warn(ctx, fmt.Sprintf("disk %s is not exported, because its source has no access rules that can be used here and neither --to nor --open "+
-			"was given: `petal target share %[1]s --to INITIATOR` exports it", disk))
+		api.Warn(ctx, fmt.Sprintf("disk %s is not exported, because it could not inherit access rules from its source; "+
+			"to export it, run `petal target share %[1]s --to INITIATOR`", disk))
 	default:
 		api.Warn(ctx, fmt.Sprintf("disk %s has the access rules of its source: %s", disk, describeGuard(g)))
 	}
@@ -172,7 +172,7 @@ func warnNotApplied(ctx context.Context, before, after *meta.State, target, disk
 	}
 	if len(lacks) > 0 {
 		api.Warn(ctx, fmt.Sprintf("the stored access rules of disk %s are not applied: target %s has %s; "+
-			"`petal target acl` and `petal target chap` set those", disk, target, phrase.And(lacks)))
+			"set them with `petal target acl` and `petal target chap`", disk, target, phrase.And(lacks)))
 	}
 }
 

@@ -134,9 +134,10 @@ func (a moves) RebalanceNow(ctx context.Context) error {
 func (a moves) checkDrain(ctx context.Context, s *meta.State, member *meta.Node) error {
 	homes := health.HomesWithout(s, member, time.Now())
 	if why := health.DrainObstacle(s, member, homes); why != "" {
-		advice := "add a node (`petal cluster token`), start one that is down, or give these disks a scheme for fewer nodes (`petal disk set NAME --scheme`)"
+		advice := "add a node (`petal cluster token`), start one that is down, " +
+			"or give these disks a scheme that needs fewer nodes (`petal disk set NAME --scheme`)"
 		if !member.Down.IsZero() {
-			advice = meta.AdviceReplace(member) + ", without a drain; otherwise " + advice
+			advice = meta.AdviceReplace(member) + ", and no drain is needed; otherwise " + advice
 		}
 		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("node %q cannot be drained: %s", member.Name, why), Advice: advice}
 	}
@@ -232,11 +233,11 @@ func (a links) ForceLink(ctx context.Context, name string, f api.ForceLink) erro
 	member, err := findNode(s, f.Node)
 	if err != nil || !slices.Contains(members, member.ID) {
 		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("node %q has no copy of link %s", f.Node, name),
-			Advice: "`petal link list` shows which nodes do"}
+			Advice: "`petal link list` shows which nodes have a copy"}
 	}
 	if !f.AcceptLoss {
-		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("forcing the copy on %s loses the writes that it has missed", f.Node),
-			Advice: "start the nodes that are in sync, or accept the loss"}
+		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("if you force the copy on %s into service, the writes that it has missed are lost", f.Node),
+			Advice: "start the nodes that have a current copy, or accept the loss"}
 	}
 	if err := a.publish(ctx, a.node.ForceLink(ctx, id, member.ID, true, meta.CallerOf(ctx))); err != nil {
 		return err

@@ -120,7 +120,7 @@ func (a nodes) RemoveNode(ctx context.Context, name string) error {
 	s := a.node.State()
 	older := func(v *meta.Node) bool { return v.ID != member.ID && !meta.LastingTokens.In(v.Release) }
 	if len(s.Access()) > 0 && slices.ContainsFunc(s.Nodes(), older) {
-		api.Warn(ctx, "some nodes do not run petal 0.3 yet, so the removal ends all access tokens: create them again with `petal access create`")
+		api.Warn(ctx, "some nodes do not run petal 0.3 yet, so removing the node revokes all access tokens: create them again with `petal access create`")
 	}
 	return nil
 }
@@ -162,7 +162,7 @@ func (a control) Reload(ctx context.Context) error { return a.process.Reload(ctx
 func (a control) Cut(_ context.Context, on bool) error {
 	if a.process.Partition == nil {
 		return &api.Error{Kind: api.Invalid, Message: "this node cannot simulate a network partition",
-			Advice: "that needs a cluster whose nodes use TLS (without cluster.plain)"}
+			Advice: "use a cluster whose nodes communicate with TLS, that is, without cluster.plain"}
 	}
 	a.process.Partition(on)
 	a.log.Warn("simulated network partition", "cut", on)

@@ -172,12 +172,12 @@ func chooseScheme(s *meta.State, asked string, now time.Time) (name string, note
 	}
 	k, m := kind.Shards()
 	if asked == api.AnyParity {
-		notes = append(notes, fmt.Sprintf("%d nodes allow %v: sealed data takes %g times its size, and survives the loss of %s",
+		notes = append(notes, fmt.Sprintf("with %d nodes, petal chose %v: sealed data takes %g times its size, and survives the loss of %s",
 			nodes, kind, float64(k+m)/float64(k), phrase.Count(m, "node")))
 	}
 	if nodes == k+m {
-		notes = append(notes, fmt.Sprintf("%v needs all %d nodes: until another node joins, "+
-			"no node can be drained and the shards of a lost node cannot be rebuilt", kind, nodes))
+		notes = append(notes, fmt.Sprintf("%v needs all %d nodes; until another node joins, "+
+			"you cannot drain a node, and petal cannot rebuild the shards of a lost node", kind, nodes))
 	}
 	if len(s.Nodes()) <= 2*m {
 		notes = append(notes, fmt.Sprintf("the data survives the loss of %s, "+

@@ -72,7 +72,7 @@ func (a replications) SetReplication(ctx context.Context, n api.NewReplication) 
 	state := a.node.State()
 	if now := state.Replication(x.Disks[0]); now != nil {
 		if err := transfer.CheckReplication(ctx, a.node, now); err != nil {
-			api.Warn(ctx, fmt.Sprintf("the replication is set, but nothing can be sent yet: %v; %s", err, meta.HintOf(err)))
+			api.Warn(ctx, fmt.Sprintf("the replication is set up, but nothing can be sent yet: %v; %s", err, meta.HintOf(err)))
 		}
 		return health.Replication(state, now, time.Now()), nil
 	}

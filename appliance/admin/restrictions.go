@@ -37,8 +37,8 @@ func (a targets) MaskLUN(ctx context.Context, name string, lun uint16, initiator
 // warnUnmasked warns if a LUN has no mask although other LUNs of its target do.
 func warnUnmasked(ctx context.Context, s *meta.State, x meta.Export) {
 	if t := s.Target(x.Target); t.Masked() && slices.ContainsFunc(t.LUNs, func(l meta.LUN) bool { return l.Number == x.LUN && len(l.Mask) == 0 }) {
-		api.Warn(ctx, fmt.Sprintf("every initiator that may log in sees LUN %d, although other LUNs of %s are masked: "+
-			"`petal target mask` restricts it", x.LUN, x.Target))
+		api.Warn(ctx, fmt.Sprintf("every initiator that may log in sees LUN %d, although other LUNs of %s are masked; "+
+			"to restrict this LUN too, run `petal target mask`", x.LUN, x.Target))
 	}
 }
 
@@ -171,22 +171,22 @@ func checkAccount(c api.CHAPAccount) error {
 	}
 	if c.User == "" {
 		if c != (api.CHAPAccount{}) {
-			return invalid("give the initiator's user and secret too", "CHAP account without a user")
+			return invalid("give the initiator's user and secret too", "the CHAP account has no user name for the initiator")
 		}
 		return nil
 	}
 	for _, s := range []struct{ user, secret string }{{c.User, c.Secret}, {c.MutualUser, c.MutualSecret}} {
 		if n := len(s.secret); s.user != "" && (n < minSecret || n > maxSecret) {
 			return invalid("some initiators accept only 12 to 16 bytes; 16 random letters and digits work with all",
-				"CHAP secret of user %q: %d bytes; it must have %d to %d", s.user, n, minSecret, maxSecret)
+				"the CHAP secret of user %q has %d bytes; it must have %d to %d", s.user, n, minSecret, maxSecret)
 		}
 	}
 	if c.MutualUser == "" && c.MutualSecret != "" {
-		return invalid("give the target's user too", "mutual CHAP secret without a user")
+		return invalid("give the target's user too", "the secret for mutual CHAP has no user name")
 	}
 	if c.MutualUser != "" && c.MutualSecret == c.Secret {
 		return invalid("use two different secrets, because equal ones allow a reflection attack (RFC 7143 section 12.1.4)",
-			"CHAP secrets of both directions are the same")
+			"the initiator and the target have the same CHAP secret")
 	}
 	return nil
 }

@@ -135,7 +135,7 @@ func (a *core) publish(ctx context.Context, err error) error {
 		return apierr.From(err)
 	}
 	if who := nodeList(s, silent); who != "" {
-		api.Warn(ctx, fmt.Sprintf("the change is made, but %s did not confirm it in time: logins there may be delayed; see `petal node list`", who))
+		api.Warn(ctx, fmt.Sprintf("the change is made, but %s did not confirm it in time, so logins there may be delayed; see `petal node list`", who))
 	}
 	return nil
 }

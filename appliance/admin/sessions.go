@@ -39,7 +39,7 @@ func (a sessions) Logins(ctx context.Context, name string) ([]api.Login, error) 
 		}
 	}
 	if who := nodeList(s, in.Silent); who != "" {
-		api.Warn(ctx, who+" did not answer: sessions there are unknown")
+		api.Warn(ctx, who+" did not answer, so the sessions there are not listed")
 	}
 	return out, nil
 }

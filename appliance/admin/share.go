@@ -69,7 +69,7 @@ func checkShare(s *meta.State, d *meta.Disk, t *meta.Target, hosts []string) err
 	case d.Replica:
 		return apierr.From(meta.RefuseReplica(d))
 	case len(exports) > 1:
-		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("%sit is exported at %d LUNs", thing, len(exports)),
+		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("%sit is exported as %d LUNs, but a shared disk must have only one", thing, len(exports)),
 			Advice: "remove all but one with `petal target unmap`; `petal disk show` lists them"}
 	case t == nil || len(t.ACL) == 0 || !hasOtherDisks(t, d):
 		return nil
@@ -77,7 +77,8 @@ func checkShare(s *meta.State, d *meta.Disk, t *meta.Target, hosts []string) err
 	admitted := s.Initiators(t.ACL...)
 	if out := slices.DeleteFunc(s.Initiators(hosts...), func(name string) bool { return slices.Contains(admitted, name) }); len(out) > 0 {
 		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("%sits target %s has other disks, and does not let %s log in", thing, t.Name, phrase.And(out)),
-			Advice: "add them with `petal target acl`, which also shows them the LUNs without a mask; or move the disk to a separate target"}
+			Advice: "move the disk to a separate target, or admit these hosts with `petal target acl`; they then also see the target's other LUNs, " +
+				"except masked ones"}
 	}
 	return nil
 }

@@ -37,12 +37,13 @@ func (a snapshots) Snapshots(_ context.Context, disk string) ([]api.Snapshot, er
 func (a snapshots) FindSnapshots(_ context.Context, q api.SnapshotSearch) ([]api.Snapshot, error) {
 	state := a.node.State()
 	if q == (api.SnapshotSearch{}) {
-		return nil, &api.Error{Kind: api.Invalid, Message: "the search has neither a name nor a cut", Advice: "give at least one of them"}
+		return nil, &api.Error{Kind: api.Invalid, Message: "the request has neither the parameter `name` nor the parameter `cut`",
+			Advice: "give at least one of them"}
 	}
 	var cut meta.ID
 	id, err := hex.DecodeString(strings.ReplaceAll(q.Cut, "-", ""))
 	if q.Cut != "" && (err != nil || len(id) != len(cut)) {
-		return nil, &api.Error{Kind: api.Invalid, Message: "the cut is not a UUID", Advice: "use the field `cut` of a snapshot"}
+		return nil, &api.Error{Kind: api.Invalid, Message: "the parameter `cut` is not a UUID", Advice: "use the value of the field `cut` of a snapshot"}
 	}
 	copy(cut[:], id)
 	return a.listSnapshots(state, func(d *meta.Disk) []*meta.Snapshot {
@@ -255,8 +256,8 @@ func setTimeOfDay(x *meta.Schedule, at, zone string) error {
 		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("%q is not a time of day", at), Advice: "write it like 02:00 or 23:30"}
 	}
 	if day := 24 * time.Hour; x.Every > 0 && x.Every%day != 0 && day%x.Every != 0 {
-		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("an interval of %v does not return to %s every day", x.Every, at),
-			Advice: "use whole days, or a time by which a day can be divided, such as 6h"}
+		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("with an interval of %v, the snapshots would not be created at %s every day", x.Every, at),
+			Advice: "use whole days, or an interval that divides a day evenly, such as 6h"}
 	}
 	x.At = time.Duration(t.Hour())*time.Hour + time.Duration(t.Minute())*time.Minute
 	return nil

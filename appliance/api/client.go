@@ -147,9 +147,9 @@ func (c *Client) connectionError(ctx context.Context, err error) error {
 	if errors.As(err, &wrapper) {
 		err = wrapper.Err // omit the URL
 	}
-	advice := "see its log; it may be stopping"
+	advice := "see the node's log; the node may be stopping"
 	if c.Remote() {
-		advice += ", or it no longer accepts the token"
+		advice += ", or it may no longer accept the token"
 	}
 	return &Error{Kind: Unreachable, Message: fmt.Sprintf("the node has closed the connection: %v", err), Advice: advice}
 }
@@ -415,7 +415,7 @@ func dial(ctx context.Context, path string) (net.Conn, error) {
 		}
 	}
 	advice := "check that the node is running (`systemctl start petal`); " +
-		"`petal serve` and `petal demo` print their socket, which you can name with --admin or PETAL_ADMIN"
+		"if you started it with `petal serve` or `petal demo`, give the socket that it printed with --admin or PETAL_ADMIN"
 	if errors.Is(err, fs.ErrPermission) {
 		advice = "only the node's user and root may open the socket; try with sudo"
 	}

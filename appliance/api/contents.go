@@ -101,7 +101,7 @@ func (c *Client) stream(ctx context.Context, path string, f func(io.Reader) erro
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	silent := func() {
-		cancel(&Error{Kind: Unreachable, Message: fmt.Sprintf("the node has been silent for %v", protocol.IdleTimeout),
+		cancel(&Error{Kind: Unreachable, Message: fmt.Sprintf("the node has not responded for %v", protocol.IdleTimeout),
 			Advice: "check the node and its log, or use another node"})
 	}
 	wait := time.AfterFunc(protocol.IdleTimeout, silent)

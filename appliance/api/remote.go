@@ -82,8 +82,8 @@ func remoteError(address string, err error) error {
 	message, advice := fmt.Sprintf("no node answers at %s: %v", address, rootCause(err)), "check the address, and see the node's log"
 	switch {
 	case errors.Is(err, errOtherCluster):
-		message = fmt.Sprintf("the server at %s has no certificate of the cluster that created the token", address)
-		advice = "check the address; if the cluster has a new authority, as after `petal cluster revoke`, create a new token with `petal access create`"
+		message = fmt.Sprintf("the server at %s does not belong to the cluster that created the token", address)
+		advice = "check the address; if the cluster's keys have changed, as after `petal cluster revoke`, create a new token with `petal access create`"
 	case errors.As(err, &invalid):
 		message, advice = fmt.Sprintf("the certificate of the node at %s is not valid at this time: %v",
 			address, err), "compare the clocks of the two machines"

@@ -14,8 +14,8 @@ var accessCommand = group("access", "manage the tokens for administration over t
 
 var accessCreateCommand = spec{
 	name: "create", usage: "create an access token for a person or a program", args: "NAME", must: "--role ROLE",
-	description: `Prints a new token. The token is a secret and is shown only once. Its holder stores it
-in ~/.config/petal/token, with mode 600, or in PETAL_ACCESS_TOKEN. Commands such as
+	description: `Prints a new token. The token is a secret and is shown only once. Store it in the file
+~/.config/petal/token, with mode 600, or in PETAL_ACCESS_TOKEN. Commands such as
 "petal --node ADDRESS status" then work with every node that has "listen" under [admin]
 in its petal.toml. The token also lets petal verify that the node belongs to this
 cluster.
@@ -23,7 +23,8 @@ cluster.
 A viewer can see everything except secrets. An operator can also manage disks, targets,
 sessions and maintenance. An admin can do everything.
 
-Tokens stay valid when nodes are removed or replaced. "petal cluster revoke" ends them all.`,
+Tokens stay valid when nodes are removed or replaced. "petal cluster revoke" revokes
+all of them.`,
 	flags: nodeFlags(
 		&cli.StringFlag{Name: "role", Usage: "`ROLE`: viewer, operator or admin"},
 		&cli.StringFlag{Name: "expires", Usage: "the token expires after `TIME`, such as 90d or 12h", DefaultText: "never"},

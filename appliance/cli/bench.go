@@ -32,8 +32,8 @@ unless --overwrite is given.
 
 URL is iscsi://[USER[%SECRET]@]HOST[:PORT]/TARGET/LUN, and may name any iSCSI target.
 There is one job for each combination of --block, --depth and --read. With several URLs,
-each job runs on one disk after the other, --rounds times, and petal prints the median
-ratio of the first disk to each of the others.
+each job runs on one disk after the other, and this is repeated --rounds times. petal then
+prints the median ratio of the first disk's result to the result of each other disk.
 
 --portals adds more portals of the same target, and the sessions are spread over all of
 them. Like a multipath initiator, a session that loses its portal switches to another
@@ -42,13 +42,13 @@ one after --path-delay.
 With --verify, petal puts a stamp into every 512 bytes that it writes, checks all data
 that it reads, and reads the whole region at the end. --state records which writes were
 acknowledged, so that a later run can prove that nothing was lost in between. --check
-does this without writing. The exit status is 6 if any data is lost, torn, misplaced or
+verifies the disk against that record without writing. The exit status is 6 if any data is lost, torn, misplaced or
 was never written.`,
 	flags: []cli.Flag{
 		&cli.StringFlag{Name: "block", Usage: "`SIZES` of one command, separated by commas", Value: "4KiB"},
 		&cli.StringFlag{Name: "depth", Usage: "commands in flight in each session: `NUMBERS` separated by commas", Value: "32"},
 		&cli.StringFlag{Name: "read", Usage: "`PERCENTAGES` of reads, separated by commas", Value: "70"},
-		&cli.IntFlag{Name: "unmap", Usage: "`PERCENT` of the commands other than reads that are UNMAPs"},
+		&cli.IntFlag{Name: "unmap", Usage: "send UNMAP in place of `PERCENT` of the writes"},
 		&cli.BoolFlag{Name: "sequential", Usage: "access the disk sequentially instead of randomly"},
 		&cli.IntFlag{Name: "sessions", Usage: "run `N` sessions concurrently", Value: 1},
 		durationFlag("time", "measure each job for `TIME`", 10*time.Second),

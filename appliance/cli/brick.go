@@ -95,9 +95,9 @@ func runBrickCheck(c *call) error {
 	})
 	if err == nil && r.Found > 0 {
 		err = config.WithHint(fmt.Errorf("%w: %d problems in %s", errDamage, r.Found, r.Path),
-			"these blocks are read from other copies or shards; if there are none, "+
-				"reads fail with MEDIUM ERROR until the blocks are rewritten. Start the node, "+
-				"then run `petal scrub now --wait` to repair them and list what is lost")
+			"start the node, then run `petal scrub now --wait` to repair these blocks and list what is lost. "+
+				"Until then, these blocks are read from other copies or shards; "+
+				"if there are none, reads fail with MEDIUM ERROR until the blocks are rewritten")
 	}
 	return err
 }

@@ -40,7 +40,7 @@ func newBrickFlags(more ...cli.Flag) []cli.Flag {
 		&cli.StringFlag{Name: "drive", Usage: "the empty `DRIVE` for the new brick: a path such as /dev/sdb, or a serial number"},
 		&cli.StringFlag{Name: "journal", Usage: "`SIZE` of the brick's journal", DefaultText: "1GiB"},
 		&cli.StringFlag{Name: "capacity", Usage: "maximum `SIZE` of the brick, including its journal", DefaultText: "the whole file system"},
-		&cli.BoolFlag{Name: "force", Usage: "add it even if it shares a file system with another brick, or no drive is mounted there"},
+		&cli.BoolFlag{Name: "force", Usage: "add the brick even if it shares a file system with another brick, or if no drive is mounted there"},
 	)...)
 }
 
@@ -150,7 +150,7 @@ func (x *newBrick) list() (edited bool, err error) {
 			return false, err
 		}
 	}
-	byHand := fmt.Sprintf("add these lines to it, then `systemctl reload petal`:\n\n%s\n", strings.Join(config.BrickLines(x.Brick), "\n"))
+	byHand := fmt.Sprintf("add these lines to that file, then run `systemctl reload petal`:\n\n%s\n", strings.Join(config.BrickLines(x.Brick), "\n"))
 	if err := x.file.writable(); err != nil {
 		return false, config.WithHint(err, "run the command as root, or "+byHand)
 	}

@@ -63,7 +63,7 @@ var brickRemoveCommand = spec{
 	name: "remove", usage: "remove an empty or lost brick from a node", args: "NODE PATH|NUMBER",
 	description: brickArgs + `The command is refused while the brick holds data; use "petal brick drain"
 first. The running node closes the brick. If you run the command on the node's machine,
-it waits for that and also removes the [[brick]] table from petal.toml. A node's only
+it waits until the brick is closed, and removes its table from petal.toml. A node's only
 brick cannot be removed; see "petal brick replace".`,
 	flags: nodeFlags(),
 	run:   runBrickRemove,
@@ -84,7 +84,8 @@ func runBrickRemove(c *call) error {
 		err = forgetBrick(ctx, node, b.Path)
 	}
 	if err != nil {
-		c.say("petal: take its [[brick]] out of petal.toml of %s, or that node creates a new brick in %s at its next start: %v", b.Node, b.Path, err)
+		c.say("petal: remove the [[brick]] table from petal.toml on %s yourself, "+
+			"or that node will create a new brick in %s at its next start (%v)", b.Node, b.Path, err)
 	}
 	when := " when `petal status` on that node no longer lists it"
 	if b.own && c.awaitClosed(node, b.Path) {

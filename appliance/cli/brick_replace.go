@@ -23,8 +23,9 @@ drive with --drive, or an empty directory with --with. Without either, an empty 
 must already be mounted at PATH.
 
 If the old drive has failed, hangs or is missing, the command returns immediately, and
-the new brick rebuilds the data from the other nodes. It is refused if some data exists
-nowhere else. If the old drive works, the command waits while its data is moved.
+the new brick rebuilds the data from the other nodes. The command is refused if the old
+drive has the only copy of some data. If the old drive works, the command waits while its
+data is moved.
 
 The command updates petal.toml, and unmounts the old drive if petal has mounted it. Run it
 as root on the node's machine. If it is interrupted, run it again.`,

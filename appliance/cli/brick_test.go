@@ -46,8 +46,8 @@ func TestRemoveBrick(t *testing.T) {
 	for _, c := range []struct{ line, out, stderr string }{
 		{"n1 /a", "brick /a of n1 is removed: safe to pull\n", "petal.toml"},
 		{"n2 /b", "brick /b of n2 is removed: safe to pull when `petal status` on that node no longer lists it\n",
-			"take its [[brick]] out of petal.toml of n2"},
-		{"n2 1 --json", "{\n  \"removed\": \"brick /b of n2\"\n}\n", "take its [[brick]] out of petal.toml of n2"},
+			"remove the [[brick]] table from petal.toml on n2"},
+		{"n2 1 --json", "{\n  \"removed\": \"brick /b of n2\"\n}\n", "remove the [[brick]] table from petal.toml on n2"},
 	} {
 		var out, stderr bytes.Buffer
 		args := append([]string{"petal", "--admin", socket, "brick", "remove"}, strings.Fields(c.line)...)

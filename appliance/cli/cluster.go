@@ -169,7 +169,7 @@ func quorumFacts(c api.Cluster) []string {
 		"nodes", fmt.Sprintf("%d of %d up", c.Up, c.Nodes),
 	}
 	if c.Plain {
-		lines = append(lines, "TLS", "NONE between nodes (cluster.plain): anyone on their network can read all data and pose as a node")
+		lines = append(lines, "TLS", "NONE between nodes (cluster.plain): anyone on the nodes' network can read all data and pose as a node")
 	}
 	return lines
 }

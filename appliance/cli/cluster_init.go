@@ -72,10 +72,10 @@ var clusterRebalanceCommand = spec{
 automatically. While it is off, data moves only to replace missing copies or to drain a
 node.
 
-"now" rebalances once, even if rebalancing is off, and without the usual wait of half a
+"now" rebalances once, even if rebalancing is off. It skips the usual wait of half a
 minute after a node has joined. Missing copies are replaced first. Rebalancing ends when
-every node has its share of each disk, to within one link. "petal cluster status" shows
-the progress, "petal events" shows the end, and "off" stops it.`,
+each disk is spread evenly over the nodes. "petal cluster status" shows the progress, and
+"petal events" reports the end. To stop rebalancing earlier, use "off".`,
 	flags: nodeFlags(),
 	run: func(c *call) error {
 		switch word := c.arg(0); word {

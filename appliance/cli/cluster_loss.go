@@ -16,17 +16,17 @@ import (
 var clusterAcceptLossCommand = spec{
 	name: "accept-loss", usage: "stop waiting for nodes and drives that will never return", args: "[NODE...]",
 	description: `The cluster waits indefinitely for a node that is down, or a drive that has failed, if
-it may have the only good copy of some data. This command gives up the data on the named
-nodes, or on all nodes for which the cluster waits. On a node that is up, it gives up only
-the bricks that are out of service. That cannot be undone: if they return, their data is
-discarded.
+it may have the only good copy of some data. This command gives up the data on the nodes
+that you name. Without names, it applies to all nodes that the cluster is waiting for. If a
+node is up, only its bricks that are out of service are given up. This cannot be undone: if
+these nodes or bricks return, their data is discarded.
 
 The command first shows what will be lost, and asks for confirmation. Scripts need --yes.
 
 Afterwards everything else is rebuilt, and drains and removals can complete. Hosts get an
 I/O error when they read a lost block, until they overwrite or discard it. "petal cluster
-status" lists the lost ranges. If an outdated copy remains, it is kept but not served;
-"petal disk set DISK --clear-loss" serves it.`,
+status" lists the lost ranges. If an outdated copy of these blocks remains, hosts
+cannot read it until you run "petal disk set DISK --clear-loss".`,
 	flags: nodeFlags(
 		&cli.BoolFlag{Name: "dry-run", Usage: "only show what would be lost"},
 		&cli.BoolFlag{Name: "yes", Usage: "do not ask"},

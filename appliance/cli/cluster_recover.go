@@ -15,8 +15,9 @@ import (
 
 var clusterRecoverCommand = spec{
 	name: "recover", usage: "recover from the permanent loss of the cluster state or of most nodes",
-	description: `Use this command if a single node has lost its directory or has restored it from a
-backup, or if a cluster has permanently lost so many nodes that the rest has no quorum.
+	description: `Use this command in two cases. The first is a standalone node whose directory was lost or
+restored from a backup. The second is a cluster that has permanently lost so many nodes
+that the remaining ones have no quorum.
 
 Stop the node first. When run as root, the command switches to the node's user. It shows
 which disks would be complete, which would lack writes and since when, and which would
@@ -24,7 +25,7 @@ be gone. It changes nothing until you confirm; in a script, confirm with --accep
 
 Every brick has a copy of the cluster state. If the state in the node's directory is
 missing or older, the newest copy is used, so mount all bricks first. If you continue
-without a brick, its data is lost permanently unless the recovered state describes it.
+without a brick, any data on it that is newer than the recovered state is lost permanently.
 The bricks do not hold seal.key, which encrypts CHAP secrets and tokens. Without that
 file, targets with CHAP refuse all logins until their secrets are set again.
 
@@ -32,19 +33,21 @@ The lost nodes must stay off permanently. If both parts of a cluster served, eac
 miss the other's writes. The command is refused while a lost node responds. If one
 returns later, the cluster rejects it and it does not serve.
 
-Lost nodes are removed, and their bricks cannot be used again. Those that you name with
---replace stay members instead, so that "petal setup --replace" can put new machines in
-their places, with the old bricks or with empty ones.
+Lost nodes are removed, and their bricks cannot be used again. Lost nodes that you name
+with --replace are not removed. "petal setup --replace" can then put new machines in their
+places, with the old bricks or with empty ones.
 
-If several nodes remain, run the command on the one with the highest "position", name
-the others with --keep, and start them after this one. They keep their data. If the only
-remaining copy of some data lacks writes, it is not served until you run "petal link
-force"; petal prints the exact command.`,
+If several nodes remain, recover from the node with the newest cluster state. To find it,
+run the command on each node without confirming, and choose the highest "position". Name
+the other nodes with --keep, and start them after the chosen node. They keep their data.
+
+If the only remaining copy of some data lacks writes, that data is not served until you
+run "petal link force". petal prints the exact command.`,
 	flags: offlineFlags(
 		&cli.StringFlag{Name: "keep", Usage: "other `NODES` that remain, separated by commas"},
-		&cli.StringFlag{Name: "replace", Usage: "lost `NODES` whose places new machines will take, separated by commas"},
+		&cli.StringFlag{Name: "replace", Usage: "lost `NODES` that new machines will replace, separated by commas"},
 		&cli.BoolFlag{Name: "accept-loss",
-			Usage: "confirm that all other nodes are off permanently, and accept the loss of data that only they or absent bricks had"}),
+			Usage: "confirm that the lost nodes are off permanently, and give up the data that is only on them or on absent bricks"}),
 	run: runClusterRecover,
 }
 

@@ -66,8 +66,8 @@ func showRevocation(w io.Writer, r api.Revocation) {
 			fmt.Fprintf(w, "  "+format+"\n", strings.Join(names, ", "))
 		}
 	}
-	list("the CHAP secrets of %s (`petal target chap`), and those on their hosts", r.CHAPTargets)
-	list("the CHAP secrets that are kept for %s, which no target exports at present", r.CHAPDisks)
+	list("the CHAP secrets of %s, both in petal (`petal target chap`) and on the hosts", r.CHAPTargets)
+	list("the CHAP secrets that are stored for %s (not exported at present)", r.CHAPDisks)
 	if r.Discovery {
 		fmt.Fprintln(w, "  the CHAP secret of discovery (`petal target chap --discovery`)")
 	}

@@ -17,9 +17,10 @@ var clusterSetCommand = spec{
 	description: `The time scale multiplies the cluster's leases and timeouts. Raise it if slow or busy
 machines lose their leases. A failover then takes longer by the same factor.
 
-Hosts must keep a command for 5 seconds times the scale after they lose its path
-(replacement_timeout in open-iscsi, fast_io_fail_tmo in multipathd). Raise their
-timeouts before you raise the scale. Lower them only when a change is complete.
+When a host loses a path, it must wait before it retries a command on another path. The
+wait is 5 seconds times the scale (replacement_timeout in open-iscsi, fast_io_fail_tmo in
+multipathd). Raise the hosts' timeouts before you raise the scale. If you lower the scale,
+lower the timeouts only after the change is complete.
 
 The disks stay in use. The change takes up to 17 seconds times the old scale, and
 continues if this command is interrupted. Nodes that are down or join later adopt the
@@ -65,5 +66,5 @@ func timeScaleText(t api.TimeScale) string {
 	case t.Former != 0:
 		text += fmt.Sprintf(", completing the change from %v", t.Former)
 	}
-	return fmt.Sprintf("%s; hosts must keep commands for %v s after they lose a path", text, math.Ceil(t.HostTimeout))
+	return fmt.Sprintf("%s; a host that loses a path must wait %v s before it retries on another", text, math.Ceil(t.HostTimeout))
 }

@@ -26,7 +26,7 @@ nothing. With --json it prints every key with its effective value.`,
 	run: func(c *call) error {
 		file := cmp.Or(c.arg(0), c.String("config"), config.DefaultFile)
 		if c.String("config") != "" && c.Args().Present() {
-			return c.misuse("FILE and --config are the same", "give one of them")
+			return c.misuse("the file is given twice, as FILE and with --config", "give one of them")
 		}
 		conf, err := config.Load(file)
 		if err != nil {
@@ -55,8 +55,9 @@ nothing. With --json it prints every key with its effective value.`,
 
 var configPeersCommand = spec{
 	name: "peers", usage: "give this node the new addresses of other nodes", args: "ADDRESS...",
-	description: `Nodes learn changed addresses by themselves, unless so many have changed that no quorum
-can form. This command then sets cluster.peers in petal.toml. Each ADDRESS is the
+	description: `Nodes normally learn each other's new addresses by themselves. If so many addresses have
+changed that the nodes cannot form a quorum, use this command on each node that has moved.
+It sets cluster.peers in the node's petal.toml. Each ADDRESS is the
 cluster.listen of another node, such as 192.0.2.12:3259. Restart the node afterwards.`,
 	flags: []cli.Flag{&cli.StringFlag{Name: "config", Usage: "the node's petal.toml `FILE`", DefaultText: config.DefaultFile}, jsonFlag},
 	run: func(c *call) error {

@@ -26,8 +26,8 @@ petal-debug-TIME.tar.gz. It contains names and addresses, but no secrets and no 
 from disks.
 
 The command collects as much as it can, even if the node is down or has no quorum. The
-file missing.txt in the archive lists the rest. Profiles can be collected only on the
-node's own machine.`,
+file missing.txt in the archive lists what it could not collect. Profiles can be
+collected only on the node's own machine.`,
 	flags: nodeFlags(
 		&cli.StringFlag{Name: "config", Usage: "the node's petal.toml `FILE`", DefaultText: config.DefaultFile + ", unless a node is named"},
 		&cli.StringFlag{Name: "log", Usage: "add the end of the log in `FILE`", DefaultText: "the service's log, from journalctl"},

@@ -142,10 +142,10 @@ var diskDeleteCommand = spec{
 it has been put to another use. Clones of the disk are not affected. A disk that has
 snapshots is deleted only with --snapshots.
 
-The command is refused while initiators are logged in to the disk at any node, or while
-a node that may have such sessions does not respond. With --force, these initiators get
-I/O errors. A new disk with the same name then gets a different LUN, because a returning
-host would write to it as if it were the old disk.`,
+The command is refused while initiators are logged in to the disk at any node. It is also
+refused if a node that may have such sessions does not respond. With --force, the disk is
+deleted anyway, and these initiators get I/O errors. If you later create a disk with the
+same name, it gets a different LUN, so that those hosts cannot mistake it for the old disk.`,
 	flags: nodeFlags(
 		&cli.BoolFlag{Name: "force", Usage: "delete it even while it is in use"},
 		&cli.BoolFlag{Name: "snapshots", Usage: "also delete its snapshots"},

@@ -109,7 +109,8 @@ func copyProgress(x *api.Copy) string {
 var diskFlattenCommand = spec{
 	name: "flatten", usage: "make a clone independent of its origin", args: "CLONE",
 	description: `A clone shares data with the disk that it was created from. This command copies the
-shared data and the clone's snapshots, so that deleting the other disk frees its space.
+shared data and the clone's snapshots, so that you can delete the original disk and get
+its space back.
 Hosts can keep using the clone.`,
 	flags: nodeFlags(noWaitFlag),
 	run: func(c *call) error {

@@ -45,7 +45,7 @@ func initiatorsFlag() cli.Flag {
 
 func openFlag() cli.Flag {
 	return &cli.BoolFlag{Name: "open",
-		Usage: "do not inherit the source's access rules; every initiator that may log in to the target can use the disk"}
+		Usage: "do not inherit the source disk's access rules; every initiator that may log in to the target can use the disk"}
 }
 
 // placeFlags returns the flags that determine where a new disk is exported, and to which hosts.

@@ -17,11 +17,11 @@ import (
 var diskSetCommand = spec{
 	name: "set", usage: "change the settings of a disk", args: "NAME",
 	flags: nodeFlags(append([]cli.Flag{
-		&cli.StringFlag{Name: "write", Usage: "write `MODE`: through acknowledges writes when they are durable, back acknowledges them earlier"},
+		&cli.StringFlag{Name: "write", Usage: "write `MODE`: through (acknowledge writes when they are durable) or back (acknowledge them earlier)"},
 		&cli.StringFlag{Name: "read-only", Usage: "refuse writes (`yes|no`)"},
 		&cli.StringFlag{Name: "scheme", Usage: schemeUsage + "; the data and the snapshots are converted while hosts use the disk"},
 		&cli.StringFlag{Name: "offload",
-			Usage: "perform offloaded copies by `data|map`; map is instant, keeps a snapshot, and must be set on source and destination"},
+			Usage: "how offloaded copies work, `data|map`: data copies the blocks; map shares them through a snapshot, and must be set on both disks"},
 		noWaitFlag,
 		&cli.BoolFlag{Name: "clear-loss", Usage: "stop reporting that the disk has lost data; use it when you have restored the data or do not need it"},
 	}, limitFlags()...)...),
@@ -73,7 +73,7 @@ func limitFlags() []cli.Flag {
 		&cli.StringFlag{Name: "iops", Usage: "limit all hosts together to `N` reads and writes per second, or none"},
 		&cli.StringFlag{Name: "bandwidth", Usage: "limit all hosts together to `SIZE` per second, such as 100MiB, or none"},
 		&cli.StringFlag{Name: "burst",
-			Usage: "let unused allowance accumulate for up to `TIME`, such as 30s, or none; needs --iops or --bandwidth"},
+			Usage: "let hosts save up to `TIME` of unused limit for bursts, such as 30s, or none; needs --iops or --bandwidth"},
 	}
 }
 

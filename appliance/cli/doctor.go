@@ -18,8 +18,9 @@ import (
 var doctorCommand = spec{
 	name: "doctor", usage: "check the machines, the network and the settings around petal",
 	description: `All nodes check their clocks, memory, ports, certificates, file systems and drives, and
-the network between them. The command also lists open targets, disks without a recent
-snapshot or replica, and space that is promised but does not exist. It changes nothing.
+the network between them. The command also lists targets that every host can use, and
+disks without a recent snapshot or replica. It warns if the disks are larger than the
+space on the bricks. It changes nothing.
 If the local node is stopped, the command checks only this machine.
 
 The exit status is 1 if there is a warning or a critical finding. "petal cluster status"

@@ -95,7 +95,8 @@ func (w endpoint) token() (string, error) {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", config.Usage("there is no access token in "+path,
-			"create one with `petal access create` on the node, and write it there or set PETAL_ACCESS_TOKEN; only --node and PETAL_NODE need a token")
+			"run `petal access create` on a node, and put the token into that file or into PETAL_ACCESS_TOKEN; "+
+				"a token is needed only with --node or PETAL_NODE")
 	} else if err != nil {
 		return "", err
 	}

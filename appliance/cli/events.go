@@ -20,9 +20,9 @@ var eventsCommand = spec{
 	name: "events", usage: "show what has happened to the cluster's nodes, disks and targets",
 	description: `The cluster keeps its last thousand events. They are shown oldest first, each with its
 kind, such as member, disk, snapshot, target, brick, space, loss or refused. An event that
-raises an alert is marked ATTENTION, and one that ends an alert is marked resolved. The
-page troubleshooting.md of the manual explains their codes in brackets. With --json, every
-event also has a code for what happened.
+raises an alert is marked ATTENTION, and one that ends an alert is marked resolved. Such
+events have a code in brackets, which the page troubleshooting.md of the manual explains.
+With --json, every event also has a code for what happened.
 
 With --follow the command runs until it is interrupted, even while the node restarts, and
 --json prints one event per line. Missed events are reported on standard error.`,
@@ -149,7 +149,8 @@ func (f *follower) newOf(events []api.Event) []api.Event {
 	// events reuse numbers that were already seen, they belong to another history.
 	if n := len(events); n > 0 && !f.last.Time.IsZero() && !f.continues(events) && events[0].Number <= f.last.Number {
 		if first = slices.IndexFunc(events, func(e api.Event) bool { return e.Time.After(f.last.Time) }); first >= 0 {
-			f.say("petal: the numbers continue from %d: the cluster was recovered, or this is another cluster", events[first].Number)
+			f.say("petal: the event numbers start again from %d, because the cluster was recovered or the node belongs to another cluster "+
+				"now", events[first].Number)
 		}
 	}
 	if first < 0 {

@@ -55,7 +55,7 @@ func TestFollower(t *testing.T) {
 	step(1, 5, 0, "[5] <nil>", "no quorum")
 	step(6, 7, 0, "[6 7] <nil>", "")
 	step(10, 11, 0, "[10 11] <nil>", "events 8 to 9 were missed")
-	step(1, 2, 100, "[1 2] <nil>", "the numbers continue from 1")
+	step(1, 2, 100, "[1 2] <nil>", "the event numbers start again from 1")
 	step(1, 3, 100, "[3] <nil>", "")
 	fails = &api.Error{Kind: api.Unauthorized, Message: "no token"}
 	step(1, 4, 100, "[] no token", "")

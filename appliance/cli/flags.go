@@ -131,6 +131,6 @@ func (c *call) wholeBlocks(text string, bytes, block uint64) uint64 {
 		return bytes
 	}
 	up := bytes - bytes%block + block
-	c.say("petal: %s is %d bytes; rounded up to %d, whole blocks of %d", text, bytes, up, block)
+	c.say("petal: %s is %d bytes; rounded up to %d, a multiple of the block size %d", text, bytes, up, block)
 	return up
 }

@@ -131,7 +131,7 @@ func showMoves(w io.Writer, m *api.Moves) {
 	case m.Rebalancing:
 		fmt.Fprintln(w, "\nrebalancing: data is moving until it is spread evenly over the nodes")
 	case !m.Rebalance:
-		fmt.Fprintln(w, "\nrebalance is off: data moves only where a copy is missing or a node is drained")
+		fmt.Fprintln(w, "\nrebalance is off: data moves only to replace missing copies, or to drain a node or brick")
 	}
 	if len(m.Moves) > 0 {
 		fmt.Fprintln(w)

@@ -14,7 +14,7 @@ import (
 
 var linkCommand = group("link", "show which nodes hold each part of the data, or force the use of a stale copy", linkListCommand, linkForceCommand)
 
-var linkListCommand = spec{name: "list", usage: "list the links, the groups of nodes that hold the same part of some disks", flags: nodeFlags(),
+var linkListCommand = spec{name: "list", usage: "list the links, which are the groups of nodes that hold copies of the same data", flags: nodeFlags(),
 	run: listing((*api.Client).Links, showLinks)}
 
 func showLinks(w io.Writer, links []api.Link) {
@@ -65,17 +65,18 @@ var linkForceCommand = spec{
 	description: `LINK is a name from "petal link list". The command is recorded in an event, with the
 name of the caller.
 
-Data that only the nodes in sync had is lost. This means all writes since the link
-became degraded and, if the chosen node was still catching up at that time, the blocks
-that it had not yet copied. "petal events" shows both. If the other nodes ever return,
-their copies are replaced completely.
+All writes that the chosen node has missed are lost. These are the writes since the link
+became degraded. If the node was still catching up at that time, the blocks that it had not
+yet copied are lost too. "petal events" shows both. If the other nodes ever return, their
+copies are replaced completely.
 
-If the chosen node is in sync, but is still copying from a node that is gone, the blocks
-that it has not copied are lost. Reading them fails until they are rewritten.
+The chosen node may have all recent writes, but still be copying older blocks from a node
+that is gone. In that case the blocks that it has not copied are lost. Reading them fails
+until they are rewritten.
 
-If the chosen copy is complete and the link has parity, a rebuild of shards stops
-waiting for the node that had them. Sealed blocks that cannot be computed without that
-node are lost.`,
+On a disk with parity, a rebuild of shards may be waiting for a node that is gone. To end
+that wait, force a complete copy. Sealed blocks that cannot be computed without the
+missing node are then lost.`,
 	flags: nodeFlags(
 		&cli.StringFlag{Name: "node", Usage: "use the copy on the node `NAME`"},
 		&cli.BoolFlag{Name: "accept-loss", Usage: "confirm the loss of the writes that this copy lacks"},
@@ -88,8 +89,8 @@ func runLinkForce(c *call) error {
 		return c.misuse("--node is missing", "`petal link list` shows which nodes have a copy")
 	}
 	if !c.Bool("accept-loss") {
-		return c.misuse(fmt.Sprintf("using the copy on %s loses the writes that it has missed", c.String("node")),
-			"if at all possible, start the nodes that are in sync; otherwise use --accept-loss")
+		return c.misuse(fmt.Sprintf("if you use the copy on %s, the writes that it has missed are lost", c.String("node")),
+			"if at all possible, start the nodes that have a current copy; otherwise use --accept-loss")
 	}
 	node, links := c.node(), c.Args().Slice()
 	for i, id := range links {

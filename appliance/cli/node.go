@@ -70,9 +70,9 @@ func showNodes(w io.Writer, nodes []api.Node) {
 var nodeMaintenanceCommand = spec{
 	name: "maintenance", usage: "announce that a node will be off for a while and return with its data", args: "NAME on|off",
 	description: nodeArg + `Normally, when a node is off for more than five minutes, its copies are
-recreated on other nodes. During maintenance they are not, and other nodes take over its
-work where they can. The command lists the disks that would be unavailable while the
-node is off.`,
+recreated on other nodes. During maintenance, petal waits for the node instead. Other
+nodes take over its work where they can. The command lists the disks that would be
+unavailable while the node is off.`,
 	flags: nodeFlags(),
 	run: func(c *call) error {
 		name, word := c.arg(0), c.arg(1)
@@ -111,10 +111,10 @@ an empty directory.`,
 
 var nodeThrottleCommand = spec{
 	name: "throttle", usage: "limit how fast a node copies the blocks that it has missed", args: "RATE",
-	description: `RATE is in bytes per second, such as 20MiB, or "off" for no limit. It applies to the
-node that the command talks to, until that node restarts and uses resync_rate from its
-petal.toml again. Regardless of the limit, the node slows down while hosts are waiting
-for its drives.`,
+	description: `RATE is in bytes per second, such as 20MiB, or "off" for no limit. The limit applies only
+to the node that the command talks to. After a restart, that node uses resync_rate from its
+petal.toml again. Regardless of the limit, the node copies more slowly while hosts are
+waiting for its drives.`,
 	flags: nodeFlags(), run: runNodeThrottle,
 }
 

@@ -57,7 +57,7 @@ func runNodeDrain(c *call) error {
 	})
 	next := ": safe to switch off permanently"
 	if n.Needed {
-		next = fmt.Sprintf(", but the cluster needs its vote: `petal node remove %s` before you switch it off", n.Name)
+		next = fmt.Sprintf(", but the cluster needs its vote: run `petal node remove %s` before you switch it off", n.Name)
 	}
 	return c.line(map[string]string{"drained": n.Name}, err, "%s holds no data%s", n.Name, next)
 }

@@ -42,14 +42,16 @@ directory: an ID, a certificate and the addresses of the other nodes. This node 
 stopped and must have no disks. When run as root, the command switches to the user who
 owns that directory. Start the node afterwards.
 
-With --replace, this node takes the place of a dead one, at the same address or another.
-It gets that node's name unless it has a configured one. Bricks of the dead node are
-adopted, and only what they have missed is copied. Empty bricks are filled from the other
-copies. The command is refused if the node is up, or if a missing brick has the only
+With --replace, this node takes the place of a dead node, at the same address or another.
+It gets the dead node's name, unless petal.toml sets a name. If this machine has bricks of
+the dead node, petal reuses them and copies only the writes that they have missed. Empty
+bricks are filled from the other nodes.
+
+The command is refused if the old node is still up, or if a missing brick has the only
 copy of some data. The old machine is refused if it returns. If the command is
 interrupted, run it again with the same token.
 
-With --replace and without a token, a node that was alone is restored from its bricks.`,
+To restore a standalone node from its bricks, use --replace without a token.`,
 	flags: offlineFlags(tokenFlag, replaceFlag, replaceLossFlag),
 	run:   func(c *call) error { return runJoin(c, false) },
 }
@@ -126,8 +128,8 @@ var witnessCommand = spec{
 witness votes, but holds no data and serves no disks, so any small machine is
 sufficient. If possible, place it at a third site.
 
-With --token, the node first joins the cluster, or with --replace takes the place of a
-dead witness. Otherwise the command is the same as "petal serve" with
+With --token, the witness first joins the cluster. Add --replace to take the place of a
+dead witness. Apart from that, the command is the same as "petal serve" with
 cluster.witness = true.`,
 	flags: offlineFlags(tokenFlag, replaceFlag),
 	run: func(c *call) error {

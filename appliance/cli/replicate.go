@@ -70,8 +70,8 @@ func runReplicateSet(c *call) (err error) {
 var replicateListCommand = spec{
 	name: "list", usage: "list the replications and their lag",
 	description: `LAG is the age of the latest snapshot that the other cluster has. Later writes are not
-replicated yet. The state is LATE if the lag exceeds the interval by more than half, and
-by at least a minute.`,
+replicated yet. The state is LATE if the lag is more than 1.5 times the interval between
+snapshots, and exceeds that interval by at least a minute.`,
 	flags: nodeFlags(), run: listing((*api.Client).Replications, showReplications),
 }
 
@@ -204,8 +204,8 @@ disk with the contents of its latest complete snapshot. Name related disks in on
 command, so that they get snapshots of the same moment.
 
 A disk inherits the access rules that it had in the source cluster (initiators, CHAP,
-subnets), unless you give --to or --open. If it had none, it is exported only with one
-of these options; you can repeat the command to add one.
+subnets), unless you give --to or --open. A disk without access rules is not exported
+unless you give one of these options. If you forgot the option, repeat the command with it.
 
 Afterwards this cluster refuses snapshots from the source cluster, which reports that as
 a problem. Make sure that no host still uses the disk in the source cluster, because the

@@ -28,17 +28,17 @@ plan, and finally prints the command to run on the next machine. With --yes it u
 defaults instead of asking, but you must still say where to store the data. If it is
 interrupted, run it again: it skips the steps that are done.
 
-A node that already has data keeps it where it is, and the drives that you name are
-added. An empty node that the service created by itself is replaced.
+If the machine already runs a node that has data, the data stays where it is, and setup
+adds the drives that you name. If the node is empty, setup discards it and starts afresh.
 
 File systems are created only on empty drives. Any other drive is refused, unless you
 name it by its serial number. In that case everything on it is erased.
 
---replace puts this machine in the place of a dead node, under that node's name unless
-you give --name. Drives that setup has formatted before are mounted and not formatted,
-and the node copies only what they lack. With --disk or --dir, only the places that you
-name are used. A node of a cluster needs --token. Without it, a node that was alone is
-restored from its drives.
+--replace puts this machine in the place of a dead node. The machine gets that node's name
+unless you give --name. Setup finds the drives that it has formatted before, and mounts them
+with their data. The node then copies only the data that they lack. With --disk or --dir,
+setup uses only the drives or the directory that you name. To replace a node of a cluster,
+add --token. To restore a standalone node from its drives, leave --token out.
 
 --undo removes the service, the mounts and petal.toml, and keeps the data. To take a
 node out of a cluster permanently, first use "petal node drain" and "petal node remove".`,

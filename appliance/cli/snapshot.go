@@ -66,7 +66,7 @@ func clonesOf(s api.Snapshot) string {
 	case s.Deleting:
 		words = append(words, "(being deleted; first "+size(s.Referenced)+" is copied to the disks that share it)")
 	case s.Referenced > 0:
-		words = append(words, "("+size(s.Referenced)+" of copies by map)")
+		words = append(words, "("+size(s.Referenced)+" shared with offloaded copies)")
 	}
 	return spaced(words)
 }
@@ -102,9 +102,9 @@ their data has been written out. That takes time and space.`,
 var snapshotListCommand = spec{
 	name: "list", usage: "list the snapshots of a disk, or of all disks", args: "[DISK]",
 	description: `The snapshots of each disk are listed oldest first. Snapshots with the same MOMENT were
-created together. SIZE is the size of the disk at that time. OWN is the space that only
-this snapshot adds: data that was written since the previous snapshot and is still kept.
-SHARED is the space of the earlier snapshots that it depends on.
+created together. SIZE is the size of the disk at that time. OWN is the space that this
+snapshot adds, for the data that was written between the previous snapshot and this one.
+SHARED is the space of the earlier snapshots that this snapshot depends on.
 
 petal creates the snapshots with the label petal-offload for offloaded copies. For
 these, CLONES shows how much copied data refers to them.`,

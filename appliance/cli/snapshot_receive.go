@@ -16,9 +16,9 @@ var snapshotReceiveCommand = spec{
 	description: `Reads the output of "petal snapshot send" from FILE or from standard input.
 
 A full stream creates the disk NAME, with a snapshot that has the name of the original.
-The disk is exported only with --export. An incremental stream updates a disk that has
-the base snapshot and has not changed since then. The disk gets the new contents and the
-new snapshot.
+The disk is exported only with --export. An incremental stream contains the changes since
+an earlier snapshot. It updates a disk that has this snapshot and has not changed since.
+The disk gets the new contents and the new snapshot.
 
 The disk is created or updated only when the stream is complete. Until then the data is
 stored in a disk named NAME.part-.... If the command is interrupted, run it again with

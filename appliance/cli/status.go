@@ -130,7 +130,7 @@ func parityFacts(p *api.Parity) []string {
 	sizes := paritySizes(p)
 	text := fmt.Sprintf("%s hot, %s sealed, %s overhead", sizes[0], sizes[1], sizes[2])
 	if data := p.Hot + p.Sealed; data > 0 {
-		text += fmt.Sprintf(": %.2f times the data in all", float64(data+p.Overhead)/float64(data))
+		text += fmt.Sprintf(": in total %.2f times the size of the data", float64(data+p.Overhead)/float64(data))
 	}
 	if p.Waits != "" {
 		return []string{"parity", text, "", p.Waits}

@@ -136,7 +136,8 @@ var targetRenameCommand = spec{
 WWIDs. Hosts must discover it again.
 
 Without --force, the command is refused while initiators are logged in to the target at
-any node, or if hosts may remember other disks under the new name.`,
+any node. It is also refused if an earlier target had the new name, and its hosts might
+mistake these disks for the old ones.`,
 	flags: nodeFlags(&cli.BoolFlag{Name: "force", Usage: "rename it even while it is in use; its sessions end"}),
 	run: func(c *call) error {
 		return c.targetResult(c.node().RenameTarget(c.ctx(), c.arg(0), api.Rename{Name: c.arg(1), Force: c.Bool("force")}))

@@ -14,15 +14,16 @@ var targetCHAPCommand = spec{
 from standard input, one on each line. At a terminal the command prompts for them. They
 are never accepted on the command line, where all users of the machine could see them.
 
-Both directions are always set together. If you omit --mutual-user, the target stops
-authenticating itself to initiators.
+The command always sets the initiator's and the target's credentials together. If you omit
+--mutual-user, the target stops authenticating itself to initiators.
 
-With --for, the account belongs to one initiator or group. An initiator must use its own
-account if it has one, else the account of one of its groups, else the target's account.
+With --for, the account belongs to one initiator or group. An initiator that has its own
+account must use it. Otherwise it must use the account of one of its groups. If it has
+neither, it uses the target's account.
 If the target has accounts and none applies, the initiator is refused.
 
-Removing an account ends the sessions that logged in with it, unless it was the last
-account. Other changes do not end sessions.`,
+Removing an account ends the sessions that logged in with it. If you remove the last
+account, CHAP is off and the sessions continue. Other changes do not end sessions.`,
 	flags: nodeFlags(
 		&cli.BoolFlag{Name: "discovery", Usage: "use the account of discovery sessions instead of a target"},
 		&cli.StringFlag{Name: "user", Usage: "the initiator's `USER`"},
@@ -108,7 +109,8 @@ func (c *call) changeCHAP(change, on bool, get func() (api.CHAP, error), set fun
 	}
 	now, err := get()
 	if err == nil && on && before.MutualUser != "" && now.MutualUser == "" {
-		c.say("petal: mutual authentication is off now: user %s was removed; --mutual-user and --mutual-secret-file set it again", before.MutualUser)
+		c.say("petal: mutual authentication is off now: user %s was removed; to turn it on again, "+
+			"give --mutual-user and --mutual-secret-file", before.MutualUser)
 	}
 	return now, err
 }

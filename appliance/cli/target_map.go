@@ -12,9 +12,10 @@ import (
 
 var targetMapCommand = spec{
 	name: "map", usage: "add a disk to a target as a LUN", args: "IQN DISK",
-	description: `A host may mistake a new disk for the one that had the same LUN before. So without
---lun, petal reuses a LUN only if no other is free, or if the target is empty and not in
-use. Even then it avoids a LUN that was removed with --force.`,
+	description: `A host may mistake a new disk for the one that had the same LUN before. Without --lun,
+petal therefore chooses a LUN that was never used. It reuses a LUN in two cases: when no
+unused LUN is left, and when the target has no disks and no sessions. Even then, it avoids
+a LUN that was unmapped with --force.`,
 	flags: nodeFlags(
 		&cli.IntFlag{Name: "lun", Usage: "use LUN `N`, 0 to 255", DefaultText: "the lowest free number", Value: -1},
 		&cli.StringSliceFlag{Name: "to", Usage: "show the LUN only to `INITIATOR|GROUP`[,...]", DefaultText: "all that may log in"},
@@ -108,8 +109,8 @@ var targetShareCommand = spec{
 	name: "share", usage: "prepare a disk for concurrent use by several hosts", args: "DISK", must: "--to INITIATOR|GROUP,...",
 	description: `Use this command for cluster file systems and failover clusters. It exports the disk if
 necessary, turns off write-back, and makes the disk visible to exactly the given hosts.
-It does that with the target's access list or, if the target has other disks, with the
-LUN's mask. It then prints the settings that the hosts need.
+To restrict the disk, it sets the target's access list. If the target has other disks, it
+sets the LUN's mask instead. It then prints the settings that the hosts need.
 
 To add or remove a host, run the command again with the whole list, or change the group.`,
 	flags: nodeFlags(&cli.StringSliceFlag{Name: "to", Usage: "the hosts, as `INITIATOR|GROUP`[,...]"}),

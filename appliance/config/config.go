@@ -256,13 +256,13 @@ func syntaxError(name, text string, err error) Error {
 		}
 		switch line := strings.Split(text, "\n")[e.Line-1]; {
 		case strings.Contains(line, "\u00a0"):
-			e.Advice = "this line has a no-break space, which looks like a space: type it again"
+			e.Advice = "this line contains a no-break space (U+00A0): type the line again with ordinary spaces"
 		case strings.ContainsAny(line, "\u201c\u201d\u201e\u2018\u2019"):
 			e.Advice = `this line has curly quotes, which some editors insert: use straight quotes, "..."`
 		case strings.Contains(e.Problem, "already been defined"):
 			e.Advice = "it also appears earlier in the file: combine the settings and keep one of the two"
 		case strings.HasPrefix(line, "```"):
-			e.Advice = "remove the line: it is Markdown around the file"
+			e.Advice = "remove this line; it is a Markdown code fence that was copied with the text"
 		}
 	}
 	return e

@@ -63,7 +63,7 @@ func DropBrick(name, text, path string) (string, error) {
 }
 
 // errByHand means that the file has an unusual form that these functions can't edit.
-var errByHand = bad("edit it by hand", "petal cannot safely edit the [[brick]] tables in the form in which they are written")
+var errByHand = bad("edit it by hand", "petal cannot safely edit this file, because its [[brick]] tables use an unusual syntax")
 
 // BrickLines returns the lines that describe a brick in petal.toml.
 func BrickLines(b Brick) []string {

@@ -32,7 +32,7 @@ func SetPeers(name, text string, addresses []string) (string, error) {
 	}
 	next := strings.Join(lines, eol) + eol
 	if conf, err := Parse(name, next); err != nil || !slices.Equal(conf.Cluster.Peers, addresses) {
-		return "", bad("set cluster.peers by hand", "petal cannot safely edit the table [cluster] in the form in which it is written")
+		return "", bad("set cluster.peers by hand", "petal cannot safely edit this file, because its [cluster] table uses an unusual syntax")
 	}
 	return next, nil
 }

@@ -127,7 +127,7 @@ func (r *reader) checkCluster(c *Config) {
 	}
 	if host, _, _ := net.SplitHostPort(k.Listen); k.Advertise == "" && (host == "" || net.ParseIP(host).IsUnspecified()) {
 		r.fail("cluster.listen", k.Listen, bad("add advertise = \"ADDRESS:PORT\" to [cluster], or listen on that address",
-			"other nodes cannot connect to an unspecified address"))
+			"other nodes cannot connect to an unspecified address such as 0.0.0.0"))
 	}
 	if k.Witness && len(c.Portals) > 0 {
 		r.fail("portal[0]", nil, bad("remove either [[portal]] or cluster.witness", "a witness serves no disks"))

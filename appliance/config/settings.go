@@ -102,7 +102,7 @@ func addPortal(c *Config) error {
 
 func addBrick(c *Config) error {
 	if len(c.Bricks) == MaxBricks {
-		return bad("start a second node for more drives", "more than %d bricks", MaxBricks)
+		return bad("to use more drives, run a second node on the machine", "more than %d bricks", MaxBricks)
 	}
 	c.Bricks = append(c.Bricks, Brick{})
 	return nil
@@ -310,7 +310,7 @@ func checkReached(s, who string) error {
 		return err
 	}
 	if host, _, _ := net.SplitHostPort(s); host == "" || net.ParseIP(host).IsUnspecified() {
-		return bad("write the address that "+who+" connect to", "%s cannot connect to an unspecified address", who)
+		return bad("write the address that "+who+" connect to", "%s cannot connect to an unspecified address such as 0.0.0.0", who)
 	}
 	return nil
 }
@@ -321,8 +321,8 @@ var iqn = regexp.MustCompile(`^iqn\.[0-9]{4}-(0[1-9]|1[0-2])\.[a-z0-9]([a-z0-9.-
 // 223 bytes) in the normalized, lower-case form that goes over the wire.
 func CheckIQN(s string) error {
 	if len(s) > 223 || !iqn.MatchString(s) {
-		return bad("a name looks like \"iqn.2026-11.com.example:storage\": a month in which you owned the domain, "+
-			"the domain in reverse order, then any name in lower case",
+		return bad("a name looks like \"iqn.2026-11.com.example:storage\": a year and month, "+
+			"your domain name in reverse order, and any name in lower case",
 			"this is not an iSCSI qualified name")
 	}
 	return nil

@@ -54,7 +54,7 @@ func (c *controller) topologyOf(want class, asked *spec.TopologyRequirement) ([]
 	case !c.topology:
 		return nil, invalid("parameter site is %q, but the driver has no sites configured: install its chart with `sites`", want.site)
 	case len(asked.GetRequisite()) > 0 && !slices.ContainsFunc(asked.Requisite, inSite):
-		return nil, status.Errorf(codes.ResourceExhausted, "the class is for site %q, but the volume is requested in another site", want.site)
+		return nil, status.Errorf(codes.ResourceExhausted, "the StorageClass is for site %q, but the volume is requested in another site", want.site)
 	}
 	return []*spec.Topology{{Segments: map[string]string{siteKey: want.site}}}, nil
 }
@@ -176,7 +176,8 @@ func (c creation) source(ctx context.Context) (string, error) {
 
 func (c creation) checkSource(size uint64, blockSize int) error {
 	if c.class.blockSize != 0 && c.class.blockSize != blockSize {
-		return invalid("the source has blocks of %d bytes, but the class asks for %d: use a class with the same block size", blockSize, c.class.blockSize)
+		return invalid("the source has blocks of %d bytes, but the StorageClass asks for %d: "+
+			"use a StorageClass with the same block size", blockSize, c.class.blockSize)
 	}
 	_, err := sizeFor(c.request.CapacityRange, size)
 	return err

@@ -86,7 +86,7 @@ func (n *node) NodeStageVolume(ctx context.Context, r *spec.NodeStageVolumeReque
 	}
 	if err != nil && !keep { // the kubelet does not unstage a volume whose staging failed permanently
 		if err := n.detach(context.WithoutCancel(ctx), r.VolumeId, note); err != nil {
-			n.log.Warn("a volume that could not be staged stays attached", "volume", r.VolumeId, "error", err)
+			n.log.Warn("a volume could not be staged, and could not be detached again", "volume", r.VolumeId, "error", err)
 		}
 	}
 	if errors.Is(err, host.ErrContents) {

@@ -139,7 +139,7 @@ func ownTarget(ctx context.Context, petal *api.Client, d api.Disk) (t api.Target
 		}
 	}
 	return t, status.Errorf(codes.FailedPrecondition,
-		"volume %s has to be the only disk of exactly one target: see `petal disk show %[1]s`, and `petal target map` and `unmap`", d.Name)
+		"volume %s has to be the only disk of exactly one target: check `petal disk show %[1]s`, and correct it with `petal target map` or `unmap`", d.Name)
 }
 
 // checkAdmission returns an error if host may not use a disk alongside the current hosts. The current hosts
@@ -240,7 +240,7 @@ func choosePortals(nodes []api.Node, want class, volume string) ([]string, error
 	}
 	if len(list) == 0 {
 		return nil, status.Errorf(codes.FailedPrecondition,
-			"no portal suits volume %s: compare the parameters site and network of its class with `petal node list`", volume)
+			"no portal matches volume %s: compare the parameters site and network of its StorageClass with `petal node list`", volume)
 	}
 	slices.SortStableFunc(list, func(a, b candidate) int { return cmp.Or(a.ofNode-b.ofNode, a.away-b.away, a.ofSite-b.ofSite) })
 	var out []string

@@ -196,7 +196,8 @@ func (r *report) judgeDrive(d drive) {
 		r.add(syncSlow, advice("check what else uses the drive, and read the kernel's log and `smartctl -a`"),
 			"a durable write to %s takes at least %v", d.path, d.sync.Round(time.Millisecond))
 	case d.sync < fastestFlash || d.rotating && d.sync < fastestPlatter:
-		r.add(syncTooFast, advice("unless a battery protects the cache, make the drive, its controller and the hypervisor honour flushes"),
-			"a durable write to %s takes only %v, so it probably stays in a cache that a power failure would lose", d.path, d.sync.Round(time.Microsecond))
+		r.add(syncTooFast, advice("configure the drive, its controller and any hypervisor to honour cache flushes; ignore this if the cache has a battery"),
+			"a durable write to %s takes only %v, which suggests that the data stays in a volatile cache and would be lost in a power "+
+				"failure", d.path, d.sync.Round(time.Microsecond))
 	}
 }

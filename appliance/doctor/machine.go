@@ -32,7 +32,7 @@ var startNTP = api.Fix{Description: "let NTP set the clock", Command: "timedatec
 func (r *report) checkClocks(offsets map[string]time.Duration) {
 	// The service's sandbox forbids this call. The command line therefore repeats it; see ExamineClock.
 	if state, err := unix.Adjtimex(&unix.Timex{}); err == nil && state == unix.TIME_ERROR {
-		r.add(clockUnsynced, startNTP, "no time service keeps its clock correct")
+		r.add(clockUnsynced, startNTP, "its clock is not synchronized by NTP or another time service")
 	}
 	for other, ahead := range offsets {
 		if ahead > clockTolerance { // the other node of the pair sees the opposite sign
@@ -66,7 +66,7 @@ func (r *report) judgeMemory(conf *config.Config, total, swapped int64) {
 	}
 	if swapped > swapTolerance {
 		r.add(memorySwapped, api.Fix{Description: "keep petal out of swap, and restart it", Command: "systemctl set-property petal MemorySwapMax=0"},
-			"%s of its memory is swapped out, which can make it pause until the others declare it down", phrase.Size(swapped))
+			"%s of its memory is swapped out, which can slow it down so much that the other nodes consider it down", phrase.Size(swapped))
 	}
 }
 

@@ -71,14 +71,14 @@ func (r *report) judgePath(other string, p peer.Path) {
 	const headerOptions = 40 // bytes by which TCP options can reduce a packet's data
 	switch {
 	case p.Blocked:
-		r.add(mtuBlocked, advice("raise the MTU of the switches between the two, or lower that of both machines: `ip link set DEVICE mtu 1500`"),
+		r.add(mtuBlocked, advice("raise the MTU of the switches between the two nodes, or lower the MTU of both nodes: `ip link set DEVICE mtu 1500`"),
 			"small packets reach node %s, but packets with %d bytes of data do not", other, p.Packet)
 	case p.Lost > lossTolerance:
 		r.add(packetLoss, advice("check the cables and the switch ports; `ip -s link` shows the errors of each interface"),
 			"%d of %d packets to node %s were lost, which makes hosts wait", p.Lost, p.Sent, other)
 	case p.Packet+headerOptions < p.LocalPacket:
 		r.add(mtuDiffers, advice("give both machines the same MTU; `ip link` shows it"),
-			"its packets can hold %d bytes of data, but those to node %s hold only %d", p.LocalPacket, other, p.Packet)
+			"it can send packets with %d bytes of data, but node %s accepts only %d", p.LocalPacket, other, p.Packet)
 	}
 }
 

@@ -30,7 +30,7 @@ func (r *report) checkTargets(s *meta.State) {
 		}
 	}
 	if len(open) > 0 {
-		r.add(targetOpen, api.Fix{Description: "name the hosts that may log in to each",
+		r.add(targetOpen, api.Fix{Description: "name the hosts that may log in to each target",
 			Command: "petal target acl " + phrase.ShellWord(open[0]) + " --add INITIATOR"},
 			"every machine that reaches a portal can use %s", phrase.Named("target", open))
 	}
@@ -71,7 +71,7 @@ func (r *report) checkProtection(s *meta.State, now time.Time) {
 		}
 	}
 	if all := withoutSnapshot; len(all) > 0 {
-		r.add(noSnapshot, api.Fix{Description: "create a schedule for each",
+		r.add(noSnapshot, api.Fix{Description: "create a snapshot schedule for each disk",
 			Command: "petal snapshot schedule set nightly " + all[0] + " --at 02:00 --keep-daily 7"},
 			"%s %s no snapshot from the last 8 days, so a file that a host deletes cannot be restored",
 			phrase.Named("disk", all), phrase.Pick(len(all), "has", "have"))
@@ -101,6 +101,6 @@ func (r *report) checkCommitment(s *meta.State) {
 	}
 	if capacity > 0 && promised > capacity {
 		r.add(overcommitted, advice("watch the line `room` of `petal status`, and make sure that alerts reach you: `petal notify test`"),
-			"if hosts filled all disks, they would need %.1f times the %s that the bricks have", promised/capacity, phrase.Size(uint64(capacity)))
+			"if hosts filled all disks, the data would need %.1f times the capacity of the bricks (%s)", promised/capacity, phrase.Size(uint64(capacity)))
 	}
 }

@@ -74,7 +74,7 @@ var containers = []kind{
 }
 
 // asRaw is appended to the advice about a file that might be a raw image after all.
-const asRaw = "; --format raw takes its bytes as they are"
+const asRaw = "; to import the file unchanged anyway, use --format raw"
 
 // refuse returns the refusal of a file that is a container of this kind.
 func (k *kind) refuse(name string) error {

@@ -36,5 +36,5 @@ func damaged(name, format string, args ...any) error {
 // needsOther returns the refusal of an image that refers to another file.
 func needsOther(name, other string) error {
 	return &Refusal{Text: fmt.Sprintf("%s needs another file: %s", name, other),
-		Advice: "if you trust the image, `qemu-img convert -O qcow2` makes one that is self-contained"}
+		Advice: "if you trust the image, convert it to a self-contained image with `qemu-img convert -O qcow2`"}
 }

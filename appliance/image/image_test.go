@@ -234,7 +234,7 @@ func TestOtherFilesAreRefused(t *testing.T) {
 	for _, line := range []string{`RW 8 FLAT "` + base + `" 0`, `RW 8 FLAT "../a,b/base.raw" 0`, "RW 8 ZERO\n" + `RW 8 FLAT "base.raw" 0`} {
 		check(t, os.WriteFile("d.vmdk", descriptor(line), 0o600))
 		_, err := imported(t, "d.vmdk", "")
-		wantRefusal(t, err, "not a setting or an extent in the same directory")
+		wantRefusal(t, err, "refers to a file in another directory")
 	}
 	qemuImg(t, "create", "-f", "vmdk", "-o", "subformat=twoGbMaxExtentSparse", "split.vmdk", "3G")
 	_, err = imported(t, "split-s001.vmdk", "")

@@ -105,8 +105,8 @@ func parseDescriptor(name, text string) (extents []vmdkExtent, err error) {
 			offset, _ := strconv.ParseUint("0"+m[3], 10, 64)
 			extents = append(extents, vmdkExtent{m[2] + m[4] + m[5], m[5] != "", offset * sectorSize, sectors * sectorSize})
 		} else if !settingLine.MatchString(line) {
-			return nil, &Refusal{Text: fmt.Sprintf("%s has a line that is not a setting or an extent in the same directory: %.100q", name, line),
-				Advice: "if you trust the image, `qemu-img convert -O qcow2` makes one that is self-contained"}
+			return nil, &Refusal{Text: fmt.Sprintf("%s has a line that is invalid, or that refers to a file in another directory: %.100q", name, line),
+				Advice: "if you trust the image, convert it to a self-contained image with `qemu-img convert -O qcow2`"}
 		}
 	}
 	if len(extents) == 0 || strings.Contains(text, "twoGbMaxExtent") && !strings.Contains(text, "ddb.") { // the "ddb." settings follow the extents

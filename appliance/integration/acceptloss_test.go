@@ -91,7 +91,7 @@ func TestAcceptLoss(t *testing.T) {
 	if plan := d.well(append(command, "--dry-run")...); !strings.Contains(plan, "of disk single (8") || !strings.Contains(plan, "copies are damaged") {
 		t.Errorf("the forecast is\n%s", plan)
 	}
-	d.refuses(1, 5, []string{"no data that is out of service"}, "cluster", "accept-loss", "n2")
+	d.refuses(1, 5, []string{"nothing to give up on node"}, "cluster", "accept-loss", "n2")
 	d.refuses(1, 1, []string{"nothing was changed", "--yes"}, command...)
 	d.well(append(command, "--yes")...)
 	d.well("node", "drain", "n3", "--wait")

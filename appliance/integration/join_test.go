@@ -89,7 +89,7 @@ func TestJoinAfterStart(t *testing.T) {
 	second.start(t)
 	eventually(t, healLimit, "the status says why it is not", func() bool {
 		st := second.status(t)
-		return st.Node == "n3" && strings.Contains(strings.Join(st.Problems, "\n"), "name \"n1\" in petal.toml: no effect")
+		return st.Node == "n3" && strings.Contains(strings.Join(st.Problems, "\n"), "did not accept the node's name \"n1\" from petal.toml")
 	})
 }
 

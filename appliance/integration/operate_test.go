@@ -113,12 +113,12 @@ func TestForce(t *testing.T) {
 		!strings.Contains(o.stdout, "[disk-unavailable] 25% of disk") {
 		t.Errorf("cluster status does not say %q:\n%s", advice, o.stdout)
 	}
-	d.refuses(1, 2, []string{"loses the writes"}, force("n4")...)
+	d.refuses(1, 2, []string{"has missed are lost"}, force("n4")...)
 	d.refuses(1, 5, []string{"has no copy of"}, force("n1", "--accept-loss")...)
 	eventually(t, healLimit, "n3 is surely dead", func() bool {
 		return d.at(1, force("n4", "--accept-loss")...).status == 0
 	})
-	d.told(1, "loss", "forced to the copy on node n4", fmt.Sprintf("uid %d on n1", os.Getuid()),
+	d.told(1, "loss", "the incomplete copy on node n4", fmt.Sprintf("uid %d on n1", os.Getuid()),
 		"only n3 had are lost", degraded.Since.UTC().Format("2006-01-02 15:04:05"))
 	eventually(t, healLimit, "all is served", func() bool { return d.health(1).Served == 100 })
 	if got := d.read(1); got["seen by both"] != 4 || got["seen by n3 alone"] != 12 {
@@ -209,7 +209,7 @@ func TestRemove(t *testing.T) {
 	eventually(t, healLimit, neighbour+" has the only copy", func() bool {
 		return strings.Contains(d.at(1, "node", "remove", neighbour).stderr, "last copy of ")
 	})
-	d.refuses(1, 5, []string{"last copy of ", "data of disks demo would be lost"}, "node", "remove", neighbour)
+	d.refuses(1, 5, []string{"last copy of ", "parts of disks demo would be lost"}, "node", "remove", neighbour)
 	// After [time] replace, the dead node's vote passes to the learner, so that another node may fail.
 	d.told(1, "voter", "node "+learner+" became a voter")
 	eventually(t, healLimit, voter+" votes no more", func() bool {
@@ -432,7 +432,7 @@ func TestTooFewServers(t *testing.T) {
 	d := startDemo(t, t.TempDir(), "--size", "64MiB")
 	d.refuses(1, 5, []string{`scheme mirror`, "2 nodes", "there are 1", "join"}, "disk", "create", "x", "--size", "1GiB", "--scheme", "mirror")
 	d.refuses(1, 2, []string{`"raid5"`, "stripe, mirror"}, "disk", "create", "x", "--size", "1GiB", "--scheme", "raid5")
-	d.refuses(1, 5, []string{"last node", "disks would be lost"}, "node", "remove", "n1")
+	d.refuses(1, 5, []string{"last node", "all its disks"}, "node", "remove", "n1")
 }
 
 // TestThreeCopies gives a disk a third copy under load, although the node that makes the copy fails. The

@@ -106,7 +106,7 @@ func TestReplicate(t *testing.T) {
 	startDemo(t, dir, "--nodes", "3")
 	well(there, "snapshot", "create", "demo,log", "--name", "s3")
 	eventually(t, healLimit, "it is said that s3 is refused", func() bool {
-		return strings.Contains(well(there, "replicate", "list"), `disk "copy": in use: it is not a replica, or was taken over`)
+		return strings.Contains(well(there, "replicate", "list"), `disk "copy": it is not a replica, or was taken over`)
 	})
 	eventually(t, healLimit, "n2 lists the failing job of the node that sends", func() bool {
 		list, err := api.NewClient(there).Jobs(ctx)

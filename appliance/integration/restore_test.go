@@ -108,7 +108,7 @@ func TestRecoverNamesAbsentBrick(t *testing.T) {
 	must(t, runLimit, "mv", second, second+".away")
 	must(t, runLimit, "mkdir", second)
 	o := run(t, runLimit, binary, "cluster", "recover", "--config", n.file())
-	if o.status == 0 || !strings.Contains(o.stdout, "% on an absent brick") || !strings.Contains(o.stdout, "loses them permanently") ||
+	if o.status == 0 || !strings.Contains(o.stdout, "% on an absent brick") || !strings.Contains(o.stdout, "that data is lost permanently") ||
 		!strings.Contains(o.stderr, "mount brick "+second) {
 		t.Errorf("without the brick: status %d\n%s%s", o.status, o.stdout, o.stderr)
 	}

@@ -53,7 +53,7 @@ func tokensSurvive(t *testing.T, program string) {
 	d.well("node", "drain", "n3", "--wait")
 	d.well("node", "remove", "n3")
 	for node := 1; node <= 2; node++ {
-		d.told(node, "new authority")
+		d.told(node, "new certificate authority")
 		if o := remote(node); o.status != 0 {
 			t.Errorf("after the removal, n%d refuses the token: %s", node, o.stderr)
 		}
@@ -71,7 +71,7 @@ func tokensSurvive(t *testing.T, program string) {
 		t.Errorf("petal cluster revoke: status %d\n%s%s", o.status, o.stdout, o.stderr)
 	}
 	for node := 1; node <= 2; node++ {
-		if o := remote(node); o.status == 0 || !strings.Contains(o.stderr, "has no certificate of the cluster") {
+		if o := remote(node); o.status == 0 || !strings.Contains(o.stderr, "does not belong to the cluster") {
 			t.Errorf("after the revocation, n%d answers: status %d\n%s", node, o.status, o.stderr)
 		}
 	}

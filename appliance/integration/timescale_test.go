@@ -38,7 +38,7 @@ func TestTimeScale(t *testing.T) {
 	}
 
 	d.play("kill", 3)
-	if said := set("1.2"); !strings.Contains(said, "0.5, changing to 1.2; hosts must keep commands for 6 s") {
+	if said := set("1.2"); !strings.Contains(said, "0.5, changing to 1.2; a host that loses a path must wait 6 s") {
 		t.Errorf("petal cluster set says %q", said)
 	}
 	await(2, "the scale has risen", func(x api.TimeScale) bool { return x.Scale == 1.2 })

@@ -84,7 +84,7 @@ func (m *Message) title() string {
 func (m *Message) text() string {
 	var b strings.Builder
 	if m.Missed > 0 {
-		fmt.Fprintf(&b, "Events that left the log before they could be sent: %d. Some may have been alerts.\n", m.Missed)
+		fmt.Fprintf(&b, "Events that were dropped from the event log before they could be sent: %d. Some may have been alerts.\n", m.Missed)
 	}
 	if m.More > 0 {
 		fmt.Fprintf(&b, "Earlier events that are not listed here: %d. `petal events` shows them.\n", m.More)

@@ -37,7 +37,7 @@ func CheckMachine(conf *config.Config) (warnings config.Errors, err error) {
 		}
 		if problem, advice = checkAccess(dir, owner, known); problem != "" && os.Geteuid() == 0 && owner.Uid != 0 {
 			if slices.Contains(given, dir) {
-				advice = "`petal cluster init`, `node join` and `serve` fix this when root runs them; if the service starts first, " + advice
+				advice = "this is fixed automatically when root runs `petal cluster init`, `petal node join` or `petal serve`; to fix it now, " + advice
 			}
 			warnings = append(warnings, conf.Source.Blame(key, dir, problem, advice))
 		} else if problem != "" {
@@ -127,10 +127,10 @@ func checkAccess(dir string, owner *syscall.Stat_t, known bool) (problem, advice
 		}
 	}
 	if nearest == dir {
-		return who + "may not write there", fmt.Sprintf("as root: `chown %d:%d %s`; under systemd, "+
-			"run `petal config check` as root to see what else is needed", owner.Uid, owner.Gid, dir)
+		return who + "may not write there", fmt.Sprintf("run `chown %d:%d %s` as root; under systemd, "+
+			"`petal config check` shows what else is needed", owner.Uid, owner.Gid, dir)
 	}
-	return who + "cannot create it in " + nearest, fmt.Sprintf("as root: `install -d -o %d -g %d -m 700 %s`; "+
+	return who + "cannot create it in " + nearest, fmt.Sprintf("run `install -d -o %d -g %d -m 700 %s` as root; "+
 		"if a drive belongs there, mount it first", owner.Uid, owner.Gid, dir)
 }
 
@@ -184,8 +184,8 @@ func checkFiles(conf *config.Config) (warnings, errs config.Errors) {
 	} {
 		if known && f.path != "" && !mayAccess(f.path, owner, unix.R_OK) {
 			warnings = append(warnings, conf.Source.Blame(f.key, f.path,
-				fmt.Sprintf("user %d, who runs the node, may not read this file, unless another of its groups allows that", owner.Uid),
-				fmt.Sprintf("as root: `chown %d %s`", owner.Uid, f.path)))
+				fmt.Sprintf("user %d, who runs the node, may not read this file (its supplementary groups were not checked)", owner.Uid),
+				fmt.Sprintf("run `chown %d %s` as root", owner.Uid, f.path)))
 		}
 	}
 	return warnings, errs

@@ -56,7 +56,7 @@ func clusterOptions(conf *config.Config, logTo io.Writer) (cluster.Options, erro
 		return cluster.Options{}, err
 	}
 	if conf.Cluster.Listen == "" {
-		return cluster.Options{}, config.WithHint(errors.New("the node has no address for other nodes"),
+		return cluster.Options{}, config.WithHint(errors.New("the node has no address at which other nodes can reach it"),
 			"set listen in the [cluster] table of petal.toml, or give --listen ADDRESS:PORT with --dir")
 	}
 	if err := ActAsOwner(conf); err != nil {

@@ -59,7 +59,8 @@ func ExplainOpen(err error) error {
 		return config.WithHint(err, "run `petal config check` as root to see whether the service may write there; "+
 			"otherwise check `dmesg` for errors of that drive")
 	case errors.As(err, &path) && path.Op == "mkdir" && errors.Is(err, fs.ErrPermission):
-		return config.WithHint(err, fmt.Sprintf("as root, with the user that runs petal: `install -d -o petal -g petal -m 700 %s`", path.Path))
+		return config.WithHint(err,
+			fmt.Sprintf("create the directory for the user that runs petal: as root, run `install -d -o petal -g petal -m 700 %s`", path.Path))
 	case errors.Is(err, fs.ErrPermission):
 		return config.WithHint(err, "the user that runs petal must own the directory and its contents: "+
 			"as root, run `chown -R petal: DIR` (under systemd, see `petal config check`, too)")
@@ -103,9 +104,9 @@ func TimeoutNote(c config.Time) string {
 	if d <= defaultHostTimeout {
 		return ""
 	}
-	return fmt.Sprintf("with these times initiators must keep commands for %v after a path is lost: "+
-		"open-iscsi's replacement_timeout and multipathd's fast_io_fail_tmo (5 s by default) must be at least that long; "+
-		"if the cluster has another time scale, `petal cluster status` shows the time that applies", d)
+	return fmt.Sprintf("with these [time] settings, a host that loses a path must wait %v before it retries on another path: "+
+		"set open-iscsi's replacement_timeout and multipathd's fast_io_fail_tmo (5 s by default) to at least that; "+
+		"if the cluster has a different time scale, use the time that `petal cluster status` shows", d)
 }
 
 // fields returns the intervals in the order of config.TimeNames.

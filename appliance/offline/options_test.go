@@ -53,7 +53,7 @@ func TestCheckConfig(t *testing.T) {
 	if n := TimeoutNote(config.Time{}); n != "" {
 		t.Errorf("of the default times: %q", n)
 	}
-	if n := TimeoutNote(good.Time); !strings.Contains(n, "keep commands for 20s") {
+	if n := TimeoutNote(good.Time); !strings.Contains(n, "must wait 20s") {
 		t.Errorf("of times four times as long: %q", n)
 	}
 	if err := CheckConfig(good, "x"); err != nil || good.Time.Intervals[0] != 2*time.Second {

@@ -74,12 +74,12 @@ func PlanRecovery(ctx context.Context, conf *config.Config, keep, replace []stri
 			left.Text = "may have data on an absent brick"
 		}
 		if slices.Contains(r.Salvage.Outdated, d.Disk) && left.Left != "gone" {
-			left.Left, left.Text = "older", "may lack writes that the bricks hold under later snapshots or copies; it will be marked DATA LOST"
+			left.Left, left.Text = "older", "may lack the writes since a snapshot or copy that the recovered state does not know; it will be marked DATA LOST"
 		}
 		p.Disks, p.Next = append(p.Disks, left), append(p.Next, next...)
 	}
 	for _, name := range r.Salvage.Found {
-		p.Disks = append(p.Disks, RecoverDisk{name, "found", "new and read-only: data on the bricks that the state does not describe"})
+		p.Disks = append(p.Disks, RecoverDisk{name, "found", "a new read-only disk for data on the bricks that belongs to no known disk"})
 	}
 	slices.Sort(p.Next)
 	p.Next, p.Warnings = slices.Compact(p.Next), recoverWarnings(r)
@@ -116,19 +116,20 @@ func recoverWarnings(r *cluster.Recovery) []string {
 	switch {
 	case len(r.Lost)+len(r.Keep) == 0: // no other node can have acknowledged anything
 	case r.Leased.IsZero():
-		out = append(out, fmt.Sprintf("%s took part in the cluster at %s, and it is unknown for how long after that: "+
-			"writes that other nodes acknowledged without it are lost", r.Server, local(r.Latest)))
+		out = append(out, fmt.Sprintf("%s was last known to be in the cluster at %s; "+
+			"any writes that the other nodes acknowledged after it dropped out are lost", r.Server, local(r.Latest)))
 	default:
-		out = append(out, fmt.Sprintf("%s certainly took part in the cluster until %s: if other nodes continued without it after that, "+
-			"the writes that they acknowledged are lost", r.Server, local(r.Leased)))
+		out = append(out, fmt.Sprintf("%s was in the cluster at least until %s; if the other nodes continued without it after that, "+
+			"the writes that they acknowledged since then are lost", r.Server, local(r.Leased)))
 	}
 	if len(r.Keep) > 0 {
-		out = append(out, fmt.Sprintf("recover from the remaining node with the newest state: this node is at position %d.%d; "+
+		out = append(out, fmt.Sprintf("recover from the remaining node with the highest position, which has the newest state: this node is at position %d.%d; "+
 			"run the same command on the others to compare", r.Term, r.Entry))
 	}
 	out = append(append(out, stateWarnings(r)...), secretWarnings(r.Secrets)...)
 	if r.Expelled != "" {
-		out = append(out, fmt.Sprintf("%s reported that the cluster continued without this node: recovery discards everything written there since", r.Expelled))
+		out = append(out, fmt.Sprintf("%s reported that the cluster continued without this node: "+
+			"this recovery discards everything that the other nodes have written since then", r.Expelled))
 	}
 	return out
 }
@@ -144,22 +145,23 @@ func stateWarnings(r *cluster.Recovery) (out []string) {
 	for _, path := range r.Absent {
 		text := "brick " + path + " is absent: data that is stored only there is unavailable until the brick is back"
 		if r.Restored {
-			text += "; if it has disks, snapshots or writes that the recovered state does not describe, continuing without it " +
-				"loses them permanently, even if it is mounted later"
+			text += "; the brick may also hold data that is newer than the recovered state, and if you continue without it, " +
+				"that data is lost permanently, even if you mount the brick later"
 		}
 		out = append(out, text)
 	}
 	if r.Stale {
-		out = append(out, "the state is older than the data on the bricks, and no brick has a current copy of it: disks, snapshots and access rules "+
-			"are as they were then, and those that were deleted or rolled back since may read as zeros or as other data")
+		out = append(out, "the state is older than the data on the bricks, and no newer state exists. Later changes to disks, snapshots and access rules "+
+			"are undone. A disk or snapshot that was later deleted or rolled back may read as zeros or as other data")
 	}
 	if names := r.Salvage.Found; len(names) > 0 {
-		out = append(out, "later data is kept in "+strings.Join(names, ", ")+"; it is complete if only snapshots, flattens or new disks were made since, "+
-			"and may mix several disks after a clone or a rollback: check it before you use it")
+		out = append(out, "data that is newer than the state is kept in "+strings.Join(names,
+			", ")+". Check it before you use it: if a disk was cloned or rolled back in the meantime, "+
+			"it may be a mix of several disks. Otherwise it is complete")
 	}
 	if names := r.Salvage.Grown; len(names) > 0 {
-		out = append(out, "there is data beyond the recorded end of "+strings.Join(names, ", ")+": the size is raised to keep it, "+
-			"and `petal disk resize` can set the exact size again")
+		out = append(out, "there is data beyond the recorded end of "+strings.Join(names, ", ")+", so petal increases the size to keep that data; "+
+			"you can set the exact size with `petal disk resize`")
 	}
 	return out
 }
@@ -179,8 +181,8 @@ func secretWarnings(lost cluster.LostSecrets) (out []string) {
 		out = append(out, "the cluster gets a new certificate authority, and all access tokens and join tokens have to be created again")
 	}
 	if len(out) > 0 {
-		out = append([]string{"the key to the cluster's secrets is lost; to keep them, " +
-			"put seal.key and tls back into the node's directory before you continue"}, out...)
+		out = append([]string{"the key to the cluster's secrets is lost; to keep the secrets, " +
+			"put the file seal.key and the subdirectory tls back into the node's directory before you continue"}, out...)
 	}
 	return out
 }

@@ -110,7 +110,7 @@ func (o *Options) askPlace(f *facts, ask Asker) error {
 	switch {
 	case f.unused:
 		question = "The service has created an empty node in " + describeBricks(present,
-			f.onSystem) + ". It is replaced if you name another place.\n" + question
+			f.onSystem) + ". If you name other drives or another directory, that node is discarded.\n" + question
 	case len(present) > 0:
 		fallback = present
 		question = "The data is in " + describeBricks(present, f.onSystem) + ", and stays there.\nFurther drives for the data, or a directory"

@@ -200,7 +200,7 @@ func (r *Result) Print(w io.Writer) {
 	}
 	create := "Create"
 	if r.Token != nil {
-		fmt.Fprintf(w, "\nOn each further machine (up to %d, until %s), run\n\n    %s\n\nand enter this token when it asks:\n\n    %s\n",
+		fmt.Fprintf(w, "\nUp to %d more machines can join until %s. On each of them, run\n\n    %s\n\nand enter this token when it asks:\n\n    %s\n",
 			tokenUses, r.Token.Expires.Local().Format(time.TimeOnly), r.Next, r.Token.Token)
 		if withData := slices.DeleteFunc(slices.Clone(r.members), func(n api.Node) bool { return n.Kind == "witness" }); len(withData) < 2 {
 			create = "Once there are two nodes, new disks are mirrored. Then create"

@@ -164,7 +164,7 @@ func (m *Monitor) AllSessions(ctx context.Context) ([]api.NodeSession, error) {
 			out = append(out, api.NodeSession{Node: node, Session: s})
 		}
 		if r.count > len(r.list) {
-			api.Warn(ctx, fmt.Sprintf("%s has %d more sessions than fit into its report: `petal session list` on that node shows all",
+			api.Warn(ctx, fmt.Sprintf("%s has %d more sessions, which are not listed here: `petal session list` on that node shows all",
 				node, r.count-len(r.list)))
 		}
 	}
@@ -172,7 +172,7 @@ func (m *Monitor) AllSessions(ctx context.Context) ([]api.NodeSession, error) {
 		return cmp.Or(cmp.Compare(x.Target, y.Target), cmp.Compare(x.Initiator, y.Initiator), cmp.Compare(x.Node, y.Node), cmp.Compare(x.TSIH, y.TSIH))
 	})
 	for _, node := range silent {
-		api.Warn(ctx, node+" did not answer: sessions there are unknown")
+		api.Warn(ctx, node+" did not answer, so the sessions there are not listed")
 	}
 	return out, nil
 }

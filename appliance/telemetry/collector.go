@@ -32,11 +32,11 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 }
 
 var (
-	descBrickUp         = desc("petal_brick_up", "1 while the brick serves, 0 when it has failed.", "brick")
+	descBrickUp         = desc("petal_brick_up", "1 while the brick is in service, 0 when it has failed.", "brick")
 	descBrickUsed       = desc("petal_brick_used_bytes", "Space that holds data.", "brick")
 	descBrickTotal      = desc("petal_brick_total_bytes", "Space of the brick.", "brick")
 	descBrickErrors     = desc("petal_brick_checksum_errors_total", "Blocks read that failed their checksum.", "brick")
-	descJournalUsed     = desc("petal_journal_used_bytes", "Journal space not yet trimmed.", "brick")
+	descJournalUsed     = desc("petal_journal_used_bytes", "Journal space in use.", "brick")
 	descJournalTotal    = desc("petal_journal_total_bytes", "Space of the journal.", "brick")
 	descCacheUsed       = desc("petal_cache_used_bytes", "Memory that holds cached blocks.")
 	descCacheBudget     = desc("petal_cache_budget_bytes", "Memory that the cache may use.")
@@ -51,9 +51,9 @@ var (
 	descDiskHealthy     = desc("petal_disk_healthy", "1 while a disk has all its copies and shards.", "disk")
 	descDiskLost        = desc("petal_disk_lost_links", "Links of a disk that have permanently lost data, until `petal disk set --clear-loss`.", "disk")
 	descLease           = desc("petal_lease", "1 while the cluster lets this node serve disks.")
-	descQuorum          = desc("petal_quorum", "1 while this node hears from a majority of the voters.")
+	descQuorum          = desc("petal_quorum", "1 while this node can reach a majority of the voters.")
 	descNodes           = desc("petal_nodes", "Members of the cluster.", "state")
-	descNodeFull        = desc("petal_node_full_percent", "Threshold that a node's fullest brick exceeds: 80, 95 or 0.", "node")
+	descNodeFull        = desc("petal_node_full_percent", "Warning level of a node's fullest brick, in percent: 80, 95, or 0 for none.", "node")
 	descNodeLinks       = desc("petal_node_links", "Links of which a node has a copy or shards; 0 once it is drained.", "node")
 	descMoves           = desc("petal_moves", "Copies and shards that have yet to move for repair, draining or rebalancing, in the whole cluster.")
 	descResyncLeft      = desc("petal_resync_left_bytes", "Data that this node still has to resync.", "link")
@@ -76,13 +76,14 @@ var (
 	descNodeInfo        = desc("petal_node_info", "Always 1: the name and the version of this node.", "node", "version")
 	descNodeUp          = desc("petal_node_up", "1 unless a node is down or has never started.", "node")
 	descNodeMaintenance = desc("petal_node_maintenance", "1 while a node is in maintenance.", "node")
-	descUnreached       = desc("petal_unreached_nodes", "Nodes that another node reaches and this one does not; its portals are closed unless it is 0.")
-	descNotifyFails     = desc("petal_notify_failing", "1 while notifications are not delivered to a receiver of this node.", "receiver")
-	descProblems        = desc("petal_problems", "Number of problems that `petal status` lists.")
-	descCondition       = desc("petal_condition", "Number of subjects that have a condition, as this node sees it.", "code", "severity")
-	descDiskLimit       = desc("petal_disk_limit", "A limit that a disk has over all nodes: iops, bytes_per_second, burst_seconds.", "disk", "kind")
-	descHeld            = desc("petal_disk_held_answers", "Responses that this node is delaying to enforce limits or fairness.", "disk")
-	descHeldFor         = desc("petal_disk_held_seconds_total", "Total time by which this node has delayed responses.", "disk")
+	descUnreached       = desc("petal_unreached_nodes",
+		"Nodes that this node cannot reach although another node can. While there are any, this node's portals are closed.")
+	descNotifyFails = desc("petal_notify_failing", "1 while notifications are not delivered to a receiver of this node.", "receiver")
+	descProblems    = desc("petal_problems", "Number of problems that `petal status` lists.")
+	descCondition   = desc("petal_condition", "Number of nodes, disks or other objects that have a condition, as seen by this node.", "code", "severity")
+	descDiskLimit   = desc("petal_disk_limit", "A limit of a disk, for all nodes together: iops, bytes_per_second, burst_seconds.", "disk", "kind")
+	descHeld        = desc("petal_disk_held_answers", "Responses that this node is delaying to enforce limits or fairness.", "disk")
+	descHeldFor     = desc("petal_disk_held_seconds_total", "Total time by which this node has delayed responses.", "disk")
 )
 
 // Describe sends nothing. That makes the collector unchecked, which lets disks appear and disappear.

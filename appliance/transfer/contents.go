@@ -68,8 +68,9 @@ func (c *contents) sinceEpoch() (placement.Epoch, error) {
 	family, at := c.location(state)
 	if since.Family != family {
 		return 0, &api.Error{Kind: api.Invalid,
-			Message: fmt.Sprintf("the changes since %s@%s are unknown: the disk was flattened or got another scheme without that snapshot", d.Name, since.Name),
-			Advice:  "send the whole snapshot, or name a later base snapshot from `petal snapshot list`"}
+			Message: fmt.Sprintf("the changes since %s@%s are unknown: "+
+				"that snapshot was left out when the disk was flattened or changed its scheme", d.Name, since.Name),
+			Advice: "send the whole snapshot, or name a later base snapshot from `petal snapshot list`"}
 	}
 	if !slices.Contains(state.Family(family).Lineage(at), since.Epoch) {
 		return 0, &api.Error{Kind: api.Invalid,

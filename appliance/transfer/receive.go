@@ -249,7 +249,7 @@ func (in *receiving) finish(ctx context.Context) error {
 	}
 	if in.base == nil && d.Family != part.Family && !in.alreadyReceived() {
 		return &api.Error{Kind: api.Exists, Message: fmt.Sprintf("disk %q was created by another request while the data was arriving", in.name),
-			Advice: fmt.Sprintf("rename that disk and run the command again, or give up with `petal disk delete %s --snapshots`", in.part)}
+			Advice: fmt.Sprintf("rename that disk and run the command again, or cancel the transfer with `petal disk delete %s --snapshots`", in.part)}
 	}
 	if err := freeSnapshotName(ctx, in.Node, in.name, snapshot, in.h.ID); err != nil {
 		return err

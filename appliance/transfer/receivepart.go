@@ -327,8 +327,8 @@ func (in *receiving) cloneEarlierPart(ctx context.Context, scheme string) (part 
 }
 
 // errPartChanged fails a stream of changes if its part contains a change that the stream does not.
-var errPartChanged = &api.Error{Kind: api.Unavailable, Advice: "that data has been deleted; run the command again",
-	Message: "the data that an earlier attempt left has been modified"}
+var errPartChanged = &api.Error{Kind: api.Unavailable, Advice: "run the command again; it starts from the beginning",
+	Message: "the transfer cannot resume, because the data from the earlier attempt has been modified"}
 
 // verifier writes a stream to a part that already holds data. It skips matching data, and erases data that is
 // not in the stream.

@@ -306,7 +306,7 @@ func CheckReplication(ctx context.Context, node *cluster.Node, x *meta.Replicati
 	}
 	if status, err := remote.Status(ctx); err == nil && !meta.Guards.In(status.Cluster.Release) {
 		api.Warn(ctx, "the other cluster has nodes older than petal 0.3, so its replicas do not get the access rules of these disks: "+
-			"upgrade it, or give --to and set CHAP when you take over there")
+			"upgrade the other cluster, or set the access rules by hand after a takeover")
 	}
 	for _, name := range x.Names {
 		if _, err := hasReplica(ctx, remote, name); err != nil {
@@ -330,7 +330,8 @@ func explainUsedName(err error, has []api.Snapshot, x *meta.Snapshot) error {
 	if errorKind(err) == api.Exists {
 		for _, old := range has {
 			if old.Name == x.Name && old.Contents != ContentsID(x) {
-				return &api.Error{Kind: api.Exists, Message: fmt.Sprintf("the other cluster has an earlier snapshot %s, and cannot rename it", old),
+				return &api.Error{Kind: api.Exists, Message: fmt.Sprintf("the other cluster already has a different snapshot named %s, "+
+					"and its version of petal cannot rename snapshots", old),
 					Advice: "upgrade all nodes of the other cluster; until then, create a snapshot with a new name, or delete the earlier snapshot"}
 			}
 		}

@@ -91,12 +91,12 @@ func unreadable(c *contents, bad *volume.MediumError) error {
 			Advice: "`petal cluster status` names the drive; try again when it is back"}
 	}
 	if bad.Final {
-		return &api.Error{Kind: api.Internal, Message: what + ": they are lost, and the receiver may have the only good copy of them",
+		return &api.Error{Kind: api.Internal, Message: what + ": they are lost, and sending the snapshot could overwrite a good copy at the receiver",
 			Advice: "`petal status` lists the lost ranges; overwrite them from a host, then send a new snapshot"}
 	}
 	return &api.Error{Kind: api.Internal, Message: what + ": they are damaged, and no node that is up has a good copy",
-		Advice: "`petal scrub now --wait` lists all damaged blocks; overwrite them from a host, then use the disk or a new snapshot of it, " +
-			"or try again once `petal status` lists them as lost"}
+		Advice: "`petal scrub now --wait` lists all damaged blocks; overwrite them from a host, and repeat the command with the disk or a new snapshot. " +
+			"You can also try again after `petal status` lists the blocks as lost"}
 }
 
 // batches groups and splits ranges so that each batch fits into one frame.

@@ -87,7 +87,7 @@ func resizeDisk(_ *view, d api.Disk) form {
 	return form{title: "Resize " + d.Name, Button: "Resize",
 		About: []string{fmt.Sprintf("The current size is %s. Hosts are notified of the new size; you must grow the file system on the host.", size(d.Size))},
 		Fields: []field{{Name: "size", Label: "New size", Help: "Such as 200 GiB.", Required: true},
-			{Name: "confirm", Label: "Only to make it smaller, type " + d.Name, Help: "All data beyond the new size is lost."}, forceField},
+			{Name: "confirm", Label: "To confirm shrinking the disk, type " + d.Name, Help: "All data beyond the new size is lost."}, forceField},
 		do: func(ctx context.Context, c *api.Client, in entries) (string, string, error) {
 			bytes, err := in.size("size", d.BlockSize)
 			shrink := in.confirm(d.Name) == nil
@@ -95,8 +95,9 @@ func resizeDisk(_ *view, d api.Disk) form {
 			case err != nil:
 			case bytes < d.Size && !shrink:
 				err = &api.Error{Kind: api.Invalid,
-					Message: fmt.Sprintf("%s is less than the %s that %s has, and the data beyond it would be lost.", size(bytes), size(d.Size), d.Name),
-					Advice:  "Type the disk's name if this is what you want."}
+					Message: fmt.Sprintf("%s is less than the current size of %s, %s. "+
+						"The data beyond the new size would be lost.", size(bytes), d.Name, size(d.Size)),
+					Advice: "Type the disk's name if this is what you want."}
 			default:
 				_, err = c.ChangeDisk(ctx, d.Name, api.DiskChange{Size: &bytes, Shrink: shrink, Force: shrink && in.ticked("force")})
 			}
@@ -215,7 +216,8 @@ func deleteSnapshot(s api.Snapshot) form {
 // drainForm returns the form that starts or stops draining a node or one of its bricks.
 func drainForm(what string, n api.Node, on bool, drain func(context.Context, *api.Client) error) form {
 	f := form{title: "Drain " + what, role: api.Admin, Button: "Drain",
-		About: []string{"Its data moves elsewhere, and it gets no new data. Hosts keep working, and every disk keeps all its copies."}}
+		About: []string{"A drain moves all its data to other bricks, and no new data is stored on it. Hosts keep working, " +
+			"and every disk keeps all its copies."}}
 	done := "The drain of " + what + " has begun."
 	if !on {
 		f.title, f.Button, f.About = "End the drain of "+what, "End the drain", []string{"It keeps its remaining data, and may get new data again."}
@@ -248,13 +250,13 @@ func maintainNode(v *view, n api.Node, on bool) form {
 			"Its copies are then not rebuilt on other nodes. This does not stop the node."}}
 	switch fate := fateOf(n, read(v, &v.d.lists.disks), nil); {
 	case fate.Majority:
-		f.About = append(f.About, "The other nodes currently have no majority without it, so no disks would be served while it is off.")
+		f.About = append(f.About, "Without this node, the other nodes currently have no majority. No disks would be served while it is off.")
 	case fate.Lost.Count+fate.Stops.Count > 0:
 		disks := phrase.Count(fate.Lost.Count+fate.Stops.Count, "disk")
 		f.About = append(f.About, fmt.Sprintf("Currently, %s would not be served while it is off.", disks))
 	}
 	if !on {
-		f.Button, f.About = "End the maintenance", []string{"If the node then stays down for long, its copies are rebuilt on other nodes."}
+		f.Button, f.About = "End the maintenance", []string{"If the node is then down for more than a few minutes, its copies are rebuilt on other nodes."}
 	}
 	f.do = func(ctx context.Context, c *api.Client, _ entries) (string, string, error) {
 		m, err := c.MaintainNode(ctx, n.Name, on)

@@ -163,6 +163,6 @@ func (a *alarm) addAdvice(st api.Status) {
 		}
 	}
 	if omitted {
-		a.Fix = append(a.Fix, "the pages of the disks and `petal cluster status` show more")
+		a.Fix = append(a.Fix, "for details, open a disk's page or run `petal cluster status`")
 	}
 }

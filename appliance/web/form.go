@@ -53,7 +53,7 @@ func (a action) show(v *view) { v.showForm(a.form(v)) }
 func (a action) form(v *view) (form, error) {
 	f, err := a(v)
 	if err == nil && !v.who.Role.May(f.role) {
-		err = &api.Error{Kind: api.Forbidden, Message: fmt.Sprintf("This is for the role %s, and %s has the role %s.", f.role, v.who.Name, v.who.Role),
+		err = &api.Error{Kind: api.Forbidden, Message: fmt.Sprintf("This action needs the role %s, but %s has the role %s.", f.role, v.who.Name, v.who.Role),
 			Advice: "`petal access create NAME --role " + string(f.role) + "` creates a token with that role."}
 	}
 	return f, err

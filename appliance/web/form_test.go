@@ -30,7 +30,7 @@ func TestWhatDestroysNeedsItsName(t *testing.T) {
 	} {
 		target := "/ui/do/" + c.form
 		typed := func(name string) url.Values { return url.Values{"size": {"1M"}, "confirm": {name}} }
-		s.expect(s.as(api.Viewer).send("POST", target, typed(c.name)), 403, "for the role operator")
+		s.expect(s.as(api.Viewer).send("POST", target, typed(c.name)), 403, "needs the role operator")
 		s.as(api.Operator)
 		for _, wrong := range []string{"", strings.ToUpper(c.name), c.name + "2"} {
 			s.expect(s.send("POST", target+"&confirm="+c.name, typed(wrong)), 422, "name")
@@ -43,7 +43,7 @@ func TestWhatDestroysNeedsItsName(t *testing.T) {
 		s.changed(c.want)
 	}
 	s.expect(s.send("POST", "/ui/do/unmap?disk=data&target=t&lun=4", url.Values{"confirm": {"data"}}), 404, "not LUN 4")
-	s.expect(s.send("POST", "/ui/do/drain?node=n1", nil), 403, "for the role admin")
+	s.expect(s.send("POST", "/ui/do/drain?node=n1", nil), 403, "needs the role admin")
 	s.changed()
 	s.expect(s.as(api.Admin).send("POST", "/ui/do/drain?node=n1&off=1", nil), 303, "/ui/node?name=n1")
 	s.changed("drain n1 false")

@@ -61,7 +61,7 @@ func copyingJob(c api.Copying) job {
 	case c.Full:
 		j.Trouble = "its brick is full: free some space on it"
 	case c.Unrecoverable > 0:
-		j.Trouble = size(c.Unrecoverable) + " of this data exists on no node"
+		j.Trouble = size(c.Unrecoverable) + " of this data cannot be copied, because no node has it"
 	}
 	return j
 }

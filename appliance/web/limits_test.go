@@ -55,7 +55,7 @@ func TestDashboardIsAudited(t *testing.T) {
 	s.as(api.Viewer)
 	want("logged in")
 	s.send("POST", "/ui/do/delete?disk=data", url.Values{"confirm": {"data"}})
-	want("This is for the role operator")
+	want("This action needs the role operator")
 	s.send("POST", "/ui/logout", nil)
 	want("logged out")
 	s.as(api.Operator)

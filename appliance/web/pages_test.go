@@ -161,7 +161,7 @@ func TestAlarm(t *testing.T) {
 		{Disk: "y", Health: api.Health{State: "unavailable", Conditions: []api.Condition{off, half}}}}
 	want := alarm{Tone: bad, Headline: "b is off for maintenance. Not served, or only in part: y. Served, but with too few copies: x.",
 		Why: []string{"[node-in-maintenance] b is down", "[disk-unavailable] half of y is gone"},
-		Fix: []string{"start b", "the pages of the disks and `petal cluster status` show more"}}
+		Fix: []string{"start b", "for details, open a disk's page or run `petal cluster status`"}}
 	if a := alarmOf(st); !reflect.DeepEqual(a, want) {
 		t.Errorf("%+v", a)
 	}

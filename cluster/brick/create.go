@@ -77,7 +77,7 @@ func (o *Options) prepareDirectory() error {
 	for _, n := range names {
 		if n != "lost+found" && n != "lock" {
 			return &FormatError{ErrForeign, "directory", fmt.Sprintf("the directory is not empty: it contains %q", n),
-				"specify an empty directory; if this was a brick, it has lost its superblock: run `petal brick check` for details"}
+				"specify an empty directory; if this directory was a brick, its superblock is missing: run `petal brick check` for details"}
 		}
 	}
 	f, err := o.FS.Create(createMarker, 0)

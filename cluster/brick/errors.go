@@ -12,11 +12,11 @@ import (
 
 // Test for these errors with errors.Is. The concrete error names the affected object and usually has a Hint.
 var (
-	ErrFailed  = errors.New("brick: failed earlier and is out of service")
+	ErrFailed  = errors.New("brick: out of service because of an earlier failure")
 	ErrClosed  = errors.New("brick: closed")
 	ErrNewer   = errors.New("written by a newer version")
 	ErrCorrupt = errors.New("damaged")
-	ErrForeign = errors.New("belongs to someone else")
+	ErrForeign = errors.New("belongs to another node or cluster")
 	ErrNoBrick = errors.New("no brick here")
 
 	// ErrBlocksMissing means that this copy lacks some blocks of a read. ReadOp.Missing lists them.

@@ -318,7 +318,7 @@ func (b *Brick) loadInventory(applied journal.LSN, rec *Recovery) error {
 	if err == nil && kept && !large {
 		if kept, err = b.compareInventory(); !kept && err == nil {
 			b.rebuildInventory, rec.InventoryWrong = true, true
-			b.o.Log.Error("the map's inventory does not match its entries; rebuilding it")
+			b.o.Log.Error("the brick's record of its used space is inconsistent; rebuilding it from the block map")
 		}
 	}
 	b.alloc.useMapped()

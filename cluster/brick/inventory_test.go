@@ -42,7 +42,7 @@ func (g *rig) recount() error {
 		return err
 	}
 	if same, err := c.compareInventory(); err != nil || !same {
-		return errors.Join(err, errors.New("the map's inventory does not match its entries"))
+		return errors.Join(err, errors.New("the brick's record of its used space is inconsistent"))
 	}
 	if !maps.Equal(g.b.usage, c.usage) {
 		return fmt.Errorf("the epochs take %v blocks, and are counted with %v", c.usage, g.b.usage)

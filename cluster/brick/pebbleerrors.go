@@ -77,7 +77,7 @@ func (t *pebbleErrors) background(err error) {
 	}
 	t.mu.Unlock()
 	if say {
-		t.log.Error("cannot write the brick's map; retrying", "cause", err)
+		t.log.Error("cannot write the brick's block map to its drive; retrying", "cause", err)
 	}
 	if space {
 		select {

@@ -138,7 +138,7 @@ func (b *Brick) readRelocated(p *pendingRecord, pos journal.Position) *slab.Buf 
 	err := b.journal.ReadBlocks(pos, 0, buf.Bytes())
 	for i, sum := range p.sums() {
 		if err != nil || blockSum(block(buf.Bytes(), i)) != sum {
-			b.o.Log.Error("cannot relocate a journal record because its data is unreadable", "lsn", p.LSN(), "cause", err)
+			b.o.Log.Error("cannot move a record within the brick's journal, because the record is unreadable", "lsn", p.LSN(), "cause", err)
 			buf.Release()
 			return nil
 		}

@@ -382,7 +382,7 @@ func (b *Brick) extentComplete(r *loggedRecord, above cover, settled journal.LSN
 	if err := b.readExtents(slot(h.Target<<4), buf.Bytes()); err != nil {
 		// A read error does not prove that the extent is torn. Keep the record; later reads report any bad
 		// blocks.
-		b.o.Log.Warn("cannot read an extent to verify that its last write completed", "extent", h.Target, "cause", err)
+		b.o.Log.Warn("cannot read a part of the brick to check that its last write before the restart completed", "extent", h.Target, "cause", err)
 		return true, nil
 	}
 	bad := placement.Mask(0)

@@ -111,7 +111,7 @@ func (x *reread) zeroDamaged(b *Brick) {
 	b.stats.lostBlocks.Add(uint64(x.bad.Len()))
 	b.damage.add(x.plan.key, b.o.Now())
 	b.badBlockLog.Do(func() {
-		b.o.Log.Error("a merge has found damaged blocks", "key", fmt.Sprint(x.plan.key), "blocks", x.bad, "cause", x.cause)
+		b.o.Log.Error("found damaged blocks while freeing the space of a deleted snapshot", "key", fmt.Sprint(x.plan.key), "blocks", x.bad, "cause", x.cause)
 	})
 	x.bad = 0
 }

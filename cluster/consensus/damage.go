@@ -17,8 +17,8 @@ type damaged struct{ error }
 func (d damaged) Unwrap() error { return d.error }
 
 func (damaged) Hint() string {
-	return "if this is the only node, move the directory meta away and run `petal cluster recover`; " +
-		"otherwise run `petal node join --token TOKEN --replace NAME` with this node's name, which keeps the data on its bricks"
+	return "if this is the only node, move the subdirectory meta out of the node's directory and run `petal cluster recover`; " +
+		"otherwise run `petal node join --token TOKEN --replace NAME` with this node's name; the data on its bricks is kept"
 }
 
 // explain adds advice to an error of load that indicates damage.

@@ -42,7 +42,7 @@ func certifyDead(g *Group, p *metapb.Proposal) error {
 	c.Dead, c.DeadIncarnation = 0, 0
 	node := meta.NodeToReplace(g.view, c)
 	if g.view.Term() != g.leader.term {
-		return refuse(meta.ErrNoQuorum, "", "the leader has just been elected", "try again")
+		return refuse(meta.ErrNoQuorum, "", "the cluster has just elected a leader, and does not know yet which nodes are up", "try again")
 	}
 	if node == nil {
 		return nil // applying the command refuses it
@@ -50,7 +50,8 @@ func certifyDead(g *Group, p *metapb.Proposal) error {
 	last, heard := g.heard[node.ID]
 	if node.ID == g.cfg.Self || !g.leaseExpired(node.ID) || heard && g.now()-last < g.cfg.Times.Election {
 		return refuse(meta.ErrNotYet, "", "node "+node.Name+" is up, and only a dead node can be replaced",
-			"check the name; to move "+node.Name+" to this machine, stop it first (`systemctl stop petal`); to add this machine, leave out --replace")
+			"check the name; if you want to move "+node.Name+" to this machine, stop it first (`systemctl stop petal`); "+
+				"if you want to add this machine as a new node, leave out --replace")
 	}
 	c.Dead, c.DeadIncarnation = uint32(node.ID), node.Incarnation
 	g.block(p, []placement.NodeID{node.ID})

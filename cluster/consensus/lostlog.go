@@ -37,14 +37,16 @@ func (g *Group) logShorterThanKnown(leader placement.NodeID, had uint64) {
 	f, now := &g.lostLog, g.now()
 	if f.since == 0 {
 		f.since = now
-		g.cfg.Log.Warn("this node's directory was lost or set back; fetching the cluster state from the other nodes", "has", g.lastIndex(), "had", had)
+		g.cfg.Log.Warn("this node's directory was lost or restored from an older backup; fetching the cluster state from the other nodes",
+			"has", g.lastIndex(), "had", had)
 	}
 	f.until = max(f.until, had)
 	switch {
 	case now-f.since > lostLogTimeout*g.cfg.Times.Lease:
-		why := fmt.Sprintf("it ends with entry %d, but once had entry %d: the directory was lost or set back", g.lastIndex(), had)
-		g.fail(refuse(meta.ErrOld, fmt.Sprintf("the log of node %d", g.cfg.Self), why,
-			"the other nodes are too old to repair it: upgrade them, then start this node again"))
+		why := fmt.Sprintf("it ends at change %d, but once reached change %d; "+
+			"the node's directory was lost or restored from an older backup", g.lastIndex(), had)
+		g.fail(refuse(meta.ErrOld, fmt.Sprintf("the cluster state on node %d", g.cfg.Self), why,
+			"the other nodes run a version of petal that cannot repair this: upgrade them, then start this node again"))
 	case f.asked == 0 || now-f.asked >= g.cfg.Times.Election:
 		f.asked = now
 		g.send(leader, &metapb.Message{Kind: &metapb.Message_Forgot{Forgot: &metapb.Forgot{Last: g.lastIndex()}}})

@@ -85,7 +85,8 @@ func (g *Group) proposable(cmd *metapb.Command) error {
 		return refuse(meta.ErrNotYet, "", "this node has not received the cluster state yet",
 			"check that a majority of the nodes are up and that this node can reach them (see its log), then try again")
 	case len(g.proposals.waiting) >= meta.MaxProposals:
-		return refuse(meta.ErrInUse, "proposals", fmt.Sprintf("%d are waiting for an answer", len(g.proposals.waiting)), "try again")
+		return refuse(meta.ErrInUse, "",
+			fmt.Sprintf("the node is busy: %d other changes are waiting for the cluster to confirm them", len(g.proposals.waiting)), "try again")
 	case proto.Size(cmd) > maxCommand:
 		why := fmt.Sprintf("it is too large (%d bytes; the limit is %d)", proto.Size(cmd), maxCommand)
 		return refuse(meta.ErrInvalid, "command", why, "use shorter names or lists")
@@ -175,7 +176,7 @@ func (g *Group) answer(number uint64, s *meta.State, err error) {
 	g.proposals.waiting = slices.Delete(g.proposals.waiting, i, i+1)
 	switch {
 	case errors.Is(err, meta.ErrDuplicate): // the proposal took effect in entries that this node received only as a snapshot
-		s, err = nil, refuse(meta.ErrNoQuorum, "command", "it was decided while this node was disconnected, and the outcome is unknown",
+		s, err = nil, refuse(meta.ErrNoQuorum, "command", "this node lost contact with the cluster, and does not know whether the command took effect",
 			"check whether the change has been made")
 	case err != nil:
 		s = nil
@@ -219,14 +220,15 @@ func (g *Group) failProposals(err error) {
 // noQuorum returns an error that explains why nothing can be committed.
 func (g *Group) noQuorum() error {
 	if took := g.writeAge(); took > 0 && g.leaderID() == g.cfg.Self && len(g.view.Conf().Voters) == 1 {
-		return refuse(meta.ErrSlow, "node "+g.view.NameOf(g.cfg.Self), fmt.Sprintf("a write to the cluster log has taken %v", took.Round(time.Millisecond)),
+		return refuse(meta.ErrSlow, "node "+g.view.NameOf(g.cfg.Self),
+			fmt.Sprintf("saving a change of the cluster state has already taken %v", took.Round(time.Millisecond)),
 			"check the load on the drive that holds the node's directory, and the kernel log; the command may still take effect")
 	}
-	why := "no leader is known"
+	why := "the cluster has no leader that this node knows of"
 	if lead := g.leaderID(); lead != 0 {
 		why = fmt.Sprintf("the leader, node %s, did not answer", g.view.NameOf(lead))
 		if lead == g.cfg.Self {
-			why = "it is the leader, but the other voters do not answer"
+			why = "this node leads the cluster, but the other voters do not answer"
 		}
 	}
 	var names []string

@@ -208,7 +208,7 @@ func (r *replayed) disagrees() bool {
 }
 
 func (r *replayed) older(next uint64) error {
-	return fmt.Errorf("%w: the log continues with entry %d, but the file %s ends with entry %d: that file is missing or is an old copy",
+	return fmt.Errorf("%w: the log of the cluster state begins at change %d, but the file %s ends at change %d; that file is missing or is an old copy",
 		meta.ErrCorrupt, next, stateFileName, r.index)
 }
 

@@ -56,16 +56,17 @@ func (n *State) createAccess(c *metapb.Access) error {
 	_, known := n.AccessBy(a.Hash)
 	switch {
 	case !accessName.MatchString(a.Name):
-		return refuse(ErrInvalid, accessThing(a.Name), "not a token name",
+		return refuse(ErrInvalid, accessThing(a.Name), "this is not a valid name for a token",
 			"use 1 to 63 letters, digits, '-', '_', '.' and '@', beginning with a letter or digit")
 	case a.Role == "" || len(a.Role) > maxRole:
-		return refuse(ErrInvalid, accessThing(a.Name), fmt.Sprintf("role %q", a.Role), "")
+		return refuse(ErrInvalid, accessThing(a.Name), fmt.Sprintf("there is no role %q", a.Role), "")
 	case a.Expired(a.Created):
-		return refuse(ErrInvalid, accessThing(a.Name), "it would have expired already", "choose a longer lifetime")
+		return refuse(ErrInvalid, accessThing(a.Name), "its expiry time is in the past", "choose a longer lifetime")
 	case had && !old.Expired(a.Created) || known:
 		return refuse(ErrExists, accessThing(a.Name), "", "choose another name, or remove the existing token: `petal access remove`")
 	case !had && n.access.len() >= MaxAccess:
-		return refuse(ErrInUse, "access tokens", fmt.Sprintf("the limit of %d is reached", n.access.len()), "remove some: `petal access list`")
+		return refuse(ErrInUse, "access tokens", fmt.Sprintf("the limit of %d is reached", n.access.len()),
+			"remove tokens that you no longer need; `petal access list` shows them")
 	}
 	n.access.set(a.Name, a)
 	n.event("access.created", AboutName("token", a.Name), "created access token %s with the role %s", a.Name, a.Role)
@@ -84,7 +85,7 @@ func (n *State) removeAccess(c *metapb.RemoveAccess) error {
 
 func accessOf(p *metapb.Access) (a Access, err error) {
 	if len(p.Hash) != len(a.Hash) || len(p.Authority) != len(a.Authority) {
-		return a, refuse(ErrInvalid, accessThing(p.Name), fmt.Sprintf("hashes of %d and %d bytes", len(p.Hash), len(p.Authority)), "")
+		return a, refuse(ErrInvalid, accessThing(p.Name), fmt.Sprintf("its hashes have invalid lengths (%d and %d bytes)", len(p.Hash), len(p.Authority)), "")
 	}
 	return Access{p.Name, p.Role, [32]byte(p.Hash), [32]byte(p.Authority), unixMs(p.CreatedMs), unixMs(p.ExpiresMs)}, nil
 }

@@ -29,7 +29,7 @@ func TestAccessTokens(t *testing.T) {
 		"a secret that is taken":  create("bob", 1, 3000, 0),
 		"no name":                 create("", 3, 3000, 0),
 		"a name of several lines": create("a\nb", 3, 3000, 0),
-		"expired already":         create("bob", 3, 3000, 3000),
+		"in the past":             create("bob", 3, 3000, 3000),
 		"no hash":                 {Kind: &metapb.Command_CreateAccess{CreateAccess: &metapb.Access{Name: "bob", Role: "viewer", Authority: hash(9)}}},
 		"removing what is not":    {Kind: &metapb.Command_RemoveAccess{RemoveAccess: &metapb.RemoveAccess{Name: "bob"}}},
 	} {

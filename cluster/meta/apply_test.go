@@ -242,7 +242,7 @@ func TestReleases(t *testing.T) {
 	s := clusterOf(t, 2)
 	far := join("far", nil)
 	far.GetJoin().Release = Release + 2
-	refused(t, s, far, ErrInvalid, "at most one apart")
+	refused(t, s, far, ErrInvalid, "only one version")
 	for server, release := range map[int]uint32{1: 2, 2: 1} {
 		s.nodes[placement.NodeID(server)].Release = release
 	}
@@ -254,7 +254,7 @@ func TestReleases(t *testing.T) {
 	times.GetJoin().TimesPermille = 2000
 	s = clusterOf(t, 2)
 	s.times = 1000
-	refused(t, s, times, ErrInvalid, "its time scale is 2", "that of the cluster is 1", "scale = 1", "is fixed")
+	refused(t, s, times, ErrInvalid, "its time scale is 2", "that of the cluster is 1", "scale = 1")
 }
 
 func leave(name string) *metapb.Command {
@@ -263,9 +263,9 @@ func leave(name string) *metapb.Command {
 
 func TestLeave(t *testing.T) {
 	s := clusterOf(t, 1)
-	refused(t, s, leave("n1"), ErrInUse, "last node", "disks would be lost")
+	refused(t, s, leave("n1"), ErrInUse, "last node", "all its disks")
 	s = clusterOf(t, 3)
-	refused(t, s, leave("n1"), ErrInUse, "only voter", "cluster state would be lost")
+	refused(t, s, leave("n1"), ErrInUse, "only voter", "could not continue without it")
 	s = s.with(t, diskOf("a", 1, "mirror"))
 	s = s.with(t, diskOf("b", 2, "mirror3")) // of which n3 is to hold no last copy
 	refused(t, s, leave("n3"), ErrInUse, "copies of disks a, b")
@@ -275,11 +275,11 @@ func TestLeave(t *testing.T) {
 	l := s.LinksOf(3)[0]
 	m, _ := s.MemberOf(l, 3)
 	s = s.with(t, reconfigure(s, l, placement.Members(0).With(m), m))
-	refused(t, s, leave("n3"), ErrInUse, "last copy of 1 of its 5 links", "disks a would be lost", "petal node drain n3")
+	refused(t, s, leave("n3"), ErrInUse, "last copy of some data (1 of its 5 links)", "disks a would be lost", "petal node drain n3")
 	down, n3 := s.clone(), *s.Node(3)
 	n3.Down = unixMs(77)
 	down.nodes[3] = &n3
-	refused(t, down, leave("n3"), ErrInUse, "last copy of 1", "--replace n3", "bring it back", "petal cluster accept-loss n3")
+	refused(t, down, leave("n3"), ErrInUse, "last copy of some data", "--replace n3", "bring it back", "petal cluster accept-loss n3")
 	down.with(t, deleteCmd("a")).with(t, deleteCmd("b")).with(t, leave("n3")) // the hint works
 	if only := s.DisksOnlyOn(3); only != "disks a" {
 		t.Errorf("n3 alone has %s", only)
@@ -452,7 +452,7 @@ func TestForceLink(t *testing.T) {
 	refused(t, s, force(true), ErrInvalid, "all its copies are complete", "nothing needs to be forced")
 	s = s.with(t, reconfigure(s, l, 1, 0)) // member 0 alone
 	owner := uint32(s.LinkNodes(l)[0])
-	refused(t, s, force(true), ErrInUse, "may be alive")
+	refused(t, s, force(true), ErrInUse, "may still be running")
 	refused(t, s, force(false, owner), ErrInvalid, "1970-01-01 00:00:00 UTC", "would be lost", "--accept-loss")
 	s = s.with(t, force(true, owner))
 	if i := s.LinkInfo(l); i.InSync != 2 || i.Head != 1 || i.Blank != 1 {

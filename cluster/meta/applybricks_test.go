@@ -17,8 +17,8 @@ func TestBrickIsDrainedAndRemoved(t *testing.T) {
 		return Command(&metapb.RemoveBrick{Node: "n1", Brick: brick})
 	}
 	s := bricked(t)
-	refused(t, s, remove(1), ErrInUse, "96 links of disks mirror, stripe")
-	refused(t, s, remove(0), ErrInvalid, "the first brick")
+	refused(t, s, remove(1), ErrInUse, "data of disks mirror, stripe (96 links)")
+	refused(t, s, remove(0), ErrInvalid, "first brick")
 	refused(t, s, drain("n1", 7, false), ErrNotFound, "brick 7")
 	refused(t, s, drain("n2", 0, false), ErrInvalid, "only brick")
 	s = s.with(t, drain("n1", 0, false)).with(t, drain("n1", 1, false))

@@ -84,7 +84,8 @@ func (n *State) reconfigure(c *metapb.Reconfigure) error {
 		}
 		next := placement.Members(ch.InSync)
 		if ch.InSync > 0xff || ch.Head >= placement.MaxSlots || next == 0 || next&^l.InSync != 0 || !next.Has(placement.Member(ch.Head)) {
-			return refuse(ErrInvalid, linkThing(l.ID), fmt.Sprintf("from members %#x to %#x with head %d", uint8(l.InSync), ch.InSync, ch.Head), "")
+			return refuse(ErrInvalid, linkThing(l.ID),
+				fmt.Sprintf("its members cannot change from %#x to %#x with head %d", uint8(l.InSync), ch.InSync, ch.Head), "")
 		}
 		if next&^l.Coming == 0 && l.InSync&^l.Coming != 0 {
 			return refuse(ErrInvalid, linkThing(l.ID), "no remaining member has ever had a complete copy", "")
@@ -110,7 +111,7 @@ func (n *State) reconfigure(c *metapb.Reconfigure) error {
 		why = cmp.Or(why, ch.Reason)
 	}
 	if changed == 0 && len(c.Links) > 0 && len(c.Down)+len(c.Up) == 0 {
-		return refuse(ErrStale, "links", "all of them", "")
+		return refuse(ErrStale, "links", "all of them have changed since the request was made", "")
 	}
 	if emptied != 0 {
 		n.dropAllFreed()
@@ -121,7 +122,7 @@ func (n *State) reconfigure(c *metapb.Reconfigure) error {
 			n.event("link.excluded", AboutNode(v.ID), "other nodes have taken over the data of node %s: %s", n.NameOf(v.ID), why)
 		}
 	}
-	const rebalanced = "rebalanced the work of coordinating writes among the nodes"
+	const rebalanced = "spread the work of coordinating writes evenly over the nodes"
 	if heads > 0 {
 		n.event("link.heads-moved", About{}, rebalanced)
 	}
@@ -316,15 +317,16 @@ func (n *State) forceLink(c *metapb.ForceLink) error {
 	n.newVersion(l)
 	n.recordLoss(l.ID)
 	if n.gmaps[c.Gmap].Uniform { // many links are forced for the same reason
-		n.eventOnce("loss.forced", AboutNode(l.Nodes[m]), "data was forced to the copy on node %s by %q: %s are lost", n.NameOf(l.Nodes[m]), who, lost)
+		n.eventOnce("loss.forced", AboutNode(l.Nodes[m]),
+			"the incomplete copy on node %s was forced into service by %q: %s are lost", n.NameOf(l.Nodes[m]), who, lost)
 	} else {
-		n.event("loss.forced-link", AboutNode(l.Nodes[m]), "%s was forced to the copy on node %s by %q: %s are lost",
+		n.event("loss.forced-link", AboutNode(l.Nodes[m]), "%s was forced to use the incomplete copy on node %s by %q: %s are lost",
 			linkThing(l.ID), n.NameOf(l.Nodes[m]), who, lost)
 	}
 	return nil
 }
 
-const adviceAcceptLoss = "bring that node back; if it is permanently lost, accept the loss with --accept-loss"
+const adviceAcceptLoss = "bring back the node that has this data; if that node is permanently lost, accept the loss with --accept-loss"
 
 // force makes a member's copy the only valid one, and invalidates all others.
 func (l *Link) force(m placement.Member) {
@@ -352,23 +354,23 @@ func (n *State) checkForce(l *Link, m placement.Member, expired []uint32) (lost 
 		case l.InSync.Has(m) && l.Degraded.IsZero():
 			return "", refuse(ErrInvalid, linkThing(l.ID), "all its copies are complete", "nothing needs to be forced")
 		case alone:
-			return "", refuse(ErrInUse, linkThing(l.ID), fmt.Sprintf("node %s may be alive and have data that node %s lacks", n.NameOf(id), name),
+			return "", refuse(ErrInUse, linkThing(l.ID), fmt.Sprintf("node %s may still be running, and has data that node %s lacks", n.NameOf(id), name),
 				"wait until the copy is complete, or until the cluster reports that node as down")
 		default:
-			return "", refuse(ErrInUse, linkThing(l.ID), fmt.Sprintf("node %s has all its data and may be alive", n.NameOf(id)),
+			return "", refuse(ErrInUse, linkThing(l.ID), fmt.Sprintf("node %s has a complete copy, and may still be running", n.NameOf(id)),
 				"stop that node, or wait until the cluster reports it as down")
 		}
 	}
 	since, who := l.Degraded.Format("2006-01-02 15:04:05 MST"), strings.Join(has, ", ")
 	switch {
 	case alone:
-		return fmt.Sprintf("the blocks that it has not copied since %s, which only %s had,", since, who), nil
+		return fmt.Sprintf("the blocks that this copy has lacked since %s, which only %s had,", since, who), nil
 	case l.InSync.Has(m):
-		return "", refuse(ErrInvalid, linkThing(l.ID), fmt.Sprintf("node %s is in sync", name), "nothing needs to be forced; start that node")
+		return "", refuse(ErrInvalid, linkThing(l.ID), fmt.Sprintf("node %s already has a current copy", name), "nothing needs to be forced; start that node")
 	case l.Blank.Has(m):
 		return "", refuse(ErrInvalid, linkThing(l.ID),
-			fmt.Sprintf("the copy on node %s is invalid: its brick was replaced or set back to an older state, or another copy was forced", name),
-			"force another node's copy if `petal link list` shows one; if not, this data is lost: restore the disks from a backup into new ones")
+			fmt.Sprintf("the copy on node %s is invalid: its brick was replaced or restored from an older backup, or another copy was forced", name),
+			"if `petal link list` shows a copy on another node, force that copy; otherwise the data is lost, and you must restore a backup onto new disks")
 	}
 	return fmt.Sprintf("writes acknowledged since %s that only %s had", since, who), nil
 }

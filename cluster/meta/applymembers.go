@@ -163,7 +163,7 @@ func (n *State) drain(c *metapb.Drain) error {
 	case err != nil:
 		return err
 	case node.Kind == Witness:
-		return refuse(ErrInvalid, namedNodeThing(c.Name), "it is a witness and holds no data", "remove it directly: `petal node remove`")
+		return refuse(ErrInvalid, namedNodeThing(c.Name), "it is a witness and holds no data", "a witness needs no drain; remove it with `petal node remove`")
 	case node.Draining != c.Off:
 		return nil
 	}
@@ -190,7 +190,7 @@ func (n *State) rebalance(c *metapb.Rebalance) error {
 		}
 	case c.Off:
 		if n.rebalancing = false; was || !n.noRebalance {
-			n.event("member.rebalance-off", About{}, "turned rebalancing off: data moves only to replace missing copies and for drains")
+			n.event("member.rebalance-off", About{}, "turned rebalancing off: data moves only to replace missing copies, or to drain a node or brick")
 		}
 		n.noRebalance = true
 	case n.noRebalance:

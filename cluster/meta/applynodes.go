@@ -92,17 +92,18 @@ func (n *State) join(c *metapb.Join) error {
 	// and not by the name alone, because two machines can have the same name, for example if one is a clone
 	// of the other.
 	if old != nil && !slices.Equal(old.Addresses, c.Addresses) {
-		return refuse(ErrExists, thing, fmt.Sprintf("a node of that name has joined from %s and was not started yet", strings.Join(old.Addresses, ", ")),
+		return refuse(ErrExists, thing, fmt.Sprintf("a node with that name has joined from %s, but has not started yet", strings.Join(old.Addresses, ", ")),
 			"give each node a unique name; if the other node will never start, remove it: `petal node remove`")
 	}
 	if n.nextNode > maxNodes {
-		return refuse(ErrInUse, thing, fmt.Sprintf("the cluster has had %d nodes", maxNodes), "create another cluster; node numbers are never reused")
+		return refuse(ErrInUse, thing, fmt.Sprintf("the cluster has used up its %d node numbers", maxNodes),
+			"create another cluster; node numbers are never reused")
 	}
 	if err := n.checkAddressesFree(old, c.Addresses); err != nil {
 		return err
 	}
 	if len(c.PublicKey) > maxPublicKey {
-		return refuse(ErrInvalid, thing, fmt.Sprintf("a public key of %d bytes", len(c.PublicKey)), "")
+		return refuse(ErrInvalid, thing, fmt.Sprintf("its public key has an invalid length (%d bytes)", len(c.PublicKey)), "")
 	}
 	if err := n.useToken(c, old != nil); err != nil {
 		return err
@@ -130,7 +131,8 @@ func (n *State) checkAddressesFree(self *Node, addrs []string) error {
 		}
 		for _, a := range addrs {
 			if slices.Contains(v.Addresses, a) {
-				return refuse(ErrInUse, "address "+a, "node "+v.Name+" has it", "give each node a unique address (listen, advertise); "+AdviceReplace(v))
+				return refuse(ErrInUse, "address "+a, "node "+v.Name+" already uses it",
+					"give each node a unique address (cluster.listen and cluster.advertise in petal.toml); "+AdviceReplace(v))
 			}
 		}
 	}
@@ -143,7 +145,7 @@ func (n *State) useToken(c *metapb.Join, again bool) error {
 	if len(c.TokenHash) == 0 {
 		return nil // admitted by an administrator
 	}
-	const advice = "create a new token on a member: `petal cluster token`"
+	const advice = "create a new token on a node of the cluster: `petal cluster token`"
 	t, ok := n.tokens[string(c.TokenHash)]
 	switch {
 	case !ok:
@@ -151,9 +153,9 @@ func (n *State) useToken(c *metapb.Join, again bool) error {
 	case again && slices.Contains(strings.Split(t.UsedBy, ","), c.Name):
 		return nil
 	case n.now >= t.Expires.UnixMilli():
-		return refuse(ErrInvalid, "join token", "it has expired at "+t.Expires.Format(time.RFC3339), advice)
+		return refuse(ErrInvalid, "join token", "it expired at "+t.Expires.Format(time.RFC3339), advice)
 	case t.UsesLeft == 0:
-		return refuse(ErrInUse, "join token", "it has been used by "+t.UsedBy, advice)
+		return refuse(ErrInUse, "join token", "it has already been used by "+t.UsedBy, advice)
 	}
 	t.UsesLeft--
 	if t.UsedBy != "" {
@@ -172,7 +174,7 @@ func (n *State) checkCompatible(thing string, self placement.NodeID, release, ti
 			continue
 		}
 		if release > v.Release+1 || v.Release > release+1 {
-			return refuse(ErrInvalid, thing, fmt.Sprintf("it runs petal %s and node %s runs petal %s; their versions must be at most one apart",
+			return refuse(ErrInvalid, thing, fmt.Sprintf("it runs petal %s and node %s runs petal %s, but nodes may differ by only one version",
 				Version(release), v.Name, Version(v.Release)),
 				"upgrade all nodes by one version at a time")
 		}
@@ -187,7 +189,7 @@ func (n *State) checkCompatible(thing string, self placement.NodeID, release, ti
 	if times != 0 && n.times != 0 && times != n.times {
 		scale := func(permille uint32) string { return strconv.FormatFloat(float64(permille)/1000, 'f', -1, 64) }
 		return refuse(ErrInvalid, thing, fmt.Sprintf("its time scale is %s, but that of the cluster is %s", scale(times), scale(n.times)),
-			fmt.Sprintf("set [time] as on the other nodes (scale = %s): the scale is fixed when the cluster is created", scale(n.times)))
+			fmt.Sprintf("set scale = %s under [time] in petal.toml, as on the other nodes", scale(n.times)))
 	}
 	return nil
 }
@@ -215,10 +217,10 @@ func (n *State) checkRemovable(v *Node, thing string) error {
 	voters := slices.DeleteFunc(slices.Clone(n.conf.Voters), func(id placement.NodeID) bool { return id == v.ID })
 	switch {
 	case !othersStay:
-		return refuse(ErrInUse, thing, "it is the last node: the cluster and all its disks would be lost", "stop it instead")
+		return refuse(ErrInUse, thing, "it is the last node, so removing it would destroy the cluster and all its disks", "stop it instead")
 	case n.conf.Voter(v.ID) && len(voters) == 0:
-		return refuse(ErrInUse, thing, "it is the only voter: the cluster state would be lost",
-			"wait until another node has become a voter (`petal cluster status`), or add one")
+		return refuse(ErrInUse, thing, "it is the only voter, so the cluster could not continue without it",
+			"wait until another node has become a voter (see `petal cluster status`), or add a node")
 	}
 	disks := n.disksOn(n.PartsOf(v.ID))
 	if len(disks) == 0 {
@@ -229,16 +231,17 @@ func (n *State) checkRemovable(v *Node, thing string) error {
 	if len(n.LinksOf(v.ID)) == 0 {
 		why = fmt.Sprintf("it holds shards of disks %s", someOf(disks))
 	}
-	advice := fmt.Sprintf("`petal node drain %s --wait` moves its data to the others; then remove it", v.Name)
+	advice := fmt.Sprintf("`petal node drain %s --wait` moves its data to the other nodes; then remove it", v.Name)
 	if awaited := AwaitedBricks(n); n.Supports(ExactLoss) && slices.ContainsFunc(awaited, func(b placement.Brick) bool { return b.Server == v.ID }) {
 		advice = fmt.Sprintf("it may have the only good copy of some data, so bring it back into service and drain it; if its drives are lost too, "+
 			"run `petal cluster accept-loss %s`, and then remove it", v.Name)
 	}
 	if len(last) > 0 {
-		why = fmt.Sprintf("it has the last copy of %d of its %d links: data of %s would be lost", len(last), len(n.LinksOf(v.ID)), n.disksText(last))
+		why = fmt.Sprintf("it has the last copy of some data (%d of its %d links), "+
+			"so parts of %s would be lost", len(last), len(n.LinksOf(v.ID)), n.disksText(last))
 	}
 	if !v.Down.IsZero() {
-		advice = AdviceReplace(v) + ", with any of its drives that are left; to continue without it: " + advice
+		advice = AdviceReplace(v) + " and can reuse its remaining drives; to remove the node instead: " + advice
 	}
 	return refuse(ErrInUse, thing, why, advice)
 }
@@ -331,7 +334,7 @@ func (n *State) updateNode(c *metapb.UpdateNode) error {
 		return err
 	}
 	if len(c.PublicKey) > maxPublicKey {
-		return refuse(ErrInvalid, nodeThing(node.ID), fmt.Sprintf("a public key of %d bytes", len(c.PublicKey)), "")
+		return refuse(ErrInvalid, nodeThing(node.ID), fmt.Sprintf("its public key has an invalid length (%d bytes)", len(c.PublicKey)), "")
 	}
 	if err := node.setHosts(c.Hosts); err != nil {
 		return err
@@ -380,13 +383,13 @@ func (n *State) createToken(c *metapb.CreateToken) error {
 	maps.DeleteFunc(n.tokens, func(_ string, t Token) bool { return n.now >= t.Expires.UnixMilli() })
 	switch {
 	case len(c.Hash) != 32:
-		return refuse(ErrInvalid, "join token", fmt.Sprintf("hash of %d bytes", len(c.Hash)), "")
+		return refuse(ErrInvalid, "join token", fmt.Sprintf("its hash has an invalid length (%d bytes)", len(c.Hash)), "")
 	case c.ExpiresMs <= n.now:
-		return refuse(ErrInvalid, "join token", "it would have expired already", "choose a longer lifetime")
+		return refuse(ErrInvalid, "join token", "its expiry time is in the past", "choose a longer lifetime")
 	case c.Uses == 0 || c.Uses > maxTokenUses:
-		return refuse(ErrInvalid, "join token", fmt.Sprintf("for %d uses", c.Uses), fmt.Sprintf("from 1 to %d", maxTokenUses))
+		return refuse(ErrInvalid, "join token", fmt.Sprintf("it cannot be valid for %d uses", c.Uses), fmt.Sprintf("allow 1 to %d uses", maxTokenUses))
 	case len(n.tokens) >= maxTokens:
-		return refuse(ErrInUse, "join tokens", fmt.Sprintf("the limit of %d is reached", len(n.tokens)), "wait until one expires")
+		return refuse(ErrInUse, "join tokens", fmt.Sprintf("the limit of %d is reached", len(n.tokens)), "wait until one of the tokens expires")
 	}
 	if _, had := n.tokens[string(c.Hash)]; had {
 		return refuse(ErrExists, "join token", "", "")
@@ -412,7 +415,8 @@ func (n *State) setCA(c *metapb.SetCA) error {
 	case len(n.caCert) > 0 && !bytes.Equal(n.caCert, c.Certificate):
 		return refuse(ErrExists, "certificate authority", "the cluster already has one", "")
 	case len(c.Certificate) == 0 || len(c.Certificate) > maxCertificate || len(c.EncryptedKey) > maxCertificate:
-		return refuse(ErrInvalid, "certificate authority", fmt.Sprintf("certificate of %d bytes, key of %d", len(c.Certificate), len(c.EncryptedKey)), "")
+		return refuse(ErrInvalid, "certificate authority",
+			fmt.Sprintf("its certificate or its key has an invalid length (%d and %d bytes)", len(c.Certificate), len(c.EncryptedKey)), "")
 	}
 	n.caCert, n.caKey = bytes.Clone(c.Certificate), bytes.Clone(c.EncryptedKey)
 	return nil

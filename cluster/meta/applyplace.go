@@ -112,13 +112,13 @@ func (n *State) existingPlacement(kind placement.Scheme, links int) (*placement.
 	}
 	if all > maxLinks && !slices.ContainsFunc(n.GMaps(), func(g *placement.GMap) bool { return g.Scheme == kind }) {
 		return nil, refuse(ErrInUse, "scheme "+kind.String(),
-			fmt.Sprintf("the cluster's disks have %d links, and there is no room for another scheme", all-links),
-			"choose a scheme that other disks have (`petal disk list`)")
+			fmt.Sprintf("the cluster has reached its limit on different schemes (%d links are in use)", all-links),
+			"choose a scheme that other disks have; `petal disk list` shows them")
 	}
 	if all > maxLinks {
 		return nil, refuse(ErrInUse, "scheme "+kind.String(),
-			fmt.Sprintf("the cluster's disks have %d links, and nodes that are down have the only copies of some", all-links),
-			"start these nodes, then create the disk")
+			fmt.Sprintf("a new disk would depend on nodes that are down, and the cluster cannot add links that avoid them (%d are in use)", all-links),
+			"start the nodes that are down, then create the disk")
 	}
 	return nil, nil
 }
@@ -159,8 +159,8 @@ func (n *State) tooFewNodes(kind placement.Scheme, present []*Node) error {
 	if len(gone) == 0 {
 		return refuse(ErrInvalid, "scheme "+kind.String(), why, "let more nodes join, or "+fewer)
 	}
-	return refuse(ErrInvalid, "scheme "+kind.String(), why+", not counting those that have been down for long ("+someOf(gone)+")",
-		"start "+someOf(gone)+" or let others join; or "+fewer)
+	return refuse(ErrInvalid, "scheme "+kind.String(), why+", not counting nodes that have been down for a long time ("+someOf(gone)+")",
+		"start "+someOf(gone)+", let more nodes join, or "+fewer)
 }
 
 // goneAfter is how long a node must be down before its data is rebuilt elsewhere, at the default time scale.

@@ -68,7 +68,7 @@ func (n *State) moveShards(c *metapb.MoveShards) error {
 		getting = append(getting, node)
 	}
 	if !x.distinct() {
-		return refuse(ErrExists, linkThing(id), "a node would have two of its shard places", "")
+		return refuse(ErrExists, linkThing(id), "one node would hold two shards of the same data", "")
 	}
 	n.shards.set(id, x)
 	for _, node := range getting {
@@ -141,7 +141,8 @@ func (n *State) blankShards(b placement.Brick, acceptLoss bool) error {
 	}
 	if len(lost) > 0 && !acceptLoss {
 		return refuse(ErrOld, "the bricks of node "+n.NameOf(b.Server),
-			fmt.Sprintf("they were replaced or set back, and the other nodes have too few shards: erasure-coded data of %s would be lost (links %s)",
+			fmt.Sprintf("they were replaced or restored from an older backup, and the other nodes have too few shards to rebuild them; "+
+				"erasure-coded data of %s would be lost (links %s)",
 				n.disksText(lost), someOf(mapAll(lost, placement.LinkID.String))),
 			"put back the original drives, or accept the loss: `petal serve --accept-loss`")
 	}
@@ -193,7 +194,7 @@ func (n *State) forceShards(id placement.LinkID, acceptLoss bool, who string) er
 		names = append(names, n.NameOf(x.Places[i].At.Server))
 		x.Places[i].At, x.Places[i].Lacks = placement.Brick{}, true
 	}
-	lost := "sealed blocks that can't be computed without node " + strings.Join(names, " and ")
+	lost := "erasure-coded blocks that cannot be rebuilt without node " + strings.Join(names, " and ")
 	if !acceptLoss {
 		return refuse(ErrInvalid, linkThing(id), lost+" would be lost", adviceAcceptLoss)
 	}

@@ -81,8 +81,8 @@ func OlderThanBricks(evidence string) error {
 	return refuse(ErrOld, "the cluster state in this node's directory", "it is older than the data on the bricks: "+evidence, adviceOlder)
 }
 
-const adviceOlder = "put back the newer state if you have it; otherwise run `petal cluster recover` on this node while it is stopped, " +
-	"which takes the state from the bricks; if other nodes still serve the disks, run `petal node join --token TOKEN --replace NAME` instead"
+const adviceOlder = "put back the newer directory if you have it. If other nodes still serve the disks, run `petal node join --token TOKEN --replace NAME`. " +
+	"Otherwise stop this node and run `petal cluster recover`, which restores the cluster state from the bricks"
 
 // CheckNotOlder compares s with copied, the state that a brick holds. It returns an error of kind ErrOld if s
 // lacks a change that copied has. Comparing log indexes is not enough: nodes that were restored from a backup
@@ -99,7 +99,7 @@ func (s *State) CheckNotOlder(copied *State) error {
 		}
 	}
 	if s.index < copied.index {
-		return OlderThanBricks(fmt.Sprintf("it ends with entry %d, and a brick has seen entry %d", s.index, copied.index))
+		return OlderThanBricks(fmt.Sprintf("it ends at change %d, but a brick has recorded change %d", s.index, copied.index))
 	}
 	if s.nextFamily < copied.nextFamily || slices.ContainsFunc(s.Families(), copied.hasLaterChange) {
 		return OlderThanBricks("disks or snapshots were created or deleted later")

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petal/cluster/meta/metapb"
+	"petal/cluster/phrase"
 	"petal/placement"
 )
 
@@ -147,12 +148,12 @@ func (v *Node) newBrick(path string) (Brick, error) {
 	for _, o := range v.Further {
 		last = max(last, o.Number)
 	}
-	const advice = "start a second node for more drives"
+	const advice = "to use more drives, run a second node on the machine"
 	if last >= maxBrickNumber {
-		return b, refuse(ErrInvalid, brickThing(v, &b), fmt.Sprintf("the node has had %d bricks", last), advice)
+		return b, refuse(ErrInvalid, brickThing(v, &b), fmt.Sprintf("the node has used up its %d brick numbers", last), advice)
 	}
 	if len(v.Further) >= maxBricks {
-		return b, refuse(ErrInvalid, brickThing(v, &b), fmt.Sprintf("the node already has %d other bricks", len(v.AllBricks())), advice)
+		return b, refuse(ErrInvalid, brickThing(v, &b), fmt.Sprintf("the node has reached the limit of %d bricks", len(v.AllBricks())), advice)
 	}
 	b.Number = last + 1
 	return b, nil
@@ -220,7 +221,7 @@ func (n *State) openBrick(c *metapb.OpenBrick) error {
 	case node.Kind == Witness:
 		return refuse(ErrInvalid, thing, "a witness holds no data", "")
 	case len(c.Path) > maxPath:
-		return refuse(ErrInvalid, "brick", fmt.Sprintf("its path has %d bytes", len(c.Path)), "")
+		return refuse(ErrInvalid, "brick", fmt.Sprintf("its path is too long (%d bytes)", len(c.Path)), "")
 	case slices.Contains(node.Bricks, id) && !node.BricksFollow:
 		return refuse(ErrInUse, thing, "it is the node's first brick", "give each brick a separate directory")
 	}
@@ -401,7 +402,7 @@ func (n *State) drainBrick(c *metapb.DrainBrick) error {
 	}
 	if len(node.AllBricks()) == 1 && !c.Off {
 		return refuse(ErrInvalid, brickThing(node, &b), "it is the node's only brick",
-			fmt.Sprintf("`petal node drain %s` moves all data of a node", node.Name))
+			fmt.Sprintf("to move all data off the node, run `petal node drain %s`", node.Name))
 	}
 	b.Draining = !c.Off
 	node.setBrick(b)
@@ -424,11 +425,11 @@ func (n *State) removeBrick(c *metapb.RemoveBrick) error {
 	case len(node.AllBricks()) == 1:
 		return refuse(ErrInvalid, brickThing(node, &b), "it is the node's only brick", "`petal brick replace` puts another drive in its place")
 	case c.Brick == 0 && !c.MayBeFirst:
-		return refuse(ErrInvalid, brickThing(node, &b), "it is the first brick, which the node needs to start until all nodes are upgraded",
+		return refuse(ErrInvalid, brickThing(node, &b), "it is the node's first brick, which can be removed only after all nodes are upgraded",
 			"`petal cluster status` shows how far the upgrade is")
 	}
 	if links := n.PartsOn(node.ID, c.Brick); len(links) > 0 {
-		return refuse(ErrInUse, brickThing(node, &b), fmt.Sprintf("it holds %d links of %s", len(links), n.disksText(links)),
+		return refuse(ErrInUse, brickThing(node, &b), fmt.Sprintf("it holds data of %s (%s)", n.disksText(links), phrase.Count(len(links), "link")),
 			fmt.Sprintf("`petal brick drain %s %d --wait` moves the data to other bricks; then remove it", node.Name, c.Brick))
 	}
 	node.dropBrick(c.Brick)

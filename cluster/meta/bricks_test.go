@@ -123,5 +123,5 @@ func TestBrickNumbersEnd(t *testing.T) {
 	v := *s.nodes[1]
 	v.Numbered = maxBrickNumber
 	s.nodes[1] = &v
-	refused(t, s, openBrickOf(s, 1, 0x59, "/c", 0, false), ErrInvalid, "has had 65535 bricks")
+	refused(t, s, openBrickOf(s, 1, 0x59, "/c", 0, false), ErrInvalid, "used up its 65535 brick numbers")
 }

@@ -54,7 +54,8 @@ func (n *State) setCHAPUser(c *metapb.SetChapUser) error {
 
 func (n *State) checkUser(t *Target, u CHAPUser) error {
 	if len(t.Users) >= MaxUsers {
-		return refuse(ErrInUse, targetThing(t.Name), fmt.Sprintf("it has %d CHAP accounts", MaxUsers), "give a group one account, or use another target")
+		return refuse(ErrInUse, targetThing(t.Name), fmt.Sprintf("it has reached the limit of %d CHAP accounts", MaxUsers),
+			"let a group of initiators share one account, or use another target")
 	}
 	if err := n.checkHosts([]string{u.Who}); err != nil {
 		return err

@@ -199,7 +199,7 @@ func copyInRun(n *State, disk []byte, run uint64) (*Disk, error) {
 	}
 	d := n.disks.get(id)
 	if d == nil || d.Copy == nil || d.Copy.Run != run {
-		return nil, refuse(ErrStale, fmt.Sprintf("disk copy %x", id), "it is complete or deleted, or another node has taken it over", "")
+		return nil, refuse(ErrStale, fmt.Sprintf("disk copy %x", id), "it has been completed or deleted, or another node has taken it over", "")
 	}
 	return new(*d), nil
 }
@@ -214,7 +214,7 @@ func (n *State) stepCopy(c *metapb.StepCopy) error {
 	d.Copy = &x
 	switch {
 	case c.Begin && n.disks.get(x.Of).ReadsHeld: // a new run would overwrite the last changes with an earlier pass
-		return refuse(ErrNotYet, diskThing(n.disks.get(x.Of).Name), "it is about to switch to its copy", "")
+		return refuse(ErrNotYet, diskThing(n.disks.get(x.Of).Name), "it is about to finish a flatten or a change of scheme", "")
 	case c.Begin:
 		x.Run++
 		n.revoke(&d) // refuse the previous node's writes that are still in flight
@@ -336,7 +336,8 @@ func (n *State) CheckSwitch(d, to *Disk) error {
 	case to.Replica:
 		return RefuseReplica(to)
 	case to.Size < d.Size || to.Size > d.Size && !to.converts(d.ID) || to.BlockSize != d.BlockSize:
-		why := fmt.Sprintf("it has %d bytes in blocks of %d, and %s has %d in blocks of %d", to.Size, to.BlockSize, diskThing(d.Name), d.Size, d.BlockSize)
+		why := fmt.Sprintf("it has %d bytes and a block size of %d, but %s has %d bytes and a block size of "+
+			"%d", to.Size, to.BlockSize, diskThing(d.Name), d.Size, d.BlockSize)
 		return refuse(ErrInvalid, diskThing(to.Name), why, "give the copy the same size as the disk")
 	case len(n.Exports(to.ID)) > 0:
 		return refuse(ErrInUse, diskThing(to.Name), "it is exported to hosts", "unmap it: `petal target unmap`")
@@ -344,7 +345,7 @@ func (n *State) CheckSwitch(d, to *Disk) error {
 		return refuse(ErrInUse, diskThing(to.Name), "it has snapshots", "delete them: `petal snapshot delete`")
 	case !d.LostSince.IsZero():
 		return refuse(ErrInvalid, diskThing(d.Name), "it has lost data permanently, and a copy would hide that",
-			fmt.Sprintf("restore it, then run `petal disk set %s --clear-loss`", d.Name))
+			fmt.Sprintf("restore the lost data, then run `petal disk set %s --clear-loss`", d.Name))
 	case !to.LostSince.IsZero():
 		return refuse(ErrInvalid, diskThing(to.Name), "it has lost data permanently, so "+diskThing(d.Name)+" is left unchanged",
 			fmt.Sprintf("run `petal disk delete %s`, and start again", to.Name))

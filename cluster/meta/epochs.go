@@ -41,7 +41,7 @@ func (s *State) SnapshotsLeft(d *Disk) int {
 func (n *State) addEpoch(family placement.Family, parent placement.Epoch, d *Disk, snapshot bool, labels []string) (*Family, error) {
 	f, thing := n.families.get(family).clone(), diskThing(d.Name)
 	forCopy := slices.ContainsFunc(labels, func(l string) bool { return strings.HasPrefix(l, copyLabel) })
-	flatten := fmt.Sprintf("`petal disk flatten %s` makes it independent of the others", d.Name)
+	flatten := fmt.Sprintf("`petal disk flatten %s` makes the disk independent of the disks that it shares data with", d.Name)
 	switch {
 	case !n.Supports(DiskHistories):
 		if f.EpochCount() >= MaxSnapshots {
@@ -52,14 +52,16 @@ func (n *State) addEpoch(family placement.Family, parent placement.Epoch, d *Dis
 		return nil, refuse(ErrInUse, thing, fmt.Sprintf("it has reached the limit of %d snapshots", MaxSnapshots),
 			fmt.Sprintf("delete old snapshots: `petal snapshot list %s` shows them", d.Name))
 	case snapshot && !forCopy && n.snapshots.bytes >= maxSnapshotBytes:
-		return nil, refuse(ErrInUse, "cluster", fmt.Sprintf("its %d snapshots fill the space that the cluster state has for them", n.snapshots.len()),
-			"delete snapshots of any disk, or let schedules keep fewer: `petal snapshot schedule list`")
+		return nil, refuse(ErrInUse, "cluster", fmt.Sprintf("it has %d snapshots, and no room to record more", n.snapshots.len()),
+			"delete snapshots of any disk, or let the schedules keep fewer (see `petal snapshot schedule list`)")
 	case f.NextEpoch >= ownEpoch-1 || f.NextEpoch >= lastEpoch && !forCopy:
-		return nil, refuse(ErrInUse, thing, "it and the disks that share its data have used up their snapshot numbers", flatten)
+		return nil, refuse(ErrInUse, thing,
+			"no more snapshots can be created, because this disk and the disks that share its data have used up their internal snapshot numbers", flatten)
 	case f.EpochCount() >= maxLineage && !forCopy && len(f.Lineage(parent)) >= maxLineage:
 		return nil, refuse(ErrInUse, thing,
-			fmt.Sprintf("it builds on %d snapshots, including those of the disks it was cloned from and deleted ones that are not merged yet", maxLineage),
-			"`petal cluster status` shows whether a merge is waiting; if not, "+flatten)
+			fmt.Sprintf("it depends on a chain of %d snapshots, which is the limit; "+
+				"the chain includes the snapshots of the disks that it was cloned from, and deleted snapshots that are not merged yet", maxLineage),
+			"`petal cluster status` shows whether deleted snapshots are waiting to be merged; if none are, "+flatten)
 	}
 	f.add(parent)
 	return f, nil

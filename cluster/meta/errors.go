@@ -35,20 +35,27 @@ func (k Kind) Is(target error) bool { return k == ErrSlow && target == ErrNoQuor
 type Error struct {
 	Kind   Kind
 	Thing  string // such as `disk "data"`; if empty, Why is the whole message
-	Why    string // details beyond Kind; may be empty
+	Why    string // a full clause that makes sense without Kind; may be empty
 	Advice string
 }
 
 // Error returns the message without the advice.
 func (e *Error) Error() string {
-	if e.Thing == "" {
+	switch {
+	case e.Thing == "":
 		return e.Why
+	case e.Why == "":
+		return e.Thing + ": " + string(e.Kind)
+	case e.Kind.vague():
+		return e.Thing + ": " + e.Why
 	}
-	s := e.Thing + ": " + string(e.Kind)
-	if e.Why != "" {
-		s += ": " + e.Why
-	}
-	return s
+	return e.Thing + ": " + string(e.Kind) + ": " + e.Why
+}
+
+// vague reports whether the kind covers so many cases that its name would mislead next to the exact reason.
+// A limit that is reached, for example, is of the kind ErrInUse.
+func (k Kind) vague() bool {
+	return k == ErrInvalid || k == ErrInUse || k == ErrStale || k == ErrOld || k == ErrNotYet
 }
 
 func (e *Error) Unwrap() error { return e.Kind }

@@ -56,8 +56,9 @@ func groupThing(name string) string { return fmt.Sprintf("group %q", name) }
 func (s *State) CheckGroups(names []string) error {
 	for _, name := range names {
 		if IsGroupName(name) && s.groups.get(name) == nil {
-			return refuse(ErrInvalid, fmt.Sprintf("initiator %q", name), `no group has that name, and iSCSI names begin with "iqn.", "eui." or "naa."`,
-				"`petal target group list` shows the groups; open-iscsi has its name in /etc/iscsi/initiatorname.iscsi")
+			return refuse(ErrInvalid,
+				fmt.Sprintf("initiator %q", name), `this is neither the name of a group nor an iSCSI name, which begins with "iqn.", "eui." or "naa."`,
+				"`petal target group list` shows the groups; a Linux host stores its initiator name in /etc/iscsi/initiatorname.iscsi")
 		}
 	}
 	return nil
@@ -78,10 +79,11 @@ func (n *State) changeGroup(c *metapb.ChangeGroup) error {
 	case c.Delete:
 		return n.deleteGroup(c.Name)
 	case !IsGroupName(c.Name):
-		return refuse(ErrInvalid, groupThing(c.Name), "not a name for a group",
-			defaultHintDisk+`, but neither "all" nor an iSCSI name; the group comes before its initiators`)
+		return refuse(ErrInvalid, groupThing(c.Name), "this is not a valid name for a group",
+			defaultHintDisk+`; "all" and iSCSI names are not allowed. In the command, name the group first and then its initiators`)
 	case old == nil && n.groups.len() >= MaxGroups:
-		return refuse(ErrInUse, "groups of initiators", fmt.Sprintf("the limit of %d is reached", MaxGroups), "delete some: `petal target group list`")
+		return refuse(ErrInUse, "groups of initiators", fmt.Sprintf("the limit of %d is reached", MaxGroups),
+			"delete groups that you no longer need; `petal target group list` shows them")
 	}
 	members, err := changedMembers(n.Initiators(c.Name), c)
 	if err != nil {
@@ -105,7 +107,7 @@ func changedMembers(members []string, c *metapb.ChangeGroup) ([]string, error) {
 		members = slices.Delete(members, at, at+1)
 	}
 	if i := slices.IndexFunc(c.Add, IsGroupName); i >= 0 {
-		return nil, refuse(ErrInvalid, fmt.Sprintf("initiator %q", c.Add[i]), "a group holds only initiators",
+		return nil, refuse(ErrInvalid, fmt.Sprintf("initiator %q", c.Add[i]), "a group can contain only initiators, and not other groups",
 			"give their iSCSI names, like iqn.1998-01.com.vmware:esx3")
 	}
 	members = slices.Compact(slices.Sorted(slices.Values(append(members, c.Add...))))
@@ -115,7 +117,7 @@ func changedMembers(members []string, c *metapb.ChangeGroup) ([]string, error) {
 func (n *State) deleteGroup(name string) error {
 	if users := n.TargetsNaming(name); len(users) > 0 {
 		return refuse(ErrInUse, groupThing(name), targetThing(users[0].Name)+" uses it",
-			"remove it from that target's access list, masks and CHAP accounts first; `petal target group list` shows all such targets")
+			"first remove the group from that target's access list, masks and CHAP accounts; `petal target group list` shows all targets that use it")
 	}
 	n.groups.remove(name)
 	n.event("target.group-deleted", AboutName("group", name), "deleted initiator group %s", name)

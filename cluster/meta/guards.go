@@ -107,7 +107,7 @@ func (n *State) storeGuard(disk []byte, p *metapb.Guard) error {
 		return err
 	}
 	if len(n.Exports(d.ID)) > 0 {
-		return refuse(ErrStale, diskThing(d.Name), "it has been exported meanwhile", "try again")
+		return refuse(ErrStale, diskThing(d.Name), "another request has just exported it", "try again")
 	}
 	g, err := guardOf(p)
 	if err == nil {

@@ -48,13 +48,14 @@ func (n *State) setLimits(d *Disk, c *metapb.Limits) error {
 	}
 	switch thing := diskThing(d.Name); {
 	case c.GetIops() > maxIOPS || l.IOPS > 0 && l.IOPS < minIOPS:
-		return refuse(ErrInvalid, thing, fmt.Sprintf("a limit of %d commands a second", c.GetIops()), fmt.Sprintf("use %d to %d, or none", minIOPS, maxIOPS))
+		return refuse(ErrInvalid, thing, fmt.Sprintf("a limit of %d commands a second is out of range", c.GetIops()),
+			fmt.Sprintf("use %d to %d, or none", minIOPS, maxIOPS))
 	case l.Bandwidth > 0 && l.Bandwidth < minBandwidth:
-		return refuse(ErrInvalid, thing, fmt.Sprintf("a limit of %s a second", exactSize(l.Bandwidth)), "use 1MB or more, or none")
+		return refuse(ErrInvalid, thing, fmt.Sprintf("a limit of %s a second is too low", exactSize(l.Bandwidth)), "use 1MB or more, or none")
 	case c.GetBurstMs() > uint64(maxBurst.Milliseconds()):
-		return refuse(ErrInvalid, thing, "a burst of more than a day", "use a time such as 30s")
+		return refuse(ErrInvalid, thing, "a burst cannot be longer than a day", "use a time such as 30s")
 	case l.IOPS == 0 && l.Bandwidth == 0 && to.Burst > 0:
-		return refuse(ErrInvalid, thing, "it has no limit that a burst could exceed", "give --iops or --bandwidth, too")
+		return refuse(ErrInvalid, thing, "a burst can be set only together with a limit", "give --iops or --bandwidth, too")
 	case l.IOPS == 0 && l.Bandwidth == 0:
 		l = Limits{}
 	}

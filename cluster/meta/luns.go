@@ -44,7 +44,8 @@ func (n *State) chooseLUN(t *Target, disk ID, c *metapb.MapLun) (uint16, error) 
 		}
 		lun := uint16(c.Number)
 		if never && n.hadOther(t, lun, disk) {
-			return 0, refuse(ErrInUse, fmt.Sprintf("LUN %d of %s", lun, targetThing(t.Name)), "another disk had it, and initiators remember that",
+			return 0, refuse(ErrInUse, fmt.Sprintf("LUN %d of %s", lun, targetThing(t.Name)),
+				"it belonged to another disk, and hosts could mistake the new disk for that one",
 				"omit --lun to get an unused LUN, or use another target")
 		}
 		return lun, nil
@@ -57,7 +58,8 @@ func (n *State) chooseLUN(t *Target, disk ID, c *metapb.MapLun) (uint16, error) 
 			return lun, nil
 		}
 	}
-	return 0, refuse(ErrInUse, targetThing(t.Name), "all LUNs have been used", "use another target")
+	return 0, refuse(ErrInUse, targetThing(t.Name), "every free LUN belonged to another disk before, and hosts could mistake the new disk for that one",
+		"use another target")
 }
 
 // freeLUN chooses a LUN for a disk from those that are not mapped to another disk. In order of preference, it

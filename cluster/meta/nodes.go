@@ -184,7 +184,8 @@ func (v *Node) setHosts(list *metapb.Hosts) error {
 		return nil
 	}
 	if len(list.Names) > MaxHosts {
-		return refuse(ErrInvalid, namedNodeThing(v.Name), fmt.Sprintf("%d hosts", len(list.Names)), fmt.Sprintf("at most %d; a name may end with *", MaxHosts))
+		return refuse(ErrInvalid, namedNodeThing(v.Name), fmt.Sprintf("its list of hosts is too long (%d names)", len(list.Names)),
+			fmt.Sprintf("list at most %d; a name that ends with * matches many hosts", MaxHosts))
 	}
 	for _, name := range list.Names {
 		if name == "" || !printable(name, MaxTargetName) {

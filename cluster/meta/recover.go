@@ -144,7 +144,7 @@ func (s *State) Recover(self placement.NodeID, own *State, r Recovery) (*State, 
 		n.nodes[node.ID] = &node
 	}
 	n.dropAllFreed()
-	n.event("loss.recovered", AboutNode(self), "%s recovered the cluster from the state of node %s (entry %d of term %d); %s",
+	n.event("loss.recovered", AboutNode(self), "%s recovered the cluster from the state of node %s (change %d, term %d); %s",
 		strings.ToValidUTF8(r.Who[:min(len(r.Who), maxWho)], ""), n.NameOf(self), s.index, s.term, lost)
 	n.now = 0
 	return n, salvage, nil
@@ -195,8 +195,8 @@ func (s *State) CheckCanFollow(survivor *State) error {
 
 func conflictError(r Recovered, s *State) error {
 	return refuse(ErrOld, "the state that the cluster was recovered from",
-		fmt.Sprintf("it ends with entry %d of term %d, and this node has the state up to entry %d of term %d: "+
-			"the changes that only this node has would be lost", r.Index, r.Term, s.index, s.term),
+		fmt.Sprintf("it ends at change %d (term %d), but this node has a newer state that ends at change %d (term %d); "+
+			"the newer changes would be lost", r.Index, r.Term, s.index, s.term),
 		"if nothing has been written since the recovery, stop the other nodes and run `petal cluster recover` here; "+
 			"otherwise let this node join again with an empty directory and brick")
 }

@@ -236,7 +236,8 @@ func (n *State) endReferences(x *Snapshot) (referenced bool) {
 	ending.Ending = true
 	n.snapshots.set(snapshotKey{x.Disk, x.Name}, &ending)
 	d := n.disks.get(x.Disk)
-	n.event("snapshot.deleting", AboutDisk(d), "snapshot %s of disk %s will be deleted when the copies that refer to it have their own data", x.Name, d.Name)
+	n.event("snapshot.deleting", AboutDisk(d),
+		"snapshot %s of disk %s will be deleted after the data that offloaded copies still share with it has been copied", x.Name, d.Name)
 	return true
 }
 
@@ -256,14 +257,14 @@ func (n *State) checkUnreferenced(d *Disk, snaps []*Snapshot) error {
 	if len(needed) == 0 {
 		return nil
 	}
-	return refuse(ErrInUse, diskThing(d.Name), "hosts have copied from it by map, and other disks still read that data from it",
+	return refuse(ErrInUse, diskThing(d.Name), "other disks still share its data, because hosts have made offloaded copies from it (--offload map)",
 		fmt.Sprintf("run `petal snapshot delete %s` to give those disks their own data, and wait until the deletion is complete (`petal snapshot list`)",
 			strings.Join(needed, " ")))
 }
 
 func (n *State) setByMap(d *Disk, byMap bool) {
 	if byMap != d.ByMap {
-		n.event("disk.copy-mode", AboutDisk(d), "offloaded copies of disk %s are made by %s", d.Name, map[bool]string{true: "map", false: "data"}[byMap])
+		n.event("disk.copy-mode", AboutDisk(d), "the offload mode of disk %s is %s", d.Name, map[bool]string{true: "map", false: "data"}[byMap])
 	}
 	d.ByMap = byMap
 }

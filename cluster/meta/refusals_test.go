@@ -52,10 +52,10 @@ func TestRefusalEvents(t *testing.T) {
 		want string
 	}{
 		{join("new", make([]byte, 32)), `node "new" was not let in: join token: not found`},
-		{old, "node n2 may not start: the cluster state that node n2 starts with: out of date"},
-		{Command(&metapb.Leave{Name: "n2"}), `node "n2" was not removed: node "n2": in use: it holds copies`},
+		{old, "node n2 may not start: the cluster state that node n2 starts with: it records"},
+		{Command(&metapb.Leave{Name: "n2"}), `node "n2" was not removed: node "n2": it holds copies`},
 		{force, "was not forced to another copy: "},
-		{diskOf("b", 2, "mirror3"), `disk "b" was not made: scheme mirror3: invalid: it needs 3 nodes`},
+		{diskOf("b", 2, "mirror3"), `disk "b" was not made: scheme mirror3: it needs 3 nodes`},
 	} {
 		const noon = 1_800_000_000_000
 		if got := try(noon, c.cmd); !strings.Contains(got, c.want) {
@@ -106,19 +106,19 @@ func TestForceOfOneThatCopies(t *testing.T) {
 	s = s.with(t, reconfigure(s, l, 1, 0))
 	s = s.with(t, &metapb.Command{UnixMs: 80, Kind: &metapb.Command_Rejoined{Rejoined: &metapb.Rejoined{Gmap: 1, Position: 0, Ver: s.Link(l).Ver, Member: 1}}})
 	s = s.with(t, reconfigure(s, l, 2, 1)) // the source is gone, and member 1 has not copied all
-	refused(t, s, force(true), ErrInUse, "may be alive and have data that node n2 lacks")
-	refused(t, s, force(false, source), ErrInvalid, "has not copied", "only n1 had", "--accept-loss")
+	refused(t, s, force(true), ErrInUse, "may still be running, and has data that node n2 lacks")
+	refused(t, s, force(false, source), ErrInvalid, "has lacked", "only n1 had", "--accept-loss")
 	ver := s.Link(l).Ver
 	s = s.with(t, force(true, source))
 	if i := s.LinkInfo(l); i.InSync != 2 || i.Head != 1 || i.Blank != 1 || i.Filling != 2 || i.Ver != ver+1 {
 		t.Errorf("%+v", i)
 	}
-	if last := s.Events()[len(s.Events())-1]; last.Kind != "loss" || !strings.Contains(last.Text, "that it has not copied") {
+	if last := s.Events()[len(s.Events())-1]; last.Kind != "loss" || !strings.Contains(last.Text, "that this copy has lacked") {
 		t.Errorf("%+v", last)
 	}
 	// A complete member needs no force.
 	s = s.with(t, Command(&metapb.Filled{Gmap: 1, Position: 0, Member: 1, Incarnation: 1}))
-	refused(t, s, force(true, source), ErrInvalid, "is in sync", "nothing needs to be forced")
+	refused(t, s, force(true, source), ErrInvalid, "already has a current copy", "nothing needs to be forced")
 }
 
 // TestEmptyBrick checks that an empty replacement brick never overrides another node's valid copy, which must

@@ -95,7 +95,8 @@ func (n *State) setReplication(c *metapb.Replication) error {
 			return noDiskWithID(id)
 		}
 		if d.Replica && x.Every > 0 {
-			return refuse(ErrInvalid, diskThing(d.Name), "it is a replica, and has only the snapshots that it receives", "omit --every to forward those")
+			return refuse(ErrInvalid, diskThing(d.Name), "it is a replica, so petal cannot create snapshots of it",
+				"omit --every; the snapshots that the replica receives are then forwarded")
 		}
 		old := n.Replication(id)
 		if old == nil {
@@ -111,7 +112,8 @@ func (n *State) setReplication(c *metapb.Replication) error {
 		n.replications.remove(old.Disks[0])
 	}
 	if n.replications.len() >= MaxReplications {
-		return refuse(ErrInUse, "replications", fmt.Sprintf("the limit of %d is reached", n.replications.len()), "remove some: `petal replicate list`")
+		return refuse(ErrInUse, "replications", fmt.Sprintf("the limit of %d is reached", n.replications.len()),
+			"delete replications that you no longer need; `petal replicate list` shows them")
 	}
 	n.replications.set(x.Disks[0], x)
 	about := AboutDisk(n.disks.get(x.Disks[0]))
@@ -123,15 +125,15 @@ func (x *Replication) check() error {
 	thing := "replication"
 	switch {
 	case len(x.Disks) == 0 || len(x.Disks) > MaxCutDisks || len(x.Names) != len(x.Disks):
-		return refuse(ErrInvalid, thing, fmt.Sprintf("%d disks with %d replica names", len(x.Disks), len(x.Names)),
+		return refuse(ErrInvalid, thing, fmt.Sprintf("it has %d disks and %d replica names", len(x.Disks), len(x.Names)),
 			fmt.Sprintf("name 1 to %d different disks, and one replica for each", MaxCutDisks))
 	case len(x.To) == 0 || len(x.To) > maxReplicateTo || slices.ContainsFunc(x.To, func(to string) bool { return to == "" || !printable(to, maxLabel) }):
-		return refuse(ErrInvalid, thing, fmt.Sprintf("to %d nodes", len(x.To)),
+		return refuse(ErrInvalid, thing, fmt.Sprintf("it names %d nodes of the other cluster", len(x.To)),
 			fmt.Sprintf("name the addresses of 1 to %d nodes of the other cluster", maxReplicateTo))
 	case len(x.Token) == 0 || len(x.Token) > maxEncryptedToken:
-		return refuse(ErrInvalid, thing, "no access token of the other cluster", "create one there with `petal access create`")
+		return refuse(ErrInvalid, thing, "it needs an access token of the other cluster", "create one there with `petal access create`")
 	case x.Every != 0 && (x.Every < MinEvery || x.Every > maxEvery):
-		return refuse(ErrInvalid, thing, fmt.Sprintf("every %v", x.Every), "use a time from 1 minute to 366 days")
+		return refuse(ErrInvalid, thing, fmt.Sprintf("the interval %v is out of range", x.Every), "use a time from 1 minute to 366 days")
 	case x.Keep < 1 || x.Keep > MaxSnapshots/2:
 		return refuse(ErrInvalid, thing, fmt.Sprintf("it would keep %d snapshots in the other cluster", x.Keep), fmt.Sprintf("keep 1 to %d", MaxSnapshots/2))
 	}

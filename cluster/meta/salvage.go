@@ -87,7 +87,8 @@ func (n *State) salvage(r *Recovery) (out Salvage, err error) {
 			return out, err
 		}
 		out.Found = append(out.Found, name)
-		n.event("loss.salvaged", About{}, "the bricks hold data that the recovered state did not describe; it is kept as the read-only disk %s", name)
+		n.event("loss.salvaged", About{},
+			"the bricks hold data that belongs to no disk in the recovered cluster state; this data is kept as the read-only disk %s", name)
 	}
 	return out, nil
 }

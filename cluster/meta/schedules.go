@@ -66,7 +66,7 @@ func (n *State) setSchedule(c *metapb.Schedule) error {
 		return err
 	}
 	if err := CheckSnapshotName(x.Name + "-"); err != nil || len(x.Name) > 32 {
-		return refuse(ErrInvalid, scheduleThing(x.Name), "not a schedule name",
+		return refuse(ErrInvalid, scheduleThing(x.Name), "this is not a valid name for a schedule",
 			"use 1 to 32 letters, digits, '-', '_' and '.', beginning with a letter or digit")
 	}
 	_, had := n.schedules.find(x.Name)
@@ -76,13 +76,14 @@ func (n *State) setSchedule(c *metapb.Schedule) error {
 	case len(x.Disks) == 0 || len(x.Disks) > MaxCutDisks:
 		return refuse(ErrInvalid, scheduleThing(x.Name), fmt.Sprintf("it has %d disks", len(x.Disks)), fmt.Sprintf("name 1 to %d disks", MaxCutDisks))
 	case x.Every < MinEvery || x.Every > maxEvery:
-		return refuse(ErrInvalid, scheduleThing(x.Name), fmt.Sprintf("a snapshot every %v", x.Every), "use a time from 1 minute to 366 days")
+		return refuse(ErrInvalid, scheduleThing(x.Name), fmt.Sprintf("the interval %v is out of range", x.Every), "use a time from 1 minute to 366 days")
 	case x.At >= 24*time.Hour || len(x.Zone) > maxZone:
 		return refuse(ErrInvalid, scheduleThing(x.Name), "its time of day or its time zone is not valid", "write them like 02:00 and Europe/Berlin")
 	case x.Keep.total() == 0 || x.Keep.total() > MaxSnapshots/2:
 		return refuse(ErrInvalid, scheduleThing(x.Name), fmt.Sprintf("it would keep %d snapshots", x.Keep.total()), fmt.Sprintf("keep 1 to %d", MaxSnapshots/2))
 	case !had && n.schedules.len() >= MaxSchedules:
-		return refuse(ErrInUse, "schedules", fmt.Sprintf("the limit of %d is reached", n.schedules.len()), "remove some: `petal snapshot schedule list`")
+		return refuse(ErrInUse, "schedules", fmt.Sprintf("the limit of %d is reached", n.schedules.len()),
+			"delete schedules that you no longer need; `petal snapshot schedule list` shows them")
 	}
 	var names []string
 	for _, id := range x.Disks {
@@ -92,7 +93,7 @@ func (n *State) setSchedule(c *metapb.Schedule) error {
 		}
 		if d.Replica {
 			return refuse(ErrInvalid, diskThing(d.Name), "it is a replica, and gets its snapshots from the other cluster",
-				"create the schedule there, or here after `petal replicate takeover`")
+				"create the schedule in the other cluster, or in this one after `petal replicate takeover`")
 		}
 		names = append(names, d.Name)
 	}

@@ -119,9 +119,9 @@ func (n *State) setScrub(c *metapb.SetScrub) error {
 	case x.Every != 0 && x.Every < time.Minute || x.Every > 366*day:
 		return refuse(ErrInvalid, "", "scrubs must be between a minute and a year apart", "the default is 14d; with off, only `petal scrub now` starts a scrub")
 	case x.Rate < 1<<20 || x.Rate > 1<<40:
-		return refuse(ErrInvalid, "", "a scrub reads between 1M and 1T a second", "the default is 64M")
+		return refuse(ErrInvalid, "", "the rate of a scrub must be between 1MiB and 1TiB per second", "the default is 64MiB")
 	case x.From >= day || x.Until >= day:
-		return refuse(ErrInvalid, "", "the window of scrubs is not given as two times of day", "write it like 22:00-06:00")
+		return refuse(ErrInvalid, "", "the hours for scrubs must be given as two times of day", "write it like 22:00-06:00")
 	}
 	if x != n.Scrub() {
 		n.event("scrub.changed", About{}, "changed the scrub settings")
@@ -154,7 +154,7 @@ func (n *State) scrubbed(c *metapb.Scrubbed) error {
 	report(x.Unrepaired, ScrubRepairFailed, "a scrub has found damaged blocks that it could not repair; other copies of them are good")
 	report(x.Differing, ScrubFoundDiffering, "a scrub has found copies that differ")
 	report(x.Lost-min(x.Lost, x.Awaited), ScrubFoundLoss, "a scrub has found blocks of which no good copy is left")
-	report(x.Awaited, ScrubAwaitsCopy, "a scrub has found blocks of which only a node or drive that is out of service may have a good copy")
+	report(x.Awaited, ScrubAwaitsCopy, "a scrub has found damaged blocks; the only good copy may be on a node or drive that is out of service")
 	return nil
 }
 

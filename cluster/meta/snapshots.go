@@ -178,7 +178,7 @@ func (n *State) hold(c *metapb.Hold) error {
 		case d == nil:
 			return noDiskWithID(id)
 		case d.Held || slices.Contains(h.Disks[:i], id):
-			return refuse(ErrNotYet, diskThing(d.Name), "another snapshot is being made of it", "try again in a moment")
+			return refuse(ErrNotYet, diskThing(d.Name), "another snapshot of it is being created", "try again in a moment")
 		}
 	}
 	for _, id := range h.Disks {
@@ -205,7 +205,7 @@ func (n *State) setHold(h Hold) {
 func (n *State) unhold(cut ID) (h Hold, disks []*Disk, err error) {
 	at := slices.IndexFunc(n.holds, func(h Hold) bool { return h.Cut == cut })
 	if at < 0 {
-		return h, nil, refuse(ErrStale, "snapshot", "the nodes did not answer in time, or it was canceled", "try again")
+		return h, nil, refuse(ErrStale, "snapshot", "it was canceled, or some nodes did not answer in time", "try again")
 	}
 	h = n.holds[at]
 	for _, id := range h.Disks {
@@ -244,11 +244,11 @@ func (n *State) cut(c *metapb.Cut) error {
 	for _, d := range disks {
 		at := slices.IndexFunc(c.Disks, func(x *metapb.CutDisk) bool { return bytes.Equal(x.Disk, d.ID[:]) })
 		if at < 0 {
-			return refuse(ErrInvalid, diskThing(d.Name), "it is held, but missing from the snapshot command", "")
+			return refuse(ErrInvalid, diskThing(d.Name), "its writes are paused for a snapshot that does not include it", "")
 		}
 		gmap := n.families.get(d.Family).GMap
 		if !slices.ContainsFunc(c.Versions, func(v *metapb.GMapVersions) bool { return v.Gmap == gmap && v.Sum == n.Versions(gmap) }) {
-			return refuse(ErrNotYet, diskThing(d.Name), "its links have changed meanwhile", "")
+			return refuse(ErrNotYet, diskThing(d.Name), "some of its copies moved or failed while the snapshot was being created", "")
 		}
 		if len(c.Disks[at].Become) > 0 {
 			err = n.switchDisk(d, c.Disks[at].Become, h)
@@ -311,7 +311,7 @@ func (n *State) CheckCut(d *Disk, snapshot, backTo string) error {
 				advice = fmt.Sprintf("first convert it with `petal disk set %s --scheme %s`, or %s", d.Name, n.gmaps[n.Family(d.Family).GMap].Scheme, advice)
 			}
 			return refuse(ErrInvalid, snapshotThing(d.Name, backTo),
-				"the disk was flattened or got another scheme without this snapshot, and cannot be rolled back to it", advice)
+				"the disk cannot be rolled back to it, because the snapshot was left out when the disk was flattened or changed its scheme", advice)
 		}
 	}
 	if x := n.replacement(d.ID); x != nil && backTo != "" {
@@ -393,7 +393,7 @@ func (n *State) adoptSnapshot(d *Disk, c *metapb.CutDisk) error {
 		return err
 	}
 	if same := slices.IndexFunc(n.Snapshots(d.ID), func(x *Snapshot) bool { return x.Cut == old.Cut }); same >= 0 {
-		return refuse(ErrExists, snapshotThing(d.Name, n.Snapshots(d.ID)[same].Name), "it was made at the same moment", "")
+		return refuse(ErrExists, snapshotThing(d.Name, n.Snapshots(d.ID)[same].Name), "it was created at the same moment as the new snapshot", "")
 	}
 	now := *old
 	now.Disk = d.ID
@@ -423,7 +423,7 @@ func (n *State) deleteSnapshot(c *metapb.DeleteSnapshot) error {
 		return err
 	}
 	if x := n.Replication(d.ID); x != nil && n.Replicates(snap) {
-		return refuse(ErrInUse, snapshotThing(d.Name, c.Name), "the next snapshot that is sent to "+x.To[0]+" builds on it",
+		return refuse(ErrInUse, snapshotThing(d.Name, c.Name), "the replication to "+x.To[0]+" needs it as the base for sending the next snapshot",
 			"wait until a later snapshot has been replicated, or run `petal replicate delete "+d.Name+"`")
 	}
 	switch x := n.CopyOf(d.ID); {
@@ -543,7 +543,7 @@ func (n *State) renameSnapshot(c *metapb.RenameSnapshot) error {
 	case copied != nil && copied.reads(c.Name), copied.converts(d.ID):
 		return beingCopied(snapshotThing(d.Name, c.Name), copied)
 	case old.Internal():
-		return refuse(ErrInUse, snapshotThing(d.Name, c.Name), "petal uses it for a copy", "wait until the copy is complete")
+		return refuse(ErrInUse, snapshotThing(d.Name, c.Name), "petal needs it while the disk is being copied", "wait until the copy is complete")
 	}
 	if err := CheckSnapshotName(c.To); err != nil {
 		return err

@@ -34,7 +34,7 @@ func (n *State) limitTarget(c *metapb.LimitTarget) error {
 		return err
 	}
 	if most := max(len(c.Subnets.GetAll()), len(c.Nodes.GetAll()), len(c.PortalGroups.GetAll())); most > MaxSubnets {
-		return refuse(ErrInvalid, targetThing(t.Name), fmt.Sprintf("a list of %d subnets, nodes or portal groups", most),
+		return refuse(ErrInvalid, targetThing(t.Name), fmt.Sprintf("the list of subnets, nodes or portal groups is too long (%d entries)", most),
 			fmt.Sprintf("name at most %d", MaxSubnets))
 	}
 	if c.Subnets != nil {
@@ -135,7 +135,7 @@ func (n *State) renameTarget(c *metapb.RenameTarget) error {
 	}
 	t, replaced := old.reencrypted(c.Secrets)
 	if replaced != len(old.Secrets()) {
-		return refuse(ErrStale, targetThing(c.Name), "its CHAP accounts", "try again")
+		return refuse(ErrStale, targetThing(c.Name), "another request has changed its CHAP accounts", "try again")
 	}
 	t.Name = c.To
 	n.dropTarget(old)

@@ -41,7 +41,7 @@ func setTimeScale(n *State, c *metapb.SetTimeScale) error {
 	case goal < times.MinScale || goal > times.MaxScale:
 		return refuse(ErrInvalid, "time scale "+goal.String(), "it is out of range", fmt.Sprintf("use a number from %v to %v", times.MinScale, times.MaxScale))
 	case current == 0:
-		return refuse(ErrNotYet, "time scale", "no node has recorded the present one", "restart a node")
+		return refuse(ErrNotYet, "time scale", "it cannot be changed yet, because no node has reported the current scale to the cluster", "restart a node")
 	case next == n.scale.next:
 		return nil
 	}
@@ -55,7 +55,7 @@ func setTimeScale(n *State, c *metapb.SetTimeScale) error {
 func advanceTimeScale(n *State, c *metapb.AdvanceTimeScale) error {
 	switch x := n.scale; {
 	case c.Step != x.step || x.next == 0 && x.former == 0:
-		return refuse(ErrStale, "time scale", "it has changed meanwhile", "")
+		return refuse(ErrStale, "time scale", "another request has changed it", "")
 	case x.former != 0:
 		n.scale.former = 0
 	default:

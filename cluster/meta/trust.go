@@ -109,9 +109,9 @@ func (n *State) replaceCA(c *metapb.SetCA) error {
 	const thing = "certificate authority"
 	switch {
 	case !bytes.Equal(n.caCert, c.Replaces):
-		return refuse(ErrStale, thing, "it has been replaced meanwhile", "")
+		return refuse(ErrStale, thing, "another request has replaced it", "")
 	case len(c.Certificate) == 0 || len(c.Certificate) > maxCertificate || len(c.EncryptedKey) > maxCertificate || len(c.FormerKeys) > maxFormerKeys:
-		why := fmt.Sprintf("certificate of %d bytes, keys of %d and %d", len(c.Certificate), len(c.EncryptedKey), len(c.FormerKeys))
+		why := fmt.Sprintf("its certificate or a key has an invalid length (%d, %d and %d bytes)", len(c.Certificate), len(c.EncryptedKey), len(c.FormerKeys))
 		return refuse(ErrInvalid, thing, why, "")
 	case len(c.AccessCertificate) > maxCertificate || len(c.EncryptedAccessKey) > maxCertificate || c.Revoke && len(c.AccessCertificate) > 0:
 		return refuse(ErrInvalid, thing, "the authority for access tokens is too large, or is to be both kept and revoked", "")
@@ -137,7 +137,7 @@ func (n *State) replaceCA(c *metapb.SetCA) error {
 		return refuse(ErrStale, thing, "a node that is not a member would get the new key", "")
 	}
 	n.caCert, n.caKey, n.trust = bytes.Clone(c.Certificate), bytes.Clone(c.EncryptedKey), t
-	advice := "they still know the present CHAP secrets, so change those"
+	advice := "change the CHAP secrets, because the removed nodes still know them"
 	switch {
 	case c.Revoke:
 		revokeTokens(n)
@@ -146,13 +146,15 @@ func (n *State) replaceCA(c *metapb.SetCA) error {
 		n.tokens = map[string]Token{} // they name the old authority, and a removed node may know one
 		advice = "access tokens stay valid; if a removed machine was stolen, run `petal cluster revoke`"
 	}
-	n.event("member.keys-replaced", About{}, "the cluster has a new authority and a new encryption key, so removed nodes cannot connect; %s", advice)
+	n.event("member.keys-replaced", About{},
+		"the cluster has a new certificate authority and a new encryption key, so removed nodes cannot connect; %s", advice)
 	return nil
 }
 
 func revokeTokens(n *State) {
 	n.tokens, n.access = map[string]Token{}, table[string, Access, byText]{}
-	n.event("access.revoked", About{}, "all access tokens and join tokens were revoked, and the cluster has a new authority and a new encryption key")
+	n.event("access.revoked", About{},
+		"all access tokens and join tokens were revoked, and the cluster has a new certificate authority and a new encryption key")
 }
 
 // encode returns nil if there are no keys, as in the states of older releases.

@@ -41,7 +41,7 @@ var (
 
 func CheckDiskName(name string) error {
 	if !diskName.MatchString(name) {
-		return refuse(ErrInvalid, diskThing(name), "not a disk name", defaultHintDisk)
+		return refuse(ErrInvalid, diskThing(name), "this is not a valid name for a disk", defaultHintDisk)
 	}
 	return nil
 }
@@ -64,10 +64,10 @@ func CheckSize(size uint64, blockSize int) error {
 	case size == 0:
 		return refuse(ErrInvalid, thing, "a disk needs at least one block", `give a size like "10GiB"`)
 	case size%uint64(blockSize) != 0:
-		return refuse(ErrInvalid, thing, fmt.Sprintf("not a multiple of the block size, %d bytes", blockSize),
+		return refuse(ErrInvalid, thing, fmt.Sprintf("it is not a multiple of the block size, %d bytes", blockSize),
 			fmt.Sprintf("the next larger size is %d bytes", nextMultiple(size, uint64(blockSize))))
 	case size > MaxDiskSize:
-		return refuse(ErrInvalid, thing, "larger than the maximum", fmt.Sprintf("the maximum is %d bytes (2^64 minus 64 KiB)", uint64(MaxDiskSize)))
+		return refuse(ErrInvalid, thing, "it is larger than the maximum", fmt.Sprintf("the maximum is %d bytes (2^64 minus 64 KiB)", uint64(MaxDiskSize)))
 	}
 	return nil
 }
@@ -107,14 +107,14 @@ func checkACL(acl []string, text bool) error {
 		check = checkInitiator
 	}
 	if len(acl) > MaxACL {
-		return refuse(ErrInvalid, fmt.Sprintf("access list of %d names", len(acl)), "", fmt.Sprintf("at most %d initiators", MaxACL))
+		return refuse(ErrInvalid, fmt.Sprintf("access list of %d names", len(acl)), "", fmt.Sprintf("name at most %d initiators", MaxACL))
 	}
 	for i, name := range acl {
 		if err := check(name); err != nil {
 			return err
 		}
 		if slices.Contains(acl[:i], name) {
-			return refuse(ErrInvalid, fmt.Sprintf("initiator %q", name), "twice in the access list", "name it once")
+			return refuse(ErrInvalid, fmt.Sprintf("initiator %q", name), "it appears twice in the access list", "name it once")
 		}
 	}
 	return nil
@@ -127,7 +127,7 @@ func checkCHAP(c CHAP) error {
 		}
 	}
 	if c.User == "" && c.MutualUser != "" {
-		return refuse(ErrInvalid, "CHAP account", "mutual authentication requires one-way authentication", "set the initiator's user and secret too")
+		return refuse(ErrInvalid, "CHAP account", "mutual authentication also needs an account for the initiator", "set the initiator's user and secret too")
 	}
 	return nil
 }
@@ -144,7 +144,7 @@ func checkNode(name, site string, addrs, portals []string) error {
 		return refuse(ErrInvalid, fmt.Sprintf("site %q", site), "", "use at most 63 printable characters without commas")
 	}
 	if len(addrs) > maxAddresses || len(portals) > maxAddresses {
-		return refuse(ErrInvalid, namedNodeThing(name), fmt.Sprintf("%d addresses and %d portals", len(addrs), len(portals)),
+		return refuse(ErrInvalid, namedNodeThing(name), fmt.Sprintf("it has too many addresses (%d) or portals (%d)", len(addrs), len(portals)),
 			fmt.Sprintf("use at most %d of each", maxAddresses))
 	}
 	for _, a := range slices.Concat(addrs, portals) {

@@ -133,7 +133,7 @@ func (p *Peers) refuseRemoved(t *tls.Conn) error {
 	if err := writeHandshake(t, &wire.Message{Kind: wire.Welcome, Sent: p.opt.Clock.Now(), At: m.Sent, Body: answer.append(nil)}); err != nil {
 		return err
 	}
-	return fmt.Errorf("node %d was removed, and its certificate is from a replaced authority", g.From)
+	return fmt.Errorf("node %d was removed, and its certificate is no longer valid", g.From)
 }
 
 // welcome reads a Hello from r and answers it. node is the ID in the peer's certificate, or 0 without one.

@@ -83,17 +83,18 @@ func (p *Peers) reportRefused(from net.Conn, err error) {
 	case t.why == otherCluster:
 		p.opt.Refused(fmt.Sprintf("a node of another cluster at %s was refused: correct the addresses in its configuration", host))
 	case t.why == unknownNode && p.generationOf(t.node) > 0:
-		p.opt.Refused(fmt.Sprintf("the previous machine of node %d at %s was refused: another machine has taken its place; switch it off", t.node, host))
+		p.opt.Refused(fmt.Sprintf("the previous machine of node %d at %s was refused: another machine has taken its place; "+
+			"switch the previous machine off", t.node, host))
 	case t.why == unknownNode && p.opt.WasRemoved != nil && !p.opt.WasRemoved(t.node): // the peer has just joined, and this node's state is behind
 	case t.why == unknownNode:
 		p.opt.Refused(fmt.Sprintf("node %d at %s was refused: it is no longer a member of this cluster; "+
 			"stop it, or let it join again with an empty directory", t.node, host))
 	case t.why == oldIncarnation:
-		p.opt.Refused(fmt.Sprintf("a process that runs as node %d at %s was refused: another process has since been started as that node; "+
-			"stop one of the two, and delete its copy of the node", t.node, host))
+		p.opt.Refused(fmt.Sprintf("a process that runs as node %d at %s was refused: a newer process runs as the same node; "+
+			"stop one of the two, and delete its node directory", t.node, host))
 	case t.why == duplicateProcess && p.duplicatePersists(t.node):
 		p.opt.Refused(fmt.Sprintf("a second process at %s claims to be node %d, and was refused: "+
-			"stop one of the two, and delete its copy of the node", host, t.node))
+			"stop one of the two processes, and delete its node directory", host, t.node))
 	case t.why == otherVersion:
 		p.opt.Refused(fmt.Sprintf("node %d at %s was refused: it has no protocol version in common with this node; "+
 			"upgrade one release at a time", t.node, host))

@@ -58,8 +58,8 @@ var (
 	ErrTokenExpired = errors.New("peer: this join token has expired: create a new token")
 	// ErrOtherCluster means that the node at the token's address does not match the token's cluster or
 	// authority.
-	ErrOtherCluster = errors.New("peer: the node at that address is not in the cluster of this join token, " +
-		"or a node has been removed since the token was created: create a new token")
+	ErrOtherCluster = errors.New("peer: this join token is for another cluster, " +
+		"or it became invalid when a node was removed: create a new token")
 	// ErrNotReady means that the cluster currently has no majority, or that the contacted node does not
 	// accept new nodes.
 	ErrNotReady = errors.New("peer: the cluster cannot accept new nodes at the moment: try again")

@@ -63,7 +63,7 @@ func (s *unauthenticatedConns) closeAll() {
 	}
 }
 
-var errTooMuchUnauthenticated = errors.New("too many bytes from a peer that has not identified itself")
+var errTooMuchUnauthenticated = errors.New("the other side of the connection sent too much data before it identified itself")
 
 // Read reads from the connection, up to the limit.
 func (x *unauthenticatedConn) Read(b []byte) (int, error) {

@@ -99,7 +99,7 @@ type leftover struct {
 // discardLink stops the member, if any, and discards the link's data on the brick. The link stays in
 // store.leaving until that completes.
 func (s *Server) discardLink(x leftover) {
-	s.c.Log.Info("discarding the local copy of a link", "link", x.id, "brick", x.store.number)
+	s.c.Log.Info("discarding this node's copy of some data", "link", x.id, "brick", x.store.number)
 	then := func() { s.c.Clock.AfterFunc(0, func() { s.discardData(x.id, x.store) }) } // discardData may block on the drive
 	if x.member != nil {
 		x.member.quit(then)

@@ -109,7 +109,7 @@ func (l *linkMember) finishSyncPoint(e *link.Effect, marks []brick.Mark, how cop
 		marks, keep, err = l.allBlocks(e.Bucket, how == scopeAll, marks)
 	}
 	if err == nil && e.All && (how == scopeMarked || how == scopeHeld) && !l.findCommon(e) {
-		l.s.c.Log.Warn("a member cannot rejoin yet because the records that it shares with the head are unknown",
+		l.s.c.Log.Warn("a copy of some data cannot return to service yet, because it is not known which writes it has missed",
 			"link", l.id, "bucket", e.Bucket, "member", e.Member)
 		return // the join will time out
 	}

@@ -115,7 +115,7 @@ func (l *linkMember) recordVersion(ver uint64, solo bool) {
 	l.afterUnlock = append(l.afterUnlock, func() {
 		l.store.updateLinkVersion(l.id, change, func(err error) {
 			if err != nil {
-				l.s.c.Log.Error("cannot store the link's version in the superblock", "link", l.id, "ver", ver, "error", err)
+				l.s.c.Log.Error("cannot update the brick's superblock with the version of a copy", "link", l.id, "ver", ver, "error", err)
 				return
 			}
 			l.runLocked(func() {

@@ -49,13 +49,13 @@ func (m *Manager) cleanupItems() (items []job.Item) {
 		for _, d := range s.Disks() {
 			if s.AwaitsCut(d) {
 				add(d, "", func(t *job.Task) error {
-					return explain("it cannot pause writes", m.take(t, []CutDisk{{Disk: d.Name}}))
+					return explain("the writes to the disk could not be paused", m.take(t, []CutDisk{{Disk: d.Name}}))
 				})
 			}
 		}
 	}
 	for _, x := range needless {
-		add(s.DiskByID(x.Disk), x.Name, func(t *job.Task) error { return explain("it cannot delete a snapshot", m.delete(t, s, x)) })
+		add(s.DiskByID(x.Disk), x.Name, func(t *job.Task) error { return explain("a snapshot could not be deleted", m.delete(t, s, x)) })
 	}
 	return items
 }

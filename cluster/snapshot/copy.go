@@ -46,7 +46,7 @@ func (m *Manager) copyItems() (items []job.Item) {
 func explainCopy(err error) error {
 	switch {
 	case errors.Is(err, syscall.ENOSPC):
-		return job.NoSpace("a node is nearly full, and the rest of its space is for hosts")
+		return job.NoSpace("a node is nearly full, and its remaining space is reserved for writes from hosts")
 	case isUnreadable(err):
 		return job.Explain(err, unreadable, "bring it back, or remove it from the cluster")
 	}
@@ -113,7 +113,7 @@ func (c *copier) recordFailure(t *job.Task, cause error) {
 		return
 	}
 	if d, _, err := c.disks(); err == nil {
-		c.m.c.Log.Warn("the copy of a disk waits", "disk", d.Name, "error", cause)
+		c.m.c.Log.Warn("the copy of a disk is waiting", "disk", d.Name, "error", cause)
 		_ = c.step(t, &metapb.StepCopy{Pass: d.Copy.Pass, At: d.Copy.At, Waits: cause.Error()}) // the next failure repeats it
 	}
 }
@@ -204,7 +204,7 @@ func passSnapshot(s *meta.State, d *meta.Disk, pass uint32) (*meta.Snapshot, err
 	if x := s.Snapshot(d.Copy.Of, d.PassSnapshot(pass)); x != nil {
 		return x, nil
 	}
-	return nil, fmt.Errorf("snapshot %s has been deleted: delete the copy, and start it again", d.PassSnapshot(pass))
+	return nil, fmt.Errorf("snapshot %s, which was being copied, has been deleted: delete the incomplete copy, and start a new one", d.PassSnapshot(pass))
 }
 
 // reading returns the current state, and two of its snapshots. The copy has the contents of base, and will have the
@@ -370,9 +370,9 @@ func (c *copier) reportLoss(t *job.Task) error {
 	if err != nil || c.lossReported.Load() {
 		return err
 	}
-	name, cause := d.Name, "its source "+source.Name+" has no good copy of them"
+	name, cause := d.Name, "its source "+source.Name+" could not read them either"
 	if d.Copy.Replaces {
-		name, cause = source.Name, "they had no good copy when its data was copied"
+		name, cause = source.Name, "they were already damaged when the disk's data was copied"
 	}
 	// The log drops events with equal texts, so the text identifies the copy but has no offset.
 	text := fmt.Sprintf("disk %s has unreadable blocks, because %s (copy %s): "+

@@ -45,9 +45,9 @@ func (m *Manager) scheduleItems() (items []job.Item) {
 			due, prunes = m.idle.work(x, zone, now)
 		}
 		create := job.Item{Subject: subject, Name: "schedule " + subject, Key: "create", Lane: lane, Idle: !due}
-		create.Run = m.scheduleStep(subject, "it cannot create a snapshot", m.takeDue)
+		create.Run = m.scheduleStep(subject, "a snapshot could not be created", m.takeDue)
 		prune := job.Item{Subject: subject, Name: create.Name, Key: "prune", Idle: !prunes}
-		prune.Run = m.scheduleStep(subject, "it cannot delete an expired snapshot", m.prune)
+		prune.Run = m.scheduleStep(subject, "an expired snapshot could not be deleted", m.prune)
 		items = append(items, create, prune)
 	}
 	return items

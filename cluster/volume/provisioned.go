@@ -218,7 +218,7 @@ func distance(off uint64, c placement.Chunk, block int) uint64 {
 }
 
 // errMoved is the error of a query for changes since a snapshot that the disk has stopped reading from.
-var errMoved = errors.New("the disk has switched to its copy, which has no record of the changes since the snapshot")
+var errMoved = errors.New("the changes since the snapshot are unknown, because the disk has just been flattened or converted to another scheme")
 
 // Changed returns the chunks and blocks that hold data, in order, starting at chunk from. If since is one of
 // the epochs that the disk reads from, it instead returns the blocks written or zeroed after that epoch. The

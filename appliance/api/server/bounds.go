@@ -64,7 +64,7 @@ func checkURL(u *url.URL) error {
 // readBody reads the JSON body of a request and checks it against the limits. A body within the limits takes
 // little time and memory to parse and validate.
 func readBody(w http.ResponseWriter, r *http.Request) ([]byte, error) {
-	tooLong := overLimit("a body of too many bytes", maxBody-1)
+	tooLong := overLimit("too many bytes in its body", maxBody-1)
 	if r.ContentLength >= maxBody {
 		return nil, tooLong
 	}
@@ -109,7 +109,7 @@ func checkJSON(body []byte) error {
 		}
 		inside := &open[len(open)-1]
 		if inside.entries++; inside.list && inside.entries > maxList {
-			return overLimit("a list of too many entries", maxList)
+			return overLimit("too many entries in a list", maxList)
 		}
 		if values++; values > maxValues {
 			return overLimit("too many keys and values", maxValues)
@@ -117,7 +117,7 @@ func checkJSON(body []byte) error {
 		switch token := token.(type) {
 		case json.Delim:
 			if open = append(open, level{list: token == '['}); len(open)-1 > maxDepth {
-				err = overLimit("too many lists and objects inside each other", maxDepth)
+				err = overLimit("too many levels of nested lists and objects", maxDepth)
 			}
 		case string:
 			err = checkText(token, "body")

@@ -213,7 +213,7 @@ func TestRemoteErrors(t *testing.T) {
 		want    string
 	}{
 		{r.address, api.AccessToken{Authority: good.Authority, Secret: [32]byte{99}}, api.Unauthorized, "unknown"},
-		{r.address, api.AccessToken{Authority: [32]byte{1}, Secret: good.Secret}, api.Unreachable, "has no certificate of the cluster"},
+		{r.address, api.AccessToken{Authority: [32]byte{1}, Secret: good.Secret}, api.Unreachable, "does not belong to the cluster"},
 		{closed.Addr().String(), good, api.Unreachable, "nothing is listening at"},
 		{plain.Listener.Addr().String(), good, api.Unreachable, "does not use TLS"},
 	} {

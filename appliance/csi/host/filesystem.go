@@ -57,8 +57,8 @@ func (f FileSystems) MountDevice(ctx context.Context, dev Device, dir, kind stri
 	}
 	if err := f.Mount(dev.Path(), dir, kind, options); err != nil {
 		if readOnly {
-			return fmt.Errorf("%w; if the file system was not unmounted, as in a snapshot of a volume in use, "+
-				"restore it as ReadWriteOnce, let a pod mount that once, and clone it", err)
+			return fmt.Errorf("%w; a snapshot of a mounted volume may need journal recovery, which is impossible read-only: "+
+				"restore the snapshot as ReadWriteOnce, let a pod mount that volume once, and then clone the volume", err)
 		}
 		return err
 	}
