@@ -113,7 +113,9 @@ func (u *upkeep) look(st *meta.State) {
 		}
 		u.scrubs[id] = x.Ended
 		s.report.Counts.Repaired += int(x.Repaired)
-		if x.Lost > u.mayLose || x.Differing > 0 || x.Repaired+x.Unrepaired > 0 && s.faults.victim == 0 {
+		// The victim's blocks cannot be repaired while another brick is out of service. The scrub then reports them as awaited.
+		unexplained := x.Awaited > 0 && !x.Partial || x.Repaired+x.Unrepaired+x.Awaited > 0 && s.faults.victim == 0
+		if x.Lost-x.Awaited > u.mayLose || x.Differing > 0 || unexplained {
 			s.failf("a scrub of link %v has found %+v", id, x)
 		}
 	}
@@ -175,7 +177,13 @@ func (u *upkeep) scrubAll() {
 	}) {
 		s.failf("the last scrub does not end:\n%s", s.status())
 	}
-	u.look(s.state())
+	st := s.state()
+	u.look(st)
+	for _, id := range st.Links() {
+		if x := st.Scrubbed(id); x.Awaited > 0 {
+			s.failf("the last scrub of link %v still waits for a brick: %+v", id, x)
+		}
+	}
 }
 
 // endsWithScrub reports whether the run ends with a scrub.
