@@ -60,8 +60,8 @@ func callerOf(t meta.Access, known bool, authority [32]byte, now time.Time) (api
 	return api.Caller{}, &api.Error{Kind: api.Unauthorized, Message: why, Advice: "run `petal access create` on a node to get a new token"}
 }
 
-// trustLeases is how long, in lease periods, a node accepts tokens without confirming that its state is
-// current.
+// trustLeases is how long a node accepts tokens without confirming that its state is current, as a multiple
+// of the lease time.
 const trustLeases = 15
 
 // tokenTrust decides whether a node's list of access tokens is recent enough to rely on. An isolated node
@@ -112,10 +112,10 @@ func (t *tokenTrust) check(ctx context.Context) error {
 		Advice:  "ask another node, or log in to this node and omit --node; `petal status` shows what is wrong"}
 }
 
-// Anybody who reaches the port can send requests without a valid token, and must not be able to flood the
-// log. Refusals are logged one by one within refusalBurst and refusalRate (per second). The rest are counted
-// for summaryAfter, and then logged as one line for each of the first summaryAddresses addresses and one for
-// all others.
+// These limits keep requests without a valid token from flooding the log, since anybody who reaches the port
+// can send them. The node logs refusalBurst refusals one by one, and after that refusalRate per second. It
+// only counts the others, and logs a summary after summaryAfter. The summary has one line for each of the
+// first summaryAddresses addresses, and one line for all other addresses.
 const (
 	refusalBurst     = 100
 	refusalRate      = 1

@@ -143,7 +143,7 @@ func (a *appliance) applyConfig(next *config.Config) error {
 	a.admin.certificate.Store(certificate)
 	a.logFormat.Set(next.Log)
 	a.server.SetTimers(next.ISCSI.NopInterval, next.ISCSI.NopTimeout, next.ISCSI.LoginTimeout)
-	if next.Cluster.ResyncRate != now.Cluster.ResyncRate { // an unchanged key must not undo `petal node throttle`
+	if next.Cluster.ResyncRate != now.Cluster.ResyncRate { // only if the key has changed, so that a reload does not undo `petal node throttle`
 		a.node.SetResyncRate(next.Cluster.ResyncRate)
 	}
 	a.applyBricks(next.Bricks)
@@ -153,11 +153,12 @@ func (a *appliance) applyConfig(next *config.Config) error {
 	return nil
 }
 
-// applyBricks opens new bricks and those that failed to open before. Other changes take effect at the next
-// start.
+// applyBricks opens new bricks and those that failed to open before. Other changes to the bricks take effect
+// at the next start.
 func (a *appliance) applyBricks(next []config.Brick) {
 	now := a.live.Load().Bricks
-	// A file that keeps none of the bricks describes another node, or has a new node.dir with its default brick.
+	// Open no bricks if the new file has none of the present ones. Such a file either describes another node,
+	// or has a new node.dir, which changes the path of the default brick.
 	related := slices.ContainsFunc(now, func(b config.Brick) bool {
 		return slices.ContainsFunc(next, func(o config.Brick) bool { return o.Path == b.Path })
 	})

@@ -27,8 +27,9 @@ import (
 	"petal/target"
 )
 
-// Run runs a node until ctx ends, then drains it and returns nil. It returns an error if the node could not
-// start or stop cleanly. Acknowledged writes are durable however the process ends.
+// Run runs a node until ctx ends. It then lets the commands in flight complete, stops the node and returns
+// nil. It returns an error if the node could not start or stop cleanly. Acknowledged writes are durable no
+// matter how the process ends.
 func Run(ctx context.Context, conf *config.Config, reload Reload, logTo io.Writer) error {
 	a := &appliance{conf: conf, started: time.Now()}
 	a.log, a.logFormat = logging.NewAdjustable(conf.Log, io.MultiWriter(&a.recent, logTo))
@@ -69,8 +70,8 @@ func Run(ctx context.Context, conf *config.Config, reload Reload, logTo io.Write
 	return a.stop()
 }
 
-// wait returns nil when ctx ends, or the reason why the node cannot continue. A node detects some problems
-// only when it hears from the other members.
+// wait returns nil when ctx ends, or the reason why the node cannot continue. A start can still fail at this
+// point, because a node detects some problems only when it hears from the other members.
 func (a *appliance) wait(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
@@ -194,8 +195,8 @@ func (a *appliance) bind() (err error) {
 	return a.admin.open(a.conf.Admin)
 }
 
-// open opens and recovers the bricks and the cluster state, which may take long. If ctx ends first, open
-// returns its error immediately, and the process must exit.
+// open opens and recovers the bricks and the cluster state, which may take a long time. If ctx ends first,
+// open returns ctx.Err() immediately. The recovery is then still running, so the process must exit.
 func (a *appliance) open(ctx context.Context) (err error) {
 	if err := offline.CheckConfig(a.conf, "configuration"); err != nil {
 		return err
@@ -232,7 +233,8 @@ func (a *appliance) open(ctx context.Context) (err error) {
 	return offline.ExplainOpen(err)
 }
 
-// stop ends or moves the sessions and then closes the node, so that commands in flight can complete.
+// stop ends the sessions or moves them to other nodes. It closes the node only afterwards, so that commands
+// in flight can complete.
 func (a *appliance) stop() error {
 	close(a.draining)
 	ctx, cancel := context.WithTimeout(context.Background(), a.live.Load().Node.Drain)
@@ -242,7 +244,8 @@ func (a *appliance) stop() error {
 		a.log.Warn("not all commands completed in time; their initiators will send them again", "err", err)
 	}
 	a.server.Close()
-	// The flush has a separate time limit, because it is worth waiting for even after a slow drain.
+	// Closing the node gets a separate time limit, because flushing the bricks is worthwhile even if the
+	// sessions have used up theirs.
 	ctx, cancel = context.WithTimeout(context.Background(), CloseLimit)
 	defer cancel()
 	err = a.node.Close(ctx)

@@ -22,7 +22,7 @@ type DiskSpec struct {
 	Target    string   // target that exports the disk, created if missing; empty for none
 	LUN       *uint16  // nil selects the lowest free number; see Targets.lunRule
 	ACL       []string // as for SetACL; if set, Target must be new and is deleted with the disk
-	Scheme    string   // stripe, mirror or mirror3; empty selects mirror if there are enough nodes
+	Scheme    string   // stripe, mirror, mirror3 or parity:K+M; empty selects mirror if there are enough nodes
 
 	// FromDisk and FromSnapshot name the snapshot to clone, which then determines Size, BlockSize and Scheme.
 	FromDisk, FromSnapshot string

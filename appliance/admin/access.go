@@ -66,8 +66,9 @@ func (a tokens) CreateAccess(ctx context.Context, n api.NewAccess) (api.Access, 
 	return api.Access{}, apierr.NotFound("access token", n.Name, "petal access list") // removed concurrently
 }
 
-// RemoveAccess removes a token. On return, nodes that have a quorum refuse it, and they end its running
-// transfers within a second. A node without a quorum refuses all tokens after a time limit.
+// RemoveAccess removes an access token. On return, all nodes that have a quorum refuse the token, and within
+// a second they end any transfers that use it. A node without a quorum cannot learn of the removal, but it
+// refuses all tokens after a time limit.
 func (a tokens) RemoveAccess(ctx context.Context, name string) error {
 	return a.publish(ctx, a.node.Submit(ctx, &metapb.RemoveAccess{Name: name}))
 }
@@ -100,7 +101,8 @@ func (a tokens) CreateToken(ctx context.Context, t api.NewToken) (api.Token, err
 // audit records the caller and the outcome of each request.
 type audit struct{ *core }
 
-// Attribute returns a context whose events name the sender of a request.
+// Attribute returns a context that names the sender of a request. The events that the request causes show
+// that name.
 func (a audit) Attribute(ctx context.Context, who string, from netip.Addr) context.Context {
 	if from.IsValid() {
 		return meta.WithCaller(ctx, who+" from "+from.String())

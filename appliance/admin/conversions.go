@@ -13,9 +13,10 @@ import (
 	"petal/placement"
 )
 
-// rewrite flattens a clone or changes the scheme of a disk, if c asks for that. It starts a copy, which replaces the
-// data of the disk and its snapshots when it is complete. If c asks for the scheme that the disk already has, a copy
-// starts only if an earlier copy left snapshots unconverted.
+// rewrite flattens a clone or changes the scheme of a disk, if c asks for that. It starts a copy, which
+// replaces the data of the disk and its snapshots when it is complete. Asking for the scheme that the disk
+// already has normally does nothing. But if an earlier change left some snapshots in an old scheme, it starts
+// a copy that converts them.
 func (a disks) rewrite(ctx context.Context, d *meta.Disk, c api.DiskChange) error {
 	s := a.node.State()
 	_, clone := originOf(s, d)

@@ -32,8 +32,9 @@ func checkOpen(open, noExport bool, initiators []string) error {
 	return nil
 }
 
-// inherits returns g, the access rules of the source, or nil if the request replaces them. It warns if the
-// disk loses CHAP accounts or subnets that way.
+// inherits returns the access rules that the new disk gets from its source. That is g, the rules of the
+// source, unless the request replaces them; then the result is nil. It warns if the replacement drops CHAP
+// accounts or subnets.
 func (w exportRequest) inherits(ctx context.Context, disk string, g *cluster.Guard) *cluster.Guard {
 	if g == nil || !w.open && len(w.initiators) == 0 {
 		return g
@@ -74,9 +75,9 @@ func inheritGuard(ctx context.Context, node *cluster.Node, spec *cluster.DiskSpe
 	return nil
 }
 
-// exportDisk maps a disk that was received or taken over, unless it is in a target already. g holds the
-// access rules of its source, and may be nil. If the disk inherits rules that admit nobody, it is mapped only
-// if w names a target.
+// exportDisk maps a disk that was received or taken over to a target, unless it is in a target already. g
+// holds the access rules of the disk's source, and may be nil. If the disk inherits rules that admit nobody,
+// exportDisk skips the mapping, unless w names a target.
 func (a *core) exportDisk(ctx context.Context, name string, w exportRequest, g *cluster.Guard) (err error) {
 	state := a.node.State()
 	d := state.Disk(name)
@@ -150,8 +151,8 @@ func storedRules(node *cluster.Node, s *meta.State, d *meta.Disk) string {
 	return describeGuard(g)
 }
 
-// warnNotApplied warns if a newly mapped disk had stored access rules of a kind that its target lacks: a list
-// of initiators, CHAP accounts or subnets.
+// warnNotApplied warns if mapping a disk has dropped some of its stored access rules. That is the case if the
+// rules had a list of initiators, CHAP accounts or subnets, and the target has no restriction of that kind.
 func warnNotApplied(ctx context.Context, before, after *meta.State, target, disk string) {
 	d, t := before.Disk(disk), after.Target(target)
 	if d == nil || t == nil || len(before.Exports(d.ID)) > 0 {

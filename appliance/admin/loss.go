@@ -10,7 +10,7 @@ import (
 	"petal/placement"
 )
 
-// AcceptLoss gives up the data on the selected nodes' bricks that are out of service.
+// AcceptLoss gives up the data on those bricks of the selected nodes that are out of service.
 func (a links) AcceptLoss(ctx context.Context, in api.AcceptLoss) (api.AcceptedLoss, error) {
 	s := a.node.State()
 	ids, err := nodesToGiveUp(s, in.Nodes)
@@ -34,8 +34,9 @@ func (a links) AcceptLoss(ctx context.Context, in api.AcceptLoss) (api.AcceptedL
 	return out, a.commit(ctx, a.node.Submit(ctx, meta.AcceptLoss(bricks)), "loss accepted", "nodes", out.Nodes)
 }
 
-// nodesToGiveUp resolves node names, including the names of lost nodes for whose data the cluster still waits. Without
-// names, it returns all nodes for whose data the cluster waits.
+// nodesToGiveUp resolves node names. It also accepts the name of a node that is no longer a member, if the
+// cluster still waits for its data. If no names are given, it returns all nodes for whose data the cluster
+// waits.
 func nodesToGiveUp(s *meta.State, names []string) (ids []placement.NodeID, _ error) {
 	var awaited []placement.NodeID
 	for _, b := range meta.AwaitedBricks(s) {

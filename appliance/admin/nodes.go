@@ -90,8 +90,8 @@ func bricksOf(s *meta.State, member *meta.Node) []api.NodeBrick {
 	return out
 }
 
-// isUp reports whether this node can assume that a member is up. Without a quorum the cluster state is
-// outdated, so only open connections count.
+// isUp reports whether this node can trust the cluster state's claim that a member is up. Without a quorum
+// the state may be outdated, so this node must have an open connection to the member.
 func (a *core) isUp(member *meta.Node, quorum bool) bool {
 	return quorum || member.ID == a.node.Self() || a.node.Connected(member.ID)
 }

@@ -21,8 +21,9 @@ import (
 // parity seals disks with parity, and reports usable space.
 type parity struct{ *core }
 
-// queryTimeout limits how long other nodes may take to report their space. Without a quorum no node is marked
-// down, so every query would time out; the context then expires immediately.
+// queryTimeout returns a context that limits how long other nodes may take to report their space. Without a
+// quorum, the context expires immediately. The cluster state then does not show which nodes are down, so
+// every query would wait for them until its timeout.
 func (a *core) queryTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	if !a.hasQuorum() {
 		return context.WithTimeout(ctx, 0)
@@ -32,8 +33,9 @@ func (a *core) queryTimeout(ctx context.Context) (context.Context, context.Cance
 
 func gmapOf(s *meta.State, d *meta.Disk) *placement.GMap { return s.GMap(s.Family(d.Family).GMap) }
 
-// parities returns a function that adds the space figures to the description of a disk with parity. The
-// function queries the nodes at most once, about the given family, or about all families if that is 0.
+// parities returns a function that adds the space figures to the description of a disk with parity. However
+// often that function is called, it queries the nodes at most once. The query is about the given family, or
+// about all families if the family is 0.
 func (a *core) parities(ctx context.Context, s *meta.State, only placement.Family) func(*meta.Disk, api.Disk) api.Disk {
 	spaces := sync.OnceValue(func() map[placement.Family]cluster.ParitySpace {
 		ctx, cancel := a.queryTimeout(ctx)
@@ -159,8 +161,9 @@ func parityFor(nodes int) placement.Scheme {
 	return placement.Parity(2, 1)
 }
 
-// chooseScheme resolves "parity", and returns notes if the cluster is too small for all guarantees of the
-// scheme. It leaves impossible schemes for the cluster to refuse.
+// chooseScheme replaces the name "parity" by a specific scheme. It also returns notes for the administrator
+// if the cluster is too small for all guarantees of the scheme. It does not check whether the scheme is
+// possible; the cluster refuses one that is not.
 func chooseScheme(s *meta.State, asked string, now time.Time) (name string, notes []string) {
 	nodes := len(s.Homes(now))
 	kind, _ := placement.ParseScheme(asked)

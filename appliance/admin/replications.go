@@ -164,8 +164,8 @@ func (a replications) describeSwitch(ctx context.Context, disks []*meta.Disk, sn
 	return out, nil
 }
 
-// TakeOver turns replicas into ordinary disks atomically, and then exports them. If an earlier call has left
-// the disks taken over but not exported, it only exports them.
+// TakeOver turns replicas into ordinary disks atomically, and then exports them. If an earlier call has
+// already taken the disks over but did not export them, TakeOver only exports them.
 func (a replications) TakeOver(ctx context.Context, t api.Takeover) (out api.Switched, err error) {
 	if err := cmp.Or(checkOpen(t.Open, t.NoExport, t.Initiators), apierr.From(a.node.Sync(ctx))); err != nil {
 		return out, err

@@ -118,7 +118,8 @@ func checkPortalGroup(group uint16) (uint16, error) {
 	return group, nil
 }
 
-// checkOffered refuses nodes and portal groups that leave a target without a portal.
+// checkOffered returns an error if the new lists of nodes and portal groups would leave a target without any
+// portal.
 func checkOffered(s *meta.State, t meta.Target, l cluster.TargetLimits) error {
 	if l.Nodes != nil {
 		t.Nodes = *l.Nodes
@@ -133,8 +134,8 @@ func checkOffered(s *meta.State, t meta.Target, l cluster.TargetLimits) error {
 		Advice: "choose portal groups that exist on the chosen nodes; each node's petal.toml sets the groups of its portals"}
 }
 
-// The limits of a CHAP secret: at least 96 bits (RFC 7143 section 12.1.4), and no more than every
-// initiator can store.
+// These are the limits for the length of a CHAP secret, in bytes. RFC 7143 section 12.1.4 requires at least
+// 96 bits. The maximum is a length that initiators can store.
 const (
 	minSecret = 12
 	maxSecret = 255

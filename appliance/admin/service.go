@@ -42,15 +42,17 @@ type Process struct {
 	Recovery time.Duration   // from Started until the bricks and the state were open
 	Stopping <-chan struct{} // closed when the node begins to stop
 
-	Config         func() *config.Config           // returns the configuration that is in effect
-	ConfigProblems func() (reload, cluster string) // returns why the last reload failed, and why the cluster rejects a setting; "" if not
-	Certificate    func() *keypair.Certificate     // returns admin.certificate as it was last read
+	Config func() *config.Config // returns the configuration that is in effect
+	// ConfigProblems returns why the last reload failed, and why the cluster rejects a setting. Each result
+	// is "" if there is no such problem.
+	ConfigProblems func() (reload, cluster string)
+	Certificate    func() *keypair.Certificate // returns admin.certificate as it was last read
 	RecentLog      func() string
 	Reload         func(context.Context) error
 	Partition      func(on bool) // blocks or unblocks traffic with other nodes; nil if that is not possible
 }
 
-// Service implements all operations of the API. Each embedded type has the operations for one noun.
+// Service implements all operations of the API. Each embedded type has the operations for one kind of object.
 // It is safe for concurrent use.
 type Service struct {
 	audit
@@ -106,9 +108,9 @@ func New(c Config) *Service {
 	return k.api
 }
 
-// core holds the parts of a node, and the steps that operations on several nouns share.
+// core holds the parts of a node, and implements the steps that the types in Service share.
 type core struct {
-	api      *Service // for operations that use those of another noun
+	api      *Service // lets an operation call those of the other types
 	node     *cluster.Node
 	exports  *export.Exporter
 	server   *target.Server
@@ -156,7 +158,8 @@ func nodeList(s *meta.State, ids []placement.NodeID) string {
 	return phrase.And(names)
 }
 
-// cutTimeout is how long a cut is retried if nodes are too slow or another cut of the disk is in progress.
+// cutTimeout limits how long cutDisks retries. A cut fails temporarily if nodes are too slow, or if another
+// cut of the same disk is in progress.
 const cutTimeout = 5 * time.Second
 
 // cutDisks takes snapshots or rolls disks back in one atomic step. The result is durable and published on
@@ -164,7 +167,8 @@ const cutTimeout = 5 * time.Second
 func (a *core) cutDisks(ctx context.Context, disks []cluster.CutDisk, labels []string) (*meta.State, error) {
 	for end := time.Now().Add(cutTimeout); ; {
 		state, err := a.node.Snapshots().Take(ctx, disks, labels)
-		// Without a quorum it is unknown whether the cut has taken effect, and a rollback must not happen twice.
+		// Do not retry after ErrNoQuorum. The cut may have taken effect anyway, and a rollback must not
+		// happen twice.
 		if !job.Temporary(err) || errors.Is(err, meta.ErrNoQuorum) || time.Now().After(end) {
 			return state, a.publish(ctx, err)
 		}

@@ -63,11 +63,16 @@ const (
 	harmOfRollback = "a host that has it mounted then damages its file system"
 )
 
-// checkUnused returns an error if initiators are logged in, at any node, to one of the given targets. thing
-// names the disk or target in that error. The function targets is called after the nodes have answered, with
-// the state of that moment. An initiator that logs in after the check is treated as if --force had been
-// given. cutOff reports that a host has lost its session without logging out; such a host may return with
-// pending writes.
+// checkUnused returns an error if initiators are logged in to certain targets, at any node. The function
+// targets selects those targets. It is called after the nodes have answered, with the cluster state of that
+// moment. The argument thing names the disk or target in the error, and harm describes the consequences of
+// --force.
+//
+// The check does not block logins. An initiator that logs in afterwards is affected as if --force had been
+// given.
+//
+// The result cutOff reports that a host has lost its session without logging out. Such a host may return and
+// resend its pending writes.
 func (a *core) checkUnused(ctx context.Context, thing, harm string, targets func(*meta.State) []string) (cutOff bool, err error) {
 	count, err := a.node.Sessions.Count(ctx)
 	if err != nil {

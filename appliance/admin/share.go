@@ -17,8 +17,8 @@ import (
 // shares lets several hosts use one disk.
 type shares struct{ *core }
 
-// ShareDisk exports a disk to exactly the given hosts. Each step can be repeated, and none exposes the disk
-// to other hosts.
+// ShareDisk exports a disk to exactly the given hosts. If it is interrupted, it can be repeated, and at no
+// point does it expose the disk to other hosts.
 func (a shares) ShareDisk(ctx context.Context, name string, initiators []string) (api.Share, error) {
 	hosts, err := a.hostList(ctx, initiators)
 	if err != nil {

@@ -97,7 +97,7 @@ func (a snapshots) describeSnapshot(t tree, d *meta.Disk, s *meta.Snapshot) api.
 	f := t.state.Family(s.Family)
 	on := t.including(f, f.Epoch(s.Epoch).Parent)
 	out.Parent, out.Shared = on.snapshot, on.bytes
-	// In a list, the child of s usually comes next.
+	// Cache the result for the child of s, which usually comes next in a list.
 	t.upTo[epoch{s.Family, s.Epoch}] = base{out.String(), on.bytes + out.Own}
 	if out.Deleting = s.Ending; s.IsSource() { // only sources are referenced
 		out.Referenced = t.referenced()[meta.Source{Disk: s.Disk, Snapshot: s.Name}]
@@ -142,7 +142,8 @@ func (a snapshots) CreateSnapshots(ctx context.Context, n api.NewSnapshots) ([]a
 	return a.describeSnapshots(state, made...), nil
 }
 
-// fewSnapshots is the number of remaining snapshots below which the administrator gets a warning.
+// fewSnapshots is the threshold for a warning: the administrator is warned when a disk has room for fewer
+// snapshots than this.
 const fewSnapshots = meta.MaxSnapshots / 16
 
 // timestampName returns a default name for snapshots: the prefix, the time, and a number if one of the disks

@@ -31,8 +31,8 @@ const (
 	MaxPortals = 16 // an initiator uses at most four per host and disk
 	MaxBricks  = 64
 	MaxPeers   = 64
-	// MaxPortalGroup leaves room for the node ID in the 16-bit target portal group tag, which is (group - 1)
-	// x 4096 + node ID.
+	// MaxPortalGroup is the highest portal group. The limit leaves room for the node ID in the 16-bit target
+	// portal group tag, which is computed as (group-1)*4096 + node ID.
 	MaxPortalGroup = 15
 	maxFile        = 1 << 20 // size limit of petal.toml in bytes
 )
@@ -83,7 +83,7 @@ type Config struct {
 	// AcceptLoss lets a node start although its journal has lost acknowledged writes. It applies to one start
 	// only (serve --accept-loss), so the file has no key for it.
 	AcceptLoss bool
-	// AcceptLossOf does the same for single bricks, given by path.
+	// AcceptLossOf is like AcceptLoss, but applies only to the bricks with these paths.
 	AcceptLossOf []string
 }
 

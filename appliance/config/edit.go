@@ -96,8 +96,8 @@ func lastTable(lines []string, name string) (from, to int) {
 	return -1, 0
 }
 
-// tableAt returns the line range of the table that begins at line from, up to its last key. Comments and
-// empty lines after that key belong to the next table.
+// tableAt returns the line range of the table that begins at the given line. The range ends with the table's
+// last key; comments and empty lines after that key belong to the next table.
 func tableAt(lines []string, from int) (int, int) {
 	if from < 0 {
 		return -1, 0

@@ -14,7 +14,7 @@ import (
 // occur any number of times.
 type group struct {
 	name string
-	add  func(*Config) error // only for an array: appends the element that the rows then set
+	add  func(*Config) error // set only for an array group; appends the element whose fields the rows then set
 	rows []row
 }
 
@@ -81,8 +81,8 @@ var groups = []group{
 	}},
 }
 
-// timeRows returns the rows for the intervals in [time]. Package cluster/times, which this package must not
-// import, checks how the intervals relate to each other.
+// timeRows returns the rows for the intervals in [time]. They check each interval by itself. The relations
+// between the intervals are checked by package cluster/times, which this package must not import.
 func timeRows() (rows []row) {
 	for i, name := range TimeNames {
 		rows = append(rows, duration(name, func(c *Config) *time.Duration { return &c.Time.Intervals[i] }, time.Millisecond, longestInterval))

@@ -18,8 +18,9 @@ import (
 )
 
 const (
-	// A write that is faster than fastestFlash has not left the machine's memory. All measured writes go to the same
-	// block, so a hard disk needs one rotation for each, which takes 4 ms at 15,000 rpm.
+	// A durable write that takes less than these times has probably only reached a cache. No flash drive is
+	// faster than fastestFlash. A hard disk cannot be faster than fastestPlatter: all measured writes go to
+	// the same block, so each needs one rotation, which takes 4 ms at 15,000 rpm.
 	fastestFlash   = 8 * time.Microsecond
 	fastestPlatter = 2 * time.Millisecond
 	slowestSync    = 100 * time.Millisecond
@@ -44,7 +45,8 @@ type mount struct {
 	options []string
 }
 
-// measuring holds the paths whose measurement has not returned, so that a drive that hangs blocks only one thread.
+// measuring holds the paths whose measurement has not returned yet. They are not measured again meanwhile, so
+// that a drive that hangs blocks only one thread.
 var measuring sync.Map
 
 // checkDrives checks the file systems of the node's directory and its bricks.

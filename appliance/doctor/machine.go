@@ -30,12 +30,13 @@ const (
 var startNTP = api.Fix{Description: "let NTP set the clock", Command: "timedatectl set-ntp true"}
 
 func (r *report) checkClocks(offsets map[string]time.Duration) {
-	// The service's sandbox forbids this call. The command line therefore repeats it; see ExamineClock.
+	// This call fails in the service, whose sandbox forbids it. The command line therefore makes the same
+	// check itself; see ExamineClock.
 	if state, err := unix.Adjtimex(&unix.Timex{}); err == nil && state == unix.TIME_ERROR {
 		r.add(clockUnsynced, startNTP, "its clock is not synchronized by NTP or another time service")
 	}
 	for other, ahead := range offsets {
-		if ahead > clockTolerance { // the other node of the pair sees the opposite sign
+		if ahead > clockTolerance { // report only nodes that are ahead, so that each pair of nodes is reported once
 			r.add(clocksDiffer, advice("run `timedatectl set-ntp true` on both machines"),
 				"its clock is %v behind that of node %s", ahead.Round(time.Second), other)
 		}

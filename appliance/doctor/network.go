@@ -36,7 +36,7 @@ func (r *report) checkOwnPorts(m Machine) {
 		}
 		if l, err := net.Listen("tcp", addr); err == nil {
 			l.Close()
-		} else if !errors.Is(err, syscall.EACCES) { // the service may use low ports
+		} else if !errors.Is(err, syscall.EACCES) { // the service may use ports below 1024 even if this user may not
 			r.add(portTaken, free, "it cannot listen on %s: %v", addr, errors.Unwrap(err))
 		}
 	}

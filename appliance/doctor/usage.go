@@ -50,7 +50,8 @@ func (r *report) checkTokens(s *meta.State, now time.Time) {
 	}
 }
 
-// checkProtection skips disks that hosts cannot change, and disks that are less than a day old.
+// checkProtection reports the disks without a recent snapshot or replica. It skips disks that hosts cannot
+// change, and disks that are less than a day old.
 func (r *report) checkProtection(s *meta.State, now time.Time) {
 	replicated := map[meta.ID]bool{}
 	for _, x := range s.Replications() {

@@ -23,8 +23,8 @@ import (
 )
 
 // CheckMachine checks that the directories and files of a configuration are usable by the owner of node.dir,
-// who runs the node. It changes nothing. The error is a config.Errors. If root calls it, problems that only
-// the owner would have are returned as warnings.
+// who runs the node. It changes nothing. The error is a config.Errors. If the caller is root, any permission
+// that the owner lacks is only a warning.
 func CheckMachine(conf *config.Config) (warnings config.Errors, err error) {
 	owner, known := ownerOf(conf.Node.Dir)
 	given := dirsToChown(conf)
@@ -104,7 +104,8 @@ func nearestExisting(dir string) (path string, info fs.FileInfo, err error) {
 func checkDir(dir string) (problem, advice string) {
 	_, info, err := nearestExisting(dir)
 	switch {
-	case strings.HasPrefix(dir, "/dev/") && !strings.HasPrefix(dir+"/", "/dev/shm/"): // a missing directory would be created in memory
+	// /dev is in memory, so a directory created there would not be durable
+	case strings.HasPrefix(dir, "/dev/") && !strings.HasPrefix(dir+"/", "/dev/shm/"):
 		return "this is the name of a device, not a directory", "make a file system on the device, mount it, and name the directory where it is mounted"
 	case errors.Is(err, syscall.ENOTDIR):
 		return "a part of this path is a file, not a directory", "correct the path"
@@ -138,8 +139,8 @@ func mayWrite(dir string, user *syscall.Stat_t) bool {
 	return mayAccess(dir, user, unix.W_OK|unix.X_OK)
 }
 
-// mayAccess reports whether a user has an access(2) mode to a path. Only root and that user can find this
-// out; for other callers it returns true.
+// mayAccess reports whether a user may access a path in the given mode, as defined by access(2). Only root
+// and the user itself can find this out; for other callers the result is always true.
 func mayAccess(path string, user *syscall.Stat_t, mode uint32) bool {
 	if self := os.Geteuid(); self != 0 && self != int(user.Uid) {
 		return true
@@ -157,7 +158,8 @@ func mayAccess(path string, user *syscall.Stat_t, mode uint32) bool {
 	return !errors.Is(err, fs.ErrPermission) && !errors.Is(err, syscall.EROFS)
 }
 
-// freeForBrick returns the free space for a brick that does not exist yet.
+// freeForBrick returns the free space for a brick that does not exist yet. The second result is false if the
+// directory is not empty or cannot be examined.
 func freeForBrick(dir string) (uint64, bool) {
 	entries, err := contentsOf(dir)
 	nearest, _, _ := nearestExisting(dir)
@@ -204,8 +206,8 @@ func contentsOf(dir string) ([]fs.DirEntry, error) {
 const serviceUser = "petal"
 
 // ActAsOwner permanently switches a root process to the user that owns the node, because the service could
-// not read files that root creates. Before that, it gives the user the directory of the admin socket and
-// those of new bricks. It does nothing if the caller is not root.
+// not read files that root creates. Before the switch, it makes that user the owner of the directories that
+// dirsToChown lists. It does nothing if the caller is not root.
 func ActAsOwner(conf *config.Config) error {
 	if os.Geteuid() != 0 {
 		return nil
@@ -225,8 +227,9 @@ func ActAsOwner(conf *config.Config) error {
 	return nil
 }
 
-// ownerOfNode returns the owner of a node's state, or else of its directory, or else nil. If dir is the
-// service's default directory and is missing, it is created for the service's user.
+// ownerOfNode returns the owner of a node's cluster state or, if there is no state, the owner of the node's
+// directory. It returns nil if the directory does not exist either. If the missing directory is the service's
+// default, ownerOfNode first creates it for the service's user.
 func ownerOfNode(dir string) (*syscall.Stat_t, error) {
 	if owner, known := ownerOf(filepath.Join(dir, "meta")); known {
 		return owner, nil
@@ -244,9 +247,9 @@ func ownerOfNode(dir string) (*syscall.Stat_t, error) {
 	return owner, nil
 }
 
-// dirsToChown lists the directories that root must give to the node's user: that of the admin socket, which
-// is missing while the service is stopped, and missing or empty bricks. It skips a brick whose drive is not
-// mounted.
+// dirsToChown lists the directories that root must create for the node's user, or give to that user. One is
+// the directory of the admin socket, which does not exist while the service is stopped. The others are the
+// directories of bricks that are missing or empty, except where the brick's drive is not mounted.
 func dirsToChown(conf *config.Config) (dirs []string) {
 	if _, err := os.Stat(filepath.Dir(conf.Admin.Socket)); err != nil {
 		dirs = append(dirs, filepath.Dir(conf.Admin.Socket))

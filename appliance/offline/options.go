@@ -95,7 +95,8 @@ func Times(c config.Time) times.Times {
 	return t
 }
 
-// defaultHostTimeout is times.Times.HostTimeout for the default times. Many initiators use it as their default.
+// defaultHostTimeout is the result of times.Times.HostTimeout for the default times. Many initiators wait
+// this long by default.
 const defaultHostTimeout = 5 * time.Second
 
 // TimeoutNote describes the initiator settings that a configuration's times require, or returns "".
@@ -115,8 +116,9 @@ func fields(t *times.Times) [len(config.TimeNames)]*time.Duration {
 		&t.Command, &t.Complain, &t.Barrier, &t.Replace}
 }
 
-// CheckConfig checks that the times satisfy the relations that the protocol needs, which package config does
-// not know. It also fills in the defaults of conf.Time. Errors name file.
+// CheckConfig checks that the configured times satisfy the relations that the protocol needs. Package config
+// cannot check that, because it does not know the relations. CheckConfig also fills in the defaults of
+// conf.Time. The argument file is the name to use in errors.
 func CheckConfig(conf *config.Config, file string) error {
 	source := config.Source{File: file, Lines: conf.Source.Lines}
 	t := Times(conf.Time)

@@ -31,23 +31,31 @@ type RecoverPlan struct {
 	Disks    []RecoverDisk `json:"disks"`
 	Warnings []string      `json:"warnings"`
 	Next     []string      `json:"next"` // commands to run when the node runs again
-	// Replacements holds the commands that put new machines in the places that were kept.
+	// Replacements holds the command lines with which new machines take the places of the lost nodes that
+	// stay members.
 	Replacements []string `json:"replacements,omitempty"`
 	Done         bool     `json:"recovered"`
 	recovery     *cluster.Recovery
 }
 
-// RecoverDisk describes what is left of a disk. Left describes its worst part, and is "whole", "absent"
-// (needs an absent brick), "partial" (blocks are missing), "older" (writes are lost), "gone", or "found"
-// (built from data that the state does not describe).
+// RecoverDisk describes what is left of a disk. The field Left describes the disk's worst part with one of
+// these words:
+//
+//	whole     nothing is known to be missing
+//	absent    the data is on an absent brick
+//	partial   blocks are missing
+//	older     writes are lost
+//	gone      no copy is left
+//	found     the disk was built from data that the state does not describe
 type RecoverDisk struct {
 	Name string `json:"name"`
 	Left string `json:"left"`
 	Text string `json:"text"`
 }
 
-// PlanRecovery determines what would be left if all nodes except this one and those in keep were permanently
-// lost. The lost nodes in replace stay members. It changes nothing. The caller must close the plan.
+// PlanRecovery determines what would be left if all nodes were permanently lost, except this one and those in
+// keep. The nodes in replace are lost too, but stay members so that new machines can take their places.
+// PlanRecovery changes nothing. The caller must close the plan.
 func PlanRecovery(ctx context.Context, conf *config.Config, keep, replace []string, logTo io.Writer) (*RecoverPlan, error) {
 	if err := CheckConfig(conf, "configuration"); err != nil {
 		return nil, err
@@ -86,7 +94,8 @@ func PlanRecovery(ctx context.Context, conf *config.Config, keep, replace []stri
 	return p, nil
 }
 
-// stateOwner returns a path that the node's user owns: the state, or else the journal of the first brick.
+// stateOwner returns a path whose owner is the node's user. That is the directory of the cluster state or, if
+// it is missing, the journal of the first brick.
 func stateOwner(conf *config.Config) string {
 	state := filepath.Join(conf.Node.Dir, "meta")
 	if _, err := os.Stat(state); err != nil && len(conf.Bricks) > 0 {

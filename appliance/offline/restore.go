@@ -13,9 +13,10 @@ import (
 	"petal/cluster/phrase"
 )
 
-// RestoreNode recreates the directory of a node that was alone, from the copy of the cluster state on its bricks. It
-// returns notes for the administrator, such as the secrets that must be set again. Without conf.AcceptLoss, it
-// refuses if any data may be missing. It changes nothing if the directory is intact, so it can be repeated.
+// RestoreNode recreates the directory of a node that was the only one in its cluster. It uses the copy of the
+// cluster state on the node's bricks. It returns notes for the administrator, such as the secrets that must
+// be set again. Unless conf.AcceptLoss is set, it fails if any data may be missing. It changes nothing if the
+// directory is intact, so it can be repeated.
 func RestoreNode(ctx context.Context, conf *config.Config, name string, logTo io.Writer) (notes []string, err error) {
 	if !slices.ContainsFunc(conf.Bricks, func(b config.Brick) bool { return cluster.HasBrick(b.Path) }) {
 		return nil, config.WithHint(fmt.Errorf("this machine has no brick from which to restore %s", name),

@@ -77,8 +77,9 @@ func (o *Options) ask(f *facts, ask Asker, place bool) (err error) {
 	return nil
 }
 
-// interview completes the options interactively. Unless a flag has specified where to store the data, it asks for
-// that even if the node already has bricks. Unlike assume, it offers to enable the dashboard.
+// interview completes the options interactively. It asks where to store the data even if the node already has
+// bricks, unless a flag has specified that. It also offers to enable the dashboard, which the method assume
+// does not do.
 func (o *Options) interview(f *facts, ask Asker) error {
 	if err := o.ask(f, ask, len(o.Disks) == 0 && o.Dir == ""); err != nil || o.Admin != "" {
 		return err

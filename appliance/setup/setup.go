@@ -1,11 +1,11 @@
 // Package setup turns a machine into a node, and undoes that.
 //
-// It inspects the machine, completes the Options, plans a list of steps, and applies them. Each
-// step runs one program and may be repeated, so an interrupted setup continues when it is run
-// again. Planning changes nothing, so tests cover it without root.
+// It inspects the machine, completes the Options, plans a list of steps, and applies them. Each step runs one
+// program and may be repeated, so an interrupted setup continues when it is run again. Planning changes
+// nothing, so tests cover it without root.
 //
-// The questions are in this package because they depend on the drives and addresses that it finds.
-// Package cli provides the flags and the terminal.
+// The questions that setup asks the user are in this package, because they depend on the drives and addresses
+// that it finds. Package cli provides the flags and the terminal.
 package setup
 
 import (

@@ -17,7 +17,7 @@ import (
 	"petal/placement"
 )
 
-// queriesAhead limits the concurrent queries about single ranges.
+// queriesAhead limits how many ranges are queried concurrently to find their unmapped parts.
 const queriesAhead = 64
 
 // contents selects the data of a disk or a snapshot, or only the changes since an earlier snapshot.
@@ -95,10 +95,12 @@ func (c *contents) location(s *meta.State) (placement.Family, placement.Epoch) {
 
 var errConverted = errors.New("the disk is switching to another scheme or placement")
 
-// query calls ask, which reads or lists c.volume, and repeats it while it fails temporarily, until the timeout.
-// It also repeats ask if a conversion has moved the contents to another family in the meantime. Epochs have
-// other numbers there, and a node that is not aware of the switch may have answered from epochs that are
-// already being merged.
+// query calls ask, which reads or lists c.volume. While ask fails temporarily, query repeats it until the
+// timeout.
+//
+// query also repeats ask if a conversion has meanwhile moved the contents to another family, because the
+// answer may then be wrong. Epochs have different numbers in the new family. And a node that has not learned
+// of the move may have answered from old epochs that are already being merged.
 func (c *contents) query(ctx context.Context, timeout time.Duration, ask func() error) error {
 	return retry(ctx, timeout, func() error {
 		before, _ := c.location(c.node.State())
@@ -147,8 +149,8 @@ func (c *contents) changed(ctx context.Context, from uint64) iter.Seq2[api.Range
 	}
 }
 
-// confirmSince returns an error if the earlier snapshot was deleted during a listing. A merge then moves
-// later blocks into its epoch, so the listing may lack them.
+// confirmSince returns an error if the base snapshot was deleted during a listing. The merge that follows a
+// deletion moves later blocks into the base snapshot's epoch, so the listing may have missed them.
 func (c *contents) confirmSince(ctx context.Context) error {
 	if c.since == nil {
 		return nil
@@ -262,9 +264,9 @@ func Exceeds(ctx context.Context, node *cluster.Node, disk, snapshot string, lim
 
 var errStopped = errors.New("stopped early")
 
-// inOrder calls do concurrently on the elements of a sequence, with a limit on the calls in flight, and hands
-// the results to the last argument in the order of the elements. It returns the first error, after all
-// started calls have returned.
+// inOrder calls do concurrently on the elements of a sequence, with at most the given number of calls in
+// flight. It passes the results to the last argument, in the order of the elements. It returns the first
+// error, but only after all calls that it has started have returned.
 func inOrder[T, R any](ctx context.Context, ahead int, in iter.Seq2[T, error], do func(T) (R, error), then func(R) error) error {
 	type result struct {
 		r   R

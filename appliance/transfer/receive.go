@@ -18,7 +18,7 @@ import (
 	"petal/cluster/meta"
 )
 
-// Receiver creates and updates disks from streams. It is safe for concurrent use. The functions are
+// Receiver creates and updates disks from streams. It is safe for concurrent use. Its function fields are
 // operations of package admin, and return errors of the API.
 type Receiver struct {
 	Node *cluster.Node
@@ -37,10 +37,10 @@ type Receiver struct {
 	DeleteDisk func(ctx context.Context, name string, o api.DeleteDisk) error
 }
 
-// receiving is the state of an incoming stream. The data goes to a temporary disk, the part, which is a clone
-// of the stream's base snapshot if it has one. The requested disk is created or changed only when the stream
-// is complete. Each step detects whether it is already done, so after a crash the next Receive of the same
-// contents continues.
+// receiving is the state of an incoming stream. The data goes to a temporary disk, called the part. If the
+// stream holds only the changes since a base snapshot, the part begins as a clone of that snapshot. The
+// requested disk is created or changed only when the stream is complete. Each step detects whether it is
+// already done, so after a crash the next Receive of the same contents continues where the last one stopped.
 type receiving struct {
 	*Receiver
 	name string // name of the requested disk
@@ -183,7 +183,7 @@ func (in *receiving) checkDisk(ctx context.Context) error {
 			Message: fmt.Sprintf("disk %q does not have snapshot %s, on which the stream is based", in.name, in.h.Since),
 			Advice:  "receive that snapshot first, or send the whole snapshot: `petal snapshot send` without --since"}
 	}
-	if d.Replica { // hosts cannot write to a replica, and its previous contents are in a snapshot
+	if d.Replica { // skip the check for changes: hosts cannot write to a replica, and its contents are kept in a snapshot
 		return in.checkReplica()
 	}
 	return in.checkUnchanged(ctx, d)

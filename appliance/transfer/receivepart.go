@@ -22,8 +22,8 @@ import (
 	"petal/placement"
 )
 
-// chunksAhead is how many chunks a stream may be ahead of its oldest incomplete write. After a crash, only
-// the last chunksAhead chunks written to a part can therefore be incomplete.
+// chunksAhead limits how many chunks may be written to a part beyond its oldest incomplete write. After a
+// crash, only the last chunksAhead chunks that were written to the part can therefore be incomplete.
 const chunksAhead = 512
 
 // writePart writes the stream to its part and takes a snapshot of the part, unless that snapshot exists.
@@ -76,10 +76,12 @@ func (in *receiving) writePart(ctx context.Context, s *stream.Reader) error {
 	return err
 }
 
-// mustStartOver reports whether the part of an earlier attempt is unusable. part may be nil. There are two reasons:
-//
-//   - The part was cloned from the base snapshot before that moved to another family, so the disk cannot take it over.
-//   - The part has got a gap since its creation. A gap is listed as data, which would make the stream resume too late.
+// mustStartOver reports whether the part that an earlier attempt has left is unusable. part may be nil. There
+// are two possible reasons:
+//   - The base snapshot has moved to another family since the part was cloned from it. The requested disk can
+//     only take over a snapshot from its own family.
+//   - The part has lost data since its creation, and so has a gap. A gap is listed as if it held data, so the
+//     stream would resume at too high an offset.
 func (in *receiving) mustStartOver(part *meta.Disk) bool {
 	return part != nil && (in.base != nil && part.Family != in.base.Family || part.Gaps.Hide(part.FirstEpoch))
 }
@@ -148,8 +150,8 @@ func chunksOf(offset, length uint64) uint64 {
 	return (offset+length-1)/placement.ChunkSize - offset/placement.ChunkSize + 1
 }
 
-// writeStream writes a stream to a part. The argument earlier selects the data that an earlier attempt wrote,
-// and is nil for a new part. marksLost reports whether the cluster can mark blocks as lost.
+// writeStream writes a stream to a part. If an earlier attempt has written to the part, the argument earlier
+// selects that data; otherwise it is nil. marksLost is true if the cluster can mark blocks as lost.
 func writeStream(ctx context.Context, v *volume.Volume, s *stream.Reader, earlier *contents, marksLost bool) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
@@ -193,7 +195,7 @@ func frames(s *stream.Reader) iter.Seq2[stream.Frame, error] {
 type streamWriter struct {
 	do    func(stream.Extent) error
 	fail  context.CancelCauseFunc // cancels the stream
-	ahead chan struct{}           // one element per chunk, from the oldest incomplete write on
+	ahead chan struct{}           // holds one element for each chunk since the oldest incomplete write
 	last  chan struct{}           // closed when all started writes are complete; nil before the first
 	all   sync.WaitGroup
 }
@@ -258,12 +260,12 @@ func writeExtent(v *volume.Volume, x stream.Extent) error {
 	return <-done
 }
 
-// An interrupted stream resumes in the part that the earlier attempt left. Where the new stream overlaps that
-// data, a verifier compares the two and writes the differences.
+// An interrupted stream resumes in the part that the earlier attempt has left. Where the new stream overlaps
+// the data in that part, a verifier compares the two and writes only the differences.
 //
-// A stream of a snapshot always has the same contents, so its attempts share one part. The source of an
-// import may have changed, and the earlier attempt may still be writing. An import therefore continues in a
-// clone of the earlier part and deletes the original, which stops the earlier attempt.
+// A stream of a snapshot always has the same contents, so all its attempts can share one part. An import is
+// different: its source may have changed, and the earlier attempt may still be writing. An import therefore
+// continues in a clone of the earlier part. It deletes the earlier part, which stops the earlier attempt.
 
 // isImport reports whether the source of the stream is not a snapshot, and so may change between attempts.
 func (in *receiving) isImport() bool { return in.h.Snapshot == "" && in.h.From == 0 }
@@ -301,9 +303,9 @@ func (in *receiving) openPart(ctx context.Context) (part *meta.Disk, resumed boo
 	return part, false, err
 }
 
-// cloneEarlierPart creates the part as a clone of one from an earlier attempt that has the same size, block
-// size and scheme. It returns nil if there is none or cloning fails; the import then starts from the
-// beginning.
+// cloneEarlierPart creates the part as a clone of an earlier attempt's part, which must have the same size,
+// block size and scheme. It returns nil if there is no such part or cloning fails; the import then starts
+// from the beginning.
 func (in *receiving) cloneEarlierPart(ctx context.Context, scheme string) (part *meta.Disk) {
 	s := in.Node.State()
 	scheme = cmp.Or(scheme, meta.DefaultScheme(s))
@@ -326,7 +328,8 @@ func (in *receiving) cloneEarlierPart(ctx context.Context, scheme string) (part 
 	return part
 }
 
-// errPartChanged fails a stream of changes if its part contains a change that the stream does not.
+// errPartChanged is the error for an incremental stream whose part has changed in a place where the stream
+// has no change.
 var errPartChanged = &api.Error{Kind: api.Unavailable, Advice: "run the command again; it starts from the beginning",
 	Message: "the transfer cannot resume, because the data from the earlier attempt has been modified"}
 

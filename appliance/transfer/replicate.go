@@ -31,14 +31,16 @@ type replicator struct {
 }
 
 // ReplicationJob returns the job that sends snapshots to other clusters. The job stores its failures in the
-// meta.Replication, where nodes of petal 0.2 also find them, so the runner must not report them again.
+// meta.Replication, where nodes of petal 0.2 also find them. The job runner must therefore not report them a
+// second time.
 func ReplicationJob(node *cluster.Node, log *slog.Logger) job.Job {
 	return job.Job{Name: "replication", Items: replicator{node, log}.items, Every: time.Second,
 		Pause: 5 * time.Second, MaxPause: 10 * time.Minute, ReportAfter: job.Never}
 }
 
-// items lists the replications. A change of the settings interrupts a transfer, and a newer cut ends the pause after
-// a failure.
+// items returns one job item for each replication. The item's Key holds the settings, so changing them
+// interrupts a running transfer. Its Version is the cut to send, so a newer cut ends the pause after a
+// failure.
 func (r replicator) items() (items []job.Item) {
 	state := r.node.State()
 	for _, x := range state.Replications() {
@@ -59,7 +61,8 @@ func settingsOf(x *meta.Replication) string {
 	return fmt.Sprintf("%x %q %q %x %d %q", x.Disks, x.Names, x.To, x.Token, x.Keep, x.Scheme)
 }
 
-// unsentCut returns the latest snapshots of a replication's disks from one moment, or nil if they have been sent.
+// unsentCut returns the latest snapshots that were taken of all of a replication's disks at the same moment.
+// It returns nil if they have already been sent.
 func unsentCut(s *meta.State, x *meta.Replication) []*meta.Snapshot {
 	if cut := LatestCut(s, x.Disks); cut != nil && cut[0].Cut != x.Sent {
 		return cut
@@ -67,8 +70,8 @@ func unsentCut(s *meta.State, x *meta.Replication) []*meta.Snapshot {
 	return nil
 }
 
-// canResume reports whether the next attempt should send the same cut again, which it should unless err is a
-// refusal by the other cluster.
+// canResume reports whether the next attempt should send the same cut again. It should unless err shows that
+// the other cluster has refused that cut.
 func canResume(err error) bool {
 	kind := errorKind(err)
 	return kind == "" || kind == api.Unreachable || kind == api.Unavailable
@@ -224,9 +227,9 @@ func hasContents(list []api.Snapshot, x *meta.Snapshot) bool {
 	return slices.ContainsFunc(list, func(s api.Snapshot) bool { return s.Contents == id })
 }
 
-// cannotFollow reports whether a replica that shares no base snapshot with x is unable to receive x. A
-// replica is able to if it already has x, or if it has no snapshots because its first stream was interrupted
-// in the last step.
+// cannotFollow reports whether a replica is unable to receive x, given that it has no snapshot on which x is
+// based. The argument has lists the replica's snapshots. The replica can still receive x in two cases: if it
+// already has x, or if it has no snapshots because its first stream was interrupted in the last step.
 func cannotFollow(has []api.Snapshot, x *meta.Snapshot) bool {
 	return len(has) > 0 && !hasContents(has, x)
 }
@@ -280,8 +283,9 @@ func (m *watchdogReader) Read(b []byte) (int, error) {
 	return m.r.Read(b)
 }
 
-// pruneReplica deletes the oldest snapshots that a replica has received, until keep are left. The snapshot
-// with the current contents always stays, because after a rollback it is not the newest.
+// pruneReplica deletes the oldest snapshots that a replica has received, until keep of them are left. It
+// never deletes the snapshot that holds the replica's current contents, which after a rollback may not be the
+// newest one.
 func pruneReplica(ctx context.Context, remote *api.Client, name string, keep int, current string) error {
 	ctx, cancel := context.WithTimeout(ctx, replicateTimeout) // the client has no timeout for changes
 	defer cancel()
@@ -324,8 +328,8 @@ func errorKind(err error) api.Kind {
 	return ""
 }
 
-// explainUsedName replaces the error with which petal 0.2 refuses a snapshot whose name the replica already
-// uses. It returns other errors unchanged.
+// explainUsedName gives a clearer error if the other cluster runs petal 0.2 and has refused a snapshot
+// because the replica already has one of that name. It returns other errors unchanged.
 func explainUsedName(err error, has []api.Snapshot, x *meta.Snapshot) error {
 	if errorKind(err) == api.Exists {
 		for _, old := range has {

@@ -36,9 +36,9 @@ func ContentsID(x *meta.Snapshot) string {
 	return meta.UUID(x.AsDisk().ID)
 }
 
-// Send writes a stream of a snapshot, or of its changes since another one, beginning at offset from.
-// of.Snapshot must be set. With secrets, the stream includes the disk's CHAP accounts. progress, if not nil,
-// receives the offsets that are being read; it is called concurrently.
+// Send writes a stream of a snapshot, or of its changes since another one, beginning at the given offset.
+// of.Snapshot must be set. If secrets is true, the stream includes the disk's CHAP accounts. progress, if not
+// nil, receives the offsets that are being read; it is called concurrently.
 func Send(ctx context.Context, node *cluster.Node, disk string, of api.Contents, from uint64, secrets bool, to io.Writer, progress func(uint64)) error {
 	c, err := openContents(node, disk, of)
 	if err != nil {
@@ -127,8 +127,8 @@ func batches(in iter.Seq2[api.Range, error]) iter.Seq2[[]api.Range, error] {
 	}
 }
 
-// pack reads and packs ranges. A full stream omits zeros, so nothing may be left to send; pack then returns
-// nil.
+// pack reads ranges and packs them into a frame. A full stream omits zeros, so the ranges may contain nothing
+// to send. In that case pack returns nil.
 func (c *contents) pack(ctx context.Context, batch []api.Range) (*stream.Packed, error) {
 	var list []stream.Extent
 	err := c.query(ctx, streamTimeout, func() error {

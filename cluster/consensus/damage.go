@@ -29,9 +29,9 @@ func explain(err error) error {
 	return err
 }
 
-// confirmation tracks up to which record the log proves that it was durable. Each record proves that the
-// earlier ones were durable, so the last record has no such proof. If that record were corrupted, recovery
-// would mistake it for a torn write and forget a committed change or a vote.
+// confirmation tracks how much of the log is proven to have been durable. Each record proves that all earlier
+// records were durable, but nothing proves it of the last record. If that record were corrupted, recovery
+// would mistake it for a torn write, and would forget a committed change or a vote.
 type confirmation struct {
 	next  journal.LSN   // the log's next LSN when confirmLog last ran
 	since time.Duration // when next last changed

@@ -8,10 +8,11 @@ import (
 	"petal/placement"
 )
 
-// When another machine replaces a node, the two machines share a node number but not their logs and votes (see
-// meta/replace.go). Raft is safe as long as each node counts the answers of only one of them. In raft's membership, a
-// node's number therefore stands for one machine: the one whose generation is in the applied state. The number passes
-// to another machine only while it is absent from the membership.
+// When another machine replaces a node, the two machines share a node number but not their logs and votes
+// (see meta/replace.go). Raft is safe only if each node counts the answers of just one of them. In raft's
+// membership, a node's number therefore stands for the one machine whose generation is in the applied state.
+// To pass the number to another machine, the leader first removes it from the membership, and then adds it
+// again.
 
 // counts reports whether, in the state s, the machine of the given generation represents the raft member id.
 func counts(s *meta.State, id placement.NodeID, generation uint64) bool {
@@ -22,9 +23,10 @@ func counts(s *meta.State, id placement.NodeID, generation uint64) bool {
 	return generation == node.Generation && !node.Evicting
 }
 
-// ignores reports whether g drops all messages of a machine. Every node ignores a replaced machine. The leader also
-// ignores the new machine until the old one has left raft. A follower must not do that, because its state may be
-// outdated, and the new machine may be the leader that would update it.
+// ignores reports whether g drops all messages from a machine. Every node ignores a machine that was
+// replaced. The leader also ignores the new machine until the old one has left raft. A follower must not
+// ignore the new machine: the follower's state may be outdated, and the new machine may have become the
+// leader from which it would get a newer state.
 func ignores(g *Group, id placement.NodeID, generation uint64) bool {
 	node := g.view.Node(id)
 	return node != nil && (generation < node.Generation || generation == node.Generation && node.Evicting && g.isLeader())
@@ -35,8 +37,9 @@ func isAnswer(t raftpb.MessageType) bool {
 	return t == raftpb.MsgAppResp || t == raftpb.MsgHeartbeatResp || t == raftpb.MsgVoteResp || t == raftpb.MsgPreVoteResp
 }
 
-// certifyDead checks that the node to be replaced by the proposal p has no lease and does not take part in raft, and
-// records that in the command. The refusal is meta.ErrNotYet, because a node that has just died still appears to be up.
+// certifyDead checks a proposal that replaces a node. The node must have no lease and must not take part in
+// raft; if so, certifyDead records that in the command. Otherwise the error is meta.ErrNotYet, so that the
+// caller retries, because a node that has just died still appears to be up.
 func certifyDead(g *Group, p *metapb.Proposal) error {
 	c := p.Command.GetReplaceNode()
 	c.Dead, c.DeadIncarnation = 0, 0

@@ -11,9 +11,10 @@ import (
 	"petal/placement"
 )
 
-// A node whose directory was lost or restored from a backup lacks entries that it has acknowledged, and that
-// the leader still counts as durable there. The node notices this in the leader's heartbeats. The leader then
-// removes it from raft and adds it again as an empty learner, so that it receives the missing entries.
+// A node whose directory was lost or restored from a backup lacks log entries that it has acknowledged. The
+// leader still believes that those entries are durable on the node, and so would never resend them. The node
+// notices the loss from the leader's heartbeats, and reports it. The leader then removes the node from raft
+// and adds it again as an empty learner, so that it receives the missing entries.
 //
 //	node                          leader
 //	    <---- Heartbeat: you have 103
@@ -53,8 +54,8 @@ func (g *Group) logShorterThanKnown(leader placement.NodeID, had uint64) {
 	}
 }
 
-// mayVote reports whether this node's log is at least as long as it has ever been, and this machine represents the node
-// in raft's membership (see counts).
+// mayVote reports whether this node may vote. Its log must be at least as long as it has ever been, and this
+// machine must be the one that represents the node in raft's membership (see the function counts).
 func (g *Group) mayVote() bool {
 	return g.lastIndex() >= g.lostLog.until && counts(g.view, g.cfg.Self, g.cfg.Generation)
 }

@@ -57,9 +57,9 @@ func (g *Group) propose(cmd *metapb.Command, done func(*meta.State, error)) {
 	g.trySend(p)
 }
 
-// answerTimeout returns how long a caller waits for a majority. It leaves room for a tick and the delivery of
-// the answer within Times.Lease. If there has been no leader for longer than an election takes, the wait is
-// half as long.
+// answerTimeout returns how long a caller waits for a majority. It is slightly shorter than Times.Lease, so
+// that the caller has its answer within that time. If there has been no leader for longer than an election
+// takes, the wait is only half as long.
 func (g *Group) answerTimeout() time.Duration {
 	if g.leaderID() == 0 && g.now()-g.election.led >= 2*g.cfg.Times.Election {
 		return g.cfg.Times.Lease / 2
@@ -94,7 +94,7 @@ func (g *Group) proposable(cmd *metapb.Command) error {
 	if _, err := proto.Marshal(cmd); err != nil {
 		return refuse(meta.ErrInvalid, "command", err.Error(), "use text in UTF-8")
 	}
-	return g.view.CheckRelease(cmd) // an older leader would not notice the new fields
+	return g.view.CheckRelease(cmd) // check here, because a leader of an older release would not notice the new fields
 }
 
 // maxCommand is the maximum size of a command in bytes. It must fit into a message and a log record.
@@ -288,9 +288,9 @@ func (g *Group) askIndex(r *read) {
 	}
 }
 
-// leaderBehind reports whether this node is the leader but has not yet applied an entry of its term. Until it
-// has, it may not know all committed entries. Raft does not guard against that if there is a single voter,
-// because it then trusts the commit index on the drive.
+// leaderBehind reports whether this node is the leader but has not yet applied an entry of its own term.
+// Until it has, it may not know of all committed entries, and so must not answer reads. The raft library
+// normally ensures that, but with a single voter it trusts the stored commit index, which may be too low.
 func (g *Group) leaderBehind() bool {
 	st := g.rn.BasicStatus()
 	return st.RaftState == raft.StateLeader && g.view.Term() != st.HardState.GetTerm()
@@ -317,8 +317,8 @@ func (g *Group) retryPending() {
 	}
 }
 
-// readState handles raft's answer to a ReadIndex request. The answer is the commit index at the time when the
-// request reached a leader, which a quorum has confirmed since.
+// readState handles raft's answer to a ReadIndex request. The answer is the leader's commit index at the time
+// when the request reached it. A quorum has since confirmed that it was still the leader.
 func (g *Group) readState(rs raft.ReadState) {
 	c := rs.RequestCtx
 	if len(c) != 21 || binary.LittleEndian.Uint32(c[1:]) != uint32(g.cfg.Self) || binary.LittleEndian.Uint64(c[5:]) != g.wal.session {

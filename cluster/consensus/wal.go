@@ -19,14 +19,17 @@ import (
 	"petal/placement"
 )
 
-// wal is raft's durable storage: a journal of Records, and the state file.
+// wal is raft's durable storage. It consists of a journal of Records, and the state file.
 //
 //	raft/     ... | entries 5-7, hard | entries 8 | mark 8, hard | entries 9 | entries 9', 10' |
 //	snapshot      the state after entry 8
 //
-// A Record holds changes that raft needs to become durable together. No message that depends on one is sent before
-// it is durable. An entry whose index is already in the log replaces that entry and all later ones. A
-// snapshot is stored by writing the state file, then a mark in the journal, and then trimming the journal.
+// A Record holds changes that must become durable together: log entries, and raft's term, vote and commit
+// index ("hard"). A message that depends on a Record is sent only after the Record is durable. An entry whose
+// index is already in the log replaces that entry and all later ones, as 9' does in the picture.
+//
+// To store a snapshot, the group writes the state file, then appends a mark with the snapshot's index to the
+// journal, and then trims the journal.
 type wal struct {
 	hard         *metapb.Hard      // term, vote and commit index as of the last record
 	session      uint64            // of this process
@@ -131,8 +134,8 @@ func (g *Group) openLog() (*journal.Recovery, error) {
 	return rec, g.cfg.FS.SyncDir(g.cfg.Dir) // makes the name of the journal's directory durable
 }
 
-// replay starts raft from the stored state and the log. Each process gets a new session, which is durable
-// before the process proposes anything.
+// replay starts raft from the stored state and the log. It also gives this process a new session number (see
+// meta.Session), and makes that number durable before the process proposes anything.
 func (g *Group) replay(s *meta.State, format uint32, rec *journal.Recovery) error {
 	r := replayed{term: s.Term(), index: s.Index(), hard: &metapb.Hard{}}
 	err := g.log.Replay(0, func(e journal.Entry) error {
@@ -176,8 +179,9 @@ func (r *replayed) add(lsn journal.LSN, m *metapb.Record) error {
 		r.hard = m.Hard
 	}
 	r.session = max(r.session, m.Session)
-	// A crash may have prevented the snapshot's mark from being written. The next process has then recorded a
-	// commit index that covers the snapshot, and has continued the log after it.
+	// Discard the entries so far if a snapshot has replaced them. The snapshot's mark normally shows that,
+	// but a crash may have prevented the mark from being written. In that case the next process has recorded
+	// a commit index that covers the snapshot, and has continued the log after the snapshot.
 	if m.Snapshot.GetReset_() || m.Hard.GetCommit() >= r.index && r.disagrees() {
 		r.entries, r.records = nil, nil
 	}
@@ -212,9 +216,9 @@ func (r *replayed) older(next uint64) error {
 		meta.ErrCorrupt, next, stateFileName, r.index)
 }
 
-// fit reduces the log to the entries that follow the snapshot. If the snapshot came from the leader and the
-// node crashed before it wrote the mark, the log conflicts with the snapshot or ends before it, and is
-// discarded.
+// fit reduces the log to the entries that follow the snapshot. It discards the whole log if the log conflicts
+// with the snapshot or ends before it. That happens if the snapshot came from the leader and the node crashed
+// before it wrote the snapshot's mark.
 func (r *replayed) fit() error {
 	if r.disagrees() {
 		r.entries, r.records = nil, nil
