@@ -188,7 +188,7 @@ func (l *brickList) status(s *storage) (out []BrickStatus) {
 				journal, capacity := b.JournalFill()
 				x.Number, x.Failed, x.ChecksumErrors = b.number, l.outOfService(b), b.Stats().BadBlocks
 				x.Used, x.Available, x.Total = b.Space()
-				x.StateCopyStale = b.StateCopyStale()
+				x.StateCopyStale, x.Slow = b.StateCopyStale(), b.probe.speed.isSlow()
 				x.JournalUsed, x.JournalCapacity = uint64(journal), uint64(capacity)
 				x.DamageOver = scrubbedSince(l.State(), b.Damage())
 				x.Kept = x.Total - min(x.Total, b.space(l.State()).Total)

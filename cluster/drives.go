@@ -10,6 +10,8 @@ import (
 
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/replica"
+	"petal/placement"
 )
 
 // A drive may stop responding at any time, and a call that waits for it cannot be interrupted. Voting, lease renewal,
@@ -57,24 +59,42 @@ type driveProbe struct {
 	// waited is the age of the probe in flight. It is a sum of timer intervals and not a difference of clock
 	// readings, so that a pause of the process is not blamed on the drive.
 	waited atomic.Int64
+	speed  driveSpeed
 }
 
-// watch probes the drives once per Times.Renewal until the node closes, and reports stalled drives to the replica.
+// watch probes the drives once per Times.Renewal until the node closes, and reports their states to the replica.
 func (l *brickList) watch() {
 	if l.ctx.Err() != nil {
 		return
 	}
 	st, every := l.storage.Load(), l.times.Current().Renewal
 	for _, b := range st.bricks {
-		if p := b.probe; p.inFlight.Swap(true) {
-			p.waited.Add(int64(every))
-		} else {
-			p.waited.Store(0)
-			b.Probe(func(error) { p.inFlight.Store(false) }) // a failed brick needs no handling here: its links exclude it
+		l.probe(b, every)
+		state := replica.DriveWorks
+		if l.silentFor(b, stallLeases) {
+			state = replica.DriveStalled
+		} else if b.probe.speed.isAside() {
+			state = replica.DriveSlow
 		}
-		st.replica.Silent(b.number, l.silentFor(b, stallLeases))
+		st.replica.SetDrive(b.number, state)
 	}
 	l.env.Clock.AfterFunc(every, l.watch)
+}
+
+// probe starts the next probe of a drive, unless the last one is still in flight. every is the time since the last call.
+func (l *brickList) probe(b openBrick, every time.Duration) {
+	p := b.probe
+	if p.inFlight.Swap(true) {
+		p.waited.Add(int64(every))
+		return
+	}
+	if p.speed.add(time.Duration(p.waited.Swap(0)), every, l.times.Current().Complain) {
+		l.setAsideUnlessOverloaded(b)
+	}
+	if p.speed.isAside() {
+		b.Touch(func(error) {}) // the brick may be idle, and a probe only waits for earlier writes
+	}
+	b.Probe(func(error) { p.inFlight.Store(false) }) // a failed brick needs no handling here: its links exclude it
 }
 
 // silentFor reports whether a brick's drive has not responded for the given number of lease times.
@@ -82,22 +102,27 @@ func (l *brickList) silentFor(b openBrick, leases time.Duration) bool {
 	return b.probe.inFlight.Load() && time.Duration(b.probe.waited.Load()) >= leases*l.times.Current().Lease
 }
 
-// outOfService returns why an open brick serves nothing, or nil.
+// outOfService returns why an open brick serves nothing, or nil. A slow brick stays in service while data depends on it.
 func (l *brickList) outOfService(b openBrick) error {
-	if err := b.Failed(); err != nil || !l.silentFor(b, hangLeases) {
+	switch err := b.Failed(); {
+	case err != nil:
 		return err
+	case l.silentFor(b, hangLeases):
+		return errHangs
+	case b.probe.speed.isAside() && isSpared(l.State(), placement.Brick{Server: l.self, Number: b.number}):
+		return errSlow
 	}
-	return errHangs
+	return nil
 }
 
-// stallReport returns the command that records that a brick's drive has begun or ceased to hang, or nil if the
-// state s is up to date.
+// stallReport returns the command that records that a slow or hanging drive has taken its brick out of service, or that
+// the brick has returned. It returns nil if the state s is up to date.
 func (l *brickList) stallReport(s *meta.State, b openBrick) *metapb.Command {
 	node, incarnation := s.Node(l.self), l.incarnation.Load()
 	recorded := !node.Brick(b.number).Failed.IsZero()
 	switch why := l.outOfService(b); {
 	case !s.Supports(meta.EqualBricks) || node.Absent(b.number):
-	case why == errHangs && !recorded:
+	case (why == errHangs || why == errSlow) && !recorded:
 		return meta.Command(&metapb.BrickFailed{Node: uint32(l.self), Incarnation: incarnation, Brick: b.number, Why: why.Error(), Stalled: true})
 	case why == nil && recorded:
 		return meta.Command(&metapb.BrickResponds{Node: uint32(l.self), Incarnation: incarnation, Brick: b.number})

@@ -24,12 +24,8 @@ const linkChangesMax = 1000
 
 // propose queues a change. The replica repeats the call until the change appears in the cluster state.
 func (c *linkChanges) propose(p replica.Proposal) {
-	switch p.Kind { // the caller may be in a callback of the raft group, so complaints are deferred
-	case replica.Complain:
+	if p.Kind == replica.Complain { // the caller may be in a callback of the raft group, so the complaint is deferred
 		c.later(func() { c.group.Complain(p.Link, p.Ver, p.By, p.Member) })
-		return
-	case replica.Slow:
-		c.later(func() { c.group.ComplainSlow(p.Link, p.Ver, p.By, p.Member) })
 		return
 	}
 	c.mu.Lock()

@@ -30,6 +30,7 @@ func (n *Node) openQueries() {
 	query.Sealed.Answer(q, func(f query.Freeze) uint32 { return uint32(n.SealedLinks(f.Family, time.UnixMilli(f.UnixMilli))) })
 	query.Space.Answer(q, n.ownSpace)
 	query.Budget.Answer(q, func(c query.Charge) time.Duration { return n.Pacers.Of(c.Disk).Take(c.Amount) })
+	query.DrivesLag.Answer(q, n.bricks.anyLags)
 	query.Clock.Answer(q, func(query.None) int64 { return n.env.Wall().UnixMilli() })
 	barrier.Handle(q, func(id replica.BarrierID, disks []replica.DiskVer, done func([]replica.LinkVer)) {
 		if st := n.storage.Load(); st != nil { // without storage there is no answer, and the sender repeats the request

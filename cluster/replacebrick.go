@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 
@@ -9,6 +10,8 @@ import (
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
+
+var errBeingReplaced = errors.New("it is being replaced")
 
 // BrickReplacement asks a node to put one of its bricks in the place of another.
 type BrickReplacement struct {
@@ -84,8 +87,8 @@ func planBrickReplacement(n *Node, r BrickReplacement) (cmds []*metapb.Command, 
 	}
 	self, incarnation := uint32(n.self), n.incarnation.Load()
 	if open.Brick != nil { // the brick must not resume serving if its drive responds again (R6)
-		brick.Fail(open.Brick, errHangs)
-		cmds = append(cmds, meta.Command(&metapb.BrickFailed{Node: self, Incarnation: incarnation, Brick: old.Number, Why: "it is being replaced"}))
+		brick.Fail(open.Brick, errBeingReplaced)
+		cmds = append(cmds, meta.Command(&metapb.BrickFailed{Node: self, Incarnation: incarnation, Brick: old.Number, Why: errBeingReplaced.Error()}))
 	}
 	replace := &metapb.ReplaceBrick{Node: self, Incarnation: incarnation, Brick: old.Number, Path: r.New, AcceptLoss: r.AcceptLoss}
 	return append(cmds, meta.Command(replace)), true, nil

@@ -26,6 +26,7 @@ type BrickStatus struct {
 	Number                       uint32 // number in the cluster state; valid only if the brick has been opened
 	Path                         string
 	Failed                       error // nil while the brick serves
+	Slow                         bool  // its drive takes seconds for a write
 	Direct                       bool  // reads and writes bypass the page cache
 	Used, Available, Total       uint64
 	Kept                         uint64 // part of Total that is reserved for writes in flight
@@ -91,7 +92,3 @@ func (n *Node) ForceLink(ctx context.Context, id placement.LinkID, node placemen
 	}
 	return n.Submit(ctx, &metapb.ForceLink{Gmap: id.GMap, Position: id.Position, Member: uint32(m), AcceptLoss: acceptLoss, Who: who})
 }
-
-// RestsSoon reports whether the leader will withhold this node's lease in a few seconds, because the node is
-// too slow.
-func (n *Node) RestsSoon() bool { return n.group.RestsSoon() }

@@ -131,7 +131,9 @@ func (e *Exporter) Apply(state *meta.State) {
 	e.state, e.problems = state, map[string]exportError{}
 	groups, peers := nodePorts(state, e.node.Self(), e.own, e.leased)
 	e.server.SetPeers(peers)
-	e.stepBack()
+	if member := e.state.Node(e.node.Self()); member != nil {
+		e.server.StepBack(willStop(member))
+	}
 	e.setGroups(groups)
 	e.applyChanges(state, old)
 	e.retryProblems(state, again)

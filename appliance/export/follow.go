@@ -51,7 +51,6 @@ func (e *Exporter) Follow(stop <-chan struct{}, observe func(*meta.State)) {
 		case <-retry.C:
 			observe(e.node.State())
 			e.watchSpace()
-			e.watchRest()
 			if !e.portalsMissing() {
 				continue
 			}

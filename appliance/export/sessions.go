@@ -50,20 +50,5 @@ func (e *Exporter) moving() target.Moving {
 		}}
 }
 
-// watchRest redirects hosts if this node is so slow that it will soon lose its lease. The cluster state does
-// not show that, so Follow calls watchRest periodically.
-func (e *Exporter) watchRest() {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	e.stepBack()
-}
-
-// stepBack notifies the iSCSI server whether this node is about to stop serving. The caller holds mu.
-func (e *Exporter) stepBack() {
-	if member := e.state.Node(e.node.Self()); member != nil {
-		e.server.StepBack(willStop(member) || e.node.RestsSoon())
-	}
-}
-
 // willStop reports whether an administrator has announced that a node will stop serving.
 func willStop(member *meta.Node) bool { return member.Maintenance || member.Draining || member.Leaving }

@@ -54,3 +54,10 @@ func largerDrive(node, path string) api.Fix {
 	return api.Fix{Description: "or move the brick to a larger drive", Command: "petal brick replace " + phrase.ShellWord(path) + " --drive DRIVE",
 		Node: node, Needs: api.NeedsDrive}
 }
+
+// fasterDrive returns the fix that moves a slow brick to another drive.
+func fasterDrive(node, path string) api.Fix {
+	move := largerDrive(node, path)
+	move.Description = "or move the brick to another drive"
+	return move
+}

@@ -45,6 +45,7 @@ type Brick struct {
 	Kept             uint64 // the part of Total that is reserved for writes in flight
 	ChecksumErrors   uint64 // damaged blocks that were read and are not known to be repaired
 	StateCopyStale   bool
+	Slow             bool // its drive takes seconds for a write
 }
 
 // Problems returns the conditions that make the reporting node's status degraded. Members and Disks return the others.
@@ -177,6 +178,9 @@ func (c *checker) checkBricks() {
 				fixes = slices.Insert(fixes, 0, fix(hint, ""))
 			}
 			c.add(BrickFailed, subject, fmt.Sprintf("brick %s has failed and serves nothing: %v", b.Path, b.Failed), fixes...)
+		} else if b.Slow {
+			c.add(brickSlow, subject, fmt.Sprintf("the drive of brick %s takes seconds for a write: hosts wait for the data that it still serves", b.Path),
+				fix("check the drive in the kernel's log; if several drives are slow, reduce the load", ""), fasterDrive(c.self.Name, b.Path))
 		}
 		if b.ChecksumErrors > 0 {
 			c.add(brickChecksums, subject, fmt.Sprintf("brick %s has returned %s with a wrong checksum since the node started",

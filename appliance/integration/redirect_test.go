@@ -127,27 +127,6 @@ func TestOnePath(t *testing.T) {
 	l.finish()
 }
 
-// TestOnePathToASlowNode checks that a host with one path is redirected to another node before its slow node
-// is taken out of service.
-//
-// It takes a minute and runs only in make soak.
-func TestOnePathToASlowNode(t *testing.T) {
-	if os.Getenv("PETAL_SOAK") == "" {
-		t.Skip("takes a minute: make soak")
-	}
-	d := startCluster(t, t.TempDir(), "--size", "64MiB", "--set", `time.replace="12s"`)
-	slow := others(1, d.leader())[0]
-	l := startLoad(t, d.urlAt(slow), "--size", "16MiB")
-	well := d.slowDown(slow, 1300*time.Millisecond)
-	d.told(others(1, slow)[0], fmt.Sprintf("n%d", slow), "far slower than the others")
-	if !strings.Contains(d.logOf(slow), `"login sent to another node" initiator=`+initiator.DefaultName) {
-		t.Error("the node rests, and has not moved its host")
-	}
-	well()
-	l.flows()
-	l.finish()
-}
-
 // path is a session of a host at a node.
 type path struct {
 	t *testing.T

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"petal/appliance/api"
 	"petal/target/initiator/load"
 )
 
@@ -43,18 +44,16 @@ func (d *demo) slowDown(node int, by time.Duration) (well func()) {
 	return well
 }
 
-// TestSlowDisk slows the drive of one of four nodes so that each mirrored write to it takes seconds. The node
-// must rest: the others continue without it at full speed, and it does not return before its drive has
-// recovered. It must then copy what it missed, with no data lost.
+// TestSlowDisk slows the drive of one of four nodes so that each mirrored write to it takes seconds. The brick must
+// leave its links while the node keeps its lease and its hosts, and must not return before the drive has recovered. It
+// must then copy what it missed, with no data lost.
 //
 // It takes a minute and runs only in make soak.
 func TestSlowDisk(t *testing.T) {
 	if os.Getenv("PETAL_SOAK") == "" {
 		t.Skip("takes a minute: make soak")
 	}
-	// A new leader lets no node rest for twice [time] replace. A rest lasts half of that time, minus the end
-	// of a lease.
-	d := startCluster(t, t.TempDir(), "--size", "64MiB", "--set", `time.replace="12s"`)
+	d := startCluster(t, t.TempDir(), "--size", "64MiB")
 	const delay = 1300 * time.Millisecond // a write then waits for up to two of them, which is more than [time] complain
 	slow := others(1, d.leader())[0]
 	name, seen := fmt.Sprintf("n%d", slow), others(2, slow)
@@ -62,26 +61,24 @@ func TestSlowDisk(t *testing.T) {
 	well := d.slowDown(slow, delay)
 	began := time.Now()
 	d.told(seen[0], name, "far slower than the others")
-	t.Logf("%s rests %v after its disk became slow", name, time.Since(began))
-	if st, err := d.clientOf(slow).Status(context.Background()); err != nil || st.Cluster.Lease || st.State != "suspended" {
-		t.Errorf("the node that rests: %v, %+v", err, st)
+	t.Logf("the brick of %s is out of service %v after its drive became slow", name, time.Since(began))
+	st, err := d.clientOf(slow).Status(context.Background())
+	if err != nil || !st.Cluster.Lease || !slices.ContainsFunc(st.Conditions, func(c api.Condition) bool {
+		return c.Code == "brick-failed" && strings.Contains(c.Message, st.Bricks[0].Path) &&
+			slices.ContainsFunc(c.Fixes, func(f api.Fix) bool { return strings.HasPrefix(f.Command, "petal brick replace") })
+	}) {
+		t.Errorf("the node with the slow drive: %v, %+v", err, st)
 	}
 	if h := d.health(seen[0]); h.State != "degraded" || h.Served != 100 ||
 		!slices.ContainsFunc(h.Why, func(why string) bool { return strings.Contains(why, name) }) {
-		t.Errorf("while it rests: %+v", h)
+		t.Errorf("without the slow drive: %+v", h)
 	}
 	if r := l.finish(); stall(r) > leaderStall {
 		t.Errorf("longest stall %v, want %v at most", stall(r), leaderStall)
 	}
-	d.fastWithout(seen[0], delay, "500ms")
-	// The rest ends before the drive recovers. The node may then serve hosts, but takes part in no link.
-	eventually(t, healLimit, "the rest is over", func() bool {
-		st, err := d.clientOf(slow).Status(context.Background())
-		return err == nil && st.Cluster.Lease
-	})
-	d.fastWithout(seen[0], delay, "10s")
+	d.fastWithout(slow, delay, "15s")
 	well()
-	d.told(seen[0], name+" is copying the writes")
+	d.told(seen[0], name, "back in service")
 	d.awaitHealthyAt(seen[0])
 	d.wantWhole(slow)
 }

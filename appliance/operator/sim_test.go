@@ -152,7 +152,7 @@ func runChild(first, end uint64) (results []result) {
 }
 
 // withoutScenario lists the conditions that neither world raises.
-var withoutScenario = []string{"brick-state-copy-stale", "not-served", "scrub-copies-differ"}
+var withoutScenario = []string{"brick-slow", "brick-state-copy-stale", "not-served", "scrub-copies-differ"}
 
 func summarize(t *testing.T, results []result) {
 	var failed []uint64

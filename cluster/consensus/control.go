@@ -19,20 +19,14 @@ const maxComplaints = 4096
 // version. If about equals from, this node's drive has failed and the node has stopped serving the link. The
 // caller repeats the complaint for as long as it is true.
 func (g *Group) Complain(link placement.LinkID, ver uint64, from, about placement.Member) {
-	g.complain(&metapb.Complaint{Gmap: link.GMap, Position: link.Position, Ver: ver, From: uint32(from), About: uint32(about)})
-}
-
-// ComplainSlow reports to the leader that a member commits records far too slowly. The arguments are those of
-// Complain. The slow member may be on this node.
-func (g *Group) ComplainSlow(link placement.LinkID, ver uint64, from, about placement.Member) {
-	g.complain(&metapb.Complaint{Gmap: link.GMap, Position: link.Position, Ver: ver, From: uint32(from), About: uint32(about), Slow: true})
-}
-
-func (g *Group) complain(m *metapb.Complaint) {
+	m := &metapb.Complaint{Gmap: link.GMap, Position: link.Position, Ver: ver, From: uint32(from), About: uint32(about)}
 	g.enter(func() { g.deliver(g.leaderID(), &metapb.Message{Kind: &metapb.Message_Complaint{Complaint: m}}) })
 }
 
 func (g *Group) receiveComplaint(from placement.NodeID, m *metapb.Complaint) {
+	if m.Slow {
+		return // from petal 0.2; a member that calls itself slow is still serving, and must not be excluded (R6)
+	}
 	link := linkID(m.Gmap, m.Position)
 	nodes := g.view.LinkNodes(link)
 	if !g.leads() || int(m.From) >= len(nodes) || int(m.About) >= len(nodes) || nodes[m.From] != from || nodes[m.About] == 0 {
@@ -40,10 +34,6 @@ func (g *Group) receiveComplaint(from placement.NodeID, m *metapb.Complaint) {
 	}
 	c := meta.Complaint{Link: link, Ver: m.Ver, From: placement.Member(m.From), About: placement.Member(m.About), By: from, On: nodes[m.About], At: g.now()}
 	l := &g.leader
-	if m.Slow {
-		l.slow.addComplaint(c)
-		return
-	}
 	l.complaints = slices.DeleteFunc(l.complaints, func(o meta.Complaint) bool { return o.Link == c.Link && o.From == c.From && o.About == c.About })
 	if len(l.complaints) < maxComplaints {
 		l.complaints = append(l.complaints, c)
@@ -63,7 +53,6 @@ func (g *Group) tickLeader() {
 		}
 	}
 	l.complaints = slices.DeleteFunc(l.complaints, func(c meta.Complaint) bool { return now-c.At > g.cfg.Times.Complain*3/2 })
-	g.tickSlow()
 	if l.busy || g.view.Term() != l.term {
 		return // the controller's last command, or an earlier leader's, has not been applied yet
 	}
@@ -132,7 +121,7 @@ func (g *Group) situation() meta.Situation {
 	l := &g.leader
 	return meta.Situation{
 		State: g.view, Now: g.now(), Uptime: g.now() - g.begun, UnixMs: g.unixMs(), CommandTimeout: g.cfg.Times.Command,
-		Complaints: l.complaints, Live: g.live, LeaseExpired: g.leaseExpired, Missed: g.missed, Rests: g.rests,
+		Complaints: l.complaints, Live: g.live, LeaseExpired: g.leaseExpired, Missed: g.missed,
 		StableSince: g.stableSince, Held: func(id placement.NodeID) uint64 { return l.held[id] },
 	}
 }
@@ -172,13 +161,7 @@ func (g *Group) electorate() *electorate {
 			pr, ok := status.Progress[uint64(id)]
 			return ok && pr.Match+readyLag >= status.HardState.GetCommit()
 		},
-		silent: func(id placement.NodeID) time.Duration {
-			heard := g.lastHeard(id)
-			if s := &g.leader.slow; id == s.resting { // time for which the leader has withheld a slow node's lease does not count
-				heard = max(heard, min(s.until, g.now()))
-			}
-			return g.now() - heard
-		}}
+		silent: func(id placement.NodeID) time.Duration { return g.now() - g.lastHeard(id) }}
 }
 
 // Status describes a group for display.

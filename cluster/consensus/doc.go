@@ -9,7 +9,7 @@
 //	propose.go      proposals, each of which takes effect once; linearizable reads
 //	lease.go        a node's side of its lease (R5 of the protocol)
 //	leader.go       the leader's side of leases (R6)
-//	control.go      runs meta.Controller on the leader; slow.go suspends slow nodes, and voters.go chooses the voters
+//	control.go      runs meta.Controller on the leader; voters.go chooses the voters
 //	wal.go          loads the log; walwrite.go writes and trims it; damage.go makes damage detectable
 //	statefile.go    raft's snapshot on the drive; format.go locks out older versions; statesend.go sends it
 //	lostlog.go      repairs a node whose directory was lost or restored

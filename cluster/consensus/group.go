@@ -50,9 +50,6 @@ type Config struct {
 	// Background runs f, which writes the state file, at some later time. If it is nil, f runs on the
 	// goroutine that has called the group.
 	Background func(f func())
-	// Healthy is called before each renewal of the lease, and prevents it by returning false. A node whose
-	// drive or event loop is stalled must lose its lease.
-	Healthy func() bool
 	// OnLease is called for each change of the lease. The lease is valid from the state at index on, which
 	// the watchers have already seen (R5, M15). until is the lease's end by Clock, or 0 if it has expired or
 	// was given up. After an expiry, the node's links get new versions before the next lease begins.
@@ -91,8 +88,7 @@ type Group struct {
 	lock  io.Closer
 	log   *journal.Journal
 
-	state     atomic.Pointer[meta.State]
-	restsSoon atomic.Bool
+	state atomic.Pointer[meta.State]
 
 	mu           sync.Mutex
 	rn           *raft.RawNode

@@ -391,22 +391,22 @@ func TestExclusionByTime(t *testing.T) {
 	}
 }
 
-// TestHealth checks that an unhealthy node loses its lease, and that the links in which it is still in sync
-// have new versions when it recovers (R5, M16).
-func TestHealth(t *testing.T) {
+// TestLapseReopensLinks checks that the links in which a node is still in sync have new versions when the node regains
+// its lease (R5, M16).
+func TestLapseReopensLinks(t *testing.T) {
 	w := clusterWorld(t, 8, 3)
 	w.must(1, diskOf("a", 1, "stripe")) // the only copy is never excluded
 	id := w.leader()%3 + 1
 	h := w.hosts[id]
 	l := w.state().LinksOf(id)[0]
 	before := w.state().Link(l)
-	h.healthy = false
+	w.isolate(id, true)
 	w.until(3*time.Second, "the lease ends", func() bool { return !h.leased() })
 	w.run(3 * time.Second)
 	if got := w.state().Link(l); got != before {
 		t.Errorf("%v, before %v: the link must wait for its only copy", got, before)
 	}
-	h.healthy = true
+	w.isolate(id, false)
 	w.until(3*time.Second, "the node has a lease again", h.leased)
 	if got := h.applied.Link(l); got.Ver <= before.Ver {
 		t.Errorf("a lease after a lapse, and the link still has version %d (R5)", got.Ver)

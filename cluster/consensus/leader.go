@@ -31,7 +31,6 @@ type leadership struct {
 	blocks     []block
 	blocked    map[placement.NodeID]uint64 // incremented whenever a block of the node begins or ends
 	complaints []meta.Complaint
-	slow       slowness
 	since      map[placement.LinkID]versionSeen
 	processes  map[placement.NodeID]versionSeen // the incarnation of each node, and when this leader first saw it
 	controller meta.Controller
@@ -153,12 +152,12 @@ func (g *Group) grant(number, index uint64) {
 	delete(l.rounds, number)
 	live := g.liveNodes()
 	for _, q := range r.all {
-		if g.rests(q.node) || g.isBlocked(q.node) || l.blocked[q.node] != q.blocked || !g.current(q.node, q.incarnation) {
+		if g.isBlocked(q.node) || l.blocked[q.node] != q.blocked || !g.current(q.node, q.incarnation) {
 			continue
 		}
 		l.granted[q.node], l.length[q.node], l.process[q.node] = g.now(), r.lease, q.incarnation
 		m := &metapb.Grant{SentNs: q.sent, Incarnation: q.incarnation, Index: index, Term: l.term, Live: live, LeaseNs: int64(r.lease),
-			Better: g.view.BetterConnected(q.node, live, l.unreached), RestsSoon: l.slow.warned == q.node}
+			Better: g.view.BetterConnected(q.node, live, l.unreached)}
 		g.deliver(q.node, &metapb.Message{Kind: &metapb.Message_Grant{Grant: m}})
 	}
 }

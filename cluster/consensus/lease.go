@@ -124,7 +124,7 @@ func (g *Group) renew() {
 	if l.incarnation == 0 || l.released || lead == 0 {
 		return
 	}
-	if h := g.cfg.Healthy; h != nil && !h() || g.writeAge() >= 2*g.cfg.Times.Lease { // or the log's drive is stalled
+	if g.writeAge() >= 2*g.cfg.Times.Lease { // the log's drive is stalled
 		return
 	}
 	l.renewed, l.asked = g.now(), true
@@ -147,7 +147,6 @@ func (g *Group) receiveGrant(from placement.NodeID, m *metapb.Grant) {
 		return
 	}
 	l.granted, l.index = end, m.Index
-	g.restsSoon.Store(m.RestsSoon)
 	if f := g.cfg.OnLive; f != nil && len(m.Live) > 0 {
 		g.later(func() { f(convert[placement.NodeID](m.Live), m.Better) })
 	}

@@ -48,7 +48,7 @@ func (w *world) trouble(n int, d time.Duration) {
 			most := []time.Duration{400 * time.Microsecond, 10 * time.Millisecond, 80 * time.Millisecond, 700 * time.Millisecond}[w.rnd.IntN(4)]
 			w.delay = func() time.Duration { return 50*time.Microsecond + time.Duration(w.rnd.Int64N(int64(most))) }
 		case 11:
-			h.healthy = !h.healthy
+			h.slow = 5*time.Second - h.slow // stalls the log's drive, or ends that
 		}
 		w.run(time.Duration(w.rnd.Int64N(int64(1500 * time.Millisecond))))
 		w.restarted()
@@ -60,7 +60,7 @@ func (w *world) trouble(n int, d time.Duration) {
 	}
 	for id := placement.NodeID(1); int(id) <= n; id++ {
 		h := w.hosts[id]
-		h.healthy = true
+		h.slow = 0
 		if h.group == nil {
 			w.open(id)
 		}

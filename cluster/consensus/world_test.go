@@ -77,8 +77,7 @@ type host struct {
 	incarnation uint64
 	generation  uint64
 	starting    bool
-	applied     *meta.State // the state that the watchers last saw
-	healthy     bool
+	applied     *meta.State   // the state that the watchers last saw
 	slow        time.Duration // duration of a write; 0 uses world.disk
 	jump        time.Duration // offset of the wall clock
 }
@@ -239,7 +238,7 @@ func (h *host) Send(to placement.NodeID, body []byte) bool {
 func (w *world) host(id placement.NodeID) *host {
 	h := w.hosts[id]
 	if h == nil {
-		h = &host{w: w, id: id, fs: vfs.NewMemory(256 << 20), rate: w.drift(id), healthy: true}
+		h = &host{w: w, id: id, fs: vfs.NewMemory(256 << 20), rate: w.drift(id)}
 		w.hosts[id] = h
 	}
 	return h
@@ -262,9 +261,8 @@ func (w *world) open(id placement.NodeID) *host {
 
 func (w *world) config(h *host) Config {
 	return Config{FS: h.fs, Dir: "meta", Self: h.id, Generation: h.generation, Clock: h, Times: w.times, Transport: h, Manual: true,
-		Rand:    rand.New(rand.NewPCG(w.rnd.Uint64(), uint64(h.id))),
-		Wall:    func() time.Time { return time.Unix(1_800_000_000, 0).Add(h.Now() + h.jump) },
-		Healthy: func() bool { return h.healthy },
+		Rand: rand.New(rand.NewPCG(w.rnd.Uint64(), uint64(h.id))),
+		Wall: func() time.Time { return time.Unix(1_800_000_000, 0).Add(h.Now() + h.jump) },
 		OnLease: func(until time.Duration, index uint64) {
 			h.until, h.index = until, index
 			if until == 0 {

@@ -53,6 +53,8 @@ func (m *Machine) repaired() {
 	case m.state == Closed && m.cause == CauseFailed:
 		m.failed, m.cause = false, CauseLapsed
 		m.reopen()
+	case m.state == Closed: // it has not reported the failure under this version
+		m.failed = false
 	}
 }
 

@@ -229,7 +229,7 @@ func (n *State) brickFailed(c *metapb.BrickFailed) error {
 	n.nodes[node.ID] = node
 	until := "the node is restarted"
 	if c.Stalled {
-		until = "its drive responds"
+		until = "its drive responds normally"
 	}
 	n.event(BrickFailed, AboutBrick(node.ID, b.Number, b.Path),
 		"%s of node %s has failed and is out of service until %s: %s", node.inEvent(&b), n.NameOf(node.ID), until, c.Why)

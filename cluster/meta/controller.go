@@ -38,7 +38,6 @@ type Situation struct {
 	Live         func(placement.NodeID) bool          // the node certainly had a lease a moment ago
 	LeaseExpired func(placement.NodeID) bool          // the node certainly has no lease
 	Missed       func(placement.NodeID) bool          // its lease has expired, and it has had time to get a new one
-	Rests        func(placement.NodeID) bool          // the node gets no lease for a while, because it is slow
 	Held         func(placement.NodeID) uint64        // bytes of data on the node
 	StableSince  func(placement.LinkID) time.Duration // when the link got its current version
 
@@ -106,11 +105,9 @@ func (v *Situation) exclude(id placement.LinkID) *metapb.LinkChange {
 		switch {
 		case !l.InSync.Has(m):
 		case v.LeaseExpired(node):
-			if gone = gone.With(m); v.Rests != nil && v.Rests(node) {
-				reason = "it is far slower than the others"
-			}
+			gone = gone.With(m)
 		case v.failed(id, l.Ver, m):
-			stopped, why = stopped.With(m), "its brick has failed"
+			stopped, why = stopped.With(m), "its drive has failed or is far too slow"
 		case v.absent(&l, m):
 			if v.Now-v.StableSince(id) >= v.CommandTimeout || !v.State.nodes[node].Brick(l.Bricks[m]).Failed.IsZero() {
 				stopped, why = stopped.With(m), "its brick is not open"
@@ -264,22 +261,4 @@ func (s *State) BetterConnected(id placement.NodeID, live []uint32, unreached ma
 		v := s.nodes[placement.NodeID(x)]
 		return v != nil && v.ID != id && v.Kind == Data && !v.Leaving && all(v.ID) && (v.public() || self != nil && !self.public())
 	})
-}
-
-// Redundant reports whether a node is live and all its data is also available from other live nodes.
-func (s *State) Redundant(id placement.NodeID, live func(placement.NodeID) bool) bool {
-	if !live(id) {
-		return false
-	}
-	for _, l := range s.LinksOf(id) {
-		info, other := s.LinkInfo(l), false
-		for m, node := range info.Members() {
-			other = other || node != id && info.InSync.Has(m) && !info.Filling.Has(m) && live(node)
-		}
-		if !other {
-			return false
-		}
-	}
-	others := func(node placement.NodeID) bool { return node != id && live(node) }
-	return !slices.ContainsFunc(s.PlacesOf(id), func(l placement.LinkID) bool { return s.margin(l, others) < 0 })
 }

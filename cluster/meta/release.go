@@ -85,6 +85,7 @@ const (
 	Replacements       Feature = 4 // another machine can take the place of a dead node
 	Checkups           Feature = 4 // a node examines its machine on request, and accepts probes of the network
 	EqualBricks        Feature = 4 // a node starts without its first brick, and any brick can be removed or replaced
+	SlowDrives         Feature = 4 // a node sets a slow drive aside, and answers whether its drives lag
 	JobLists           Feature = 4 // a node answers which background jobs it runs
 )
 

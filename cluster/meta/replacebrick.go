@@ -144,7 +144,7 @@ func brickResponds(n *State, c *metapb.BrickResponds) error {
 	node.setBrick(b)
 	n.nodes[node.ID] = node
 	n.recheckShards(n.PlacesOn(node.ID, b.Number))
-	n.event(BrickResponds, AboutBrick(node.ID, b.Number, b.Path), "%s responds again", brickThing(node, &b))
+	n.event(BrickResponds, AboutBrick(node.ID, b.Number, b.Path), "%s is back in service", brickThing(node, &b))
 	return nil
 }
 

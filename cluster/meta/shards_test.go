@@ -292,17 +292,6 @@ func TestOldSnapshotsKeepTheirServers(t *testing.T) {
 	refused(t, s, leave("n3"), ErrInUse, "disks b")
 }
 
-// TestNeededShardsDoNotRest checks that a slow node keeps its lease if sealed data cannot be read without it.
-func TestNeededShardsDoNotRest(t *testing.T) {
-	s := sharded(t, 3, "parity:2+1", 8)
-	live := func(placement.NodeID) bool { return true }
-	for lacks, want := range map[uint32]bool{0: true, 1: false, 4: true} {
-		if s.with(t, checked(s, firstLink, lacks, 0, 0)).Redundant(3, live) != want {
-			t.Errorf("places %b lack shards, and the third server may rest: %t", lacks, !want)
-		}
-	}
-}
-
 func (s *State) hasLoss() bool {
 	return slices.ContainsFunc(s.Disks(), func(d *Disk) bool { return !d.LostSince.IsZero() })
 }

@@ -70,6 +70,11 @@ var (
 		timeout:  func(t times.Times) time.Duration { return t.Lease / 2 },
 		argument: extensible[None](), answer: raw[[]byte]()}
 
+	// DrivesLag asks whether a drive that the node uses has recently taken seconds for a write.
+	DrivesLag = Question[None, bool]{kind: wire.Ask, code: 105, feature: meta.SlowDrives, inContact: true,
+		timeout:  func(t times.Times) time.Duration { return t.Lease / 2 },
+		argument: extensible[None](), answer: fixed[bool]()}
+
 	// Checkup makes a node examine its machine, which takes up to 4 s. The answer is a list of api.Condition in JSON.
 	Checkup = Question[None, []byte]{kind: wire.Ask, code: 140, feature: meta.Checkups, inContact: true,
 		timeout:  func(t times.Times) time.Duration { return ClockTimeout(t) + 5*time.Second },

@@ -347,7 +347,6 @@ func (l *linkMember) replaceMembers(v *linkView) (changed placement.Members) {
 			l.peer(m, false)
 		}
 		l.nodes[m].Store(uint32(now))
-		l.latency[m] = l.s.latencyOf(now)
 	}
 	return changed
 }

@@ -21,7 +21,6 @@ type Server struct {
 	closed  atomic.Bool
 
 	notifyMu sync.Mutex // serializes notifications, so that all members see changes in one order; locked first
-	latency  latencyMonitors
 
 	mu            sync.Mutex                         // guards the fields below; locked before a member's mutex
 	stores        []*store                           // the bricks, starting with brick 0; copy-on-write

@@ -57,23 +57,3 @@ func (l *linkMember) checkSpace() {
 		l.step(&link.Event{Kind: link.EventRepaired})
 	}
 }
-
-// checkDrive detects a drive failure that no write has reported because the link was idle or only read. It
-// also detects that the drive has stopped or resumed responding. The mutex is held.
-func (l *linkMember) checkDrive() {
-	err, silent := l.store.Failed(), l.store.unresponsive.Load()
-	switch {
-	case l.broken:
-	case err != nil:
-		l.fail(err)
-	case silent && !l.unresponsive && l.m.Config().InSync.Has(l.self) && l.m.Config().InSync&^l.filling.With(l.self) != 0:
-		l.unresponsive = true
-		l.s.c.Log.Error("leaving a link because the drive is not responding", "link", l.id)
-		l.answerInFlight(wire.Failed)
-		l.step(&link.Event{Kind: link.EventDurable, Failed: true})
-	case !silent && l.unresponsive && (l.m.State() == link.Out || l.m.State() == link.Closed):
-		l.unresponsive = false
-		l.s.c.Log.Info("rejoining a link because the drive is responding again", "link", l.id)
-		l.step(&link.Event{Kind: link.EventRepaired})
-	}
-}

@@ -39,11 +39,10 @@ type linkMember struct {
 	filling        placement.Members // members in sync that have missing blocks
 	peers          placement.Members // connected members
 	avail          [placement.MaxSlots]space
-	latency        [placement.MaxSlots]*latencyMonitor // indexed by Member
-	writing        int                                 // number of records that are not durable yet
-	onQuit         func()                              // called when the member has quit and its records are abandoned
-	tasks          []*task                             // tasks in flight, indexed by ref-1; nil entries are free
-	free           []uint64                            // unused refs
+	writing        int      // number of records that are not durable yet
+	onQuit         func()   // called when the member has quit and its records are abandoned
+	tasks          []*task  // tasks in flight, indexed by ref-1; nil entries are free
+	free           []uint64 // unused refs
 	used           int
 	parked         taskList // waiting for the link to open, or for a sync point
 	retryDue       bool     // the parked tasks should be retried
@@ -68,11 +67,11 @@ type linkMember struct {
 	rejoinProbe    rejoinProbe
 	keepBlocks     map[placement.Bucket][]brick.Mark // blocks that the next sync point must not mark as missing
 
-	now          time.Duration // time of the current step
-	closed       bool          // the state machine gets no more events
-	broken       bool          // the drive has failed
-	full         bool          // left the link for lack of space
-	unresponsive bool          // left the link because the drive is not responding
+	now        time.Duration // time of the current step
+	closed     bool          // the state machine gets no more events
+	broken     bool          // the drive has failed
+	full       bool          // left the link for lack of space
+	stepsAside stepsAside
 
 	tickAt       time.Duration // time of the next tick; 0 if none is scheduled
 	noticeQueued bool          // this member is in Server.notices
@@ -118,7 +117,6 @@ func newLinkMember(s *Server, st *store, v *linkView) *linkMember {
 	l.m = link.New(link.Options{Self: v.self, Copies: len(v.nodes), Admission: s.c.Times.Current().Admission, Complain: s.c.Times.Current().Complain})
 	for m, node := range v.nodes {
 		l.nodes[m].Store(uint32(node))
-		l.latency[m] = s.latencyOf(node)
 	}
 	l.backfill.init(l)
 	l.resyncBound.init(l)

@@ -121,7 +121,6 @@ func (s *Server) meterSpace() {
 	if last := m.spaceChecked.Load(); now-time.Duration(last) < spaceCheckEvery && last != 0 || !m.spaceChecked.CompareAndSwap(last, int64(now)) {
 		return
 	}
-	s.reportSlow(now)
 	for _, st := range s.bricks() {
 		if !st.meterSpace(now) {
 			continue

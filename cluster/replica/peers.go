@@ -178,7 +178,6 @@ func (l *linkMember) toMachine(from placement.Member, m *wire.Message) {
 			l.unlockAndRun()
 			return
 		}
-		l.latency[from].end(l.id, m.Bucket, m.Stamp, l.s.now(), l.s.c.Times.Current().Complain)
 	}
 	if l.parse(m, &msg) && !l.holdRejoin(from, &msg) {
 		l.step(&link.Event{Kind: link.EventMessage, Member: from, Msg: &msg})
@@ -246,6 +245,5 @@ func (l *linkMember) appendRecord(from placement.Member, m *wire.Message, msg *l
 	}
 	t.ref = l.addTask(t)
 	l.writing++
-	l.latency[l.self].begin(l.id, m.Bucket, m.Stamp, s.now())
 	l.step(&link.Event{Kind: link.EventAppended, Rec: t.record(), Committed: msg.Committed})
 }

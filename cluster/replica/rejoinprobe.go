@@ -54,12 +54,8 @@ func (x *rejoinProbe) run() {
 
 func (x *rejoinProbe) measured(took time.Duration) {
 	l, complain := x.l, x.l.s.c.Times.Current().Complain
-	p := l.latency[l.self]
-	p.mu.Lock()
-	p.count(took, complain)
-	p.mu.Unlock()
 	switch {
-	case took > complain/4 || l.full:
+	case took > complain/4 || l.full || l.store.driveState() != DriveWorks:
 		x.passedOnce = false
 	case !x.passedOnce: // one write can be fast by chance, if it arrives just before a slow one completes
 		x.passedOnce = true

@@ -124,12 +124,9 @@ const (
 	Reopen
 	// Fenced confirms that this node has stopped serving the link, as requested.
 	Fenced
-	// Slow reports that Member, which may be on this node, took longer than Times.Complain for many of its
-	// recent records (docs/internals/protocol.md, Exclusion).
-	Slow
 )
 
-var proposalNames = [...]string{Rejoined: "rejoined", Filled: "filled", Complain: "complain", Reopen: "reopen", Fenced: "fenced", Slow: "slow"}
+var proposalNames = [...]string{Rejoined: "rejoined", Filled: "filled", Complain: "complain", Reopen: "reopen", Fenced: "fenced"}
 
 func (k ProposalKind) String() string {
 	if int(k) < len(proposalNames) && proposalNames[k] != "" {

@@ -19,7 +19,7 @@ type store struct {
 	lostRecords    bool   // records were lost from its journal
 	leftoversFound bool   // leftBehind has run; guarded by Server.mu
 
-	unresponsive atomic.Bool // the drive is not responding
+	drive atomic.Uint32 // a DriveState
 
 	locks   blocklock.Table
 	history history
@@ -56,16 +56,6 @@ func (s *Server) Add(number uint32, b Store, rec *brick.Recovery) {
 	defer s.notifyMu.Unlock()
 	s.addStore(number, b, rec)
 	s.updateMembers(s.view.Load())
-}
-
-// Silent reports that a brick's drive has stopped or resumed responding. While the drive does not respond,
-// its links continue with their other copies, if any.
-func (s *Server) Silent(number uint32, silent bool) {
-	for _, st := range s.bricks() {
-		if st.number == number {
-			st.unresponsive.Store(silent)
-		}
-	}
 }
 
 // Remove forgets a brick, which must have no links and no discard in progress. The caller closes

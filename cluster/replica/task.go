@@ -279,9 +279,6 @@ func (t *task) admitLocked(now time.Duration) wire.Status {
 	}
 	s.hostActive(now)
 	l.stepAt(&link.Event{Kind: link.EventAppended, Rec: t.record()}, now)
-	if !l.alone() {
-		l.timeRecord(t.bucket, stamp, now)
-	}
 	if lazy {
 		return ackedEarly
 	}
@@ -310,9 +307,7 @@ func (t *task) durable(_ *brick.Record, err error) {
 	} else if err != nil {
 		l.fail(err)
 	} else {
-		now := l.s.now()
-		l.latency[l.self].end(l.id, t.rec.Bucket, t.rec.Stamp(), now, l.s.c.Times.Current().Complain)
-		l.stepAt(&link.Event{Kind: link.EventDurable, Rec: t.record()}, now)
+		l.step(&link.Event{Kind: link.EventDurable, Rec: t.record()})
 	}
 	l.unlockAndRun()
 	t.unref()

@@ -245,8 +245,6 @@ func (b *coreNode) forwardProposal(p replica.Proposal) {
 		}))
 	case replica.Complain:
 		b.group.Complain(p.Link, p.Ver, p.By, p.Member)
-	case replica.Slow:
-		b.group.ComplainSlow(p.Link, p.Ver, p.By, p.Member)
 	}
 }
 

@@ -10054,7 +10054,7 @@ type BrickFailed struct {
 	Incarnation   uint64                 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	Why           string                 `protobuf:"bytes,3,opt,name=why,proto3" json:"why,omitempty"`
 	Brick         uint32                 `protobuf:"varint,90,opt,name=brick,proto3" json:"brick,omitempty"`      // its number; 0: the first
-	Stalled       bool                   `protobuf:"varint,310,opt,name=stalled,proto3" json:"stalled,omitempty"` // its drive does not respond, and may do so again
+	Stalled       bool                   `protobuf:"varint,310,opt,name=stalled,proto3" json:"stalled,omitempty"` // its drive hangs or is far too slow, and may recover
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -12269,7 +12269,7 @@ type Grant struct {
 	Term          uint64                 `protobuf:"varint,4,opt,name=term,proto3" json:"term,omitempty"`
 	Live          []uint32               `protobuf:"varint,5,rep,packed,name=live,proto3" json:"live,omitempty"`                       // nodes that had a lease when this round began; empty if unknown
 	Better        bool                   `protobuf:"varint,6,opt,name=better,proto3" json:"better,omitempty"`                          // see State.BetterConnected
-	RestsSoon     bool                   `protobuf:"varint,160,opt,name=rests_soon,json=restsSoon,proto3" json:"rests_soon,omitempty"` // the receiver is slow, and will soon get no lease for a while
+	RestsSoon     bool                   `protobuf:"varint,160,opt,name=rests_soon,json=restsSoon,proto3" json:"rests_soon,omitempty"` // only petal 0.2 sets it: the receiver is slow, and will soon get no lease for a while
 	LeaseNs       int64                  `protobuf:"varint,330,opt,name=lease_ns,json=leaseNs,proto3" json:"lease_ns,omitempty"`       // length of the lease; 0 from petal 0.2, whose time scale never changes
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -12636,7 +12636,7 @@ type Complaint struct {
 	Ver           uint64                 `protobuf:"varint,3,opt,name=ver,proto3" json:"ver,omitempty"`
 	From          uint32                 `protobuf:"varint,4,opt,name=from,proto3" json:"from,omitempty"` // from and about are slots
 	About         uint32                 `protobuf:"varint,5,opt,name=about,proto3" json:"about,omitempty"`
-	Slow          bool                   `protobuf:"varint,6,opt,name=slow,proto3" json:"slow,omitempty"` // replication works but is far too slow; if from equals about, the member's own drive is slow
+	Slow          bool                   `protobuf:"varint,6,opt,name=slow,proto3" json:"slow,omitempty"` // only petal 0.2 sets it: replication works but is far too slow
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -1,0 +1,70 @@
+package replica
+
+import (
+	"time"
+
+	"petal/cluster/link"
+	"petal/cluster/wire"
+)
+
+// DriveState describes how the drive of a brick responds.
+type DriveState uint32
+
+// While a drive is slow or stalled, the links of its brick continue with their other complete copies, if any
+// (docs/internals/protocol.md, Exclusion).
+const (
+	DriveWorks   DriveState = iota
+	DriveSlow               // it responds, but far more slowly than the drives of other nodes
+	DriveStalled            // it does not respond
+)
+
+// SetDrive reports the state of a brick's drive.
+func (s *Server) SetDrive(number uint32, state DriveState) {
+	for _, st := range s.bricks() {
+		if st.number == number {
+			st.drive.Store(uint32(state))
+		}
+	}
+}
+
+func (st *store) driveState() DriveState { return DriveState(st.drive.Load()) }
+
+// stepsAside is the state of a member that leaves its link because of a slow or stalled drive.
+type stepsAside struct {
+	left      bool          // the member has stopped serving, and has asked to be excluded
+	leftAt    time.Duration // time at which left was set
+	stayUntil time.Duration // the member does not leave for slowness before this time
+}
+
+// stayComplains is how long a slow member stays after it has left in vain, in multiples of Times.Complain. It is
+// multiplied by the member's position in the link, so that two members do not leave together again.
+const stayComplains = 5
+
+// checkDrive detects a drive failure that no write has reported because the link was idle or only read. It also
+// leaves the link while the drive is slow or stalled, and returns afterwards. The mutex is held.
+func (l *linkMember) checkDrive() {
+	x, drive, now := &l.stepsAside, l.store.driveState(), l.s.now()
+	complain, inSync := l.s.c.Times.Current().Complain, l.m.Config().InSync
+	complete := inSync &^ l.filling.With(l.self)
+	switch err := l.store.Failed(); {
+	case l.broken:
+	case err != nil:
+		l.fail(err)
+	case !x.left:
+		if inSync.Has(l.self) && (drive == DriveStalled && complete != 0 || drive == DriveSlow && complete&l.peers != 0 && now >= x.stayUntil) {
+			x.left, x.leftAt = true, now
+			l.s.c.Log.Error("leaving a link because the drive is too slow or not responding", "link", l.id)
+			l.answerInFlight(wire.Failed)
+			l.step(&link.Event{Kind: link.EventDurable, Failed: true})
+		}
+	case drive == DriveWorks && (l.m.State() == link.Out || l.m.State() == link.Closed):
+		x.left = false
+		l.s.c.Log.Info("rejoining a link because the drive is responding again", "link", l.id)
+		l.step(&link.Event{Kind: link.EventRepaired})
+	case drive == DriveSlow && l.m.State() == link.Closed && now-x.leftAt >= complain:
+		// The member has not been excluded, so no other member could take over. A slow copy is better than none.
+		x.left, x.stayUntil = false, now+stayComplains*complain*time.Duration(1+l.self)
+		l.s.c.Log.Warn("serving a link from a slow drive, because no other copy has taken over", "link", l.id)
+		l.step(&link.Event{Kind: link.EventRepaired})
+	}
+}
