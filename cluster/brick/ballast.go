@@ -103,8 +103,8 @@ func (a *allocator) init(o *Options) error {
 // during compaction.
 const mapShare = 256
 
-// makeRoom ensures that the map can be written on a full file system. If the ballast cannot be allocated, it
-// frees an empty journal segment.
+// makeRoom ensures that the map can be written on a full file system. If the ballast cannot be allocated,
+// makeRoom deletes an empty journal segment to get the space.
 func (b *Brick) makeRoom(o journal.Options) {
 	if b.alloc.ballast.take() {
 		return

@@ -24,10 +24,11 @@ import (
 //	                              missing blocks of a link ('i' | gmap u32 | position u32), chunks with marks for a member ('s' | .. | member u8)
 //	"minventory2"                 the journal's opening number u64 and the applied mark u64 at the last update
 //
-// A version of petal that predates the inventory does not update it, but does increment the journal's opening
-// number. The inventory is therefore valid only if it was last written during the journal's previous opening
-// and the applied mark has not moved since. Otherwise, as after an upgrade or an interrupted start, all
-// entries are read and the inventory is rewritten.
+// The journal's opening number counts how often it has been opened. A version of petal that predates the
+// inventory changes the map without updating the inventory, but it does increment the opening number. The
+// inventory is therefore valid only if it was last written during the journal's previous opening, and the
+// applied mark has not moved since. Otherwise, as after an upgrade or an interrupted start, all entries are
+// read and the inventory is rewritten.
 //
 // A map of up to fullScanMax bytes is always read in full. That takes less than a second, and finds damage
 // before any data is served.
@@ -87,7 +88,7 @@ func parseCount(k, v []byte) (c countKey, n int64, err error) {
 	return c, 0, corrupt("map", "has a malformed count: key %x, value %x", k, v)
 }
 
-// replaceMapped updates the inventory when a map entry changes from its first argument to its second.
+// replaceMapped updates the inventory when a map entry changes from "was" to "is".
 func (a *allocator) replaceMapped(was, is *entry) {
 	if was.samePlaces(is) {
 		return
@@ -245,7 +246,7 @@ func (a *allocator) useMapped() {
 }
 
 // writeInventory adds the inventory's changes to a batch, one data file at a time, and reports whether it
-// wrote all of them. most is a soft limit on the number of pieces.
+// wrote all of them. It starts no further file once it has written "most" pieces.
 func (b *Brick) writeInventory(batch *pebble.Batch, most int) (all bool, err error) {
 	a := &b.alloc
 	a.mu.Lock()
@@ -454,8 +455,8 @@ func (a *allocator) markAllDirty() {
 }
 
 // claimInventory records the journal's current opening number in the inventory, before anything else in the
-// map changes. It first rewrites an invalid inventory, or leaves it invalid if the map has not been scanned
-// yet.
+// map changes. If the inventory is invalid, claimInventory rewrites it first. That is impossible while the
+// map has not been scanned, so in that case the inventory stays invalid.
 func (b *Brick) claimInventory(applied journal.LSN) error {
 	commit := func(f func(*pebble.Batch) error) error {
 		batch := b.pmap.db.NewBatch()

@@ -88,7 +88,7 @@ func (t *pebbleErrors) background(err error) {
 	time.Sleep(retryPause)
 }
 
-// fail records the first cause of the map's failure. dead is true if Pebble is unusable.
+// fail records the first cause of the map's failure. The argument "dead" is true if Pebble is unusable.
 func (t *pebbleErrors) fail(err error, dead bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -16,16 +16,18 @@ import (
 //	before   [ 7 prepared | 8 | 9 ......... | 90 ]            7 pins 8 .. 90
 //	after    [ 7 -------- | 8 | 9 ......... | 90 | 91: 7 ]    8 .. 90 may be trimmed
 //
-// Without relocation there could be a deadlock. The journal could fill with records that wait for a new
-// configuration, while the configuration waits for the journal to write marks, aborts, missing blocks and the
-// records that were already accepted.
+// Without relocation there could be a deadlock. The journal could fill up behind records that cannot be
+// committed until their link opens with a new configuration. But the link cannot open until the journal has
+// written more records: marks, aborts, missing blocks and the writes that were already accepted.
 //
-// Recovery replays all records after the applied mark, but a replayed copy must not overwrite newer records
-// that are below the mark. The map therefore lists each destaged copy under the key below until the mark
-// passes it, and recovery skips the listed copies. The exception is a chunk with an older record to replay:
-// all its newer records are then replayed, including the copy. The map also lists the records of a dropped
-// family, because they left no data and their extents may belong to other chunks by now. It lists moves,
-// too (see skipBeforeMoves).
+// Recovery replays all records after the applied mark. A copy has a high LSN but old data, so replaying it
+// could overwrite newer records that are below the mark and are not replayed. When a copy is destaged, the
+// map therefore lists its LSN until the mark passes it, and recovery skips the listed records. There is one
+// exception: if recovery replays an older record of the same chunk, it replays all newer records of the chunk
+// too, including the copy.
+//
+// The same list holds other records that must not be replayed: moves (see skipBeforeMoves), discards, and the
+// records of a dropped family or epoch, whose extents may have been reused by other chunks. Its keys are:
 //
 //	'c' | LSN u64, big-endian -> empty value
 //

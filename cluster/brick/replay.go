@@ -22,7 +22,7 @@ type loggedRecord struct {
 	destaged      bool // its effect is in the map
 	committed     bool // it is known to be committed
 	void          bool // it has no effect, or a later record has removed its effect
-	covered       bool // void because none of its blocks is visible any more
+	covered       bool // it is void because later records have replaced all its blocks, or its epoch was dropped
 	linkDiscarded bool // its link was discarded later, so neither the record nor its marks are kept
 	corrupt       bool // its data is lost
 
@@ -31,8 +31,10 @@ type loggedRecord struct {
 
 // replay adds the journal records that are not in the map to the pending index.
 //
-// It checks the newest record first, because an extent-write can be verified only in the blocks that later records
-// have not replaced. The rows that begin with "..." apply to the remaining extent-writes:
+// It checks the records from the newest to the oldest, because an extent-write can be verified only in the
+// blocks that later records have not replaced. Such replaced blocks are called "covered" here. For each
+// record, the first matching row of this table applies. The rows that begin with "..." are for the
+// extent-writes that no earlier row matches.
 //
 //	record                                 valid?
 //	------------------------------------------------------------------------------------
@@ -56,18 +58,23 @@ type loggedRecord struct {
 //	extent-fill                            like a committed extent-write, but checked block by
 //	                                         block, even if records in doubt overwrite it
 //
-// replay then writes an abort record for each record that is invalid because it is torn or follows a torn one.
-// Their extents stay in use until the aborts are durable; if they were reused earlier, the new contents could be
-// mistaken for those of the torn records.
+// replay then writes an abort record for each record that is torn or follows a torn one. The extents of these
+// records stay in use until the aborts are durable. If an extent were reused earlier, recovery after another
+// crash could mistake its new contents for those of the torn record.
 //
 // A record is in doubt unless it is known to be committed, either from a later record's watermark or from its
-// bucket's progress in the map. Such proof exists for every record that is in the map, and for every
-// record that caused extents to be freed (see saveProgressAhead). Recovery therefore voids a covered
-// extent-write only if neither it nor the covering records are in doubt. A later write, even one in doubt, may
-// already have been destaged into the extent, so the blocks that it covers are not verified. If later writes cover
-// the whole chunk, the extent-write is kept without verification. That is safe because those writes are committed or
-// abandoned together with the extent-write, and because reads verify checksums. All records count as committed if
-// HoldPrepared is false, and records of version 1 always do.
+// bucket's progress in the map. All records are treated as committed if HoldPrepared is false, and records of
+// version 1 always are.
+//
+// Every record that is in the map is known to be committed, and so is every record that caused an extent to
+// be freed (see saveProgressAhead). If an extent-write or the records that cover it are in doubt, its extent
+// therefore cannot have been reused. So recovery voids a covered extent-write only if all these records are
+// known to be committed.
+//
+// A later write may already have been destaged into the extent, even if that write is in doubt after the
+// crash. The blocks that it covers are therefore not verified. If later writes cover the whole chunk, the
+// extent-write is kept without any verification. That is safe because those writes are committed or abandoned
+// together with the extent-write, and because reads verify checksums.
 func (b *Brick) replay(applied journal.LSN, jr *journal.Recovery, rec *Recovery) error {
 	known, err := b.pmap.loadLSN(keyProgressLSN) // the stored progress includes all records up to this LSN
 	if err != nil {
@@ -86,8 +93,9 @@ func (b *Brick) replay(applied journal.LSN, jr *journal.Recovery, rec *Recovery)
 	}
 	var torn []*loggedRecord
 	for more := true; more; {
-		// markVoid skips blocks that a later record may have overwritten. If that record is undone below, it was never
-		// destaged, so markVoid must run again to verify those blocks.
+		// markVoid does not verify blocks that a later record may have overwritten. If undoBehindTorn then
+		// undoes that later record, the record was never destaged and has overwritten nothing. markVoid must
+		// then run again to verify those blocks.
 		found, err := b.markVoid(log, settled, rec)
 		if err != nil {
 			return err
@@ -193,7 +201,8 @@ func (b *Brick) markCommitted(log []loggedRecord, watermark journal.LSN) {
 			r.committed = !greatest[bucketID{h.Link, h.Bucket}].Before(s)
 		}
 	}
-	// If an older record of the same chunk is replayed, replay a relocated record too, even if it was destaged.
+	// A relocated record that was already destaged must be replayed after all if an older record of its chunk
+	// is replayed. Otherwise the older record would overwrite it.
 	again := map[placement.Key]bool{}
 	for i := range log {
 		r := &log[i]
@@ -233,12 +242,12 @@ func sortByOrigin(log []loggedRecord) []loggedRecord {
 
 // cover summarizes the effects of later records on a chunk.
 type cover struct {
-	known       placement.Mask // blocks replaced by records that are known to be committed; the older extent may have been freed
-	overwritten placement.Mask // blocks that later records may have overwritten in the extent without reaching the map
-	fills       placement.Mask // blocks that later records fill if an earlier record made them missing
+	known       placement.Mask // blocks replaced by records that are known to be committed; the extent with their older data may have been freed
+	overwritten placement.Mask // blocks that the destage of a later record may have overwritten in the extent, although the map does not show it
+	fills       placement.Mask // blocks for which a later fill exists; it has an effect only if an earlier record made them missing
 }
 
-// erased is the data that control records remove from all earlier records.
+// erased describes the data that control records have erased. Earlier records for that data are void.
 type erased struct {
 	dropped   map[placement.Key]bool // families and epochs, see epochOf
 	discarded map[placement.Family]*bucketSet
@@ -336,7 +345,9 @@ func (b *Brick) markVoid(log []loggedRecord, settled journal.LSN, rec *Recovery)
 		switch h.Type {
 		case typeWrite:
 			above.overwritten |= h.Mask
-		case typeMove: // it needs the child's earlier records, and the parent's later ones may have reached the child's extent
+		// keep the child's earlier records unverified, because the move needs them and later records of the
+		// parent may have been destaged into their extent
+		case typeMove:
 			above.overwritten |= h.Mask
 			covered[h.childKey()] = cover{overwritten: placement.Full}
 		case typeFill: // a fill affects only missing blocks
@@ -350,10 +361,12 @@ func (b *Brick) markVoid(log []loggedRecord, settled journal.LSN, rec *Recovery)
 }
 
 // extentComplete reports whether the extent of an extent-write was written completely. For a fill, it removes
-// the unwritten blocks from the record and reports whether any remain. A fill's blocks are verified even if later
-// records in doubt overwrite them, because those records may yet be abandoned. If such a record was already destaged,
-// its blocks fail the verification and are removed from the fill. That is harmless, because only committed records
-// are destaged.
+// the unwritten blocks from the record and reports whether any blocks remain.
+//
+// A fill's blocks are verified even if later records in doubt overwrite them, because those records may yet
+// be abandoned. If such a record was already destaged, its blocks fail the verification and are removed from
+// the fill. That is harmless: only committed records are destaged, so that record will not be abandoned, and
+// it replaces these blocks anyway.
 func (b *Brick) extentComplete(r *loggedRecord, above cover, settled journal.LSN, rec *Recovery) (bool, error) {
 	over, h := above.overwritten, &r.header
 	fill := h.Type == typeFillExtent
@@ -434,7 +447,7 @@ func (b *Brick) restoreRecord(r *loggedRecord, known journal.LSN, rec *Recovery)
 	}
 	p := &pendingRecord{key: h.Key, mask: h.Mask, typ: h.Type, pos: r.pos, extent: h.Target, created: b.now(),
 		stamp: h.stamp(), op: h.Op, progress: b.progress.get(h.Link, h.Bucket), excluded: h.Excluded, seals: h.Seals}
-	if r.covered { // only its marks and the fact that it was relocated remain
+	if r.covered { // the data is gone, but the record's marks and its entry in the list of relocated records must still reach the map
 		p.typ, p.extent = typeMarks, 0
 	}
 	p.setLSN(r.lsn, r.origin)

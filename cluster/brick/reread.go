@@ -10,9 +10,10 @@ import (
 	"petal/placement"
 )
 
-// reread describes the blocks of a chunk that must be destaged but are not in memory. They are in the journal
-// if their records released their buffers, or in slots if the chunk is moving to an extent and no record
-// overwrites them. A move reads the blocks that it copies.
+// reread describes the blocks of a chunk that must be destaged but are not in memory. They must be read from
+// the drive first. That happens if their records have released their buffers, so that the data is only in the
+// journal. It also happens if a chunk moves from slots to an extent, and if a move copies blocks between two
+// epochs.
 type reread struct {
 	plan        *chunkPlan
 	blocks, bad placement.Mask
@@ -54,8 +55,8 @@ func (p *chunkPlan) from(i int) place {
 }
 
 // queueRereads reads the batch's blocks that are not in memory, and queues their writes. It reads
-// concurrently, because the destager would otherwise fall ever further behind the writers. A damaged block is
-// lost and is not written. The new entry has the checksum that the block should have, so a read returns a
+// concurrently, because the destager could otherwise not keep up with new writes. A damaged block is lost and
+// is not written. The new map entry still has the checksum that the block should have, so a read returns a
 // medium error and never old data.
 func (b *Brick) queueRereads() error {
 	d := &b.destager
@@ -102,8 +103,9 @@ func (b *Brick) queueRereads() error {
 	return err
 }
 
-// zeroDamaged replaces the damaged blocks of a move by zeros, which are then written like the other blocks. The
-// destination must not keep the parent's older data, because that can have the same checksum.
+// zeroDamaged replaces the damaged blocks of a move by zeros, which are then written like the other blocks.
+// The zeros do not match the checksum in the map, so a read reports the damage. If the parent's older data
+// stayed in place, it might happen to match, and would be returned as valid.
 func (x *reread) zeroDamaged(b *Brick) {
 	for i := range x.bad.All() {
 		clear(block(x.buf.Bytes(), rank(x.blocks, i)))
@@ -129,9 +131,10 @@ func (x *reread) read(b *Brick) {
 	}
 }
 
-// fetchOrFail is like fetch, for a caller that treats unreadable blocks as lost. Reads also fail on a drive
-// that is gone or briefly unreachable. After a read error, fetchOrFail therefore tests the drive with a write
-// and reads once more. If the write fails, the brick fails.
+// fetchOrFail is like fetch, for a caller that treats unreadable blocks as lost. A read error alone does not
+// prove that a block is lost, because reads also fail on a drive that is gone or briefly unreachable. After a
+// read error, fetchOrFail therefore tests the drive with a write and reads once more. If the write fails, the
+// brick fails.
 func (b *Brick) fetchOrFail(at *places, want placement.Mask, to *target) (bad placement.Mask, cause, err error) {
 	if bad, cause = b.fetch(at, want, to); cause == nil {
 		return bad, nil, nil

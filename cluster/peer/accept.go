@@ -106,9 +106,10 @@ func (p *Peers) receive(s *unauthenticatedConn) error {
 	return p.welcome(ctx, s, &conn{raw: s.Conn, net: t, gather: g}, t, name.Node)
 }
 
-// mayBeFormer reports whether the peer claims to be a node that was removed from this cluster, or whose machine
-// was replaced. Its certificate proves nothing, because the signing authority has since been replaced. The peer
-// must still learn that it was removed, or it could keep serving together with other removed nodes.
+// mayBeFormer reports whether the peer claims to be a node that was removed from this cluster, or whose
+// machine was replaced. The claim cannot be verified, because the authority that signed the peer's
+// certificate has since been replaced. The handshake continues anyway, so that the peer learns that it was
+// removed. Otherwise it could keep serving together with other removed nodes.
 func (p *Peers) mayBeFormer(state tls.ConnectionState) bool {
 	name, err := pki.NameOf(state.PeerCertificates)
 	return err == nil && state.NegotiatedProtocol == protocolPeer && name.Cluster == p.opt.Cluster && (p.wasRemoved(name.Node) || p.generationOf(name.Node) > 0)
@@ -136,7 +137,8 @@ func (p *Peers) refuseRemoved(t *tls.Conn) error {
 	return fmt.Errorf("node %d was removed, and its certificate is no longer valid", g.From)
 }
 
-// welcome reads a Hello from r and answers it. node is the ID in the peer's certificate, or 0 without one.
+// welcome reads a Hello from r and answers it. The argument "node" is the ID in the peer's certificate, or 0
+// if the connection uses no certificates.
 func (p *Peers) welcome(ctx context.Context, s *unauthenticatedConn, c *conn, r io.Reader, node placement.NodeID) error {
 	var m wire.Message
 	g, err := readHandshake(r, &m, wire.Hello)
@@ -167,7 +169,7 @@ func (p *Peers) welcome(ctx context.Context, s *unauthenticatedConn, c *conn, r 
 	return nil
 }
 
-// hello decides whether to accept a Hello, and reserves the connection's place in its bundle (R1, R13).
+// hello decides whether to accept a Hello. If it does, the bundle is ready to take the connection (R1, R13).
 func (p *Peers) hello(ctx context.Context, g *greeting, node placement.NodeID) (*bundle, refusal) {
 	if node != 0 && node != g.From {
 		return nil, otherNode
@@ -189,9 +191,10 @@ func (p *Peers) hello(ctx context.Context, g *greeting, node placement.NodeID) (
 	return b, b.acceptSession(ctx, session{g.Session, g.Incarnation}, g.Class)
 }
 
-// refuseDialer answers a Hello from a node that this node should be dialling (see inquireAlways). Nodes with
-// lower IDs became members before this node, so an unknown one must have been removed. For a known one, the
-// Hello supplies its current address.
+// refuseDialer returns the refusal for a Hello from a node with a lower ID. This node should be dialling that
+// node, so the Hello is only an inquiry (see inquireAlways). Nodes with lower IDs became members before this
+// node, so if the sender is unknown, it must have been removed. If the sender is a member, refuseDialer
+// records the current address from its Hello.
 func (p *Peers) refuseDialer(g *greeting) refusal {
 	p.mu.Lock()
 	_, member := p.members[g.From]
@@ -228,8 +231,8 @@ func (p *Peers) refuseDialer(g *greeting) refusal {
 	return wrongDirection
 }
 
-// waitStarted waits until this node has an incarnation. A restarting node thus connects as soon as raft
-// assigns one, without waiting for its peers to dial again.
+// waitStarted waits until this node has an incarnation. Waiting is faster than refusing the Hello: a
+// restarting node connects as soon as raft assigns the incarnation, and not only when its peers dial again.
 func (p *Peers) waitStarted(ctx context.Context) bool {
 	select {
 	case <-p.started:

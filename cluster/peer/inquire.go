@@ -17,8 +17,8 @@ import (
 
 // inquireAlways finds out why a node with a higher ID is not dialling this node. This node may have been
 // removed from the cluster, another process may be running under its ID, or the peer may not know its current
-// address. inquireAlways sends a Hello, which is always refused. The refusal gives this node the reason, and
-// the Hello gives the peer the address.
+// address. inquireAlways sends a Hello, which is always refused. The refusal shows whether one of the first
+// two cases applies, and the Hello gives the peer this node's current address.
 func (b *bundle) inquireAlways() {
 	every := b.opt().inquiry()
 	waited := false // the bundle was already idle at the previous check
@@ -102,8 +102,9 @@ func (p *Peers) reportRefused(from net.Conn, err error) {
 }
 
 // duplicatePersists records a duplicateProcess refusal, and reports whether such refusals have continued for
-// two lease periods. A real duplicate keeps inquiring. A single process can also cause a few refusals after a
-// pause or a partition, when its inquiries arrive after it has reconnected.
+// two lease times. A few refusals do not prove that there is a second process: after a pause or a partition,
+// a node's delayed inquiries may arrive when it has already reconnected. Only a real second process keeps
+// inquiring.
 func (p *Peers) duplicatePersists(id placement.NodeID) bool {
 	peer, now, long := (*p.table.Load())[id], p.opt.Clock.Now(), 2*p.opt.Times.Current().Lease
 	if peer == nil {
@@ -118,8 +119,8 @@ func (p *Peers) duplicatePersists(id placement.NodeID) bool {
 	return now-peer.duplicateSince >= long
 }
 
-// Alive reports whether a node answers at an address. The node must present its certificate, unless own is
-// nil because the cluster uses no certificates; then any listener counts.
+// Alive reports whether a node answers at an address. The node must present its certificate. If the cluster
+// uses no certificates, "own" is nil, and Alive returns true if anything listens at the address.
 func Alive(ctx context.Context, own *pki.Identity, node pki.Name, addr string) bool {
 	raw, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
 	if err != nil {
@@ -154,9 +155,9 @@ func (p *Peers) Introduce(ctx context.Context) {
 	wg.Wait()
 }
 
-// introduce contacts one member; dials is set if that member dials this node. The member normally does so
-// soon after this node starts. Otherwise it may regard this node as removed, so this node sends a Hello to
-// find out.
+// introduce contacts one member. The argument "dials" is set if that member is the one that dials this node,
+// which it normally does soon after this node starts. If no connection arrives, the member may regard this
+// node as removed, so this node sends a Hello to find out.
 func (b *bundle) introduce(ctx context.Context, dials bool) {
 	opt := b.opt()
 	limit := opt.Clock.Now() + 2*opt.Times.Current().Election

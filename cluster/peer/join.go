@@ -45,8 +45,9 @@ type JoinAnswer struct {
 }
 
 // Joiner admits new members; package cluster implements it. Join is called once for each request, from any
-// goroutine, and may block until ctx is done, which is when the new node gives up. The new node can match the
-// errors below with errors.Is; any other error arrives only as text.
+// goroutine, and may block until ctx is done, which is when the new node gives up. If Join returns one of the
+// errors below, the new node receives an error that matches it with errors.Is. Any other error arrives as
+// ErrRefused, with the original text.
 type Joiner interface {
 	Join(ctx context.Context, secret [16]byte, request *JoinRequest) (*JoinAnswer, error)
 }

@@ -10,24 +10,24 @@ import (
 	"petal/placement"
 )
 
-// A node leaves a link when its slot is emptied or given to another node. It starts over in a link when its
-// data is invalid (R14), for example because it has just been added. In both cases a new member must not see
-// any state of the old one, so the node takes these steps:
+// A node leaves a link when its slot is emptied or given to another node. A node starts over in a link when
+// the cluster state lists it as blank (R14), for example because it has just been added. In both cases, no
+// state of the old member may survive into a later one, so the node takes these steps:
 //
 //  1. It closes the member and abandons its records in doubt.
 //  2. It discards the link's data.
 //  3. If the node still belongs to the link, it creates a new member.
 //
-// Meanwhile operations are redirected to other nodes. If the node crashes in between, the next start discards
-// the data of all links that list this node as blank or not at all.
+// Meanwhile operations are redirected to other nodes. If the node crashes between the steps, its next start
+// discards the data of every link in which the node is blank or is not a member.
 
 // continues reports whether the member survives the change to configuration v.
 func (l *linkMember) continues(v *linkView) bool {
 	return v.self == l.self && v.brick == l.store.number && (!v.blank() || v.config.Ver == l.blankVer)
 }
 
-// quit stops a member. It calls then once all of the member's remaining work is in the brick's journal, which
-// preserves its order.
+// quit stops a member. It calls the function "then" once all the member's remaining work is in the brick's
+// journal. The journal keeps its order, so anything that is appended afterwards takes effect after that work.
 func (l *linkMember) quit(then func()) {
 	l.lock()
 	l.close()
@@ -146,7 +146,8 @@ func (s *Server) discarded(id placement.LinkID, st *store) {
 }
 
 // leftBehind returns the links that have data or records in doubt on a newly opened brick but are not
-// assigned to it. It returns a link only if its data is certainly older than the cluster state. s.mu is held.
+// assigned to it. It returns a link only if the cluster state has a later version of the link than the
+// superblock, so that an outdated cluster state never causes data to be discarded. s.mu is held.
 func (s *Server) leftBehind(st *store, v *view) (left []placement.LinkID) {
 	if st.leftoversFound {
 		return nil

@@ -13,8 +13,8 @@ import (
 // marksMax is the maximum number of marks in one message or journal record.
 const marksMax = 4096
 
-// addMarks durably notes that members lack a record whose journal entry does not list them as excluded (R7,
-// R8).
+// addMarks handles link.EffectMark. It durably marks the blocks of a record for members that lack the record,
+// although its journal entry does not list them as excluded (R7, R8).
 func (l *linkMember) addMarks(r link.Record, members placement.Members) {
 	rec := l.tasks[r.Ref-1].rec
 	l.store.AddMarks(l.id, members, changedBy(rec), l.ver, func(err error) {
@@ -53,9 +53,10 @@ func (l *linkMember) discardTail(tail []link.Record) {
 }
 
 // sendSyncPoint handles link.EffectSendSyncPoint (R9). The sync point normally lists the blocks that are
-// marked for the member, and those of records that the member once had but has lost. It lists the whole
-// bucket if the member is blank, or if its state is unknown and the marks may be incomplete. The bucket has
-// no records in flight and admits none until the state machine receives EventSyncPointSent.
+// marked for the rejoining member, and the blocks of the records that the member once had but has lost. It
+// lists the whole bucket if the member is blank. It also does so if the head does not know which records the
+// member has, because the marks may then be incomplete. The bucket has no records in flight and admits none
+// until the state machine receives EventSyncPointSent.
 func (l *linkMember) sendSyncPoint(e link.Effect) {
 	var marks []brick.Mark
 	known := !e.All
@@ -78,8 +79,9 @@ func (l *linkMember) sendSyncPoint(e link.Effect) {
 	case !known:
 		how = scopeHeld
 	}
-	// First store durably that these records are committed here. Otherwise they could be mistaken for a tail
-	// after a crash, and be discarded in favor of the very member that lacks them.
+	// First store durably that the records up to e.Stamp are committed here. After a crash they could
+	// otherwise be mistaken for a tail. If the member that lacks them had become the head by then, they would
+	// be discarded.
 	l.store.AddMissing(l.id, e.Bucket, nil, e.Stamp, func(err error) {
 		if err == nil {
 			l.runLocked(func() { l.afterUnlock = append(l.afterUnlock, func() { l.finishSyncPoint(&e, marks, how) }) })
@@ -93,7 +95,7 @@ type copyScope uint8
 const (
 	scopeRecent copyScope = iota // the blocks of the records that sendSyncPoint has found
 	scopeMarked                  // the blocks that are marked for the member
-	scopeHeld                    // all blocks that this member has, because the other member's losses are unknown
+	scopeHeld                    // all blocks that this member has, because it is unknown which blocks the other member lacks
 	scopeAll                     // also the blocks that are missing here, because the other member is blank (R14)
 )
 
@@ -140,9 +142,12 @@ func (l *linkMember) marksOf(to placement.Member, bucket placement.Bucket, marks
 	}
 }
 
-// allBlocks appends to marks all blocks of every chunk of the bucket that exists on this brick. If the
-// argument missing is false, blocks that are missing here are returned in keep instead, unless marks already
-// lists them. The receiving member must keep its own data for the blocks in keep.
+// allBlocks lists the bucket's chunks that exist on this brick, and appends all blocks of each chunk to
+// marks.
+//
+// If the argument "missing" is false, allBlocks does not append the blocks that are missing here. It returns
+// them in "keep", unless marks already listed them. The member that receives the lists must keep its own data
+// for the blocks in "keep".
 func (l *linkMember) allBlocks(bucket placement.Bucket, missing bool, marks []brick.Mark) (all, keep []brick.Mark, err error) {
 	marked := map[placement.Key]placement.Mask{}
 	for _, m := range marks {
@@ -185,8 +190,10 @@ func (l *linkMember) allBlocks(bucket placement.Bucket, missing bool, marks []br
 	return marks, keep, err
 }
 
-// ownBlocks returns all blocks of the bucket's chunks on this brick, except those in keep. The head's list
-// cannot be relied on for these chunks, because the head may have no trace of a chunk that was zeroed.
+// ownBlocks returns all blocks of the bucket's chunks on this brick, except those in keep. A member that
+// copies a whole bucket marks these blocks as missing, in addition to the blocks in the head's list. The
+// head's list alone is not enough, because it may omit a chunk that was zeroed and has left no trace on the
+// head.
 func (l *linkMember) ownBlocks(bucket placement.Bucket, keep []brick.Mark) (marks []brick.Mark, err error) {
 	kept := map[placement.Key]placement.Mask{}
 	for _, m := range keep {
@@ -323,10 +330,10 @@ func (l *linkMember) commitSyncPoint(e *link.Effect) {
 }
 
 // reportSyncPoints notifies the state machine of stored sync points. While the link opens, a sync point may
-// leave a member in sync with missing blocks (R10, R11). The cluster state must record that first; otherwise
-// the member that has the blocks could be excluded in favor of this one, and the blocks would be lost. So
-// this member proposes Rejoined for itself, and no member serves the link until raft commits the proposal.
-// The mutex is held.
+// leave a member in sync with missing blocks (R10, R11). The cluster state must list this member as filling
+// before the link serves. Otherwise the member that has the blocks could be excluded in favor of this one,
+// and the blocks would be lost. So this member proposes Rejoined for itself, and delays the notification
+// until raft has committed the proposal. No member serves the link until then. The mutex is held.
 func (l *linkMember) reportSyncPoints() {
 	if len(l.backfill.syncPoints) == 0 {
 		return

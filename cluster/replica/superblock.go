@@ -11,9 +11,9 @@ import (
 )
 
 // superWrites batches changes to the link versions in the brick's superblock (R14). A start or a failure
-// changes all links of a node together, and each write takes two syncs. So all changes from one Apply, and
-// all that arrive during a write, go into the next write. Only the caller that requested a change waits for
-// it.
+// changes all links of a node together, and each write takes two syncs. So one write stores all changes from
+// one Apply, together with all changes that arrived during the previous write. A link waits only for the
+// write that stores its own change.
 type superWrites struct {
 	mu      sync.Mutex
 	waiting []linkVersionChange
@@ -94,8 +94,9 @@ func shortVer(ver uint64) uint32 {
 	return uint32(ver)
 }
 
-// recordVersion stores the resync bound and the version under which this node serves the link, so that a
-// rolled-back brick or cluster state is detected.
+// recordVersion stores in the superblock the version under which this node serves the link, so that a
+// rolled-back brick or cluster state can be detected (R14). Unless this member is alone in sync, it also
+// raises the resync bound to that version.
 func (l *linkMember) recordVersion(ver uint64, solo bool) {
 	x := &l.resyncBound
 	both := !solo

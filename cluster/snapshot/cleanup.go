@@ -8,18 +8,20 @@ import (
 	"petal/cluster/meta"
 )
 
-// Temporary is the name and label of a snapshot that lasts only as long as a request to this node.
+// Temporary is the name and label of a snapshot that this node needs only while it serves one request.
 type Temporary struct {
 	Name, Label string
 	// Release lets the cluster delete the snapshot. It may be called from any goroutine.
 	Release func()
 }
 
-// Reserve reserves a name that begins with purpose for a temporary snapshot, which the caller then takes. The
-// cluster deletes the snapshot within about Times.Lease after it is released, this node restarts, or this
-// node is declared down, but not while a copy of a disk reads it. The snapshot's age does not matter.
+// Reserve reserves a name for a temporary snapshot, which the caller then takes. The name begins with
+// purpose.
 //
-// While a node of petal 0.2 is a member, that node may also delete the snapshot after 10 seconds.
+// The cluster deletes the snapshot within about Times.Lease after the caller releases it, this node restarts,
+// or this node is declared down. It postpones the deletion while a disk copy reads the snapshot. There is no
+// limit on the snapshot's age, except while a node of petal 0.2 is in the cluster: that node may delete the
+// snapshot after 10 seconds.
 func (m *Manager) Reserve(purpose string) Temporary {
 	id := m.c.NewID()
 	name := fmt.Sprintf("%s-%x", purpose, id[:6])

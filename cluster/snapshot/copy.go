@@ -18,14 +18,15 @@ import (
 )
 
 const (
-	// chunksInFlight is how many chunks are copied concurrently, for all disks together. Each is followed by
-	// a pause as long as the chunk took, so hosts that keep the drives busy slow the copies down.
+	// chunksInFlight is how many chunks are copied concurrently, for all disks together. After each chunk,
+	// the copier pauses for as long as the chunk took. It therefore slows down when hosts keep the drives
+	// busy.
 	chunksInFlight = 16
-	// A pass that copies less than fewBytes is followed by the switch, however long the pass took.
+	// If a pass copies less than fewBytes, the disk is switched to its copy next, however long the pass took.
 	fewBytes = 1 << 20
 
-	copyTimeoutLeases = 15 // how long a step is retried before the copy counts as failed
-	copyPauseLeases   = 5  // the pause after such a failure, and after a switch that took too long
+	copyTimeoutLeases = 15 // lease times for which a step is retried before the attempt fails
+	copyPauseLeases   = 5  // lease times to pause after such a failure, and after a switch that took too long
 )
 
 // copyItems lists the disks that are being copied (see meta.DiskCopy). If two nodes work on one copy for a moment, the
@@ -60,7 +61,7 @@ type copier struct {
 	run uint64         // the meta.DiskCopy.Run of this attempt; 0 before it has claimed the copy
 	to  *volume.Volume // the new disk; it accepts writes only during that run
 
-	hurries  bool          // the copy does not pause for hosts, because they wait for it or write faster than it copies
+	hurries  bool          // the copy runs without pauses, because hosts are waiting for it or are writing faster than it copies
 	deadline time.Duration // not 0 while hosts wait for a switch
 	copied   atomic.Int64  // bytes in the current pass
 
@@ -90,7 +91,8 @@ func (c *copier) claim(t *job.Task) (err error) {
 	return err
 }
 
-// disks returns the new disk and its source. It returns job.ErrInterrupted if the copy has ended or belongs to another node.
+// disks returns the new disk and its source. It returns job.ErrInterrupted if the copy has ended, or if
+// another attempt has taken it over.
 func (c *copier) disks() (d, source *meta.Disk, err error) {
 	s := c.m.c.State()
 	if d = s.DiskByID(c.id); d == nil || d.Copy == nil || d.Copy.Run != c.run || !c.m.c.Leads() {
@@ -106,15 +108,16 @@ func (c *copier) step(t *job.Task, x *metapb.StepCopy) error {
 	return err
 }
 
-// recordFailure records in the cluster state why the copy is waiting. That also ends any delay of writes to
-// the source.
+// recordFailure records in the cluster state why the copy is waiting. Recording that also stops the
+// throttling of writes to the source (meta.Disk.Slowed).
 func (c *copier) recordFailure(t *job.Task, cause error) {
 	if c.run == 0 && c.claim(t) != nil {
 		return
 	}
 	if d, _, err := c.disks(); err == nil {
 		c.m.c.Log.Warn("the copy of a disk is waiting", "disk", d.Name, "error", cause)
-		_ = c.step(t, &metapb.StepCopy{Pass: d.Copy.Pass, At: d.Copy.At, Waits: cause.Error()}) // the next failure repeats it
+		// If this fails, the next failure of the copy tries again.
+		_ = c.step(t, &metapb.StepCopy{Pass: d.Copy.Pass, At: d.Copy.At, Waits: cause.Error()})
 	}
 }
 
@@ -170,7 +173,7 @@ func (c *copier) copyDisk(t *job.Task) error {
 	}
 }
 
-// switchDisk copies the last changes while hosts wait, and makes the source continue with the data of the copy.
+// switchDisk copies the last changes while hosts wait, and then switches the source disk over to the copy.
 func (c *copier) switchDisk(t *job.Task, d, source *meta.Disk) error {
 	last := d.Copy.Pass + 1
 	x, err := job.Call(t, func(done func(*Switch, error)) { c.m.BeginSwitch(source.Name, d.Name, d.PassSnapshot(last), done) })
@@ -207,8 +210,9 @@ func passSnapshot(s *meta.State, d *meta.Disk, pass uint32) (*meta.Snapshot, err
 	return nil, fmt.Errorf("snapshot %s, which was being copied, has been deleted: delete the incomplete copy, and start a new one", d.PassSnapshot(pass))
 }
 
-// reading returns the current state, and two of its snapshots. The copy has the contents of base, and will have the
-// contents of next when the pass is complete. base is nil for the first snapshot.
+// reading returns the current cluster state and the two snapshots whose differences the pass copies. The copy
+// has the contents of "base", and will have the contents of "next" when the pass is complete. "base" is nil
+// for the first snapshot.
 func (c *copier) reading(pass uint32) (s *meta.State, base, next *meta.Snapshot, err error) {
 	s = c.m.c.State()
 	d := s.DiskByID(c.id)
@@ -226,7 +230,8 @@ func (c *copier) reading(pass uint32) (s *meta.State, base, next *meta.Snapshot,
 	return s, base, next, err
 }
 
-// pass gives the copy the contents of a pass's snapshot. begin is the offset that an earlier attempt has reached.
+// pass performs one pass, after which the copy has the contents of the pass's snapshot. It starts at the
+// offset "begin", which an earlier attempt has reached.
 func (c *copier) pass(t *job.Task, d *meta.Disk, pass uint32, begin uint64) error {
 	c.copied.Store(0)
 	if d.Copy.Conversion != nil {
@@ -235,8 +240,8 @@ func (c *copier) pass(t *job.Task, d *meta.Disk, pass uint32, begin uint64) erro
 	return c.copyChanges(t, pass, begin)
 }
 
-// copyChanges copies the differences between the snapshots that reading returns, starting at the offset begin.
-// The position is recorded every 1.5 Times.Lease, so that another node can continue.
+// copyChanges copies the differences between the two snapshots that the method reading returns, starting at
+// the offset "begin". It records its position every 1.5 Times.Lease, so that another node can continue.
 func (c *copier) copyChanges(t *job.Task, pass uint32, begin uint64) error {
 	blocks, err := c.open(pass)
 	if err != nil {
@@ -299,8 +304,8 @@ func (c *copier) checkpoint(t *job.Task, pass uint32, at uint64) error {
 	return t.CheckSpace()
 }
 
-// copyUntil copies chunks concurrently, and begins none after the time end. It returns the rest of the list,
-// starting with the first chunk that it has not copied.
+// copyUntil copies chunks concurrently, but starts no further chunk after the time "end". It returns the rest
+// of the list, starting with the first chunk that it has not copied.
 func (c *copier) copyUntil(t *job.Task, end time.Duration, blocks *blockCopier, chunks []replica.MappedChunk) ([]replica.MappedChunk, error) {
 	limit := chunksInFlight
 	if !c.hurries {
@@ -363,8 +368,9 @@ func (c *copier) retry(t *job.Task, do func() error) error {
 	})
 }
 
-// reportLoss logs an event about unreadable blocks in the copy. The blocks count as copied only afterwards,
-// so a copy is never complete without the event, even if another node takes it over.
+// reportLoss logs an event about unreadable blocks in the copy. The copy does not advance past these blocks
+// until the event is logged. A copy therefore never completes without the event, even if another node takes
+// it over.
 func (c *copier) reportLoss(t *job.Task) error {
 	d, source, err := c.disks()
 	if err != nil || c.lossReported.Load() {
@@ -374,7 +380,8 @@ func (c *copier) reportLoss(t *job.Task) error {
 	if d.Copy.Replaces {
 		name, cause = source.Name, "they were already damaged when the disk's data was copied"
 	}
-	// The log drops events with equal texts, so the text identifies the copy but has no offset.
+	// The event log drops an event whose text repeats an earlier one. The text names the copy but no offset,
+	// so each copy is reported once.
 	text := fmt.Sprintf("disk %s has unreadable blocks, because %s (copy %s): "+
 		"`petal scrub now --wait` lists them; overwrite them from a host", name, cause, meta.UUID(c.id))
 	if _, err := c.m.propose(t, meta.Note(meta.CopyLoss, meta.AboutDisk(d), text)); err != nil {

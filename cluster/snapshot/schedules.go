@@ -11,20 +11,20 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// clockSlack is how far the newest snapshot may lie in the future without a new one being due. The node that took it
-// may have a clock that is slightly ahead.
+// clockSlack is how far the time of the newest snapshot may lie in the future before dueAt assumes that a
+// clock was set back. The node that took the snapshot may have a clock that is slightly ahead.
 const clockSlack = time.Minute
 
 // scheduleItems lists two items for each schedule, which fail and are retried separately. One takes the snapshot that
 // is due, and the other deletes the expired ones.
 //
-// If two nodes run the job for a moment, the second snapshot is refused, because its name follows from the time at
-// which it is due.
+// If two nodes run the job for a moment, the second snapshot is refused, because both nodes derive the same
+// name from the time at which the snapshot is due.
 func (m *Manager) scheduleItems() (items []job.Item) {
 	s, now := m.c.State(), m.c.Wall()
 	all := s.AllSchedules()
 	m.idle.follow(s)
-	grouped := map[meta.ID]bool{} // disks that a schedule takes together with other disks
+	grouped := map[meta.ID]bool{} // disks that some schedule snapshots together with other disks
 	for _, x := range all {
 		for _, id := range x.Disks {
 			grouped[id] = grouped[id] || len(x.Disks) > 1
@@ -35,12 +35,12 @@ func (m *Manager) scheduleItems() (items []job.Item) {
 		if _, loaded := zones[x.Zone]; !loaded {
 			zones[x.Zone], _ = LoadZone(x.Zone)
 		}
-		var lane any = x.Disks[0] // a disk can be in only one cut at a time
+		var lane any = x.Disks[0] // items of one lane run in turn; a disk can be in only one cut at a time
 		if grouped[x.Disks[0]] {
 			lane = ScheduleJob
 		}
 		subject := s.ScheduleSubject(x)
-		due, prunes := true, false // if the zone is unknown, the attempt reports that
+		due, prunes := true, false // if the zone is unknown, run the item anyway, so that it reports the error
 		if zone := zones[x.Zone]; zone != nil {
 			due, prunes = m.idle.work(x, zone, now)
 		}
@@ -53,8 +53,8 @@ func (m *Manager) scheduleItems() (items []job.Item) {
 	return items
 }
 
-// scheduleStep returns an Item.Run that calls step with the current version of a schedule. failure is the
-// prefix of its errors.
+// scheduleStep returns an Item.Run that calls the function "step" with the current version of a schedule. The
+// text "failure" becomes the prefix of its errors.
 func (m *Manager) scheduleStep(subject, failure string, step func(*job.Task, *meta.State, *meta.Schedule, *time.Location) error) func(*job.Task) error {
 	return func(t *job.Task) error {
 		s := m.c.State()
@@ -93,7 +93,7 @@ func (m *Manager) takeDue(t *job.Task, s *meta.State, x *meta.Schedule, zone *ti
 	var disks []CutDisk
 	for _, id := range x.Disks {
 		d := s.DiskByID(id)
-		if d.Held { // by another cut
+		if d.Held { // another cut is in progress
 			return job.ErrInterrupted
 		}
 		disks = append(disks, CutDisk{Disk: d.Name, Snapshot: name})
@@ -112,7 +112,8 @@ func (m *Manager) delete(t *job.Task, s *meta.State, x *meta.Snapshot) error {
 	return except(meta.ErrNotFound, err)
 }
 
-// except returns nil if err is a refusal which shows that another node has already done the work, and otherwise err.
+// except ignores one kind of refusal: it returns nil if err is of that kind, and otherwise err. Callers use
+// it for refusals which show that another node has already done the work.
 func except(refusal meta.Kind, err error) error {
 	if errors.Is(err, refusal) {
 		return nil
@@ -131,9 +132,10 @@ func prunable(s *meta.State, x *meta.Schedule, zone *time.Location) (out []*meta
 	return out
 }
 
-// dueAt returns the latest time for which a schedule wants a snapshot, and whether one of its disks lacks that snapshot.
-// Of the snapshots that were missed while the cluster was off, only the last one is taken. A snapshot is also due if the
-// newest one is from a later period, which means that a clock has been set back.
+// dueAt returns the latest scheduled time that is not after now, and whether one of the schedule's disks
+// lacks the snapshot for that time. If several snapshots were missed while the cluster was off, only the last
+// one is taken. A snapshot is also due if the newest one is from a later period, which means that a clock has
+// been set back.
 func dueAt(s *meta.State, x *meta.Schedule, zone *time.Location, now time.Time) (at time.Time, due bool) {
 	at, next := period(x, zone, now)
 	return at, slices.ContainsFunc(x.Disks, func(id meta.ID) bool {

@@ -14,9 +14,10 @@ import (
 	"petal/placement"
 )
 
-// Provisioned reports whether the 4 KiB block at off is allocated, and for how many bytes from off (at most
-// limit) the same is true. It finds a hole of any length in one call. It truncates an allocated run at about
-// 32 MiB, so that the cost does not depend on the rest of the disk. It blocks if it has to ask other nodes.
+// Provisioned reports whether the 4 KiB block at off is allocated, and the length in bytes of the allocated
+// or unallocated run that starts there. The length is at most limit. It finds a hole of any length in one
+// call. It truncates an allocated run at about 32 MiB, so that the cost does not depend on the rest of the
+// disk. It blocks if it has to ask other nodes.
 func (v *Volume) Provisioned(off, limit uint64) (mapped bool, run uint64, err error) {
 	end := make(chan struct{})
 	v.ProvisionedAsync(off, limit, func(m bool, n uint64, e error) {
@@ -49,10 +50,11 @@ func (v *Volume) ProvisionedAsync(off, limit uint64, done func(mapped bool, run 
 	l.begin()
 }
 
-// mapQuery finds the allocated blocks from off onwards. It first asks the head of the first chunk about the
-// adjacent chunks in the same link. If those are all allocated or all unallocated, it asks every head for its
-// next allocated chunks. The result is known up to the point that all replies cover. If that range is a
-// single allocated run, the query asks for more.
+// mapQuery finds the allocated blocks from off onwards. It works in steps:
+//  1. It asks the head of the first chunk about that chunk and the following chunks in the same link.
+//  2. If these chunks are all allocated or all unallocated, it asks every head for its next allocated chunks.
+//     Each reply may be truncated, so the result is known only up to the point that all replies cover.
+//  3. If the run still continues at that point, it asks for more chunks.
 type mapQuery struct {
 	v          *Volume
 	st         *volumeState
@@ -78,8 +80,8 @@ type mapQuery struct {
 // querySteps holds the base-2 logarithm of the number of chunks requested from a head in each step.
 var querySteps = [...]uint8{4, 6, 9}
 
-// queryHole replaces querySteps after the first step if the query is in a hole, because the next allocated
-// chunk ends the hole.
+// queryHole is used instead of querySteps if the first step has found a hole. A short list is then enough,
+// because the next allocated chunk ends the hole.
 const queryHole = 1
 
 func (l *mapQuery) first() placement.Chunk { return placement.Chunk(l.off / placement.ChunkSize) }
@@ -217,13 +219,16 @@ func distance(off uint64, c placement.Chunk, block int) uint64 {
 	return uint64(c)*placement.ChunkSize + uint64(block)*placement.BlockSize - off
 }
 
-// errMoved is the error of a query for changes since a snapshot that the disk has stopped reading from.
+// errMoved is the error of a query for the changes since a snapshot, if the disk moves to another family
+// during the query.
 var errMoved = errors.New("the changes since the snapshot are unknown, because the disk has just been flattened or converted to another scheme")
 
-// Changed returns the chunks and blocks that hold data, in order, starting at chunk from. If since is one of
-// the epochs that the disk reads from, it instead returns the blocks written or zeroed after that epoch. The
-// result is complete up to next, where the following call should start; the listing is finished when next is
-// beyond the disk's end. The call waits for the answers of other nodes.
+// Changed returns the chunks and blocks that hold data, in order, starting at the chunk "from". If "since" is
+// an epoch in the disk's lineage, Changed instead returns the blocks that were written or zeroed after that
+// epoch.
+//
+// The result is complete up to the chunk "next", where the following call should start. The listing is
+// finished when "next" is beyond the disk's end. Changed blocks while it waits for other nodes.
 func (v *Volume) Changed(since placement.Epoch, from placement.Chunk) (found []replica.MappedChunk, next placement.Chunk, err error) {
 	end := make(chan struct{})
 	v.ChangedAsync(since, from, func(f []replica.MappedChunk, n placement.Chunk, e error) {
@@ -254,8 +259,9 @@ func (v *Volume) ChangedAsync(since placement.Epoch, from placement.Chunk, done 
 }
 
 // Untouched calls done with true if it is certain that none of the n > 0 bytes at off was written or zeroed
-// after since, which must be an epoch that the disk reads from. It checks whole chunks, and sees all writes
-// acknowledged before the call. References count as writes unless since includes the flag replica.Written.
+// after the epoch "since", which must be in the disk's lineage. It checks whole chunks, and sees all writes
+// acknowledged before the call. A reference is treated as a write, unless "since" includes the flag
+// replica.Written.
 func (v *Volume) Untouched(since placement.Epoch, off, n uint64, done func(bool)) {
 	st := v.state.Load()
 	if v.check(st, off, n) != nil || !v.commands.begin() {
