@@ -54,7 +54,7 @@ func runBrickReplace(c *call) error {
 	}
 	listed := slices.IndexFunc(x.conf.Bricks, func(b config.Brick) bool { return b.Path == old })
 	_, err = x.node.ReplaceBrick(c.ctx(), r)
-	removed := api.IsKind(err, api.NotFound) && listed >= 0 // an earlier run has removed it, or it has never served
+	removed := api.IsKind(err, api.NotFound) && listed >= 0 // an earlier run has removed the old brick from the cluster, or it was never in service
 	if err != nil && !removed {
 		return err
 	}

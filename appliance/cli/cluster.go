@@ -70,8 +70,9 @@ func runClusterStatus(c *call) error {
 	return statusError(exitFailed)
 }
 
-// addProblems inserts conditions into r.Conditions, after the responding node's own problems, which come first. A
-// condition that is already listed is replaced, because the affected node reports more detail.
+// addProblems adds conditions that other nodes have reported. It inserts them into r.Conditions after the
+// responding node's own problems. If a condition is already listed, the new one replaces it, because the
+// affected node reports more detail.
 func (r *clusterReport) addProblems(conditions []api.Condition) {
 	for _, c := range conditions {
 		n := len(r.Problems)

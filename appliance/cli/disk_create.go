@@ -110,7 +110,7 @@ func (c *call) applyExportFlags(req *api.NewDisk) (err error) {
 	if req.Open = c.Bool("open"); req.Open && (c.Bool("no-export") || c.IsSet("to")) {
 		return c.misuse("--open contradicts --to and --no-export", "leave one of them out")
 	}
-	if slices.Contains(c.list("to"), "") { // an unset variable in a script must not admit every initiator
+	if slices.Contains(c.list("to"), "") { // refuse an empty --to, as from an unset variable in a script, because it would admit every initiator
 		return c.misuse("--to is empty", "give the names of initiators, separated by commas")
 	}
 	req.ReadOnly = req.ReadOnly || c.Bool("read-only")

@@ -69,7 +69,7 @@ func runDiskImport(c *call) error {
 	go func() { w.CloseWithError(from.WriteStream(ctx, w, h)) }()
 	err = c.sendTo(ctx, name, r, req)
 	if _, bad := errors.AsType[*image.Refusal](err); bad || api.IsKind(err, api.NoSpace) {
-		deletePart(c, transfer.PartName(name, h)) // another attempt would fail in the same way
+		deletePart(c, transfer.PartName(name, h)) // do not keep the partial disk for resuming, because another attempt would fail in the same way
 	}
 	// petal 0.2 cannot receive a stream of unknown size. This refusal can be recognized only by the text of
 	// the error.

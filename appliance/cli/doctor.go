@@ -56,7 +56,8 @@ func runDoctor(c *call) error {
 	return nil
 }
 
-// withOwnClock adds the check of this machine's clock, which a node in the service's sandbox cannot make.
+// withOwnClock adds the check of this machine's clock to the findings. The node cannot make this check
+// itself, because the sandbox of its systemd service prevents it.
 func withOwnClock(c *call, found []api.Condition) ([]api.Condition, error) {
 	st, err := c.client().Status(c.ctx())
 	all := doctor.Sorted(found, doctor.ExamineClock(st.Node))

@@ -32,8 +32,8 @@ func endpointFromEnv() endpoint {
 	return endpoint{admin: os.Getenv("PETAL_ADMIN"), node: os.Getenv("PETAL_NODE")}
 }
 
-// client returns a client for the node that the flags name or, without such flags, that the environment
-// names.
+// client returns a client for the node that the flags name. Without such flags, the environment variables
+// choose the node.
 func (c *call) client() *api.Client {
 	if given, _ := c.ctx().Value(clientKey{}).(*api.Client); given != nil {
 		return given

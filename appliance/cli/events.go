@@ -145,8 +145,9 @@ func (f *follower) continues(events []api.Event) bool {
 // newOf returns the events that follow the last one, and reports gaps to the user.
 func (f *follower) newOf(events []api.Event) []api.Event {
 	first := slices.IndexFunc(events, func(e api.Event) bool { return e.Number > f.last.Number })
-	// f.last can be absent for two reasons. If no event is newer than f.last, the node is still catching up. If newer
-	// events reuse numbers that were already seen, they belong to another history.
+	// The response may lack f.last for two reasons. The node may still be catching up, in which case no event
+	// is later than f.last. Or the events belong to another history, in which case later events reuse numbers
+	// that were already seen.
 	if n := len(events); n > 0 && !f.last.Time.IsZero() && !f.continues(events) && events[0].Number <= f.last.Number {
 		if first = slices.IndexFunc(events, func(e api.Event) bool { return e.Time.After(f.last.Time) }); first >= 0 {
 			f.say("petal: the event numbers start again from %d, because the cluster was recovered or the node belongs to another cluster "+

@@ -36,15 +36,15 @@ func (v *durationValue) Set(text string) error {
 func (c *call) list(flag string) []string { return c.split(c.StringSlice(flag), nil) }
 
 // split splits lists that the user has typed into words. An empty entry gives an empty word, so that the
-// caller can refuse an unset variable in a script. An entry that equals one of the names in the argument
-// whole is not split.
+// caller can refuse it; it usually comes from an unset variable in a script. The last parameter lists known
+// names, and an entry that equals one of them is not split.
 //
-// An initiator name may contain spaces, because QEMU appends the name of its virtual machine. So a word that
-// follows an iSCSI name after a space is a part of that name, unless the word is itself an iSCSI name or a
-// group.
+// An initiator name may contain spaces, because QEMU appends the name of its virtual machine. A word that
+// follows an iSCSI name after a space is therefore taken as part of that name, unless the word is itself an
+// iSCSI name or a group.
 func (c *call) split(entries, whole []string) (words []string) {
 	groups := sync.OnceValue(func() []api.Group {
-		groups, _ := c.client().Groups(c.ctx()) // the command's own request reports a failure
+		groups, _ := c.client().Groups(c.ctx()) // ignore an error here; the command's own request will report it
 		return groups
 	})
 	isName := func(word string) bool {
@@ -102,7 +102,8 @@ func (c *call) seconds(flag string, least time.Duration, examples string) (uint6
 	return uint64(d / time.Second), nil
 }
 
-// size parses a size. Errors name the flag or argument given in what.
+// size parses text as a size in bytes. The first parameter is the name of the flag or argument, for use in
+// errors.
 func (c *call) size(what, text string) (uint64, error) {
 	n, err := config.ParseSize(text)
 	if err != nil {
@@ -112,8 +113,9 @@ func (c *call) size(what, text string) (uint64, error) {
 	return n, nil
 }
 
-// diskSize is like size for the size of a disk. A plain number means bytes, for scripts. If it is smaller
-// than any usable disk, the user has forgotten the unit.
+// diskSize is like size, for the size of a disk. A number without a unit means bytes, which is convenient for
+// scripts. If such a number is smaller than any usable disk, diskSize refuses it, because the user has
+// probably forgotten the unit.
 func (c *call) diskSize(what, text string) (uint64, error) {
 	const smallestDisk = 4096
 	n, err := c.size(what, text)

@@ -95,7 +95,7 @@ func runJoin(c *call, witness bool) error {
 	return c.done("joined", conf.Node.Name, nil)
 }
 
-// runRestore restores a node that was alone from its bricks.
+// runRestore restores a standalone node, using the copy of the cluster state on its bricks.
 func runRestore(c *call, conf *config.Config, name string) error {
 	notes, err := offline.RestoreNode(c.ctx(), conf, name, c.err)
 	if err != nil {

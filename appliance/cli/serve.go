@@ -45,7 +45,7 @@ To use several nodes, see "petal setup", or "petal cluster init" and "petal node
 }
 
 func runServe(c *call) error {
-	relaxMonitor() // first, because it restarts the program, and the configuration may come from a pipe
+	relaxMonitor() // call this first: it re-executes the program, and a configuration in a pipe can be read only once
 	read := func() (*config.Config, error) { return nodeConfig(c) }
 	conf, err := read()
 	if err != nil {
@@ -65,8 +65,9 @@ func runServe(c *call) error {
 	return c.runNode(conf, read)
 }
 
-// keepTwoProcessors makes sure that, on a machine with one core, a blocking call such as a sync of the map does
-// not delay all other goroutines. GOMAXPROCS in the environment overrides it.
+// keepTwoProcessors gives the Go runtime at least two processors (GOMAXPROCS), even on a machine with one
+// core. Otherwise one blocking call, such as a sync of a brick's map, would delay all other goroutines.
+// GOMAXPROCS in the environment overrides it.
 func keepTwoProcessors() {
 	if os.Getenv("GOMAXPROCS") == "" && runtime.GOMAXPROCS(0) < 2 {
 		runtime.GOMAXPROCS(2)

@@ -80,7 +80,7 @@ their data has been written out. That takes time and space.`,
 	flags: nodeFlags(),
 	run: func(c *call) error {
 		all := c.Args().Slice()
-		for _, text := range all { // none is deleted if one is mistyped
+		for _, text := range all { // check all names first, so that nothing is deleted if one is mistyped
 			disk, name, err := snapshotArg(c, text)
 			if err == nil {
 				_, err = c.node().Snapshot(c.ctx(), disk, name)
@@ -124,8 +124,8 @@ func runSnapshotList(c *call) error {
 	return c.result(list, func(w io.Writer) { showSnapshots(w, list, branches) })
 }
 
-// asTree sorts each snapshot after its parent, and returns the branch lines to draw before each name. An only
-// child is not indented, so that a long chain stays narrow.
+// asTree sorts each snapshot after its parent, and returns the branch lines to draw before each name. A
+// snapshot without siblings is not indented, so that a long chain stays narrow.
 func asTree(list []api.Snapshot) (ordered []api.Snapshot, branches map[string]string) {
 	ordered, branches = []api.Snapshot{}, map[string]string{}
 	for _, s := range list {

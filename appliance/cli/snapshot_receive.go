@@ -78,13 +78,13 @@ func (c *call) sendTo(ctx context.Context, name string, from io.Reader, req api.
 		}
 		defer p.line.clear()
 		d, err = c.node().Receive(ctx, name, req, untilError{p})
-		if bad := p.bad.Load(); err != nil && bad != nil { // the node knows only that the stream ended early
+		if bad := p.bad.Load(); err != nil && bad != nil { // prefer the local error, because the node knows only that the stream ended early
 			return *bad
 		}
 		return err
 	})
 	if err != nil {
-		return err // after an interrupt, the upload may still assign d
+		return err // do not read d, because after an interrupt the upload may still be running and assign it
 	}
 	return show(c, d, nil, showNewDisk)
 }

@@ -46,8 +46,9 @@ func showTarget(w io.Writer, t api.Target) {
 	facts(w, append(lines, "sessions", fmt.Sprintf("%d at this node", t.Sessions))...)
 }
 
-// listFlag returns the words of a flag that replaces a whole list, or nil if it was not given. Only the word "all"
-// gives the empty list, so that an unset variable in a script does not remove a restriction.
+// listFlag returns the words of a flag that replaces a whole list, or nil if the flag was not given. The word
+// "all" gives the empty list, which means no restriction. An empty value is refused, so that an unset
+// variable in a script cannot remove a restriction.
 func (c *call) listFlag(name string) (*[]string, error) {
 	if !c.IsSet(name) {
 		return nil, nil

@@ -97,8 +97,8 @@ func clearCHAP(c *call, target string) error {
 	return c.targetResult(c.node().ClearCHAP(c.ctx(), target))
 }
 
-// changeCHAP calls set if change is true, and returns the resulting account. An account is always replaced as a
-// whole, so changeCHAP warns if that turns off mutual authentication while one-way authentication stays on.
+// changeCHAP calls set if change is true, and returns the resulting account. An account is always replaced as
+// a whole, so setting a one-way account turns off mutual authentication. changeCHAP warns if that happens.
 func (c *call) changeCHAP(change, on bool, get func() (api.CHAP, error), set func() error) (api.CHAP, error) {
 	before, err := get()
 	if err != nil || !change {

@@ -45,7 +45,7 @@ func (c *controller) CreateVolume(ctx context.Context, r *spec.CreateVolumeReque
 }
 
 // topologyOf returns where a volume can be used. Every petal node serves every disk, so there is no
-// restriction unless the class names a site.
+// restriction unless the storage class names a site.
 func (c *controller) topologyOf(want class, asked *spec.TopologyRequirement) ([]*spec.Topology, error) {
 	inSite := func(t *spec.Topology) bool { return t.GetSegments()[siteKey] == want.site }
 	switch {
@@ -75,7 +75,8 @@ func (c creation) run(ctx context.Context) (api.Disk, error) {
 		d, err = conform(ctx, c.petal, d, size, c.class)
 	}
 	if fresh && (isKind(err, api.Invalid) || isKind(err, api.NoSpace)) {
-		// After these errors Kubernetes assumes that no volume exists, and never deletes it.
+		// Delete the new disk. After these errors Kubernetes assumes that no volume exists, and would never
+		// delete it.
 		return d, cmp.Or(c.petal.DeleteDisk(ctx, c.id, api.DeleteDisk{}), err)
 	}
 	return d, err

@@ -84,7 +84,7 @@ func (n *node) NodeStageVolume(ctx context.Context, r *spec.NodeStageVolumeReque
 		}
 		keep = dev.IsAt(dir) || note.Remount != "" && dev.Busy()
 	}
-	if err != nil && !keep { // the kubelet does not unstage a volume whose staging failed permanently
+	if err != nil && !keep { // clean up now, because the kubelet does not unstage a volume whose staging failed permanently
 		if err := n.detach(context.WithoutCancel(ctx), r.VolumeId, note); err != nil {
 			n.log.Warn("a volume could not be staged, and could not be detached again", "volume", r.VolumeId, "error", err)
 		}
@@ -189,7 +189,7 @@ func (n *node) NodePublishVolume(ctx context.Context, r *spec.NodePublishVolumeR
 	switch {
 	case err != nil:
 		return nil, err
-	case !given.IsAt(source): // otherwise the pod would write to the machine's local drive
+	case !given.IsAt(source): // if the volume is not mounted at source, the pod would write to the machine's local drive
 		return nil, status.Errorf(codes.FailedPrecondition, "volume %s is not staged at %q", r.VolumeId, source)
 	case u.onePod && note.OnlyAt != r.TargetPath && dev.Serves(note.OnlyAt):
 		return nil, status.Errorf(codes.FailedPrecondition, "volume %s is limited to one pod and is already published at %s", r.VolumeId, note.OnlyAt)
@@ -283,7 +283,7 @@ func (n *node) NodeExpandVolume(ctx context.Context, r *spec.NodeExpandVolumeReq
 	if err != nil {
 		return nil, err
 	}
-	// A pod's mount may be read-only where the staged one is not.
+	// Prefer the staging path, because a pod's mount may be read-only while the staged mount is writable.
 	if dir := cmp.Or(r.StagingTargetPath, r.VolumePath); isDir(r.VolumePath) && !note.ReadOnly {
 		err = n.fs.Fill(dev, dir)
 	}

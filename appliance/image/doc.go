@@ -6,12 +6,14 @@
 //
 // Two rules protect an import:
 //
-//   - The contents of a file alone never decide its format, because the guest that wrote a raw image chose those
-//     contents. The name or the caller decides. If the contents contradict the name, the file is refused.
-//   - An image may not refer to other files, which could be any files of this machine. The one exception is a VMDK
-//     descriptor, whose extents must be regular files in its own directory.
+//   - The format of a file comes from its name or from the caller, never from its contents alone. A virtual machine
+//     controls the contents of its raw image, and could make them look like another format. If the contents
+//     contradict the name, the file is refused.
+//   - An image may not refer to other files, because it could then make the import read any file on this machine.
+//     The one exception is a VMDK descriptor, whose extents must be regular files in its own directory.
 //
-// qemu-img reads zeros beyond the end of a file, so this package checks by itself that an image is complete.
+// qemu-img does not notice a truncated image, because it reads zeros beyond the end of a file. This package therefore
+// checks by itself that an image is complete.
 //
 // An export writes raw data or qcow2 ([NewRaw], [NewSequential], [NewQcow2]) and needs no other program.
 package image

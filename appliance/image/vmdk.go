@@ -49,8 +49,8 @@ func openVMDK(ctx context.Context, f file) (*Source, error) {
 	return openWithQemu(ctx, f, "driver=vmdk", false)
 }
 
-// isSparseVMDK reports whether a file has the header of a sparse extent. It rejects a capacity of zero, with
-// which qemu-img would follow the embedded descriptor to other files.
+// isSparseVMDK reports whether a file has the header of a sparse extent. It rejects a header with a capacity
+// of zero, because qemu-img would then open the other files that the embedded descriptor names.
 func isSparseVMDK(f file) (bool, error) {
 	header, err := f.bytesAt(0, 20)
 	if err != nil {
@@ -109,7 +109,8 @@ func parseDescriptor(name, text string) (extents []vmdkExtent, err error) {
 				Advice: "if you trust the image, convert it to a self-contained image with `qemu-img convert -O qcow2`"}
 		}
 	}
-	if len(extents) == 0 || strings.Contains(text, "twoGbMaxExtent") && !strings.Contains(text, "ddb.") { // the "ddb." settings follow the extents
+	// the "ddb." settings come after the extents, so a split image without them is truncated
+	if len(extents) == 0 || strings.Contains(text, "twoGbMaxExtent") && !strings.Contains(text, "ddb.") {
 		return nil, damaged(name, "its list of extents is cut off")
 	}
 	return extents, nil
@@ -135,8 +136,9 @@ func (x vmdkExtent) check(descriptor, dir string) error {
 	return checkSparseExtent(f)
 }
 
-// checkSparseExtent rejects an extent with a table or grain beyond the end of the file. qemu-img cannot open
-// a single extent, and its map of the whole image does not show which file holds a grain.
+// checkSparseExtent rejects an extent with a table or a grain (VMDK's unit of allocation) beyond the end of
+// the file. qemu-img cannot make this check: it cannot open a single extent, and its map of the whole image
+// does not show which file holds a grain.
 func checkSparseExtent(f file) error {
 	const compressed, perTable, maxGrain, maxTables = 1 << 16, 512, 1 << 21, 1 << 22
 	header, err := f.bytesAt(0, 64)

@@ -33,7 +33,8 @@ type Monitor struct {
 	growth growthLog
 }
 
-// maxConcurrentReports limits the reports that a node prepares concurrently. Nodes repeat dropped requests.
+// maxConcurrentReports limits the reports that a node prepares concurrently. Further requests are dropped,
+// and the requesting nodes repeat them.
 const maxConcurrentReports = 32
 
 // ServeReports makes this node answer other nodes that ask for its activity or its sessions.
@@ -68,7 +69,8 @@ func (m *Monitor) ownSessions() sessionsReport {
 }
 
 // reachableAt converts a listening address into one that clients can connect to. It replaces a wildcard host
-// with a cluster or portal address of member, which may be nil, or else with the machine's name.
+// with one of the cluster or portal addresses of member. If member is nil or has no specific address, it uses
+// the machine's host name.
 func reachableAt(listen string, member *meta.Node) string {
 	specific := func(host string) bool { return host != "" && !net.ParseIP(host).IsUnspecified() }
 	host, port, err := net.SplitHostPort(listen)
@@ -114,7 +116,7 @@ func (m *Monitor) Activity(ctx context.Context) (api.Activity, error) {
 	reports, silent := askAll(ctx, m, askActivity, m.ownActivity, parseActivity)
 	out := mergeActivity(reports, time.Now())
 	out.Silent = silent
-	if m.Node.State().Disk(noDisk) == nil { // commands to LUNs that do not exist count for their hosts and nodes only
+	if m.Node.State().Disk(noDisk) == nil { // unless a real disk has this name, omit the entry for LUNs that do not exist
 		out.Disks = slices.DeleteFunc(out.Disks, func(d api.NamedLoad) bool { return d.Name == noDisk })
 	}
 	return out, nil

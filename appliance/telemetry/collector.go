@@ -86,7 +86,8 @@ var (
 	descHeldFor     = desc("petal_disk_held_seconds_total", "Total time by which this node has delayed responses.", "disk")
 )
 
-// Describe sends nothing. That makes the collector unchecked, which lets disks appear and disappear.
+// Describe sends nothing, which makes this an "unchecked" collector in Prometheus' terms. Its metrics may
+// then appear and disappear as disks do.
 func (nodeCollector) Describe(chan<- *prometheus.Desc) {}
 
 func (c nodeCollector) Collect(ch chan<- prometheus.Metric) {
@@ -221,7 +222,8 @@ func one(b bool) float64 {
 	return 0
 }
 
-// collectLimits reports the disks that have limits or have been delayed in favor of other disks.
+// collectLimits reports the limits of each disk. It also reports the delayed responses of the disks that have
+// limits or that were delayed in favor of other disks.
 func (c nodeCollector) collectLimits(ch chan<- prometheus.Metric) {
 	pacers := c.Node.Pacers.All()
 	for _, d := range c.Node.State().Disks() {

@@ -49,8 +49,8 @@ func onSnapshot(of func(api.Snapshot) form) action {
 	}
 }
 
-// onNode returns the action for a form that turns a node setting on, or off if the URL has the parameter
-// "off".
+// onNode returns the action for a form that turns a setting of a node on. If the URL has the parameter "off",
+// the form turns the setting off instead.
 func onNode(of func(v *view, n api.Node, on bool) form) action {
 	return func(v *view) (form, error) {
 		n, err := v.node(v.param("node"))
@@ -139,7 +139,7 @@ func mapDisk(_ *view, d api.Disk) form {
 				}
 			}
 			if _, err = c.MapLUN(ctx, target, lun, d.Name, in.words("hosts")...); err != nil && in.ticked("new") {
-				c.DeleteTarget(ctx, target, false) // so that the form can be sent again
+				c.DeleteTarget(ctx, target, false) // delete the new target, or a second submission of the form would fail to create it
 			}
 			return fmt.Sprintf("Disk %s is mapped to %s.", d.Name, target), diskLink(d.Name), err
 		}}
@@ -159,7 +159,7 @@ func unmapDisk(v *view, d api.Disk) form {
 		About: []string{fmt.Sprintf("Hosts lose access to LUN %s of %s, and any data that they have not flushed to it. The disk keeps its data.", lun, target)},
 		do: func(ctx context.Context, c *api.Client, in entries) (string, string, error) {
 			x, ok := find(d.Exports, func(x api.Export) bool { return x.Target == target && fmt.Sprint(x.LUN) == lun })
-			if !ok { // the confirmed name must belong to the disk that is being unmapped
+			if !ok { // the user confirmed this disk's name, so do not unmap a LUN that belongs to another disk
 				return "", "", &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("%s is not LUN %s of %s any more.", d.Name, lun, target)}
 			}
 			return fmt.Sprintf("Disk %s is unmapped from %s.", d.Name, target), diskLink(d.Name), c.UnmapLUN(ctx, x.Target, x.LUN, in.ticked("force"))

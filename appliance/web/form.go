@@ -12,8 +12,8 @@ import (
 	"petal/appliance/config"
 )
 
-// action builds a form that changes something, for the cluster's current state. The URL names the object, and
-// is the same for showing and submitting the form.
+// action builds a form that changes something in the cluster. The form reflects the cluster's current state.
+// The URL names the object to change, and is the same for showing and submitting the form.
 type action func(v *view) (form, error)
 
 // form is a page that collects input and confirmation for a change.

@@ -30,10 +30,11 @@ var formats = map[string][]string{
 }
 
 // MountDevice mounts the file system on a device and grows it to the size of the device. If the device is
-// blank, it creates the file system first. An empty kind accepts ext4 or XFS, and creates ext4.
+// blank, it creates the file system first. If kind is empty, it accepts an existing ext4 or XFS file system,
+// and creates ext4 on a blank device.
 //
-// It avoids FormatAndMount of mount-utils, which formats any device that blkid does not recognize: raw data,
-// a damaged superblock, or a disk that was briefly unreadable.
+// It does not use FormatAndMount of mount-utils, which formats any device that blkid does not recognize. That
+// would destroy raw data, a file system with a damaged superblock, or a disk that was briefly unreadable.
 func (f FileSystems) MountDevice(ctx context.Context, dev Device, dir, kind string, options []string) error {
 	readOnly := slices.Contains(options, "ro")
 	found, err := f.GetDiskFormat(dev.Path())
