@@ -36,7 +36,7 @@ type brickList struct {
 	mu   sync.Mutex
 	list []*configuredBrick // replaced, never modified
 
-	flushing atomic.Int32 // bricks that respond and are being closed
+	flushing atomic.Int32 // number of bricks that are being closed and whose drives respond
 }
 
 func newBrickList(b *base) *brickList {
@@ -69,8 +69,9 @@ func (l *brickList) takeUntried() (list []*configuredBrick) {
 	return list
 }
 
-// claimID records which brick was found at a path. It refuses a brick that is also at another path: one of
-// the two is a copy, and each would record starts and appear to have all writes.
+// claimID records which brick was found at a path. It refuses a brick whose ID was also found at another
+// path. One of the two is then a copy. If both were opened, both would record this start, and the outdated
+// one could no longer be recognized.
 func (l *brickList) claimID(c *configuredBrick, id meta.ID) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -84,8 +85,8 @@ func (l *brickList) claimID(c *configuredBrick, id meta.ID) error {
 	return nil
 }
 
-// update removes the bricks that are neither open nor opening, and adds those of list. It returns the bricks
-// that the caller must open.
+// update brings the list in line with a new configuration. It keeps the bricks that are open or opening,
+// removes all others, and adds the newly configured bricks. It returns the bricks that the caller must open.
 func (l *brickList) update(list []BrickOptions, env func(*BrickOptions) BrickEnv) []*configuredBrick {
 	var wanted, fresh []*configuredBrick
 	for i := range list {
@@ -110,8 +111,8 @@ func (l *brickList) update(list []BrickOptions, env func(*BrickOptions) BrickEnv
 	return fresh
 }
 
-// whyNotOpen returns why a brick is not in service, or nil if it may open soon. It
-// ignores a configured path that now holds a different brick of this node.
+// whyNotOpen returns why a brick is not in service, or nil if it may open soon. If another brick of this node
+// has been found at b's path, then b is treated as missing from the configuration.
 func (l *brickList) whyNotOpen(b *meta.Brick) error {
 	node := l.State().Node(l.self)
 	l.mu.Lock()
@@ -202,9 +203,12 @@ func (l *brickList) status(s *storage) (out []BrickStatus) {
 // ErrOpening is the value of BrickStatus.Failed while the brick is being opened, or closed after its removal.
 var ErrOpening = errors.New("it is being opened or closed")
 
-// scrubbedSince reports whether every damaged chunk (see brick.Damage) has been deleted, or its link has been scrubbed
-// since the damage was last seen. A scrub itself updates that time when it finds the damage. A scrub that has repaired
-// everything it found is therefore accepted even if it began before that time.
+// scrubbedSince reports whether all the damage that a brick has seen (see brick.Damage) has been dealt with.
+// That is true of a chunk if its disk was deleted, or if its link was scrubbed after the damage was last
+// seen.
+//
+// A scrub that finds the damage counts as seeing it, and so always begins before the damage is last seen.
+// Such a scrub is accepted if it has repaired everything that it found.
 func scrubbedSince(s *meta.State, damage map[placement.Key]time.Time) bool {
 	for k, seen := range damage {
 		var links []placement.LinkID

@@ -22,7 +22,7 @@ type linkChanges struct {
 // linkChangesMax limits the number of changes in one command.
 const linkChangesMax = 1000
 
-// propose queues a change. The replica repeats the call until the change appears in the cluster state.
+// propose queues a change. The replica.Server repeats the call until the change appears in the cluster state.
 func (c *linkChanges) propose(p replica.Proposal) {
 	if p.Kind == replica.Complain { // the caller may be in a callback of the raft group, so the complaint is deferred
 		c.later(func() { c.group.Complain(p.Link, p.Ver, p.By, p.Member) })

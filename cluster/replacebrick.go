@@ -15,8 +15,9 @@ var errBeingReplaced = errors.New("it is being replaced")
 
 // BrickReplacement asks a node to put one of its bricks in the place of another.
 type BrickReplacement struct {
-	// Old and New are paths. The brick at New should be in service already. If the paths are equal, the
-	// directory must be empty, and AddBricks creates the new brick afterwards.
+	// Old and New are the paths of the bricks. If they differ, the brick at New should already be in service.
+	// If they are equal, the directory must be empty, and the caller creates the new brick afterwards with
+	// AddBricks.
 	Old, New string
 	// AcceptLoss gives up the data that only the old brick has, if that brick is out of service.
 	AcceptLoss bool
@@ -25,12 +26,13 @@ type BrickReplacement struct {
 	Caller string // for the events; may be empty
 }
 
-// ReplaceBrick takes the next step of a replacement, and calls done with whether the old brick has been removed.
-// The caller repeats the call until then, and afterwards takes the old brick out of the configuration.
+// ReplaceBrick takes the next step of a replacement, and reports to done whether the old brick has been
+// removed. The caller must repeat the call until it has, and then take the old brick out of the
+// configuration.
 //
-// A brick that is in service is drained and then removed, so nothing is lost. A brick that has failed, hangs or
-// is missing is removed immediately, and the new brick rebuilds its data from the other nodes. Without
-// AcceptLoss, that fails with meta.ErrInUse if meta.OnlyOnBrick names any disk.
+// A brick that is in service is drained and then removed, so nothing is lost. A brick that has failed, hangs
+// or is missing is removed immediately, and the new brick rebuilds its data from the other nodes. If that
+// might lose data (see meta.OnlyOnBrick), the step fails with meta.ErrInUse unless AcceptLoss is set.
 func (n *Node) ReplaceBrick(r BrickReplacement, done func(finished bool, err error)) {
 	cmds, finished, err := planBrickReplacement(n, r)
 	var next func(*meta.State, error)
@@ -67,7 +69,8 @@ func planBrickReplacement(n *Node, r BrickReplacement) (cmds []*metapb.Command, 
 	if at := slices.IndexFunc(st.bricks, func(b openBrick) bool { return b.number == old.Number }); at >= 0 {
 		open = st.bricks[at]
 	}
-	// A brick accesses its files by their paths, so the directory must not be reused while a call is pending.
+	// A brick accesses its files by their paths. Its directory must therefore not be reused while the brick
+	// is open or opening, even if its drive hangs.
 	working := open.Brick != nil && open.Failed() == nil || open.Brick == nil && n.bricks.whyNotOpen(&old) == nil
 	switch {
 	case r.New == r.Old && working:
@@ -94,7 +97,7 @@ func planBrickReplacement(n *Node, r BrickReplacement) (cmds []*metapb.Command, 
 	return append(cmds, meta.Command(replace)), true, nil
 }
 
-// planDrain is planBrickReplacement for a brick that is in service.
+// planDrain does the work of planBrickReplacement for a brick that is in service.
 func planDrain(s *meta.State, node *meta.Node, old meta.Brick, to string) (cmds []*metapb.Command, last bool, err error) {
 	next, known := node.BrickAt(to)
 	switch {

@@ -10,11 +10,14 @@ import (
 	"petal/placement"
 )
 
-// A mirrored write takes as long as its slowest copy, so one slow drive delays all hosts. A node therefore sets
-// such a drive aside: its brick leaves its links in the same way as a brick whose drive is stalled. That lowers
-// redundancy, so it is not done if other nodes have slow drives too, which points to overload.
+// A mirrored write takes as long as its slowest copy, so one slow drive delays all hosts. A node therefore
+// sets such a drive aside: the drive's brick leaves its links, just as it would if the drive had stalled. The
+// drive returns to service after a trial, which is a period in which its probes are fast.
+//
+// Setting a drive aside lowers redundancy. A node does not do it if other nodes have slow drives too, because
+// the likely cause is then overload.
 
-// A drive is slow after this many strikes, which are probes that took Times.Complain or longer.
+// A strike is a probe that took Times.Complain or longer. A drive is slow once it has slowStrikes strikes.
 const slowStrikes = 3
 
 // These intervals are multiples of Times.Complain.
@@ -23,8 +26,9 @@ const (
 	firstTrial    = 5 // how long a drive that was set aside must be fast before it is used again
 )
 
-// trialDoublings limits the growth of the trial, which doubles each time that a drive is set aside. A drive that is
-// slow only under load passes every trial, and would otherwise delay hosts half of the time.
+// trialDoublings limits how often the length of the trial doubles. It doubles each time that the same drive
+// is set aside again. A drive that is slow only under load passes every trial, so with a fixed length it
+// would delay hosts half of the time.
 const trialDoublings = 5
 
 var errSlow = &meta.Error{Why: "its drive is far slower than the others",
@@ -39,13 +43,13 @@ type driveSpeed struct {
 	repeats int // how often the drive has returned, up to trialDoublings
 }
 
-// add records a probe that took the given time and was followed by a pause. It reports whether the probe has shown
-// that a drive in use is slow.
+// add records a probe that took the given time and was followed by a pause. It returns true if the probe was
+// a strike, and the drive is still in use although it is slow.
 func (d *driveSpeed) add(took, pause, complain time.Duration) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	switch {
-	case d.aside && took >= complain/4: // a member with such a drive could not rejoin a link either
+	case d.aside && took >= complain/4: // the trial has a stricter limit, because a member on a drive this slow could not rejoin its links
 		d.calm = max(d.calm-took, 0)
 	case d.aside:
 		if d.calm += took + pause; d.calm >= firstTrial*complain<<d.repeats {
@@ -99,8 +103,9 @@ func (l *brickList) anyLags(query.None) bool {
 	return st != nil && slices.ContainsFunc(st.bricks, func(b openBrick) bool { return b.probe.speed.lags() })
 }
 
-// setAsideUnlessOverloaded sets a slow drive aside, unless another node answers that one of its drives lags. One strike
-// suffices for that answer, so two drives that become slow together are both kept in use.
+// setAsideUnlessOverloaded sets a slow drive aside, unless another node answers that one of its own drives
+// lags. A drive lags after a single strike, before it counts as slow. Two drives that become slow at about
+// the same time therefore both stay in use.
 func (l *brickList) setAsideUnlessOverloaded(b openBrick) {
 	overloaded := false // the callbacks do not overlap
 	query.DrivesLag.AskEach(l.ctx, l.queries, query.None{}, func(_ placement.NodeID, lags bool) { overloaded = overloaded || lags },
@@ -111,8 +116,8 @@ func (l *brickList) setAsideUnlessOverloaded(b openBrick) {
 		})
 }
 
-// isSpared reports whether the cluster does not depend on a brick: the brick is in sync in no link, and no data needs
-// its shards or its outdated copies.
+// isSpared reports whether the cluster can do without a brick. That is the case if the brick is not an
+// in-sync member of any link, and no data depends on its shards or its outdated copies.
 func isSpared(s *meta.State, at placement.Brick) bool {
 	inSync := slices.ContainsFunc(s.LinksOn(at.Server, at.Number), func(id placement.LinkID) bool {
 		m, _ := s.MemberOn(id, at)

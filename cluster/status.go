@@ -32,7 +32,7 @@ type BrickStatus struct {
 	Kept                         uint64 // part of Total that is reserved for writes in flight
 	JournalUsed, JournalCapacity uint64
 	ChecksumErrors               uint64 // blocks read that failed their checksum, since the start
-	DamageOver                   bool   // all those blocks were deleted, or a later scrub found them intact
+	DamageOver                   bool // all blocks that failed their checksum were deleted, or a later scrub found them intact
 	StateCopyStale               bool   // the file system has no room for the current cluster state
 }
 

@@ -38,8 +38,8 @@ func (r reservations) Store(ctx context.Context, value []byte, version uint64, r
 
 // Exporter makes a node's iSCSI server serve the cluster state. It is safe for concurrent use.
 //
-// Invariant between calls of Apply: each disk of the state has one unit, and each target has one device with
-// the units of its LUNs. problems lists the exceptions with their reasons.
+// Between calls of Apply, each disk of the state has one lun.Unit, and each target has one lun.Device with
+// the units of its LUNs. The field problems lists any exceptions to this invariant, with their reasons.
 type Exporter struct {
 	node   *cluster.Node
 	server *target.Server
@@ -111,7 +111,8 @@ func New(c Config) *Exporter {
 // Server returns the node's iSCSI server. The caller of New must close it.
 func (e *Exporter) Server() *target.Server { return e.server }
 
-// Names returns the last applied state in which disks or targets changed.
+// Names returns a cluster state from which the current names of disks and targets can be read. It is the last
+// applied state in which any disk or target changed.
 func (e *Exporter) Names() *meta.State { return e.names.Load() }
 
 // Apply makes the target serve state, unless a newer state has already been applied. When it
@@ -213,7 +214,7 @@ func (e *Exporter) setGroups(groups []lun.Group) {
 	for _, x := range e.targets {
 		x.device.SetPorts(x.offered(e.groups))
 	}
-	for _, u := range e.units { // a unit releases a reservation whose holder was lost with its node
+	for _, u := range e.units { // a unit then releases its reservation if the holder was logged in at a node that is lost
 		u.PortsChanged()
 	}
 }
@@ -226,8 +227,8 @@ func (e *Exporter) setOwn(own []config.Portal) {
 	e.setGroups(groups)
 }
 
-// setLeased records whether this node may serve. A change notifies initiators that access states have
-// changed.
+// setLeased records whether this node may serve. If that changes, initiators are notified that the ALUA
+// access states have changed.
 func (e *Exporter) setLeased(leased bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -282,7 +283,7 @@ func (e *Exporter) newUnit(d *meta.Disk) (*unit, error) {
 // resetLimit is how long the other nodes may take to abort the commands that came before a reset.
 const resetLimit = 15 * time.Second
 
-// reset ensures that commands which any node received earlier can no longer take effect.
+// reset ensures that the disk's commands which any node has received earlier can no longer take effect.
 func (e *Exporter) reset(u *unit, id meta.ID, hard bool, done func(error)) {
 	u.resets.Add(1)
 	go func() {
@@ -363,7 +364,7 @@ func (e *Exporter) applyDiscovery(state *meta.State) {
 	}
 	if err != nil {
 		e.problem("discovery", exportError{why: err.Error()})
-		_ = e.server.SetDiscovery(target.CHAP{User: "nobody", Secret: rand.Text()}) // an unknown secret refuses all logins
+		_ = e.server.SetDiscovery(target.CHAP{User: "nobody", Secret: rand.Text()}) // nobody knows this random secret, so all logins are refused
 	}
 }
 
@@ -405,8 +406,8 @@ func (e *Exporter) space(id meta.ID, done func(lun.Space)) {
 	e.node.SpaceAsync(d.Family, func(s cluster.Space) { done(lun.Space(s)) })
 }
 
-// mapper implements lun.Mapper, which offloads a copy by referring to a snapshot instead of moving data. What
-// package lun calls an image is such a snapshot; package cluster calls it a source.
+// mapper implements lun.Mapper, which offloads a copy by referring to a snapshot instead of moving data.
+// Package lun calls such a snapshot an image, and package cluster calls it a source.
 type mapper struct{ node *cluster.Node }
 
 func (m mapper) Maps(from, to [16]byte) bool {
@@ -434,8 +435,8 @@ func (m mapper) Refer(to [16]byte, at lun.Range, from [16]byte, image string, of
 	m.node.Snapshots().ReferAsync(to, cluster.Range(at), meta.Source{Disk: from, Snapshot: image}, off, done)
 }
 
-// newCopier returns a node's manager for copy offload. Its tokens are valid at all nodes, and its window is
-// shorter than the timeout of an ordinary command.
+// newCopier returns a node's manager for copy offload. The copy tokens that it creates are valid at all
+// nodes. Its window (see lun.CopierConfig) is shorter than the timeout of an ordinary command.
 func newCopier(node *cluster.Node) *lun.Copier {
 	return lun.NewCopier(lun.CopierConfig{
 		Key:        func() [32]byte { return node.Trust.DerivedKey("ROD tokens") },

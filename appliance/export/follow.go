@@ -12,8 +12,8 @@ import (
 	"petal/target"
 )
 
-// Start serves the portals of Config on the given listeners, which are in the same order, and applies
-// the current state. The portals stay closed while the node has no lease.
+// Start serves the portals of Config on the given listeners, which must be in the same order as the portals.
+// It then applies the current state. The portals stay closed while the node has no lease.
 func (e *Exporter) Start(listeners []net.Listener) {
 	e.node.Sessions.Serve(e.SessionCounts, e.loginsTo)
 	e.server.Suspend()
@@ -41,7 +41,7 @@ func (e *Exporter) wakeFollower() {
 }
 
 // Follow applies changes of the lease and of the cluster state until stop is closed. It calls observe after
-// each change, and at least once per retryPortals. Start must have returned before.
+// each change, and at least once per retryPortals. The caller must call Start first.
 func (e *Exporter) Follow(stop <-chan struct{}, observe func(*meta.State)) {
 	retry := time.NewTicker(retryPortals)
 	defer retry.Stop()
@@ -64,9 +64,9 @@ func (e *Exporter) Follow(stop <-chan struct{}, observe func(*meta.State)) {
 
 const retryPortals = time.Second
 
-// applyState makes the node serve what the cluster state and the lease allow. Only one goroutine at a time
-// may call it. When the lease is lost, it drops the sessions and closes the portals before anything else.
-// When the lease returns, it applies the state before it opens the portals.
+// applyState opens or closes the portals according to the node's lease, and applies the current cluster
+// state. Only one goroutine at a time may call it. When the lease is lost, it drops the sessions and closes
+// the portals before anything else. When the lease returns, it applies the state before it opens the portals.
 func (e *Exporter) applyState() {
 	leased := serves(e.node.Leased(), e.node.Isolation.From())
 	if !leased && !e.suspended {
@@ -89,7 +89,8 @@ func (e *Exporter) applyState() {
 	}
 }
 
-// serves reports whether a node should accept hosts: it has a lease, and reaches all nodes that others reach.
+// serves reports whether a node should accept hosts. It must have a lease, and must reach all nodes that
+// other nodes reach.
 func serves(leased bool, isolatedFrom []string) bool { return leased && len(isolatedFrom) == 0 }
 
 func (e *Exporter) portalsMissing() bool {

@@ -11,8 +11,9 @@ import (
 	"petal/target"
 )
 
-// LostHostsPrefix marks the entries of SessionCounts that count hosts which lost their session without a
-// logout. No target name begins with this prefix, so older nodes ignore these entries.
+// LostHostsPrefix begins the keys of some additional entries in the result of SessionCounts. Such an entry
+// counts the hosts that have lost their session with a target without logging out. No target name begins with
+// this prefix, so older nodes ignore these entries.
 const LostHostsPrefix = "!"
 
 // SessionCounts counts this node's sessions by target. Discovery sessions have the empty name.

@@ -15,9 +15,10 @@ import (
 const maxComplaints = 4096
 
 // Complain reports to the leader that this node has been unable to replicate to a member for Times.Complain.
-// The argument about is that member, from is this node's member, which heads the link, and ver is the link's
-// version. If about equals from, this node's drive has failed and the node has stopped serving the link. The
-// caller repeats the complaint for as long as it is true.
+// Both of the last two arguments are members of the link at version ver: first this node's member, which is
+// the head, and then the member that it cannot reach. If the two are equal, the complaint means that this
+// node's drive has failed and the node has stopped serving the link. The caller must repeat the complaint for
+// as long as it is true.
 func (g *Group) Complain(link placement.LinkID, ver uint64, from, about placement.Member) {
 	m := &metapb.Complaint{Gmap: link.GMap, Position: link.Position, Ver: ver, From: uint32(from), About: uint32(about)}
 	g.enter(func() { g.deliver(g.leaderID(), &metapb.Message{Kind: &metapb.Message_Complaint{Complaint: m}}) })
@@ -25,7 +26,7 @@ func (g *Group) Complain(link placement.LinkID, ver uint64, from, about placemen
 
 func (g *Group) receiveComplaint(from placement.NodeID, m *metapb.Complaint) {
 	if m.Slow {
-		return // from petal 0.2; a member that calls itself slow is still serving, and must not be excluded (R6)
+		return // only petal 0.2 sends this; a member that reports itself as slow is still serving, and must not be excluded (R6)
 	}
 	link := linkID(m.Gmap, m.Position)
 	nodes := g.view.LinkNodes(link)
@@ -83,8 +84,8 @@ func (g *Group) proposeConf(cc *raftpb.ConfChangeV2) {
 	g.raft(func() error { return g.rn.ProposeConfChange(cc) })
 }
 
-// endHold returns the command that releases the oldest meta.Hold if it has lasted too long, because the hold
-// makes hosts' writes wait.
+// endHold returns the command that releases the oldest meta.Hold if that hold has lasted too long, and nil
+// otherwise. A hold must be short, because hosts' writes wait for it.
 func (g *Group) endHold() *metapb.Command {
 	holds, l := g.view.Holds(), &g.leader
 	if len(holds) == 0 {

@@ -16,8 +16,8 @@
 //	generation.go   keeps the machines of a replaced node apart
 //	survivor.go     continues a cluster that has lost its majority
 //
-// The state file is what raft calls a snapshot. It has nothing to do with snapshots of disks. Rules such as R5
-// and M15 are defined in docs/internals/protocol.md.
+// The state file is what raft calls a snapshot. It has nothing to do with snapshots of disks. Labels such as R5
+// (a rule) and M15 (a fault that a rule prevents) are defined in docs/internals/protocol.md.
 //
 // The package treats a meta.State as an immutable value. It obtains new states only from the functions in
 // meta/log.go and from State.Recover, and does not decide what a command means. It looks into a command only to

@@ -50,21 +50,24 @@ type Config struct {
 	// Background runs f, which writes the state file, at some later time. If it is nil, f runs on the
 	// goroutine that has called the group.
 	Background func(f func())
-	// OnLease is called for each change of the lease. The lease is valid from the state at index on, which
-	// the watchers have already seen (R5, M15). until is the lease's end by Clock, or 0 if it has expired or
-	// was given up. After an expiry, the node's links get new versions before the next lease begins.
+	// OnLease is called for each change of the lease. The first argument is the end of the lease by Clock, or
+	// 0 if the lease has expired or was given up. The lease is valid only with the cluster state of the given
+	// index or a later one, and the watchers have already seen that state (R5, M15). After an expiry, the
+	// node's links get new versions before the next lease begins.
 	OnLease func(until time.Duration, index uint64)
-	// Unreached returns, for each renewal, the live data nodes that this node has been unable to reach for a
-	// while.
+	// Unreached is called before each renewal. It must return the live data nodes that this node has been
+	// unable to reach for a while.
 	Unreached func() []placement.NodeID
-	// Held returns, for each renewal, how many bytes of data this node stores. It must not block.
+	// Held is called before each renewal. It must return how many bytes of data this node stores, and must
+	// not block.
 	Held func() uint64
-	// OnLive is called for each grant, except the first ones of a new leader, with the nodes that have a
-	// lease. betterConnected reports that one of those nodes holds data and reaches all the others, while
-	// this node does not reach them all. Both are hints, because any node may have died since.
+	// OnLive is called for each grant of a lease, with the nodes that have a lease. It is not called for the
+	// first grants of a new leader, which does not know those nodes yet. betterConnected is true if this node
+	// cannot reach all of the nodes, but another data node can. Both arguments are only hints, because any
+	// node may have died since the grant.
 	OnLive func(nodes []placement.NodeID, betterConnected bool)
-	// OnReservation is called in order for every new value of a disk's reservations, before the watchers see
-	// it. Watchers may skip intermediate states.
+	// OnReservation is called for every new value of a disk's reservations, in order, before the watchers see
+	// the value. It is needed because the watchers may skip intermediate states.
 	OnReservation func(disk meta.ID, r meta.Reservation)
 	// OnFail is called once if the group fails permanently, because its log has failed or other nodes have
 	// sent something inconsistent.
@@ -79,9 +82,9 @@ type Config struct {
 }
 
 // Group is one node's raft instance, together with the cluster state and the node's lease. It has no
-// goroutine of its own, and runs on its callers, the clock's timers and the log's committer. Its methods are
-// safe for concurrent use. Callbacks run one at a time, in order, and never under the group's lock. They may
-// call the group, but must not wait for it.
+// goroutine of its own. Its code runs in the goroutines of its callers, of the clock's timers and of the
+// log's committer. Its methods are safe for concurrent use. Callbacks run one at a time, in order, and never
+// under the group's lock. They may call the group, but must not wait for it.
 type Group struct {
 	cfg   Config
 	begun time.Duration // when the process started, by Config.Clock
@@ -198,9 +201,9 @@ func (g *Group) Watch(f func(*meta.State)) {
 	g.watchers = append(g.watchers, f)
 }
 
-// Propose commits a command and returns the state immediately after it. This node's watchers have seen that
-// state or a newer one. Any member may propose. The caller must not change cmd afterwards. The command's
-// events name the requester in ctx (see meta.WithCaller).
+// Propose commits a command and returns the state immediately after it. On return, this node's watchers have
+// seen that state or a newer one. Any member may propose. The caller must not change cmd afterwards. The
+// command's events name the requester in ctx (see meta.WithCaller).
 //
 // A *meta.Error means that the command was refused and changed nothing. The exception is meta.ErrNoQuorum,
 // which is returned after at most Times.Lease: the command may still take effect.
@@ -341,8 +344,8 @@ func (g *Group) send(to placement.NodeID, m *metapb.Message) {
 	g.later(func() { g.cfg.Transport.Send(to, body) })
 }
 
-// deliver handles m directly if to is this node, and otherwise sends it. It drops m if to is 0, which means
-// that no leader is known.
+// deliver sends m to a node, or handles m directly if the recipient is this node. It drops m if the recipient
+// is 0, which means that no leader is known.
 func (g *Group) deliver(to placement.NodeID, m *metapb.Message) {
 	if to == g.cfg.Self {
 		g.receive(to, m)

@@ -19,7 +19,7 @@ type leadership struct {
 	term       uint64
 	elected    time.Duration
 	granted    map[placement.NodeID]time.Duration // time of the last grant in this term
-	length     map[placement.NodeID]time.Duration // of the lease in that grant
+	length     map[placement.NodeID]time.Duration // length of the lease in that grant
 	process    map[placement.NodeID]uint64        // incarnation that received that grant
 	ended      map[placement.NodeID]uint64        // incarnation that has released its lease or died
 	unreached  map[placement.NodeID][]uint32      // nodes that each node cannot reach, as of its last renewal
@@ -55,8 +55,9 @@ type round struct {
 	all   []renewal
 }
 
-// block withholds leases from some nodes while a proposal is in flight that assumes that they have no lease.
-// Otherwise such a node could get a lease and serve from a state before the proposal.
+// block withholds leases from some nodes while a proposal is in flight. It is used for proposals that assume
+// that these nodes have no lease. Without the block, such a node could get a lease and serve from a state
+// before the proposal.
 type block struct {
 	origin          uint32
 	session, number uint64
@@ -141,8 +142,8 @@ func (g *Group) beginRound() {
 	g.raft(func() error { g.rn.ReadIndex(context); return nil })
 }
 
-// grant grants the leases of a round. Since their requests arrived, a quorum has confirmed that this node is
-// the leader.
+// grant grants the leases of a round. It is called when a quorum has confirmed that this node was still the
+// leader after the requests arrived.
 func (g *Group) grant(number, index uint64) {
 	l := &g.leader
 	r := l.rounds[number]
@@ -183,7 +184,8 @@ func (g *Group) liveNodes() (out []uint32) {
 }
 
 // leaseExpired reports whether a node certainly holds no lease (R6), because its process has ended or its
-// last lease has run out. An earlier leader may have granted a lease at any time up to the election.
+// last lease has run out. It assumes that an earlier leader granted a lease at the very moment of this
+// leader's election.
 func (g *Group) leaseExpired(id placement.NodeID) bool {
 	node := g.view.Node(id)
 	if node == nil || node.Incarnation == 0 || g.leader.ended[id] >= node.Incarnation {
@@ -232,9 +234,9 @@ func (g *Group) receiveDeath(m *metapb.Death) {
 	}
 }
 
-// leaderDied makes this follower stop waiting for the leader. The live voter with the lowest number campaigns
-// immediately, and each further voter a little later, in case the earlier ones do not. If the leader is alive
-// after all, no harm is done, because an election is always safe.
+// leaderDied makes this follower stop waiting for the leader. The live voter with the lowest number starts an
+// election immediately. Each further voter would start one a little later, in case the earlier voters do not.
+// If the leader is alive after all, no harm is done, because an election is always safe.
 func (g *Group) leaderDied(id placement.NodeID) {
 	g.armElection()
 	g.election.forgot = true
@@ -285,7 +287,7 @@ func (g *Group) checkProposal(p *metapb.Proposal) (changed bool, err error) {
 			return false, err
 		}
 		return true, nil
-	case *metapb.Command_AddReference: // as in R13, the host may have abandoned the request
+	case *metapb.Command_AddReference: // refuse an old request, which the host may have abandoned (as in R13)
 		age := g.unixMs() - p.Command.UnixMs
 		if max(age, -age) > g.cfg.Times.Lease.Milliseconds() || g.scale.tooOld(time.Duration(age)*time.Millisecond, g.now()) {
 			return false, refuse(meta.ErrStale, "reference", "the request took too long, or the nodes' clocks differ", "")

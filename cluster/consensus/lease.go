@@ -23,8 +23,9 @@ import (
 //	once i is applied (M15)
 //
 // Since t0 precedes g, the lease always ends for its holder before it ends for the leader. The quorum round
-// prevents a deposed leader from granting leases: any later leader was elected after the round, and treats no
-// lease as expired until Guard has passed since its election. See also block in leader.go.
+// prevents a deposed leader from granting leases. It proves that any later leader was elected after the
+// round. That leader waits for Times.Guard after its election before it treats any lease as expired. See also
+// the type block in leader.go.
 
 // ownLease is this node's side of its lease.
 type ownLease struct {
@@ -124,7 +125,7 @@ func (g *Group) renew() {
 	if l.incarnation == 0 || l.released || lead == 0 {
 		return
 	}
-	if g.writeAge() >= 2*g.cfg.Times.Lease { // the log's drive is stalled
+	if g.writeAge() >= 2*g.cfg.Times.Lease { // a node must not renew its lease while the drive of its log is stalled
 		return
 	}
 	l.renewed, l.asked = g.now(), true

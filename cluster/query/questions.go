@@ -16,7 +16,8 @@ const MaxClockOffset = 5 * time.Second
 // twoLeases is long enough for the cluster to notice that a node has died.
 func twoLeases(t times.Times) time.Duration { return 2 * t.Lease }
 
-// ClockTimeout is the timeout of Clock. It bounds the error of a measurement.
+// ClockTimeout returns the timeout of the question Clock. It is short because the delay of an answer adds to
+// the error of the measured offset.
 func ClockTimeout(t times.Times) time.Duration { return min(t.Lease/4, MaxClockOffset/4) }
 
 var (
@@ -36,11 +37,12 @@ var (
 	Copying = Question[None, CopyProgress]{kind: wire.Ask, code: 3, feature: meta.Questions, timeout: twoLeases,
 		argument: extensible[None](), answer: extensible[CopyProgress]()}
 
-	// ParitySpace asks how much data a node holds of a family with parity, or of all such families for 0.
+	// ParitySpace asks how much data of a family with parity a node holds. The argument 0 asks about all such
+	// families.
 	ParitySpace = Question[placement.Family, []FamilyUsage]{kind: wire.Ask, code: 4, feature: meta.Questions, timeout: twoLeases,
 		argument: fixed[placement.Family](), answer: list[FamilyUsage]()}
 
-	// Sealed asks a node in how many of the links that it heads a family has been sealed since a freeze.
+	// Sealed asks a node for the number of links in which it has sealed a family since a freeze.
 	Sealed = Question[Freeze, uint32]{kind: wire.Ask, code: 5, feature: meta.Questions, timeout: twoLeases,
 		argument: fixed[Freeze](), answer: extensible[uint32]()}
 
@@ -48,8 +50,9 @@ var (
 	Space = Question[placement.Family, NodeSpace]{kind: wire.Ask, code: 9, feature: meta.Questions, timeout: twoLeases,
 		argument: fixed[placement.Family](), answer: codec[NodeSpace]{encodeSpace, decodeSpace}}
 
-	// Budget charges the budget of a disk at the node that keeps it, and asks how long to wait. It is not
-	// idempotent, so it times out before it would be repeated.
+	// Budget charges the I/O budget of a disk at the node that keeps it, and asks how long to wait. A
+	// repetition would charge the budget twice, so the timeout is chosen to expire before the question is
+	// repeated.
 	Budget = Question[Charge, time.Duration]{kind: wire.Ask, code: 16, feature: meta.Questions,
 		timeout:  func(t times.Times) time.Duration { return t.Renewal / 2 },
 		argument: fixed[Charge](), answer: fixed[time.Duration]()}
@@ -65,7 +68,8 @@ var (
 		timeout:  func(t times.Times) time.Duration { return t.Lease / 2 },
 		argument: extensible[None](), answer: raw[[]byte]()}
 
-	// Conditions asks for the conditions that only that node can know. The answer is a list of api.Condition in JSON.
+	// Conditions asks a node for the conditions that only it can detect. The answer is a list of
+	// api.Condition in JSON.
 	Conditions = Question[None, []byte]{kind: wire.Ask, code: 135, feature: meta.JobLists, inContact: true,
 		timeout:  func(t times.Times) time.Duration { return t.Lease / 2 },
 		argument: extensible[None](), answer: raw[[]byte]()}
