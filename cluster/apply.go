@@ -12,9 +12,10 @@ import (
 
 // applyState applies a new cluster state to all parts of the node.
 //
-// The reservations must be updated before the volumes. Once the reservation watchers have returned, the
-// target sends the volumes no command that only the old reservation allowed. If the volumes learned the new
-// disk version (vver) earlier, such a command could be sent under the new version, and would be accepted.
+// The reservations must be updated before the volumes. A new reservation may forbid commands that the old one
+// allowed, but the target can still send such commands until the reservation watchers have returned. If the
+// volumes already knew the new disk version (vver), they would send these commands under that version, and the
+// commands would be accepted.
 func (n *Node) applyState(s *meta.State) {
 	n.applying.Lock()
 	if s.Index() < n.State().Index() { // openGroup passes the first state directly, and a newer one may have arrived already

@@ -75,7 +75,7 @@ func (a *standalone) check(ctx context.Context, id *identity) error {
 	}
 	if len(holds) > 0 {
 		return &meta.Error{Kind: meta.ErrInUse, Thing: a.opt.Dir,
-			Why: "this node is a standalone cluster that holds " + phrase.Some(holds) + ", which joining another cluster would destroy",
+			Why: "joining a cluster would destroy what this standalone node holds: " + phrase.Some(holds),
 			Advice: "to keep the data, make this node the first of the cluster (`petal cluster init` here, `petal node join` on the others). " +
 				"To join anyway, use an empty directory and an empty brick, or empty this node first: start it without [cluster] in petal.toml, " +
 				"copy what you need, run `petal disk delete` and `petal target delete`, and stop it again"}

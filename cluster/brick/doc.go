@@ -20,7 +20,8 @@
 //	map/       Pebble without a write-ahead log; keys and values   value.go
 //	data/      files of 1 GiB, 16384 extents each                  alloc.go
 //	ballast    space for the map when the file system is full      ballast.go
-//	state.0    a copy of the cluster state, in turn with state.1   statefiles.go
+//	state.0    a copy of the cluster state                         statefiles.go
+//	state.1    the same; the brick alternates between the two      statefiles.go
 //
 // A brick neither orders records nor talks to other bricks. Its caller decides the order of records, when
 // they are committed, and what to do about a bad block. A brick guarantees that:

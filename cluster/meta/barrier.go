@@ -96,7 +96,8 @@ func (n *State) completeBarrier(c *metapb.CompleteBarrier) error {
 		for m, node := range l.Members() {
 			if l.InSync.Has(m) && !slices.Contains(c.Over, uint32(node)) {
 				return refuse(ErrNotYet, "barrier of "+diskThing(d.Name), fmt.Sprintf(
-					"%s: not all members in sync have answered under version %d, and node %s may hold a lease", linkThing(open), l.Ver, n.NameOf(node)), "")
+					"%s (version %d) is still waiting for an answer from an up-to-date copy, and node %s may still hold a lease",
+					linkThing(open), l.Ver, n.NameOf(node)), "")
 			}
 		}
 		n.newVersion(&l)

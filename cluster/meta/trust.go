@@ -114,7 +114,8 @@ func (n *State) replaceCA(c *metapb.SetCA) error {
 		why := fmt.Sprintf("its certificate or a key has an invalid length (%d, %d and %d bytes)", len(c.Certificate), len(c.EncryptedKey), len(c.FormerKeys))
 		return refuse(ErrInvalid, thing, why, "")
 	case len(c.AccessCertificate) > maxCertificate || len(c.EncryptedAccessKey) > maxCertificate || c.Revoke && len(c.AccessCertificate) > 0:
-		return refuse(ErrInvalid, thing, "the authority for access tokens is too large, or is to be both kept and revoked", "")
+		return refuse(ErrInvalid, thing,
+			"the certificate or key for access tokens is too large, or the request both revokes the tokens and keeps their certificate", "")
 	case c.Revoke && len(c.Keys) == 0 && len(n.nodes) == 1: // a standalone node keeps the key in a file
 		n.caCert, n.caKey, n.trust = bytes.Clone(c.Certificate), bytes.Clone(c.EncryptedKey), trust{former: bytes.Clone(c.FormerKeys)}
 		revokeTokens(n)

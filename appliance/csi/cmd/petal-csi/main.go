@@ -26,7 +26,7 @@ func main() {
 	})
 	flag.StringVar(&conf.TokenFile, "token-file", "/etc/petal/token", "controller: `file` with an access token for the operator role")
 	flag.StringVar(&conf.Prefix, "prefix", "k8s", "controller: prefix of the names of its disks")
-	flag.BoolVar(&conf.Topology, "topology", false, "controller: the node services have sites")
+	flag.BoolVar(&conf.Topology, "topology", false, "controller: enable CSI topology; set this if the node services run with --site")
 	flag.StringVar(&conf.StateDir, "state", "", "run the node service, which records attached volumes in this `directory`")
 	flag.StringVar(&conf.HostRoot, "host-root", "", "node service: the machine's root `directory`, if this is a container")
 	flag.StringVar(&conf.Site, "site", "", "node service: the site of this machine")
