@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 )
 
@@ -92,12 +93,19 @@ const (
 	passwordFileKey = "notify.mail_password_file"
 )
 
+var webAddress = regexp.MustCompile(`://`)
+
+// These expressions are compiled at their first use, because counted repetitions would double the time that every
+// command of petal takes to start.
 var (
-	webAddress = regexp.MustCompile(`://`)
-	mailbox    = regexp.MustCompile(`^[A-Za-z0-9._%+=/'-]{1,64}@[A-Za-z0-9.-]{1,189}$`)
-	serverName = regexp.MustCompile(`^[A-Za-z0-9._-]{1,253}$`)
-	mailUser   = regexp.MustCompile(`^\P{C}{1,255}$`)
+	mailbox    = lazyRegexp(`^[A-Za-z0-9._%+=/'-]{1,64}@[A-Za-z0-9.-]{1,189}$`)
+	serverName = lazyRegexp(`^[A-Za-z0-9._-]{1,253}$`)
+	mailUser   = lazyRegexp(`^\P{C}{1,255}$`)
 )
+
+func lazyRegexp(text string) func() *regexp.Regexp {
+	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(text) })
+}
 
 var webhook = row{"webhook", func(c *Config, value any) error {
 	s, _ := value.(string)
@@ -140,7 +148,7 @@ func mailPasswordFile() row {
 }
 
 func checkMailbox(s string) error {
-	if !mailbox.MatchString(s) {
+	if !mailbox().MatchString(s) {
 		return bad(`write the address alone, without a name: "storage@example.com"`, "this is not a mail address")
 	}
 	return nil
@@ -148,7 +156,7 @@ func checkMailbox(s string) error {
 
 func checkMailServer(s string) error {
 	host, port, err := net.SplitHostPort(s)
-	if n, _ := strconv.Atoi(port); err != nil || n < 1 || n > 65535 || !serverName.MatchString(host) && net.ParseIP(host) == nil {
+	if n, _ := strconv.Atoi(port); err != nil || n < 1 || n > 65535 || !serverName().MatchString(host) && net.ParseIP(host) == nil {
 		return bad(`write HOST:PORT, such as "mail.example.com:587"`, "this is not a host with a port")
 	}
 	return nil
@@ -162,7 +170,7 @@ func checkMailTLS(s string) error {
 }
 
 func checkMailUser(s string) error {
-	if !mailUser.MatchString(s) {
+	if !mailUser().MatchString(s) {
 		return bad("omit the key if the mail server needs no login", "a user name must have 1 to 255 printable characters")
 	}
 	return nil
