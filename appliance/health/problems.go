@@ -129,7 +129,8 @@ func (c *checker) checkMembership() {
 
 func (c *checker) checkExports() {
 	for _, message := range c.NotServed {
-		c.add(notServed, c.self, message, look("the node tries again by itself; if that does not help, read its log", "journalctl --unit petal"))
+		c.add(notServed, c.self, message, look("the node tries again by itself; if that does not help, read its log", "journalctl --unit petal"),
+			restartNode(c.self.Name, "after you have restored a file of the node"))
 	}
 	for _, name := range c.Unoffered {
 		c.add(targetNotOffered, subjectOf(c.s, meta.AboutName("target", name)), fmt.Sprintf("no portal offers target %q, so no host can reach it", name),
