@@ -21,10 +21,7 @@ import (
 func operate(t *testing.T, p operator.Plan) operator.Outcome {
 	port := freePort(t)
 	t.Parallel()
-	for i := range p.Failures {
-		p.Failures[i].After = min(p.Failures[i].After, 8*time.Second)
-	}
-	timeouts := operator.Timeouts{Poll: 500 * time.Millisecond, Safe: 4 * time.Second, Lossy: 15 * time.Second, GiveUp: healLimit}
+	timeouts := operator.Timeouts{Poll: time.Second, Safe: 3 * time.Second, Lossy: 15 * time.Second, GiveUp: 400 * time.Second}
 	outcome, err := operator.Run(newProcessWorld(t, p, port), p, timeouts, t.Logf)
 	if err != nil {
 		t.Fatal(err)
@@ -126,19 +123,31 @@ var processScenarios = map[string]func(processScript){
 		s.Await(s.code)
 		works.Store(true)
 	},
+	"not-served": func(s processScript) { // n2 starts with a damaged key, and cannot decrypt a CHAP secret
+		key := func(node string) string { return filepath.Join(s.w.machines[node].system, "node", "seal.key") }
+		secret := filepath.Join(s.w.dir, "secret")
+		s.Do(func() error { return os.WriteFile(secret, []byte("a-secret-of-16-b"), 0o600) })
+		s.Petal("disk create guarded --size 1MiB")
+		s.Petal("target chap iqn.2026-11.petal:guarded --user host --secret-file " + secret)
+		s.Do(func() error { return os.WriteFile(key("n2"), make([]byte, 32), 0o600) })
+		s.On("n2", "systemctl restart petal")
+		s.Await(s.code)
+		s.Do(func() error { return copyUsed(key("n1"), key("n2")) })
+	},
 	"node-duplicate": func(s processScript) { // the original is superseded by a clone of its machine
 		w, original := s.w, s.w.machines["n3"]
 		clone := &processMachine{name: "n3", system: w.newDir("system"), address: w.newAddress(), portal: w.newAddress(), drives: []string{w.newDir("drive")}}
 		w.t.Cleanup(func() { clone.signal(syscall.SIGKILL) })
-		original.process.Signal(syscall.SIGSTOP)
-		must(w.t, runLimit, "cp", "-a", filepath.Join(original.system, "node"), clone.system)
-		must(w.t, runLimit, "cp", "-a", original.drives[0]+"/.", clone.drives[0])
+		resume := original.suspend()
+		s.Do(func() error {
+			return errors.Join(copyDir(filepath.Join(original.system, "node"), filepath.Join(clone.system, "node")), copyDir(original.drives[0], clone.drives[0]))
+		})
 		s.Do(func() error { return errors.Join(w.writeConfig(clone), w.start(clone)) })
 		eventually(w.t, healLimit, "the clone serves", func() bool {
 			st, err := api.NewClient(clone.socket()).Status(w.ctx)
 			return s.Err != nil || err == nil && st.Cluster.Lease
 		})
-		original.process.Signal(syscall.SIGCONT)
+		resume()
 		s.Await(s.code)
 		s.On("n3", "systemctl stop petal")
 		w.mu.Lock()
@@ -160,9 +169,8 @@ var processScenarios = map[string]func(processScript){
 	"replication-late": func(s processScript) { // the schedule has only one of the two disks, so its snapshots cannot be sent
 		s.Petal("disk create log --size 1MiB")
 		s.replicate("a,log")
-		s.Petal("snapshot schedule set minutely a --every 1m")
-		s.w.Sleep(time.Minute)
+		s.Petal("snapshot schedule set minutely a --every 1m --keep-last 2")
 		s.Await(s.code)
-		s.Petal("snapshot schedule set minutely a,log --every 1m")
+		s.Petal("snapshot schedule set minutely a,log --every 1m --keep-last 2")
 	},
 }

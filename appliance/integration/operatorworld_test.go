@@ -5,14 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -20,8 +19,6 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/config"
 	"petal/appliance/operator"
-	"petal/cluster/brick"
-	"petal/journal/vfs"
 	"petal/target/initiator"
 	"petal/target/scsi"
 )
@@ -29,14 +26,17 @@ import (
 // processWorld is an operator.World of real processes. A machine is a directory for its system disk, and one for each
 // drive. The world stands in for systemd and mkfs; everything else is done by bin/petal.
 type processWorld struct {
+	*nodeClock
 	t      *testing.T
 	plan   operator.Plan
 	dir    string
+	logs   string // the directory with the logs of the nodes, which go test -artifacts keeps
 	port   int
-	began  time.Time
-	serial int // makes addresses and paths unique
+	toFill []int // the offsets of the chunks that remain to be written to fill a drive
+	serial int   // makes addresses and paths unique
 	ctx    context.Context
 	busy   sync.WaitGroup
+	cpu    atomic.Int64 // a time.Duration: the processor time of the processes that have ended
 
 	mu       sync.Mutex // guards the fields below, which hosts use
 	names    []string
@@ -55,16 +55,17 @@ type processMachine struct {
 
 // newProcessWorld returns a world that uses only the given port, on loopback addresses.
 func newProcessWorld(t *testing.T, p operator.Plan, port int) *processWorld {
-	dir, err := os.MkdirTemp("", "operator") // the path of a socket must be short
-	if err != nil {
-		t.Fatal(err)
-	}
-	w := &processWorld{t: t, plan: p, dir: dir, port: port, began: time.Now(), ctx: t.Context(),
+	w := &processWorld{nodeClock: newNodeClock(), t: t, plan: p, dir: scratchDir(t), logs: t.ArtifactDir(), port: port, ctx: t.Context(),
 		machines: map[string]*processMachine{}, sessions: map[initiator.URL]*initiator.Disk{}}
+	w.busy.Go(func() {
+		if err := w.run(w.ctx, filepath.Join(w.dir, "beat")); err != nil {
+			t.Error(err)
+		}
+	})
 	t.Cleanup(func() {
 		for _, name := range w.names {
 			w.machines[name].signal(syscall.SIGKILL)
-			if log, _ := os.ReadFile(filepath.Join(dir, name+".log")); t.Failed() {
+			if log, _ := os.ReadFile(filepath.Join(w.logs, name+".log")); t.Failed() {
 				t.Logf("the log of %s:\n%s", name, ends(string(log)))
 			}
 		}
@@ -72,24 +73,29 @@ func newProcessWorld(t *testing.T, p operator.Plan, port int) *processWorld {
 		for _, d := range w.sessions {
 			d.Session.Close()
 		}
-		os.RemoveAll(dir)
+		t.Logf("petal has used %v of processor time", time.Duration(w.cpu.Load()).Round(time.Second/10))
 	})
 	return w
 }
 
 func (w *processWorld) Nodes() []string            { return w.names }
-func (w *processWorld) Now() time.Duration         { return time.Since(w.began) }
-func (w *processWorld) Sleep(d time.Duration)      { time.Sleep(d) }
 func (w *processWorld) Address(node string) string { return w.machines[node].address }
 
-func (w *processWorld) FillLimit() int { return 512 << 20 }
-
+// Every implements operator.World. The calls of f may overlap, because the commands of hosts block. They come ten
+// times as often as requested, because real nodes have time for more commands than simulated ones.
 func (w *processWorld) Every(d time.Duration, f func()) {
 	w.busy.Go(func() {
-		for ; w.ctx.Err() == nil; time.Sleep(d / 10) { // real nodes have time for more commands than simulated ones
-			f()
+		for ticks := time.Tick(d / 10); w.ctx.Err() == nil; <-ticks {
+			w.busy.Go(f)
 		}
 	})
+}
+
+// wait runs the given method of a command, which waits for its end, and accounts for the command's processor time.
+func (w *processWorld) wait(cmd *exec.Cmd, wait func() error) {
+	if wait(); cmd.ProcessState != nil {
+		w.cpu.Add(int64(cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()))
+	}
 }
 
 func (w *processWorld) newAddress() string {
@@ -126,24 +132,28 @@ func (m *processMachine) signal(s os.Signal) {
 	}
 }
 
+// rareCollections saves the fifth of their processor time that these small nodes would spend on garbage collection.
+const rareCollections = "GOGC=300"
+
 func (w *processWorld) start(m *processMachine) error {
 	if m.running() {
 		return nil
 	}
-	log, err := os.OpenFile(filepath.Join(w.dir, m.name+".log"), os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
+	log, err := os.OpenFile(filepath.Join(w.logs, m.name+".log"), os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
 	}
 	defer log.Close()
 	cmd, ended := command(w.t, binary, "serve", "--config", m.file()), make(chan struct{})
-	cmd.Stderr = log
+	cmd.Stderr, cmd.Env = log, append(os.Environ(), rareCollections)
 	if err := cmd.Start(); err != nil {
 		return err
 	}
 	m.process, m.ended = cmd.Process, ended
-	go func() { cmd.Wait(); close(ended) }()
+	go func() { w.wait(cmd, cmd.Wait); close(ended) }()
+	client := w.watch(m.socket())
 	eventually(w.t, healLimit, m.name+" answers or exits", func() bool {
-		_, err := api.NewClient(m.socket()).Status(w.ctx)
+		_, err := client.Status(w.ctx)
 		return err == nil || !m.running()
 	})
 	if !m.running() {
@@ -152,11 +162,21 @@ func (w *processWorld) start(m *processMachine) error {
 	return nil
 }
 
+// processTimes are the default times, except that raft ticks and leases are renewed half as often. These are most of the
+// work of an idle node. A time scale would also double the minutes for which a cluster waits before it moves data.
+const processTimes = `[time]
+tick = "100ms"
+heartbeat = "200ms"
+election = "900ms"
+renewal = "500ms"
+`
+
 func (w *processWorld) writeConfig(m *processMachine) error {
 	text := fmt.Sprintf("[node]\nname = %q\ndir = %q\n[cluster]\nlisten = %q\n[[portal]]\nlisten = %q\n[admin]\nsocket = %q\n[cache]\nsize = \"64MiB\"\n",
 		m.name, filepath.Join(m.system, "node"), m.address, m.portal, m.socket())
+	text += processTimes
 	for _, drive := range m.drives {
-		text += strings.Join(config.BrickLines(config.Brick{Path: drive, Journal: config.MinJournal}), "\n") + "\n"
+		text += strings.Join(config.BrickLines(config.Brick{Path: drive, Journal: config.MinJournal, Capacity: brickBytes}), "\n") + "\n"
 	}
 	return os.WriteFile(m.file(), []byte(text), 0o600)
 }
@@ -194,7 +214,7 @@ func (w *processWorld) SupplyMachine(replaces string) string {
 	m.system = w.newDir("system")
 	for i := len(m.drives); i < w.plan.Bricks; i++ {
 		if replaces == "" && w.plan.Fills(m.name, i) {
-			m.drives = append(m.drives, tmpfs(w.t, "384m"))
+			m.drives = append(m.drives, mountTmpfs(w.t, w.newDir("small"), fmt.Sprint(smallDriveBytes)))
 		} else {
 			m.drives = append(m.drives, w.newDir("drive"))
 		}
@@ -236,10 +256,10 @@ func (w *processWorld) Run(node string, words ...string) operator.Result {
 	case line.Is("petal cluster recover"), line.Is("petal config"):
 		return w.petal(m, append(words[1:], "--config", m.file()))
 	case line.Is("petal brick add --drive"):
-		return w.petal(m, []string{"brick", "add", line.Flag("--drive"), "--force", "--journal", "256MiB"})
+		return w.petal(m, slices.Concat([]string{"brick", "add", line.Flag("--drive")}, newBrickFlags))
 	case line.Is("petal brick replace"):
 		words[slices.Index(words, "--drive")] = "--with"
-		r := w.petal(m, words[1:])
+		r := w.petal(m, slices.Concat(words[1:], newBrickFlags))
 		if r.Status == 0 {
 			m.drives = slices.DeleteFunc(m.drives, func(path string) bool { return path == words[3] })
 		}
@@ -255,14 +275,14 @@ func (w *processWorld) Run(node string, words ...string) operator.Result {
 	return operator.Result{}
 }
 
-// petal runs bin/petal on a machine. The operator interrupts a command that takes longer than a minute.
+// petal runs bin/petal on a machine. The operator interrupts a command that takes longer than healLimit.
 func (w *processWorld) petal(m *processMachine, args []string) operator.Result {
-	ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
+	ctx, cancel := context.WithTimeout(w.ctx, healLimit)
 	defer cancel()
 	var out, errs strings.Builder
 	cmd := exec.CommandContext(ctx, binary, args...)
-	cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), "PETAL_ADMIN="+m.socket()), &out, &errs
-	cmd.Run() // the exit status tells the outcome
+	cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), rareCollections, "PETAL_ADMIN="+m.socket()), &out, &errs
+	w.wait(cmd, cmd.Run)
 	return operator.Result{Status: cmd.ProcessState.ExitCode(), Out: out.String(), Err: errs.String()}
 }
 
@@ -290,25 +310,24 @@ func (w *processWorld) Inject(f operator.Failure) (err error) {
 		m.signal(syscall.SIGKILL)
 	case operator.NodeLost:
 		m.signal(syscall.SIGKILL)
+		for _, drive := range m.drives {
+			err = errors.Join(err, erase(drive))
+		}
 		m.system, m.drives = "", nil
 	case operator.SystemLost:
 		m.signal(syscall.SIGKILL)
 		m.system = w.newDir("system")
 	case operator.DriveMissing:
 		stop(m)
-		files, _ := filepath.Glob(filepath.Join(drive, "*"))
-		for _, file := range files {
-			err = errors.Join(err, os.RemoveAll(file))
-		}
+		err = erase(drive)
 	case operator.Rot:
 		files, _ := filepath.Glob(filepath.Join(drive, "data", "*"))
 		for _, file := range files {
 			err = errors.Join(err, corruptFile(file, f.Seed))
 		}
 	case operator.Full:
-		var fs syscall.Statfs_t
-		if err = syscall.Statfs(drive, &fs); err == nil { // a little room remains, because the node may be writing
-			err = syscall.Mount("", drive, "", syscall.MS_REMOUNT, fmt.Sprint("size=", (fs.Blocks-fs.Bfree)*uint64(fs.Bsize)+1<<20))
+		if w.toFill, err = chunksOn(drive); err == nil {
+			err = shrink(drive)
 		}
 	case operator.NewAddress:
 		move(m, w.newAddress())
@@ -323,94 +342,89 @@ func (w *processWorld) Inject(f operator.Failure) (err error) {
 	return err
 }
 
-// corruptFile applies operator.Corrupt to the beginning of a data file.
-func corruptFile(name string, seed uint64) error {
-	f, err := os.OpenFile(name, os.O_RDWR, 0)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	block := make([]byte, operator.BlockSize)
-	for off := int64(0); off < 32<<20 && err == nil; off += operator.BlockSize {
-		if _, err = f.ReadAt(block, off); err == nil && operator.Corrupt(block, seed) {
-			_, err = f.WriteAt(block, off)
-		}
-	}
-	if err != nil && err != io.EOF {
-		return err
-	}
-	return f.Sync()
-}
+// hostTimeout is how long a host waits for a command. It is longer than the time for which a node retries one.
+const hostTimeout = 15 * time.Second
 
-// Bricks implements operator.World. It suspends each node while it copies the node's drives.
-func (w *processWorld) Bricks() (all []brick.Options, err error) {
-	for _, name := range slices.Sorted(maps.Keys(w.machines)) {
-		m := w.machines[name]
-		if m.running() {
-			m.process.Signal(syscall.SIGSTOP)
-		}
-		for _, drive := range m.drives {
-			dir := w.newDir("copy")
-			must(w.t, runLimit, "cp", "-a", "--sparse=always", drive+"/.", dir)
-			fsys, failed := vfs.NewOS(dir)
-			all, err = append(all, brick.Options{FS: fsys, Path: dir, JournalBytes: config.MinJournal}), errors.Join(err, failed)
-		}
-		if m.running() {
-			m.process.Signal(syscall.SIGCONT)
-		}
-	}
-	return all, err
-}
-
-// command carries out a command of a host in the background, through each node in turn.
-func (w *processWorld) command(disk string, do func(context.Context, *initiator.Disk) error, done func(error)) {
+// command carries out a command of a host, and waits for its result. Like a host with multipath, it uses the nodes in
+// turn, and repeats the command at the next node if one gives no answer.
+func (w *processWorld) command(disk string, do func(context.Context, *initiator.Disk) error) (err error) {
+	ctx, cancel := context.WithTimeout(w.ctx, hostTimeout)
+	defer cancel()
 	w.mu.Lock()
 	w.turn++
-	url := initiator.URL{Host: w.machines[w.names[w.turn%len(w.names)]].portal, Target: "iqn.2026-11.petal:" + disk}
-	d := w.sessions[url]
-	delete(w.sessions, url) // a session has one user at a time
+	var paths []initiator.URL
+	for i := range w.names {
+		paths = append(paths, initiator.URL{Host: w.machines[w.names[(w.turn+i)%len(w.names)]].portal, Target: "iqn.2026-11.petal:" + disk})
+	}
 	w.mu.Unlock()
-	w.busy.Go(func() {
-		ctx, cancel := context.WithTimeout(w.ctx, 15*time.Second)
-		defer cancel()
-		if d == nil {
-			s, err := initiator.Dial(ctx, url, initiator.Options{})
-			if err != nil {
-				done(err)
-				return
-			}
-			if d, err = initiator.OpenDisk(ctx, s); err != nil {
-				s.Close()
-				done(err)
-				return
-			}
+	for _, url := range paths {
+		var d *initiator.Disk
+		if d, err = w.takeSession(ctx, url); err != nil {
+			continue
 		}
-		err := do(ctx, d)
+		err = do(ctx, d)
 		status, answered := errors.AsType[*initiator.StatusError](err)
-		w.mu.Lock()
-		if (err == nil || answered) && w.sessions[url] == nil {
-			w.sessions[url] = d
-		} else {
-			defer d.Session.Close()
+		if err != nil && !answered {
+			d.Session.Close()
+			continue
 		}
-		w.mu.Unlock()
+		w.returnSession(url, d)
 		if answered && status.Sense.Key == scsi.KeyMediumError {
-			err = fmt.Errorf("%w: %v", operator.ErrMedium, err)
+			return fmt.Errorf("%w: %v", operator.ErrMedium, err)
 		}
-		done(err)
-	})
+		break
+	}
+	return err
 }
 
+// takeSession returns an idle session with a disk, or a new one. A session has one user at a time.
+func (w *processWorld) takeSession(ctx context.Context, url initiator.URL) (*initiator.Disk, error) {
+	w.mu.Lock()
+	d := w.sessions[url]
+	delete(w.sessions, url)
+	w.mu.Unlock()
+	if d != nil {
+		return d, nil
+	}
+	s, err := initiator.Dial(ctx, url, initiator.Options{})
+	if err != nil {
+		return nil, err
+	}
+	if d, err = initiator.OpenDisk(ctx, s); err != nil {
+		s.Close()
+	}
+	return d, err
+}
+
+func (w *processWorld) returnSession(url initiator.URL, d *initiator.Disk) {
+	w.mu.Lock()
+	other := w.sessions[url]
+	w.sessions[url] = d
+	w.mu.Unlock()
+	if other != nil {
+		other.Session.Close()
+	}
+}
+
+// Read implements operator.Hosts. It calls done before it returns.
 func (w *processWorld) Read(disk string, off, n int, done func([]byte, error)) {
 	data := make([]byte, n)
-	read := func(ctx context.Context, d *initiator.Disk) error {
+	done(data, w.command(disk, func(ctx context.Context, d *initiator.Disk) error {
 		return d.Read(ctx, uint64(off/operator.BlockSize), data)
-	}
-	w.command(disk, read, func(err error) { done(data, err) })
+	}))
 }
 
+// Write implements operator.Hosts. It calls done before it returns.
 func (w *processWorld) Write(disk string, off int, data []byte, done func(error)) {
-	w.command(disk, func(ctx context.Context, d *initiator.Disk) error {
+	if disk == fillerDisk {
+		done(w.fill(data))
+	} else {
+		done(w.write(disk, off, data))
+	}
+}
+
+func (w *processWorld) write(disk string, off int, data []byte) error {
+	return w.command(disk, func(ctx context.Context, d *initiator.Disk) error {
 		return d.Write(ctx, uint64(off/operator.BlockSize), data)
-	}, done)
+	})
 }

@@ -61,7 +61,12 @@ func hearsOfThreshold(t *testing.T, at initiator.URL) {
 // tmpfs mounts a small file system in memory, or skips the test with a visible message.
 func tmpfs(t *testing.T, size string) string {
 	t.Helper()
-	dir := t.TempDir()
+	return mountTmpfs(t, t.TempDir(), size)
+}
+
+// mountTmpfs mounts a tmpfs on a directory until the test ends, and returns the directory.
+func mountTmpfs(t *testing.T, dir, size string) string {
+	t.Helper()
 	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, "size="+size); err != nil {
 		t.Skipf("SKIPPED: cannot mount a tmpfs (%v): needs root", err)
 	}
