@@ -68,13 +68,14 @@ func (c *checker) checkJobs() {
 	// detect blocked merges and waiting copies directly.
 	waits := func(f *meta.Family) bool { return slices.ContainsFunc(s.Merges(f), s.MergeAwaitsSpace) }
 	if !s.Supports(meta.MovingMerges) && slices.ContainsFunc(s.Families(), waits) {
-		c.add(mergeFailing, wholeCluster, "deleted snapshots keep their space: a brick is too full to merge them before all nodes are upgraded",
+		c.add(mergeFailing, wholeCluster,
+			"the space of deleted snapshots is not freed: a brick is nearly full, and freeing space there needs petal 0.3 on all nodes",
 			fix("finish the upgrade", ""))
 	}
 	for _, d := range s.Copies() {
 		if d.Copy.Waits != "" && s.Trouble("copy", fmt.Sprintf("%x", d.ID)) == nil {
 			c.add(copyWaiting, subjectOf(s, meta.AboutDisk(d)), fmt.Sprintf("the copy of disk %s is waiting: %s", s.DiskByID(d.Copy.Of).Name, d.Copy.Waits),
-				fix("remove the cause, and the copy continues", ""), fix("or cancel the copy", "petal disk delete "+d.Name))
+				fix("remove the cause; the copy then continues by itself", ""), fix("or cancel the copy", "petal disk delete "+d.Name))
 		}
 	}
 }
@@ -87,7 +88,7 @@ func lateSchedule(s *meta.State, x *meta.Schedule, started, now time.Time) (api.
 	late := !last.IsZero() && isLate(last, now, x.Every) && now.Sub(started) > lateAfter
 	return scheduleLate.of(subjectOf(s, meta.AboutName("schedule", name)),
 		fmt.Sprintf("schedule %s is late: its newest snapshot is from %s", name, localTime(last)),
-		look("look for other problems, and read the log of the first node that is up", "petal cluster status")), late
+		look("look for other problems, and read the log of the node that runs the schedules (see `petal job list`)", "petal cluster status")), late
 }
 
 // ScheduleProblem describes what is wrong with a schedule. It returns "" if the schedule works.
@@ -177,8 +178,8 @@ func Replication(s *meta.State, x *meta.Replication, now time.Time) api.Replicat
 	case trouble != nil:
 		out.Error, out.Hint, out.Failing = trouble.Text, trouble.Advice, &trouble.Since
 	case out.Late:
-		out.Error = "the newest snapshot there is from " + localTime(*out.Made)
-		out.Hint = "check that the disks get snapshots together (`petal snapshot schedule list`), and that the network can send their changes in time"
+		out.Error = "the newest snapshot in the other cluster is from " + localTime(*out.Made)
+		out.Hint = "check that one schedule covers all these disks (`petal snapshot schedule list`), and that the network is fast enough for their changes"
 	}
 	return out
 }

@@ -23,7 +23,8 @@ func Members(s *meta.State, f Facts) (out []api.Condition) {
 			out = append(out, viewBrick(s, placement.Brick{Server: node.ID}).outage(false, false))
 		case slices.Contains(f.Silent, node.ID):
 			out = append(out, NodeSilent.of(subjectOf(s, meta.AboutNode(node.ID)),
-				fmt.Sprintf("%s gets no answer from %s; if no other node does either, the cluster will continue without it", s.NameOf(f.Self), node.Name),
+				fmt.Sprintf("%s gets no answer from %s; if the other nodes get none either, "+
+					"the cluster will continue without that node", s.NameOf(f.Self), node.Name),
 				startNode(node.Name)))
 		default:
 			for _, b := range node.AllBricks() {
@@ -33,7 +34,7 @@ func Members(s *meta.State, f Facts) (out []api.Condition) {
 				} else if b.Failed.IsZero() && node.Absent(b.Number) {
 					subject := brickSubject(s, node, b.Number)
 					out = append(out, BrickMissing.of(subject, brickName(node, b.Number)+" is not open",
-						append([]api.Fix{look("see why, on "+node.Name, "petal status")}, brickFixes(s, subject)...)...))
+						append([]api.Fix{look("look for the cause on "+node.Name, "petal status")}, brickFixes(s, subject)...)...))
 				}
 			}
 		}
@@ -119,8 +120,8 @@ func (m memberView) outage(source, spare bool) api.Condition {
 
 // replaceFix returns the fix that puts another machine in the place of a member's node, which is down.
 func (m memberView) replaceFix() api.Fix {
-	return api.Fix{Command: m.replace, Needs: api.NeedsMachine, Description: "if " + m.name + " or its system drive is lost, run on a new or " +
-		"reinstalled machine, with any drives of " + m.name + " that are left and a token from `petal cluster token`"}
+	return api.Fix{Command: m.replace, Needs: api.NeedsMachine, Description: "if " + m.name + " or its system drive is lost, replace it: " +
+		"attach any remaining drives of " + m.name + " to a new or reinstalled machine, get a token with `petal cluster token`, and run this on that machine"}
 }
 
 func startNode(name string) api.Fix {

@@ -77,7 +77,7 @@ func (all snapshotSet) conversions(s *meta.State) (fixes []api.Fix) {
 		case s.CopyOf(d.ID) != nil:
 			fixes = union(fixes, []api.Fix{fix("wait until the copy of disk "+d.Name+" is complete", "")})
 		default:
-			fixes = union(fixes, []api.Fix{fix(fmt.Sprintf("give the snapshots of disk %s its present scheme", d.Name),
+			fixes = union(fixes, []api.Fix{fix(fmt.Sprintf("convert the snapshots of disk %s to the disk's present scheme", d.Name),
 				fmt.Sprintf("petal disk set %s --scheme %s", d.Name, scheme))})
 		}
 	}
@@ -177,7 +177,7 @@ func (all snapshotSet) obstacle(j Disks, node *meta.Node, now time.Time) (why st
 	switch {
 	case len(unreadable) > 0:
 		_, fixes = unreadable.causes(j)
-		return fmt.Sprintf("it holds a part of %s, from before a change of scheme, that no node can read", phrase.Named("snapshot", unreadable.names(j.s))),
+		return fmt.Sprintf("it holds a part of %s that cannot be read, and so cannot be moved", phrase.Named("snapshot", unreadable.names(j.s))),
 			append(fixes, unreadable.deletion(j.s))
 	case len(tooWide) > 0:
 		return "too few nodes would remain for the earlier scheme of " + phrase.Named("snapshot", tooWide.names(j.s)),

@@ -294,7 +294,7 @@ func TestOldState(t *testing.T) {
 	d.play("kill", 3)
 	copyTree(path(3, "brick.old"), path(3, "brick"))
 	d.play("start", 3)
-	d.told(1, "n3", "replaced or set back")
+	d.told(1, "n3", "replaced or restored from an older backup")
 	d.awaitHealthy()
 	load("--check")
 	if o := d.petal("bench", d.urlAt(3), "--state", state, "--check", "--quiet"); o.status != 0 {
@@ -306,7 +306,7 @@ func TestOldState(t *testing.T) {
 		t.Fatal(err)
 	}
 	d.play("start", 3)
-	d.told(1, "n3", "has kept data there before")
+	d.told(1, "n3", "no longer contains the brick")
 	d.play("kill", 3)
 	serve := command(t, binary, "serve", "--config", path(3, "petal.toml"), "--accept-loss")
 	if err := serve.Start(); err != nil {
@@ -430,7 +430,7 @@ func TestCertificates(t *testing.T) {
 // TestTooFewServers checks a scheme that needs more nodes than the cluster has.
 func TestTooFewServers(t *testing.T) {
 	d := startDemo(t, t.TempDir(), "--size", "64MiB")
-	d.refuses(1, 5, []string{`scheme mirror`, "2 nodes", "there are 1", "join"}, "disk", "create", "x", "--size", "1GiB", "--scheme", "mirror")
+	d.refuses(1, 5, []string{`scheme mirror`, "2 nodes", "the cluster has 1", "join"}, "disk", "create", "x", "--size", "1GiB", "--scheme", "mirror")
 	d.refuses(1, 2, []string{`"raid5"`, "stripe, mirror"}, "disk", "create", "x", "--size", "1GiB", "--scheme", "raid5")
 	d.refuses(1, 5, []string{"last node", "all its disks"}, "node", "remove", "n1")
 }

@@ -185,7 +185,7 @@ func TestSchemes(t *testing.T) {
 	if g := s.GMap(s.Family(s.Disk("a").Family).GMap); g.Scheme != placement.Stripe {
 		t.Errorf("a disk on one server is a %v", g.Scheme)
 	}
-	refused(t, s, diskOf("b", 2, "mirror"), ErrInvalid, "2 nodes", "there are 1", "join")
+	refused(t, s, diskOf("b", 2, "mirror"), ErrInvalid, "2 nodes", "the cluster has 1", "join")
 	s = clusterOf(t, 3).with(t, diskOf("a", 1, ""), diskOf("b", 2, "mirror"), diskOf("c", 3, "mirror3"), diskOf("d", 4, "mirror"))
 	gmaps := map[string]uint32{}
 	for _, d := range s.Disks() {
@@ -576,7 +576,7 @@ func TestDisksWithoutTheGone(t *testing.T) {
 	}
 	three := diskOf("three", 4, "mirror3")
 	three.UnixMs = late.UnixMs
-	refused(t, s, three, ErrInvalid, "there are 2")
+	refused(t, s, three, ErrInvalid, "the cluster has 2")
 	s = s.with(t, deleteCmd("before"), deleteCmd("soon"))
 	s.conf.Learners = []placement.NodeID{3}
 	s.with(t, leave("n3"))

@@ -113,7 +113,7 @@ func (n *State) existingPlacement(kind placement.Scheme, links int) (*placement.
 	if all > maxLinks && !slices.ContainsFunc(n.GMaps(), func(g *placement.GMap) bool { return g.Scheme == kind }) {
 		return nil, refuse(ErrInUse, "scheme "+kind.String(),
 			fmt.Sprintf("the cluster has reached its limit on different schemes (%d links are in use)", all-links),
-			"choose a scheme that other disks have; `petal disk list` shows them")
+			"choose a scheme that other disks already have; `petal disk list` shows them")
 	}
 	if all > maxLinks {
 		return nil, refuse(ErrInUse, "scheme "+kind.String(),
@@ -140,7 +140,7 @@ func (n *State) newFamily(g *placement.GMap) placement.Family {
 
 // tooFewNodes returns the error for a scheme that has more copies or shards than there are nodes.
 func (n *State) tooFewNodes(kind placement.Scheme, present []*Node) error {
-	why := fmt.Sprintf("it needs %d nodes that hold data, there are %d", kind.Width(), len(present))
+	why := fmt.Sprintf("it needs %d nodes that hold data, but the cluster has %d", kind.Width(), len(present))
 	fewer := "choose fewer copies: --scheme stripe (one)"
 	if kind.Copies() > 2 && len(present) >= 2 {
 		fewer += " or mirror (two)"

@@ -114,7 +114,7 @@ func TestDefaultScheme(t *testing.T) {
 	}
 	late := down.UnixMs + goneAfter.Milliseconds()
 	refused(t, s, of("c", 3, "", late), ErrInvalid, "scheme mirror",
-		"it needs 2 nodes that hold data, there are 1, not counting nodes that have been down for a long time (n2)", "start n2", "--scheme stripe")
+		"it needs 2 nodes that hold data, but the cluster has 1, not counting nodes that have been down for a long time (n2)", "start n2", "--scheme stripe")
 	if s = s.with(t, of("c", 3, "stripe", late)); scheme(s, "c") != placement.Stripe {
 		t.Errorf("asked for: %v", scheme(s, "c"))
 	}

@@ -36,7 +36,7 @@ func (n *State) start(c *metapb.Start) error {
 		return err
 	}
 	if len(c.FirstPath) > maxPath {
-		return refuse(ErrInvalid, nodeThing(node.ID), fmt.Sprintf("the path of its brick has %d bytes", len(c.FirstPath)), "")
+		return refuse(ErrInvalid, nodeThing(node.ID), fmt.Sprintf("the path of its brick is too long (%d bytes)", len(c.FirstPath)), "")
 	}
 	past, err := n.compareHistory(node, c, bricks)
 	if err != nil {
@@ -107,14 +107,14 @@ func (n *State) compareHistory(node *Node, c *metapb.Start, bricks []ID) (past b
 func (n *State) checkNotOlderThanBrick(node *Node, witnessed uint64, links []*metapb.SeenLink) error {
 	thing := fmt.Sprintf("the cluster state that node %s starts with", n.NameOf(node.ID))
 	if witnessed > node.Incarnation {
-		why := fmt.Sprintf("it records %d starts of the node, the bricks record %d", node.Incarnation, witnessed)
-		return refuse(ErrOld, thing, why+": the state is older than the data", adviceOlder)
+		why := fmt.Sprintf("it records %d starts of the node, but the bricks record %d", node.Incarnation, witnessed)
+		return refuse(ErrOld, thing, "it is older than the data on the bricks: "+why, adviceOlder)
 	}
 	for _, seen := range links {
 		l := n.LinkInfo(linkID(seen.Gmap, seen.Position))
 		if l.Ver != 0 && seen.Ver > l.Ver {
-			why := fmt.Sprintf("it has %s at version %d, the bricks have seen version %d", linkThing(l.ID), l.Ver, seen.Ver)
-			return refuse(ErrOld, thing, why+": the state is older than the data", adviceOlder)
+			why := fmt.Sprintf("it has %s at version %d, but the bricks have version %d", linkThing(l.ID), l.Ver, seen.Ver)
+			return refuse(ErrOld, thing, "it is older than the data on the bricks: "+why, adviceOlder)
 		}
 	}
 	return nil
@@ -168,21 +168,23 @@ func (n *State) blankBrick(node *Node, brick uint32, past brickHistory, acceptLo
 			links := strings.Join(mapAll(others[who], placement.LinkID.String), " ")
 			take = append(take, fmt.Sprintf("`petal link force %s --node %s --accept-loss`", links, n.NameOf(who)))
 		}
-		return refuse(ErrOld, thing, fmt.Sprintf("they are empty, and other nodes still have older or incomplete copies of %d links: "+
-			"starting with empty bricks would discard those copies", old),
-			"run this on a node that is up to keep those copies, then start this node: "+strings.Join(take, ", "))
+		return refuse(ErrOld, thing, fmt.Sprintf("they are empty, and other nodes have only older or incomplete copies of some of their data (%d links); "+
+			"starting this node now would discard those copies too", old),
+			"to keep those copies, run the following on a node that is up, and then start this node: "+strings.Join(take, ", "))
 	case len(only) > 0 && !acceptLoss:
 		return refuse(ErrOld, thing,
-			fmt.Sprintf("they were replaced or set back, and no other node has a complete copy: acknowledged writes to %s would be lost (links %s)",
+			fmt.Sprintf("they were replaced or restored from an older backup, and no other node has a complete copy; "+
+				"acknowledged writes to %s would be lost (links %s)",
 				n.disksText(only), someOf(mapAll(only, placement.LinkID.String))),
-			"put back the original drives, or accept the loss: `petal serve --accept-loss`, or `petal link force` on another copy (`petal link list`)")
+			"put back the original drives, or accept the loss with `petal serve --accept-loss`; "+
+				"if `petal link list` shows an older copy on another node, `petal link force` can use that copy instead")
 	case len(only) > 0:
 		n.recordLoss(only...)
-		n.event("loss.bricks", AboutNode(node.ID), "writes to %s are lost: their only current copy was on a brick of node %s that was replaced or set back; "+
-			"the loss was accepted, and older copies on other nodes are discarded too", n.disksText(only), n.NameOf(node.ID))
+		n.event("loss.bricks", AboutNode(node.ID), "writes to %s are lost: their only current copy was on a brick of node %s that was replaced or restored "+
+			"from an older backup; an administrator accepted the loss, and older copies on other nodes are discarded too", n.disksText(only), n.NameOf(node.ID))
 	}
 	n.event("link.discarded", AboutNode(node.ID),
-		"a brick of node %s was replaced or set back: its data will be copied again from other nodes", n.NameOf(node.ID))
+		"a brick of node %s was replaced or restored from an older backup: its data will be copied again from other nodes", n.NameOf(node.ID))
 	return n.blankShards(placement.Brick{Server: node.ID, Number: brick}, acceptLoss)
 }
 
@@ -244,10 +246,10 @@ func (n *State) brickSpace(c *metapb.BrickSpace) error {
 		return err
 	}
 	if len(c.Path) > maxPath {
-		return refuse(ErrInvalid, nodeThing(node.ID), fmt.Sprintf("the path of its brick has %d bytes", len(c.Path)), "")
+		return refuse(ErrInvalid, nodeThing(node.ID), fmt.Sprintf("the path of its brick is too long (%d bytes)", len(c.Path)), "")
 	}
 	if c.FullPercent > 100 {
-		return refuse(ErrInvalid, nodeThing(node.ID), fmt.Sprintf("its brick is more than %d%% full", c.FullPercent), "")
+		return refuse(ErrInvalid, nodeThing(node.ID), fmt.Sprintf("%d%% is not a valid threshold for a full brick", c.FullPercent), "")
 	}
 	b, err := node.knownBrick(c.Brick)
 	if err != nil {
@@ -276,7 +278,8 @@ func (n *State) brickSpace(c *metapb.BrickSpace) error {
 func (n *State) processForChange(server uint32, incarnation uint64) (*Node, error) {
 	node, err := n.nodeForChange(server)
 	if err == nil && node.Incarnation != incarnation {
-		return nil, refuse(ErrStale, nodeThing(node.ID), fmt.Sprintf("process %d has followed process %d", node.Incarnation, incarnation), "")
+		return nil, refuse(ErrStale, nodeThing(node.ID),
+			fmt.Sprintf("it has restarted since it sent the request (start number %d, not %d)", node.Incarnation, incarnation), "")
 	}
 	return node, err
 }

@@ -262,7 +262,7 @@ func (n *State) numberBrick(node *Node, c *metapb.OpenBrick, thing string) (b Br
 	case b.ID == ID{} || len(n.PartsOn(node.ID, b.Number)) == 0: // replaceBrick adds a brick before it is created
 		return b, asKnown, nil
 	case !c.AcceptLoss:
-		return b, 0, refuse(ErrNotFound, thing, "the node has kept data there before, on another brick",
+		return b, 0, refuse(ErrNotFound, thing, "the directory no longer contains the brick that held the node's data",
 			"mount the drive that holds the data, or correct the path in the configuration; if the drive is permanently lost, "+
 				"run `petal brick replace "+c.Path+" --drive DRIVE`")
 	}

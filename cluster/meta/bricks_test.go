@@ -58,8 +58,8 @@ func TestLinksAreDealtToBricks(t *testing.T) {
 func TestBrickIsWitnessedByItself(t *testing.T) {
 	s := bricked(t).with(t, start(1))
 	refused(t, s, openBrickOf(s, 1, 0x51, "/b", 0, false), ErrOld, "stripe")
-	refused(t, s, openBrickOf(s, 1, 0x52, "/b", 0, false), ErrNotFound, "on another brick")
-	refused(t, s, openBrickOf(s, 1, 0x51, "/b", 99, false), ErrOld, "the state is older")
+	refused(t, s, openBrickOf(s, 1, 0x52, "/b", 0, false), ErrNotFound, "no longer contains the brick")
+	refused(t, s, openBrickOf(s, 1, 0x51, "/b", 99, false), ErrOld, "older than the data")
 	s = s.with(t, openBrickOf(s, 1, 0x52, "/b", 0, true))
 	for brick, want := range map[uint32]bool{0: true, 1: false} {
 		for _, id := range s.LinksOn(1, brick) {

@@ -125,7 +125,7 @@ func (v *Situation) exclude(id placement.LinkID) *metapb.LinkChange {
 		alive, stopped, reserve = alive|back, stopped&^back, reserve&^back // the leaving member is needed, and stays
 		if gone|stopped == 0 {
 			return &metapb.LinkChange{Gmap: id.GMap, Position: id.Position, Ver: l.Ver, InSync: uint32(l.InSync), Head: uint32(l.headOf()),
-				Reason: "the copy that was being removed is needed"}
+				Reason: "a copy that was being removed is needed again"}
 		}
 	}
 	switch {

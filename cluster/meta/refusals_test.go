@@ -52,7 +52,7 @@ func TestRefusalEvents(t *testing.T) {
 		want string
 	}{
 		{join("new", make([]byte, 32)), `node "new" was not let in: join token: not found`},
-		{old, "node n2 may not start: the cluster state that node n2 starts with: it records"},
+		{old, "node n2 may not start: the cluster state that node n2 starts with: it is older than the data"},
 		{Command(&metapb.Leave{Name: "n2"}), `node "n2" was not removed: node "n2": it holds copies`},
 		{force, "was not forced to another copy: "},
 		{diskOf("b", 2, "mirror3"), `disk "b" was not made: scheme mirror3: it needs 3 nodes`},

@@ -62,7 +62,7 @@ func checkShards(t *rapid.T, old, s *State, cmd *metapb.Command) {
 }
 
 func TestParityDisks(t *testing.T) {
-	refused(t, clusterOf(t, 5), diskOf("a", 1, "parity:4+2"), ErrInvalid, "needs 6 nodes", "there are 5", "--scheme parity")
+	refused(t, clusterOf(t, 5), diskOf("a", 1, "parity:4+2"), ErrInvalid, "needs 6 nodes", "the cluster has 5", "--scheme parity")
 	refused(t, clusterOf(t, 5), diskOf("a", 1, "parity:3+1"), ErrInvalid, "K 2, 4 or 8")
 	old := clusterOf(t, 3)
 	old.nodes[2].Release = 2
@@ -100,7 +100,7 @@ func TestMoreSchemesThanLinks(t *testing.T) {
 		if c.GetCreateDisk().Links = placement.MaxLinks; i < 8 {
 			s = s.with(t, c)
 		} else {
-			refused(t, s, c, ErrInUse, "a scheme that other disks have")
+			refused(t, s, c, ErrInUse, "a scheme that other disks already have")
 		}
 	}
 }
@@ -136,7 +136,7 @@ func TestBrickWithShardsOnly(t *testing.T) {
 	s = s.with(t, placeTo(s, firstLink, 2, 3, 1))
 	s = s.with(t, checked(s, firstLink, 0, 0, 4), start(3))
 	refused(t, s, Command(&metapb.RemoveBrick{Node: "n3", Brick: 1}), ErrInUse)
-	refused(t, s, openBrickOf(s, 3, 0x52, "/b", 0, false), ErrNotFound, "has kept data there")
+	refused(t, s, openBrickOf(s, 3, 0x52, "/b", 0, false), ErrNotFound, "no longer contains the brick")
 	refused(t, s.with(t, confirmBrickOf(s, 3, 1)), checked(s, firstLink, 0, 4, 0), ErrStale)
 	setBack := openBrickOf(s, 3, 0x51, "/b", 0, false)
 	if n := s.with(t, setBack); !n.Shards(firstLink).Places[2].Lacks || n.hasLoss() {

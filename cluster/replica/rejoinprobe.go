@@ -69,7 +69,7 @@ func (x *rejoinProbe) measured(took time.Duration) {
 	if l.m.State() != link.Out || l.closed || l.full {
 		return
 	}
-	l.s.c.Log.Warn("the drive is too slow to rejoin a link", "link", l.id, "took", took)
+	l.s.c.Log.Warn("this node's copy of some data stays out of service, because the drive is still too slow", "link", l.id, "took", took)
 	x.running = true
 	l.s.c.Clock.AfterFunc(complain, func() {
 		l.lock()
