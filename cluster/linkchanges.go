@@ -56,7 +56,8 @@ func (c *linkChanges) proposeBatch(kind replica.ProposalKind) {
 	c.mu.Unlock()
 	c.ProposeAsync(c.command(kind, all[:now]), func(_ *meta.State, err error) {
 		if err != nil {
-			c.opt.Log.Info("the cluster has not accepted a change of links", "link", all[0].Link, "links", now, "change", kind, "error", err)
+			c.opt.Log.Info("the cluster has not accepted this node's report on the state of its copies", "link", all[0].Link, "links", now, "change", kind,
+				"error", err)
 		}
 		c.later(func() { c.proposeBatch(kind) })
 	})

@@ -70,7 +70,7 @@ const retryPortals = time.Second
 func (e *Exporter) applyState() {
 	leased := serves(e.node.Leased(), e.node.Isolation.From())
 	if !leased && !e.suspended {
-		why := "no lease: the portals are closed until the cluster grants one"
+		why := "the portals are closed until the cluster confirms that this node is in service (it has no lease)"
 		if lost := e.node.Isolation.From(); len(lost) > 0 {
 			why = "this node cannot reach " + phrase.And(lost) + ", although another node can: the portals are closed until it reconnects"
 		}

@@ -110,7 +110,7 @@ func (g *Group) proposeForController(cmd *metapb.Command) {
 				g.leader.busy = false
 			}
 			if err != nil {
-				g.cfg.Log.Info("the controller's command was refused", "command", cmd.String(), "error", err)
+				g.cfg.Log.Info("the cluster refused an automatic change that this node proposed", "command", cmd.String(), "error", err)
 				return // the next tick tries again
 			}
 			g.tickLeader()

@@ -276,7 +276,7 @@ func (g *Group) Close() error {
 	return errors.Join(g.log.Close(), g.lock.Close())
 }
 
-var errClosed = errors.New("the cluster log is closed")
+var errClosed = errors.New("this node no longer accepts changes of the cluster state")
 
 // Fail stops the group permanently. It then casts no votes, and neither grants nor holds a lease.
 func (g *Group) Fail(why error) { g.enter(func() { g.fail(why) }) }
@@ -338,7 +338,7 @@ func (g *Group) send(to placement.NodeID, m *metapb.Message) {
 	m.Generation = g.cfg.Generation
 	body, err := proto.Marshal(m)
 	if err != nil || len(body) > MaxMessage {
-		g.cfg.Log.Error("cannot send a message", "to", to, "bytes", len(body), "error", err)
+		g.cfg.Log.Error("cannot send a message to another node", "to", to, "bytes", len(body), "error", err)
 		return
 	}
 	g.later(func() { g.cfg.Transport.Send(to, body) })

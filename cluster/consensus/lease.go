@@ -78,7 +78,7 @@ func (g *Group) tickLease() {
 	off := g.wallOffset()
 	if (off - l.offset).Abs() > g.cfg.Times.Renewal {
 		// One clock has jumped against the other, so the monotonic clock may have missed some time.
-		g.cfg.Log.Warn("a clock jumped; dropping the lease", "by", off-l.offset)
+		g.cfg.Log.Warn("a clock of this node jumped; the node stops serving disks for a moment", "by", off-l.offset)
 		g.reportClockJump(off - l.offset)
 		g.dropLease()
 	}
@@ -100,8 +100,9 @@ func (g *Group) reportClockJump(by time.Duration) {
 		return
 	}
 	l.jumped = g.now()
-	g.proposeEvent(meta.ClockJumped, fmt.Sprintf("a clock of node %s jumped by %v: the node stops serving disks for a moment; check what sets its time",
-		g.view.NameOf(g.cfg.Self), by.Round(time.Millisecond)))
+	g.proposeEvent(meta.ClockJumped,
+		fmt.Sprintf("a clock of node %s jumped by %v: the node stops serving disks for a moment; check which program sets the time on that node",
+			g.view.NameOf(g.cfg.Self), by.Round(time.Millisecond)))
 }
 
 func (g *Group) endLease() {
@@ -205,7 +206,7 @@ func (g *Group) reopen() {
 		g.enter(func() {
 			l.reopening = false
 			if err != nil {
-				g.cfg.Log.Info("cannot reopen this node's links", "error", err)
+				g.cfg.Log.Info("cannot put this node's copies of the data back into service", "error", err)
 				return // the next grant tries again
 			}
 			l.lapsed = false
