@@ -4,9 +4,9 @@ import "petal/placement"
 
 // This file implements R9 for the member that is out of sync. Its records in doubt are called its tail; the
 // other members may or may not have committed them. The member keeps the tail until the head reports, bucket
-// by bucket, which records the two have in common. It commits those and discards the rest. Its data from
-// before the tail is correct, except for blocks that the head has written since, and the head's marks list
-// those blocks.
+// by bucket, which records the two have in common. The member commits the common records and discards the
+// rest. Its older data is correct, except for the blocks that were written during its absence. The head's
+// marks list those blocks.
 
 // leave enters the state Out and asks to rejoin. The brick must have no outstanding work for this link.
 func (m *Machine) leave() {
@@ -53,14 +53,14 @@ func (m *Machine) repaired() {
 	case m.state == Closed && m.cause == CauseFailed:
 		m.failed, m.cause = false, CauseLapsed
 		m.reopen()
-	case m.state == Closed: // it has not reported the failure under this version
+	case m.state == Closed: // closed for another reason; the failure has not been reported under this version
 		m.failed = false
 	}
 }
 
 // receiveSyncPoint handles one part of a SyncPoint message, which lists the blocks of a bucket that this
-// member lacks. Such messages arrive during a rejoin (R9), and during opening (R10) if the sender's index has
-// dropped the records that this member needs (R11).
+// member lacks. Such messages normally arrive during a rejoin (R9). They also arrive during opening (R10), in
+// place of records that the sender no longer remembers (R11).
 func (m *Machine) receiveSyncPoint(from placement.Member, msg *Msg) {
 	b := m.touch(msg.Bucket)
 	switch {
@@ -103,7 +103,8 @@ func (m *Machine) discard(b *bucket) {
 }
 
 // finishSyncPoint asks the shell to store the sync point's stamp as the last committed stamp. It does nothing
-// until the tail is discarded, because that stamp would make the tail appear committed.
+// until the tail is discarded. Otherwise the records of the tail that precede this stamp would appear to be
+// committed.
 func (m *Machine) finishSyncPoint(n placement.Bucket, b *bucket) {
 	if b.storing && (b.first == 0 || m.broken(FaultFinishEarly)) {
 		m.emit(Effect{Kind: EffectFinishSyncPoint, Bucket: n, Stamp: b.joinStamp})

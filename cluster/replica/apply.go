@@ -13,8 +13,9 @@ import (
 	"petal/placement"
 )
 
-// Apply installs a new cluster state. States must arrive in index order, and the first must include this
-// process's own start. Calls of Apply, SetLease, Up, Down and Add must not overlap.
+// Apply installs a new cluster state. States must arrive in the order of their raft index, and the first
+// state must already record the start of this process. Calls of Apply, SetLease, Up, Down and Add must not
+// overlap.
 func (s *Server) Apply(st *meta.State) { s.apply(viewOf(st, s.view.Load(), s.c.Self)) }
 
 // viewOf builds a node's view of the cluster state. It examines only the disks and families that have changed
@@ -45,8 +46,8 @@ func viewOf(st *meta.State, old *view, self placement.NodeID) *view {
 	return v
 }
 
-// updateFamilies replaces the views of the families that have changed since the state before, or whose disks
-// or snapshots have.
+// updateFamilies replaces the views of the families that differ between the state "before" and v.state. A
+// change to a disk or a snapshot is also a change to its family.
 func (v *view) updateFamilies(before *meta.State) {
 	changed := map[placement.Family]bool{}
 	v.state.FamiliesSince(before, func(then, now *meta.Family) { changed[cmp.Or(now, then).ID] = true })
@@ -73,7 +74,8 @@ func (v *view) updateFamilies(before *meta.State) {
 }
 
 // describe builds the view of the disk, snapshot or merge that operations identify by a family and a first
-// epoch. It returns nil if there is none. old is the entry in familyView.disks, or nil.
+// epoch. It returns nil if there is none. The argument "old" is the outdated view from familyView.disks,
+// whose lineage is reused if possible; it may be nil.
 func (v *view) describe(family placement.Family, first placement.Epoch, old *diskView) *diskView {
 	f := v.state.Family(family)
 	if f == nil || v.gmaps[f.GMap] == nil {
@@ -110,8 +112,8 @@ func compareLinks(a, b placement.LinkID) int {
 	return cmp.Or(cmp.Compare(a.GMap, b.GMap), cmp.Compare(a.Position, b.Position))
 }
 
-// apply makes v the current view. Barriers cover the operations admitted earlier; later ones are checked
-// against v.
+// apply makes v the current view. Operations that are admitted afterwards are checked against v. Operations
+// that were admitted earlier continue; a barrier is the way to wait for them.
 func (s *Server) apply(v *view) {
 	s.notifyMu.Lock()
 	if v.index < s.view.Load().index {
@@ -130,8 +132,8 @@ func (s *Server) apply(v *view) {
 	s.retryBarriers()
 }
 
-// updateMembers creates a member for each link on this node, removes obsolete members, and passes the new
-// configuration to the rest. s.notifyMu is held.
+// updateMembers creates the members that v assigns to this node, removes the members that v does not, and
+// passes the new configuration to all members. s.notifyMu is held.
 func (s *Server) updateMembers(v *view) {
 	s.mu.Lock()
 	over, fresh := s.addAndRemove(v)
@@ -202,7 +204,8 @@ func (s *Server) addAndRemove(v *view) (over []leftover, fresh []*linkMember) {
 	return over, fresh
 }
 
-// prefer routes a link's operations to the better of this node's two members. s.mu is held.
+// prefer is for a link that has two members on this node. It routes the link's operations to the member with
+// the higher preference. s.mu is held.
 func (s *Server) prefer(a, b *linkView) {
 	if b.preference() > a.preference() {
 		a = b

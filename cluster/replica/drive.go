@@ -36,8 +36,9 @@ type stepsAside struct {
 	stayUntil time.Duration // the member does not leave for slowness before this time
 }
 
-// stayComplains is how long a slow member stays after it has left in vain, in multiples of Times.Complain. It is
-// multiplied by the member's position in the link, so that two members do not leave together again.
+// stayComplains is a multiple of Times.Complain. If a slow member leaves its link and no other member takes
+// over, it resumes serving, and does not leave again for that time. The time is also multiplied by the
+// member's slot number plus one, so that two slow members do not leave at the same moment again.
 const stayComplains = 5
 
 // checkDrive detects a drive failure that no write has reported because the link was idle or only read. It also
@@ -62,7 +63,8 @@ func (l *linkMember) checkDrive() {
 		l.s.c.Log.Info("rejoining a link because the drive is responding again", "link", l.id)
 		l.step(&link.Event{Kind: link.EventRepaired})
 	case drive == DriveSlow && l.m.State() == link.Closed && now-x.leftAt >= complain:
-		// The member has not been excluded, so no other member could take over. A slow copy is better than none.
+		// The member has not been excluded in time, which means that no other member can take over. Serving
+		// from a slow drive is better than not serving at all.
 		x.left, x.stayUntil = false, now+stayComplains*complain*time.Duration(1+l.self)
 		l.s.c.Log.Warn("serving a link from a slow drive, because no other copy has taken over", "link", l.id)
 		l.step(&link.Event{Kind: link.EventRepaired})

@@ -25,7 +25,8 @@ func (m *meter) end()   { m.queue.Add(-1) }
 func (m *meter) fill(l *wire.Load) { l.Queue = uint32(max(0, m.queue.Load())) }
 
 // fillLoad is like meter.fill, but also reports the free space of the member's brick. For a full brick it
-// reports the space reserved for merges, which is less than lowSpaceBytes.
+// reports the space that is reserved for merges. That amount is less than lowSpaceBytes, so the head still
+// refuses other writes that need space.
 func (l *linkMember) fillLoad(x *wire.Load) {
 	l.s.meter.fill(x)
 	x.Avail = max(l.store.avail.Load(), l.store.mergeRoom.Load())
@@ -39,8 +40,8 @@ type lazyMeter struct {
 	lost  atomic.Pointer[error] // first error that kept a lazy write from becoming durable
 }
 
-// take reserves memory for a lazy write, or returns false if none is left. The write is then acknowledged
-// only when it is durable, and its sync also makes the earlier lazy writes durable.
+// take reserves memory for a lazy write. It returns false if the limit is reached. The write is then handled
+// as an ordinary write, whose sync also makes the earlier lazy writes durable and so frees their memory.
 func (m *lazyMeter) take(b *slab.Buf) bool {
 	w := weight(b)
 	if m.bytes.Add(w) > m.max {
@@ -99,23 +100,25 @@ func (x *tombstones) has(id placement.OpID) bool {
 	return ok
 }
 
-// lowSpaceBytes is the free space below which a member gets no allocating writes. It exceeds what the other
-// members can have in flight to it, so a member never runs out of space in the middle of a record.
+// lowSpaceBytes is the free space below which the head sends a member no writes that need new space. It is
+// more than the data that can be in flight to one member, so a member has room for every record that has
+// already been sent to it.
 const lowSpaceBytes = 64 << 20
 
-// lowMergeBytes replaces lowSpaceBytes for the records of a merge. It is twice what a merge has in flight.
+// lowMergeBytes replaces lowSpaceBytes for the records of a merge. It is twice the amount of data that a
+// merge has in flight.
 const lowMergeBytes = 2 << 20
 
-// Shared returns how many bytes of a brick of size total are usable by replicated writes.
+// Shared returns how many bytes of a brick replicated writes can use, given the brick's total size.
 func Shared(total uint64) uint64 { return max(total, lowSpaceBytes) - lowSpaceBytes }
 
 // rejoinSpaceBytes is the space that a member needs to rejoin after it has left for lack of space.
 const rejoinSpaceBytes = 2 * lowSpaceBytes
 
 // meterSpace measures the free space of all bricks. Heads normally learn a member's free space from its
-// acknowledgements, but a head that believes space is low sends no records to acknowledge. So members report
-// their free space unprompted while it is low, and for some time afterwards. Every link's tick calls
-// meterSpace, which runs at most once per spaceCheckEvery.
+// acknowledgements, but a head that believes space is low sends no records, and so gets no acknowledgements.
+// Members therefore send separate reports while their space is low, and for some time afterwards. Every
+// link's tick calls meterSpace, which runs at most once per spaceCheckEvery.
 func (s *Server) meterSpace() {
 	now, m := s.now(), &s.meter
 	if last := m.spaceChecked.Load(); now-time.Duration(last) < spaceCheckEvery && last != 0 || !m.spaceChecked.CompareAndSwap(last, int64(now)) {

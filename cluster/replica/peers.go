@@ -96,8 +96,9 @@ func (l *linkMember) awaited() placement.Members {
 	return l.slots() &^ l.m.Config().InSync &^ l.m.Config().Blank
 }
 
-// Receive handles a message from another node. It takes the classes replicate, request and background, except
-// for replies to a coordinator (Reply, CancelReply, MappedReply, FlushReply). It does not retain m.
+// Receive handles a message from another node. It accepts the message classes replicate, request and
+// background (see package wire), except for replies to a coordinator (Reply, CancelReply, MappedReply,
+// FlushReply). It does not retain m.
 func (s *Server) Receive(from placement.NodeID, incarnation uint64, m *wire.Message) {
 	switch m.Kind {
 	case wire.Write, wire.Read, wire.Zero, wire.CompareAndWrite, wire.Erase, wire.MoveSeals, wire.Lose, wire.Move:
@@ -118,8 +119,9 @@ func (s *Server) Receive(from placement.NodeID, incarnation uint64, m *wire.Mess
 	}
 }
 
-// addressee returns the local member that a message is for, or nil, and the sending member. A message without
-// a Pair was sent under a version in which no node has two members.
+// addressee returns the member on this node that a message is for, or nil, and the slot of the sending
+// member. A message has a Pair only if some node has two members of the link. Without a Pair, the two nodes
+// identify the members.
 func (s *Server) addressee(from placement.NodeID, m *wire.Message) (*linkMember, placement.Member) {
 	who, to, named := m.Pair.Members()
 	for _, l := range s.membersOf(m.Link) {

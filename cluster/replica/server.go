@@ -57,7 +57,8 @@ type Store interface {
 
 // Transport carries messages to other nodes. Send does not retain m, never blocks and never calls back. It
 // returns false if the connection is down or its queue is full. Messages of one class arrive in the order of
-// the calls. When the connection breaks, all later messages are lost until Down and Up have been called.
+// the calls. After the connection breaks, no message is delivered until the Server has been notified with
+// Down and then Up.
 type Transport interface {
 	Send(to placement.NodeID, m *wire.Message) bool
 }
@@ -81,8 +82,8 @@ type Config struct {
 	Transport   Transport
 	Shards      Shards     // required if there are parity disks
 	ReadSource  ReadSource // required if there are references
-	// Propose requests a change of the cluster state (package meta). The Server repeats the call until Apply
-	// delivers the change, so an attempt may fail without being reported. Propose must not block or call
+	// Propose requests a change of the cluster state (package meta). Propose need not report failures,
+	// because the Server repeats the call until Apply delivers the change. Propose must not block or call
 	// back.
 	Propose func(Proposal)
 	Log     *slog.Logger // default: none
@@ -102,7 +103,7 @@ type Proposal struct {
 	Link   placement.LinkID
 	Member placement.Member // the member that the proposal is about
 	By     placement.Member // this node's member
-	Ver    uint64           // the link's version; the proposal is ignored under any other
+	Ver    uint64           // the link's version; the proposal is ignored if the version has changed
 }
 
 // ProposalKind is the kind of a Proposal.
@@ -119,8 +120,8 @@ const (
 	// Complain reports that the head has been unable to replicate to Member for Times.Complain
 	// (docs/internals/protocol.md, Exclusion). If Member is the proposer, its drive has failed.
 	Complain
-	// Reopen requests a new link version, for example because this node's lease expired and was replaced
-	// (R5).
+	// Reopen requests a new link version, for example because this node's lease has expired and the node has
+	// obtained a new one (R5).
 	Reopen
 	// Fenced confirms that this node has stopped serving the link, as requested.
 	Fenced

@@ -22,8 +22,9 @@ import (
 //	          |                  |                |  \-> discarded -> done
 //	          '------------------'----------------'--> refused
 //
-// An admitted task has two users. The link's state machine uses it until EffectCommit or EffectDiscard. The
-// brick uses it until the brick calls the record's Done function.
+// An admitted task has two users, and is recycled when both have finished with it. The link's state machine
+// uses it until EffectCommit or EffectDiscard. The brick uses it until the brick calls the record's Done
+// function.
 type task struct {
 	s       *Server
 	l       *linkMember
@@ -150,8 +151,8 @@ func (t *task) begin() {
 	}
 }
 
-// locked continues once the task holds the block lock. At that point, all earlier writes to these blocks that
-// were admitted here are committed.
+// locked continues once the task holds the block lock. By then, every earlier write that this node has
+// admitted for these blocks is committed.
 func (t *task) locked() {
 	op := t.op
 	switch {
@@ -220,7 +221,8 @@ func (t *task) admit() {
 	}
 }
 
-// admitLocked and similar functions return these values in addition to the statuses of package wire.
+// These pseudo-statuses are returned by admitLocked and similar functions, in addition to the statuses of
+// package wire. They are never sent to a coordinator.
 const (
 	admitted   wire.Status = 0xff - iota // the task is in progress, or parked
 	ackedEarly                           // the task is in progress, and the write is already visible and may be acknowledged
@@ -295,7 +297,7 @@ func (t *task) durable(_ *brick.Record, err error) {
 	l := t.l
 	if t.rec.Lazy {
 		if err != nil {
-			first := err // the copy keeps err off the heap
+			first := err // taking the address of err itself would move it to the heap on every call
 			t.s.lazy.lost.CompareAndSwap(nil, &first)
 		}
 		t.s.lazy.give(t.buf)
