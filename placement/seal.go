@@ -82,9 +82,15 @@ func ShardKey(f Family, position uint32, s Seal, i, k int) Key {
 	return key
 }
 
-// Shard is the inverse of ShardKey. number is the seal's Number.
+// labelBit distinguishes the chunk of a label from that of its shard.
+const labelBit Chunk = 1 << 47
+
+// Label returns the key under which a brick stores the label of the shard k. It is part of the on-disk format.
+func (k Key) Label() Key { return Key{k.Family, k.Node, k.Chunk | labelBit} }
+
+// Shard is the inverse of ShardKey, and also accepts the key of a label. number is the seal's Number.
 func (k Key) Shard() (position uint32, i int, number uint64) {
-	return uint32(k.Chunk >> 28), int(k.Chunk >> 24 & 15), uint64(k.Node)<<24 | uint64(k.Chunk&MaxSealCount)
+	return uint32(k.Chunk &^ labelBit >> 28), int(k.Chunk >> 24 & 15), uint64(k.Node)<<24 | uint64(k.Chunk&MaxSealCount)
 }
 
 // Seals records which blocks of a chunk are read from shards, and from which stripes. Block i of chunk c is

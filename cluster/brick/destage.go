@@ -383,7 +383,7 @@ func (b *Brick) applyBatch() error {
 	stale.end()
 	for _, p := range slices.Backward(d.batch) { // go backwards, so that in a move the child gives up its space before the parent takes it
 		b.addUsage(epochOf(p.key), p.after.blocks()-p.before.blocks())
-		b.addUsage(sealsOf(p.key), int64(p.after.Sealed.Len()-p.before.Sealed.Len()))
+		b.addUsage(sealsOf(p.key), p.after.sealedBlocks(p.key)-p.before.sealedBlocks(p.key))
 		b.alloc.replaceMapped(&p.before, &p.after)
 	}
 	if err := b.commitDone(batch, d.done); err != nil {

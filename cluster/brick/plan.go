@@ -264,9 +264,17 @@ func (e *entry) blocks() int64 {
 // count calls add with the entry's contributions to the usage: its space and its sealed blocks.
 func (e *entry) count(k placement.Key, add func(epoch placement.Key, blocks int64)) {
 	add(epochOf(k), e.blocks())
-	if e.Sealed != 0 {
-		add(sealsOf(k), int64(e.Sealed.Len()))
+	if n := e.sealedBlocks(k); n != 0 {
+		add(sealsOf(k), n)
 	}
+}
+
+// sealedBlocks returns how many blocks of the chunk k are read from shards. The seals in the label of a shard stand for none.
+func (e *entry) sealedBlocks(k placement.Key) int64 {
+	if k.Family.IsShards() {
+		return 0
+	}
+	return int64(e.Sealed.Len())
 }
 
 // sealsOf returns the key under which the usage counts the sealed blocks of a key's epoch.

@@ -102,7 +102,7 @@ func (op *ReadOp) Bad() (placement.Mask, error) {
 	return 0, op.Err
 }
 
-// AppendShards appends records that write or zero blocks of shards. A shard's contents never change, so the
+// AppendShards appends records that write or zero shards or their labels. A shard's contents never change, so the
 // records need no order: they have no link or stamp, and take effect at Done(nil) without Commit. Whole
 // shards get contiguous extents if possible, and are then written with one request.
 //

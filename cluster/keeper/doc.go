@@ -2,7 +2,8 @@
 //
 //	seal      erasure-codes the data that is cold or belongs to a snapshot (seal.go)
 //	rebuild   compares the shards in a link's places with the link's seals, rebuilds or moves the shards that are
-//	          missing, and deletes those that no seal refers to (tally.go)
+//	          missing, and deletes those that no seal refers to (tally.go); it also maintains the labels of the
+//	          shards, and restores lost seals from them (labels.go)
 //	scrub     reads and compares all copies and shards, and repairs those that are corrupt (scrub.go)
 //
 // The keeper stores nothing durably. Its work follows from the cluster state and from the contents of the bricks, so

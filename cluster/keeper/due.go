@@ -19,12 +19,14 @@ type situation struct {
 	ver, places uint64 // versions of the link and of its places
 	up          shard.Holders
 	whole       bool // the link has all its copies, and all members are in sync
+	labels      bool // all nodes support labels; the first such tally labels the stripes that petal 0.2 has sealed
 }
 
 func (w *work) situation() situation {
 	l := w.state.LinkInfo(w.ID)
 	_, up := w.Holders()
-	return situation{w.head.Ver, w.Shards.Ver, up, l.Degraded.IsZero() && l.InSync == l.Slots && l.Filling == 0}
+	return situation{w.head.Ver, w.Shards.Ver, up, l.Degraded.IsZero() && l.InSync == l.Slots && l.Filling == 0,
+		w.state.Supports(meta.ShardLabels)}
 }
 
 // lacking returns the holders that are up and known to lack shards, and the number of places that are up and

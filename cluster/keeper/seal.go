@@ -73,7 +73,7 @@ func (g group) worthSealing(k, m int) bool {
 // sealRun makes a stripe of each group, and returns the number of shards that it has stored. Hosts may write
 // meanwhile.
 //
-//	watch for writes -> read -> compute parity -> store all shards durably -> write a record for each chunk
+//	watch for writes -> read -> compute parity -> store all labels, then all shards -> write a record for each chunk
 func (w *work) sealRun(f placement.Family, run []group) (stored int, err error) {
 	watch := w.head.Watch(f)
 	defer watch.Stop()
@@ -89,12 +89,18 @@ func (w *work) sealRun(f placement.Family, run []group) (stored int, err error) 
 		return 0, err
 	}
 	var chunks []brick.Listed
+	var labels []shard.Label
 	for n, x := range stripes {
 		sealed, err := w.code(watch, run[n], x)
 		if err != nil {
 			return 0, err
 		}
-		chunks = append(chunks, sealed...)
+		if len(sealed) > 0 {
+			chunks, labels = append(chunks, sealed...), append(labels, group(sealed).label(x.Seal, w.K))
+		}
+	}
+	if err := labelStripes(w, f, labels); err != nil {
+		return 0, err
 	}
 	if stored, _, err = w.put(f, stripes, func(int) shard.Holders { return ^shard.Holders(0) }); err != nil {
 		return 0, err

@@ -39,13 +39,16 @@ type tally struct {
 
 // named is a stripe to which the head's seals refer. A shard is complete if it has the rows that are in use.
 type named struct {
-	placement.Seal
-	rows placement.Mask
+	shard.Label // only Seal is set if the stripe is known only from a seal that a merge has moved
+	rows        placement.Mask
 }
 
 // tallyAll tallies all families, rebuilds the missing shards, and records in the cluster state which places
 // are complete.
 func (w *work) tallyAll() error {
+	if err := restoreSeals(w); err != nil {
+		return err
+	}
 	t := tally{work: w, rebuilds: true}
 	if !w.state.SealedSurvives(w.ID, func(placement.Brick) bool { return true }) {
 		t.scrubOnce()
@@ -126,9 +129,9 @@ func (t *tally) family(f placement.Family) error {
 	watch := t.head.WatchSeals(f)
 	err := t.walk(f, func(g group) bool {
 		for _, seal := range g.seals() {
-			x := named{Seal: seal}
-			for i := range g {
-				x.rows |= g[i].Seals.Under(seal)
+			x := named{Label: g.label(seal, t.K)}
+			for _, blocks := range x.Blocks {
+				x.rows |= blocks
 			}
 			t.named = append(t.named, x)
 		}
@@ -165,20 +168,23 @@ func (t *tally) family(f placement.Family) error {
 }
 
 // addMoved adds the seals that a merge has moved during the walk, and sorts the stripes. A stripe to which
-// both epochs of a merge refer is listed once.
+// both epochs of a merge refer is listed once, under the child.
 func (t *tally) addMoved(moved []*placement.Seals) {
 	for _, seals := range moved {
 		for seal, rows := range seals.All() {
 			if seal != placement.LostSeal {
-				t.named = append(t.named, named{seal, rows})
+				t.named = append(t.named, named{shard.Label{Seal: seal}, rows})
 			}
 		}
 	}
-	slices.SortFunc(t.named, func(a, b named) int { return cmp.Compare(a.Seal, b.Seal) })
+	slices.SortFunc(t.named, func(a, b named) int { return cmp.Or(cmp.Compare(a.Seal, b.Seal), cmp.Compare(b.Epoch, a.Epoch)) })
 	once := t.named[:0]
 	for _, x := range t.named {
 		if n := len(once); n > 0 && once[n-1].Seal == x.Seal {
 			once[n-1].rows |= x.rows
+			for i, blocks := range x.Blocks {
+				once[n-1].Blocks[i] |= blocks
+			}
 		} else {
 			once = append(once, x)
 		}
@@ -186,40 +192,54 @@ func (t *tally) addMoved(moved []*placement.Seals) {
 	t.named = once
 }
 
-// holder finds the shards that a holder lacks. If collects is true, it also deletes the holder's shards to
-// which no seal refers, except those of later link versions, which belong to another head.
+// holder finds the shards that a holder lacks, and updates its labels. If collects is true, it also deletes the holder's
+// shards to which no seal refers, except those of later link versions, which belong to another head.
 func (t *tally) holder(f placement.Family, h shard.Holder, collects bool) error {
-	for n, seal := range t.named {
-		if seal.Shards(t.K, t.M).Has(h.Place) {
+	for n, x := range t.named {
+		if x.Seal.Shards(t.K, t.M).Has(h.Place) {
 			t.lack[n] |= h.Bit
 		}
 	}
+	labelled := !t.state.Supports(meta.ShardLabels)
 	for after := t.Key(f, 0, h.Place); ; {
 		marks, err := t.list(h.Brick, after)
+		if err == nil && !labelled && len(marks)+len(t.named) > 0 { // an empty place needs no second call
+			labelled, err = true, t.updateLabels(f, h, collects)
+		}
 		if err != nil {
 			return err
 		}
 		var unnamed []wire.Mark
 		for _, m := range marks {
 			_, _, number := m.Key.Shard()
-			n, found := slices.BinarySearchFunc(t.named, number, func(s named, number uint64) int { return cmp.Compare(s.Number(), number) })
-			if found && t.named[n].rows&^m.Mask == 0 {
+			if n, found := t.find(number); found && t.named[n].rows&^m.Mask == 0 {
 				t.lack[n] &^= h.Bit
 			} else if !found && collects && uint64(m.Key.Node) <= t.head.Ver {
 				unnamed = append(unnamed, m)
 			}
 		}
-		if len(unnamed) > 0 {
-			if err := t.one(func(done func(wire.Status)) { t.Drop(h.Brick, unnamed, done) }); err != nil {
-				return err
-			}
-			t.collected.Add(uint64(len(unnamed)) * placement.ChunkSize)
+		if err := t.drop(h, unnamed); err != nil {
+			return err
 		}
+		t.collected.Add(uint64(len(unnamed)) * placement.ChunkSize)
 		if len(marks) < shard.ListMax {
 			return nil
 		}
 		after = marks[len(marks)-1].Key
 	}
+}
+
+// find returns the index in t.named of the stripe whose seal has the given Number.
+func (t *tally) find(number uint64) (n int, found bool) {
+	return slices.BinarySearchFunc(t.named, number, func(x named, number uint64) int { return cmp.Compare(x.Seal.Number(), number) })
+}
+
+// drop deletes some shards or labels of a holder.
+func (t *tally) drop(h shard.Holder, marks []wire.Mark) error {
+	if len(marks) == 0 {
+		return nil
+	}
+	return t.one(func(done func(wire.Status)) { t.Drop(h.Brick, marks, done) })
 }
 
 // rebuild gives holders the shards that they lack, except holders from which a place is moving away. Stripes

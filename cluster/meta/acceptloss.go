@@ -162,7 +162,7 @@ func (l *Link) membersOn(bricks []placement.Brick) (on placement.Members) {
 // giveUp invalidates the data on some bricks. If replaced is true, empty bricks have taken over from them and
 // keep their link slots and shard places. Otherwise the bricks are removed from those slots and places.
 func giveUp(n *State, bricks []placement.Brick, replaced bool) error {
-	var unknown []placement.LinkID
+	var unknown, empty []placement.LinkID
 	held := map[uint32]map[placement.Brick]int{} // number of links on each brick, for each gmap
 	for _, id := range n.Links() {
 		giveUpPlaces(n, id, bricks, replaced)
@@ -203,6 +203,9 @@ func giveUp(n *State, bricks []placement.Brick, replaced bool) error {
 		if left >= outdatedCopy {
 			l.Filling, unknown = 0, append(unknown, id)
 		}
+		if left == noCopy {
+			empty = append(empty, id)
+		}
 		if !replaced {
 			n.vacate(&l, out)
 		}
@@ -211,6 +214,7 @@ func giveUp(n *State, bricks []placement.Brick, replaced bool) error {
 	if disks := n.disksOn(unknown); len(disks) > 0 {
 		n.event(RangesLost, About{}, "parts of disks %s are lost: hosts get an I/O error there until they are overwritten", someOf(disks))
 		addGaps(n, unknown)
+		orphanStripes(n, empty)
 	}
 	n.dropAllFreed()
 	return nil

@@ -103,6 +103,11 @@ func (n *State) updateDisk(c *metapb.UpdateDisk) error {
 			return err
 		}
 	}
+	if c.Size != nil || c.ClearLoss {
+		if err := checkNoOrphans(n, d); err != nil {
+			return err
+		}
+	}
 	if c.Size != nil {
 		if err := CheckSize(*c.Size, d.BlockSize); err != nil {
 			return err

@@ -85,6 +85,7 @@ var commands = commandTable(
 
 	row(4, acceptLoss),
 	row(4, setLostBlocks),
+	row(4, sealsRestored),
 	row(4, (*State).setTrouble),
 	row(4, (*State).setGuard),
 	row(4, setTimeScale),

@@ -24,7 +24,7 @@ func (s *State) encode() *metapb.State {
 		for x := range f.Epochs() {
 			fam.Epochs = append(fam.Epochs, x.encode())
 		}
-		fam.GapBounds = mapAll(f.GapBounds, func(e placement.Epoch) uint32 { return uint32(e) })
+		encodeLosses(f, fam)
 		p.Families = append(p.Families, fam)
 	}
 	for _, d := range s.Disks() {
@@ -89,7 +89,7 @@ func decode(p *metapb.State) (*State, error) {
 	for _, f := range p.Families {
 		fam := &Family{ID: placement.Family(f.Id), GMap: f.Gmap, NextEpoch: placement.Epoch(f.NextEpoch), Dropped: f.Dropped,
 			Freed: decodeNodes(f.Freed), Frozen: unixMs(f.FrozenMs)}
-		fam.GapBounds = mapAll(f.GapBounds, func(e uint32) placement.Epoch { return placement.Epoch(e) })
+		decodeLosses(f, fam)
 		if s.gmaps[fam.GMap] == nil {
 			return nil, fmt.Errorf("meta: family %d has no placement", f.Id)
 		}

@@ -22,6 +22,10 @@ type Family struct {
 	GapBounds []placement.Epoch  // includes Gap.Below of every gap in the family; replaced, not modified
 	Frozen    time.Time          // time of the latest request to seal all its data; never decreases
 
+	Losses   uint32              // how often the family has got gaps
+	Orphaned placement.Positions // links whose seals are still to be restored from labels
+	merged   []mergedPair        // the latest merges of a family with parity, oldest first; replaced, not modified
+
 	epochs table[placement.Epoch, *Epoch, byEpoch]
 
 	// The methods set and remove derive these indexes from epochs.

@@ -86,6 +86,13 @@ func addGaps(n *State, links []placement.LinkID) {
 			n.event("disk.copy-lost", AboutDisk(d), "canceled the copy to disk %s, because a part of it was lost; start the copy again", d.Name)
 		}
 	}
+	for _, f := range n.Families() {
+		if _, hit := lost[f.GMap]; hit && !f.Dropped {
+			f = f.clone()
+			f.Losses++
+			n.setFamily(f)
+		}
+	}
 	with := func(old *Gaps, family placement.Family, size uint64) *Gaps {
 		f := n.families.get(family)
 		positions, hit := lost[f.GMap]

@@ -188,6 +188,8 @@ func (f *Family) Addressed(s *State, first placement.Epoch) (d *Disk, merge Merg
 	merge = Merge{Family: f.ID, Into: from.Parent, From: epoch, Stays: first&coveredEpoch != 0}
 	if first&ownEpoch != 0 {
 		merge = Merge{Family: f.ID, Into: epoch, From: epoch, Round: from.Round}
+	} else if !merge.Stays {
+		merge.Round = f.Losses
 	}
 	if d = merge.AsDisk(); d.FirstEpoch != first || !merge.Due(s) {
 		return nil, Merge{}

@@ -35,7 +35,7 @@ type Merge struct {
 	Family     placement.Family
 	Into, From placement.Epoch // From is the youngest child
 	Stays      bool            // no child is dropped; the merge only erases covered blocks
-	Round      uint32          // Epoch.Round if the epoch is merged into itself; otherwise 0
+	Round      uint32          // Epoch.Round if the epoch is merged into itself, Family.Losses if the child moves, otherwise 0
 }
 
 // Itself reports whether the merge replaces references by data.
@@ -84,7 +84,7 @@ func (s *State) AwaitsCopies(gmap uint32) bool {
 // Merges returns the pending merges of a family. If any merge drops a child, Merges returns only the first
 // such merge.
 func (s *State) Merges(f *Family) (stay []Merge) {
-	if f == nil || f.Dropped {
+	if f == nil || f.Dropped || hasOrphans(f) {
 		return nil
 	}
 	if x, ok := f.firstMove(s); ok {
@@ -104,11 +104,12 @@ func (s *State) Merges(f *Family) (stay []Merge) {
 	return stay
 }
 
-// firstMove returns the first merge of the family that drops a child.
+// firstMove returns the first merge of the family that drops a child. After a loss it is a different merge, which starts over,
+// because an outdated copy or restored seals may have put blocks back into the child.
 func (f *Family) firstMove(s *State) (Merge, bool) {
 	for id := range f.absorbing.all() {
 		if child, _ := f.youngestChild(id); f.DiskFrom(s, child.ID) == nil && !f.separates(id, child.ID) {
-			return Merge{Family: f.ID, Into: id, From: child.ID}, true
+			return Merge{Family: f.ID, Into: id, From: child.ID, Round: f.Losses}, true
 		}
 	}
 	return Merge{}, false
@@ -117,7 +118,7 @@ func (f *Family) firstMove(s *State) (Merge, bool) {
 // Due reports whether x is among the results of Merges. Its cost does not depend on their number.
 func (x Merge) Due(s *State) bool {
 	f := s.Family(x.Family)
-	if f == nil || f.Dropped || !f.Keeps(x.Into) {
+	if f == nil || f.Dropped || hasOrphans(f) || !f.Keeps(x.Into) {
 		return false
 	}
 	if move, ok := f.firstMove(s); ok {
@@ -211,6 +212,7 @@ func (n *State) mergeEpoch(c *metapb.MergeEpoch) error {
 	f.set(into)
 	f.set(from)
 	f.prune(x.From)
+	rememberMerge(n, f, x)
 	n.setFamily(f)
 	return nil
 }

@@ -19,6 +19,9 @@ const (
 	codeDrop    = 4 // delete the shards of the marks
 	codeCheck   = 5 // verify a run of chunks on the drive; the reply is a Checked list
 	codeRepair  = 6 // copy the blocks of one mark from other members
+
+	codePutLabels = 7 // store the labels in the body for the place of Key
+	codeLabels    = 8 // list the labels after Key; the reply is a Label list
 )
 
 // ListMax is the maximum number of chunks that List returns or Drop accepts.
@@ -106,9 +109,13 @@ func (l Link) message(kind wire.Kind, at placement.Brick) *wire.Message {
 }
 
 func (l Link) call(at placement.Brick, code uint8, key placement.Key, marks []wire.Mark, c *call) {
+	l.callWith(at, code, key, c, func(b []byte) []byte { return appendMarks(b, marks) })
+}
+
+func (l Link) callWith(at placement.Brick, code uint8, key placement.Key, c *call, appendBody func([]byte) []byte) {
 	m := l.message(wire.Call, at)
 	defer recycle(m)
-	m.Code, m.Key, m.Body = code, key, appendMarks(m.Body, marks)
+	m.Code, m.Key, m.Body = code, key, appendBody(m.Body)
 	if c.to, c.limit = at.Server, l.s.c.Times.Current().Barrier; code == codeRead {
 		c.limit = l.s.c.Times.Current().Command
 	}
@@ -155,7 +162,7 @@ func (l Link) Put(h Holder, f placement.Family, stripes []*Stripe, done func(wir
 	}
 }
 
-// Drop deletes up to ListMax shards of one place, durably.
+// Drop deletes up to ListMax shards or labels of one place, durably.
 func (l Link) Drop(at placement.Brick, marks []wire.Mark, done func(wire.Status)) {
 	l.call(at, codeDrop, placement.Key{}, marks, &call{done: statusTo(done)})
 }

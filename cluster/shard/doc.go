@@ -15,6 +15,8 @@
 // A "place" is the position that holds shard i of all stripes of a link. A "holder" is the brick that a place
 // is on, or is moving to. A "run" is a batch of up to brick.RunChunks chunks.
 //
+// A holder also keeps the Label of each of its shards, which says where in the disk the stripe belongs.
+//
 // Scrub uses the same calls to access the replicated copies of a link.
 //
 // Like package replica, this package uses callbacks. All methods may be called from any goroutine. Callbacks

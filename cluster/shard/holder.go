@@ -127,6 +127,10 @@ func (r *request) ofPlace(k placement.Key) bool {
 }
 
 func (h *holder) call(from placement.NodeID, m *wire.Message) {
+	if m.Code == codePutLabels {
+		h.putLabels(from, m)
+		return
+	}
 	r := requests.Get().(*request)
 	marks, ok := parseMarks(r.marks[:0], m.Body)
 	key, n := m.Key, len(marks)
@@ -135,7 +139,8 @@ func (h *holder) call(from placement.NodeID, m *wire.Message) {
 	}
 	r.init(h, from, m, key)
 	switch r.marks = marks; {
-	case !ok || (n == 0) != (m.Code == codeList) || key.Family.IsShards() && slices.ContainsFunc(marks, func(x wire.Mark) bool { return !r.ofPlace(x.Key) }):
+	case !ok || (n == 0) != (m.Code == codeList || m.Code == codeLabels) ||
+		key.Family.IsShards() && slices.ContainsFunc(marks, func(x wire.Mark) bool { return !r.ofPlace(x.Key) }):
 		r.reply(wire.Invalid, nil)
 	case !r.allowed(m):
 		r.reply(wire.NotReady, nil)
@@ -147,6 +152,8 @@ func (h *holder) call(from placement.NodeID, m *wire.Message) {
 		r.check()
 	case m.Code == codeList:
 		h.s.c.Run(r.list)
+	case m.Code == codeLabels && key.Family.IsShards():
+		h.s.c.Run(r.listLabels)
 	case m.Code == codeDrop && key.Family.IsShards():
 		r.write(m, zeroing(marks))
 	case m.Code == codeRepair && n == 1 && !key.Family.IsShards():

@@ -69,7 +69,7 @@ func zeroing(marks []wire.Mark) (records []*brick.Record) {
 
 // write makes a request's records durable and then replies.
 func (r *request) write(m *wire.Message, records []*brick.Record) {
-	h, blocks := r.h, min(len(records), brick.RunChunks)*placement.BlocksPerChunk // only deletions exceed a run, and they carry no data
+	h, blocks := r.h, min(len(records), brick.RunChunks)*placement.BlocksPerChunk // only deletions and labels, which have no data, exceed a run
 	if !r.enter(blocks) {
 		release(records)
 		return

@@ -2960,6 +2960,9 @@ type Family struct {
 	Freed         []uint32               `protobuf:"varint,6,rep,packed,name=freed,proto3" json:"freed,omitempty"`                            // nodes that have freed their part
 	FrozenMs      int64                  `protobuf:"varint,150,opt,name=frozen_ms,json=frozenMs,proto3" json:"frozen_ms,omitempty"`           // of the last Freeze
 	GapBounds     []uint32               `protobuf:"varint,320,rep,packed,name=gap_bounds,json=gapBounds,proto3" json:"gap_bounds,omitempty"` // the values of Gap.below in its disks and snapshots
+	Losses        uint32                 `protobuf:"varint,321,opt,name=losses,proto3" json:"losses,omitempty"`                               // how often the family has got gaps
+	Orphaned      []byte                 `protobuf:"bytes,322,opt,name=orphaned,proto3" json:"orphaned,omitempty"`                            // one bit for each link whose seals are still to be restored from labels
+	Merged        []uint64               `protobuf:"varint,323,rep,packed,name=merged,proto3" json:"merged,omitempty"`                        // the latest merges: the child in the high half, and its parent in the low half
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3046,6 +3049,27 @@ func (x *Family) GetFrozenMs() int64 {
 func (x *Family) GetGapBounds() []uint32 {
 	if x != nil {
 		return x.GapBounds
+	}
+	return nil
+}
+
+func (x *Family) GetLosses() uint32 {
+	if x != nil {
+		return x.Losses
+	}
+	return 0
+}
+
+func (x *Family) GetOrphaned() []byte {
+	if x != nil {
+		return x.Orphaned
+	}
+	return nil
+}
+
+func (x *Family) GetMerged() []uint64 {
+	if x != nil {
+		return x.Merged
 	}
 	return nil
 }
@@ -5271,6 +5295,7 @@ type Command struct {
 	//	*Command_SetDelivery
 	//	*Command_AcceptLoss
 	//	*Command_LostBlocks
+	//	*Command_SealsRestored
 	//	*Command_SetTrouble
 	//	*Command_SetGuard
 	//	*Command_SetTimeScale
@@ -5954,6 +5979,15 @@ func (x *Command) GetLostBlocks() *LostBlocks {
 	return nil
 }
 
+func (x *Command) GetSealsRestored() *SealsRestored {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_SealsRestored); ok {
+			return x.SealsRestored
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetSetTrouble() *Trouble {
 	if x != nil {
 		if x, ok := x.Kind.(*Command_SetTrouble); ok {
@@ -6315,6 +6349,10 @@ type Command_LostBlocks struct {
 	LostBlocks *LostBlocks `protobuf:"bytes,321,opt,name=lost_blocks,json=lostBlocks,proto3,oneof"`
 }
 
+type Command_SealsRestored struct {
+	SealsRestored *SealsRestored `protobuf:"bytes,322,opt,name=seals_restored,json=sealsRestored,proto3,oneof"`
+}
+
 type Command_SetTrouble struct {
 	SetTrouble *Trouble `protobuf:"bytes,260,opt,name=set_trouble,json=setTrouble,proto3,oneof"`
 }
@@ -6482,6 +6520,8 @@ func (*Command_SetDelivery) isCommand_Kind() {}
 func (*Command_AcceptLoss) isCommand_Kind() {}
 
 func (*Command_LostBlocks) isCommand_Kind() {}
+
+func (*Command_SealsRestored) isCommand_Kind() {}
 
 func (*Command_SetTrouble) isCommand_Kind() {}
 
@@ -7659,6 +7699,67 @@ func (x *AcceptLoss) GetOver() []uint32 {
 	return nil
 }
 
+// SealsRestored reports that the head of a link has restored its seals from the labels of its shards.
+type SealsRestored struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Gmap          uint32                 `protobuf:"varint,1,opt,name=gmap,proto3" json:"gmap,omitempty"`
+	Position      uint32                 `protobuf:"varint,2,opt,name=position,proto3" json:"position,omitempty"`
+	Ver           uint64                 `protobuf:"varint,3,opt,name=ver,proto3" json:"ver,omitempty"` // of the link
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SealsRestored) Reset() {
+	*x = SealsRestored{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SealsRestored) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SealsRestored) ProtoMessage() {}
+
+func (x *SealsRestored) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SealsRestored.ProtoReflect.Descriptor instead.
+func (*SealsRestored) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{73}
+}
+
+func (x *SealsRestored) GetGmap() uint32 {
+	if x != nil {
+		return x.Gmap
+	}
+	return 0
+}
+
+func (x *SealsRestored) GetPosition() uint32 {
+	if x != nil {
+		return x.Position
+	}
+	return 0
+}
+
+func (x *SealsRestored) GetVer() uint64 {
+	if x != nil {
+		return x.Ver
+	}
+	return 0
+}
+
 // LostBlocks is a head's list of the blocks that disks and snapshots have lost in its link.
 type LostBlocks struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -7674,7 +7775,7 @@ type LostBlocks struct {
 
 func (x *LostBlocks) Reset() {
 	*x = LostBlocks{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7686,7 +7787,7 @@ func (x *LostBlocks) String() string {
 func (*LostBlocks) ProtoMessage() {}
 
 func (x *LostBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7699,7 +7800,7 @@ func (x *LostBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostBlocks.ProtoReflect.Descriptor instead.
 func (*LostBlocks) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{73}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *LostBlocks) GetGmap() uint32 {
@@ -7756,7 +7857,7 @@ type LostPart struct {
 
 func (x *LostPart) Reset() {
 	*x = LostPart{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7768,7 +7869,7 @@ func (x *LostPart) String() string {
 func (*LostPart) ProtoMessage() {}
 
 func (x *LostPart) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7781,7 +7882,7 @@ func (x *LostPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostPart.ProtoReflect.Descriptor instead.
 func (*LostPart) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{74}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *LostPart) GetDisk() []byte {
@@ -7824,7 +7925,7 @@ type OverwrittenGap struct {
 
 func (x *OverwrittenGap) Reset() {
 	*x = OverwrittenGap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7836,7 +7937,7 @@ func (x *OverwrittenGap) String() string {
 func (*OverwrittenGap) ProtoMessage() {}
 
 func (x *OverwrittenGap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7849,7 +7950,7 @@ func (x *OverwrittenGap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverwrittenGap.ProtoReflect.Descriptor instead.
 func (*OverwrittenGap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{75}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *OverwrittenGap) GetDisk() []byte {
@@ -7889,7 +7990,7 @@ type Reopen struct {
 
 func (x *Reopen) Reset() {
 	*x = Reopen{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7901,7 +8002,7 @@ func (x *Reopen) String() string {
 func (*Reopen) ProtoMessage() {}
 
 func (x *Reopen) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7914,7 +8015,7 @@ func (x *Reopen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reopen.ProtoReflect.Descriptor instead.
 func (*Reopen) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{76}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Reopen) GetNode() uint32 {
@@ -7972,7 +8073,7 @@ type Reconfigure struct {
 
 func (x *Reconfigure) Reset() {
 	*x = Reconfigure{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7984,7 +8085,7 @@ func (x *Reconfigure) String() string {
 func (*Reconfigure) ProtoMessage() {}
 
 func (x *Reconfigure) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7997,7 +8098,7 @@ func (x *Reconfigure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reconfigure.ProtoReflect.Descriptor instead.
 func (*Reconfigure) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{77}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Reconfigure) GetLinks() []*LinkChange {
@@ -8035,7 +8136,7 @@ type LinkChange struct {
 
 func (x *LinkChange) Reset() {
 	*x = LinkChange{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8047,7 +8148,7 @@ func (x *LinkChange) String() string {
 func (*LinkChange) ProtoMessage() {}
 
 func (x *LinkChange) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8060,7 +8161,7 @@ func (x *LinkChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkChange.ProtoReflect.Descriptor instead.
 func (*LinkChange) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *LinkChange) GetGmap() uint32 {
@@ -8123,7 +8224,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8135,7 +8236,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8148,7 +8249,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{79}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Fence) GetGmap() uint32 {
@@ -8214,7 +8315,7 @@ type FenceConfirm struct {
 
 func (x *FenceConfirm) Reset() {
 	*x = FenceConfirm{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8226,7 +8327,7 @@ func (x *FenceConfirm) String() string {
 func (*FenceConfirm) ProtoMessage() {}
 
 func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8239,7 +8340,7 @@ func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceConfirm.ProtoReflect.Descriptor instead.
 func (*FenceConfirm) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{80}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *FenceConfirm) GetGmap() uint32 {
@@ -8291,7 +8392,7 @@ type Rejoined struct {
 
 func (x *Rejoined) Reset() {
 	*x = Rejoined{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8303,7 +8404,7 @@ func (x *Rejoined) String() string {
 func (*Rejoined) ProtoMessage() {}
 
 func (x *Rejoined) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8316,7 +8417,7 @@ func (x *Rejoined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rejoined.ProtoReflect.Descriptor instead.
 func (*Rejoined) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{81}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Rejoined) GetGmap() uint32 {
@@ -8369,7 +8470,7 @@ type Filled struct {
 
 func (x *Filled) Reset() {
 	*x = Filled{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8381,7 +8482,7 @@ func (x *Filled) String() string {
 func (*Filled) ProtoMessage() {}
 
 func (x *Filled) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8394,7 +8495,7 @@ func (x *Filled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filled.ProtoReflect.Descriptor instead.
 func (*Filled) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{82}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Filled) GetGmap() uint32 {
@@ -8455,7 +8556,7 @@ type AddMember struct {
 
 func (x *AddMember) Reset() {
 	*x = AddMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8467,7 +8568,7 @@ func (x *AddMember) String() string {
 func (*AddMember) ProtoMessage() {}
 
 func (x *AddMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8480,7 +8581,7 @@ func (x *AddMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMember.ProtoReflect.Descriptor instead.
 func (*AddMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{83}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *AddMember) GetGmap() uint32 {
@@ -8541,7 +8642,7 @@ type DropMember struct {
 
 func (x *DropMember) Reset() {
 	*x = DropMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8553,7 +8654,7 @@ func (x *DropMember) String() string {
 func (*DropMember) ProtoMessage() {}
 
 func (x *DropMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8566,7 +8667,7 @@ func (x *DropMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropMember.ProtoReflect.Descriptor instead.
 func (*DropMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{84}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *DropMember) GetGmap() uint32 {
@@ -8625,7 +8726,7 @@ type MoveShards struct {
 
 func (x *MoveShards) Reset() {
 	*x = MoveShards{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8637,7 +8738,7 @@ func (x *MoveShards) String() string {
 func (*MoveShards) ProtoMessage() {}
 
 func (x *MoveShards) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8650,7 +8751,7 @@ func (x *MoveShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShards.ProtoReflect.Descriptor instead.
 func (*MoveShards) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{85}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *MoveShards) GetGmap() uint32 {
@@ -8704,7 +8805,7 @@ type ShardsChecked struct {
 
 func (x *ShardsChecked) Reset() {
 	*x = ShardsChecked{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8716,7 +8817,7 @@ func (x *ShardsChecked) String() string {
 func (*ShardsChecked) ProtoMessage() {}
 
 func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8729,7 +8830,7 @@ func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardsChecked.ProtoReflect.Descriptor instead.
 func (*ShardsChecked) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{86}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ShardsChecked) GetGmap() uint32 {
@@ -8791,7 +8892,7 @@ type Freeze struct {
 
 func (x *Freeze) Reset() {
 	*x = Freeze{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8803,7 +8904,7 @@ func (x *Freeze) String() string {
 func (*Freeze) ProtoMessage() {}
 
 func (x *Freeze) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8816,7 +8917,7 @@ func (x *Freeze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freeze.ProtoReflect.Descriptor instead.
 func (*Freeze) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{87}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Freeze) GetFamily() uint32 {
@@ -8839,7 +8940,7 @@ type SetScrub struct {
 
 func (x *SetScrub) Reset() {
 	*x = SetScrub{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8851,7 +8952,7 @@ func (x *SetScrub) String() string {
 func (*SetScrub) ProtoMessage() {}
 
 func (x *SetScrub) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8864,7 +8965,7 @@ func (x *SetScrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScrub.ProtoReflect.Descriptor instead.
 func (*SetScrub) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *SetScrub) GetEveryS() uint32 {
@@ -8917,7 +9018,7 @@ type Scrubbed struct {
 
 func (x *Scrubbed) Reset() {
 	*x = Scrubbed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8929,7 +9030,7 @@ func (x *Scrubbed) String() string {
 func (*Scrubbed) ProtoMessage() {}
 
 func (x *Scrubbed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8942,7 +9043,7 @@ func (x *Scrubbed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scrubbed.ProtoReflect.Descriptor instead.
 func (*Scrubbed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Scrubbed) GetGmap() uint32 {
@@ -9051,7 +9152,7 @@ type ScrubFinding struct {
 
 func (x *ScrubFinding) Reset() {
 	*x = ScrubFinding{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9063,7 +9164,7 @@ func (x *ScrubFinding) String() string {
 func (*ScrubFinding) ProtoMessage() {}
 
 func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9076,7 +9177,7 @@ func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubFinding.ProtoReflect.Descriptor instead.
 func (*ScrubFinding) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ScrubFinding) GetKind() ScrubFindingKind {
@@ -9139,7 +9240,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9151,7 +9252,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9164,7 +9265,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Drain) GetName() string {
@@ -9192,7 +9293,7 @@ type Maintain struct {
 
 func (x *Maintain) Reset() {
 	*x = Maintain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9204,7 +9305,7 @@ func (x *Maintain) String() string {
 func (*Maintain) ProtoMessage() {}
 
 func (x *Maintain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9217,7 +9318,7 @@ func (x *Maintain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Maintain.ProtoReflect.Descriptor instead.
 func (*Maintain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Maintain) GetName() string {
@@ -9246,7 +9347,7 @@ type Rebalance struct {
 
 func (x *Rebalance) Reset() {
 	*x = Rebalance{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9258,7 +9359,7 @@ func (x *Rebalance) String() string {
 func (*Rebalance) ProtoMessage() {}
 
 func (x *Rebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9271,7 +9372,7 @@ func (x *Rebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rebalance.ProtoReflect.Descriptor instead.
 func (*Rebalance) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Rebalance) GetOff() bool {
@@ -9311,7 +9412,7 @@ type ForceLink struct {
 
 func (x *ForceLink) Reset() {
 	*x = ForceLink{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9323,7 +9424,7 @@ func (x *ForceLink) String() string {
 func (*ForceLink) ProtoMessage() {}
 
 func (x *ForceLink) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9336,7 +9437,7 @@ func (x *ForceLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceLink.ProtoReflect.Descriptor instead.
 func (*ForceLink) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *ForceLink) GetGmap() uint32 {
@@ -9392,7 +9493,7 @@ type BumpVVer struct {
 
 func (x *BumpVVer) Reset() {
 	*x = BumpVVer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9404,7 +9505,7 @@ func (x *BumpVVer) String() string {
 func (*BumpVVer) ProtoMessage() {}
 
 func (x *BumpVVer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9417,7 +9518,7 @@ func (x *BumpVVer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BumpVVer.ProtoReflect.Descriptor instead.
 func (*BumpVVer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *BumpVVer) GetDisk() []byte {
@@ -9447,7 +9548,7 @@ type CompleteBarrier struct {
 
 func (x *CompleteBarrier) Reset() {
 	*x = CompleteBarrier{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9459,7 +9560,7 @@ func (x *CompleteBarrier) String() string {
 func (*CompleteBarrier) ProtoMessage() {}
 
 func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9472,7 +9573,7 @@ func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteBarrier.ProtoReflect.Descriptor instead.
 func (*CompleteBarrier) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *CompleteBarrier) GetDisk() []byte {
@@ -9515,7 +9616,7 @@ type BarrierAnswer struct {
 
 func (x *BarrierAnswer) Reset() {
 	*x = BarrierAnswer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9527,7 +9628,7 @@ func (x *BarrierAnswer) String() string {
 func (*BarrierAnswer) ProtoMessage() {}
 
 func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9540,7 +9641,7 @@ func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BarrierAnswer.ProtoReflect.Descriptor instead.
 func (*BarrierAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *BarrierAnswer) GetGmap() uint32 {
@@ -9582,7 +9683,7 @@ type CreateToken struct {
 
 func (x *CreateToken) Reset() {
 	*x = CreateToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9594,7 +9695,7 @@ func (x *CreateToken) String() string {
 func (*CreateToken) ProtoMessage() {}
 
 func (x *CreateToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9607,7 +9708,7 @@ func (x *CreateToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateToken.ProtoReflect.Descriptor instead.
 func (*CreateToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *CreateToken) GetHash() []byte {
@@ -9640,7 +9741,7 @@ type DeleteToken struct {
 
 func (x *DeleteToken) Reset() {
 	*x = DeleteToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9652,7 +9753,7 @@ func (x *DeleteToken) String() string {
 func (*DeleteToken) ProtoMessage() {}
 
 func (x *DeleteToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9665,7 +9766,7 @@ func (x *DeleteToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteToken.ProtoReflect.Descriptor instead.
 func (*DeleteToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *DeleteToken) GetHash() []byte {
@@ -9684,7 +9785,7 @@ type RemoveAccess struct {
 
 func (x *RemoveAccess) Reset() {
 	*x = RemoveAccess{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9696,7 +9797,7 @@ func (x *RemoveAccess) String() string {
 func (*RemoveAccess) ProtoMessage() {}
 
 func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9709,7 +9810,7 @@ func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveAccess.ProtoReflect.Descriptor instead.
 func (*RemoveAccess) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *RemoveAccess) GetName() string {
@@ -9736,7 +9837,7 @@ type SetCA struct {
 
 func (x *SetCA) Reset() {
 	*x = SetCA{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9748,7 +9849,7 @@ func (x *SetCA) String() string {
 func (*SetCA) ProtoMessage() {}
 
 func (x *SetCA) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9761,7 +9862,7 @@ func (x *SetCA) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCA.ProtoReflect.Descriptor instead.
 func (*SetCA) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *SetCA) GetCertificate() []byte {
@@ -9835,7 +9936,7 @@ type UpdateNode struct {
 
 func (x *UpdateNode) Reset() {
 	*x = UpdateNode{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9847,7 +9948,7 @@ func (x *UpdateNode) String() string {
 func (*UpdateNode) ProtoMessage() {}
 
 func (x *UpdateNode) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9860,7 +9961,7 @@ func (x *UpdateNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateNode.ProtoReflect.Descriptor instead.
 func (*UpdateNode) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *UpdateNode) GetNode() uint32 {
@@ -9922,7 +10023,7 @@ type SetTimeScale struct {
 
 func (x *SetTimeScale) Reset() {
 	*x = SetTimeScale{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9934,7 +10035,7 @@ func (x *SetTimeScale) String() string {
 func (*SetTimeScale) ProtoMessage() {}
 
 func (x *SetTimeScale) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9947,7 +10048,7 @@ func (x *SetTimeScale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeScale.ProtoReflect.Descriptor instead.
 func (*SetTimeScale) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *SetTimeScale) GetPermille() uint32 {
@@ -9967,7 +10068,7 @@ type AdvanceTimeScale struct {
 
 func (x *AdvanceTimeScale) Reset() {
 	*x = AdvanceTimeScale{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9979,7 +10080,7 @@ func (x *AdvanceTimeScale) String() string {
 func (*AdvanceTimeScale) ProtoMessage() {}
 
 func (x *AdvanceTimeScale) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9992,7 +10093,7 @@ func (x *AdvanceTimeScale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceTimeScale.ProtoReflect.Descriptor instead.
 func (*AdvanceTimeScale) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *AdvanceTimeScale) GetStep() uint64 {
@@ -10012,7 +10113,7 @@ type Hosts struct {
 
 func (x *Hosts) Reset() {
 	*x = Hosts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10024,7 +10125,7 @@ func (x *Hosts) String() string {
 func (*Hosts) ProtoMessage() {}
 
 func (x *Hosts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10037,7 +10138,7 @@ func (x *Hosts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hosts.ProtoReflect.Descriptor instead.
 func (*Hosts) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *Hosts) GetNames() []string {
@@ -10061,7 +10162,7 @@ type BrickFailed struct {
 
 func (x *BrickFailed) Reset() {
 	*x = BrickFailed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10073,7 +10174,7 @@ func (x *BrickFailed) String() string {
 func (*BrickFailed) ProtoMessage() {}
 
 func (x *BrickFailed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10086,7 +10187,7 @@ func (x *BrickFailed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickFailed.ProtoReflect.Descriptor instead.
 func (*BrickFailed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *BrickFailed) GetNode() uint32 {
@@ -10139,7 +10240,7 @@ type BrickSpace struct {
 
 func (x *BrickSpace) Reset() {
 	*x = BrickSpace{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10151,7 +10252,7 @@ func (x *BrickSpace) String() string {
 func (*BrickSpace) ProtoMessage() {}
 
 func (x *BrickSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10164,7 +10265,7 @@ func (x *BrickSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickSpace.ProtoReflect.Descriptor instead.
 func (*BrickSpace) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *BrickSpace) GetNode() uint32 {
@@ -10224,7 +10325,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10236,7 +10337,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10249,7 +10350,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *Note) GetKind() string {
@@ -10325,7 +10426,7 @@ type CreateDisk struct {
 
 func (x *CreateDisk) Reset() {
 	*x = CreateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10337,7 +10438,7 @@ func (x *CreateDisk) String() string {
 func (*CreateDisk) ProtoMessage() {}
 
 func (x *CreateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10350,7 +10451,7 @@ func (x *CreateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateDisk.ProtoReflect.Descriptor instead.
 func (*CreateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *CreateDisk) GetId() []byte {
@@ -10531,7 +10632,7 @@ type StepCopy struct {
 
 func (x *StepCopy) Reset() {
 	*x = StepCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10543,7 +10644,7 @@ func (x *StepCopy) String() string {
 func (*StepCopy) ProtoMessage() {}
 
 func (x *StepCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10556,7 +10657,7 @@ func (x *StepCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepCopy.ProtoReflect.Descriptor instead.
 func (*StepCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *StepCopy) GetDisk() []byte {
@@ -10627,7 +10728,7 @@ type AdvanceConversion struct {
 
 func (x *AdvanceConversion) Reset() {
 	*x = AdvanceConversion{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10639,7 +10740,7 @@ func (x *AdvanceConversion) String() string {
 func (*AdvanceConversion) ProtoMessage() {}
 
 func (x *AdvanceConversion) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10652,7 +10753,7 @@ func (x *AdvanceConversion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceConversion.ProtoReflect.Descriptor instead.
 func (*AdvanceConversion) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *AdvanceConversion) GetDisk() []byte {
@@ -10686,7 +10787,7 @@ type ReleaseHold struct {
 
 func (x *ReleaseHold) Reset() {
 	*x = ReleaseHold{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10698,7 +10799,7 @@ func (x *ReleaseHold) String() string {
 func (*ReleaseHold) ProtoMessage() {}
 
 func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10711,7 +10812,7 @@ func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseHold.ProtoReflect.Descriptor instead.
 func (*ReleaseHold) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *ReleaseHold) GetCut() []byte {
@@ -10736,7 +10837,7 @@ type Cut struct {
 
 func (x *Cut) Reset() {
 	*x = Cut{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10748,7 +10849,7 @@ func (x *Cut) String() string {
 func (*Cut) ProtoMessage() {}
 
 func (x *Cut) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10761,7 +10862,7 @@ func (x *Cut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cut.ProtoReflect.Descriptor instead.
 func (*Cut) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *Cut) GetCut() []byte {
@@ -10815,7 +10916,7 @@ type CutDisk struct {
 
 func (x *CutDisk) Reset() {
 	*x = CutDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10827,7 +10928,7 @@ func (x *CutDisk) String() string {
 func (*CutDisk) ProtoMessage() {}
 
 func (x *CutDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10840,7 +10941,7 @@ func (x *CutDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutDisk.ProtoReflect.Descriptor instead.
 func (*CutDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *CutDisk) GetDisk() []byte {
@@ -10909,7 +11010,7 @@ type GMapVersions struct {
 
 func (x *GMapVersions) Reset() {
 	*x = GMapVersions{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10921,7 +11022,7 @@ func (x *GMapVersions) String() string {
 func (*GMapVersions) ProtoMessage() {}
 
 func (x *GMapVersions) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10934,7 +11035,7 @@ func (x *GMapVersions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GMapVersions.ProtoReflect.Descriptor instead.
 func (*GMapVersions) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *GMapVersions) GetGmap() uint32 {
@@ -10960,7 +11061,7 @@ type RemoveSchedule struct {
 
 func (x *RemoveSchedule) Reset() {
 	*x = RemoveSchedule{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10972,7 +11073,7 @@ func (x *RemoveSchedule) String() string {
 func (*RemoveSchedule) ProtoMessage() {}
 
 func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10985,7 +11086,7 @@ func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSchedule.ProtoReflect.Descriptor instead.
 func (*RemoveSchedule) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *RemoveSchedule) GetName() string {
@@ -11004,7 +11105,7 @@ type RemoveReplication struct {
 
 func (x *RemoveReplication) Reset() {
 	*x = RemoveReplication{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11016,7 +11117,7 @@ func (x *RemoveReplication) String() string {
 func (*RemoveReplication) ProtoMessage() {}
 
 func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11029,7 +11130,7 @@ func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplication.ProtoReflect.Descriptor instead.
 func (*RemoveReplication) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *RemoveReplication) GetDisk() []byte {
@@ -11051,7 +11152,7 @@ type NoteReplicated struct {
 
 func (x *NoteReplicated) Reset() {
 	*x = NoteReplicated{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11063,7 +11164,7 @@ func (x *NoteReplicated) String() string {
 func (*NoteReplicated) ProtoMessage() {}
 
 func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11076,7 +11177,7 @@ func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteReplicated.ProtoReflect.Descriptor instead.
 func (*NoteReplicated) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *NoteReplicated) GetDisk() []byte {
@@ -11113,7 +11214,7 @@ type MergeEpoch struct {
 
 func (x *MergeEpoch) Reset() {
 	*x = MergeEpoch{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11125,7 +11226,7 @@ func (x *MergeEpoch) String() string {
 func (*MergeEpoch) ProtoMessage() {}
 
 func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11138,7 +11239,7 @@ func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeEpoch.ProtoReflect.Descriptor instead.
 func (*MergeEpoch) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *MergeEpoch) GetFamily() uint32 {
@@ -11179,7 +11280,7 @@ type DeleteSnapshot struct {
 
 func (x *DeleteSnapshot) Reset() {
 	*x = DeleteSnapshot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11191,7 +11292,7 @@ func (x *DeleteSnapshot) String() string {
 func (*DeleteSnapshot) ProtoMessage() {}
 
 func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11204,7 +11305,7 @@ func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshot.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *DeleteSnapshot) GetDisk() string {
@@ -11239,7 +11340,7 @@ type UpdateDisk struct {
 
 func (x *UpdateDisk) Reset() {
 	*x = UpdateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11251,7 +11352,7 @@ func (x *UpdateDisk) String() string {
 func (*UpdateDisk) ProtoMessage() {}
 
 func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11264,7 +11365,7 @@ func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateDisk.ProtoReflect.Descriptor instead.
 func (*UpdateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *UpdateDisk) GetName() string {
@@ -11348,7 +11449,7 @@ type DeleteDisk struct {
 
 func (x *DeleteDisk) Reset() {
 	*x = DeleteDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11360,7 +11461,7 @@ func (x *DeleteDisk) String() string {
 func (*DeleteDisk) ProtoMessage() {}
 
 func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11373,7 +11474,7 @@ func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteDisk.ProtoReflect.Descriptor instead.
 func (*DeleteDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *DeleteDisk) GetName() string {
@@ -11408,7 +11509,7 @@ type FamilyFreed struct {
 
 func (x *FamilyFreed) Reset() {
 	*x = FamilyFreed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11420,7 +11521,7 @@ func (x *FamilyFreed) String() string {
 func (*FamilyFreed) ProtoMessage() {}
 
 func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11433,7 +11534,7 @@ func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FamilyFreed.ProtoReflect.Descriptor instead.
 func (*FamilyFreed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *FamilyFreed) GetFamily() uint32 {
@@ -11466,7 +11567,7 @@ type CreateTarget struct {
 
 func (x *CreateTarget) Reset() {
 	*x = CreateTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11478,7 +11579,7 @@ func (x *CreateTarget) String() string {
 func (*CreateTarget) ProtoMessage() {}
 
 func (x *CreateTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11491,7 +11592,7 @@ func (x *CreateTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTarget.ProtoReflect.Descriptor instead.
 func (*CreateTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *CreateTarget) GetName() string {
@@ -11511,7 +11612,7 @@ type DeleteTarget struct {
 
 func (x *DeleteTarget) Reset() {
 	*x = DeleteTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11523,7 +11624,7 @@ func (x *DeleteTarget) String() string {
 func (*DeleteTarget) ProtoMessage() {}
 
 func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11536,7 +11637,7 @@ func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTarget.ProtoReflect.Descriptor instead.
 func (*DeleteTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *DeleteTarget) GetName() string {
@@ -11570,7 +11671,7 @@ type MapLun struct {
 
 func (x *MapLun) Reset() {
 	*x = MapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11582,7 +11683,7 @@ func (x *MapLun) String() string {
 func (*MapLun) ProtoMessage() {}
 
 func (x *MapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11595,7 +11696,7 @@ func (x *MapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapLun.ProtoReflect.Descriptor instead.
 func (*MapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *MapLun) GetTarget() string {
@@ -11672,7 +11773,7 @@ type UnmapLun struct {
 
 func (x *UnmapLun) Reset() {
 	*x = UnmapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11684,7 +11785,7 @@ func (x *UnmapLun) String() string {
 func (*UnmapLun) ProtoMessage() {}
 
 func (x *UnmapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11697,7 +11798,7 @@ func (x *UnmapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmapLun.ProtoReflect.Descriptor instead.
 func (*UnmapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *UnmapLun) GetTarget() string {
@@ -11732,7 +11833,7 @@ type SetAcl struct {
 
 func (x *SetAcl) Reset() {
 	*x = SetAcl{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11744,7 +11845,7 @@ func (x *SetAcl) String() string {
 func (*SetAcl) ProtoMessage() {}
 
 func (x *SetAcl) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11757,7 +11858,7 @@ func (x *SetAcl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAcl.ProtoReflect.Descriptor instead.
 func (*SetAcl) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *SetAcl) GetTarget() string {
@@ -11793,7 +11894,7 @@ type SetChap struct {
 
 func (x *SetChap) Reset() {
 	*x = SetChap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11805,7 +11906,7 @@ func (x *SetChap) String() string {
 func (*SetChap) ProtoMessage() {}
 
 func (x *SetChap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11818,7 +11919,7 @@ func (x *SetChap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChap.ProtoReflect.Descriptor instead.
 func (*SetChap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{129}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *SetChap) GetTarget() string {
@@ -11847,7 +11948,7 @@ type SwapReservation struct {
 
 func (x *SwapReservation) Reset() {
 	*x = SwapReservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11859,7 +11960,7 @@ func (x *SwapReservation) String() string {
 func (*SwapReservation) ProtoMessage() {}
 
 func (x *SwapReservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11872,7 +11973,7 @@ func (x *SwapReservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwapReservation.ProtoReflect.Descriptor instead.
 func (*SwapReservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{130}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *SwapReservation) GetDisk() []byte {
@@ -11927,7 +12028,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11939,7 +12040,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11952,7 +12053,7 @@ func (x *Message) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Message.ProtoReflect.Descriptor instead.
 func (*Message) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{131}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *Message) GetKind() isMessage_Kind {
@@ -12148,7 +12249,7 @@ type Forgot struct {
 
 func (x *Forgot) Reset() {
 	*x = Forgot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12160,7 +12261,7 @@ func (x *Forgot) String() string {
 func (*Forgot) ProtoMessage() {}
 
 func (x *Forgot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12173,7 +12274,7 @@ func (x *Forgot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forgot.ProtoReflect.Descriptor instead.
 func (*Forgot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{132}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *Forgot) GetLast() uint64 {
@@ -12197,7 +12298,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12209,7 +12310,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12222,7 +12323,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{133}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *Renew) GetSentNs() int64 {
@@ -12277,7 +12378,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12289,7 +12390,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12302,7 +12403,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{134}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *Grant) GetSentNs() int64 {
@@ -12371,7 +12472,7 @@ type Propose struct {
 
 func (x *Propose) Reset() {
 	*x = Propose{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12383,7 +12484,7 @@ func (x *Propose) String() string {
 func (*Propose) ProtoMessage() {}
 
 func (x *Propose) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12396,7 +12497,7 @@ func (x *Propose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Propose.ProtoReflect.Descriptor instead.
 func (*Propose) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{135}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *Propose) GetProposal() []byte {
@@ -12421,7 +12522,7 @@ type Refused struct {
 
 func (x *Refused) Reset() {
 	*x = Refused{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12433,7 +12534,7 @@ func (x *Refused) String() string {
 func (*Refused) ProtoMessage() {}
 
 func (x *Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12446,7 +12547,7 @@ func (x *Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refused.ProtoReflect.Descriptor instead.
 func (*Refused) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{136}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *Refused) GetSession() uint64 {
@@ -12506,7 +12607,7 @@ type Piece struct {
 
 func (x *Piece) Reset() {
 	*x = Piece{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12518,7 +12619,7 @@ func (x *Piece) String() string {
 func (*Piece) ProtoMessage() {}
 
 func (x *Piece) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12531,7 +12632,7 @@ func (x *Piece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Piece.ProtoReflect.Descriptor instead.
 func (*Piece) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{137}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *Piece) GetId() uint64 {
@@ -12586,7 +12687,7 @@ type PieceAck struct {
 
 func (x *PieceAck) Reset() {
 	*x = PieceAck{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12598,7 +12699,7 @@ func (x *PieceAck) String() string {
 func (*PieceAck) ProtoMessage() {}
 
 func (x *PieceAck) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12611,7 +12712,7 @@ func (x *PieceAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PieceAck.ProtoReflect.Descriptor instead.
 func (*PieceAck) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{138}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *PieceAck) GetId() uint64 {
@@ -12643,7 +12744,7 @@ type Complaint struct {
 
 func (x *Complaint) Reset() {
 	*x = Complaint{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12655,7 +12756,7 @@ func (x *Complaint) String() string {
 func (*Complaint) ProtoMessage() {}
 
 func (x *Complaint) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12668,7 +12769,7 @@ func (x *Complaint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complaint.ProtoReflect.Descriptor instead.
 func (*Complaint) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{139}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *Complaint) GetGmap() uint32 {
@@ -12723,7 +12824,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12735,7 +12836,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12748,7 +12849,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{140}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *Release) GetIncarnation() uint64 {
@@ -12769,7 +12870,7 @@ type Death struct {
 
 func (x *Death) Reset() {
 	*x = Death{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12781,7 +12882,7 @@ func (x *Death) String() string {
 func (*Death) ProtoMessage() {}
 
 func (x *Death) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12794,7 +12895,7 @@ func (x *Death) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Death.ProtoReflect.Descriptor instead.
 func (*Death) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{141}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *Death) GetNode() uint32 {
@@ -12820,7 +12921,7 @@ type LimitTarget_Texts struct {
 
 func (x *LimitTarget_Texts) Reset() {
 	*x = LimitTarget_Texts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12832,7 +12933,7 @@ func (x *LimitTarget_Texts) String() string {
 func (*LimitTarget_Texts) ProtoMessage() {}
 
 func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12864,7 +12965,7 @@ type LimitTarget_Numbers struct {
 
 func (x *LimitTarget_Numbers) Reset() {
 	*x = LimitTarget_Numbers{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12876,7 +12977,7 @@ func (x *LimitTarget_Numbers) String() string {
 func (*LimitTarget_Numbers) ProtoMessage() {}
 
 func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13163,7 +13264,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06copies\x18\x03 \x01(\rR\x06copies\x12\x12\n" +
 	"\x04ring\x18\x04 \x03(\rR\x04ring\x12\x14\n" +
 	"\x05table\x18\x05 \x01(\fR\x05table\x12\x14\n" +
-	"\x05links\x18\x06 \x01(\rR\x05links\"\xe4\x01\n" +
+	"\x05links\x18\x06 \x01(\rR\x05links\"\xb3\x02\n" +
 	"\x06Family\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04gmap\x18\x02 \x01(\rR\x04gmap\x12\x1d\n" +
@@ -13174,7 +13275,10 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05freed\x18\x06 \x03(\rR\x05freed\x12\x1c\n" +
 	"\tfrozen_ms\x18\x96\x01 \x01(\x03R\bfrozenMs\x12\x1e\n" +
 	"\n" +
-	"gap_bounds\x18\xc0\x02 \x03(\rR\tgapBounds\"\xde\x01\n" +
+	"gap_bounds\x18\xc0\x02 \x03(\rR\tgapBounds\x12\x17\n" +
+	"\x06losses\x18\xc1\x02 \x01(\rR\x06losses\x12\x1b\n" +
+	"\borphaned\x18\xc2\x02 \x01(\fR\borphaned\x12\x17\n" +
+	"\x06merged\x18\xc3\x02 \x03(\x04R\x06merged\"\xde\x01\n" +
 	"\x05Epoch\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x16\n" +
 	"\x06parent\x18\x02 \x01(\rR\x06parent\x12\x16\n" +
@@ -13374,7 +13478,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\aRetired\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\rR\x06number\x12\x12\n" +
-	"\x04disk\x18\x03 \x01(\fR\x04disk\"\xc0#\n" +
+	"\x04disk\x18\x03 \x01(\fR\x04disk\"\x85$\n" +
 	"\aCommand\x12&\n" +
 	"\x04init\x18\x01 \x01(\v2\x10.petal.meta.InitH\x00R\x04init\x12)\n" +
 	"\x05start\x18\x02 \x01(\v2\x11.petal.meta.StartH\x00R\x05start\x129\n" +
@@ -13460,7 +13564,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\vaccept_loss\x18\xc0\x02 \x01(\v2\x16.petal.meta.AcceptLossH\x00R\n" +
 	"acceptLoss\x12:\n" +
 	"\vlost_blocks\x18\xc1\x02 \x01(\v2\x16.petal.meta.LostBlocksH\x00R\n" +
-	"lostBlocks\x127\n" +
+	"lostBlocks\x12C\n" +
+	"\x0eseals_restored\x18\xc2\x02 \x01(\v2\x19.petal.meta.SealsRestoredH\x00R\rsealsRestored\x127\n" +
 	"\vset_trouble\x18\x84\x02 \x01(\v2\x13.petal.meta.TroubleH\x00R\n" +
 	"setTrouble\x121\n" +
 	"\tset_guard\x18\x85\x02 \x01(\v2\x11.petal.meta.GuardH\x00R\bsetGuard\x12A\n" +
@@ -13577,7 +13682,11 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\n" +
 	"AcceptLoss\x12.\n" +
 	"\x06bricks\x18\x01 \x03(\v2\x16.petal.meta.LinkMemberR\x06bricks\x12\x12\n" +
-	"\x04over\x18\x02 \x03(\rR\x04over\"\xce\x01\n" +
+	"\x04over\x18\x02 \x03(\rR\x04over\"Q\n" +
+	"\rSealsRestored\x12\x12\n" +
+	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
+	"\bposition\x18\x02 \x01(\rR\bposition\x12\x10\n" +
+	"\x03ver\x18\x03 \x01(\x04R\x03ver\"\xce\x01\n" +
 	"\n" +
 	"LostBlocks\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
@@ -14035,7 +14144,7 @@ func file_cluster_meta_metapb_meta_proto_rawDescGZIP() []byte {
 }
 
 var file_cluster_meta_metapb_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 144)
+var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 145)
 var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(NodeKind)(0),               // 0: petal.meta.NodeKind
 	(ScrubFindingKind)(0),       // 1: petal.meta.ScrubFindingKind
@@ -14114,77 +14223,78 @@ var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(*BrickResponds)(nil),       // 74: petal.meta.BrickResponds
 	(*Gap)(nil),                 // 75: petal.meta.Gap
 	(*AcceptLoss)(nil),          // 76: petal.meta.AcceptLoss
-	(*LostBlocks)(nil),          // 77: petal.meta.LostBlocks
-	(*LostPart)(nil),            // 78: petal.meta.LostPart
-	(*OverwrittenGap)(nil),      // 79: petal.meta.OverwrittenGap
-	(*Reopen)(nil),              // 80: petal.meta.Reopen
-	(*Reconfigure)(nil),         // 81: petal.meta.Reconfigure
-	(*LinkChange)(nil),          // 82: petal.meta.LinkChange
-	(*Fence)(nil),               // 83: petal.meta.Fence
-	(*FenceConfirm)(nil),        // 84: petal.meta.FenceConfirm
-	(*Rejoined)(nil),            // 85: petal.meta.Rejoined
-	(*Filled)(nil),              // 86: petal.meta.Filled
-	(*AddMember)(nil),           // 87: petal.meta.AddMember
-	(*DropMember)(nil),          // 88: petal.meta.DropMember
-	(*MoveShards)(nil),          // 89: petal.meta.MoveShards
-	(*ShardsChecked)(nil),       // 90: petal.meta.ShardsChecked
-	(*Freeze)(nil),              // 91: petal.meta.Freeze
-	(*SetScrub)(nil),            // 92: petal.meta.SetScrub
-	(*Scrubbed)(nil),            // 93: petal.meta.Scrubbed
-	(*ScrubFinding)(nil),        // 94: petal.meta.ScrubFinding
-	(*Drain)(nil),               // 95: petal.meta.Drain
-	(*Maintain)(nil),            // 96: petal.meta.Maintain
-	(*Rebalance)(nil),           // 97: petal.meta.Rebalance
-	(*ForceLink)(nil),           // 98: petal.meta.ForceLink
-	(*BumpVVer)(nil),            // 99: petal.meta.BumpVVer
-	(*CompleteBarrier)(nil),     // 100: petal.meta.CompleteBarrier
-	(*BarrierAnswer)(nil),       // 101: petal.meta.BarrierAnswer
-	(*CreateToken)(nil),         // 102: petal.meta.CreateToken
-	(*DeleteToken)(nil),         // 103: petal.meta.DeleteToken
-	(*RemoveAccess)(nil),        // 104: petal.meta.RemoveAccess
-	(*SetCA)(nil),               // 105: petal.meta.SetCA
-	(*UpdateNode)(nil),          // 106: petal.meta.UpdateNode
-	(*SetTimeScale)(nil),        // 107: petal.meta.SetTimeScale
-	(*AdvanceTimeScale)(nil),    // 108: petal.meta.AdvanceTimeScale
-	(*Hosts)(nil),               // 109: petal.meta.Hosts
-	(*BrickFailed)(nil),         // 110: petal.meta.BrickFailed
-	(*BrickSpace)(nil),          // 111: petal.meta.BrickSpace
-	(*Note)(nil),                // 112: petal.meta.Note
-	(*CreateDisk)(nil),          // 113: petal.meta.CreateDisk
-	(*StepCopy)(nil),            // 114: petal.meta.StepCopy
-	(*AdvanceConversion)(nil),   // 115: petal.meta.AdvanceConversion
-	(*ReleaseHold)(nil),         // 116: petal.meta.ReleaseHold
-	(*Cut)(nil),                 // 117: petal.meta.Cut
-	(*CutDisk)(nil),             // 118: petal.meta.CutDisk
-	(*GMapVersions)(nil),        // 119: petal.meta.GMapVersions
-	(*RemoveSchedule)(nil),      // 120: petal.meta.RemoveSchedule
-	(*RemoveReplication)(nil),   // 121: petal.meta.RemoveReplication
-	(*NoteReplicated)(nil),      // 122: petal.meta.NoteReplicated
-	(*MergeEpoch)(nil),          // 123: petal.meta.MergeEpoch
-	(*DeleteSnapshot)(nil),      // 124: petal.meta.DeleteSnapshot
-	(*UpdateDisk)(nil),          // 125: petal.meta.UpdateDisk
-	(*DeleteDisk)(nil),          // 126: petal.meta.DeleteDisk
-	(*FamilyFreed)(nil),         // 127: petal.meta.FamilyFreed
-	(*CreateTarget)(nil),        // 128: petal.meta.CreateTarget
-	(*DeleteTarget)(nil),        // 129: petal.meta.DeleteTarget
-	(*MapLun)(nil),              // 130: petal.meta.MapLun
-	(*UnmapLun)(nil),            // 131: petal.meta.UnmapLun
-	(*SetAcl)(nil),              // 132: petal.meta.SetAcl
-	(*SetChap)(nil),             // 133: petal.meta.SetChap
-	(*SwapReservation)(nil),     // 134: petal.meta.SwapReservation
-	(*Message)(nil),             // 135: petal.meta.Message
-	(*Forgot)(nil),              // 136: petal.meta.Forgot
-	(*Renew)(nil),               // 137: petal.meta.Renew
-	(*Grant)(nil),               // 138: petal.meta.Grant
-	(*Propose)(nil),             // 139: petal.meta.Propose
-	(*Refused)(nil),             // 140: petal.meta.Refused
-	(*Piece)(nil),               // 141: petal.meta.Piece
-	(*PieceAck)(nil),            // 142: petal.meta.PieceAck
-	(*Complaint)(nil),           // 143: petal.meta.Complaint
-	(*Release)(nil),             // 144: petal.meta.Release
-	(*Death)(nil),               // 145: petal.meta.Death
-	(*LimitTarget_Texts)(nil),   // 146: petal.meta.LimitTarget.Texts
-	(*LimitTarget_Numbers)(nil), // 147: petal.meta.LimitTarget.Numbers
+	(*SealsRestored)(nil),       // 77: petal.meta.SealsRestored
+	(*LostBlocks)(nil),          // 78: petal.meta.LostBlocks
+	(*LostPart)(nil),            // 79: petal.meta.LostPart
+	(*OverwrittenGap)(nil),      // 80: petal.meta.OverwrittenGap
+	(*Reopen)(nil),              // 81: petal.meta.Reopen
+	(*Reconfigure)(nil),         // 82: petal.meta.Reconfigure
+	(*LinkChange)(nil),          // 83: petal.meta.LinkChange
+	(*Fence)(nil),               // 84: petal.meta.Fence
+	(*FenceConfirm)(nil),        // 85: petal.meta.FenceConfirm
+	(*Rejoined)(nil),            // 86: petal.meta.Rejoined
+	(*Filled)(nil),              // 87: petal.meta.Filled
+	(*AddMember)(nil),           // 88: petal.meta.AddMember
+	(*DropMember)(nil),          // 89: petal.meta.DropMember
+	(*MoveShards)(nil),          // 90: petal.meta.MoveShards
+	(*ShardsChecked)(nil),       // 91: petal.meta.ShardsChecked
+	(*Freeze)(nil),              // 92: petal.meta.Freeze
+	(*SetScrub)(nil),            // 93: petal.meta.SetScrub
+	(*Scrubbed)(nil),            // 94: petal.meta.Scrubbed
+	(*ScrubFinding)(nil),        // 95: petal.meta.ScrubFinding
+	(*Drain)(nil),               // 96: petal.meta.Drain
+	(*Maintain)(nil),            // 97: petal.meta.Maintain
+	(*Rebalance)(nil),           // 98: petal.meta.Rebalance
+	(*ForceLink)(nil),           // 99: petal.meta.ForceLink
+	(*BumpVVer)(nil),            // 100: petal.meta.BumpVVer
+	(*CompleteBarrier)(nil),     // 101: petal.meta.CompleteBarrier
+	(*BarrierAnswer)(nil),       // 102: petal.meta.BarrierAnswer
+	(*CreateToken)(nil),         // 103: petal.meta.CreateToken
+	(*DeleteToken)(nil),         // 104: petal.meta.DeleteToken
+	(*RemoveAccess)(nil),        // 105: petal.meta.RemoveAccess
+	(*SetCA)(nil),               // 106: petal.meta.SetCA
+	(*UpdateNode)(nil),          // 107: petal.meta.UpdateNode
+	(*SetTimeScale)(nil),        // 108: petal.meta.SetTimeScale
+	(*AdvanceTimeScale)(nil),    // 109: petal.meta.AdvanceTimeScale
+	(*Hosts)(nil),               // 110: petal.meta.Hosts
+	(*BrickFailed)(nil),         // 111: petal.meta.BrickFailed
+	(*BrickSpace)(nil),          // 112: petal.meta.BrickSpace
+	(*Note)(nil),                // 113: petal.meta.Note
+	(*CreateDisk)(nil),          // 114: petal.meta.CreateDisk
+	(*StepCopy)(nil),            // 115: petal.meta.StepCopy
+	(*AdvanceConversion)(nil),   // 116: petal.meta.AdvanceConversion
+	(*ReleaseHold)(nil),         // 117: petal.meta.ReleaseHold
+	(*Cut)(nil),                 // 118: petal.meta.Cut
+	(*CutDisk)(nil),             // 119: petal.meta.CutDisk
+	(*GMapVersions)(nil),        // 120: petal.meta.GMapVersions
+	(*RemoveSchedule)(nil),      // 121: petal.meta.RemoveSchedule
+	(*RemoveReplication)(nil),   // 122: petal.meta.RemoveReplication
+	(*NoteReplicated)(nil),      // 123: petal.meta.NoteReplicated
+	(*MergeEpoch)(nil),          // 124: petal.meta.MergeEpoch
+	(*DeleteSnapshot)(nil),      // 125: petal.meta.DeleteSnapshot
+	(*UpdateDisk)(nil),          // 126: petal.meta.UpdateDisk
+	(*DeleteDisk)(nil),          // 127: petal.meta.DeleteDisk
+	(*FamilyFreed)(nil),         // 128: petal.meta.FamilyFreed
+	(*CreateTarget)(nil),        // 129: petal.meta.CreateTarget
+	(*DeleteTarget)(nil),        // 130: petal.meta.DeleteTarget
+	(*MapLun)(nil),              // 131: petal.meta.MapLun
+	(*UnmapLun)(nil),            // 132: petal.meta.UnmapLun
+	(*SetAcl)(nil),              // 133: petal.meta.SetAcl
+	(*SetChap)(nil),             // 134: petal.meta.SetChap
+	(*SwapReservation)(nil),     // 135: petal.meta.SwapReservation
+	(*Message)(nil),             // 136: petal.meta.Message
+	(*Forgot)(nil),              // 137: petal.meta.Forgot
+	(*Renew)(nil),               // 138: petal.meta.Renew
+	(*Grant)(nil),               // 139: petal.meta.Grant
+	(*Propose)(nil),             // 140: petal.meta.Propose
+	(*Refused)(nil),             // 141: petal.meta.Refused
+	(*Piece)(nil),               // 142: petal.meta.Piece
+	(*PieceAck)(nil),            // 143: petal.meta.PieceAck
+	(*Complaint)(nil),           // 144: petal.meta.Complaint
+	(*Release)(nil),             // 145: petal.meta.Release
+	(*Death)(nil),               // 146: petal.meta.Death
+	(*LimitTarget_Texts)(nil),   // 147: petal.meta.LimitTarget.Texts
+	(*LimitTarget_Numbers)(nil), // 148: petal.meta.LimitTarget.Numbers
 }
 var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	5,   // 0: petal.meta.Record.hard:type_name -> petal.meta.Hard
@@ -14217,11 +14327,11 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	40,  // 27: petal.meta.State.replications:type_name -> petal.meta.Replication
 	25,  // 28: petal.meta.State.shards:type_name -> petal.meta.Shards
 	27,  // 29: petal.meta.State.scrub:type_name -> petal.meta.Scrub
-	93,  // 30: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
+	94,  // 30: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
 	11,  // 31: petal.meta.State.deliveries:type_name -> petal.meta.Delivery
 	12,  // 32: petal.meta.State.troubles:type_name -> petal.meta.Trouble
 	13,  // 33: petal.meta.State.guards:type_name -> petal.meta.Guard
-	77,  // 34: petal.meta.State.lost_blocks:type_name -> petal.meta.LostBlocks
+	78,  // 34: petal.meta.State.lost_blocks:type_name -> petal.meta.LostBlocks
 	32,  // 35: petal.meta.Trouble.about:type_name -> petal.meta.About
 	49,  // 36: petal.meta.Guard.target:type_name -> petal.meta.Target
 	18,  // 37: petal.meta.Trust.keys:type_name -> petal.meta.NodeKey
@@ -14246,73 +14356,73 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	48,  // 56: petal.meta.Target.chap:type_name -> petal.meta.Chap
 	51,  // 57: petal.meta.Target.users:type_name -> petal.meta.ChapUser
 	48,  // 58: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
-	146, // 59: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
-	147, // 60: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
-	147, // 61: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
+	147, // 59: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
+	148, // 60: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
+	148, // 61: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
 	51,  // 62: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
 	58,  // 63: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
 	58,  // 64: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
 	62,  // 65: petal.meta.Command.init:type_name -> petal.meta.Init
 	63,  // 66: petal.meta.Command.start:type_name -> petal.meta.Start
-	113, // 67: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
-	125, // 68: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
-	126, // 69: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
-	127, // 70: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
-	128, // 71: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
-	129, // 72: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
-	130, // 73: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
-	131, // 74: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
-	132, // 75: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
-	133, // 76: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
-	134, // 77: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
+	114, // 67: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
+	126, // 68: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
+	127, // 69: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
+	128, // 70: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
+	129, // 71: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
+	130, // 72: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
+	131, // 73: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
+	132, // 74: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
+	133, // 75: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
+	134, // 76: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
+	135, // 77: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
 	65,  // 78: petal.meta.Command.join:type_name -> petal.meta.Join
 	68,  // 79: petal.meta.Command.leave:type_name -> petal.meta.Leave
 	69,  // 80: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
-	80,  // 81: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
-	81,  // 82: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
-	83,  // 83: petal.meta.Command.fence:type_name -> petal.meta.Fence
-	84,  // 84: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
-	85,  // 85: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
-	86,  // 86: petal.meta.Command.filled:type_name -> petal.meta.Filled
-	98,  // 87: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
-	99,  // 88: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
-	100, // 89: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
-	102, // 90: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
-	103, // 91: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
-	105, // 92: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
-	106, // 93: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
-	112, // 94: petal.meta.Command.note:type_name -> petal.meta.Note
-	110, // 95: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
-	111, // 96: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
-	87,  // 97: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
-	88,  // 98: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
-	95,  // 99: petal.meta.Command.drain:type_name -> petal.meta.Drain
-	97,  // 100: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
-	96,  // 101: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
+	81,  // 81: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
+	82,  // 82: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
+	84,  // 83: petal.meta.Command.fence:type_name -> petal.meta.Fence
+	85,  // 84: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
+	86,  // 85: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
+	87,  // 86: petal.meta.Command.filled:type_name -> petal.meta.Filled
+	99,  // 87: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
+	100, // 88: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
+	101, // 89: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
+	103, // 90: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
+	104, // 91: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
+	106, // 92: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
+	107, // 93: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
+	113, // 94: petal.meta.Command.note:type_name -> petal.meta.Note
+	111, // 95: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
+	112, // 96: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
+	88,  // 97: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
+	89,  // 98: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
+	96,  // 99: petal.meta.Command.drain:type_name -> petal.meta.Drain
+	98,  // 100: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
+	97,  // 101: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
 	70,  // 102: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
 	71,  // 103: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
 	72,  // 104: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
 	73,  // 105: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
 	74,  // 106: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
 	30,  // 107: petal.meta.Command.create_access:type_name -> petal.meta.Access
-	104, // 108: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
+	105, // 108: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
 	42,  // 109: petal.meta.Command.hold:type_name -> petal.meta.Hold
-	116, // 110: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
-	117, // 111: petal.meta.Command.cut:type_name -> petal.meta.Cut
-	124, // 112: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
-	123, // 113: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
+	117, // 110: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
+	118, // 111: petal.meta.Command.cut:type_name -> petal.meta.Cut
+	125, // 112: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
+	124, // 113: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
 	37,  // 114: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
 	39,  // 115: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
-	120, // 116: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
+	121, // 116: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
 	40,  // 117: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
-	121, // 118: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
-	122, // 119: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
-	114, // 120: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
-	89,  // 121: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
-	90,  // 122: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
-	91,  // 123: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
-	92,  // 124: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
-	93,  // 125: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
+	122, // 118: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
+	123, // 119: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
+	115, // 120: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
+	90,  // 121: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
+	91,  // 122: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
+	92,  // 123: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
+	93,  // 124: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
+	94,  // 125: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
 	52,  // 126: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
 	53,  // 127: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
 	54,  // 128: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
@@ -14321,66 +14431,67 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	57,  // 131: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
 	11,  // 132: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
 	76,  // 133: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
-	77,  // 134: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
-	12,  // 135: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
-	13,  // 136: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
-	107, // 137: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
-	108, // 138: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
-	14,  // 139: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
-	66,  // 140: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
-	115, // 141: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
-	0,   // 142: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
-	64,  // 143: petal.meta.Start.links:type_name -> petal.meta.SeenLink
-	0,   // 144: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
-	65,  // 145: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
-	67,  // 146: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
-	64,  // 147: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
-	24,  // 148: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
-	78,  // 149: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
-	79,  // 150: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
-	80,  // 151: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
-	82,  // 152: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
-	83,  // 153: petal.meta.Fence.more:type_name -> petal.meta.Fence
-	84,  // 154: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
-	85,  // 155: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
-	86,  // 156: petal.meta.Filled.more:type_name -> petal.meta.Filled
-	87,  // 157: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
-	88,  // 158: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
-	24,  // 159: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
-	89,  // 160: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
-	28,  // 161: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
-	94,  // 162: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
-	1,   // 163: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
-	101, // 164: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
-	18,  // 165: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
-	109, // 166: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
-	64,  // 167: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
-	32,  // 168: petal.meta.Note.about:type_name -> petal.meta.About
-	3,   // 169: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
-	13,  // 170: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
-	118, // 171: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
-	119, // 172: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
-	2,   // 173: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
-	41,  // 174: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
-	44,  // 175: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
-	3,   // 176: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
-	13,  // 177: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
-	48,  // 178: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
-	137, // 179: petal.meta.Message.renew:type_name -> petal.meta.Renew
-	138, // 180: petal.meta.Message.grant:type_name -> petal.meta.Grant
-	139, // 181: petal.meta.Message.propose:type_name -> petal.meta.Propose
-	140, // 182: petal.meta.Message.refused:type_name -> petal.meta.Refused
-	141, // 183: petal.meta.Message.piece:type_name -> petal.meta.Piece
-	142, // 184: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
-	143, // 185: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
-	144, // 186: petal.meta.Message.release:type_name -> petal.meta.Release
-	145, // 187: petal.meta.Message.death:type_name -> petal.meta.Death
-	136, // 188: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
-	189, // [189:189] is the sub-list for method output_type
-	189, // [189:189] is the sub-list for method input_type
-	189, // [189:189] is the sub-list for extension type_name
-	189, // [189:189] is the sub-list for extension extendee
-	0,   // [0:189] is the sub-list for field type_name
+	78,  // 134: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
+	77,  // 135: petal.meta.Command.seals_restored:type_name -> petal.meta.SealsRestored
+	12,  // 136: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
+	13,  // 137: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
+	108, // 138: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
+	109, // 139: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
+	14,  // 140: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
+	66,  // 141: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
+	116, // 142: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
+	0,   // 143: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
+	64,  // 144: petal.meta.Start.links:type_name -> petal.meta.SeenLink
+	0,   // 145: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
+	65,  // 146: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
+	67,  // 147: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
+	64,  // 148: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
+	24,  // 149: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
+	79,  // 150: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
+	80,  // 151: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
+	81,  // 152: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
+	83,  // 153: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
+	84,  // 154: petal.meta.Fence.more:type_name -> petal.meta.Fence
+	85,  // 155: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
+	86,  // 156: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
+	87,  // 157: petal.meta.Filled.more:type_name -> petal.meta.Filled
+	88,  // 158: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
+	89,  // 159: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
+	24,  // 160: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
+	90,  // 161: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
+	28,  // 162: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
+	95,  // 163: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
+	1,   // 164: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
+	102, // 165: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
+	18,  // 166: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
+	110, // 167: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
+	64,  // 168: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
+	32,  // 169: petal.meta.Note.about:type_name -> petal.meta.About
+	3,   // 170: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
+	13,  // 171: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
+	119, // 172: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
+	120, // 173: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
+	2,   // 174: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
+	41,  // 175: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
+	44,  // 176: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
+	3,   // 177: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
+	13,  // 178: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
+	48,  // 179: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
+	138, // 180: petal.meta.Message.renew:type_name -> petal.meta.Renew
+	139, // 181: petal.meta.Message.grant:type_name -> petal.meta.Grant
+	140, // 182: petal.meta.Message.propose:type_name -> petal.meta.Propose
+	141, // 183: petal.meta.Message.refused:type_name -> petal.meta.Refused
+	142, // 184: petal.meta.Message.piece:type_name -> petal.meta.Piece
+	143, // 185: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
+	144, // 186: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
+	145, // 187: petal.meta.Message.release:type_name -> petal.meta.Release
+	146, // 188: petal.meta.Message.death:type_name -> petal.meta.Death
+	137, // 189: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
+	190, // [190:190] is the sub-list for method output_type
+	190, // [190:190] is the sub-list for method input_type
+	190, // [190:190] is the sub-list for extension type_name
+	190, // [190:190] is the sub-list for extension extendee
+	0,   // [0:190] is the sub-list for field type_name
 }
 
 func init() { file_cluster_meta_metapb_meta_proto_init() }
@@ -14460,6 +14571,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_SetDelivery)(nil),
 		(*Command_AcceptLoss)(nil),
 		(*Command_LostBlocks)(nil),
+		(*Command_SealsRestored)(nil),
 		(*Command_SetTrouble)(nil),
 		(*Command_SetGuard)(nil),
 		(*Command_SetTimeScale)(nil),
@@ -14468,12 +14580,12 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_ReplaceNode)(nil),
 		(*Command_AdvanceConversion)(nil),
 	}
-	file_cluster_meta_metapb_meta_proto_msgTypes[83].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[84].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[88].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[102].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[121].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[131].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[85].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[89].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[103].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[122].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[132].OneofWrappers = []any{
 		(*Message_Raft)(nil),
 		(*Message_Renew)(nil),
 		(*Message_Grant)(nil),
@@ -14492,7 +14604,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_meta_metapb_meta_proto_rawDesc), len(file_cluster_meta_metapb_meta_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   144,
+			NumMessages:   145,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

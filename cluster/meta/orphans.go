@@ -1,0 +1,97 @@
+package meta
+
+import (
+	"slices"
+
+	"petal/cluster/meta/metapb"
+	"petal/placement"
+)
+
+// If a link with parity loses all its members, it loses its seals, but many of its shards may survive. Its stripes are then
+// orphaned until the head has restored the seals from the labels of the shards. See docs/internals/protocol.md, Labels.
+
+// orphanStripes records that links have lost all their seals.
+func orphanStripes(n *State, links []placement.LinkID) {
+	lost := positionsByGMap(links)
+	for _, f := range n.Families() {
+		positions, hit := lost[f.GMap]
+		if !hit || f.Dropped || !n.gmaps[f.GMap].Scheme.Seals() {
+			continue
+		}
+		f = f.clone()
+		for i := range positions {
+			f.Orphaned[i] |= positions[i]
+		}
+		n.setFamily(f)
+	}
+}
+
+// hasOrphans reports whether the seals of a family are still being restored in any link. Merges wait for that, because the
+// restored seals belong in the epochs as they were at the time of the loss.
+func hasOrphans(f *Family) bool { return f.Orphaned != placement.Positions{} }
+
+// checkNoOrphans refuses a change that could uncover blocks of a disk whose seals are still being restored.
+func checkNoOrphans(s *State, d *Disk) error {
+	if !hasOrphans(s.families.get(d.Family)) {
+		return nil
+	}
+	return refuse(ErrNotYet, diskThing(d.Name), "petal is still recovering its older data from the remaining shards",
+		"try again when `petal job list` no longer shows the job rebuild; if nodes are down, start them or give them up first")
+}
+
+// sealsRestored records that the head of a link has restored the seals of all families.
+func sealsRestored(n *State, c *metapb.SealsRestored) error {
+	l, err := n.linkAt(c.Gmap, c.Position, c.Ver)
+	if err != nil {
+		return err
+	}
+	for _, f := range n.Families() {
+		if f.GMap == l.ID.GMap && f.Orphaned.Has(c.Position) {
+			f = f.clone()
+			f.Orphaned[c.Position/8] &^= 1 << (c.Position % 8)
+			n.setFamily(f)
+		}
+	}
+	return nil
+}
+
+// mergedPair records that the epoch from was merged into its parent.
+type mergedPair struct{ from, into placement.Epoch }
+
+// mergesRemembered is how many merges a family with parity remembers. The labels on a brick follow a merge within seconds, or
+// when the brick returns to service.
+const mergesRemembered = 16
+
+// rememberMerge adds a completed merge to a modifiable family, if labels may name the child.
+func rememberMerge(s *State, f *Family, x Merge) {
+	if s.Supports(ShardLabels) && s.gmaps[f.GMap].Scheme.Seals() {
+		f.merged = append(slices.Clone(f.merged[max(0, len(f.merged)+1-mergesRemembered):]), mergedPair{x.From, x.Into})
+	}
+}
+
+// HeirOf returns the epoch that holds the blocks which were written in an epoch: the epoch itself, or the one into which it was
+// merged. It returns false if nothing reads these blocks, or if the merge is no longer remembered.
+func HeirOf(f *Family, epoch placement.Epoch) (placement.Epoch, bool) {
+	for _, x := range f.merged {
+		if x.from == epoch {
+			epoch = x.into
+		}
+	}
+	return epoch, f.Keeps(epoch)
+}
+
+// encodeLosses adds a family's fields that concern lost links to p.
+func encodeLosses(f *Family, p *metapb.Family) {
+	p.GapBounds, p.Losses = mapAll(f.GapBounds, func(e placement.Epoch) uint32 { return uint32(e) }), f.Losses
+	p.Merged = mapAll(f.merged, func(x mergedPair) uint64 { return uint64(x.from)<<32 | uint64(x.into) })
+	if hasOrphans(f) {
+		p.Orphaned = f.Orphaned[:]
+	}
+}
+
+// decodeLosses is the inverse of encodeLosses.
+func decodeLosses(p *metapb.Family, f *Family) {
+	f.GapBounds, f.Losses = mapAll(p.GapBounds, func(e uint32) placement.Epoch { return placement.Epoch(e) }), p.Losses
+	f.merged = mapAll(p.Merged, func(x uint64) mergedPair { return mergedPair{placement.Epoch(x >> 32), placement.Epoch(x)} })
+	copy(f.Orphaned[:], p.Orphaned)
+}
