@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"petal/cluster/meta/metapb"
+	"petal/cluster/phrase"
 	"petal/placement"
 )
 
@@ -136,77 +137,107 @@ func checkBricksFollow(n *State, c *metapb.ReplaceNode, old *Node) error {
 			"stop the other nodes and run `petal cluster recover --replace NODES` on this machine")
 }
 
-// adoptBricks matches the bricks that the new machine has found with the bricks that the state lists for the
-// node. It returns how many of them are up to date. Each empty brick of the machine replaces one listed brick
-// that was not found. If further bricks were not found, they stay in the state as absent, so that their
-// drives can still be mounted later.
-func adoptBricks(n *State, node *Node, c *metapb.ReplaceNode) (adopted int, err error) {
-	missing := slices.DeleteFunc(node.AllBricks(), func(b Brick) bool { return b.ID == ID{} })
+// adoption pairs a brick of the node with the brick of the new machine that takes its place.
+type adoption struct {
+	old   Brick
+	found *metapb.FoundBrick
+}
+
+// current reports whether the machine has the brick itself, and not an older copy of it or an empty one.
+func (a adoption) current() bool {
+	return ID(a.found.Id) == a.old.ID && a.found.Witnessed >= a.old.Confirmed
+}
+
+// matchBricks matches the bricks that the new machine has found with the bricks that the state lists for the node. Each
+// empty brick of the machine replaces one listed brick that was not found. missing holds the listed bricks that remain.
+func matchBricks(node *Node, c *metapb.ReplaceNode) (pairs []adoption, missing []Brick, err error) {
+	missing = slices.DeleteFunc(node.AllBricks(), func(b Brick) bool { return b.ID == ID{} })
+	pair := func(at int, f *metapb.FoundBrick) {
+		pairs = append(pairs, adoption{missing[at], f})
+		missing = slices.Delete(missing, at, at+1)
+	}
 	var unused []*metapb.FoundBrick
 	for i, f := range c.Bricks {
 		id, err := idOf(f.Id, "brick id")
 		if err != nil {
-			return 0, err
+			return nil, nil, err
 		}
 		at := slices.IndexFunc(missing, func(b Brick) bool { return b.ID == id })
 		switch {
 		case len(f.Path) > maxPath:
-			return 0, refuse(ErrInvalid, "brick", fmt.Sprintf("its path has %d bytes", len(f.Path)), "")
+			return nil, nil, refuse(ErrInvalid, "brick", fmt.Sprintf("its path has %d bytes", len(f.Path)), "")
 		case slices.ContainsFunc(c.Bricks[:i], func(o *metapb.FoundBrick) bool { return slices.Equal(o.Id, f.Id) }):
-			return 0, refuse(ErrInUse, "brick "+f.Path, "it is a copy of another brick of this machine", "leave out the older of the two")
+			return nil, nil, refuse(ErrInUse, "brick "+f.Path, "it is a copy of another brick of this machine", "leave out the older of the two")
 		case at < 0 && f.HoldsData:
-			return 0, refuse(ErrOld, "brick "+f.Path, fmt.Sprintf("it holds data of %s, but the node has continued without it", node.Name),
+			return nil, nil, refuse(ErrOld, "brick "+f.Path, fmt.Sprintf("it holds data of %s, but the node has continued without it", node.Name),
 				"leave it out, or use an empty drive in its place; keep it for as long as its data may be needed")
 		case at < 0:
 			unused = append(unused, f)
-			continue
-		case f.Witnessed >= missing[at].Confirmed:
-			adopted++
+		default:
+			pair(at, f)
 		}
-		if err := putBrick(n, node, missing[at], f, c.AcceptLoss); err != nil {
-			return 0, err
-		}
-		missing = slices.Delete(missing, at, at+1)
 	}
 	for _, f := range unused[:min(len(unused), len(missing))] {
-		at := max(0, slices.IndexFunc(missing, func(b Brick) bool { return b.Path == f.Path }))
-		if err := putBrick(n, node, missing[at], f, c.AcceptLoss); err != nil {
-			return 0, err
-		}
-		missing = slices.Delete(missing, at, at+1)
+		pair(max(0, slices.IndexFunc(missing, func(b Brick) bool { return b.Path == f.Path })), f)
 	}
-	return adopted, nil
+	return pairs, missing, nil
 }
 
-// putBrick puts f in the place of the node's brick b. It invalidates the data of b if f is a different brick, or an
-// older copy of b.
-func putBrick(n *State, node *Node, b Brick, f *metapb.FoundBrick, acceptLoss bool) error {
-	if other := ID(f.Id) != b.ID; other || f.Witnessed < b.Confirmed {
-		at := placement.Brick{Server: node.ID, Number: b.Number}
-		switch lost := ForecastLoss(n, []placement.Brick{at}); {
-		case !lost.Lossless() && !acceptLoss:
-			return onlyCopyError(brickThing(node, &b), other, lost)
-		case other:
-			emptyBrick(n, at)
-		default:
-			if err := n.blankBrick(node, b.Number, setBack, true); err != nil {
-				return err
-			}
+// adoptBricks gives the node the bricks of the new machine, and returns how many of them are up to date. A brick for which the
+// machine has no successor stays in the state as absent, so that its drive can still be mounted later. If the command accepts a
+// loss, such bricks are given up instead, unless no data depends on them.
+func adoptBricks(n *State, node *Node, c *metapb.ReplaceNode) (adopted int, err error) {
+	pairs, missing, err := matchBricks(node, c)
+	if err != nil {
+		return 0, err
+	}
+	var replaced []Brick
+	for _, a := range pairs {
+		if !a.current() {
+			replaced = append(replaced, a.old)
+		}
+	}
+	forecast := func(bricks []Brick) Forecast {
+		return ForecastLoss(n, mapAll(bricks, func(b Brick) placement.Brick { return placement.Brick{Server: node.ID, Number: b.Number} }))
+	}
+	if !c.AcceptLoss && !forecast(replaced).Lossless() {
+		lacked := slices.Concat(replaced, missing)
+		return 0, onlyCopyError(node, lacked, forecast(lacked))
+	}
+	for _, a := range pairs {
+		if err := putBrick(n, node, a); err != nil {
+			return 0, err
+		}
+	}
+	if c.AcceptLoss && len(pairs) > 0 && !forecast(missing).Lossless() {
+		for _, b := range missing {
+			passOnBrick(n, node, b.Number, pairs[0].old.Number)
+		}
+	}
+	return len(pairs) - len(replaced), nil
+}
+
+// putBrick carries out an adoption. It invalidates the data of the node's brick unless the machine has it.
+func putBrick(n *State, node *Node, a adoption) error {
+	b := a.old
+	if !a.current() {
+		if ID(a.found.Id) != b.ID {
+			emptyBrick(n, placement.Brick{Server: node.ID, Number: b.Number})
+		} else if err := n.blankBrick(node, b.Number, setBack, true); err != nil {
+			return err
 		}
 		b.Confirmed, b.Full, b.Draining = 0, 0, false
 	}
-	b.ID, b.Path = ID(f.Id), f.Path
+	b.ID, b.Path = ID(a.found.Id), a.found.Path
 	node.setBrick(b)
 	node.BricksFollow = true // so that the machine may list its bricks in any order
 	return nil
 }
 
-func onlyCopyError(brick string, missing bool, lost Forecast) error {
-	why := "this machine has an older copy of it"
-	if missing {
-		why = "this machine does not have it"
-	}
-	return refuse(ErrOld, "", fmt.Sprintf("%s has the only current copy of some data, and %s; this would be lost: %s", brick, why, lost),
+func onlyCopyError(node *Node, lacked []Brick, lost Forecast) error {
+	names := mapAll(lacked, func(b Brick) string { return brickThing(node, &b) })
+	return refuse(ErrOld, "", fmt.Sprintf("the only current copy of some data is on %s, and this machine does not have it, or has an "+
+		"older copy of it; this would be lost: %s", phrase.Or(names), lost),
 		"attach the original drive and repeat the command; if that drive is permanently lost, add --accept-loss, "+
 			"or first run `petal cluster accept-loss` on a node that is up")
 }

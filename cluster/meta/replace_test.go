@@ -36,3 +36,27 @@ func TestReplaceDuringUpgrade(t *testing.T) {
 		t.Error("the node is still being evicted after it has left raft")
 	}
 }
+
+// TestReplaceWithFewerBricks checks that a machine with one brick in place of two is warned of the loss of both, and that no link
+// waits for a brick once that loss is accepted.
+func TestReplaceWithFewerBricks(t *testing.T) {
+	s := bricked(t).with(t, Command(&metapb.UpdateDisk{Name: "stripe", Size: new(uint64(1 << 30))})).clone()
+	dead := new(*s.Node(1))
+	dead.setBrick(Brick{ID: ID{15: 0x50}, Path: "/a", Confirmed: dead.Incarnation})
+	s.nodes[1] = dead
+	want := ForecastLoss(s, []placement.Brick{{Server: 1}, {Server: 1, Number: 1}}).String()
+	c := &metapb.ReplaceNode{Name: dead.Name, Machine: &metapb.Join{Name: dead.Name, Release: Release}, Dead: 1, DeadIncarnation: dead.Incarnation,
+		Bricks: []*metapb.FoundBrick{{Id: append(make([]byte, 15), 0x52), Path: "/a"}}}
+	refused(t, s, Command(c), ErrOld, want)
+	c.AcceptLoss = true
+	after := s.with(t, Command(c))
+	if bricks := after.Node(1).AllBricks(); len(bricks) != 1 {
+		t.Fatalf("the node has the bricks %+v", bricks)
+	}
+	stripe := after.Disk("stripe")
+	for _, id := range after.LinksIn(after.Family(stripe.Family).GMap) {
+		if lost := s.LinkNodes(id)[0] == 1; (stripe.Gaps.In(id.Position) != nil) != lost || after.LinkBricks(id)[0].Number != 0 {
+			t.Fatalf("link %v is on %v, and the gaps are %v", id, after.LinkBricks(id), stripe.Gaps)
+		}
+	}
+}

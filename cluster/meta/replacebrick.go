@@ -69,15 +69,21 @@ func replaceBrick(n *State, c *metapb.ReplaceBrick) error {
 	if err != nil {
 		return err
 	}
-	emptyBrick(n, from)
 	node.setBrick(next)
-	node.dropBrick(old.Number)
-	n.nodes[node.ID] = node
-	to := placement.Brick{Server: node.ID, Number: next.Number}
-	passOnSlots(n, from, to)
-	passOnPlaces(n, from, to)
+	passOnBrick(n, node, old.Number, next.Number)
 	n.event(BrickReplaced, AboutBrick(node.ID, old.Number, old.Path), "replaced %s by an empty brick at %s", brickThing(node, &old), next.Path)
 	return nil
+}
+
+// passOnBrick gives up the data of a brick, and removes the brick from its node, which must be a modifiable copy. Another brick of
+// the node takes over its slots and places.
+func passOnBrick(n *State, node *Node, old, next uint32) {
+	from, to := placement.Brick{Server: node.ID, Number: old}, placement.Brick{Server: node.ID, Number: next}
+	emptyBrick(n, from)
+	node.dropBrick(old)
+	n.nodes[node.ID] = node
+	passOnSlots(n, from, to)
+	passOnPlaces(n, from, to)
 }
 
 // successor returns the brick that will replace the brick with the number old. If the node has another brick
