@@ -211,11 +211,10 @@ func giveUp(n *State, bricks []placement.Brick, replaced bool) error {
 		}
 		n.newVersion(&l)
 	}
-	if disks := n.disksOn(unknown); len(disks) > 0 {
+	if disks := addGaps(n, unknown); len(disks) > 0 {
 		n.event(RangesLost, About{}, "parts of disks %s are lost: hosts get an I/O error there until they are overwritten", someOf(disks))
-		addGaps(n, unknown)
-		orphanStripes(n, empty)
 	}
+	orphanStripes(n, empty)
 	n.dropAllFreed()
 	return nil
 }
@@ -338,8 +337,8 @@ func forecastGaps(s *State, links []placement.LinkID, why string) (out Forecast)
 			parts = append(parts, fmt.Sprintf("%s of disk %s (%s)", phrase.Size(n), d.Name, phrase.Size(d.Size)))
 		}
 		snapshots := slices.DeleteFunc(s.Snapshots(d.ID), func(x *Snapshot) bool {
-			_, hit := lost[s.families.get(x.Family).GMap]
-			return !hit || x.Internal()
+			gmap := s.families.get(x.Family).GMap
+			return x.Internal() || linksWithin(s.gmaps[gmap], x.Family, x.Size, lost[gmap]) == placement.Positions{}
 		})
 		if len(snapshots) > 0 {
 			parts = append(parts, fmt.Sprintf("parts of %s of %s", phrase.Count(len(snapshots), "snapshot"), d.Name))

@@ -60,3 +60,27 @@ func TestAwaitedBrickStays(t *testing.T) {
 		}
 	}
 }
+
+// TestIntactSnapshotHasNoGap checks that a snapshot is neither forecast nor marked as lost if it ends before the first chunk of the
+// lost links.
+func TestIntactSnapshotHasNoGap(t *testing.T) {
+	create := diskOf("data", 1, "stripe")
+	create.GetCreateDisk().Size = placement.ChunkSize
+	s := clusterOf(t, 3).with(t, create)
+	s = s.with(t, cutOf(s, "data", 1, &metapb.CutDisk{Snapshot: "small"})...)
+	s = s.with(t, Command(&metapb.UpdateDisk{Name: "data", Size: new(uint64(1 << 30))}))
+	d := s.Disk("data")
+	holder := s.LinkNodes(s.GMap(s.Family(d.Family).GMap).LinkOf(placement.BucketOf(d.Family, 0)))[0]
+	for node := placement.NodeID(1); node <= 3; node++ {
+		bricks := []placement.Brick{{Server: node}}
+		c := AcceptLoss(bricks)
+		c.Over = []uint32{uint32(node)}
+		after, forecast := s.with(t, Command(c)), ForecastLoss(s, bricks).String()
+		if gaps := after.Snapshot(d.ID, "small").Gaps; (gaps != nil) != (node == holder) || strings.Contains(forecast, "snapshot") != (node == holder) {
+			t.Errorf("without node %d, the snapshot on node %d has the gaps %v, and the forecast is %q", node, holder, gaps, forecast)
+		}
+		if after.Disk("data").Gaps == nil {
+			t.Errorf("without node %d, the disk has no gap", node)
+		}
+	}
+}

@@ -71,10 +71,9 @@ func (x *Gaps) without(links placement.Positions, more ...Gap) *Gaps {
 	return &Gaps{list}
 }
 
-// addGaps adds a gap to every disk and snapshot that has data in the given links. A disk that is an
-// unfinished copy is deleted instead, because its source may still have the data and the copy can be
-// repeated.
-func addGaps(n *State, links []placement.LinkID) {
+// addGaps gives a gap to every disk and snapshot that has blocks in the links, and returns the names of the affected disks. An
+// unfinished copy is deleted instead, because its source may still have the data.
+func addGaps(n *State, links []placement.LinkID) (names []string) {
 	lost := positionsByGMap(links)
 	for _, id := range links {
 		n.lostBlocks.remove(id)
@@ -93,12 +92,13 @@ func addGaps(n *State, links []placement.LinkID) {
 			n.setFamily(f)
 		}
 	}
-	with := func(old *Gaps, family placement.Family, size uint64) *Gaps {
+	with := func(d *Disk, old *Gaps, family placement.Family, size uint64) *Gaps {
 		f := n.families.get(family)
-		positions, hit := lost[f.GMap]
-		if !hit {
+		positions := linksWithin(n.gmaps[f.GMap], family, size, lost[f.GMap])
+		if positions == (placement.Positions{}) {
 			return old
 		}
+		names = append(names, d.Name)
 		if !slices.Contains(f.GapBounds, f.NextEpoch) {
 			f = f.clone()
 			f.GapBounds = append(slices.Clip(f.GapBounds), f.NextEpoch)
@@ -108,16 +108,27 @@ func addGaps(n *State, links []placement.LinkID) {
 	}
 	for _, old := range n.Disks() {
 		d := *old
-		if d.Gaps = with(d.Gaps, d.Family, d.Size); d.Gaps != old.Gaps {
+		if d.Gaps = with(&d, d.Gaps, d.Family, d.Size); d.Gaps != old.Gaps {
 			n.disks.set(d.ID, &d)
 		}
 		for _, old := range n.Snapshots(d.ID) {
 			x := *old
-			if x.Gaps = with(x.Gaps, x.Family, x.Size); x.Gaps != old.Gaps {
+			if x.Gaps = with(&d, x.Gaps, x.Family, x.Size); x.Gaps != old.Gaps {
 				n.snapshots.set(snapshotKey{x.Disk, x.Name}, &x)
 			}
 		}
 	}
+	return slices.Compact(names)
+}
+
+// linksWithin returns those of some links that hold any of the first size bytes of a family.
+func linksWithin(g *placement.GMap, f placement.Family, size uint64, some placement.Positions) (out placement.Positions) {
+	for c := placement.Chunk(0); c < placement.Buckets && uint64(c)*placement.ChunkSize < size && out != some; c++ {
+		if p := g.Position(placement.BucketOf(f, c)); some.Has(p) {
+			out.Add(p)
+		}
+	}
+	return out
 }
 
 func positionsByGMap(links []placement.LinkID) map[uint32]placement.Positions {
