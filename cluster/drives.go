@@ -55,6 +55,8 @@ func (b *base) awaitDrives(leases time.Duration, all ...<-chan struct{}) {
 
 // driveProbe measures how long a brick's drive has not responded.
 type driveProbe struct {
+	failure atomic.Pointer[metapb.Command] // the proposed report of a stall, until this node has applied it
+
 	inFlight atomic.Bool
 	// waited is the age of the probe in flight. It is a sum of timer intervals and not a difference of clock
 	// readings, so that a pause of the process is not blamed on the drive.

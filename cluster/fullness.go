@@ -87,7 +87,7 @@ func spaceItems(n *Node) (items []job.Item) {
 			continue
 		}
 		known, path, total := all[at], b.conf.Path, space.Total
-		if cmd := n.bricks.stallReport(s, b); cmd != nil {
+		if cmd := withholdStalled(n.bricks, st.replica, b); cmd != nil {
 			name := fmt.Sprintf("the report on the drive of brick %s of node %s", path, self.Name)
 			items = append(items, proposalItem(n, fmt.Sprint("stall ", b.number), name, cmd))
 		}

@@ -123,6 +123,9 @@ func (s *Server) route(t *task) {
 	case op.Ver != 0 && op.Ver < t.ver:
 		t.reply(wire.Redirect)
 		return
+	case t.l.store.withheld.Load():
+		t.reply(wire.NotReady)
+		return
 	}
 	if op.Kind == Read {
 		t.reader.start(op.first(), op.count(), (*task).replyRead)

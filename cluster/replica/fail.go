@@ -40,6 +40,16 @@ func (l *linkMember) answerInFlight(st wire.Status) {
 	}
 }
 
+// Withhold sets whether a brick refuses all new operations with NotReady. Unlike a failure, that leaves its links and the operations
+// in flight unchanged, and it also applies to links that have no other copy.
+func Withhold(s *Server, number uint32, withheld bool) {
+	for _, st := range s.bricks() {
+		if st.number == number {
+			st.withheld.Store(withheld)
+		}
+	}
+}
+
 // leaveForSpace leaves the link because there is no space for a record. The other members continue
 // without this one, which rejoins when there is space again. The mutex is held.
 func (l *linkMember) leaveForSpace() {

@@ -31,6 +31,8 @@ type store struct {
 
 	superWrites superWrites
 
+	withheld atomic.Bool // see Withhold
+
 	avail       atomic.Uint64 // free space in bytes
 	mergeRoom   atomic.Uint64 // bytes available to merges when space was last low
 	lowSpaceAt  atomic.Int64  // time at which space was last low
