@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -151,11 +152,17 @@ func lostLinks(t *testing.T) {
 	if got, _ := d.unreadable("after", d.want); !slices.Equal(got, runs) {
 		t.Fatalf("after the merges, %v are lost, not %v", got, runs)
 	}
+	now := time.Since(time.Now().Truncate(24 * time.Hour)) // no scrub runs for twelve hours
+	d.propose(&metapb.SetScrub{Window: &metapb.ScrubWindow{FromS: uint32(now.Seconds()+12*3600) % 86400, UntilS: uint32(now.Seconds()+13*3600) % 86400}})
 	d.propose(&metapb.CreateDisk{Id: []byte{15: 2}, Name: "copy", FromDisk: "data", FromSnapshot: "after", Copy: true, Scheme: "mirror"})
 	d.until("the copy is complete", func(s *meta.State) bool { return len(s.Copies()) == 0 })
-	if got, _ := d.unreadable("copy", d.want); !slices.Equal(got, runs) {
+	got, blocks := d.unreadable("copy", d.want)
+	if !slices.Equal(got, runs) {
 		t.Fatalf("the copy has lost %v, not %v", got, runs)
 	}
+	d.until("the copy's loss is listed", func(s *meta.State) bool {
+		return strings.HasPrefix(lostText(s), fmt.Sprintf("copy %d [%v", blocks, runs[0]))
+	})
 	d.propose(&metapb.DeleteDisk{Name: "copy"})
 	d.propose(&metapb.DeleteSnapshot{Disk: "data", Name: "after"})
 

@@ -143,3 +143,38 @@ func repliesToMovesAreLost(t *testing.T) {
 	d.net.cut(1, 3, false)
 	d.mergedEverywhere()
 }
+
+// TestCorruptBlockInAMoveInDoubt checks the known limit of moves: a block is lost if it is corrupt on all members that commit its move,
+// while the member with the good copy fails. The loss must be listed, and hosts must not read the parent's older data instead.
+func TestCorruptBlockInAMoveInDoubt(t *testing.T) { virtual(t, corruptBlockInAMoveInDoubt) }
+
+func corruptBlockInAMoveInDoubt(t *testing.T) {
+	const size = placement.ChunkSize
+	d := newModelled(t, 3, "mirror3", size, 0)
+	d.snapshot("one")
+	d.write(0, size)
+	d.snapshot("two")
+	d.takes(3*2*size, 0)
+	l := d.nodes[0].State().LinkInfo(d.link())
+	good := 2
+	if l.Nodes[l.Head] == 3 {
+		good = 1
+	}
+	for i, n := range d.nodes {
+		if n.cache.Clear(); i != good {
+			d.flip(n, d.block(0, 3))
+		}
+	}
+	var moves atomic.Int64
+	d.net.lose(func(_, to placement.NodeID, m *wire.Message) bool {
+		return isMove(m) && int(to) == good+1 && moves.Add(1) > 0
+	})
+	d.deleteSnapshots("one")
+	d.reaches("nodes, once the move is sent", 3, func(*memMachine) int { return int(min(1, moves.Load())) })
+	d.kill(good)
+	d.net.lose(nil)
+	d.without(good)
+	d.start(good)
+	d.hasEpochs(2)
+	d.listsExactly("data@two 1 [{3 1}];")
+}

@@ -13,6 +13,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/image"
+	"petal/cluster/phrase"
 )
 
 var diskExportCommand = spec{
@@ -108,6 +109,7 @@ func (x *export) write(p *checkedStream, out *destination) error {
 	if err != nil {
 		return err
 	}
+	var zeroed zeroedRanges
 	for {
 		frame, err := p.s.Next()
 		if errors.Is(err, io.EOF) {
@@ -128,6 +130,7 @@ func (x *export) write(p *checkedStream, out *destination) error {
 					Message: fmt.Sprintf("%d bytes at offset %d of disk %q cannot be read: they are permanently lost", extent.Length, extent.Offset, x.disk)}
 			}
 			if extent.Lost {
+				zeroed.add(extent.Offset, extent.Length)
 				continue // an image has zeros wherever nothing is written
 			}
 			if err := w.Write(extent.Offset, extent.Data); err != nil {
@@ -138,10 +141,46 @@ func (x *export) write(p *checkedStream, out *destination) error {
 	if err := w.Finish(); err != nil {
 		return err
 	}
-	if p.line.clear(); h.BlockSize != 512 {
+	if p.line.clear(); zeroed.bytes > 0 {
+		x.c.say("petal: the image has zeros in place of %s of %s that are permanently lost: %s", phrase.Size(zeroed.bytes), x.disk, &zeroed)
+	}
+	if h.BlockSize != 512 {
 		x.c.say("petal: the image does not record that %s has blocks of %d bytes; import it with --block-size %[2]d", x.disk, h.BlockSize)
 	}
 	return nil
+}
+
+// zeroedRanges collects the lost ranges that an export has replaced by zeros.
+type zeroedRanges struct {
+	bytes, end uint64
+	count      int
+	first      []api.LostRange // at most zeroedShown
+}
+
+const zeroedShown = 16
+
+// add adds a range that lies behind all others. It joins adjacent ranges.
+func (z *zeroedRanges) add(offset, length uint64) {
+	if z.count == 0 || offset != z.end {
+		if z.count++; z.count <= zeroedShown {
+			z.first = append(z.first, api.LostRange{Offset: offset})
+		}
+	}
+	if z.count <= zeroedShown {
+		z.first[z.count-1].Length += length
+	}
+	z.bytes, z.end = z.bytes+length, offset+length
+}
+
+func (z *zeroedRanges) String() string {
+	var parts []string
+	for _, r := range z.first {
+		parts = append(parts, fmt.Sprintf("%d bytes at offset %d", r.Length, r.Offset))
+	}
+	if more := z.count - len(z.first); more > 0 {
+		parts = append(parts, phrase.Count(more, "further range"))
+	}
+	return phrase.And(parts)
 }
 
 func (x *export) newWriter(out *destination, bytes uint64) (image.Writer, error) {

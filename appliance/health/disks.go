@@ -28,6 +28,7 @@ type Disks struct {
 	s      *meta.State
 	quorum bool
 	seen   map[uint32]assessment // by gmap
+	lost   func() map[meta.ID]uint64
 }
 
 // assessment is the health of a placement (a gmap). The method health fills in the fields that depend on the
@@ -39,12 +40,13 @@ type assessment struct {
 
 // NewDisks returns a Disks for s. quorum reports whether the node is in contact with a majority.
 func NewDisks(s *meta.State, quorum bool) Disks {
-	return Disks{s, quorum, map[uint32]assessment{}}
+	return Disks{s, quorum, map[uint32]assessment{}, finalLosses(s)}
 }
 
 // Of returns the health of a disk.
 func (j Disks) Of(d *meta.Disk) api.Health {
-	return j.placed(j.gmapOf(d.Family)).withLoss(j.s, d).withGaps(j.s, d).health(subjectOf(j.s, meta.AboutDisk(d)), j.quorum)
+	a := j.placed(j.gmapOf(d.Family)).withLoss(j.s, d).withGaps(j.s, d).withLostBlocks(d, j.lost()[d.ID])
+	return a.health(subjectOf(j.s, meta.AboutDisk(d)), j.quorum)
 }
 
 // Earlier returns the health of the snapshots that predate a change of the disk's scheme, with one entry per

@@ -114,7 +114,10 @@ func TestAcceptLoss(t *testing.T) {
 		}
 	}
 	d.refuses(1, 1, []string{"--zero-lost"}, "disk", "export", "single", filepath.Join(t.TempDir(), "single.img"))
-	d.well("disk", "export", "single", filepath.Join(t.TempDir(), "single.img"), "--zero-lost")
+	o := d.at(1, "disk", "export", "single", filepath.Join(t.TempDir(), "single.img"), "--zero-lost")
+	if first := r.Lost[1].Ranges[0]; o.status != 0 || !strings.Contains(o.stderr, fmt.Sprintf("%d bytes at offset %d", first.Length, first.Offset)) {
+		t.Errorf("the export has status %d, and does not report the lost range %v: %s", o.status, first, o.stderr)
+	}
 	d.well("disk", "delete", "received", "--snapshots", "--force")
 	d.well("snapshot", "delete", "data@lossy")
 

@@ -19,7 +19,7 @@ type surveyed struct{ index, commits uint64 }
 
 // lossItem returns the link's item for LossJob.
 func lossItem(w *work) job.Item {
-	if !w.state.Supports(meta.ExactLoss) || len(meta.LostBlocks(w.state, w.ID)) == 0 && len(lossyFamilies(w)) == 0 {
+	if !w.state.Supports(meta.ExactLoss) || len(meta.LostBlocks(w.state, w.ID))+len(markedFamilies(w))+len(lossyFamilies(w)) == 0 {
 		return job.Item{Idle: true}
 	}
 	now := surveyed{w.state.Index(), w.head.Commits()}
@@ -28,11 +28,22 @@ func lossItem(w *work) job.Item {
 	return job.Item{Idle: w.notes.surveyed == now}
 }
 
-// lossyFamilies returns the families that may have a gap, or in which the last scrub of the link found lost blocks.
+// markedFamilies returns the families that may have lost seals in the link. The head notes such seals when they are written, and the
+// cluster state remembers them from the next listing on.
+func markedFamilies(w *work) []placement.Family {
+	marked := w.head.Marked()
+	for _, f := range meta.MarkedFamilies(w.state, w.ID) {
+		marked = append(marked, placement.Family(f))
+	}
+	return marked
+}
+
+// lossyFamilies returns the families that may have a gap or lost seals, or in which the last scrub of the link found lost blocks.
 func lossyFamilies(w *work) (out []*meta.Family) {
-	found := w.state.Scrubbed(w.ID).Findings
+	found, marked := w.state.Scrubbed(w.ID).Findings, markedFamilies(w)
 	for _, f := range w.families() {
-		if len(f.GapBounds) > 0 || slices.ContainsFunc(found, func(x meta.Finding) bool { return x.Kind == meta.FoundLost && x.Family == f.ID }) {
+		if len(f.GapBounds) > 0 || slices.Contains(marked, f.ID) ||
+			slices.ContainsFunc(found, func(x meta.Finding) bool { return x.Kind == meta.FoundLost && x.Family == f.ID }) {
 			out = append(out, f)
 		}
 	}
@@ -47,8 +58,12 @@ func listLosses(w *work) error {
 	for _, f := range lossyFamilies(w) {
 		readers, unused := readersOf(w, f)
 		c.Prune = c.Prune || unused
-		if err := survey(w, f.ID, readers); err != nil {
+		marked, err := survey(w, f.ID, readers)
+		if err != nil {
 			return err
+		}
+		if marked {
+			c.Marked = append(c.Marked, uint32(f.ID))
 		}
 		for _, r := range readers {
 			r.report(c)
@@ -58,11 +73,12 @@ func listLosses(w *work) error {
 	c.Parts = c.Parts[:min(len(c.Parts), meta.MaxLostParts)]
 	same := slices.EqualFunc(c.Parts, meta.LostBlocks(w.state, w.ID), func(a, b *metapb.LostPart) bool { return proto.Equal(a, b) })
 	w.task.Postpone(max(w.c.Times.Current().Lease/2, 10*(w.task.Now()-began)))
-	if !same || c.Prune || len(c.Overwritten) > 0 {
+	if !same || !slices.Equal(c.Marked, meta.MarkedFamilies(w.state, w.ID)) || c.Prune || len(c.Overwritten) > 0 {
 		if err := w.propose(meta.Command(c)); err != nil {
 			return err
 		}
 	}
+	w.head.ForgetMarked(now.commits)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.notes.surveyed = now
@@ -90,7 +106,8 @@ type reader struct {
 func readersOf(w *work, f *meta.Family) (readers []*reader, unusedBound bool) {
 	g, snapshots := w.state.GMap(w.ID.GMap), 0
 	next, bounds := g.Chunks(f.ID, w.ID.Position), slices.Clone(f.GapBounds)
-	damaged := slices.ContainsFunc(w.state.Scrubbed(w.ID).Findings, func(x meta.Finding) bool { return x.Family == f.ID })
+	damaged := slices.Contains(markedFamilies(w), f.ID) ||
+		slices.ContainsFunc(w.state.Scrubbed(w.ID).Findings, func(x meta.Finding) bool { return x.Family == f.ID })
 	add := func(as *meta.Disk, disk, cut meta.ID, listed bool) bool {
 		bounds = slices.DeleteFunc(bounds, as.Gaps.HasBound)
 		r := &reader{Disk: as, disk: disk, cut: cut, gap: as.Gaps.In(w.ID.Position), next: next}
@@ -116,10 +133,11 @@ func readersOf(w *work, f *meta.Family) (readers []*reader, unusedBound bool) {
 	return readers, len(bounds) > 0
 }
 
-// survey reads a family's chunks from the map of the head's brick, and passes each to the readers.
-func survey(w *work, f placement.Family, readers []*reader) error {
+// survey reads a family's chunks from the map of the head's brick, and passes each to the readers. It reports whether it has
+// seen a lost seal.
+func survey(w *work, f placement.Family, readers []*reader) (marked bool, _ error) {
 	if len(readers) == 0 {
-		return nil
+		return false, nil
 	}
 	found := map[placement.Key]placement.Mask{}
 	for _, x := range w.state.Scrubbed(w.ID).Findings {
@@ -141,7 +159,7 @@ func survey(w *work, f placement.Family, readers []*reader) error {
 	for after, more := (placement.Key{}), true; more; {
 		page, err := w.store.List(f, readers[0].next, after, shard.ListMax)
 		if err = cmp.Or(err, w.task.Sleep(0), w.current()); err != nil {
-			return err
+			return false, err
 		}
 		for i := range page {
 			x := &page[i]
@@ -149,7 +167,7 @@ func survey(w *work, f placement.Family, readers []*reader) error {
 				flush()
 			}
 			v := layer{x.Key, x.Valid | x.Zero | x.Missing | x.Seals.Mask, x.Seals.Lost() | found[x.Key]}
-			if missingIsLost {
+			if marked = marked || x.Seals.Lost() != 0; missingIsLost {
 				v.lost |= x.Missing
 			}
 			chunk, after = append(chunk, v), x.Key
@@ -157,7 +175,7 @@ func survey(w *work, f placement.Family, readers []*reader) error {
 		more = len(page) == shard.ListMax
 	}
 	flush()
-	return nil
+	return marked, nil
 }
 
 // layer is a chunk in one epoch.

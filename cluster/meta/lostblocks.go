@@ -60,6 +60,10 @@ func LostBlocks(s *State, id placement.LinkID) []*metapb.LostPart {
 	return s.lostBlocks.get(id).GetParts()
 }
 
+// MarkedFamilies returns the numbers of the families in which the head's last listing of a link has found lost seals. The caller
+// must not modify the result.
+func MarkedFamilies(s *State, id placement.LinkID) []uint32 { return s.lostBlocks.get(id).GetMarked() }
+
 // setLostBlocks replaces the list of a link's lost blocks, and ends the gaps that have been overwritten completely.
 func setLostBlocks(n *State, c *metapb.LostBlocks) error {
 	l, err := n.linkAt(c.Gmap, c.Position, c.Ver)
@@ -87,8 +91,8 @@ func setLostBlocks(n *State, c *metapb.LostBlocks) error {
 			n.event("disk.gaps-overwritten", AboutDisk(&d), "the lost parts of disk %s have been overwritten", d.Name)
 		}
 	}
-	if n.lostBlocks.remove(l.ID); len(c.Parts) > 0 {
-		n.lostBlocks.set(l.ID, &metapb.LostBlocks{Gmap: c.Gmap, Position: c.Position, Parts: c.Parts})
+	if n.lostBlocks.remove(l.ID); len(c.Parts)+len(c.Marked) > 0 {
+		n.lostBlocks.set(l.ID, &metapb.LostBlocks{Gmap: c.Gmap, Position: c.Position, Parts: c.Parts, Marked: c.Marked})
 	}
 	if c.Prune {
 		pruneGapBounds(n)

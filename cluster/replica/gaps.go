@@ -1,8 +1,10 @@
 package replica
 
 import (
+	"maps"
 	"slices"
 
+	"petal/cluster/brick"
 	"petal/placement"
 )
 
@@ -77,4 +79,31 @@ func (h Head) Commits() uint64 {
 	h.l.lock()
 	defer h.l.unlockAndRun()
 	return h.l.commits
+}
+
+// markedFamilies maps each family that has received a lost seal to the member's number of commits at the last such record.
+type markedFamilies map[placement.Family]uint64
+
+func (x *markedFamilies) note(r *brick.Record, commits uint64) {
+	if r.Kind != brick.Seal || r.Seals.Lost() == 0 {
+		return
+	}
+	if *x == nil {
+		*x = markedFamilies{}
+	}
+	(*x)[r.Key.Family] = commits
+}
+
+// Marked returns the families in which this member has marked blocks as lost, in no particular order.
+func (h Head) Marked() []placement.Family {
+	h.l.lock()
+	defer h.l.unlockAndRun()
+	return slices.Collect(maps.Keys(h.l.marked))
+}
+
+// ForgetMarked makes Marked ignore the records that were committed when Commits had the given value.
+func (h Head) ForgetMarked(commits uint64) {
+	h.l.lock()
+	defer h.l.unlockAndRun()
+	maps.DeleteFunc(h.l.marked, func(_ placement.Family, at uint64) bool { return at <= commits })
 }

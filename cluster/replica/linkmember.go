@@ -53,6 +53,7 @@ type linkMember struct {
 	fetches        []*fetch
 	watches        []*Watch
 	losses         losses
+	marked         markedFamilies
 	suspicions     suspicions
 	commits        uint64                       // see Head.Commits
 	changes        map[placement.Family]Changes // only for parity links
@@ -403,6 +404,7 @@ func (l *linkMember) commit(r link.Record) {
 	l.store.history.add(t.rec, l.now)
 	l.losses.note(t.rec)
 	l.commits++
+	l.marked.note(t.rec, l.commits)
 	if t.rec.Kind == brick.Move {
 		l.backfill.moves++
 	}

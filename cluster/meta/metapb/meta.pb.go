@@ -7768,7 +7768,8 @@ type LostBlocks struct {
 	Ver           uint64                 `protobuf:"varint,3,opt,name=ver,proto3" json:"ver,omitempty"` // of the link
 	Parts         []*LostPart            `protobuf:"bytes,4,rep,name=parts,proto3" json:"parts,omitempty"`
 	Overwritten   []*OverwrittenGap      `protobuf:"bytes,5,rep,name=overwritten,proto3" json:"overwritten,omitempty"`
-	Prune         bool                   `protobuf:"varint,6,opt,name=prune,proto3" json:"prune,omitempty"` // a family has a bound that no gap has
+	Prune         bool                   `protobuf:"varint,6,opt,name=prune,proto3" json:"prune,omitempty"`          // a family has a bound that no gap has
+	Marked        []uint32               `protobuf:"varint,7,rep,packed,name=marked,proto3" json:"marked,omitempty"` // the families that have lost seals in the link
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7843,6 +7844,13 @@ func (x *LostBlocks) GetPrune() bool {
 		return x.Prune
 	}
 	return false
+}
+
+func (x *LostBlocks) GetMarked() []uint32 {
+	if x != nil {
+		return x.Marked
+	}
+	return nil
 }
 
 type LostPart struct {
@@ -13686,7 +13694,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\rSealsRestored\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\rR\bposition\x12\x10\n" +
-	"\x03ver\x18\x03 \x01(\x04R\x03ver\"\xce\x01\n" +
+	"\x03ver\x18\x03 \x01(\x04R\x03ver\"\xe6\x01\n" +
 	"\n" +
 	"LostBlocks\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
@@ -13694,7 +13702,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x03ver\x18\x03 \x01(\x04R\x03ver\x12*\n" +
 	"\x05parts\x18\x04 \x03(\v2\x14.petal.meta.LostPartR\x05parts\x12<\n" +
 	"\voverwritten\x18\x05 \x03(\v2\x1a.petal.meta.OverwrittenGapR\voverwritten\x12\x14\n" +
-	"\x05prune\x18\x06 \x01(\bR\x05prune\"\\\n" +
+	"\x05prune\x18\x06 \x01(\bR\x05prune\x12\x16\n" +
+	"\x06marked\x18\a \x03(\rR\x06marked\"\\\n" +
 	"\bLostPart\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x10\n" +
 	"\x03cut\x18\x02 \x01(\fR\x03cut\x12\x16\n" +

@@ -1,0 +1,39 @@
+package health
+
+import (
+	"fmt"
+	"sync"
+
+	"petal/appliance/api"
+	"petal/cluster/meta"
+	"petal/cluster/phrase"
+	"petal/placement"
+)
+
+// finalLosses returns a function that computes, on its first call, how many blocks of each disk are permanently lost.
+func finalLosses(s *meta.State) func() map[meta.ID]uint64 {
+	return sync.OnceValue(func() map[meta.ID]uint64 {
+		blocks := map[meta.ID]uint64{}
+		for _, x := range meta.ListLost(s) {
+			if x.Snapshot == nil && len(x.Awaited) == 0 {
+				blocks[x.Disk.ID] = x.Blocks
+			}
+		}
+		return blocks
+	})
+}
+
+// withLostBlocks adds the single blocks that a disk has lost, for example because it was copied from a disk that had lost them.
+// A disk with gaps already has a finding that covers them.
+func (a assessment) withLostBlocks(d *meta.Disk, blocks uint64) assessment {
+	if blocks == 0 || d.Gaps != nil {
+		return a
+	}
+	loss := rangesLost.of(api.Subject{}, fmt.Sprintf("was lost (%s): hosts get an I/O error when they read these blocks",
+		phrase.Size(min(d.Size, blocks*placement.BlockSize))), overwrite(""))
+	if d.Replica {
+		loss.Fixes = []api.Fix{fix("overwrite the lost ranges of the original disk; the next replication then repairs the replica", "")}
+	}
+	a.findings = append(findings{{loss, max(1, int(float64(blocks)/float64(meta.BlocksOf(d.Size))*placement.Buckets))}}, a.findings...)
+	return a
+}
