@@ -86,8 +86,8 @@ var notifyRows = []row{
 	duration("gather", func(c *Config) *time.Duration { return &c.Notify.Gather }, 100*time.Millisecond, longestTimeout),
 }
 
-// Errors omit the values of these keys. The webhook URL is a secret, and it is an easy mistake to write the
-// password in place of its file name.
+// Error messages never show the values of these keys. The webhook URL is a secret. The other key should hold
+// a file name, but users may write the password there by mistake.
 const (
 	webhookKey      = "notify.webhook"
 	passwordFileKey = "notify.mail_password_file"

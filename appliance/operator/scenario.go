@@ -8,8 +8,9 @@ import (
 	"petal/appliance/api"
 )
 
-// Script runs the steps of a scenario. A scenario raises a condition that the failures of a plan cannot raise, and
-// performs the parts of its fix that need a person. After a step has failed, it skips the others.
+// Script runs the steps of a scenario. A scenario raises a condition that the failures of a plan cannot
+// raise, and performs the parts of the fix that need a person. Once a step has failed, the Script skips the
+// remaining steps.
 type Script struct {
 	r   *run
 	Err error
@@ -61,7 +62,8 @@ func (s *Script) Await(code string) {
 	})
 }
 
-// Fix runs the printed fixes that begin with a command, whatever their place in the order, until none is left.
+// Fix runs every printed fix that begins with the given command, until none is left. It ignores the order in
+// which the operator would choose fixes.
 func (s *Script) Fix(command string) {
 	for found := true; found && s.Err == nil; {
 		v := s.r.operator.look(false)
