@@ -7,8 +7,8 @@ import (
 )
 
 // Seal identifies a stripe of a link: k adjacent chunks of one epoch as they were at one moment, plus m
-// parity chunks. A link never reuses a seal, so a shard stored under a seal is the right shard on whichever
-// node it is found. Zero means no stripe. The layout is part of the formats:
+// parity chunks. A link never reuses a seal, so a shard that is stored under a seal can never be outdated,
+// whichever node holds it. Zero means no stripe. The layout is part of the on-disk and wire formats:
 //
 //	bits 63..32  the link version under which the head encoded the stripe
 //	     31..8   the head's counter within that version
@@ -33,7 +33,7 @@ func NewSeal(ver uint64, count uint32, data ShardSet) Seal {
 // Ver returns the link version under which the stripe was encoded.
 func (s Seal) Ver() uint64 { return uint64(s >> 32) }
 
-// Number returns the version and count, which increase with each stripe of a link.
+// Number returns the seal's version and count as one number, which increases with each new stripe of a link.
 func (s Seal) Number() uint64 { return uint64(s >> 8) }
 
 // Shards returns the shards that the stripe has.
@@ -54,7 +54,8 @@ func (s ShardSet) All() iter.Seq[int] { return Mask(s).All() }
 // MaxFamily is the highest family number of a disk. The two bits above it select the derived families below.
 const MaxFamily Family = 1<<30 - 1
 
-// Seals returns the family under which bricks count the sealed blocks of f. It has no chunks.
+// Seals returns a derived family number, which bricks use only to count the sealed blocks of f. No chunks are
+// stored under it.
 func (f Family) Seals() Family { return f | 1<<30 }
 
 // DataShards returns the family under which bricks keep the data shards of f.
@@ -98,7 +99,7 @@ func (k Key) Shard() (position uint32, i int, number uint64) {
 type Seals struct {
 	Mask Mask
 	Seal [BlocksPerChunk]Seal   // by block; valid only for the blocks in Mask
-	Sum  [BlocksPerChunk]uint32 // likewise: CRC32C of the block's data
+	Sum  [BlocksPerChunk]uint32 // by block, for the blocks in Mask: CRC32C of the block's data
 }
 
 // Set adds block i.

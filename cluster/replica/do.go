@@ -22,12 +22,14 @@ type Server struct {
 
 	notifyMu sync.Mutex // serializes notifications, so that all members see changes in one order; locked first
 
-	mu            sync.Mutex                         // guards the fields below; locked before a member's mutex
-	stores        []*store                           // the bricks, starting with brick 0; copy-on-write
-	members       map[placement.LinkID][]*linkMember // the first gets the operations; a link has two while it moves between bricks; copy-on-write
-	order         []*linkMember                      // all members, sorted by LinkID
-	routes        map[uint32]routeTable              // by gmap
-	up            map[placement.NodeID]uint64        // incarnations of the nodes that are up, including this one
+	mu     sync.Mutex // guards the fields below; locked before a member's mutex
+	stores []*store   // the bricks, starting with brick 0; copy-on-write
+	// members lists this node's members of each link. There are two while a link moves between bricks, and
+	// the first receives the operations. The slices are copy-on-write.
+	members       map[placement.LinkID][]*linkMember
+	order         []*linkMember               // all members, sorted by LinkID
+	routes        map[uint32]routeTable       // by gmap
+	up            map[placement.NodeID]uint64 // incarnations of the nodes that are up, including this one
 	lease         leaseGrant
 	awaitingState []*task           // tasks waiting for a newer cluster state
 	barriers      []*barrierRequest // unanswered requests
@@ -178,7 +180,7 @@ func (s *Server) armWaitTimer() {
 	s.waitTimer = s.c.Clock.AfterFunc(s.maxWait()/4, s.retryWaiting)
 }
 
-// armWaitTimer calls Server.armWaitTimer once the member's mutex, which is held, has been released.
+// armWaitTimer arranges for Server.armWaitTimer to be called after the mutex is released. The mutex is held.
 func (l *linkMember) armWaitTimer() {
 	l.afterUnlock = append(l.afterUnlock, func() {
 		l.s.mu.Lock()
@@ -202,9 +204,9 @@ func (s *Server) retryWaiting() {
 	}
 }
 
-// park makes a task wait until the link opens or a short time has passed. It returns the status admitted if
-// the task is parked, and otherwise the status with which to fail the task. A task waits at most maxWait in
-// total. The mutex is held.
+// park makes a task wait until the link opens or a short time has passed. It returns the pseudo-status
+// "admitted" if the task is parked. Otherwise it returns the status with which the task must fail. A task
+// waits at most maxWait in total. The mutex is held.
 func (l *linkMember) park(t *task, retry func(*task), now time.Duration) wire.Status {
 	switch {
 	case l.closed:

@@ -7,8 +7,9 @@ import (
 
 // A failed brick accepts no more records, and its contents are unknown. Its links continue with the other
 // copies: each member on the brick stops serving and proposes its own exclusion (R6). Operations in flight
-// are answered immediately and release their locks, because the other members decide their outcome (R12).
-// Operations that were waiting for those locks, and all later ones, are refused by admit.
+// fail immediately and release their locks. The other members decide whether these operations take effect,
+// and the coordinator learns that when it resends them (R12). Operations that were waiting for those locks,
+// and all later ones, are refused by admit.
 
 // fail reports a drive failure to the state machine and answers the operations in flight. The mutex is held.
 func (l *linkMember) fail(err error) {
@@ -24,12 +25,13 @@ func (l *linkMember) fail(err error) {
 // this member will never learn their outcome. The mutex is held.
 func (l *linkMember) answerInFlight(st wire.Status) {
 	for _, t := range l.tasks {
-		if t == nil || t.ackedEarly || t.op == nil { // check ackedEarly first: such a task clears op without the mutex
+		// check ackedEarly before op, because a task that is acknowledged early clears op without the mutex
+		if t == nil || t.ackedEarly || t.op == nil {
 			continue
 		}
 		op, held := t.op, t.held
 		t.op, t.held = nil, false
-		t.users.Add(1) // the lock is embedded in the task
+		t.users.Add(1) // keep the task from being recycled, because it contains the lock that is released below
 		l.afterUnlock = append(l.afterUnlock, func() {
 			if held {
 				l.store.locks.Release(&t.lock)
@@ -40,8 +42,9 @@ func (l *linkMember) answerInFlight(st wire.Status) {
 	}
 }
 
-// Withhold sets whether a brick refuses all new operations with NotReady. Unlike a failure, that leaves its links and the operations
-// in flight unchanged, and it also applies to links that have no other copy.
+// Withhold sets whether a brick refuses all new operations with NotReady. Unlike a failure of the brick, this
+// does not change the brick's links or the operations in flight. It also applies to links that have no other
+// copy.
 func Withhold(s *Server, number uint32, withheld bool) {
 	for _, st := range s.bricks() {
 		if st.number == number {
@@ -54,7 +57,7 @@ func Withhold(s *Server, number uint32, withheld bool) {
 // without this one, which rejoins when there is space again. The mutex is held.
 func (l *linkMember) leaveForSpace() {
 	l.full = true
-	l.store.avail.Store(0) // until the next measurement
+	l.store.avail.Store(0) // report no free space until the next measurement
 	l.s.c.Log.Error("leaving a link because the drive is full", "link", l.id)
 	l.step(&link.Event{Kind: link.EventDurable, Failed: true})
 }

@@ -81,7 +81,8 @@ func (h Head) Commits() uint64 {
 	return h.l.commits
 }
 
-// markedFamilies maps each family that has received a lost seal to the member's number of commits at the last such record.
+// markedFamilies has an entry for each family in which blocks were marked as lost. The value is the member's
+// count of commits (Head.Commits) at the family's last record with a lost seal.
 type markedFamilies map[placement.Family]uint64
 
 func (x *markedFamilies) note(r *brick.Record, commits uint64) {
@@ -101,7 +102,8 @@ func (h Head) Marked() []placement.Family {
 	return slices.Collect(maps.Keys(h.l.marked))
 }
 
-// ForgetMarked makes Marked ignore the records that were committed when Commits had the given value.
+// ForgetMarked makes Marked ignore older records. The argument is an earlier result of Commits, and selects
+// the records that were committed by then.
 func (h Head) ForgetMarked(commits uint64) {
 	h.l.lock()
 	defer h.l.unlockAndRun()

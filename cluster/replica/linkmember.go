@@ -17,14 +17,17 @@ import (
 //
 // One mutex guards the whole struct. The state machine's effects are passed to the brick while the mutex is
 // held, which preserves their order. unlockAndRun releases the mutex and then answers the completed
-// operations. The brick may call the completion function of a long operation (Abandon, AddMarks, ...) from
-// within a call made under the mutex. Such completions go through the inbox, which unlockAndRun drains.
+// operations.
+//
+// The brick may call the completion function of a request such as Abandon or AddMarks before the request
+// returns, while the caller still holds the mutex. A completion function therefore does not lock the mutex.
+// It puts its work into the inbox, which unlockAndRun drains.
 type linkMember struct {
 	s        *Server
 	store    *store // the brick that stores this member's copy
 	id       placement.LinkID
 	self     placement.Member
-	blankVer uint64                            // version at which this member started blank, or 0
+	blankVer uint64                            // link version at which this member was created as a blank member; 0 if it was not blank
 	nodes    [placement.MaxSlots]atomic.Uint32 // indexed by Member; written under the mutex
 
 	verNow, headNow atomic.Uint64 // version and head, readable without the mutex
@@ -42,9 +45,9 @@ type linkMember struct {
 	writing        int      // number of records that are not durable yet
 	onQuit         func()   // called when the member has quit and its records are abandoned
 	tasks          []*task  // tasks in flight, indexed by ref-1; nil entries are free
-	free           []uint64 // unused refs
+	free           []uint64 // values of task.ref that are free for reuse
 	used           int
-	parked         taskList // waiting for the link to open, or for a sync point
+	parked         taskList // tasks that wait for the link to open, or for a sync point
 	retryDue       bool     // the parked tasks should be retried
 	finished       taskList // to be answered by unlockAndRun
 	retrying       taskList // to be retried by unlockAndRun
@@ -60,13 +63,13 @@ type linkMember struct {
 	tag            uint64                       // tag of the last fetch
 	backfill       backfill
 	repairs        int           // repairs in progress
-	tail           []link.Record // to be discarded after the current step
+	tail           []link.Record // records to discard after the current step
 	syncPointMarks []brick.Mark  // marks of the message being handled
 	resendAsked    time.Duration // time of the last askResend
 	resyncBound    resyncBound
 	earlyMarks     *earlyMarks // lists being sent to a blank member, or nil
 	rejoinProbe    rejoinProbe
-	keepBlocks     map[placement.Bucket][]brick.Mark // blocks that the next sync point must not mark as missing
+	keepBlocks     map[placement.Bucket][]brick.Mark // for each bucket, the blocks that its next sync point must not mark as missing
 
 	now        time.Duration // time of the current step
 	closed     bool          // the state machine gets no more events
@@ -258,8 +261,8 @@ func (l *linkMember) stepAt(ev *link.Event, now time.Duration) {
 	l.armTick(now)
 }
 
-// readGate admits reads without the mutex (R4, R5). While linkMember.readGate is not nil, the state machine
-// would allow every read under the gate's link version until the lease expires.
+// readGate lets reads start without the mutex (R4, R5). The gate is open while linkMember.readGate is not
+// nil. That means that the state machine would allow reads under link version "ver" until the time "until".
 type readGate struct {
 	ver   uint64
 	until time.Duration // expiry of the lease

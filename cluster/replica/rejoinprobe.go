@@ -57,7 +57,7 @@ func (x *rejoinProbe) measured(took time.Duration) {
 	switch {
 	case took > complain/4 || l.full || l.store.driveState() != DriveWorks:
 		x.passedOnce = false
-	case !x.passedOnce: // one write can be fast by chance, if it arrives just before a slow one completes
+	case !x.passedOnce: // require a second write, because one can be fast by chance if it arrives just before a slow write completes
 		x.passedOnce = true
 		x.run()
 		return

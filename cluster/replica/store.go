@@ -50,8 +50,8 @@ func (s *Server) addStore(number uint32, b Store, rec *brick.Recovery) {
 	st.meterSpace(s.now())
 }
 
-// Add starts serving the links of a brick. number identifies the brick in the cluster state, and
-// rec is the result of its recovery. Call Add after, and not concurrently with, the Apply of a state that
+// Add starts serving the links of a brick. The argument "number" identifies the brick in the cluster state,
+// and rec is the result of its recovery. Call Add after, and not concurrently with, the Apply of a state that
 // confirms the brick.
 func (s *Server) Add(number uint32, b Store, rec *brick.Recovery) {
 	s.notifyMu.Lock()

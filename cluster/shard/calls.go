@@ -10,8 +10,8 @@ import (
 	"petal/placement"
 )
 
-// The Code of a Call selects the operation. The numbers are part of the wire protocol. A "mark" is here a
-// wire.Mark, which names some blocks of one chunk.
+// The Code of a Call selects the operation. The numbers are part of the wire protocol. In this package, a
+// "mark" is a wire.Mark, which simply names some blocks of one chunk.
 const (
 	codeRead    = 1 // read the blocks of one mark through the cache; answered by a Got
 	codeReadRun = 2 // read a run of marks from the drive; each is answered by a Got
@@ -27,9 +27,9 @@ const (
 // ListMax is the maximum number of chunks that List returns or Drop accepts.
 const ListMax = 1024
 
-// Link is a link as of one cluster state. Its methods call the bricks that hold its copies or shards. They
-// report NotReady if the brick does not answer within Times.Barrier or its node has a different cluster
-// state.
+// Link is a link as one cluster state describes it. Its methods call the bricks that hold the link's copies
+// or shards. They report NotReady if the brick does not answer within Times.Barrier, or if the brick's node
+// has a different cluster state.
 type Link struct {
 	ID     placement.LinkID
 	K, M   int          // 0 for a mirrored link
@@ -57,7 +57,8 @@ func (l Link) Key(f placement.Family, seal placement.Seal, i int) placement.Key 
 // bit MaxShards+i is the brick that the place is moving to (To).
 type Holders uint32
 
-// HoldersOf returns the current bricks of the places in at, and the destination bricks of the places in to.
+// HoldersOf returns the set that contains the current bricks of the places in "at" and the destination bricks
+// of the places in "to".
 func HoldersOf(at, to placement.ShardSet) Holders {
 	return Holders(at) | Holders(to)<<placement.MaxShards
 }
@@ -75,7 +76,8 @@ type Holder struct {
 	Bit   Holders
 }
 
-// All yields the holders in the set that exist.
+// All yields the holders in a set. It skips those that do not exist, such as the destination of a place that
+// is not moving.
 func (l Link) All(some Holders) iter.Seq[Holder] {
 	return func(yield func(Holder) bool) {
 		for i, p := range l.Shards.Places {
@@ -167,10 +169,12 @@ func (l Link) Drop(at placement.Brick, marks []wire.Mark, done func(wire.Status)
 	l.call(at, codeDrop, placement.Key{}, marks, &call{done: statusTo(done)})
 }
 
-// List returns the next chunks that a brick has in the family of the key after, each with a mask of its
-// blocks. It lists the link's chunks or, for a shard key, the shards of that key's place. The list starts
-// after the key, or at the beginning if the key's epoch is 0. More entries may follow a list of ListMax
-// entries. A list of shards includes the effect of every earlier Put.
+// List returns the chunks that a brick has after the key "after", each with a mask of its blocks. The key
+// also selects the family. For a disk's family, List returns the chunks of the link. For a family of shards,
+// it returns the shards in the key's place.
+//
+// If the key's epoch is 0, the list starts at the beginning. If the list has ListMax entries, more may
+// follow. A list of shards includes the effect of every earlier Put.
 func (l Link) List(at placement.Brick, after placement.Key, done func([]wire.Mark, wire.Status)) {
 	l.call(at, codeList, after, nil, &call{done: func(st wire.Status, body []byte) {
 		marks, ok := parseMarks(nil, body)
@@ -194,7 +198,8 @@ type Checked struct {
 	Held    placement.Mask // blocks that have a Sum, including zeroed and sealed blocks
 	Missing placement.Mask // blocks that the copy knows to be missing
 	InDoubt placement.Mask // blocks with a record that is not known to be committed
-	// Sum is equal on identical copies. It is the block's CRC32C, mixed with the seal if the block is sealed.
+	// Sum holds a value for each block that is equal on identical copies. It is the block's CRC32C, mixed
+	// with the seal if the block is sealed.
 	Sum [placement.BlocksPerChunk]uint32
 }
 

@@ -9,13 +9,13 @@
 //
 // A shard is a chunk stored under a placement.ShardKey. Shards are immutable and their keys are never reused.
 // This package therefore needs no ordering, leases or replication: any reply that matches its checksums is
-// correct. Only the calls with which a link's head modifies or lists shards require both sides to have the
-// same versions.
+// correct. Only the calls with which a link's head modifies or lists shards require the caller and the holder
+// to have the same versions of the link and of its places.
 //
 // A "place" is the position that holds shard i of all stripes of a link. A "holder" is the brick that a place
 // is on, or is moving to. A "run" is a batch of up to brick.RunChunks chunks.
 //
-// A holder also keeps the Label of each of its shards, which says where in the disk the stripe belongs.
+// A holder also keeps the Label of each of its shards, which records where in the disk the stripe belongs.
 //
 // Scrub uses the same calls to access the replicated copies of a link.
 //

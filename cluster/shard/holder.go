@@ -27,7 +27,7 @@ type holder struct {
 	busy     map[uint32]int                     // blocks that are being read or written, by brick
 	runs     map[placement.OpID][]*brick.Record // partly received runs
 	writing  map[place]int                      // number of runs being written, by place
-	sweeping map[uint32]bool                    // bricks that are being swept; true if another sweep must follow
+	sweeping map[uint32]bool                    // has an entry for each brick that is being swept; the value is true if another sweep must follow
 }
 
 // place is a shard place of a link, on one of this node's bricks.
@@ -105,9 +105,10 @@ func (r *request) leave(blocks int) {
 	r.h.busy[r.brick] -= blocks
 }
 
-// allowed reports whether the brick may answer. The absence of a shard is meaningful only on the brick that
-// has its place. Except for reads, the caller must also use the same versions, so that a former head's
-// request cannot take effect after the next head has listed the shards.
+// allowed reports whether the brick may answer the request. A request for shards must go to a brick that
+// holds their place, because on any other brick the absence of a shard would prove nothing. Except for reads,
+// the caller must also have the same versions of the link and its places as this node. That keeps a former
+// head's request from taking effect after the next head has listed the shards.
 func (r *request) allowed(m *wire.Message) bool {
 	s := r.h.s.c.State()
 	f, shards := s.Family(r.key.Family.Disks()), r.key.Family.IsShards()
@@ -181,7 +182,8 @@ func (r *request) sendRead(op *brick.ReadOp) {
 	requests.Put(r)
 }
 
-// readRun reads the chunks of all marks from the drive and calls then. The data is valid until then returns.
+// readRun reads the chunks of all marks from the drive and calls the function "then". The data is valid until
+// that function returns.
 func (r *request) readRun(then func([]brick.ReadOp)) {
 	blocks := len(r.marks) * placement.BlocksPerChunk
 	if !r.enter(blocks) {
@@ -206,8 +208,8 @@ func (r *request) sendRun(ops []brick.ReadOp) {
 	}
 }
 
-// send sends the result for mark n. It omits blocks for which the brick has no data, which the brick returns
-// as the pool's zero buffer.
+// send sends the result for mark n. It omits the blocks for which the brick has no data. The brick returns
+// the pool's zero buffer for those.
 func (r *request) send(n int, op *brick.ReadOp) {
 	bad, err := op.Bad()
 	if err != nil {
@@ -230,8 +232,8 @@ func (r *request) send(n int, op *brick.ReadOp) {
 	recycle(m)
 }
 
-// check handles Link.Check. It reports the blocks in doubt, because the head may already have committed their
-// records (R4).
+// check handles Link.Check. It also reports which blocks have records in doubt. The head may already have
+// committed those records (R4), so the copies may differ there without any damage.
 func (r *request) check() {
 	found := make([]Checked, len(r.marks))
 	for n, m := range r.marks {
@@ -294,8 +296,8 @@ func (r *request) list() {
 	r.reply(wire.OK, appendMarks(nil, marks))
 }
 
-// shardsOf returns the set of all shards in the same place as the given shard, in the form that brick.List
-// takes.
+// shardsOf describes the set of all shards in the same place as the given shard. As brick.List requires, the
+// result is a function that returns the first chunk of the set at or after its argument.
 func shardsOf(one placement.Chunk) func(placement.Chunk) placement.Chunk {
 	return func(c placement.Chunk) placement.Chunk {
 		if c > one|placement.MaxSealCount {
@@ -305,7 +307,8 @@ func shardsOf(one placement.Chunk) func(placement.Chunk) placement.Chunk {
 	}
 }
 
-// listMarks returns up to ListMax non-empty chunks of a set that follow the key after.
+// listMarks returns up to ListMax non-empty chunks that follow the key "after". The function "next" selects
+// the chunks, as in brick.List.
 func listMarks(b *brick.Brick, f placement.Family, next func(placement.Chunk) placement.Chunk, after placement.Key) (marks []wire.Mark, err error) {
 	for {
 		list, err := b.List(f, next, after, ListMax)

@@ -19,7 +19,7 @@ type Label struct {
 	Blocks [8]placement.Mask // by data shard; the other blocks of a shard are padding or no longer in use
 }
 
-// Includes reports whether l names the same epoch as o, and all its blocks.
+// Includes reports whether l names the same epoch as o and includes all blocks of o.
 func (l *Label) Includes(o *Label) bool {
 	for i, m := range o.Blocks {
 		if m&^l.Blocks[i] != 0 {
@@ -32,8 +32,10 @@ func (l *Label) Includes(o *Label) bool {
 // labelWords selects the checksum fields of a map entry that hold a label.
 const labelWords placement.Mask = 1<<7 - 1
 
-// entry returns the label in its on-disk format. That is a map entry without data, whose first seven blocks have the
-// stripe's seal. Their checksum fields hold the epoch, the low and the high half of First, and Blocks in pairs.
+// entry returns the label in its on-disk format, which reuses the format of sealed blocks. The result is a
+// map entry without data, in which the first seven blocks have the stripe's seal. The checksum fields of
+// these blocks hold no checksums. They hold the epoch, the low and the high half of First, and then two
+// elements of Blocks each.
 func (l *Label) entry() *placement.Seals {
 	words := []uint32{uint32(l.Epoch), uint32(l.First), uint32(l.First >> 32)}
 	for pair := range slices.Chunk(l.Blocks[:], 2) {

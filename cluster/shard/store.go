@@ -69,7 +69,8 @@ func zeroing(marks []wire.Mark) (records []*brick.Record) {
 
 // write makes a request's records durable and then replies.
 func (r *request) write(m *wire.Message, records []*brick.Record) {
-	h, blocks := r.h, min(len(records), brick.RunChunks)*placement.BlocksPerChunk // only deletions and labels, which have no data, exceed a run
+	// Only deletions and labels have more records than a run, and those records carry no data.
+	h, blocks := r.h, min(len(records), brick.RunChunks)*placement.BlocksPerChunk
 	if !r.enter(blocks) {
 		release(records)
 		return
@@ -87,9 +88,11 @@ func (r *request) write(m *wire.Message, records []*brick.Record) {
 	}
 }
 
-// write appends records to a place if the function may returns true, and releases their data in either case.
-// List requests for the place are refused until the records are durable. The records are therefore included
-// in every listing made under a later cluster state than the one that allowed the write.
+// write appends records to a place if the function "may" returns true. It releases the records' data in
+// either case.
+//
+// Until the records are durable, List requests for the place are refused. A head that lists the place under a
+// later cluster state than the one that allowed the write therefore always sees the records.
 func (h *holder) write(b *brick.Brick, p place, records []*brick.Record, may func() bool, done func(error)) (began bool) {
 	defer release(records)
 	h.mu.Lock()
@@ -138,9 +141,10 @@ func (h *holder) sweepLater(number uint32, families []placement.Family, after pl
 	h.s.c.Clock.AfterFunc(0, func() { h.s.c.Run(func() { h.sweep(number, families, after) }) })
 }
 
-// sweep deletes the next batch of shards from the remaining families, resuming after the given key in the
-// first family. If families is nil, it starts from the beginning. Errors are ignored, because they mean that
-// the brick has failed, and it is swept again when it is reopened.
+// sweep deletes the next batch of obsolete shards. families lists the families that remain to be swept, and
+// the key "after" is the position in the first of them. If families is nil, sweep starts from the beginning.
+// It ignores errors, because they mean that the brick has failed, and a brick is swept again when it is
+// reopened.
 func (h *holder) sweep(number uint32, families []placement.Family, after placement.Key) {
 	b := h.s.c.Brick(number)
 	if b == nil || b.Failed() != nil {
