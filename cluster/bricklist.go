@@ -187,7 +187,8 @@ func (l *brickList) status(s *storage) (out []BrickStatus) {
 		for _, b := range s.bricks {
 			if b.conf == c && !leaving {
 				journal, capacity := b.JournalFill()
-				x.Number, x.Failed, x.ChecksumErrors = b.number, l.outOfService(b), b.Stats().BadBlocks
+				stats := b.Stats()
+				x.Number, x.Failed, x.ChecksumErrors, x.WaitsForSpace = b.number, l.outOfService(b), stats.BadBlocks, stats.WaitsForSpace
 				x.Used, x.Available, x.Total = b.Space()
 				x.StateCopyStale, x.Slow = b.StateCopyStale(), b.probe.speed.isSlow()
 				x.JournalUsed, x.JournalCapacity = uint64(journal), uint64(capacity)

@@ -32,7 +32,8 @@ type BrickStatus struct {
 	Kept                         uint64 // part of Total that is reserved for writes in flight
 	JournalUsed, JournalCapacity uint64
 	ChecksumErrors               uint64 // blocks read that failed their checksum, since the start
-	DamageOver                   bool // all blocks that failed their checksum were deleted, or a later scrub found them intact
+	DamageOver                   bool   // all blocks that failed their checksum were deleted, or a later scrub found them intact
+	WaitsForSpace                bool   // data stays in the journal until space is freed in the file system
 	StateCopyStale               bool   // the file system has no room for the current cluster state
 }
 

@@ -84,7 +84,7 @@ func (a status) facts(s *meta.State, c api.Cluster, bricks []cluster.BrickStatus
 	}
 	for _, b := range bricks {
 		x := health.Brick{Number: b.Number, Path: b.Path, Available: b.Available, Total: b.Total, Kept: b.Kept, StateCopyStale: b.StateCopyStale,
-			Slow: b.Slow}
+			Slow: b.Slow, WaitsForSpace: b.WaitsForSpace}
 		if !errors.Is(b.Failed, cluster.ErrOpening) {
 			x.Failed = b.Failed
 		}

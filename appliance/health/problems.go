@@ -46,6 +46,7 @@ type Brick struct {
 	ChecksumErrors   uint64 // damaged blocks that were read and are not known to be repaired
 	StateCopyStale   bool
 	Slow             bool // its drive takes seconds for a write
+	WaitsForSpace    bool // data stays in its journal until space is freed in its file system
 }
 
 // Problems returns the conditions that make the reporting node's status degraded. Members and Disks return the others.
@@ -188,7 +189,10 @@ func (c *checker) checkBricks() {
 				b.Path, phrase.Count(int(b.ChecksumErrors), "block")),
 				fix("repair the damage and list what is lost; replace a drive that does this again", "petal scrub now --wait"))
 		}
-		if b.Total > 0 && b.Available < b.Kept+(b.Total-b.Kept)/50 {
+		if b.WaitsForSpace {
+			c.add(brickFull, subject, fmt.Sprintf("the file system of brick %s is full: new data stays in the journal, and writes stop when that is full", b.Path),
+				fix("delete files of other programs from that file system", ""), largerDrive(c.self.Name, b.Path))
+		} else if b.Total > 0 && b.Available < b.Kept+(b.Total-b.Kept)/50 {
 			c.add(brickFull, subject, fmt.Sprintf("brick %s is full: writes that need new space fail, while reads and overwrites continue", b.Path),
 				freeSpace(c.self.Name), largerDrive(c.self.Name, b.Path))
 		}

@@ -55,6 +55,8 @@ type destager struct {
 	moves    []*pendingRecord       // the moves that chooseChunks has found
 	done     []*pendingRecord       // the records of the batch
 
+	starved starvation
+
 	extentWrites uint64 // value of the extent-write counter when dueAge last returned zero
 	gaveBackAt   int64  // time of the last giveBack, in nanoseconds of Options.Now
 }
@@ -132,6 +134,7 @@ func (b *Brick) destageBatch(upTo int64) (n int, err error) {
 		return 1, b.destageControl(control)
 	}
 	if len(d.batch) == 0 {
+		d.starved.postponed.Store(false)
 		return 0, nil
 	}
 	defer func() {
@@ -142,10 +145,8 @@ func (b *Brick) destageBatch(upTo int64) (n int, err error) {
 		clear(d.writes)
 		d.writes = d.writes[:0]
 	}()
-	for _, p := range d.batch {
-		if err := b.plan(p); err != nil {
-			return 0, err
-		}
+	if err := d.planBatch(b); err != nil || len(d.batch) == 0 {
+		return 0, err
 	}
 	if err := b.queueRereads(); err != nil {
 		return 0, err

@@ -128,7 +128,7 @@ func (b *Brick) findAt(key placement.Key, want placement.Mask, at *places) (plac
 		s.mu.Unlock()
 		if move != nil {
 			at.forget(want)
-			return findMoved(b, key, want, at)
+			return s.findMoved(b.pmap, key, want, at)
 		}
 		if search.left == 0 {
 			return search.gone, nil

@@ -71,9 +71,9 @@ func TestFullFileSystemAfterCrash(t *testing.T) {
 	g.b.Kill() // and let go of the memory
 }
 
-// TestOpenKeepsReservedSpace restarts a brick while another program takes every byte that becomes free in the
-// file system. The records in the journal must keep the space that was reserved for them.
-func TestOpenKeepsReservedSpace(t *testing.T) {
+// TestDestageWaitsForSpace restarts a brick while another program takes every byte that becomes free in the file
+// system. The brick must keep serving the records in its journal, and destage them when space is freed.
+func TestDestageWaitsForSpace(t *testing.T) {
 	const chunks = 20
 	plain := func(o *Options) { o.CapacityBytes = 0 }
 	g := newRig(14, plain)
@@ -83,7 +83,7 @@ func TestOpenKeepsReservedSpace(t *testing.T) {
 		t.Fatal(err)
 	}
 	for c := range placement.Chunk(chunks) {
-		if err := g.append(&modelRecord{r: &Record{Key: placement.Key{Family: 1, Node: 1, Chunk: c}}, mask: placement.Full &^ 1}); err != nil {
+		if err := g.append(&modelRecord{r: &Record{Key: placement.Key{Family: 1, Node: 1, Chunk: c}}, mask: []placement.Mask{placement.Full &^ 1, 7}[c%2]}); err != nil {
 			t.Fatal(err)
 		}
 		for g.b.Step() {
@@ -95,7 +95,11 @@ func TestOpenKeepsReservedSpace(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	greedy := true
 	fill := func() {
+		if !greedy {
+			return
+		}
 		if err := other.Allocate(0, 1<<30, false); !vfs.Full(err) {
 			t.Errorf("the file system is not full: %v", err)
 		}
@@ -109,14 +113,34 @@ func TestOpenKeepsReservedSpace(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer g.b.Kill()
-	if err := g.destageAll(); err != nil {
-		t.Fatalf("acknowledged records cannot be destaged: %v", err)
-	}
-	for c := range placement.Chunk(chunks) {
-		if err := g.verify(1, c); err != nil {
+	destage := func(waits bool) int {
+		t.Helper()
+		if err := g.destageAll(); err != nil {
 			t.Fatal(err)
 		}
+		for c := range placement.Chunk(chunks) {
+			if err := g.verify(1, c); err != nil {
+				t.Fatal(err)
+			}
+		}
+		st := g.b.Stats()
+		if st.WaitsForSpace != waits || (st.PendingChunks > 0) != waits || g.b.alloc.reserved != int64(st.PendingChunks) {
+			t.Fatalf("%d extents are reserved, and the brick reports %+v", g.b.alloc.reserved, st)
+		}
+		return st.PendingChunks
 	}
+	before := destage(true)
+	greedy = false
+	if err := other.Punch(0, 3*extentSize); err != nil {
+		t.Fatal(err)
+	}
+	if left := destage(true); left >= before {
+		t.Errorf("%d chunks still wait although there was room for some", left)
+	}
+	if err := other.Punch(0, 1<<30); err != nil {
+		t.Fatal(err)
+	}
+	destage(false)
 }
 
 // greedyFS calls fill whenever a file has given space back.

@@ -101,52 +101,22 @@ func (a *allocator) backReserved(canWait bool) error {
 	if err != nil {
 		return err
 	}
-	if deficit := -a.slack(); deficit > 0 && spare < deficit*extentSize {
-		if err := a.keepAllocated(); err != nil {
-			return fmt.Errorf("brick: keep reserved space: %w", err)
-		}
-	}
 	if canWait && spare >= punchNowBelow {
 		a.punchLater = true
 	} else if err := a.punchUnused(func() bool { return false }); err != nil {
 		return err
 	}
-	for a.slack() < 0 {
-		if grew, err := a.grow(0, false); err != nil || !grew {
-			return err
-		}
+	if err := a.backSlack(0); err != nil {
+		return err
 	}
 	return a.growAhead()
 }
 
-// keepAllocated satisfies reservations with unused extents that are still allocated from before a restart. If
-// they were punched first, another program on a full file system could take their space. To find out whether
-// an extent is still allocated, keepAllocated writes to it. It cannot use fallocate for that, because a full
-// XFS refuses that call even for a range that is already allocated.
-func (a *allocator) keepAllocated() error {
-	a.growMu.Lock() // no extent becomes backed meanwhile, and no file is added
-	defer a.growMu.Unlock()
-	zeros := vfs.AlignedBuffer(extentSize)
-	for _, d := range a.files {
-		f, err := a.open.get(d.index, vfs.Direct)
-		if err != nil {
-			return err
-		}
-		size, err := f.Size()
-		for e := 0; err == nil && e < int(size/extentSize) && a.slack() < 0; e++ {
-			a.mu.Lock()
-			backed := d.isBacked(e)
-			a.mu.Unlock()
-			if backed {
-				continue
-			}
-			if _, err = f.WriteAt(zeros, int64(e)*extentSize); err == nil {
-				a.markBacked(d, e, e+1)
-			} else if vfs.Full(err) {
-				err = nil
-			}
-		}
-		if a.open.put(f); err != nil {
+// backSlack allocates space until the slack is at least want, or the file system is full. It ignores the brick's limit and
+// the file system's reserve.
+func (a *allocator) backSlack(want int64) error {
+	for a.slack() < want {
+		if grew, err := a.grow(want, false); err != nil || !grew {
 			return err
 		}
 	}

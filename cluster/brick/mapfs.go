@@ -56,7 +56,11 @@ func (b *Brick) retryingMapFS() pebblefs.FS {
 
 // awaitSpace is called when an operation has failed for lack of space. It waits until a retry is worthwhile,
 // or returns false if the caller should give up.
-func (b *Brick) awaitSpace() bool { return b.alloc.ballast.release() || b.pause() }
+func (b *Brick) awaitSpace() bool {
+	b.destager.starved.waiters.Add(1)
+	defer b.destager.starved.waiters.Add(-1)
+	return b.alloc.ballast.release() || b.pause()
+}
 
 // pause sleeps briefly so that resources can be freed. It returns false without sleeping while the brick is
 // being opened or closed.

@@ -20,7 +20,7 @@ import (
 // Unlike other records, a move depends on the earlier state of its chunk. These rules preserve that state:
 //
 //   - A read of the parent continues at the child's older records (findMoved).
-//   - A move is destaged after all earlier records of both epochs, and before all later ones (planMove).
+//   - A move is destaged after all earlier records of both epochs, and before all later ones (movePlan).
 //   - If a move is in the map, recovery replays neither the move nor the earlier records of its chunk
 //     (skipBeforeMoves).
 //   - An epoch is not dropped until its moves are durable in the map (moveGate).
@@ -57,14 +57,13 @@ func (p *pendingRecord) isTwin() bool { return p.twin != nil && p.typ != typeMov
 // all the epochs involved in one consistent lookup. The entries may already include the effect of some
 // pending records. That is harmless as long as all those records are still in the index, so findMoved starts
 // over if any was removed in the meantime.
-func findMoved(b *Brick, key placement.Key, want placement.Mask, at *places) (gone placement.Mask, err error) {
-	s := b.pending.shard(key)
+func (s *pendingShard) findMoved(m *pmap, key placement.Key, want placement.Mask, at *places) (gone placement.Mask, err error) {
 	for {
 		s.mu.Lock()
 		epochs, finished := s.movedEpochs(key), s.finished
 		s.mu.Unlock()
 		entries := map[placement.Epoch]entry{}
-		err := b.pmap.lookupAlong(key, epochs, func(n placement.Epoch, e *entry) bool {
+		err := m.lookupAlong(key, epochs, func(n placement.Epoch, e *entry) bool {
 			entries[n] = *e
 			return true
 		})

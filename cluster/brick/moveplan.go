@@ -45,25 +45,31 @@ func (s *pendingShard) isOldest(p *pendingRecord) bool {
 	return p.older == nil
 }
 
-// planMove computes the entries of both epochs after a move, and queues the blocks that must be copied.
-func planMove(b *Brick, p *chunkPlan) error {
-	child, e := &p.child.before, &p.after
-	if err := b.pmap.lookup(p.key, &p.before); err != nil {
+// movePlan plans the destage of a move. It extends the plan of the parent epoch, which refers to the plan of the child.
+type movePlan struct {
+	*chunkPlan
+	b *Brick
+}
+
+// plan computes the entries of both epochs after a move, and queues the blocks that must be copied.
+func (m movePlan) plan() error {
+	child, e := &m.child.before, &m.after
+	if err := m.b.pmap.lookup(m.key, &m.before); err != nil {
 		return err
 	}
-	if err := b.pmap.lookup(p.child.key, child); err != nil {
+	if err := m.b.pmap.lookup(m.child.key, child); err != nil {
 		return err
 	}
-	p.dropped, p.child.dropped = b.isDropped(p.key), b.isDropped(p.key) // the family's drop erases the result
-	moved := p.records[0].mask & (child.held() | child.Zero)
+	m.dropped, m.child.dropped = m.b.isDropped(m.key), m.b.isDropped(m.key) // the family's drop erases the result
+	moved := m.records[0].mask & (child.held() | child.Zero)
 	*e = entry{
-		Valid:   p.before.Valid&^moved | child.Valid&moved,
-		Zero:    p.before.Zero&^moved | child.Zero&moved,
-		Missing: p.before.Missing&^moved | child.Missing&moved,
-		Sealed:  p.before.Sealed&^moved | child.Sealed&moved,
+		Valid:   m.before.Valid&^moved | child.Valid&moved,
+		Zero:    m.before.Zero&^moved | child.Zero&moved,
+		Missing: m.before.Missing&^moved | child.Missing&moved,
+		Sealed:  m.before.Sealed&^moved | child.Sealed&moved,
 	}
 	for i := range (e.Valid | e.Sealed).All() {
-		from := &p.before
+		from := &m.before
 		if moved>>i&1 != 0 {
 			from = child
 		}
@@ -71,24 +77,24 @@ func planMove(b *Brick, p *chunkPlan) error {
 			e.Slot[i] = from.place(i)
 		}
 	}
-	if err := placeMoved(b, p, e.Valid&^moved, e.Valid&moved); err != nil {
+	if err := m.place(e.Valid&^moved, e.Valid&moved); err != nil {
 		return err
 	}
 	if e.Kind == kindExtent {
-		queueCopies(b, p)
+		m.queueCopies()
 	}
-	p.freeUnused(e)
-	p.child.freeUnused(e)
-	b.alloc.frags.closeEpoch(&b.alloc, epochOf(p.child.key))
+	m.freeUnused(e)
+	m.child.freeUnused(e)
+	m.b.alloc.frags.closeEpoch(&m.b.alloc, epochOf(m.child.key))
 	return nil
 }
 
-// placeMoved chooses where the parent's blocks are stored after a move. The mask "kept" holds the valid
+// place chooses where the parent's blocks are stored after a move. The mask "kept" holds the valid
 // blocks that come from the parent, and "moved" holds those from the child. If either epoch has an extent,
 // the parent gets the extent that already holds more of these blocks. Otherwise the parent takes over the
 // slots. If there are too many slots and the brick has room, it gets a new extent instead.
-func placeMoved(b *Brick, p *chunkPlan, kept, moved placement.Mask) (err error) {
-	parent, child, e := &p.before, &p.child.before, &p.after
+func (m movePlan) place(kept, moved placement.Mask) (err error) {
+	parent, child, e := &m.before, &m.child.before, &m.after
 	if parent.Kind != kindExtent {
 		kept = 0
 	}
@@ -97,40 +103,60 @@ func placeMoved(b *Brick, p *chunkPlan, kept, moved placement.Mask) (err error) 
 	}
 	switch {
 	case e.Valid == 0:
-		if e.Kind = kindZero; root(p.key) {
+		if e.Kind = kindZero; root(m.key) {
 			e.Zero = 0
 		}
 	case moved.Len() > kept.Len():
 		e.Kind, e.Extent = kindExtent, child.Extent
 	case kept != 0:
 		e.Kind, e.Extent = kindExtent, parent.Extent
-	case e.Valid.Len() > fragsMax && !prefersSlots(b) && b.alloc.reserve(1) == nil:
+	case e.Valid.Len() > fragsMax && !prefersSlots(m.b) && m.b.alloc.reserve(1) == nil:
 		e.Kind = kindExtent
-		e.Extent, err = b.takeExtent(p.key, true)
+		e.Extent, err = m.b.takeExtent(true)
 	default:
 		e.Kind = kindFrags
 	}
 	return err
 }
 
-// queueCopies queues the blocks that are not in the parent's new extent yet. On entry, p.after.Slot holds the
+// queueCopies queues the blocks that are not in the parent's new extent yet. On entry, m.after.Slot holds the
 // present location of each valid block.
-func queueCopies(b *Brick, p *chunkPlan) {
-	e := &p.after
+func (m movePlan) queueCopies() {
+	e := &m.after
 	var copies placement.Mask
 	for i := range e.Valid.All() {
 		if e.Slot[i] != e.place(i) {
-			if p.copyFrom == nil {
-				p.copyFrom = new(places)
+			if m.copyFrom == nil {
+				m.copyFrom = new(places)
 			}
-			p.copyFrom[i] = place{kind: placeExtent, slot: e.Slot[i], sum: e.Sum[i]}
+			m.copyFrom[i] = place{kind: placeExtent, slot: e.Slot[i], sum: e.Sum[i]}
 			copies |= 1 << i
 		}
 		e.Slot[i] = 0
 	}
 	if copies != 0 {
-		b.destager.rereads = append(b.destager.rereads, reread{plan: p, blocks: copies})
+		m.b.destager.rereads = append(m.b.destager.rereads, reread{plan: m.chunkPlan, blocks: copies})
 	}
+}
+
+// postpone is called when the blocks that a move copies cannot be read. It empties the two plans of the
+// move, so that a later batch tries again and a brief failure of the drive loses no block. It returns false,
+// and changes nothing, if the reads have been failing for moveRetryFor.
+func (m movePlan) postpone() bool {
+	move := m.records[0]
+	if move.failedAt == 0 {
+		move.failedAt = m.b.now()
+	}
+	if m.b.now()-move.failedAt >= moveRetryFor.Nanoseconds() {
+		return false
+	}
+	if x := m.after.Extent; !m.before.in(x) && !m.child.before.in(x) {
+		m.b.alloc.rest(x, false)
+	}
+	for _, q := range [...]*chunkPlan{m.chunkPlan, m.child} {
+		q.after, q.records, q.freed, q.slots = q.before, q.records[:0], q.freed[:0], q.slots[:0]
+	}
+	return true
 }
 
 // freeUnused frees the extent or the slots of the plan's old entry that the parent does not use after a move.
@@ -143,24 +169,4 @@ func (p *chunkPlan) freeUnused(parent *entry) {
 			p.slots = append(p.slots, p.before.Slot[i])
 		}
 	}
-}
-
-// postponeMove is called when the blocks that a move copies cannot be read. It empties the two plans of the
-// move, so that a later batch tries again and a brief failure of the drive loses no block. It returns false,
-// and changes nothing, if the reads have been failing for moveRetryFor.
-func postponeMove(b *Brick, p *chunkPlan) bool {
-	move := p.records[0]
-	if move.failedAt == 0 {
-		move.failedAt = b.now()
-	}
-	if b.now()-move.failedAt >= moveRetryFor.Nanoseconds() {
-		return false
-	}
-	if x := p.after.Extent; !p.before.in(x) && !p.child.before.in(x) {
-		b.alloc.rest(x, false)
-	}
-	for _, q := range [...]*chunkPlan{p, p.child} {
-		q.after, q.records, q.freed, q.slots = q.before, q.records[:0], q.freed[:0], q.slots[:0]
-	}
-	return true
 }

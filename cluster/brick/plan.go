@@ -1,7 +1,6 @@
 package brick
 
 import (
-	"fmt"
 	"math/bits"
 
 	"petal/cluster/slab"
@@ -62,7 +61,7 @@ func (p *chunkPlan) release() {
 func (b *Brick) plan(p *chunkPlan) error {
 	switch {
 	case p.child != nil:
-		return planMove(b, p)
+		return movePlan{p, b}.plan()
 	case p.records[0].isTwin():
 		return nil // it was planned with the parent
 	}
@@ -179,19 +178,23 @@ func (b *Brick) allocateBlocks(p *chunkPlan) error {
 	}
 	alone, reserved := b.takeReservation(p)
 	if (!alone || blocks(e.Valid) > fragsMax) && !b.mergesIntoSlots(p, alone) {
-		x, err := b.takeExtent(p.key, reserved)
+		x, err := b.takeExtent(reserved)
+		if err != nil {
+			p.undoAllocation(b, 0, reserved)
+		}
 		e.Kind, e.Extent = kindExtent, x
 		return err
 	}
 	epoch := epochOf(p.key)
-	for ; unplaced != 0; unplaced &= unplaced - 1 {
+	for all := unplaced; unplaced != 0; unplaced &= unplaced - 1 {
 		s, ok := b.alloc.takeSlot(epoch)
 		if !ok && p.records[0].merge {
 			s, ok = b.alloc.takeGap()
 		}
 		if !ok {
-			x, err := b.takeExtent(p.key, reserved)
+			x, err := b.takeExtent(reserved)
 			if err != nil {
+				p.undoAllocation(b, all&^unplaced, reserved)
 				return err
 			}
 			reserved = false
@@ -218,19 +221,30 @@ func (b *Brick) takeReservation(p *chunkPlan) (alone, reserved bool) {
 	return c.open == nil && c.newest == p.records[len(p.records)-1], reserved
 }
 
-// takeExtent takes an extent. If none is free, it first flushes the map to release the resting ones.
-func (b *Brick) takeExtent(k placement.Key, reserved bool) (uint64, error) {
-	for try := 0; ; try++ {
-		if x, ok := b.alloc.take(reserved); ok {
-			return x, nil
+// takeExtent takes an extent. If none is free, it flushes the map to release the resting ones, and then asks the file
+// system for the space of the reservations. If that fails too, it returns errNoExtent and tries neither again in this batch.
+func (b *Brick) takeExtent(reserved bool) (uint64, error) {
+	a, starved := &b.alloc, &b.destager.starved
+	x, ok := a.take(reserved)
+	if !ok && !starved.inBatch {
+		if extents, slots := a.restingCount(); extents+slots > 0 {
+			if err := b.flushMap(); err != nil {
+				return 0, err
+			}
 		}
-		if try == 1 {
-			return 0, fmt.Errorf("brick: no free extent for family %d chunk %d (reserved: %v)", k.Family, k.Chunk, reserved)
-		}
-		if err := b.flushMap(); err != nil {
+		x, ok = a.take(reserved)
+	}
+	if !ok && !starved.inBatch {
+		if err := a.backSlack(1); err != nil {
 			return 0, err
 		}
+		x, ok = a.take(reserved)
 	}
+	if !ok {
+		starved.inBatch = true
+		return 0, errNoExtent
+	}
+	return x, nil
 }
 
 // root reports whether the key's epoch has no parent. The epochs of shards never have one.

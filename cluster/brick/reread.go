@@ -85,7 +85,7 @@ func (b *Brick) queueRereads() error {
 		p.temp = append(p.temp, x.buf)
 		err = errors.Join(err, x.err)
 		if p.child != nil && x.bad != 0 {
-			if x.cause != nil && postponeMove(b, p) {
+			if x.cause != nil && (movePlan{p, b}).postpone() {
 				continue
 			}
 			x.zeroDamaged(b)

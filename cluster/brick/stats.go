@@ -16,7 +16,8 @@ type Stats struct {
 	LostBlocks    uint64 // blocks that were corrupt when the destager had to copy them
 	PendingBytes  int64  // memory of data that is not destaged yet
 	PendingChunks int
-	PendingMoves  int // records of kind Move that are not destaged yet
+	PendingMoves  int  // records of kind Move that are not destaged yet
+	WaitsForSpace bool // the destager or the map cannot continue until space is freed in the file system
 }
 
 type counters struct {
@@ -31,6 +32,7 @@ func (b *Brick) Stats() Stats {
 		Reads: c.reads.Load(), ExtentWrites: c.extentWrites.Load(), DestageWrites: c.destageWrites.Load(), DestageBlocks: c.destageBlocks.Load(),
 		Batches: c.batches.Load(), MapFlushes: c.mapFlushes.Load(), MediumErrors: c.mediumErrors.Load(), BadBlocks: c.badBlocks.Load(),
 		LostBlocks: c.lostBlocks.Load(), Relocated: c.relocated.Load(), PendingBytes: b.pending.bytes.Load(), PendingMoves: b.moves.len(),
+		WaitsForSpace: b.destager.starved.waits(),
 	}
 	for i := range b.pending.shards {
 		p := &b.pending.shards[i]
