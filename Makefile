@@ -110,8 +110,8 @@ else
 	packaging/gotest.sh -count=1 -timeout 0 -v ./cluster/sim -run TestFreshSeeds -args -simtime $(SIMTIME) -first $(SIMFIRST)
 endif
 
-bench: build ## compare petal with tgtd and gotgt (BENCHTIME=10s per job; NODES=4 for a cluster; ONLY=WORD selects pairs)
-	go run ./appliance/benchtab -petal bin/petal -time $(BENCHTIME) -nodes $(NODES) $(if $(ONLY),-only '$(ONLY)')
+bench: build ## compare petal with tgtd and gotgt (BENCHTIME=10s per job; NODES=4 for a cluster; ONLY=WORD selects pairs; BEFORE=BINARY for an earlier petal)
+	go run ./appliance/benchtab -petal bin/petal -time $(BENCHTIME) -nodes $(NODES) $(if $(ONLY),-only '$(ONLY)') $(if $(BEFORE),-before '$(BEFORE)')
 
 soak: build ## run long upgrade and fault tests under verified load (SOAKTIME=1h each), then test and trial on a fresh Debian
 	PETAL_BIN=$(CURDIR)/bin/petal PETAL_SOAK=$(SOAKTIME) go test -count=1 -timeout 0 -v -run 'TestUpgrade|TestDowngrade|TestNodeDeath|TestWithoutQuorum|TestKillUnderLoad|TestKills$$|TestSlowDisk|TestParity|TestNodesComeAndGo|TestReplaceInPair|TestAddressesChange|TestTimeScale|TestChains|TestModel$$|TestLimits|TestHostProfiles|OnePath|TestShared|TestManyDisks|TestManyClones|TestPrometheus|TellsOfDeath|TestCSISoak|Figures' ./appliance/integration

@@ -25,6 +25,23 @@ func TestParse(t *testing.T) {
 	}
 }
 
+// TestEarlierBuild checks that the peer of a pair with --before runs the earlier binary.
+func TestEarlierBuild(t *testing.T) {
+	o, err := parse([]string{"-nodes", "4", "-petal", "/no/new-petal", "-before", "/no/old-petal"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	list := pairs(o)
+	if len(list) != 1 {
+		t.Fatalf("pairs: %+v", list)
+	}
+	for _, server := range [][2]string{{list[0].Peer, "old-petal"}, {list[0].Subject, "new-petal"}} {
+		if _, err := start(t.Context(), server[0], &setting{options: o, dir: t.TempDir()}); err == nil || !strings.Contains(err.Error(), server[1]) {
+			t.Errorf("%s did not try to run %s: %v", server[0], server[1], err)
+		}
+	}
+}
+
 func TestPairs(t *testing.T) {
 	o, err := parse(nil)
 	if err != nil {

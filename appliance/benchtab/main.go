@@ -17,6 +17,8 @@
 //	cluster-dead   / cluster one node is dead, and sessions are spread evenly over the others. Every node is limited
 //	                         to --cpu, because otherwise the survivors would inherit the dead node's CPU time.
 //
+// With --before BINARY, the only pair is the node or cluster and the same one run by that earlier build.
+//
 // These rules keep the comparison fair:
 //
 //   - The whole region is written and then read once before measuring, so no job measures first allocation.
@@ -52,6 +54,7 @@ import (
 
 type options struct {
 	petal, gotgt string
+	before       string
 	dir          string
 	time         time.Duration
 	rounds       int
@@ -72,6 +75,7 @@ func parse(args []string) (*options, error) {
 	o := &options{}
 	f := flag.NewFlagSet("benchtab", flag.ContinueOnError)
 	f.StringVar(&o.petal, "petal", "bin/petal", "the petal binary")
+	f.StringVar(&o.before, "before", "", "an earlier petal binary, to compare with instead of the other targets")
 	f.StringVar(&o.gotgt, "gotgt", "", "a gotgt binary (default: built from target/peers/gotgt)")
 	f.StringVar(&o.dir, "dir", ".cache/bench", "where the servers' data go; must be on the file system to be measured")
 	f.DurationVar(&o.time, "time", 10*time.Second, "time measured for each job on each server, all rounds together")
@@ -132,6 +136,10 @@ func pairs(o *options) []*pair {
 			{Name: "write-through: cluster / ceph", Subject: "cluster", Peer: "ceph"},
 			{Name: "write-through: cluster-dead / cluster", Subject: "cluster-dead", Peer: "cluster", Held: true},
 		}
+	}
+	if o.before != "" {
+		subject := all[0].Subject
+		all = []*pair{{Name: "write-through: " + subject + " / " + subject + earlier, Subject: subject, Peer: subject + earlier}}
 	}
 	return slices.DeleteFunc(all, func(p *pair) bool { return !strings.Contains(p.Name, o.only) || p.Peer == p.Subject })
 }

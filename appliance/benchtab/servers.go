@@ -45,9 +45,17 @@ type server struct {
 // startLimit is the time that a server may take to start.
 const startLimit = 60 * time.Second
 
+// earlier is the suffix in the name of a server that runs the binary given with --before.
+const earlier = "-before"
+
 func start(ctx context.Context, name string, s *setting) (*server, error) {
 	if err := os.MkdirAll(s.dir, 0o700); err != nil {
 		return nil, err
+	}
+	name, isEarlier := strings.CutSuffix(name, earlier)
+	if isEarlier {
+		o := *s.options
+		o.petal, s.options = o.before, &o
 	}
 	limit := startLimit
 	if name == "ceph" {
