@@ -251,7 +251,7 @@ func (a *appliance) stop() error {
 	err = a.node.Close(ctx)
 	if errors.Is(err, context.DeadlineExceeded) {
 		err = config.WithHint(fmt.Errorf("the bricks did not close within %v: %w", CloseLimit, err),
-			"no acknowledged write is lost; the next start recovers them from the journal")
+			"no acknowledged write is lost; the next start replays the journal")
 	}
 	select {
 	case <-a.followed:

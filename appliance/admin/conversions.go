@@ -87,7 +87,7 @@ func warnLeftBehind(ctx context.Context, s *meta.State, d *meta.Disk, moving []*
 			}
 		}
 	}
-	why := "because some data is lost"
+	why := "because the disk has lost some data"
 	if !s.Supports(meta.Conversions) {
 		why = "because not all nodes run petal 0.3"
 		if s.Replication(d.ID) != nil {
@@ -101,6 +101,6 @@ func warnLeftBehind(ctx context.Context, s *meta.State, d *meta.Disk, moving []*
 	}
 	if len(cloned) > 0 {
 		api.Warn(ctx, fmt.Sprintf("%s of disk %s will keep the old scheme, "+
-			"so the data that is shared now will be stored twice", phrase.Named("clone", cloned), d.Name))
+			"so the data shared with the disk will be stored twice", phrase.Named("clone", cloned), d.Name))
 	}
 }

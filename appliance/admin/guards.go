@@ -26,7 +26,7 @@ type exportRequest struct {
 
 func checkOpen(open, noExport bool, initiators []string) error {
 	if open && (noExport || len(initiators) > 0) {
-		return &api.Error{Kind: api.Invalid, Message: "a disk cannot be open to every initiator and also restricted or not exported",
+		return &api.Error{Kind: api.Invalid, Message: "a disk that is open to every initiator must be exported and cannot be restricted",
 			Advice: "omit the field `open`, or omit the fields `initiators` and `no_export`"}
 	}
 	return nil

@@ -22,7 +22,7 @@ func (a links) AcceptLoss(ctx context.Context, in api.AcceptLoss) (api.AcceptedL
 	for _, id := range ids {
 		own := meta.OutOfService(s, id)
 		if len(own) == 0 {
-			return out, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("there is nothing to give up on node %s: all its data is in service", s.NameOf(id)),
+			return out, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("there is nothing to give up on node %s: its bricks are in service", s.NameOf(id)),
 				Advice: "`petal cluster status` shows which nodes are down and which bricks have failed"}
 		}
 		out.Nodes, bricks = append(out.Nodes, s.NameOf(id)), append(bricks, own...)

@@ -135,7 +135,7 @@ func (a moves) RebalanceNow(ctx context.Context) error {
 func (a moves) checkDrain(ctx context.Context, s *meta.State, member *meta.Node) error {
 	homes := health.HomesWithout(s, member, time.Now())
 	if why := health.DrainObstacle(s, member, homes); why != "" {
-		advice := "add a node (`petal cluster token`), start one that is down, " +
+		advice := "add a node (`petal cluster token`), start a node that is down, " +
 			"or give these disks a scheme that needs fewer nodes (`petal disk set NAME --scheme`)"
 		if !member.Down.IsZero() {
 			advice = meta.AdviceReplace(member) + ", and no drain is needed; otherwise " + advice

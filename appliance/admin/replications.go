@@ -190,7 +190,7 @@ func (a replications) TakeOver(ctx context.Context, t api.Takeover) (out api.Swi
 	latest := transfer.LatestCut(s, ids)
 	if latest == nil {
 		return out, &api.Error{Kind: api.Invalid, Message: "these disks have no snapshots from the same moment: " + strings.Join(t.Disks, ", "),
-			Advice: "`petal snapshot list` shows their snapshots; take over unrelated disks one at a time"}
+			Advice: "`petal snapshot list` shows their snapshots; if the disks are unrelated, take them over one at a time"}
 	}
 	if !again {
 		var cut []cluster.CutDisk

@@ -178,7 +178,7 @@ func checkAccount(c api.CHAPAccount) error {
 	}
 	for _, s := range []struct{ user, secret string }{{c.User, c.Secret}, {c.MutualUser, c.MutualSecret}} {
 		if n := len(s.secret); s.user != "" && (n < minSecret || n > maxSecret) {
-			return invalid("some initiators accept only 12 to 16 bytes; 16 random letters and digits work with all",
+			return invalid("some initiators accept only 12 to 16 bytes; 16 random letters and digits work with every initiator",
 				"the CHAP secret of user %q has %d bytes; it must have %d to %d", s.user, n, minSecret, maxSecret)
 		}
 	}
@@ -186,7 +186,7 @@ func checkAccount(c api.CHAPAccount) error {
 		return invalid("give the target's user too", "the secret for mutual CHAP has no user name")
 	}
 	if c.MutualUser != "" && c.MutualSecret == c.Secret {
-		return invalid("use two different secrets, because equal ones allow a reflection attack (RFC 7143 section 12.1.4)",
+		return invalid("use two different secrets, because identical secrets allow a reflection attack (RFC 7143 section 12.1.4)",
 			"the initiator and the target have the same CHAP secret")
 	}
 	return nil
@@ -211,7 +211,7 @@ func (a targets) SetCHAPUser(ctx context.Context, name, who string, account api.
 // warnOnlyUsers warns if a target has CHAP accounts for some initiators, but no default account.
 func warnOnlyUsers(ctx context.Context, t api.Target) {
 	if t.CHAP.User == "" && len(t.Users) > 0 {
-		api.Warn(ctx, "only initiators that have a CHAP account, or whose group has one, can log in to "+t.Name)
+		api.Warn(ctx, "an initiator needs its own CHAP account, or that of one of its groups, to log in to "+t.Name)
 	}
 }
 

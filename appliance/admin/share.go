@@ -78,7 +78,7 @@ func checkShare(s *meta.State, d *meta.Disk, t *meta.Target, hosts []string) err
 	if out := slices.DeleteFunc(s.Initiators(hosts...), func(name string) bool { return slices.Contains(admitted, name) }); len(out) > 0 {
 		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("%sits target %s has other disks, and does not let %s log in", thing, t.Name, phrase.And(out)),
 			Advice: "move the disk to a separate target, or admit these hosts with `petal target acl`; they then also see the target's other LUNs, " +
-				"except masked ones"}
+				"unless those LUNs are masked"}
 	}
 	return nil
 }

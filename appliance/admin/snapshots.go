@@ -216,7 +216,7 @@ func checkNoExport(s *meta.State, d *meta.Disk) error {
 	for _, x := range s.Snapshots(d.ID) {
 		if _, temporary := x.Owner(); temporary && strings.HasPrefix(x.Name, forExport) {
 			return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("disk %q is being written to an image", d.Name),
-				Advice: "wait until `petal disk export` has finished, or add --snapshots to delete the disk and make the export fail"}
+				Advice: "wait until `petal disk export` has finished, or add --snapshots to delete the disk anyway; the export then fails"}
 		}
 	}
 	return nil

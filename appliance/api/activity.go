@@ -56,8 +56,8 @@ type BrickSpace struct {
 	Available uint64 `json:"available" doc:"bytes"`
 	Total     uint64 `json:"total" doc:"bytes"`
 
-	Growth  float64    `json:"growth" doc:"growth of used in bytes per second; negative if it has shrunk"`
-	Watched float64    `json:"watched_seconds" doc:"period over which growth was measured; 0 if it is too short"`
+	Growth  float64    `json:"growth" doc:"growth of the used space in bytes per second; negative if it has shrunk"`
+	Watched float64    `json:"watched_seconds" doc:"period over which growth was measured; 0 if the period is too short"`
 	FullAt  *time.Time `json:"full_at,omitempty" doc:"absent if the brick is not growing or has space for more than ten years"`
 }
 

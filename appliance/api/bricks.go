@@ -6,14 +6,14 @@ import "context"
 type BrickReplacement struct {
 	Old        string `json:"old" doc:"path of the brick to remove"`
 	New        string `json:"new,omitempty" doc:"path of a brick in service, or the same as old if an empty drive is mounted there"`
-	AcceptLoss bool   `json:"accept_loss,omitempty" doc:"if the old brick is out of service, give up the data that no brick in service has"`
+	AcceptLoss bool   `json:"accept_loss,omitempty" doc:"if the old brick is out of service, give up the data that has no other copy in service"`
 	Check      bool   `json:"check,omitempty" doc:"change nothing, and only report whether the replacement would be refused"`
 }
 
 // BrickReplaced is the progress of a BrickReplacement.
 type BrickReplaced struct {
 	Finished bool `json:"finished" doc:"the old brick is removed, and should be taken out of petal.toml"`
-	Links    int  `json:"links" doc:"number of links that have yet to leave the old brick"`
+	Links    int  `json:"links" doc:"number of links whose data must still move off the old brick"`
 }
 
 // ReplaceBrick takes the next step of a replacement on the node that the client talks to. If the old brick is

@@ -139,7 +139,7 @@ func (c *Client) connectionError(ctx context.Context, err error) error {
 	switch {
 	case context.Cause(ctx) == errTimeout: // includes a timeout while connecting
 		return &Error{Kind: Unreachable, Message: fmt.Sprintf("the node has not answered for %v", c.timeout),
-			Advice: "its process is stopped or hung; check the process and its log, or use another node"}
+			Advice: "the node's process is stopped or hung; check the process and its log, or use another node"}
 	case errors.As(err, &e), errors.As(context.Cause(ctx), &e):
 		return e
 	}

@@ -12,7 +12,7 @@ type Cluster struct {
 	Leader  string   `json:"leader,omitempty" doc:"empty if this node knows of no leader"`
 	Quorum  bool     `json:"quorum" doc:"this node has recently heard from a majority of the voters"`
 	Lease   bool     `json:"lease" doc:"this node may serve disks"`
-	CutOff  []string `json:"cut_off,omitempty" doc:"nodes that others reach but this node does not; its portals are then closed"`
+	CutOff  []string `json:"cut_off,omitempty" doc:"nodes that other nodes can reach but this node cannot; this node then closes its portals"`
 	Alone   bool     `json:"alone" doc:"cluster.listen is not set, so no other node can join"`
 	Plain   bool     `json:"plain,omitempty" doc:"this node talks to the others without TLS (cluster.plain)"`
 	Release uint32   `json:"release" doc:"lowest protocol release among the nodes: 2 is petal 0.1, 3 is 0.2, 4 is 0.3"`
@@ -39,7 +39,7 @@ type Health struct {
 type Risk struct {
 	Node     string `json:"node"`
 	Percent  int    `json:"percent" doc:"share of the disk that would not be served"`
-	Lost     bool   `json:"lost" doc:"that share has no other complete copy, so it is lost if the node never returns"`
+	Lost     bool   `json:"lost" doc:"that part of the disk has no other complete copy, so it is lost if the node never returns"`
 	Majority bool   `json:"majority,omitempty" doc:"the cluster would lose its quorum, and no disk would be served"`
 }
 
@@ -68,8 +68,8 @@ type Node struct {
 	Portals     []string    `json:"portals" doc:"addresses at which initiators reach it"`
 	Joined      time.Time   `json:"joined"`
 	Full        int         `json:"full_percent,omitempty" enum:"80,95" doc:"one of its bricks is fuller than this percentage"`
-	Links       int         `json:"links" doc:"number of links of which it has a copy or shards; 0 if it holds no data"`
-	Shards      int         `json:"shards,omitempty" doc:"number of those links of which it has shards"`
+	Links       int         `json:"links" doc:"number of links for which it stores a copy or shards; 0 if it holds no data"`
+	Shards      int         `json:"shards,omitempty" doc:"number of those links for which it stores shards"`
 	Draining    bool        `json:"draining,omitempty" doc:"its data is moving to other nodes, and it receives no new data"`
 	Maintenance bool        `json:"maintenance,omitempty" doc:"it may be off for a while, and its copies are not recreated elsewhere"`
 	Needed      bool        `json:"needed,omitempty" doc:"the cluster would lose its quorum without it"`
@@ -92,8 +92,8 @@ type NodeBrick struct {
 	Since  *time.Time `json:"since,omitempty" doc:"time of the failure"`
 	Total  uint64     `json:"total" doc:"capacity in bytes; 0 if unknown"`
 	Full   int        `json:"full_percent,omitempty" enum:"80,95" doc:"it is fuller than this percentage"`
-	Links  int        `json:"links" doc:"number of links of which it has a copy or shards"`
-	Shards int        `json:"shards,omitempty" doc:"number of those links of which it has shards"`
+	Links  int        `json:"links" doc:"number of links for which it stores a copy or shards"`
+	Shards int        `json:"shards,omitempty" doc:"number of those links for which it stores shards"`
 
 	Draining bool `json:"draining,omitempty" doc:"its data is moving to other bricks, and it receives no new data"`
 }
@@ -121,12 +121,12 @@ type Move struct {
 // Copying describes a node that copies the data it lacks.
 type Copying struct {
 	Node          string  `json:"node"`
-	Links         int     `json:"links" doc:"number of links of which it lacks data"`
+	Links         int     `json:"links" doc:"number of links for which it still has to copy data"`
 	Left          uint64  `json:"left" doc:"bytes to copy"`
 	Copied        uint64  `json:"copied" doc:"bytes copied so far"`
 	Rate          float64 `json:"rate" doc:"bytes per second"`
 	Seconds       float64 `json:"seconds_left" doc:"0 if unknown"`
-	Unrecoverable uint64  `json:"unrecoverable,omitempty" doc:"bytes of left that no node has"`
+	Unrecoverable uint64  `json:"unrecoverable,omitempty" doc:"remaining bytes that no node can supply"`
 	Full          bool    `json:"full,omitempty" doc:"it is waiting for space on its brick"`
 }
 
@@ -148,7 +148,7 @@ type Link struct {
 	ID      string     `json:"id"`
 	Nodes   []string   `json:"nodes" doc:"nodes that hold the link; normally the first one orders the writes"`
 	InSync  []string   `json:"in_sync" doc:"nodes that have every acknowledged write"`
-	Filling []string   `json:"filling,omitempty" doc:"nodes that are in sync, but still copy blocks that they missed"`
+	Filling []string   `json:"filling,omitempty" doc:"nodes that receive all new writes, but are still copying blocks that they missed"`
 	Head    string     `json:"head" doc:"the node that orders the writes now"`
 	Version uint64     `json:"version"`
 	State   string     `json:"state" enum:"healthy,degraded,unavailable"`
@@ -163,7 +163,7 @@ type Link struct {
 type ShardPlace struct {
 	Node  string `json:"node,omitempty" doc:"absent if the shards are permanently lost"`
 	To    string `json:"to,omitempty" doc:"the node that is receiving the shards"`
-	Lacks bool   `json:"lacks,omitempty" doc:"the node lacks some of them"`
+	Lacks bool   `json:"lacks,omitempty" doc:"the node lacks some of its shards"`
 	Away  bool   `json:"away,omitempty" doc:"the node is down, or its brick has failed"`
 }
 
@@ -171,7 +171,7 @@ type ShardPlace struct {
 // writes.
 type ForceLink struct {
 	Node       string `json:"node" doc:"the node whose copy is declared valid"`
-	AcceptLoss bool   `json:"accept_loss" doc:"must be true: writes that only other nodes had are lost"`
+	AcceptLoss bool   `json:"accept_loss" doc:"must be true: any writes that this copy has missed are lost"`
 }
 
 // Resync describes a copy that is catching up.
@@ -182,7 +182,7 @@ type Resync struct {
 	Rate    float64 `json:"rate" doc:"bytes per second"`
 	Seconds float64 `json:"seconds_left" doc:"0 if unknown"`
 
-	Unrecoverable uint64 `json:"unrecoverable,omitempty" doc:"bytes of left that no node has; reads fail until they are rewritten"`
+	Unrecoverable uint64 `json:"unrecoverable,omitempty" doc:"remaining bytes that no node can supply; reads fail until they are rewritten"`
 	Full          bool   `json:"full,omitempty" doc:"it is waiting for space on the brick"`
 }
 
@@ -197,7 +197,7 @@ type Event struct {
 
 	Attention bool   `json:"attention,omitempty" doc:"an administrator should act"`
 	Resolved  bool   `json:"resolved,omitempty" doc:"it resolves the earlier events with the same subject"`
-	Subject   string `json:"subject,omitempty" doc:"links events that need attention to the event that resolves them; absent if none will"`
+	Subject   string `json:"subject,omitempty" doc:"key shared by an alert and the event that resolves it; absent if no event will resolve it"`
 
 	Code      string  `json:"code,omitempty" doc:"stable identifier of what happened, such as disk.created; may be absent if petal 0.2 wrote the event"`
 	About     Subject `json:"about,omitzero" doc:"absent if the event is about the whole cluster"`
@@ -211,7 +211,7 @@ type Access struct {
 	Role    Role       `json:"role"`
 	Created time.Time  `json:"created"`
 	Expires *time.Time `json:"expires,omitempty" doc:"absent if it never expires"`
-	State   string     `json:"state" enum:"good,expired,outdated" doc:"outdated: a node was removed since, while some node ran petal 0.2"`
+	State   string     `json:"state" enum:"good,expired,outdated" doc:"outdated: invalidated by the removal of a node while some node ran petal 0.2"`
 	Token   string     `json:"token,omitempty" doc:"the secret; present only in the response that creates the token"`
 }
 

@@ -35,7 +35,7 @@ type ContentsService interface {
 
 // Receive holds the options for receiving a stream.
 type Receive struct {
-	Scheme string `query:"scheme" doc:"of a new disk: stripe, mirror, mirror3, parity or parity:K+M; default: as for any new disk"`
+	Scheme string `query:"scheme" doc:"scheme of a new disk: stripe, mirror, mirror3, parity or parity:K+M; default: as for any new disk"`
 	Export bool   `query:"export" doc:"export a new disk"`
 	Target string `query:"target" doc:"target for a new disk, created if necessary; default: a new target for the disk"`
 	Force  bool   `query:"force" doc:"change a disk even if initiators use it"`

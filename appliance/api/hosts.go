@@ -38,7 +38,7 @@ type TargetLimits struct {
 // Rename is a request to rename a target.
 type Rename struct {
 	Name  string `json:"name"`
-	Force bool   `json:"force,omitempty" doc:"rename it even if it is in use, or hosts may remember other disks under the new name"`
+	Force bool   `json:"force,omitempty" doc:"rename it even if it is in use, or if hosts may remember other disks under the new name"`
 }
 
 // Share holds the settings that hosts need to use a shared disk.

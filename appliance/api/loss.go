@@ -7,8 +7,8 @@ type LostData struct {
 	Disk     string      `json:"disk"`
 	Snapshot string      `json:"snapshot,omitempty" doc:"absent for the disk itself"`
 	Bytes    uint64      `json:"bytes"`
-	Ranges   []LostRange `json:"ranges" doc:"in ascending order; if they cover less than bytes, others are listed once these are overwritten"`
-	Awaited  []string    `json:"awaited,omitempty" doc:"nodes and bricks out of service that may have a good copy; absent if the loss is final"`
+	Ranges   []LostRange `json:"ranges" doc:"in ascending order; if the list is incomplete, more ranges appear once these are overwritten"`
+	Awaited  []string    `json:"awaited,omitempty" doc:"out-of-service nodes and bricks that may have a good copy; absent if the loss is final"`
 }
 
 // LostRange is a range of a disk or snapshot.
@@ -25,7 +25,7 @@ type AcceptLoss struct {
 
 // AcceptedLoss describes the effect of an AcceptLoss request.
 type AcceptedLoss struct {
-	Nodes   []string `json:"nodes" doc:"the nodes whose bricks out of service are given up; empty if there is nothing to give up"`
+	Nodes   []string `json:"nodes" doc:"the nodes whose out-of-service bricks are given up; empty if there is nothing to give up"`
 	GivenUp []string `json:"given_up" doc:"those nodes and bricks, as text"`
 	Losses  []string `json:"losses" doc:"one sentence for each known loss"`
 }

@@ -88,9 +88,9 @@ type Jobs struct {
 type Job struct {
 	Name  string    `json:"name"`
 	Node  string    `json:"node"`
-	State string    `json:"state" enum:"failing,waiting-for-space,running,waiting" doc:"the first of these states that an item is in"`
+	State string    `json:"state" enum:"failing,waiting-for-space,running,waiting" doc:"the first state in this list that applies to any item of the job"`
 	Done  uint64    `json:"done" doc:"items completed since the job last had no work"`
-	Total uint64    `json:"total" doc:"done plus the remaining items; 0 if the job has no work"`
+	Total uint64    `json:"total" doc:"completed plus remaining items; 0 if the job has no work"`
 	Items []JobItem `json:"items,omitempty" doc:"at most 8 of the items that are failing or running, the failing ones first"`
 
 	LastSuccess *time.Time `json:"last_success,omitempty"`

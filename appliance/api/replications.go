@@ -15,7 +15,7 @@ type NewReplication struct {
 	Keep  int      `json:"keep" doc:"number of snapshots that the other cluster keeps of each disk"`
 	Token string   `json:"token" doc:"operator token of the other cluster; default: the existing replication's token"`
 
-	Scheme string `json:"scheme,omitempty" enum:"stripe,mirror,mirror3,parity,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"of new replicas; default: as for any new disk"`
+	Scheme string `json:"scheme,omitempty" enum:"stripe,mirror,mirror3,parity,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"for new replicas; default: as for any new disk"`
 }
 
 // Replication is the state of the replication of some disks. It never contains the token.
@@ -27,14 +27,14 @@ type Replication struct {
 	Keep   int      `json:"keep"`
 	Scheme string   `json:"scheme,omitempty" doc:"scheme of new replicas"`
 
-	Snapshot string     `json:"snapshot,omitempty" doc:"the latest snapshot that the other cluster has of all disks"`
+	Snapshot string     `json:"snapshot,omitempty" doc:"the latest snapshot that has reached the other cluster for every disk"`
 	Made     *time.Time `json:"made,omitempty" doc:"creation time of that snapshot; later writes are not replicated yet"`
 	Sent     *time.Time `json:"sent,omitempty" doc:"time when the other cluster received it"`
 	Lag      float64    `json:"lag_seconds,omitempty" doc:"age of that snapshot"`
 	Sending  string     `json:"sending,omitempty" doc:"the snapshot that is being sent"`
 
 	Late     bool       `json:"late,omitempty" doc:"the latest replicated snapshot is older than the interval allows"`
-	Error    string     `json:"error,omitempty" doc:"why the last attempt failed, or that the replication is late; the node retries"`
+	Error    string     `json:"error,omitempty" doc:"why the last attempt failed, or a note that the replication is late; the node retries"`
 	Hint     string     `json:"hint,omitempty" doc:"what to do about the error"`
 	Failing  *time.Time `json:"failing_since,omitempty"`
 	Failures int        `json:"failures,omitempty" doc:"number of failed attempts since failing_since"`
@@ -45,14 +45,14 @@ type Takeover struct {
 	Disks    []string `json:"disks" minItems:"1" maxItems:"256" doc:"replicas to take over, as of their latest common snapshot"`
 	NoExport bool     `json:"no_export,omitempty" doc:"do not export them"`
 
-	Initiators []string `json:"initiators,omitempty" doc:"initiators that may log in to the new targets; default: the source's access rules; a disk without any is not exported"`
+	Initiators []string `json:"initiators,omitempty" doc:"initiators that may log in to the new targets; default: the source's access rules; a disk without rules is not exported"`
 	Open       bool     `json:"open,omitempty" doc:"export them to every initiator, without the access rules of their sources"`
 }
 
 // Yield is a request to turn disks into replicas.
 type Yield struct {
 	Disks []string `json:"disks" minItems:"1" maxItems:"256" doc:"disks that become replicas"`
-	Force bool     `json:"force,omitempty" doc:"do it even if initiators use them"`
+	Force bool     `json:"force,omitempty" doc:"proceed even if initiators use the disks"`
 }
 
 // Switched is the result of a takeover or a yield.

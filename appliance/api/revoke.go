@@ -14,7 +14,7 @@ type Revocation struct {
 	AccessTokens []Access `json:"access_tokens" doc:"the tokens to create again"`
 	JoinTokens   int      `json:"join_tokens" doc:"how many join tokens could still be used"`
 	CHAPTargets  []string `json:"chap_targets" doc:"targets whose CHAP secrets must be changed"`
-	CHAPDisks    []string `json:"chap_disks" doc:"disks in no target that keep the CHAP secrets of their last one"`
+	CHAPDisks    []string `json:"chap_disks" doc:"unexported disks that still store the CHAP secrets of their last target"`
 	Discovery    bool     `json:"discovery_chap" doc:"the CHAP secret of discovery must be changed"`
 	Replications []string `json:"replications" doc:"the first disk of each replication whose token must be replaced in the other cluster"`
 	Absent       []string `json:"absent_nodes" doc:"members that are not up; they get the new keys when they return"`

@@ -19,13 +19,13 @@ type Scrub struct {
 	Paused   int        `json:"paused" doc:"due links that are waiting for the allowed hours"`
 	Unserved int        `json:"unserved" doc:"due links that are waiting for a node that is out of service"`
 	Overdue  int        `json:"overdue" doc:"links that have not been scrubbed for twice every_seconds"`
-	Partial  int        `json:"partial" doc:"links of which a copy or shards were unavailable during the scrub"`
+	Partial  int        `json:"partial" doc:"links that were only partly scrubbed, because a copy or shards were unavailable"`
 	Oldest   *time.Time `json:"oldest,omitempty" doc:"when the oldest of these scrubs began"`
 
 	Read      uint64    `json:"read" doc:"bytes"`
 	Mended    uint64    `json:"mended" doc:"bytes that were damaged and have been repaired"`
 	Lost      uint64    `json:"lost" doc:"bytes without a good copy, or with too few shards"`
-	Awaited   uint64    `json:"awaited,omitempty" doc:"bytes of lost of which a node or brick that is out of service may have a good copy"`
+	Awaited   uint64    `json:"awaited,omitempty" doc:"lost bytes that may still have a good copy on a node or brick that is out of service"`
 	Differing uint64    `json:"differing" doc:"bytes whose copies are intact but differ; nothing was changed"`
 	Unmended  uint64    `json:"unmended" doc:"bytes that are damaged on one node and intact elsewhere, but could not be repaired"`
 	Findings  []Finding `json:"findings,omitempty" doc:"unrepaired damage, in at most 16 chunks of each link"`
@@ -35,7 +35,7 @@ type Scrub struct {
 type Finding struct {
 	Kind   string   `json:"kind" enum:"lost,differing,unmended"`
 	Disk   string   `json:"disk" doc:"DISK, or DISK@SNAPSHOT"`
-	Also   []string `json:"also,omitempty" doc:"disks that share this data unless they have overwritten it; so do the snapshots in between"`
+	Also   []string `json:"also,omitempty" doc:"disks that share this data unless they have overwritten it; the snapshots in between also share it"`
 	LBA    uint64   `json:"lba" doc:"in logical blocks of the disk"`
 	Blocks int      `json:"blocks" doc:"number of logical blocks"`
 	Nodes  []string `json:"nodes"`

@@ -13,7 +13,7 @@ type Snapshot struct {
 	Disk    string            `json:"disk"`
 	Name    string            `json:"name"`
 	Size    uint64            `json:"size" doc:"size of the disk at that moment, in bytes"`
-	Own     uint64            `json:"own" doc:"bytes written since the previous snapshot that are still kept"`
+	Own     uint64            `json:"own" doc:"bytes that were written since the previous snapshot and are still stored"`
 	Shared  uint64            `json:"shared" doc:"bytes of the earlier snapshots that it depends on, including deleted ones"`
 	Parent  string            `json:"parent,omitempty" doc:"the latest snapshot that it depends on, as DISK@NAME"`
 	Created time.Time         `json:"created"`
@@ -23,11 +23,11 @@ type Snapshot struct {
 
 	Contents string `json:"contents" doc:"ID of the contents, which is the same for copies of the snapshot in any cluster"`
 
-	Scheme string `json:"scheme,omitempty" doc:"the disk's scheme, unless a change of scheme has left the snapshot behind; absent before petal 0.3"`
+	Scheme string `json:"scheme,omitempty" doc:"the disk's scheme, or its old scheme if the snapshot was not converted; absent before petal 0.3"`
 	Health string `json:"health,omitempty" doc:"healthy, degraded, unavailable, lost or unknown; absent before petal 0.3"`
 
-	Referenced uint64 `json:"referenced,omitempty" doc:"bytes of it that offloaded copies refer to"`
-	Deleting   bool   `json:"deleting,omitempty" doc:"it is deleted as soon as these copies have their own data"`
+	Referenced uint64 `json:"referenced,omitempty" doc:"bytes of the snapshot that offloaded copies refer to"`
+	Deleting   bool   `json:"deleting,omitempty" doc:"the snapshot will be deleted as soon as the offloaded copies have their own data"`
 }
 
 // SnapshotLost is the Snapshot.Health of a snapshot that has permanently lost data. The other values are those
@@ -118,9 +118,9 @@ func (c *Client) RollBack(ctx context.Context, disk string, r Rollback) (Disk, e
 type Schedule struct {
 	Name  string   `json:"name"`
 	Disks []string `json:"disks" minItems:"1" maxItems:"256" doc:"disks whose snapshots are created at the same moment"`
-	Every uint64   `json:"every_seconds" minimum:"60" doc:"interval; snapshots are created at its multiples, counted from at"`
+	Every uint64   `json:"every_seconds" minimum:"60" doc:"interval between snapshots, counted from the time of day in the field at"`
 	At    string   `json:"at,omitempty" doc:"time of day of a snapshot, such as 02:00; absent means midnight"`
-	Zone  string   `json:"zone,omitempty" doc:"time zone of at and keep, such as Europe/Berlin; absent means UTC"`
+	Zone  string   `json:"zone,omitempty" doc:"time zone for the fields at and keep, such as Europe/Berlin; absent means UTC"`
 	Keep  Keep     `json:"keep"`
 
 	Last *time.Time `json:"last,omitempty" doc:"creation time of the newest snapshot that all disks have"`

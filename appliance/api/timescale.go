@@ -6,8 +6,8 @@ import "context"
 type TimeScale struct {
 	Scale       float64 `json:"scale" doc:"the scale in use"`
 	Next        float64 `json:"next,omitempty" doc:"the scale that the nodes are preparing for"`
-	Former      float64 `json:"former,omitempty" doc:"the previous scale, until its leases and commands have run out"`
-	HostTimeout float64 `json:"host_timeout_seconds" doc:"how long hosts must keep a command after losing its path"`
+	Former      float64 `json:"former,omitempty" doc:"the previous scale; present until the leases and commands that use it have expired"`
+	HostTimeout float64 `json:"host_timeout_seconds" doc:"how long a host must wait after losing a path before it retries on another"`
 }
 
 // Changing reports whether a change of the scale is in progress.

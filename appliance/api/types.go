@@ -9,7 +9,7 @@ type Disk struct {
 	WWID      string    `json:"wwid" doc:"NAA name in hexadecimal, as in /dev/disk/by-id/wwn-0xWWID and scsi-3WWID"`
 	Size      uint64    `json:"size" doc:"bytes"`
 	Used      uint64    `json:"used" doc:"bytes used by the disk, its snapshots and its clones"`
-	Own       uint64    `json:"own" doc:"the part of used that was written since the disk's last snapshot"`
+	Own       uint64    `json:"own" doc:"the part of the used space that was written since the disk's last snapshot"`
 	BlockSize int       `json:"block_size" doc:"logical block length in bytes, 512 or 4096"`
 	WriteBack bool      `json:"write_back" doc:"writes are acknowledged before they are durable"`
 	ReadOnly  bool      `json:"read_only"`
@@ -26,7 +26,7 @@ type Disk struct {
 	Snapshots     int    `json:"snapshots" doc:"number of snapshots, excluding the internal ones of a copy"`
 	SnapshotsLeft int    `json:"snapshots_left" doc:"how many more snapshots the disk can have"`
 
-	Earlier []Health `json:"earlier,omitempty" doc:"health of the snapshots that have an earlier scheme of the disk, one entry for each scheme"`
+	Earlier []Health `json:"earlier,omitempty" doc:"health of the snapshots that kept an old scheme of the disk, one entry for each scheme"`
 
 	Replica bool `json:"replica,omitempty" doc:"the disk is a replica of one in another cluster"`
 	Part    bool `json:"part,omitempty" doc:"the disk holds the received part of an incomplete stream"`
@@ -46,7 +46,7 @@ type Copy struct {
 	Snapshot string `json:"snapshot,omitempty" doc:"the snapshot that is being copied; empty: the disk itself"`
 	Percent  int    `json:"percent" doc:"progress of the current pass"`
 	Replaces bool   `json:"replaces,omitempty" doc:"the copied data will replace that of the source, and this disk will disappear"`
-	Pass     int    `json:"pass" doc:"passes after the first copy the changes made during the previous pass"`
+	Pass     int    `json:"pass" doc:"number of the pass; each later pass copies the changes made during the previous one"`
 	Waits    string `json:"waits,omitempty" doc:"why the copy is waiting; it is retried"`
 }
 
@@ -64,7 +64,7 @@ type NewDisk struct {
 	Name      string  `json:"name"`
 	Size      uint64  `json:"size,omitempty" doc:"bytes, a multiple of the block size; clones and copies have the size of their source"`
 	From      string  `json:"from,omitempty" doc:"clone this snapshot, DISK@NAME, with its block size and scheme"`
-	Copy      bool    `json:"copy,omitempty" doc:"copy from (DISK or DISK@NAME) in the background instead of cloning it; the scheme may differ"`
+	Copy      bool    `json:"copy,omitempty" doc:"copy the source (DISK or DISK@NAME) in the background instead of cloning it; the scheme may differ"`
 	BlockSize int     `json:"block_size,omitempty" doc:"512 (default) or 4096"`
 	WriteBack bool    `json:"write_back,omitempty"`
 	ReadOnly  bool    `json:"read_only,omitempty"`
@@ -112,7 +112,7 @@ type Target struct {
 	Name       string   `json:"name"`
 	LUNs       []LUN    `json:"luns"`
 	Initiators []string `json:"initiators" doc:"initiators and groups that may log in; empty: all"`
-	CHAP       CHAP     `json:"chap" doc:"the account for initiators that have none in users"`
+	CHAP       CHAP     `json:"chap" doc:"the account for initiators that have no entry in the field users"`
 	Sessions   int      `json:"sessions" doc:"sessions at the responding node"`
 
 	Users        []CHAPUser `json:"users,omitempty" doc:"further accounts; if there are any, an initiator needs an account to log in"`
@@ -181,7 +181,7 @@ type Status struct {
 	Config      string     `json:"config,omitempty" doc:"the node's configuration file; empty if it was started without one"`
 	Problems    []string   `json:"problems" doc:"problems that need an administrator; empty if there are none"`
 
-	Conditions []Condition `json:"conditions" doc:"one for each of problems, in the same order; then the nodes and bricks that are out of service"`
+	Conditions []Condition `json:"conditions" doc:"one for each entry of problems, in the same order, followed by the nodes and bricks that are out of service"`
 }
 
 // Portal is one listening address.
@@ -204,7 +204,7 @@ type Brick struct {
 	Total           uint64 `json:"total" doc:"bytes"`
 	JournalUsed     uint64 `json:"journal_used" doc:"bytes"`
 	JournalCapacity uint64 `json:"journal_capacity" doc:"bytes"`
-	ChecksumErrors  uint64 `json:"checksum_errors" doc:"blocks read that failed their checksum, since the start"`
+	ChecksumErrors  uint64 `json:"checksum_errors" doc:"blocks that failed their checksum when read, since the node started"`
 }
 
 // Cache is the read cache.

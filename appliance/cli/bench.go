@@ -39,11 +39,11 @@ prints the median ratio of the first disk's result to the result of each other d
 them. Like a multipath initiator, a session that loses its portal switches to another
 one after --path-delay.
 
-With --verify, petal puts a stamp into every 512 bytes that it writes, checks all data
+With --verify, petal puts a marker into every 512 bytes that it writes, checks all data
 that it reads, and reads the whole region at the end. --state records which writes were
 acknowledged, so that a later run can prove that nothing was lost in between. --check
-verifies the disk against that record without writing. The exit status is 6 if any data is lost, torn, misplaced or
-was never written.`,
+verifies the disk against that record without writing. The exit status is 6 if any data
+is lost, torn or misplaced, or if the disk returns data that was never written.`,
 	flags: []cli.Flag{
 		&cli.StringFlag{Name: "block", Usage: "`SIZES` of one command, separated by commas", Value: "4KiB"},
 		&cli.StringFlag{Name: "depth", Usage: "commands in flight in each session: `NUMBERS` separated by commas", Value: "32"},
@@ -58,12 +58,12 @@ was never written.`,
 		&cli.StringFlag{Name: "size", Usage: "use only `SIZE` after the offset", DefaultText: "to the end of the disk", Value: "0"},
 		&cli.BoolFlag{Name: "overwrite", Usage: "write even to disks that contain file systems, partitions or other known data"},
 		&cli.BoolFlag{Name: "fill", Usage: "write the whole region once before the first job"},
-		&cli.BoolFlag{Name: "verify", Usage: "stamp the data that is written, and check the data that is read"},
-		&cli.StringFlag{Name: "state", Usage: "continue from `FILE`, and record acknowledged writes in it (implies --verify)"},
+		&cli.BoolFlag{Name: "verify", Usage: "write data that can be verified, and check the data that is read"},
+		&cli.StringFlag{Name: "state", Usage: "record acknowledged writes in `FILE`, continuing any earlier record (implies --verify)"},
 		&cli.BoolFlag{Name: "check", Usage: "only check the disk against --state"},
 		&cli.BoolFlag{Name: "new", Usage: "the disk is new, so unwritten blocks must read as zeros"},
 		durationFlag("reconnect", "try to reconnect for `TIME` after losing a connection", 30*time.Second),
-		&cli.StringFlag{Name: "portals", Usage: "more portals of the same target, `ADDRESS:PORT` each, separated by commas or spaces"},
+		&cli.StringFlag{Name: "portals", Usage: "more portals of the same target, each as `ADDRESS:PORT`, separated by commas or spaces"},
 		durationFlag("path-delay", "switch to another portal `TIME` after losing one", initiator.DefaultPathDelay),
 		&cli.Uint64Flag{Name: "seed", Usage: "`SEED` for offsets, command mix and data", DefaultText: "random"},
 		&cli.StringFlag{Name: "initiator", Usage: "log in as `IQN`"},

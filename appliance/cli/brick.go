@@ -66,7 +66,7 @@ problem.
 If the node's directory is available, damaged blocks are reported by disk and LBA, and
 damaged shards by disk.`,
 	flags: []cli.Flag{jsonFlag,
-		&cli.StringFlag{Name: "node-dir", Usage: "the node's own directory (node.dir), `DIR`, from which the names of disks are read",
+		&cli.StringFlag{Name: "node-dir", Usage: "read the names of the disks from `DIR`, the node's own directory (node.dir)",
 			DefaultText: "the brick's parent directory"}},
 	run: runBrickCheck,
 }

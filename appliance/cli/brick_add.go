@@ -46,7 +46,7 @@ func newBrickFlags(more ...cli.Flag) []cli.Flag {
 
 func runBrickAdd(c *call) error {
 	if (c.arg(0) == "") == (c.String("drive") == "") {
-		return c.misuse("it needs either PATH or --drive", "name an empty drive with --drive, or a directory on a drive that is mounted")
+		return c.misuse("give either PATH or --drive", "name an empty drive with --drive, or a directory on a drive that is mounted")
 	}
 	x, err := beginNewBrick(c, c.arg(0))
 	if err != nil {
@@ -101,7 +101,7 @@ func (x *newBrick) add() error {
 		}
 	}
 	if x.Path == x.replaces {
-		return config.WithHint(fmt.Errorf("that drive holds the brick %s itself", x.Path), "name the new drive")
+		return config.WithHint(fmt.Errorf("that is the old drive, which holds the brick %s", x.Path), "name the new drive")
 	}
 	edited, err := x.list()
 	if err != nil {
@@ -249,7 +249,7 @@ func configOf(ctx context.Context, node *api.Client) (*configFile, error) {
 	}
 	if st.Config == "" {
 		return nil, config.WithHint(fmt.Errorf("node %s has no petal.toml: it was started with --dir", st.Node),
-			"write one (`petal config example`), and start the node with --config")
+			"create that file (`petal config example`), and start the node with --config")
 	}
 	name, err := filepath.EvalSymlinks(st.Config)
 	if err != nil {

@@ -63,7 +63,7 @@ var brickRemoveCommand = spec{
 	name: "remove", usage: "remove an empty or lost brick from a node", args: "NODE PATH|NUMBER",
 	description: brickArgs + `The command is refused while the brick holds data; use "petal brick drain"
 first. The running node closes the brick. If you run the command on the node's machine,
-it waits until the brick is closed, and removes its table from petal.toml. A node's only
+it waits until the brick is closed, and removes the brick from petal.toml. A node's only
 brick cannot be removed; see "petal brick replace".`,
 	flags: nodeFlags(),
 	run:   runBrickRemove,

@@ -17,7 +17,7 @@ import (
 )
 
 var brickReplaceCommand = spec{
-	name: "replace", usage: "put a new drive in the place of a brick of the local node", args: "PATH",
+	name: "replace", usage: "replace the drive of a brick on the local node", args: "PATH",
 	description: `PATH is the old brick, from "petal brick list". The node keeps running. Name the new
 drive with --drive, or an empty directory with --with. Without either, an empty drive
 must already be mounted at PATH.
@@ -31,7 +31,7 @@ The command updates petal.toml, and unmounts the old drive if petal has mounted 
 as root on the node's machine. If it is interrupted, run it again.`,
 	flags: newBrickFlags(
 		&cli.StringFlag{Name: "with", Usage: "use the empty directory `DIR` instead of a drive"},
-		&cli.BoolFlag{Name: "accept-loss", Usage: "give up the data that only the old brick has; hosts get an I/O error when they read it"},
+		&cli.BoolFlag{Name: "accept-loss", Usage: "give up any data whose only copy is on the old brick; hosts get an I/O error when they read it"},
 	),
 	run: runBrickReplace,
 }
@@ -102,7 +102,7 @@ func retireBrick(c *call, node *api.Client, path string) error {
 		return config.WithHint(err, "remove the [[brick]] of "+path+" from petal.toml, and run `systemctl reload petal`")
 	}
 	if !c.awaitClosed(node, path) {
-		c.say("petal: the node cannot close brick %s while its drive hangs, but does not use it", path)
+		c.say("petal: the node has stopped using brick %s, but cannot close it while its drive hangs", path)
 	}
 	own, err := setup.Local().UnmountDrive(c.ctx(), path, func(step string) { c.say("petal: %s", step) })
 	if err != nil {

@@ -53,7 +53,7 @@ func runAcceptLoss(c *call) error {
 
 func showAcceptedLoss(w io.Writer, x api.AcceptedLoss) {
 	if len(x.Nodes) == 0 {
-		fmt.Fprintln(w, "no data is waiting for a node or drive that is out of service")
+		fmt.Fprintln(w, "the cluster is not waiting for data on any node or drive that is out of service")
 		return
 	}
 	lines := []string{"give up", phrase.And(x.GivenUp)}

@@ -29,25 +29,25 @@ without a brick, any data on it that is newer than the recovered state is lost p
 The bricks do not hold seal.key, which encrypts CHAP secrets and tokens. Without that
 file, targets with CHAP refuse all logins until their secrets are set again.
 
-The lost nodes must stay off permanently. If both parts of a cluster served, each would
-miss the other's writes. The command is refused while a lost node responds. If one
-returns later, the cluster rejects it and it does not serve.
+The lost nodes must stay off permanently. If both parts of a cluster served disks, each
+would miss the other's writes. The command is refused while a lost node responds. If a
+lost node returns later, the cluster rejects it, and it serves no disks.
 
-Lost nodes are removed, and their bricks cannot be used again. Lost nodes that you name
-with --replace are not removed. "petal setup --replace" can then put new machines in their
-places, with the old bricks or with empty ones.
+Lost nodes are removed, and their bricks cannot be used again. To keep a lost node as a
+member, name it with --replace. "petal setup --replace" can then put a new machine in its
+place, with the old bricks or with empty ones.
 
 If several nodes remain, recover from the node with the newest cluster state. To find it,
 run the command on each node without confirming, and choose the highest "position". Name
 the other nodes with --keep, and start them after the chosen node. They keep their data.
 
-If the only remaining copy of some data lacks writes, that data is not served until you
+If the only remaining copy of some data is outdated, that data is not served until you
 run "petal link force". petal prints the exact command.`,
 	flags: offlineFlags(
 		&cli.StringFlag{Name: "keep", Usage: "other `NODES` that remain, separated by commas"},
 		&cli.StringFlag{Name: "replace", Usage: "lost `NODES` that new machines will replace, separated by commas"},
 		&cli.BoolFlag{Name: "accept-loss",
-			Usage: "confirm that the lost nodes are off permanently, and give up the data that is only on them or on absent bricks"}),
+			Usage: "confirm that the lost nodes are off permanently, and give up any data that exists only on them or on absent bricks"}),
 	run: runClusterRecover,
 }
 
@@ -81,7 +81,7 @@ func runClusterRecover(c *call) (err error) {
 	c.say("recovered; %s", startAdvice(c))
 	return c.result(p, func(w io.Writer) {
 		for _, next := range p.Next {
-			fmt.Fprintf(w, "then, to serve the data that lacks writes: %s\n", next)
+			fmt.Fprintf(w, "then, to use the outdated copies: %s\n", next)
 		}
 		for _, next := range p.Replacements {
 			fmt.Fprintf(w, "then, on a new or reinstalled machine: %s\n", next)

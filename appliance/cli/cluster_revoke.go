@@ -46,21 +46,21 @@ func runClusterRevoke(c *call) error {
 func showRevocation(w io.Writer, r api.Revocation) {
 	tokens := phrase.Count(len(r.AccessTokens), "access token") + " and " + phrase.Count(r.JoinTokens, "join token")
 	if r.Revoked {
-		fmt.Fprintf(w, "Revoked %s, and replaced the certificate authority and the key of the secrets.\n", tokens)
+		fmt.Fprintf(w, "Revoked %s, and replaced the certificate authority and the key that encrypts secrets.\n", tokens)
 	} else {
-		fmt.Fprintf(w, "This revokes %s, and replaces the certificate authority and the key of the secrets.\n", tokens)
+		fmt.Fprintf(w, "This revokes %s, and replaces the certificate authority and the key that encrypts secrets.\n", tokens)
 	}
 	if len(r.Absent) > 0 {
 		fmt.Fprintf(w, "\nWARNING: members that are not up get the new keys when they return: %s.\n"+
 			"If one of them was stolen, remove or replace it, and then revoke again.\n", phrase.And(r.Absent))
 	}
 	if len(r.AccessTokens) > 0 {
-		fmt.Fprintln(w, "\nCreate the tokens that you recognize again, and give them to their users, such as Kubernetes and other clusters:")
+		fmt.Fprintln(w, "\nRecreate the tokens that you recognize, and give them to their users, such as Kubernetes and other clusters:")
 		for _, t := range r.AccessTokens {
 			fmt.Fprintf(w, "  petal access create %s --role %s\n", t.Name, t.Role)
 		}
 	}
-	fmt.Fprintln(w, "\nChange these secrets, which a thief can read and petal cannot change:")
+	fmt.Fprintln(w, "\nChange these secrets yourself, because a thief can read them:")
 	list := func(format string, names []string) {
 		if len(names) > 0 {
 			fmt.Fprintf(w, "  "+format+"\n", strings.Join(names, ", "))

@@ -139,7 +139,7 @@ target that was created for the disk keeps its old name.`,
 var diskDeleteCommand = spec{
 	name: "delete", usage: "delete a disk and all its data", args: "NAME",
 	description: `This cannot be undone. The target that was created for the disk is deleted too, unless
-it has been put to another use. Clones of the disk are not affected. A disk that has
+it is also used for something else. Clones of the disk are not affected. A disk that has
 snapshots is deleted only with --snapshots.
 
 The command is refused while initiators are logged in to the disk at any node. It is also
@@ -163,7 +163,7 @@ and parity shards, which take less space. It also happens automatically, at the 
 set by cluster.cold_after. Small scattered writes stay mirrored.
 
 Hosts can keep using the disk. Sealing pauses while a node that holds a part of the disk
-is down, and continues if this command is interrupted.`,
+is down. Interrupting this command does not stop the sealing.`,
 	flags: nodeFlags(&cli.BoolFlag{Name: "no-wait", Usage: "return immediately and seal in the background"}),
 	run:   runDiskSeal,
 }

@@ -57,7 +57,7 @@ func (c *call) awaitReplacement(d api.Disk) (api.Disk, error) {
 func (c *call) reportCopyLoss(to api.Disk) {
 	events, err := c.node().Events(c.ctx(), 0)
 	if err != nil {
-		c.say("petal: cannot check whether all blocks could be copied: %v; `petal events` shows it", err)
+		c.say("petal: cannot check whether all blocks could be copied: %v; `petal events` reports any unreadable blocks", err)
 	}
 	if i := slices.IndexFunc(events, func(e api.Event) bool { return e.Condition == string(health.CopyDamaged) && e.About.ID == to.ID }); i >= 0 {
 		c.say("petal: %s", events[i].Text)

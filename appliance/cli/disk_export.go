@@ -142,7 +142,7 @@ func (x *export) write(p *checkedStream, out *destination) error {
 		return err
 	}
 	if p.line.clear(); zeroed.bytes > 0 {
-		x.c.say("petal: the image has zeros in place of %s of %s that are permanently lost: %s", phrase.Size(zeroed.bytes), x.disk, &zeroed)
+		x.c.say("petal: the image has zeros in place of lost data (%s of %s): %s", phrase.Size(zeroed.bytes), x.disk, &zeroed)
 	}
 	if h.BlockSize != 512 {
 		x.c.say("petal: the image does not record that %s has blocks of %d bytes; import it with --block-size %[2]d", x.disk, h.BlockSize)

@@ -151,7 +151,7 @@ func (s *importSource) open(ctx context.Context) (err error) {
 		block = 512
 	}
 	if block != 0 && s.BlockSize != 0 && block != s.BlockSize {
-		s.c.say("petal: the source has blocks of %d bytes and the disk gets blocks of %d: hosts may not find its partitions", s.BlockSize, block)
+		s.c.say("petal: the source has blocks of %d bytes, but the new disk has blocks of %d: hosts may not find its partitions", s.BlockSize, block)
 	}
 	return nil
 }

@@ -74,7 +74,7 @@ func limitFlags() []cli.Flag {
 		&cli.StringFlag{Name: "iops", Usage: "limit all hosts together to `N` reads and writes per second, or none"},
 		&cli.StringFlag{Name: "bandwidth", Usage: "limit all hosts together to `SIZE` per second, such as 100MiB, or none"},
 		&cli.StringFlag{Name: "burst",
-			Usage: "let hosts save up to `TIME` of unused limit for bursts, such as 30s, or none; needs --iops or --bandwidth"},
+			Usage: "let unused allowance accumulate for up to `TIME` to permit bursts, such as 30s, or none; needs --iops or --bandwidth"},
 	}
 }
 

@@ -22,7 +22,7 @@ var eventsCommand = spec{
 kind, such as member, disk, snapshot, target, brick, space, loss or refused. An event that
 raises an alert is marked ATTENTION, and one that ends an alert is marked resolved. Such
 events have a code in brackets, which the page troubleshooting.md of the manual explains.
-With --json, every event also has a code for what happened.
+With --json, every event also has a code that identifies its type.
 
 With --follow the command runs until it is interrupted, even while the node restarts, and
 --json prints one event per line. Missed events are reported on standard error.`,
@@ -131,7 +131,7 @@ func (f *follower) next(ctx context.Context) ([]api.Event, error) {
 		f.say("petal: the node answers again")
 	}
 	if stale && !f.stale {
-		f.say("petal: this node has no quorum: it will receive no events until it has one again")
+		f.say("petal: this node has no quorum: it will receive no events until the quorum is restored")
 	}
 	f.answered, f.away, f.stale = true, false, stale
 	return f.newOf(events), nil

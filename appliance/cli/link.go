@@ -61,14 +61,14 @@ func shardPlacesText(places []api.ShardPlace) string {
 }
 
 var linkForceCommand = spec{
-	name: "force", usage: "serve a copy that lacks writes, because the current copies are permanently lost", args: "LINK...",
+	name: "force", usage: "use an outdated copy when the current copies are permanently lost", args: "LINK...",
 	description: `LINK is a name from "petal link list". The command is recorded in an event, with the
 name of the caller.
 
 All writes that the chosen node has missed are lost. These are the writes since the link
 became degraded. If the node was still catching up at that time, the blocks that it had not
-yet copied are lost too. "petal events" shows both. If the other nodes ever return, their
-copies are replaced completely.
+yet copied are lost too. "petal events" shows both losses. If the other nodes ever return,
+their copies are replaced completely.
 
 The chosen node may have all recent writes, but still be copying older blocks from a node
 that is gone. In that case the blocks that it has not copied are lost. Reading them fails

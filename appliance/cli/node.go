@@ -68,7 +68,7 @@ func showNodes(w io.Writer, nodes []api.Node) {
 }
 
 var nodeMaintenanceCommand = spec{
-	name: "maintenance", usage: "announce that a node will be off for a while and return with its data", args: "NAME on|off",
+	name: "maintenance", usage: "announce that a node will be off temporarily, so that its data is not rebuilt", args: "NAME on|off",
 	description: nodeArg + `Normally, when a node is off for more than five minutes, its copies are
 recreated on other nodes. During maintenance, petal waits for the node instead. Other
 nodes take over its work where they can. The command lists the disks that would be
@@ -103,7 +103,7 @@ var nodeRemoveCommand = spec{
 first), or if it is the only voter.
 
 The cluster gets a new certificate authority and new keys, so that the removed node's
-drives cannot be used to enter the cluster. Access tokens stay valid. If the machine was
+drives give no access to the cluster. Access tokens stay valid. If the machine was
 stolen, run "petal cluster revoke" afterwards. To return, the node must join again with
 an empty directory.`,
 	flags: nodeFlags(), run: onName("removed", (*api.Client).RemoveNode),

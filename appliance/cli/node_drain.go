@@ -35,7 +35,7 @@ func runNodeDrain(c *call) error {
 		return c.drainChanged(name)
 	}
 	var n api.Node
-	hint := fmt.Sprintf("`petal node drain %s --wait` waits for it again, and `petal node drain %[1]s --off` stops it", name)
+	hint := fmt.Sprintf("`petal node drain %s --wait` resumes waiting for the drain, and `petal node drain %[1]s --off` stops it", name)
 	err := c.await("the drain of "+name, hint, func(ctx context.Context) (string, bool, error) {
 		nodes, err := node.Nodes(ctx)
 		if err != nil {
@@ -78,7 +78,8 @@ func (c *call) drainChanged(name string) error {
 }
 
 func drainStopped(name string) error {
-	return &api.Error{Kind: api.InUse, Message: "the drain of " + name + " was stopped, and it still holds data", Advice: "`petal events` shows when"}
+	return &api.Error{Kind: api.InUse, Message: "the drain of " + name + " was stopped, and the node still holds data",
+		Advice: "`petal events` shows when it was stopped"}
 }
 
 func drainProgress(n api.Node, m api.Moves) string {

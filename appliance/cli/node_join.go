@@ -21,7 +21,7 @@ const joinTimeout = 30 * time.Second
 func startAdvice(c *call) string {
 	dir := c.String("dir")
 	if dir == "" {
-		return "start it with `systemctl start petal`, or `petal serve` where there is no service"
+		return "start it with `systemctl start petal`, or with `petal serve` if the machine has no systemd service"
 	}
 	words := []string{"petal serve --dir", phrase.ShellWord(dir)}
 	for _, name := range []string{"name", "listen"} {
@@ -61,7 +61,7 @@ var tokenFlag = &cli.StringFlag{Name: "token", Usage: "`TOKEN` from petal cluste
 
 var (
 	replaceFlag     = &cli.StringFlag{Name: "replace", Usage: "take the place of the dead node `NAME`"}
-	replaceLossFlag = &cli.BoolFlag{Name: "accept-loss", Usage: "with --replace: give up the data that only missing bricks have"}
+	replaceLossFlag = &cli.BoolFlag{Name: "accept-loss", Usage: "with --replace: give up any data whose only copy is on a missing brick"}
 )
 
 func runJoin(c *call, witness bool) error {
@@ -124,7 +124,7 @@ func (c *call) token() (string, error) {
 
 var witnessCommand = spec{
 	name: "witness", usage: "run a node that only votes",
-	description: `A cluster of two nodes needs a third vote, or the failure of either node stops both. A
+	description: `A cluster of two nodes needs a third vote to survive the failure of either node. A
 witness votes, but holds no data and serves no disks, so any small machine is
 sufficient. If possible, place it at a third site.
 

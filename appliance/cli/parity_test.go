@@ -25,7 +25,7 @@ func TestParityAndDamageAreShown(t *testing.T) {
 		status     int
 	}{
 		{"status", "in total 1.80 times the size of the data n2 is away room 2KiB as stripe, " +
-			"1KiB as mirror scrub 3 of 8 links left to check, 2 waiting for 22:00-06:00 UTC", exitOK},
+			"1KiB as mirror scrub 3 of 8 links left to check, 2 waiting for the scrub hours (22:00-06:00 UTC)", exitOK},
 		{"disk list", "~1KiB ~4KiB ~4KiB", exitOK},
 		{"disk set p --scheme parity", "parity ~1KiB hot, ~4KiB sealed, ~4KiB overhead", exitOK},
 		{"disk seal p --no-wait", "p: 5 of 8 links sealed, waiting: shards are moving", exitOK},

@@ -15,7 +15,7 @@ import (
 	"petal/cluster/phrase"
 )
 
-var replicateCommand = group("replicate", "replicate disks to another cluster, which can take over",
+var replicateCommand = group("replicate", "replicate disks to another cluster for disaster recovery",
 	replicateSetCommand, replicateListCommand, replicateShowCommand, replicateNowCommand,
 	replicateDeleteCommand, replicateTakeoverCommand, replicateYieldCommand)
 
@@ -207,9 +207,9 @@ A disk inherits the access rules that it had in the source cluster (initiators, 
 subnets), unless you give --to or --open. A disk without access rules is not exported
 unless you give one of these options. If you forgot the option, repeat the command with it.
 
-Afterwards this cluster refuses snapshots from the source cluster, which reports that as
-a problem. Make sure that no host still uses the disk in the source cluster, because the
-two disks are independent from now on.`,
+Afterwards this cluster refuses snapshots from the source cluster, and the source cluster
+reports a problem. Make sure that no host still uses the disk in the source cluster,
+because the two disks are independent from now on.`,
 	flags: nodeFlags(initiatorsFlag(), openFlag(), &cli.BoolFlag{Name: "no-export", Usage: "do not export them"}),
 	run: func(c *call) error {
 		var req api.NewDisk
@@ -232,10 +232,10 @@ two disks are independent from now on.`,
 
 var replicateYieldCommand = spec{
 	name: "yield", usage: "turn disks into replicas, after another cluster has taken them over", args: "DISK[,DISK...]",
-	description: `Run this command in the original cluster when it is available again. The disk is no
-longer exported, and its current contents are kept as a snapshot. Then run "petal
-replicate set" in the other cluster. It sends the changes since the latest snapshot that
-both clusters have.`,
+	description: `Run this command in the original cluster when it is available again. The command stops
+exporting the disk, and keeps its current contents as a snapshot. Then run "petal
+replicate set" in the other cluster. That cluster sends the changes since the latest
+snapshot that both clusters have.`,
 	flags: nodeFlags(&cli.BoolFlag{Name: "force", Usage: "proceed even while hosts are logged in to the disk"}),
 	run: func(c *call) error {
 		now, err := c.node().Yield(c.ctx(), api.Yield{Disks: config.Words(c.Args().Slice()...), Force: c.Bool("force")})

@@ -146,7 +146,7 @@ func scrubProgress(x api.Scrub) string {
 		text += fmt.Sprintf(", %d overdue", x.Overdue)
 	}
 	if x.Paused > 0 {
-		text += fmt.Sprintf(", %d waiting for %s UTC", x.Paused, x.Between)
+		text += fmt.Sprintf(", %d waiting for the scrub hours (%s UTC)", x.Paused, x.Between)
 	}
 	if x.Unserved > 0 {
 		text += fmt.Sprintf(", %d waiting for nodes that are out of service", x.Unserved)

@@ -64,7 +64,7 @@ func (c *call) secretOf(flag, name string, r io.Reader) (string, error) {
 	secret := strings.TrimSpace(line)
 	switch {
 	case secret == "":
-		return refuse("holds no secret", "write it into the first line")
+		return refuse("holds no secret", "put the secret on the first line")
 	case strings.ContainsAny(secret, "\r\n"):
 		return refuse("has several lines", "a secret is one line; remove the other lines")
 	case !utf8.ValidString(secret):

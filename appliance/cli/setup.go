@@ -36,7 +36,7 @@ name it by its serial number. In that case everything on it is erased.
 
 --replace puts this machine in the place of a dead node. The machine gets that node's name
 unless you give --name. Setup finds the drives that it has formatted before, and mounts them
-with their data. The node then copies only the data that they lack. With --disk or --dir,
+with their data. The node then copies only what those drives lack. With --disk or --dir,
 setup uses only the drives or the directory that you name. To replace a node of a cluster,
 add --token. To restore a standalone node from its drives, leave --token out.
 
@@ -54,7 +54,7 @@ node out of a cluster permanently, first use "petal node drain" and "petal node 
 		&cli.StringFlag{Name: "dashboard", Usage: "serve the dashboard and the API at `ADDRESS`; both need a token", DefaultText: "not served"},
 		&cli.StringFlag{Name: "name", Usage: "`NAME` of the node in the cluster", DefaultText: "the machine's name"},
 		&cli.BoolFlag{Name: "replace-config", Usage: "replace a petal.toml that was edited by hand, and keep a copy of it"},
-		&cli.BoolFlag{Name: "undo", Usage: "reverse the setup, but keep the data"},
+		&cli.BoolFlag{Name: "undo", Usage: "undo the setup, but keep the data"},
 		&cli.StringFlag{Name: "destroy-data", Usage: "with --undo: also destroy the data; `NAME` must be the name of this node"},
 		&cli.StringFlag{Name: "unused-node", Usage: "`ACTION`, check or discard, for a node that was never used", Hidden: true},
 		jsonFlag,

@@ -106,8 +106,8 @@ created together. SIZE is the size of the disk at that time. OWN is the space th
 snapshot adds, for the data that was written between the previous snapshot and this one.
 SHARED is the space of the earlier snapshots that this snapshot depends on.
 
-petal creates the snapshots with the label petal-offload for offloaded copies. For
-these, CLONES shows how much copied data refers to them.`,
+Snapshots with the label petal-offload are created by petal for offloaded copies. For
+such a snapshot, CLONES shows how much copied data refers to it.`,
 	flags: nodeFlags(&cli.BoolFlag{Name: "tree",
 		Usage: "show each snapshot below its parent; clones and rollbacks create branches"}), run: runSnapshotList,
 }

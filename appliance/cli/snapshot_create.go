@@ -29,8 +29,8 @@ with --after:
 
     --before "ssh db1 fsfreeze --freeze /srv" --after "ssh db1 fsfreeze --unfreeze /srv"
 
-One command accepts at most 256 disks. A disk, its clones and all their snapshots may
-number at most 512 together.`,
+One command accepts at most 256 disks. The total number of a disk, its clones and all
+their snapshots is limited to 512.`,
 	flags: nodeFlags(append([]cli.Flag{
 		&cli.StringFlag{Name: "name", Usage: "`NAME` of the snapshots", DefaultText: "the time in UTC"},
 		&cli.StringSliceFlag{Name: "label", Usage: "attach the label `KEY=VALUE` (may be repeated)"},

@@ -15,7 +15,7 @@ var snapshotReceiveCommand = spec{
 	name: "receive", usage: "create or update a disk from a snapshot stream", args: "[FILE] NAME",
 	description: `Reads the output of "petal snapshot send" from FILE or from standard input.
 
-A full stream creates the disk NAME, with a snapshot that has the name of the original.
+A full stream creates the disk NAME, with a snapshot named like the one that was sent.
 The disk is exported only with --export. An incremental stream contains the changes since
 an earlier snapshot. It updates a disk that has this snapshot and has not changed since.
 The disk gets the new contents and the new snapshot.

@@ -15,7 +15,7 @@ import (
 var snapshotCloneCommand = spec{
 	name: "clone", usage: "create a writable disk from a snapshot, and export it", args: "DISK@NAME NEW",
 	description: `NEW is an ordinary disk with the contents of the snapshot. No data is copied, so the
-clone takes space only as it or DISK is written. Writes to one disk do not affect the
+clone takes space only when hosts write to it or to DISK. Writes to one do not affect the
 other, and either may be deleted.
 
 NEW inherits the access rules of DISK (initiators, CHAP, subnets), unless you give --to
@@ -43,7 +43,7 @@ To end the export, run "petal disk delete NEW". The snapshot remains.`,
 		}
 		if !c.IsSet("to") && !c.Bool("open") {
 			return c.misuse("--to is missing",
-				"name the initiators that may read it; open-iscsi stores its name in /etc/iscsi/initiatorname.iscsi")
+				"name the initiators that may read it; a Linux host stores its initiator name in /etc/iscsi/initiatorname.iscsi")
 		}
 		clone := strings.ToLower(disk + "-" + strings.NewReplacer(":", "", "+", "-").Replace(name))
 		if c.NArg() == 2 {

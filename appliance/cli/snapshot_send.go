@@ -108,7 +108,7 @@ func runSnapshotDiff(c *call) error {
 		other, to, _ := strings.Cut(c.arg(1), "@")
 		if name == "" || other != disk {
 			return c.misuse(fmt.Sprintf("%s and %s", c.arg(0), c.arg(1)),
-				"name a snapshot, and then a later one of the same disk, or the disk: data@monday data@tuesday")
+				"name a snapshot, and then a later one of the same disk or the disk itself: data@monday data@tuesday")
 		}
 		of = api.Contents{Snapshot: to, Since: name}
 	}

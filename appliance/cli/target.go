@@ -90,9 +90,9 @@ func targetCHAPText(t api.Target) string {
 	case len(t.Users) == 0:
 		return chapText(t.CHAP)
 	case t.CHAP.User == "":
-		return fmt.Sprintf("%d for certain initiators; others are refused", len(t.Users))
+		return fmt.Sprintf("%d for specific initiators; others are refused", len(t.Users))
 	}
-	return fmt.Sprintf("%s; %d for certain initiators", chapText(t.CHAP), len(t.Users))
+	return fmt.Sprintf("%s; %d for specific initiators", chapText(t.CHAP), len(t.Users))
 }
 
 func chapText(a api.CHAP) string {

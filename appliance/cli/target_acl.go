@@ -121,7 +121,7 @@ func confirmLostAccess(c *call, node *api.Client, target string, before, after [
 	fmt.Fprint(c.err, "They will get I/O errors. Continue? [y/N] ")
 	answer, _ := io.ReadAll(io.LimitReader(oneLine{c.in}, 80))
 	if a := strings.ToLower(strings.TrimSpace(string(answer))); a != "y" && a != "yes" {
-		return c.misuse("nothing was changed", "add them to the list to keep their access")
+		return c.misuse("nothing was changed", "add these initiators to the list to keep their access")
 	}
 	return nil
 }
@@ -136,7 +136,7 @@ While all selected nodes are down, no host can reach the target.`,
 	flags: nodeFlags(
 		&cli.StringSliceFlag{Name: "nodes", Usage: "offer it only at `NODE`[,...], or at all nodes with the value all"},
 		&cli.StringSliceFlag{Name: "portal-groups",
-			Usage: "offer it only at portals whose group in petal.toml (not the tag that discovery prints) is `N`[,...], or all"},
+			Usage: "offer it only at the portal groups `N`[,...], or all; use the numbers in petal.toml, not the tags that discovery prints"},
 	),
 	run: runTargetOffer,
 }

@@ -25,12 +25,12 @@ If the target has accounts and none applies, the initiator is refused.
 Removing an account ends the sessions that logged in with it. If you remove the last
 account, CHAP is off and the sessions continue. Other changes do not end sessions.`,
 	flags: nodeFlags(
-		&cli.BoolFlag{Name: "discovery", Usage: "use the account of discovery sessions instead of a target"},
+		&cli.BoolFlag{Name: "discovery", Usage: "show or set the account for discovery sessions instead of a target's account"},
 		&cli.StringFlag{Name: "user", Usage: "the initiator's `USER`"},
 		&cli.StringFlag{Name: "secret-file", Usage: "`FILE` with the initiator's secret, 12 to 255 bytes; - for standard input"},
 		&cli.StringFlag{Name: "mutual-user", Usage: "the target's `USER`, for mutual authentication"},
 		&cli.StringFlag{Name: "mutual-secret-file", Usage: "`FILE` with the target's secret"},
-		&cli.BoolFlag{Name: "off", Usage: "remove the account; if the target has no other, initiators log in without authentication"},
+		&cli.BoolFlag{Name: "off", Usage: "remove the account; if it is the target's last account, initiators log in without authentication"},
 		&cli.StringFlag{Name: "for", Usage: "the account of `INITIATOR|GROUP`, instead of the target's own"},
 		&cli.BoolFlag{Name: "clear", Usage: "remove all accounts, so that initiators log in without authentication"},
 	),

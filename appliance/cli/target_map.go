@@ -12,7 +12,7 @@ import (
 
 var targetMapCommand = spec{
 	name: "map", usage: "add a disk to a target as a LUN", args: "IQN DISK",
-	description: `A host may mistake a new disk for the one that had the same LUN before. Without --lun,
+	description: `A host may mistake a new disk for an earlier disk that had the same LUN. Without --lun,
 petal therefore chooses a LUN that was never used. It reuses a LUN in two cases: when no
 unused LUN is left, and when the target has no disks and no sessions. Even then, it avoids
 a LUN that was unmapped with --force.`,
@@ -67,9 +67,9 @@ func runTargetUnmap(c *call) error {
 var targetMaskCommand = spec{
 	name: "mask", usage: "set which initiators see a LUN", args: "IQN LUN", must: "--to INITIATOR|GROUP,...",
 	description: `The list replaces the LUN's current mask. With --to all, every initiator that may log in
-sees the LUN. It has the same number for all of them.
+sees the LUN. The LUN has the same number for every initiator.
 
-Hosts that are logged in at any node are notified. The command lists those that would
+Hosts that are logged in at any node are notified. The command lists the hosts that would
 lose the LUN, and asks for confirmation at a terminal.`,
 	flags: nodeFlags(&cli.StringSliceFlag{Name: "to", Usage: "show the LUN only to `INITIATOR|GROUP`[,...], or to all"}),
 	run:   runTargetMask,

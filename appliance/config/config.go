@@ -260,7 +260,7 @@ func syntaxError(name, text string, err error) Error {
 		case strings.ContainsAny(line, "\u201c\u201d\u201e\u2018\u2019"):
 			e.Advice = `this line has curly quotes, which some editors insert: use straight quotes, "..."`
 		case strings.Contains(e.Problem, "already been defined"):
-			e.Advice = "it also appears earlier in the file: combine the settings and keep one of the two"
+			e.Advice = "this key or table also appears earlier in the file: combine the settings and keep one of the two"
 		case strings.HasPrefix(line, "```"):
 			e.Advice = "remove this line; it is a Markdown code fence that was copied with the text"
 		}

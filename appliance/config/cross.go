@@ -94,7 +94,7 @@ func (r *reader) checkPaths(c *Config) {
 		}
 	}
 	if filepath.Clean(c.Admin.Socket) == dir {
-		r.fail("admin.socket", c.Admin.Socket, bad("name a file in it: \""+dir+"/admin.sock\"", "this is node.dir"))
+		r.fail("admin.socket", c.Admin.Socket, bad("name a file in it: \""+dir+"/admin.sock\"", "this path is the directory node.dir"))
 	}
 }
 

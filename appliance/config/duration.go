@@ -25,7 +25,7 @@ var durationTerm = regexp.MustCompile(`^([0-9]+(?:\.[0-9]+)?)[\s\p{Zs}]*([A-Za-z
 
 var (
 	errNoDuration   = errors.New("a time is a number with a unit, such as 30s, 15min, 1d12h or 1w")
-	errMonths       = errors.New("months differ in length: write days, such as 30d, or min for minutes")
+	errMonths       = errors.New("months are not supported: write days, such as 30d; for minutes, write min")
 	errLongDuration = errors.New("the longest time is 292 years")
 )
 

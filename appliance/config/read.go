@@ -47,7 +47,7 @@ func (r *reader) readGroup(g group, value any) {
 	if g.add == nil {
 		table, ok := value.(map[string]any)
 		if !ok {
-			r.fail(g.name, value, bad("write ["+g.name+"] on a line of its own and the keys below", "expected a table, found %s", kindOf(value)))
+			r.fail(g.name, value, bad("write ["+g.name+"] on a separate line, and put its keys below that line", "expected a table, found %s", kindOf(value)))
 			return
 		}
 		r.readTable(g, g.name, table)

@@ -216,7 +216,8 @@ var scale = row{"scale", func(c *Config, value any) error {
 		f, ok = float64(n), true
 	}
 	if !ok || !(f >= leastScale && f <= greatestScale) {
-		return bad("write 1 for the default timing, or 2 for a machine half as fast", "the scale must be a number from %v to %v", leastScale, greatestScale)
+		return bad("write 1 for the default timing, or 2 to double the timeouts on a slow machine",
+			"the scale must be a number from %v to %v", leastScale, greatestScale)
 	}
 	c.Time.Scale = f
 	return nil

@@ -312,7 +312,7 @@ func testChanges(t *testing.T, p *petal, c client) {
 	want("1024:;")(allocated(blank, 0, 0))
 	want("1024: 4+4 128+64;")(delta(first, second))
 	c.refuses(codes.OutOfRange, "starting offset")(allocated(first, mib+1, 0))
-	c.refuses(codes.InvalidArgument, "do not descend")(delta(second, first))
+	c.refuses(codes.InvalidArgument, "are not based on")(delta(second, first))
 	c.refuses(codes.InvalidArgument, "different volumes")(delta(blank, first))
 	c.deleteSnapshot(first, second, blank)
 }

@@ -69,7 +69,7 @@ func Serve(ctx context.Context, conf Config) error {
 
 func newServer(ctx context.Context, conf Config) (*grpc.Server, error) {
 	if len(conf.Nodes) == 0 && conf.StateDir == "" {
-		return nil, errors.New("there is nothing to serve: the controller needs --nodes, and the node service --state")
+		return nil, errors.New("there is nothing to serve: the controller needs --nodes, and the node service needs --state")
 	}
 	calls := newCalls(conf.Log)
 	server := grpc.NewServer(grpc.UnaryInterceptor(calls.unary), grpc.StreamInterceptor(calls.stream))

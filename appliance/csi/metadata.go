@@ -85,7 +85,7 @@ func (c *controller) listRanges(ctx context.Context, id, baseID string, out *ran
 		case err != nil:
 			return err
 		case baseID != "" && volumeOf(base.Disk) != volumeOf(s.Disk):
-			return invalid("snapshots %s and %s are of different volumes", baseID, id)
+			return invalid("snapshots %s and %s belong to different volumes", baseID, id)
 		case out.next < 0 || out.next > out.size:
 			return status.Errorf(codes.OutOfRange, "starting offset %d: snapshot %s has %d bytes", out.next, id, out.size)
 		}

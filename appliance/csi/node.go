@@ -86,7 +86,7 @@ func (n *node) NodeStageVolume(ctx context.Context, r *spec.NodeStageVolumeReque
 	}
 	if err != nil && !keep { // clean up now, because the kubelet does not unstage a volume whose staging failed permanently
 		if err := n.detach(context.WithoutCancel(ctx), r.VolumeId, note); err != nil {
-			n.log.Warn("a volume could not be staged, and could not be detached again", "volume", r.VolumeId, "error", err)
+			n.log.Warn("a volume could not be staged, and detaching it failed too", "volume", r.VolumeId, "error", err)
 		}
 	}
 	if errors.Is(err, host.ErrContents) {
@@ -244,7 +244,7 @@ func (n *node) at(volume, path string) (note, host.Device, error) {
 	}
 	note, dev, err := n.attached(volume, codes.NotFound)
 	if err == nil && !dev.Serves(path) {
-		err = status.Errorf(codes.NotFound, "volume %s is not at %s", volume, path)
+		err = status.Errorf(codes.NotFound, "volume %s is not staged or published at %s", volume, path)
 	} else if _, failure := os.Stat(path); err == nil && failure != nil {
 		err = status.Errorf(codes.FailedPrecondition, "the file system of volume %s has failed: delete the pods that use it: %v", volume, failure)
 	}

@@ -52,7 +52,7 @@ var parameters = map[string]struct {
 	"scheme": {atAnyTime, func(c *class, text string) error {
 		c.scheme = text
 		if _, err := placement.ParseScheme(text); err != nil && text != api.AnyParity {
-			return errors.New("use stripe, mirror, mirror3, parity, or parity:K+M with K 2, 4 or 8 and M 1 or 2")
+			return errors.New("use stripe, mirror, mirror3, parity, or parity:K+M, where K is 2, 4 or 8 and M is 1 or 2")
 		}
 		return nil
 	}},

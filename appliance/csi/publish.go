@@ -202,7 +202,7 @@ func awaitShutOut(ctx context.Context, petal *api.Client, t api.Target) error {
 			return err
 		}
 		if time.Since(began) > shutOutTimeout {
-			return status.Errorf(codes.Unavailable, "target %s may still be written by a host whose access was revoked: %s", t.Name, obstacle)
+			return status.Errorf(codes.Unavailable, "a host may still be writing to target %s, although its access was revoked: %s", t.Name, obstacle)
 		}
 		select {
 		case <-time.After(50 * time.Millisecond):

@@ -30,7 +30,7 @@ func stagedOptions(c *spec.VolumeCapability, readOnly bool) []string {
 func (n *node) remountFailed(ctx context.Context, volume string, note *note, dev host.Device, dir, kind string, options []string) error {
 	inUse := func(how string) error {
 		return status.Errorf(codes.FailedPrecondition, "the file system of volume %s has failed after I/O errors, and is still in use %s: "+
-			"delete the pods that used it during the outage, and it will be remounted", volume, how)
+			"delete the pods that used it during the outage, and the driver will remount it", volume, how)
 	}
 	switch failed, elsewhere, err := dev.Failed(dir); {
 	case err != nil:

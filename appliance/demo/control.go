@@ -104,7 +104,7 @@ func (n *Node) Kill() error {
 		return err
 	}
 	if !p.wait(killTimeout) {
-		return config.WithHint(fmt.Errorf("node %d was killed but has not ended within %v", n.index, killTimeout),
+		return config.WithHint(fmt.Errorf("node %d was killed but has not exited within %v", n.index, killTimeout),
 			"its drive may have stalled; see dmesg")
 	}
 	return nil

@@ -136,6 +136,6 @@ func Examine(ctx context.Context, m Machine) []api.Condition {
 func NoAnswer(node string) []api.Condition {
 	r := reportOnNode(node)
 	r.add(notChecked, api.Fix{Description: "run the checks on that machine", Command: "petal doctor"},
-		"its machine was not checked, because it does not answer or runs petal 0.2")
+		"its machine was not checked, because the node does not answer or runs petal 0.2")
 	return r.findings()
 }

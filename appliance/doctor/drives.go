@@ -187,7 +187,7 @@ func (r *report) judgeDrive(d drive) {
 		r.add(fileSystemUnusual, advice(remount("data=journal")),
 			"%s is mounted with data=journal, which writes all data twice and disables direct I/O", d.path)
 	case kind != "" && kind != "xfs" && kind != "ext4":
-		r.add(fileSystemUnusual, advice(move), "%s is on %s, on which petal has not been tested", d.path, kind)
+		r.add(fileSystemUnusual, advice(move), "%s is on %s, a file system that petal has not been tested with", d.path, kind)
 	}
 	switch {
 	case errors.Is(d.err, os.ErrNotExist):

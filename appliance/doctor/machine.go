@@ -67,7 +67,7 @@ func (r *report) judgeMemory(conf *config.Config, total, swapped int64) {
 	}
 	if swapped > swapTolerance {
 		r.add(memorySwapped, api.Fix{Description: "keep petal out of swap, and restart it", Command: "systemctl set-property petal MemorySwapMax=0"},
-			"%s of its memory is swapped out, which can slow it down so much that the other nodes consider it down", phrase.Size(swapped))
+			"%s of its memory is swapped out, which can make it so slow that the other nodes treat it as failed", phrase.Size(swapped))
 	}
 }
 

@@ -75,7 +75,7 @@ func (r *report) judgePath(other string, p peer.Path) {
 			"small packets reach node %s, but packets with %d bytes of data do not", other, p.Packet)
 	case p.Lost > lossTolerance:
 		r.add(packetLoss, advice("check the cables and the switch ports; `ip -s link` shows the errors of each interface"),
-			"%d of %d packets to node %s were lost, which makes hosts wait", p.Lost, p.Sent, other)
+			"%d of %d packets to node %s were lost, which delays the I/O of hosts", p.Lost, p.Sent, other)
 	case p.Packet+headerOptions < p.LocalPacket:
 		r.add(mtuDiffers, advice("give both machines the same MTU; `ip link` shows it"),
 			"it can send packets with %d bytes of data, but node %s accepts only %d", p.LocalPacket, other, p.Packet)

@@ -32,7 +32,7 @@ func (r *report) checkTargets(s *meta.State) {
 	if len(open) > 0 {
 		r.add(targetOpen, api.Fix{Description: "name the hosts that may log in to each target",
 			Command: "petal target acl " + phrase.ShellWord(open[0]) + " --add INITIATOR"},
-			"every machine that reaches a portal can use %s", phrase.Named("target", open))
+			"every machine that can reach a portal can use %s", phrase.Named("target", open))
 	}
 }
 
@@ -43,7 +43,7 @@ func (r *report) checkTokens(s *meta.State, now time.Time) {
 			if a.Expired(now) {
 				verb = "expired"
 			}
-			r.add(tokenExpiry, api.Fix{Description: "give its user a new token (`petal access create`), and remove this one",
+			r.add(tokenExpiry, api.Fix{Description: "give the token's user a new token (`petal access create`), then remove the old token",
 				Command: "petal access remove " + a.Name},
 				"the access token %s %s on %s", a.Name, verb, a.Expires.Format(time.DateOnly))
 		}

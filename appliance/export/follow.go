@@ -72,7 +72,7 @@ func (e *Exporter) applyState() {
 	if !leased && !e.suspended {
 		why := "the portals are closed until the cluster confirms that this node is in service (it has no lease)"
 		if lost := e.node.Isolation.From(); len(lost) > 0 {
-			why = "this node cannot reach " + phrase.And(lost) + ", although another node can: the portals are closed until it reconnects"
+			why = "this node cannot reach " + phrase.And(lost) + ", although another node can: this node's portals are closed until it reconnects"
 		}
 		e.log.Warn(why)
 		e.server.Suspend()

@@ -75,7 +75,7 @@ func (c *checker) checkJobs() {
 	for _, d := range s.Copies() {
 		if d.Copy.Waits != "" && s.Trouble("copy", fmt.Sprintf("%x", d.ID)) == nil {
 			c.add(copyWaiting, subjectOf(s, meta.AboutDisk(d)), fmt.Sprintf("the copy of disk %s is waiting: %s", s.DiskByID(d.Copy.Of).Name, d.Copy.Waits),
-				fix("remove the cause; the copy then continues by itself", ""), fix("or cancel the copy", "petal disk delete "+d.Name))
+				fix("correct that problem; the copy then continues by itself", ""), fix("or cancel the copy", "petal disk delete "+d.Name))
 		}
 	}
 }

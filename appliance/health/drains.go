@@ -13,7 +13,7 @@ import (
 
 // checkDrains reports the drains of nodes and bricks that cannot finish.
 func (c *checker) checkDrains() {
-	addNode := newNode("start a node that is down, or add one")
+	addNode := newNode("start a node that is down, or add a node")
 	for _, node := range c.s.Nodes() {
 		for _, b := range node.AllBricks() {
 			if !b.Draining || node.Draining || len(c.s.PartsOn(node.ID, b.Number)) == 0 {
@@ -96,6 +96,6 @@ func DrainObstacle(s *meta.State, node *meta.Node, homes []*meta.Node) string {
 	for _, h := range homes {
 		left = append(left, h.Name)
 	}
-	return fmt.Sprintf("%s %s %s for the %s, and without %s only %s %s left", phrase.Named("disk", disks), phrase.Pick(len(disks), "needs", "need"),
+	return fmt.Sprintf("%s %s %s for the %s, but without %s, only %s %s left", phrase.Named("disk", disks), phrase.Pick(len(disks), "needs", "need"),
 		phrase.Count(widest.Width(), "node"), parts, node.Name, phrase.Some(left), phrase.Pick(len(left), "is", "are"))
 }

@@ -181,7 +181,7 @@ func (all snapshotSet) obstacle(j Disks, node *meta.Node, now time.Time) (why st
 			append(fixes, unreadable.deletion(j.s))
 	case len(tooWide) > 0:
 		return "too few nodes would remain for the earlier scheme of " + phrase.Named("snapshot", tooWide.names(j.s)),
-			append(tooWide.conversions(j.s), newNode("start a node that is down, or add one"), tooWide.deletion(j.s))
+			append(tooWide.conversions(j.s), newNode("start a node that is down, or add a node"), tooWide.deletion(j.s))
 	}
 	return "", nil
 }

@@ -59,7 +59,7 @@ func (p *packer) size() uint64 {
 func (p *packer) WriteAt(b []byte, offset int64) (int, error) {
 	at := uint64(offset)
 	if at < p.end {
-		return 0, fmt.Errorf("the data for offset %d came after that for offset %d", at, p.end)
+		return 0, fmt.Errorf("the data for offset %d came after the data for offset %d", at, p.end)
 	}
 	for rest := b; len(rest) > 0; {
 		if at-p.at >= stream.MaxData {

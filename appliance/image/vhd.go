@@ -64,7 +64,7 @@ func vhdxEntry(f file, table uint64, guid string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return nil, damaged(f.name, "it lacks a table that every VHDX image has")
+	return nil, damaged(f.name, "it lacks a required VHDX table")
 }
 
 // vhdxItem returns the first 8 bytes of a metadata item as a number.

@@ -111,7 +111,7 @@ func parseDescriptor(name, text string) (extents []vmdkExtent, err error) {
 	}
 	// the "ddb." settings come after the extents, so a split image without them is truncated
 	if len(extents) == 0 || strings.Contains(text, "twoGbMaxExtent") && !strings.Contains(text, "ddb.") {
-		return nil, damaged(name, "its list of extents is cut off")
+		return nil, damaged(name, "its list of extents is truncated")
 	}
 	return extents, nil
 }

@@ -131,7 +131,7 @@ func TestDashboardPages(t *testing.T) {
 	}
 	d.play("kill", 3)
 	b.open("/ui/")
-	b.says("#alarm", "Not served, or only in part: scratch")
+	b.says("#alarm", "Partly or completely unavailable: scratch")
 	for _, l := range looks {
 		b.look(l.width, l.colours)
 		b.audit(string(axe), fmt.Sprintf("alarm-%d-%s", l.width, l.colours))
@@ -155,7 +155,7 @@ func TestDashboardForms(t *testing.T) {
 		b.says("main", said)
 	}
 	send("Create a disk", "Create", "Disk web was created", "Name", "web", "Size", "1 GiB")
-	send("Resize", "Resize", "has 2 GiB now", "New size", "2g")
+	send("Resize", "Resize", "is now 2 GiB", "New size", "2g")
 	send("Snapshot", "Take the snapshot", "Taken: web@before", "Name", "before")
 	send("Map", "Map", "is mapped to", "Target", "iqn.2026-11.petal:demo", "LUN", "7")
 	if disk, err := c.Disk(ctx, "web"); err != nil || disk.Size != 2<<30 || disk.Snapshots != 1 ||

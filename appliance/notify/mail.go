@@ -178,7 +178,7 @@ func (l *login) Start(server *smtp.ServerInfo) (string, []byte, error) {
 		l.answers = []string{l.user, l.password}
 		return "LOGIN", nil, nil
 	}
-	return "", nil, lackError("the server offers no login by password over TLS (PLAIN or LOGIN): see notify.mail_user")
+	return "", nil, lackError("the server does not offer password authentication over TLS (PLAIN or LOGIN): see notify.mail_user")
 }
 
 // Next answers a prompt of the server.

@@ -183,7 +183,7 @@ func TestMail(t *testing.T) {
 		{server: "tls", offers: "LOGIN", client: "tls", user: "user", arrives: true, want: "<nil>"},
 		{server: "none", client: "none", arrives: true, want: "<nil>"},
 		{server: "none", offers: "PLAIN", client: "starttls", user: "user", want: "does not offer STARTTLS"},
-		{server: "none", offers: "PLAIN", client: "none", user: "user", want: "no login by password over TLS"},
+		{server: "none", offers: "PLAIN", client: "none", user: "user", want: "does not offer password authentication"},
 		{server: "none", client: "tls", want: "does not use TLS"},
 		{server: "starttls", offers: "PLAIN", client: "starttls", user: "user", untrusted: true, want: "the certificate"},
 		{server: "tls", offers: "PLAIN", client: "tls", user: "other", want: "refused the login (535)"},

@@ -132,7 +132,7 @@ func checkAccess(dir string, owner *syscall.Stat_t, known bool) (problem, advice
 			"`petal config check` shows what else is needed", owner.Uid, owner.Gid, dir)
 	}
 	return who + "cannot create it in " + nearest, fmt.Sprintf("run `install -d -o %d -g %d -m 700 %s` as root; "+
-		"if a drive belongs there, mount it first", owner.Uid, owner.Gid, dir)
+		"if the directory should be on a separate drive, mount that drive first", owner.Uid, owner.Gid, dir)
 }
 
 func mayWrite(dir string, user *syscall.Stat_t) bool {

@@ -28,7 +28,7 @@ func PrepareBrick(conf *config.Config, b config.Brick, force bool) error {
 	}
 	if at := unmounted(b.Path, readText("/etc/fstab"), readText("/proc/self/mountinfo")); at != "" && !force {
 		return refuse(fmt.Sprintf("/etc/fstab lists a drive for %s, but it is not mounted", at),
-			fmt.Sprintf("`mount %s` first; --force uses the directory anyway", at))
+			fmt.Sprintf("run `mount %s` first; --force uses the directory anyway", at))
 	}
 	for _, o := range conf.Bricks {
 		if sameFileSystem(b.Path, o.Path) && !force {

@@ -82,7 +82,7 @@ func PlanRecovery(ctx context.Context, conf *config.Config, keep, replace []stri
 			left.Text = "may have data on an absent brick"
 		}
 		if slices.Contains(r.Salvage.Outdated, d.Disk) && left.Left != "gone" {
-			left.Left, left.Text = "older", "may lack the writes since a snapshot or copy that the recovered state does not know; it will be marked DATA LOST"
+			left.Left, left.Text = "older", "may lack recent writes, because the recovered state predates a snapshot or copy of it; it will be marked DATA LOST"
 		}
 		p.Disks, p.Next = append(p.Disks, left), append(p.Next, next...)
 	}
@@ -132,7 +132,8 @@ func recoverWarnings(r *cluster.Recovery) []string {
 			"the writes that they acknowledged since then are lost", r.Server, local(r.Leased)))
 	}
 	if len(r.Keep) > 0 {
-		out = append(out, fmt.Sprintf("recover from the remaining node with the highest position, which has the newest state: this node is at position %d.%d; "+
+		out = append(out, fmt.Sprintf("recover from the remaining node with the highest position, because its state is the newest. "+
+			"This node is at position %d.%d; "+
 			"run the same command on the others to compare", r.Term, r.Entry))
 	}
 	out = append(append(out, stateWarnings(r)...), secretWarnings(r.Secrets)...)
@@ -166,7 +167,7 @@ func stateWarnings(r *cluster.Recovery) (out []string) {
 	if names := r.Salvage.Found; len(names) > 0 {
 		out = append(out, "data that is newer than the state is kept in "+strings.Join(names,
 			", ")+". Check it before you use it: if a disk was cloned or rolled back in the meantime, "+
-			"it may be a mix of several disks. Otherwise it is complete")
+			"the data may be a mix of several disks. Otherwise it is complete")
 	}
 	if names := r.Salvage.Grown; len(names) > 0 {
 		out = append(out, "there is data beyond the recorded end of "+strings.Join(names, ", ")+", so petal increases the size to keep that data; "+

@@ -20,7 +20,7 @@ import (
 func RestoreNode(ctx context.Context, conf *config.Config, name string, logTo io.Writer) (notes []string, err error) {
 	if !slices.ContainsFunc(conf.Bricks, func(b config.Brick) bool { return cluster.HasBrick(b.Path) }) {
 		return nil, config.WithHint(fmt.Errorf("this machine has no brick from which to restore %s", name),
-			"attach and name the node's drives; to take the place of a node of a cluster, add --token")
+			"attach the node's drives, and name them in setup or in petal.toml; to take the place of a node of a cluster, add --token")
 	}
 	notes, err = restoreState(ctx, conf, name, logTo)
 	if intact, ok := errors.AsType[cluster.IntactError](err); ok {
@@ -50,7 +50,7 @@ func restoreState(ctx context.Context, conf *config.Config, name string, logTo i
 	case conf.AcceptLoss:
 	case len(p.Absent) > 0:
 		return nil, config.WithHint(fmt.Errorf("%s also had %s, which this machine lacks", p.Node, phrase.Named("brick", p.Absent)),
-			"attach and name all its drives; to continue without that data, add --accept-loss")
+			"attach all its drives, and name them in setup or in petal.toml; to continue without that data, add --accept-loss")
 	case r.Stale:
 		return nil, config.WithHint(errors.New("no brick has a current copy of the cluster state, so the latest changes to disks would be lost"),
 			"`petal cluster recover --config "+conf.Source.File+"` shows what would be left; to continue, add --accept-loss")

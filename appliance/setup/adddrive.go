@@ -75,7 +75,7 @@ func (m *Machine) showMount(ctx context.Context, place string, pid int) error {
 		}
 	}
 	return config.WithHint(fmt.Errorf("the running node does not see a drive at %s", place),
-		"check that the drive is mounted there, run `systemctl restart petal`, and then this command again")
+		"check that the drive is mounted there, run `systemctl restart petal`, and then run this command again")
 }
 
 // UnmountDrive takes the drive of a removed brick out of fstab and unmounts it, without waiting for the

@@ -67,7 +67,7 @@ func (o *Options) planReplace(f *facts, bricks []config.Brick) (steps []step) {
 		s.description, s.run, s.input = "take the place of node "+o.Replace, append(s.run, "--token", "-"), o.Token
 	}
 	if o.AcceptLoss {
-		s.description, s.run, s.erases = s.description+", and GIVE UP the data that only missing bricks have", append(s.run, "--accept-loss"), true
+		s.description, s.run, s.erases = s.description+", and GIVE UP any data whose only copy is on a missing brick", append(s.run, "--accept-loss"), true
 	}
 	return append(steps, s)
 }

@@ -214,7 +214,7 @@ func (m *Machine) bindIntoService(ctx context.Context, path string, pid int) err
 	// This fails before systemd 248, and for a directory that the service does not see at all.
 	if _, err := m.run(ctx, "", "systemctl", "bind", "petal", path); err != nil || !writable() {
 		return config.WithHint(fmt.Errorf("the service can use %s only after a restart", path),
-			"run `systemctl restart petal`, then this command again")
+			"run `systemctl restart petal`, then run this command again")
 	}
 	return nil
 }

@@ -246,7 +246,7 @@ func (l *lunMetrics) tally() (t tally) {
 }
 
 var (
-	descIOLatency = desc("petal_io_duration_seconds", "Time from the arrival of a command to its status.", "disk", "initiator", "op")
+	descIOLatency = desc("petal_io_duration_seconds", "Time from the arrival of a command to its completion.", "disk", "initiator", "op")
 	descIOBytes   = desc("petal_io_bytes_total", "Bytes transferred with initiators.", "disk", "initiator", "op")
 	descIOErrors  = desc("petal_io_errors_total", "Commands that ended with a status other than GOOD.", "disk", "initiator", "op")
 )

@@ -74,7 +74,7 @@ func (c *contents) sinceEpoch() (placement.Epoch, error) {
 	}
 	if !slices.Contains(state.Family(family).Lineage(at), since.Epoch) {
 		return 0, &api.Error{Kind: api.Invalid,
-			Message: fmt.Sprintf("the changes since %s@%s are unknown: the requested contents do not descend from that snapshot", d.Name, since.Name),
+			Message: fmt.Sprintf("the changes since %s@%s are unknown: the requested contents are not based on that snapshot", d.Name, since.Name),
 			Advice:  "name the earlier snapshot first; after a rollback, name the snapshot that was restored or an earlier one"}
 	}
 	return since.Epoch, nil

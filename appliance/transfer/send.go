@@ -69,7 +69,7 @@ func Send(ctx context.Context, node *cluster.Node, disk string, of api.Contents,
 	if errors.Is(err, volume.ErrClosed) && node.State().Snapshot(c.disk.ID, of.Snapshot) == nil {
 		if _, temporary := c.snapshot.Owner(); temporary && node.State().DiskByID(c.disk.ID) != nil {
 			return &api.Error{Kind: api.Unavailable, Message: fmt.Sprintf("the temporary snapshot of disk %q was deleted during the export", disk),
-				Advice: "that happens when this node loses contact with the others: try again"}
+				Advice: "try again; this happens when the node loses contact with the other nodes"}
 		}
 		return &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("snapshot %s@%s was deleted while it was being sent", disk, of.Snapshot),
 			Advice: "send another snapshot"}

@@ -101,7 +101,7 @@ func resizeDisk(_ *view, d api.Disk) form {
 			default:
 				_, err = c.ChangeDisk(ctx, d.Name, api.DiskChange{Size: &bytes, Shrink: shrink, Force: shrink && in.ticked("force")})
 			}
-			return fmt.Sprintf("Disk %s has %s now.", d.Name, size(bytes)), diskLink(d.Name), err
+			return fmt.Sprintf("The size of disk %s is now %s.", d.Name, size(bytes)), diskLink(d.Name), err
 		}}
 }
 
@@ -168,7 +168,7 @@ func unmapDisk(v *view, d api.Disk) form {
 
 func makeSnapshot(_ *view, d api.Disk) form {
 	return form{title: "Snapshot of " + d.Name, Button: "Take the snapshot",
-		About: []string{"A snapshot captures the disk as a power failure would leave it. It uses space only when the disk is written later."},
+		About: []string{"A snapshot captures the disk as a power failure would leave it. It takes space only as hosts overwrite data on the disk."},
 		Fields: []field{{Name: "name", Label: "Name", Help: "If empty, the current time in UTC is used."},
 			{Name: "with", Label: "Further disks", Help: "Names, separated by spaces. All snapshots are taken at the same instant."}},
 		do: func(ctx context.Context, c *api.Client, in entries) (string, string, error) {
@@ -185,7 +185,7 @@ func cloneSnapshot(s api.Snapshot) form {
 	hosts := hostsField
 	hosts.Help = "Initiator names or groups, separated by spaces. If empty, the access rules of " + s.Disk + " apply, including CHAP."
 	return form{title: "Clone " + s.String(), Button: "Clone", Fields: []field{nameField, hosts, {Name: "open", Label: "Open to every host", Check: true}},
-		About: []string{"The clone is a new disk with its own target. It shares the snapshot's data until it is written."},
+		About: []string{"The clone is a new disk with its own target. It shares the snapshot's data until hosts overwrite that data."},
 		do: func(ctx context.Context, c *api.Client, in entries) (string, string, error) {
 			d, err := c.CreateDisk(ctx, api.NewDisk{Name: in.text("name"), From: s.String(), Initiators: in.words("hosts"), Open: in.ticked("open")})
 			return fmt.Sprintf("Disk %s is a clone of %s.", d.Name, s), diskLink(d.Name), err
@@ -216,11 +216,11 @@ func deleteSnapshot(s api.Snapshot) form {
 // drainForm returns the form that starts or stops draining a node or one of its bricks.
 func drainForm(what string, n api.Node, on bool, drain func(context.Context, *api.Client) error) form {
 	f := form{title: "Drain " + what, role: api.Admin, Button: "Drain",
-		About: []string{"A drain moves all its data to other bricks, and no new data is stored on it. Hosts keep working, " +
+		About: []string{"A drain moves all data from " + what + " to other bricks, and stores no new data there. Hosts keep working, " +
 			"and every disk keeps all its copies."}}
 	done := "The drain of " + what + " has begun."
 	if !on {
-		f.title, f.Button, f.About = "End the drain of "+what, "End the drain", []string{"It keeps its remaining data, and may get new data again."}
+		f.title, f.Button, f.About = "End the drain of "+what, "End the drain", []string{"The remaining data stays there, and new data may be added."}
 		done = "The drain of " + what + " has ended."
 	}
 	f.do = func(ctx context.Context, c *api.Client, _ entries) (string, string, error) {
@@ -263,7 +263,7 @@ func maintainNode(v *view, n api.Node, on bool) form {
 		done := "The maintenance of " + n.Name + " has ended."
 		switch {
 		case on && m.Needed:
-			done = n.Name + " is in maintenance. Do not stop it yet: without it the others have no majority, and nothing is served."
+			done = n.Name + " is in maintenance. Do not stop it yet: the other nodes would have no majority, and would serve no disks."
 		case on && len(m.Stops) > 0:
 			done = fmt.Sprintf("%s is in maintenance. While it is off, these disks are not served: %s.", n.Name, phrase.Some(m.Stops))
 		case on:

@@ -138,7 +138,7 @@ func (a *alarm) addDisks(unwell []api.Unwell) {
 		a.say(bad, "Data is permanently lost: "+phrase.Some(lost)+".")
 	}
 	if names := inState[api.DiskUnavailable]; len(names) > 0 {
-		a.say(bad, "Not served, or only in part: "+phrase.Some(names)+".")
+		a.say(bad, "Partly or completely unavailable: "+phrase.Some(names)+".")
 	}
 	if names := inState[api.DiskDegraded]; len(names) > 0 {
 		a.say(warning, "Served, but with too few copies: "+phrase.Some(names)+".")

@@ -140,6 +140,6 @@ func (e entries) confirm(name string) error {
 	if name == "" || e.text("confirm") == name {
 		return nil
 	}
-	return &api.Error{Kind: api.Invalid, Message: "Nothing was changed: the name that was typed is not " + name + ".",
+	return &api.Error{Kind: api.Invalid, Message: "Nothing was changed: the name that you typed is not " + name + ".",
 		Advice: "To continue, type the name exactly."}
 }

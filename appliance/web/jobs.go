@@ -110,7 +110,7 @@ func scrubJob(s api.Scrub) job {
 	j := job{Title: "Scrub", Percent: percent(uint64(max(s.Links-s.Due, 0)), uint64(s.Links)),
 		Detail: fmt.Sprintf("%d of %s are due", s.Due, phrase.Count(s.Links, "link"))}
 	if s.Paused > 0 {
-		j.Detail += fmt.Sprintf("; %d wait for %s UTC", s.Paused, s.Between)
+		j.Detail += fmt.Sprintf("; %d are waiting for the scrub hours (%s UTC)", s.Paused, s.Between)
 	}
 	if s.Unserved > 0 {
 		j.Trouble = phrase.Count(s.Unserved, "link") + " can't be scrubbed until a node is back"

@@ -139,7 +139,7 @@ func (d *dashboard) loggedIn(f func(*view)) http.Handler {
 		case err != nil:
 			tooMany(w, err.Error())
 		case !x.requests.Allow():
-			tooMany(w, "too many requests have come from this login")
+			tooMany(w, "this login has sent too many requests")
 		default:
 			(&view{d: d, w: w, r: r, login: x, who: who}).ifCurrent(f)
 		}

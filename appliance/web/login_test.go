@@ -90,7 +90,7 @@ func TestRateLimits(t *testing.T) {
 				t.Fatal("tokens may be guessed without end")
 			}
 		}
-		s.expect(s.send("POST", "/ui/login", url.Values{"token": {s.token(api.Admin)}}), 429, "too many wrong tokens")
+		s.expect(s.send("POST", "/ui/login", url.Values{"token": {s.token(api.Admin)}}), 429, "too many invalid tokens")
 		<-time.After(time.Second)
 		s.expect(s.get("/ui/"), 200, "Overview") // the login has outlived that
 	})

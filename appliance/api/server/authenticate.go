@@ -94,7 +94,7 @@ func sender(r *http.Request) netip.Addr {
 func (g *Authenticator) authenticate(from netip.Addr, header string) (api.Caller, error) {
 	tries := g.tries(from)
 	if tries != nil && tries.Tokens() < 1 {
-		return api.Caller{}, &api.Error{Kind: api.Unavailable, Message: "too many wrong tokens have come from this address",
+		return api.Caller{}, &api.Error{Kind: api.Unavailable, Message: "this address has sent too many invalid tokens",
 			Advice: "wait a moment, and stop the program that sends them"}
 	}
 	hash, err := hashOf(header)

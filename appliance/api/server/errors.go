@@ -82,7 +82,7 @@ func describeFault(err error, secret bool) string {
 	case secret && what == validation.MsgUnexpectedProperty:
 		where = "in the body; its name is not shown because the request may hold a secret"
 	case strings.HasPrefix(what, "json:"): // the decoder's message quotes the number
-		what = "a number does not fit its field"
+		what = "a number is not valid for its field"
 	case strings.HasPrefix(what, huma.ErrUnknownContentType.Error()):
 		what = "the Content-Type must be application/json"
 	}
