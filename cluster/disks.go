@@ -154,7 +154,7 @@ func (n *Node) resumeTrims() {
 		}
 		v.TrimBeyondEnd(func(err error) {
 			if err != nil {
-				n.opt.Log.Info("could not free the space beyond the new end of a disk that was shrunk", "disk", d.Name, "error", err)
+				n.opt.Log.Info("a disk was shrunk, but the space beyond its new end could not be freed", "disk", d.Name, "error", err)
 			}
 		})
 	}

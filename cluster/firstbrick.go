@@ -76,8 +76,8 @@ func describeFirstBrick(s *meta.State, cmd *metapb.Start, x *openingBrick) error
 	switch {
 	case super == nil && len(node.Bricks) > 0 && !x.AcceptLoss:
 		return &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("brick %x", node.Bricks[0][:]),
-			Why: "it holds this node's data, but the configured directory contains no brick",
-			Advice: "mount the drive that holds it, or correct the path in the configuration; if the drive is permanently lost, run " + accept +
+			Why: "this node's data is on that brick, but the configured directory contains no brick",
+			Advice: "mount the brick's drive, or correct the path in the configuration; if the drive is permanently lost, run " + accept +
 				" to start with an empty brick (the lost brick had the only complete copy of " + s.DisksOnlyOn(node.ID) + ")"}
 	case super == nil:
 		x.id.Brick = x.n.env.newID()

@@ -179,12 +179,12 @@ func (x *Targets) guardedExport(target string, g *Guard) (*metapb.MapLun, error)
 	s, cmd := x.State(), &metapb.MapLun{Target: target}
 	conflict := func(why string) error {
 		return &meta.Error{Kind: meta.ErrInvalid, Thing: fmt.Sprintf("target %q", target), Why: why,
-			Advice: "choose a new target, or add --open; every initiator that may log in to the target can then use the disk"}
+			Advice: "choose a new target, or add --open to let every initiator that may log in to this target use the disk"}
 	}
 	t := s.Target(target)
 	switch {
 	case g.Closed:
-		return nil, conflict("the new disk cannot inherit the access rules of its source disk, because they are unknown or admit no initiator")
+		return nil, conflict("the new disk cannot inherit the access rules of its source disk, because those rules are unknown or admit no initiator")
 	case !s.Supports(meta.Guards) && t == nil && !g.sameLogin(&Guard{}):
 		return nil, &meta.Error{Kind: meta.ErrInvalid, Why: "a disk can inherit CHAP accounts, subnets and portals only when all nodes are upgraded",
 			Advice: "finish the upgrade (`petal cluster status` shows how far it is), or give --to or --no-export"}
@@ -202,7 +202,7 @@ func (x *Targets) guardedExport(target string, g *Guard) (*metapb.MapLun, error)
 	case len(g.Accounts) > 0 && !maps.Equal(g.Accounts, has.Accounts):
 		return nil, conflict("it does not have the CHAP accounts that protect the source disk")
 	case len(g.Subnets) > 0 && (len(has.Subnets) == 0 || !subset(has.Subnets, g.Subnets)):
-		return nil, conflict("it admits subnets that may not use the source disk")
+		return nil, conflict("it admits hosts from subnets that have no access to the source disk")
 	case len(s.Initiators(g.Initiators...)) > 0 && len(s.Admitted(t, g.Initiators)) == 0:
 		return nil, conflict("it admits none of the initiators that may use the source disk")
 	}

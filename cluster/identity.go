@@ -67,7 +67,7 @@ func readIdentity(fsys vfs.FS) (*identity, error) {
 	id := new(identity)
 	if err := json.Unmarshal(b, id); err != nil || id.Node == 0 || id.Cluster == (hexID{}) {
 		return nil, &meta.Error{Kind: meta.ErrInvalid, Thing: identityName, Why: fmt.Sprintf("the file is not readable (%v)", err),
-			Advice: "remove the file, and petal recreates it from the node's certificate; if the certificate is lost too, " +
+			Advice: "remove the file, so that petal recreates it from the node's certificate; if the certificate is lost too, " +
 				meta.AdviceRetake}
 	}
 	return id, nil

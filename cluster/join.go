@@ -204,11 +204,12 @@ func requestMembership(ctx context.Context, opt *Options, t peer.Token, r *Repla
 	}
 	a = JoinAnswer{Cluster: t.Cluster, Node: answer.Node, Generation: answer.Generation}
 	if r != nil && a.Generation == 0 {
-		return nil, a, &meta.Error{Kind: meta.ErrInvalid, Why: "the cluster has added a node instead of replacing one, because it runs an older petal",
+		return nil, a, &meta.Error{Kind: meta.ErrInvalid,
+			Why:    "the cluster runs an older version of petal, so it has added this machine as a new node instead of replacing a node",
 			Advice: "run `petal node remove " + r.Name + "`, upgrade the nodes that are up, and check the name after --replace"}
 	}
 	if copy(a.Key[:], answer.SealKey) != len(a.Key) {
-		return nil, a, fmt.Errorf("cluster: the answer has a key of %d bytes", len(answer.SealKey))
+		return nil, a, fmt.Errorf("cluster: the key in the answer to the join request has an invalid length (%d bytes)", len(answer.SealKey))
 	}
 	for _, p := range answer.Members {
 		a.Peers = append(a.Peers, Peer{Node: p.Node, Name: p.Name, Addresses: p.Addrs, Generation: p.Generation, PublicKey: p.PublicKey})
@@ -255,7 +256,7 @@ func (j joiner) Join(ctx context.Context, secret [16]byte, q *peer.JoinRequest) 
 	hash := sha256.Sum256(secret[:])
 	var more joinExtra
 	if err := json.Unmarshal(q.Extra, &more); err != nil {
-		return nil, fmt.Errorf("the joining node's description of itself is not readable: %w", err)
+		return nil, fmt.Errorf("the request of the joining node is malformed: %w", err)
 	}
 	r := JoinRequest{Name: q.Name, Site: q.Site, Witness: q.Kind == "witness", Addresses: q.Addrs, Portals: q.Portals,
 		TokenHash: hash[:], Release: more.Release, Times: more.Times}

@@ -90,7 +90,7 @@ func OpenWith(opt Options, env Env) (*Node, error) {
 		return nil, err
 	}
 	if len(env.Bricks) != len(opt.Bricks) {
-		return nil, fmt.Errorf("cluster: %d bricks in the environment, %d in the options", len(env.Bricks), len(opt.Bricks))
+		return nil, fmt.Errorf("cluster: the environment has %d bricks, but the options have %d", len(env.Bricks), len(opt.Bricks))
 	}
 	n := &Node{base: base{opt: opt, env: env, times: times.NewFollower(opt.Times)}, began: env.Clock.Now(), ready: make(chan struct{})}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
@@ -168,7 +168,7 @@ func (n *Node) open() (err error) {
 	case id != nil && hexID(c) != id.Cluster:
 		return &meta.Error{Kind: meta.ErrInvalid, Thing: identityName,
 			Why:    fmt.Sprintf("it belongs to cluster %x, but the cluster state in the same directory belongs to cluster %x", id.Cluster, c),
-			Advice: "one of the two is damaged or comes from another node: restore the node's directory from a backup"}
+			Advice: "either that file or the cluster state is damaged or comes from another node: restore the node's directory from a backup"}
 	}
 	return n.bootstrap(id)
 }

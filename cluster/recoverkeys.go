@@ -66,7 +66,7 @@ func (r *Recovery) inspectKeys(opt *Options, own *pki.Identity) error {
 		return nil // the remaining nodes can decrypt the authority's key
 	default:
 		return &meta.Error{Kind: meta.ErrNotFound, Thing: "the keys of node " + r.Server,
-			Why:    "the nodes named with --keep cannot authenticate this node without them",
+			Why:    "the nodes named with --keep cannot authenticate this node without these keys",
 			Advice: "recover from one of those nodes, or restore " + keyFile + " and the subdirectory tls of the node's directory from a backup"}
 	}
 	if k.member && (own == nil || r.Secrets.Authority) {

@@ -57,7 +57,7 @@ func (x *Trust) revokeOnce(ctx context.Context) error {
 	for _, node := range members {
 		if s.PublicKey(node.ID) == nil {
 			return &meta.Error{Kind: meta.ErrNotYet, Thing: "node " + node.Name,
-				Why:    "the cluster cannot send it the new key, because the cluster does not know the node's public key",
+				Why:    "its public key is unknown, so the cluster cannot send it the new encryption key",
 				Advice: "start that node with the subdirectory tls that it had when it joined, or remove the node: `petal node remove " + node.Name + "`"}
 		}
 	}

@@ -71,7 +71,7 @@ func (a *standalone) check(ctx context.Context, id *identity) error {
 		holds = append(holds, "target "+t.Name)
 	}
 	if s.Discovery().Enabled() {
-		holds = append(holds, "the CHAP account of discovery")
+		holds = append(holds, "the CHAP account for iSCSI discovery")
 	}
 	if len(holds) > 0 {
 		return &meta.Error{Kind: meta.ErrInUse, Thing: a.opt.Dir,
@@ -177,7 +177,7 @@ func openUnused(ctx context.Context, opt *Options) (*standalone, error) {
 	if id != nil {
 		return nil, alreadyMemberError(opt, id)
 	}
-	inUse := &meta.Error{Kind: meta.ErrInUse, Thing: opt.Dir, Why: "this node is in use, so its data stays where it is"}
+	inUse := &meta.Error{Kind: meta.ErrInUse, Thing: opt.Dir, Why: "this standalone node is in use, so petal will not discard its data"}
 	a, err := openStandalone(ctx, opt, env, nil, meta.ID{})
 	if errors.Is(err, meta.ErrInUse) { // that error's text is about joining
 		return nil, inUse

@@ -108,7 +108,7 @@ func checkNotOlder(s *meta.State, o brick.Options, super *brick.Super) error {
 	held := meta.Holdings{}
 	_ = brick.Survey(o, held.Add) // opening the brick reports what is wrong with it
 	if len(s.Unknown(held)) > 0 {
-		return meta.OlderThanBricks("the bricks hold data of disks or snapshots that were created later")
+		return meta.OlderThanBricks("the bricks hold data of disks or snapshots that were created after it was saved")
 	}
 	return nil
 }

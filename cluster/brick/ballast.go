@@ -113,7 +113,7 @@ func (b *Brick) makeRoom(o journal.Options) {
 		return
 	}
 	if shrunk, err := journal.Shrink(o); err == nil && shrunk { // journal.Open reports any error later
-		b.o.Log.Warn("the brick's file system is full; the journal continues with one file less until you free some space")
+		b.o.Log.Warn("the brick's file system is full; petal has made the journal smaller by one file until you free some space")
 		b.alloc.ballast.take()
 	}
 }

@@ -151,7 +151,7 @@ func (c *checker) journal() error {
 	}
 	for _, r := range rec.Rotten {
 		if r.To > applied {
-			why := fmt.Sprintf("records %d to %d were durable but are corrupt, in %s", r.From, r.To, strings.Join(rec.Where, ", "))
+			why := fmt.Sprintf("records %d to %d were written completely but are now damaged (in %s)", r.From, r.To, strings.Join(rec.Where, ", "))
 			c.report(Problem{Thing: "journal", Why: why})
 		}
 	}

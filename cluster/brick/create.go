@@ -28,7 +28,7 @@ const createMarker = "creating"
 func Create(o Options, id Identity) error {
 	o.setDefaults()
 	if id.Cluster == [16]byte{} || id.Brick == [16]byte{} || id.Server == 0 {
-		return errors.New("brick: an identity needs a cluster, a brick and a node")
+		return errors.New("brick: the cluster ID, the brick ID and the node number must all be set")
 	}
 	lock, err := o.FS.Lock("lock")
 	if err != nil {

@@ -25,7 +25,7 @@ type deferredScan struct {
 	taken      map[uint64]bool          // extents that torn records reference, but that another chunk uses
 }
 
-var errNotScanned = errors.New("brick: closed before its map was read")
+var errNotScanned = errors.New("brick: the brick was closed before its block map had been read")
 
 // deferScan postpones the scan of the map. It is called during Open.
 func (b *Brick) deferScan() error {

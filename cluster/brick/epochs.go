@@ -105,7 +105,7 @@ var dropEpochEntries = 1 << 13
 // DropEpoch works in pieces so that other work can continue. It does not wait for the drive.
 func (b *Brick) DropEpoch(f placement.Family, epoch placement.Epoch, done func(error)) {
 	if f == 0 || epoch == 0 || root(placement.Key{Family: f, Node: epoch}) {
-		done(fmt.Errorf("brick: epoch %d of family %d cannot be dropped by itself", epoch, f))
+		done(fmt.Errorf("brick: epoch %d of family %d can be dropped only with the whole family", epoch, f))
 		return
 	}
 	k := placement.Key{Family: f, Node: epoch}

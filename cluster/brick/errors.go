@@ -23,7 +23,7 @@ var (
 	ErrBlocksMissing = errors.New("brick: blocks are missing from this copy and must be read from another")
 
 	// ErrBlocksSealed means that some blocks of a read are stored in shards. ReadOp.Seals lists them.
-	ErrBlocksSealed = errors.New("brick: blocks are sealed and must be read from shards")
+	ErrBlocksSealed = errors.New("brick: blocks are erasure-coded and must be read from their shards")
 )
 
 // FormatError describes a defect in something that was read from the drive. It wraps ErrNewer, ErrCorrupt,
@@ -65,7 +65,7 @@ func journalError(err error) error {
 
 // HintLoss is the advice for a damaged brick that can still be opened.
 const HintLoss = hintRefill + "otherwise restore the disks from a backup, " +
-	"or run `petal serve --accept-loss` on this brick to serve the previous contents of the affected blocks"
+	"or run `petal serve --accept-loss` on this brick to continue without the lost writes; the affected blocks then have their older contents"
 
 func newer(thing string, found, known int) error {
 	return &FormatError{ErrNewer, thing, fmt.Sprintf("%s has format %d, but this version of petal supports only formats up to %d", thing, found, known),

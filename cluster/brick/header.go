@@ -348,7 +348,7 @@ func (h *header) check() error {
 			return corrupt("record header", "is out of range: chunk %d, bucket %d", h.Key.Chunk, h.Bucket)
 		}
 		if h.Type == typeMarks && h.Excluded == 0 {
-			return corrupt("record header", "has marks for no member")
+			return corrupt("record header", "has resync marks but names no member for them")
 		}
 		if h.Type.extent() && (h.Mask != placement.Full || h.Target > maxExtent) {
 			return corrupt("record header", "of an extent-write has mask %#x and extent %d", h.Mask, h.Target)
@@ -358,7 +358,7 @@ func (h *header) check() error {
 		}
 	case typeAbort:
 		if h.Target == 0 {
-			return corrupt("record header", "of an abort names no record")
+			return corrupt("record header", "of type abort does not name the record to abort")
 		}
 	case typeDiscard: // family 0 is valid and means the link's own state
 	case typeDrop:
@@ -372,7 +372,7 @@ func (h *header) check() error {
 		}
 	case typeDropMarks:
 		if h.Bucket != 0 || h.Excluded == 0 {
-			return corrupt("record header", "is an invalid drop of the marks of members %#x in bucket %d", h.Excluded, h.Bucket)
+			return corrupt("record header", "has an invalid request to drop the resync marks of members %#x in bucket %d", h.Excluded, h.Bucket)
 		}
 	case typeSyncPoint, typeHistory:
 		if h.Bucket >= placement.Buckets || h.stamp() == (placement.Stamp{}) {

@@ -128,7 +128,7 @@ func (b *Brick) findLost(applied journal.LSN, jr *journal.Recovery, log []logged
 		return nil
 	}
 	return &FormatError{ErrCorrupt, "journal",
-		fmt.Sprintf("%d acknowledged writes to unknown blocks are lost because the journal is corrupt (records %d to %d, in %s)",
+		fmt.Sprintf("%d acknowledged writes are lost because the journal is corrupt (records %d to %d, in %s); petal cannot tell which blocks they were for",
 			count, rec.Lost[0].From, rec.Lost[len(rec.Lost)-1].To, strings.Join(jr.Where, ", ")),
 		HintLoss}
 }

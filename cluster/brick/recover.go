@@ -189,7 +189,8 @@ func (b *Brick) open(rec *Recovery) (err error) {
 
 // mapBehindJournal returns the error for a map that lacks records which the journal no longer has.
 func mapBehindJournal(applied journal.LSN, jr *journal.Recovery) error {
-	return corrupt("map", "is at record %d, but the journal begins at %d: a file in map/ is damaged or was replaced by an older version", applied, jr.First)
+	return corrupt("map", "ends at journal record %d, but the journal begins at record %d: a file in map/ is damaged or was replaced by an older version",
+		applied, jr.First)
 }
 
 // openMapToWrite opens the map again, for writing, after all of it has been read and found intact.

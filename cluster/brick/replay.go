@@ -395,7 +395,8 @@ func (b *Brick) extentComplete(r *loggedRecord, above cover, settled journal.LSN
 	if err := b.readExtents(slot(h.Target<<4), buf.Bytes()); err != nil {
 		// A read error does not prove that the extent is torn. Keep the record; later reads report any bad
 		// blocks.
-		b.o.Log.Warn("cannot read a part of the brick to check that its last write before the restart completed", "extent", h.Target, "cause", err)
+		b.o.Log.Warn("cannot check whether a write completed before the restart, because that part of the brick is unreadable",
+			"extent", h.Target, "cause", err)
 		return true, nil
 	}
 	bad := placement.Mask(0)

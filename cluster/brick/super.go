@@ -107,7 +107,7 @@ func (s *Super) check() error {
 	}
 	for b, i := range s.Router.Table {
 		if int(i) >= len(s.Router.Bricks) {
-			return fmt.Errorf("brick: the router sends bucket %d to brick %d of %d", b, i, len(s.Router.Bricks))
+			return fmt.Errorf("brick: the router assigns bucket %d to brick %d, but there are only %d bricks", b, i, len(s.Router.Bricks))
 		}
 	}
 	return nil

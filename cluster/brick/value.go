@@ -203,11 +203,11 @@ func (e *entry) check(n int) error {
 		}
 	case kindFrags:
 		if valid == 0 || e.Extent != 0 {
-			return corrupt("map value", "of frags has %d valid blocks and extent %d", valid, e.Extent)
+			return corrupt("map value", "of kind frags has %d valid blocks and extent %d", valid, e.Extent)
 		}
 	case kindZero:
 		if valid != 0 || e.Extent != 0 {
-			return corrupt("map value", "of zeros has %d valid blocks and extent %d", valid, e.Extent)
+			return corrupt("map value", "of kind zeros has %d valid blocks and extent %d", valid, e.Extent)
 		}
 	default:
 		return corrupt("map value", "has unknown kind %d", e.Kind)

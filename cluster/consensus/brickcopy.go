@@ -50,5 +50,5 @@ func (g *Group) refuseIfRestored() error {
 	if !slices.Equal(g.view.Conf().Voters, []placement.NodeID{g.cfg.Self}) || g.view.Conf().Joint() {
 		return nil // the other voters have the missing entries
 	}
-	return meta.OlderThanBricks(fmt.Sprintf("its log in %s/raft ends with entry %d, and a brick has seen entry %d", g.cfg.Dir, last, witnessed))
+	return meta.OlderThanBricks(fmt.Sprintf("its log in %s/raft ends with entry %d, but a brick has recorded entry %d", g.cfg.Dir, last, witnessed))
 }

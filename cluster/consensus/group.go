@@ -325,7 +325,7 @@ func (g *Group) fail(err error) error {
 	g.dropLease()
 	g.failProposals(err)
 	if err != errClosed {
-		g.cfg.Log.Error("this node has stopped replicating the cluster state", "error", err)
+		g.cfg.Log.Error("this node has stopped updating its copy of the cluster state", "error", err)
 		if f := g.cfg.OnFail; f != nil {
 			g.later(func() { f(err) })
 		}

@@ -290,7 +290,7 @@ func (g *Group) checkProposal(p *metapb.Proposal) (changed bool, err error) {
 	case *metapb.Command_AddReference: // refuse an old request, which the host may have abandoned (as in R13)
 		age := g.unixMs() - p.Command.UnixMs
 		if max(age, -age) > g.cfg.Times.Lease.Milliseconds() || g.scale.tooOld(time.Duration(age)*time.Millisecond, g.now()) {
-			return false, refuse(meta.ErrStale, "reference", "the request took too long, or the nodes' clocks differ", "")
+			return false, refuse(meta.ErrStale, "offloaded copy", "the request took too long, or the nodes' clocks differ", "")
 		}
 	case *metapb.Command_ReplaceNode:
 		return true, certifyDead(g, p)
@@ -319,7 +319,8 @@ func (g *Group) dropUnleased(c *metapb.Rejoined) (*metapb.Rejoined, error) {
 		return l.Has(c.Member) && !g.live(l.Nodes[c.Member])
 	})
 	if len(all) == 0 {
-		return nil, refuse(meta.ErrNotYet, "link "+linkID(c.Gmap, c.Position).String(), "the rejoining node has no lease", "")
+		return nil, refuse(meta.ErrNotYet, "link "+linkID(c.Gmap, c.Position).String(),
+			"the copy cannot return to service yet, because its node has no lease", "")
 	}
 	all[0].More = all[1:]
 	return all[0], nil

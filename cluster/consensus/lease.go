@@ -189,7 +189,7 @@ func (g *Group) superseded() {
 	if g.lease.released {
 		return
 	}
-	g.cfg.Log.Error("this process stops serving: the node was started elsewhere or removed from the cluster", "process", g.lease.incarnation)
+	g.cfg.Log.Error("this process stops serving disks, because the node was started elsewhere or removed from the cluster", "process", g.lease.incarnation)
 	g.lease.released = true
 	g.dropLease()
 }

@@ -222,9 +222,9 @@ func (g *Group) noQuorum() error {
 	if took := g.writeAge(); took > 0 && g.leaderID() == g.cfg.Self && len(g.view.Conf().Voters) == 1 {
 		return refuse(meta.ErrSlow, "node "+g.view.NameOf(g.cfg.Self),
 			fmt.Sprintf("saving a change of the cluster state has already taken %v", took.Round(time.Millisecond)),
-			"check the load on the drive that holds the node's directory, and the kernel log; the command may still take effect")
+			"check the kernel log and the load on the drive that holds the node's directory; the command may still take effect")
 	}
-	why := "the cluster has no leader that this node knows of"
+	why := "this node cannot find a leader of the cluster"
 	if lead := g.leaderID(); lead != 0 {
 		why = fmt.Sprintf("the leader, node %s, did not answer", g.view.NameOf(lead))
 		if lead == g.cfg.Self {

@@ -119,7 +119,7 @@ func parseStateFile(buf []byte) (*meta.State, error) {
 	}
 	switch v := binary.LittleEndian.Uint32(buf[8:]); {
 	case v > meta.Release:
-		return nil, fmt.Errorf("%w: it needs petal %s, and this is petal %s", meta.ErrNewer, meta.Version(v), meta.Version(meta.Release))
+		return nil, fmt.Errorf("%w: it needs petal %s, but this node runs petal %s", meta.ErrNewer, meta.Version(v), meta.Version(meta.Release))
 	case v < stateFileFormat:
 		return nil, fmt.Errorf("%w: unknown file format %d", meta.ErrCorrupt, v)
 	}

@@ -16,7 +16,7 @@ import (
 
 // These are the reasons why a tally must be repeated.
 var (
-	errAway    = errors.New("too many nodes that hold shards do not answer")
+	errAway    = errors.New("too few of the nodes that hold shards answer")
 	errLost    = errors.New("some data has too few shards left to be rebuilt")
 	errFull    = job.NoSpace("a brick that should receive shards is nearly full")
 	errMissing = errors.New("the node is still copying blocks that it has missed")

@@ -111,7 +111,8 @@ func acceptLoss(n *State, c *metapb.AcceptLoss) error {
 	for _, b := range bricks {
 		v := n.nodes[b.Server]
 		if v != nil && !slices.Contains(c.Over, uint32(v.ID)) && !v.Absent(b.Number) && v.Brick(b.Number).Failed.IsZero() {
-			return refuse(ErrInUse, namedNodeThing(v.Name), "it may be alive and have the data", "try again if `petal cluster status` shows it as down")
+			return refuse(ErrInUse, namedNodeThing(v.Name), "its data cannot be given up, because the node may still be running",
+				"try again when `petal cluster status` shows the node as down")
 		}
 	}
 	names := someOf(BrickNames(n, bricks))
@@ -191,8 +192,8 @@ func giveUp(n *State, bricks []placement.Brick, replaced bool) error {
 			}
 			to, ok := homeFor(n, bricks, held[id.GMap])
 			if !ok {
-				return refuse(ErrInUse, "the cluster", "no other brick is in service, so the disks would have nowhere to continue",
-					"add a drive or a node first, or replace the one that has failed")
+				return refuse(ErrInUse, "the cluster", "no other brick is in service, so hosts could not write to the disks",
+					"add a drive or a node first, or replace the drive or node that has failed")
 			}
 			m := out.First()
 			l.Nodes = slices.Clone(l.Nodes)
@@ -314,7 +315,7 @@ func ForecastLoss(s *State, bricks []placement.Brick) (out Forecast) {
 		}
 	}
 	add(left[incompleteCopy], "the blocks of %s that the remaining nodes have not copied yet")
-	add(sealed, "the erasure-coded data of %s that has too few shards left")
+	add(sealed, "the erasure-coded data of %s that cannot be rebuilt from the remaining shards")
 	add(damaged, phrase.Size(blocks*placement.BlockSize)+" of %s whose remaining copies are damaged")
 	return out
 }

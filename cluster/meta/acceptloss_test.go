@@ -18,7 +18,7 @@ func TestGiveUp(t *testing.T) {
 		s := clusterOf(t, 3).with(t, diskOf("data", 1, scheme))
 		bricks := []placement.Brick{{Server: 3}}
 		c := AcceptLoss(bricks)
-		refused(t, s, Command(c), ErrInUse, "may be alive")
+		refused(t, s, Command(c), ErrInUse, "may still be running")
 		if f := ForecastLoss(s, bricks); f.Lossless() == loses || loses && !strings.Contains(f.String(), "of disk data") {
 			t.Errorf("%s: the forecast is %q", scheme, f)
 		}

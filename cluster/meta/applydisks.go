@@ -77,7 +77,7 @@ func (n *State) blankDisk(size uint64, blockSize int, scheme string, links uint3
 	fam := &Family{ID: n.newFamily(g), GMap: g.ID, NextEpoch: 1}
 	fam.add(0)
 	if fam.ID > placement.MaxFamily {
-		return nil, refuse(ErrInUse, "cluster", "it has run out of disk numbers", "clone a snapshot instead; a clone needs no new number")
+		return nil, refuse(ErrInUse, "cluster", "it has used up the internal numbers for new disks", "clone a snapshot instead; a clone needs no new number")
 	}
 	n.setFamily(fam)
 	return &Disk{Size: size, BlockSize: blockSize, Family: fam.ID, Epoch: 1, FirstEpoch: 1}, nil
@@ -113,7 +113,8 @@ func (n *State) updateDisk(c *metapb.UpdateDisk) error {
 			return err
 		}
 		if *c.Size < d.Size && !c.AllowShrink {
-			return refuse(ErrInvalid, diskThing(c.Name), fmt.Sprintf("%s is less than its present size, %s", exactSize(*c.Size), exactSize(d.Size)),
+			return refuse(ErrInvalid, diskThing(c.Name),
+				fmt.Sprintf("the new size, %s, is less than its present size, %s", exactSize(*c.Size), exactSize(d.Size)),
 				fmt.Sprintf("to grow the disk by that amount, write +%s; shrinking discards data and requires --shrink", exactSize(*c.Size)))
 		}
 		if err := n.resizeReplacement(d, *c.Size); err != nil {
@@ -211,7 +212,7 @@ func (n *State) deleteDisk(c *metapb.DeleteDisk) error {
 	}
 	snaps := n.Snapshots(d.ID)
 	if !c.Snapshots && slices.ContainsFunc(snaps, func(x *Snapshot) bool { return !x.Internal() }) {
-		return refuse(ErrInUse, diskThing(c.Name), "it has snapshots", "to delete them with it, add --snapshots")
+		return refuse(ErrInUse, diskThing(c.Name), "it has snapshots", "to delete the snapshots together with the disk, add --snapshots")
 	}
 	n.unexport(d, c.InUse)
 	n.dropSnapshots(append(snaps, d.asSnapshot())...)
@@ -231,11 +232,11 @@ func (n *State) swapReservation(c *metapb.SwapReservation) error {
 		return err
 	}
 	if len(c.Value) > MaxReservation {
-		return refuse(ErrInvalid, diskThing(d.Name), fmt.Sprintf("reservation value of %d bytes", len(c.Value)), "")
+		return refuse(ErrInvalid, diskThing(d.Name), fmt.Sprintf("its SCSI reservations are too large to store (%d bytes)", len(c.Value)), "")
 	}
 	old := n.reservations.get(d.ID)
 	if old.Version != c.Version {
-		return refuse(ErrStale, diskThing(d.Name), "its reservations", "")
+		return refuse(ErrStale, diskThing(d.Name), "another request has changed its SCSI reservations", "")
 	}
 	n.reservations.set(d.ID, Reservation{Version: old.Version + 1, Value: bytes.Clone(c.Value)})
 	if c.Revokes {

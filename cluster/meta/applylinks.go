@@ -85,7 +85,7 @@ func (n *State) reconfigure(c *metapb.Reconfigure) error {
 		next := placement.Members(ch.InSync)
 		if ch.InSync > 0xff || ch.Head >= placement.MaxSlots || next == 0 || next&^l.InSync != 0 || !next.Has(placement.Member(ch.Head)) {
 			return refuse(ErrInvalid, linkThing(l.ID),
-				fmt.Sprintf("its members cannot change from %#x to %#x with head %d", uint8(l.InSync), ch.InSync, ch.Head), "")
+				fmt.Sprintf("its set of up-to-date members cannot change from %#x to %#x with member %d as the head", uint8(l.InSync), ch.InSync, ch.Head), "")
 		}
 		if next&^l.Coming == 0 && l.InSync&^l.Coming != 0 {
 			return refuse(ErrInvalid, linkThing(l.ID), "no remaining member has ever had a complete copy", "")
@@ -172,13 +172,13 @@ func (n *State) fence(c *metapb.Fence) error {
 	who := l.Nodes[m]
 	if c.Lift {
 		if !l.Fenced.Has(m) {
-			return refuse(ErrNotFound, linkThing(l.ID), fmt.Sprintf("%s is not fenced there", n.NameOf(who)), "")
+			return refuse(ErrNotFound, linkThing(l.ID), fmt.Sprintf("the copy on node %s is not being taken out of service", n.NameOf(who)), "")
 		}
 		n.newVersion(l)
 		return nil
 	}
 	if !l.InSync.Has(m) || l.InSync&^(l.Fenced|l.Coming).With(m) == 0 {
-		return refuse(ErrInvalid, linkThing(l.ID), fmt.Sprintf("%s is its only member in sync", n.NameOf(who)), "")
+		return refuse(ErrInvalid, linkThing(l.ID), fmt.Sprintf("node %s has its only up-to-date copy", n.NameOf(who)), "")
 	}
 	l.Fenced = l.Fenced.With(m)
 	n.links.set(l.ID, l)
@@ -208,7 +208,7 @@ func (n *State) fenceConfirm(c *metapb.FenceConfirm) error {
 		return err
 	}
 	if !l.Fenced.Has(m) {
-		return refuse(ErrStale, linkThing(l.ID), "the member is not fenced", "")
+		return refuse(ErrStale, linkThing(l.ID), "the copy is not being taken out of service", "")
 	}
 	l.Confirmed = l.Confirmed.With(m)
 	n.links.set(l.ID, l)
@@ -257,10 +257,10 @@ func (n *State) filled(c *metapb.Filled) error {
 		return err
 	}
 	if !l.Has(c.Member) || !l.Filling.Has(placement.Member(c.Member)) {
-		return refuse(ErrStale, linkThing(l.ID), fmt.Sprintf("member %d was not filling", c.Member), "")
+		return refuse(ErrStale, linkThing(l.ID), fmt.Sprintf("member %d was not copying missed writes", c.Member), "")
 	}
 	if c.Ver != l.Ver && (c.Ver != 0 || l.Coming != 0) { // the member may have missed more blocks since it sent the command
-		return refuse(ErrStale, linkThing(l.ID), fmt.Sprintf("version %d has followed version %d", l.Ver, c.Ver), "")
+		return refuse(ErrStale, linkThing(l.ID), fmt.Sprintf("it has version %d, but the request is for version %d", l.Ver, c.Ver), "")
 	}
 	who := l.Nodes[c.Member]
 	if _, err := n.processForChange(uint32(who), c.Incarnation); err != nil {
@@ -369,7 +369,8 @@ func (n *State) checkForce(l *Link, m placement.Member, expired []uint32) (lost 
 		return "", refuse(ErrInvalid, linkThing(l.ID), fmt.Sprintf("node %s already has a current copy", name), "nothing needs to be forced; start that node")
 	case l.Blank.Has(m):
 		return "", refuse(ErrInvalid, linkThing(l.ID),
-			fmt.Sprintf("the copy on node %s is invalid: its brick was replaced or restored from an older backup, or another copy was forced", name),
+			fmt.Sprintf("the copy on node %s is invalid: its brick was replaced or restored from an older backup, "+
+				"or another copy was forced into service", name),
 			"if `petal link list` shows a copy on another node, force that copy; otherwise the data is lost, and you must restore a backup onto new disks")
 	}
 	return fmt.Sprintf("writes acknowledged since %s that only %s had", since, who), nil

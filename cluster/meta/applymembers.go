@@ -67,7 +67,7 @@ func (n *State) addMember(c *metapb.AddMember) error {
 	case l.Slots.Len() > n.copies(l.ID):
 		return refuse(ErrInUse, linkThing(l.ID), "another member is still being added or removed", "")
 	case l.whole() == 0:
-		return refuse(ErrInvalid, linkThing(l.ID), "no member has a complete copy to copy from", "")
+		return refuse(ErrInvalid, linkThing(l.ID), "no member has a complete copy of the data, so a new member cannot be filled", "")
 	}
 	l.Nodes = append(slices.Clone(l.Nodes), 0)
 	at := slices.Index(l.Nodes, 0)
@@ -107,9 +107,11 @@ func (n *State) dropMember(c *metapb.DropMember) error {
 	case !member:
 		return refuse(ErrNotFound, linkThing(l.ID), fmt.Sprintf("node %s is not a member of it", n.NameOf(id)), "")
 	case c.Brick == nil && l.On(id).Len() > 1:
-		return refuse(ErrInvalid, linkThing(l.ID), fmt.Sprintf("it is on two bricks of node %s, and the command names neither", n.NameOf(id)), "")
+		return refuse(ErrInvalid, linkThing(l.ID),
+			fmt.Sprintf("it has copies on two bricks of node %s, and the command does not say which one to remove", n.NameOf(id)), "")
 	case rest == 0, n.needed(l, l.InSync&placement.Members(0).With(m), rest) != 0:
-		return refuse(ErrInUse, linkThing(l.ID), fmt.Sprintf("it needs the copy of node %s: %d others are complete", n.NameOf(id), l.copies(rest)), "")
+		return refuse(ErrInUse, linkThing(l.ID),
+			fmt.Sprintf("the copy on node %s cannot be removed, because too few other copies are complete (%d)", n.NameOf(id), l.copies(rest)), "")
 	case l.InSync.Has(m):
 		l.Fenced, l.Leaving = l.Fenced.With(m), l.Leaving.With(m)
 		n.links.set(l.ID, l)

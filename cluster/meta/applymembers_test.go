@@ -51,10 +51,10 @@ func TestMove(t *testing.T) {
 	next(added(s, 3))
 	is("server 3 comes", []placement.NodeID{1, 2, 3}, 0b011, 0b100, 0)
 	refused(t, s, added(s, 4), ErrInUse, "still being added")
-	refused(t, s, dropped(s, 1), ErrInUse, "needs the copy of node n1")
+	refused(t, s, dropped(s, 1), ErrInUse, "the copy on node n1 cannot be removed")
 	next(rejoined(moving, ver, 2))
 	is("it gets what is written", []placement.NodeID{1, 2, 3}, 0b111, 0, 0)
-	refused(t, s, dropped(s, 1), ErrInUse, "needs the copy of node n1")
+	refused(t, s, dropped(s, 1), ErrInUse, "the copy on node n1 cannot be removed")
 	filled := func(ver uint64) *metapb.Command {
 		return Command(&metapb.Filled{Gmap: 1, Member: 2, Incarnation: 1, Ver: ver})
 	}
@@ -63,7 +63,7 @@ func TestMove(t *testing.T) {
 	s = s.with(t, filled(ver))
 	s = s.with(t, dropped(s, 1))
 	is("server 1 is asked to stop", []placement.NodeID{1, 2, 3}, 0b111, 0, 0b001)
-	refused(t, s, dropped(s, 2), ErrInUse, "needs the copy of node n2")
+	refused(t, s, dropped(s, 2), ErrInUse, "the copy on node n2 cannot be removed")
 	next(reconfigure(s, moving, 0b110, 1))
 	is("it has gone", []placement.NodeID{0, 2, 3}, 0b110, 0, 0)
 	refused(t, s, rejoined(moving, ver, 0), ErrNotFound)
@@ -105,7 +105,7 @@ func TestDeathDuringAMove(t *testing.T) {
 	if got := change(stopped, ids{2, 3}, ids{1}); got != "1.0 v3 in 110 head 1" {
 		t.Errorf("the last that has everything was to leave: %s", got)
 	}
-	refused(t, stopped, fence(0), ErrInvalid, "only member in sync")
+	refused(t, stopped, fence(0), ErrInvalid, "only up-to-date copy")
 	s = s.with(t, Command(&metapb.Filled{Gmap: 1, Member: 2, Incarnation: 1, Ver: s.Link(moving).Ver}))
 	s = s.with(t, dropped(s, 1))
 	asked, confirmed := s, s.with(t, Command(&metapb.FenceConfirm{Gmap: 1, Ver: s.Link(moving).Ver}))
@@ -162,7 +162,7 @@ func TestLastWholeCopy(t *testing.T) {
 	s = s.with(t, reconfigure(s, moving, 0b01, 0))
 	s = s.with(t, rejoined(moving, s.Link(moving).Ver, 1))
 	s = s.with(t, reconfigure(s, moving, 0b10, 1)) // the complete member is merely down
-	refused(t, s, dropped(s, 1), ErrInUse, "0 others are complete")
+	refused(t, s, dropped(s, 1), ErrInUse, "other copies are complete (0)")
 	refused(t, s, added(s, 3), ErrInvalid, "no member has a complete copy")
 }
 
@@ -240,7 +240,7 @@ func TestWhoTakesData(t *testing.T) {
 	v := *old.nodes[4]
 	v.Release = 2
 	old.nodes[4] = &v
-	refused(t, old, added(s, 3), ErrInvalid, "all nodes need petal 0.2 for that: upgrade n4 first")
+	refused(t, old, added(s, 3), ErrInvalid, "this feature needs petal 0.2 on all nodes: upgrade n4 first")
 	s = atRelease(s, 3)
 	s.with(t, startOf(4, 2))
 	refused(t, s.with(t, added(s, 3)), startOf(4, 2), ErrInvalid, "uses features of petal 0.2")

@@ -85,7 +85,7 @@ func (n *State) join(c *metapb.Join) error {
 	}
 	old := n.NodeByName(c.Name)
 	if old != nil && (old.Incarnation > 0 || old.Leaving) {
-		return refuse(ErrExists, thing, fmt.Sprintf("it is node %d of this cluster", old.ID),
+		return refuse(ErrExists, thing, fmt.Sprintf("node %d of this cluster has that name", old.ID),
 			"give the new node another name; "+AdviceReplace(old))
 	}
 	// A node may repeat its request if the answer was lost. A repeated request is recognized by its addresses
@@ -231,10 +231,10 @@ func (n *State) checkRemovable(v *Node, thing string) error {
 	if len(n.LinksOf(v.ID)) == 0 {
 		why = fmt.Sprintf("it holds shards of disks %s", someOf(disks))
 	}
-	advice := fmt.Sprintf("`petal node drain %s --wait` moves its data to the other nodes; then remove it", v.Name)
+	advice := fmt.Sprintf("`petal node drain %s --wait` moves its data to the other nodes; then remove the node", v.Name)
 	if awaited := AwaitedBricks(n); n.Supports(ExactLoss) && slices.ContainsFunc(awaited, func(b placement.Brick) bool { return b.Server == v.ID }) {
-		advice = fmt.Sprintf("it may have the only good copy of some data, so bring it back into service and drain it; if its drives are lost too, "+
-			"run `petal cluster accept-loss %s`, and then remove it", v.Name)
+		advice = fmt.Sprintf("the node may have the only good copy of some data, so bring it back and drain it; if its drives are lost too, "+
+			"run `petal cluster accept-loss %s`, and then remove the node", v.Name)
 	}
 	if len(last) > 0 {
 		why = fmt.Sprintf("it has the last copy of some data (%d of its %d links), "+
@@ -355,7 +355,7 @@ func (n *State) renameNode(node *Node, name string) error {
 		return err
 	}
 	if other := n.NodeByName(name); other != nil {
-		return refuse(ErrExists, namedNodeThing(name), fmt.Sprintf("it is node %d of this cluster", other.ID), "give each node a unique name")
+		return refuse(ErrExists, namedNodeThing(name), fmt.Sprintf("node %d of this cluster has that name", other.ID), "give each node a unique name")
 	}
 	n.event("member.renamed", AboutNode(node.ID), "renamed node %s to %s", n.NameOf(node.ID), name)
 	node.Name = name

@@ -33,7 +33,8 @@ func (n *State) placementFor(scheme string, links int) (*placement.GMap, error) 
 	}
 	kind, err := placement.ParseScheme(scheme)
 	if err != nil {
-		return nil, refuse(ErrInvalid, fmt.Sprintf("scheme %q", scheme), "", "use stripe, mirror or mirror3, or parity:K+M with K 2, 4 or 8 and M 1 or 2")
+		return nil, refuse(ErrInvalid, fmt.Sprintf("scheme %q", scheme), "",
+			"use stripe, mirror or mirror3, or parity:K+M, where K is 2, 4 or 8 and M is 1 or 2")
 	}
 	if kind.Seals() && len(nodes) < kind.Width() { // even if a placement with that scheme exists
 		return nil, n.tooFewNodes(kind, nodes)
@@ -112,7 +113,7 @@ func (n *State) existingPlacement(kind placement.Scheme, links int) (*placement.
 	}
 	if all > maxLinks && !slices.ContainsFunc(n.GMaps(), func(g *placement.GMap) bool { return g.Scheme == kind }) {
 		return nil, refuse(ErrInUse, "scheme "+kind.String(),
-			fmt.Sprintf("the cluster has reached its limit on different schemes (%d links are in use)", all-links),
+			fmt.Sprintf("the cluster has no room for another scheme (%d links are in use)", all-links),
 			"choose a scheme that other disks already have; `petal disk list` shows them")
 	}
 	if all > maxLinks {

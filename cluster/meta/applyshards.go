@@ -52,7 +52,7 @@ func (n *State) moveShards(c *metapb.MoveShards) error {
 		return err
 	}
 	if len(c.To) != len(old.Places) {
-		return refuse(ErrInvalid, linkThing(id), fmt.Sprintf("it has %d shard places, not %d", len(old.Places), len(c.To)), "")
+		return refuse(ErrInvalid, linkThing(id), fmt.Sprintf("it has %d shards, but the request names bricks for %d", len(old.Places), len(c.To)), "")
 	}
 	x := old.next()
 	var getting []*Node
@@ -90,7 +90,7 @@ func (n *State) shardsChecked(c *metapb.ShardsChecked) error {
 		return err
 	}
 	if (c.Lacks|c.Whole|c.Moved)>>len(old.Places) != 0 || c.Lacks&c.Whole != 0 {
-		why := fmt.Sprintf("of its %d places, %#x lack shards, %#x are complete and %#x have moved", len(old.Places), c.Lacks, c.Whole, c.Moved)
+		why := fmt.Sprintf("the report on its %d shards is inconsistent (incomplete %#x, complete %#x, moved %#x)", len(old.Places), c.Lacks, c.Whole, c.Moved)
 		return refuse(ErrInvalid, linkThing(l.ID), why, "")
 	}
 	places := slices.Clone(old.Places)

@@ -83,7 +83,7 @@ func (n *State) completeBarrier(c *metapb.CompleteBarrier) error {
 		return err
 	}
 	if d.VVer < c.Vver {
-		return refuse(ErrInvalid, diskThing(d.Name), fmt.Sprintf("it has vver %d, not %d yet", d.VVer, c.Vver), "")
+		return refuse(ErrInvalid, diskThing(d.Name), fmt.Sprintf("it has version %d, but the request is for the later version %d", d.VVer, c.Vver), "")
 	}
 	var answers []Answer
 	for _, a := range c.Answers {
@@ -95,7 +95,7 @@ func (n *State) completeBarrier(c *metapb.CompleteBarrier) error {
 		l := n.LinkInfo(open)
 		for m, node := range l.Members() {
 			if l.InSync.Has(m) && !slices.Contains(c.Over, uint32(node)) {
-				return refuse(ErrNotYet, "barrier of "+diskThing(d.Name), fmt.Sprintf(
+				return refuse(ErrNotYet, "pausing I/O to "+diskThing(d.Name), fmt.Sprintf(
 					"%s (version %d) is still waiting for an answer from an up-to-date copy, and node %s may still hold a lease",
 					linkThing(open), l.Ver, n.NameOf(node)), "")
 			}

@@ -66,10 +66,10 @@ func DecodeCopy(whole []byte, changes [][]byte) (*State, error) {
 
 func messageOfPart(part []byte) ([]byte, error) {
 	if len(part) < 4 {
-		return nil, fmt.Errorf("%w: a part of %d bytes", ErrCorrupt, len(part))
+		return nil, fmt.Errorf("%w: a part of the brick's copy is too short (%d bytes)", ErrCorrupt, len(part))
 	}
 	if release := binary.LittleEndian.Uint32(part); release > Release {
-		return nil, fmt.Errorf("%w: petal %s, and this is petal %s", ErrNewer, Version(release), Version(Release))
+		return nil, fmt.Errorf("%w: it needs petal %s, but this node runs petal %s", ErrNewer, Version(release), Version(Release))
 	}
 	return part[4:], nil
 }
@@ -102,7 +102,7 @@ func (s *State) CheckNotOlder(copied *State) error {
 		return OlderThanBricks(fmt.Sprintf("it ends at change %d, but a brick has recorded change %d", s.index, copied.index))
 	}
 	if s.nextFamily < copied.nextFamily || slices.ContainsFunc(s.Families(), copied.hasLaterChange) {
-		return OlderThanBricks("disks or snapshots were created or deleted later")
+		return OlderThanBricks("disks or snapshots were created or deleted after it was saved")
 	}
 	for id, d := range s.disks.all() {
 		if known := copied.disks.get(id); known != nil && known.VVer > d.VVer {

@@ -430,7 +430,7 @@ func (n *State) removeBrick(c *metapb.RemoveBrick) error {
 	}
 	if links := n.PartsOn(node.ID, c.Brick); len(links) > 0 {
 		return refuse(ErrInUse, brickThing(node, &b), fmt.Sprintf("it holds data of %s (%s)", n.disksText(links), phrase.Count(len(links), "link")),
-			fmt.Sprintf("`petal brick drain %s %d --wait` moves the data to other bricks; then remove it", node.Name, c.Brick))
+			fmt.Sprintf("`petal brick drain %s %d --wait` moves the data to other bricks; then remove the brick", node.Name, c.Brick))
 	}
 	node.dropBrick(c.Brick)
 	n.nodes[node.ID] = node

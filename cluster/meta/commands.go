@@ -226,7 +226,7 @@ func (n *State) apply(cmd *metapb.Command) error {
 	if msg == nil {
 		// A command enters the log only if all members know it. So either the log is damaged, or this node
 		// was admitted by force.
-		return refuse(ErrInvalid, "command", "of a kind that this version of petal does not know", "upgrade this node")
+		return refuse(ErrInvalid, "command", "this version of petal does not know it", "upgrade this node")
 	}
 	n.now, n.caller = cmd.UnixMs, cmd.Caller
 	defer func() { n.now, n.caller = 0, "" }()

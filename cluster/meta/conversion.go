@@ -80,7 +80,7 @@ func advanceConversion(n *State, c *metapb.AdvanceConversion) error {
 		return err
 	}
 	if d.Copy.Conversion == nil {
-		return refuse(ErrInvalid, diskThing(d.Name), "it is a copy without snapshots", "")
+		return refuse(ErrInvalid, diskThing(d.Name), "it is a plain copy, which does not include the snapshots of its source", "")
 	}
 	source, at := n.disks.get(d.Copy.Of), *d.Copy.Conversion
 	last := n.Snapshot(source.ID, d.PassSnapshot(c.Pass))
@@ -197,7 +197,7 @@ func withdrawSnapshot(n *State, d *Disk, x *Snapshot) {
 func finishConversion(n *State, d *Disk) error {
 	all := slices.DeleteFunc(n.Snapshots(d.Copy.Of), func(x *Snapshot) bool { return !x.Convertible() })
 	if d.Copy.Conversion.Next != "" || slices.ContainsFunc(all, func(x *Snapshot) bool { return n.Snapshot(d.ID, x.Name) == nil }) {
-		return refuse(ErrStale, diskThing(d.Name), "it does not have all snapshots yet", "")
+		return refuse(ErrStale, diskThing(d.Name), "some snapshots have not been copied to it yet", "")
 	}
 	for _, old := range all {
 		twin, moved := n.Snapshot(d.ID, old.Name), *old

@@ -92,7 +92,7 @@ func TestConversion(t *testing.T) {
 	}
 	advance(1, Conversion{Base: first})
 	become := cutOf(s, "data", 14, &metapb.CutDisk{Become: to.ID[:]})
-	refused(t, s.with(t, become[0]), become[1], ErrStale, "all snapshots")
+	refused(t, s.with(t, become[0]), become[1], ErrStale, "have not been copied")
 	if canceled := s.with(t, deleteCmd("to")); canceled.Snapshot(data.ID, "one").Family != data.Family || !canceled.FamilyGone(to.Family) {
 		t.Error("a canceled conversion has left traces")
 	}

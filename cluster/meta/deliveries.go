@@ -43,9 +43,10 @@ func (n *State) setDelivery(c *metapb.Delivery) error {
 	old, thing := n.Delivery(d.Receiver), fmt.Sprintf("receiver %.40q", d.Receiver)
 	switch {
 	case d.Receiver == "" || len(d.Receiver) > maxEventKind || old.Turn == 0 && n.deliveries.len() >= maxDeliveries:
-		return refuse(ErrInvalid, thing, fmt.Sprintf("there are at most %d, with names of 1 to %d bytes", maxDeliveries, maxEventKind), "")
+		return refuse(ErrInvalid, thing,
+			fmt.Sprintf("a cluster can have at most %d receivers of events, and their names must have 1 to %d bytes", maxDeliveries, maxEventKind), "")
 	case d.Turn != old.Turn+1:
-		return refuse(ErrStale, thing, "another node has had this turn", "")
+		return refuse(ErrStale, thing, "another node has already handled this delivery of events", "")
 	case d.Through < old.Through || d.Through > n.nextEvent:
 		return refuse(ErrInvalid, thing, fmt.Sprintf("event %d is not between %d and %d", d.Through, old.Through, n.nextEvent), "")
 	}

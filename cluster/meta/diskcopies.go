@@ -214,7 +214,7 @@ func (n *State) stepCopy(c *metapb.StepCopy) error {
 	d.Copy = &x
 	switch {
 	case c.Begin && n.disks.get(x.Of).ReadsHeld: // a new run would overwrite the last changes with an earlier pass
-		return refuse(ErrNotYet, diskThing(n.disks.get(x.Of).Name), "it is about to finish a flatten or a change of scheme", "")
+		return refuse(ErrNotYet, diskThing(n.disks.get(x.Of).Name), "it is being flattened or converted to another scheme, and that is about to finish", "")
 	case c.Begin:
 		x.Run++
 		n.revoke(&d) // refuse the previous node's writes that are still in flight
@@ -330,7 +330,7 @@ func (s *State) TemporarySnapshots() (out []*Snapshot) {
 func (n *State) CheckSwitch(d, to *Disk) error {
 	switch {
 	case to.ID == d.ID:
-		return refuse(ErrInvalid, diskThing(d.Name), "it cannot replace itself", "name its copy")
+		return refuse(ErrInvalid, diskThing(d.Name), "it cannot replace itself", "name a copy of the disk as the replacement")
 	case d.Replica:
 		return RefuseReplica(d)
 	case to.Replica:
@@ -361,7 +361,7 @@ func (n *State) switchDisk(d *Disk, other []byte, h Hold) error {
 		return err
 	}
 	if !h.Reads {
-		return refuse(ErrInvalid, diskThing(d.Name), "its reads are not held", "")
+		return refuse(ErrInvalid, diskThing(d.Name), "it cannot switch to its copy, because its reads are not paused", "")
 	}
 	if err := n.CheckSwitch(d, to); err != nil {
 		return err

@@ -78,7 +78,7 @@ func (l *Loss) encode() (lost []byte, ms int64) {
 
 func lossOf(lost []byte, ms int64, gaps []*metapb.Gap) (l Loss, err error) {
 	if len(lost) > len(l.Lost) {
-		return l, fmt.Errorf("meta: lost links in %d bytes", len(lost))
+		return l, fmt.Errorf("meta: the list of lost links has an invalid length (%d bytes)", len(lost))
 	}
 	copy(l.Lost[:], lost)
 	l.LostSince = unixMs(ms)

@@ -181,7 +181,7 @@ func (s *State) decodeTargets(p *metapb.State) error {
 			return err
 		}
 		if r.Number > MaxLUN {
-			return fmt.Errorf("meta: LUN %d of %q", r.Number, r.Target)
+			return fmt.Errorf("meta: LUN %d of target %q is invalid", r.Number, r.Target)
 		}
 		s.remembered = append(s.remembered, remembered{Export{r.Target, uint16(r.Number)}, id})
 	}
@@ -191,7 +191,7 @@ func (s *State) decodeTargets(p *metapb.State) error {
 // idOf converts an id from a message. The argument what names the id in an error.
 func idOf(b []byte, what string) (ID, error) {
 	if len(b) != len(ID{}) {
-		return ID{}, refuse(ErrInvalid, what, fmt.Sprintf("%d bytes", len(b)), "")
+		return ID{}, refuse(ErrInvalid, what, fmt.Sprintf("it has an invalid length (%d bytes)", len(b)), "")
 	}
 	return ID(b), nil
 }

@@ -118,7 +118,7 @@ func (s *State) decodeCluster(p *metapb.State) error {
 	}
 	for _, t := range p.Tokens {
 		if len(t.Hash) != 32 {
-			return fmt.Errorf("meta: token with a hash of %d bytes", len(t.Hash))
+			return fmt.Errorf("meta: the hash of a join token has an invalid length (%d bytes)", len(t.Hash))
 		}
 		s.tokens[string(t.Hash)] = Token{Hash: [32]byte(t.Hash), Created: unixMs(t.CreatedMs), Expires: unixMs(t.ExpiresMs),
 			UsesLeft: t.UsesLeft, UsedBy: t.UsedBy}
@@ -144,7 +144,7 @@ func (s *State) decodeCluster(p *metapb.State) error {
 // node.
 func (s *State) decodeGMap(g *metapb.GMap) error {
 	if len(g.Table)%2 != 0 || len(g.Table) > 2*placement.Buckets {
-		return fmt.Errorf("meta: gmap %d has a table of %d bytes", g.Id, len(g.Table))
+		return fmt.Errorf("meta: the table of placement map %d has an invalid length (%d bytes)", g.Id, len(g.Table))
 	}
 	table := make([]uint16, 0, placement.Buckets)
 	for at := 0; at < len(g.Table); at += 2 {
@@ -189,7 +189,7 @@ func (s *State) decodeLink(p *metapb.Link) error {
 	}
 	sets := p.InSync | p.Filling | p.Fenced | p.Confirmed | p.Blank | p.Coming | p.Leaving
 	if !l.Has(p.Head) || p.Ver == 0 || p.InSync>>p.Head&1 == 0 || sets&^uint32(l.Slots) != 0 {
-		return fmt.Errorf("meta: %s with version %d, members %v, in sync %#x, head %d", linkThing(id), p.Ver, l.Nodes, p.InSync, p.Head)
+		return fmt.Errorf("meta: %s is inconsistent: version %d, members %v, in sync %#x, head %d", linkThing(id), p.Ver, l.Nodes, p.InSync, p.Head)
 	}
 	l.Ver, l.InSync, l.Head, l.Blank = p.Ver, placement.Members(p.InSync), placement.Member(p.Head), placement.Members(p.Blank)
 	l.Filling, l.Fenced, l.Confirmed = placement.Members(p.Filling), placement.Members(p.Fenced), placement.Members(p.Confirmed)
@@ -203,13 +203,13 @@ func (s *State) decodeLink(p *metapb.Link) error {
 // be empty.
 func slotsOf(p []*metapb.LinkMember) ([]placement.NodeID, error) {
 	if len(p) > placement.MaxSlots || p[len(p)-1].Node == 0 {
-		return nil, fmt.Errorf("%d slots, or an empty one at the end", len(p))
+		return nil, fmt.Errorf("the list of members is too long (%d slots) or ends with an empty slot", len(p))
 	}
 	out := make([]placement.NodeID, len(p))
 	for i, m := range p {
 		same := slices.DeleteFunc(slices.Clone(p[:i]), func(o *metapb.LinkMember) bool { return o.Node != m.Node })
 		if m.Node != 0 && (len(same) > 1 || len(same) > 0 && same[0].Brick == m.Brick) {
-			return nil, fmt.Errorf("node %d twice on brick %d, or on three", m.Node, m.Brick)
+			return nil, fmt.Errorf("node %d is listed twice with brick %d, or with three bricks", m.Node, m.Brick)
 		}
 		out[i] = placement.NodeID(m.Node)
 	}

@@ -79,7 +79,7 @@ func (n *State) familyFreed(c *metapb.FamilyFreed) error {
 		who = holders[0]
 	}
 	if !slices.Contains(holders, who) {
-		return refuse(ErrInvalid, nodeThing(who), fmt.Sprintf("it has no part of family %d", c.Family), "")
+		return refuse(ErrInvalid, nodeThing(who), fmt.Sprintf("it stores no data of disk family %d", c.Family), "")
 	}
 	if c.Epoch != 0 {
 		return n.epochFreed(old, placement.Epoch(c.Epoch), who)

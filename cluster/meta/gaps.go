@@ -183,7 +183,7 @@ func (x *Gaps) encode() []*metapb.Gap {
 func gapsOf(in []*metapb.Gap) (*Gaps, error) {
 	list, err := decodeAll(in, func(p *metapb.Gap) (Gap, error) {
 		if len(p.Links) != len(placement.Positions{}) || p.Size == 0 {
-			return Gap{}, fmt.Errorf("meta: a gap of %d bytes, with its links in %d bytes", p.Size, len(p.Links))
+			return Gap{}, fmt.Errorf("meta: the record of a lost part of a disk is invalid (size %d, list of links of %d bytes)", p.Size, len(p.Links))
 		}
 		return Gap{placement.Positions(p.Links), placement.Epoch(p.Below), p.Size}, nil
 	})

@@ -108,7 +108,7 @@ func changedMembers(members []string, c *metapb.ChangeGroup) ([]string, error) {
 	}
 	if i := slices.IndexFunc(c.Add, IsGroupName); i >= 0 {
 		return nil, refuse(ErrInvalid, fmt.Sprintf("initiator %q", c.Add[i]), "a group can contain only initiators, and not other groups",
-			"give their iSCSI names, like iqn.1998-01.com.vmware:esx3")
+			"give the initiators' iSCSI names, like iqn.1998-01.com.vmware:esx3")
 	}
 	members = slices.Compact(slices.Sorted(slices.Values(append(members, c.Add...))))
 	return members, checkACL(members, true)

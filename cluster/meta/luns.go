@@ -45,7 +45,7 @@ func (n *State) chooseLUN(t *Target, disk ID, c *metapb.MapLun) (uint16, error) 
 		lun := uint16(c.Number)
 		if never && n.hadOther(t, lun, disk) {
 			return 0, refuse(ErrInUse, fmt.Sprintf("LUN %d of %s", lun, targetThing(t.Name)),
-				"it belonged to another disk, and hosts could mistake the new disk for that one",
+				"it belonged to another disk, and hosts could mistake the new disk for the old disk",
 				"omit --lun to get an unused LUN, or use another target")
 		}
 		return lun, nil
@@ -58,7 +58,7 @@ func (n *State) chooseLUN(t *Target, disk ID, c *metapb.MapLun) (uint16, error) 
 			return lun, nil
 		}
 	}
-	return 0, refuse(ErrInUse, targetThing(t.Name), "every free LUN belonged to another disk before, and hosts could mistake the new disk for that one",
+	return 0, refuse(ErrInUse, targetThing(t.Name), "every free LUN belonged to another disk before, and hosts could mistake the new disk for an old disk",
 		"use another target")
 }
 

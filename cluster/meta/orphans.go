@@ -36,7 +36,7 @@ func checkNoOrphans(s *State, d *Disk) error {
 		return nil
 	}
 	return refuse(ErrNotYet, diskThing(d.Name), "petal is still recovering its older data from the remaining shards",
-		"try again when `petal job list` no longer shows the job rebuild; if nodes are down, start them or give them up first")
+		"try again when `petal job list` no longer shows a rebuild job; if nodes are down, start them or give them up first")
 }
 
 // sealsRestored records that the head of a link has restored the seals of all families.

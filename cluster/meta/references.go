@@ -180,20 +180,20 @@ func (n *State) addReference(c *metapb.AddReference) error {
 	}
 	old, source := n.disks.get(id), n.Snapshot(r.Disk, r.Snapshot)
 	if old == nil || source == nil || !source.IsSource() || source.Ending || source.Loss != (Loss{}) || old.Gaps != nil {
-		return refuse(ErrNotFound, "reference", "its disk or its source is gone", "")
+		return refuse(ErrNotFound, "offloaded copy", "its source or its destination is no longer available", "")
 	}
 	d, f, bytes := *old, n.families.get(old.Family).clone(), uint64(r.End-r.At)*placement.ChunkSize
 	if uint64(r.End) > d.Size/placement.ChunkSize || r.Off > source.Size || bytes > source.Size-r.Off || r.Off%uint64(source.BlockSize) != 0 {
-		return refuse(ErrInvalid, diskThing(d.Name), "the reference extends beyond the disk or its source", "")
+		return refuse(ErrInvalid, diskThing(d.Name), "the offloaded copy extends beyond the end of this disk or of the source", "")
 	}
 	x := f.Epoch(d.Epoch)
 	r.Depth, r.Ending = n.depthAt(source, r.Off, bytes)+1, false
 	switch {
 	case d.Held || d.ReadOnly || d.Revoked > c.Vver || uint32(d.Family) != c.Family || uint32(d.Epoch) != c.Epoch || len(x.References.Within(r.At, r.End)) > 0:
-		return refuse(ErrStale, diskThing(d.Name), "it has changed since the copy began", "")
+		return refuse(ErrStale, diskThing(d.Name), "it has changed since the offloaded copy began", "")
 	// a family's first epoch does not record zeroed blocks, so zeros could not hide the reference
 	case x.Parent == 0 || r.Depth > maxDepth || !n.MayRefer(&d, source.Family):
-		return refuse(ErrInUse, diskThing(d.Name), "it cannot hold this reference", "")
+		return refuse(ErrInUse, diskThing(d.Name), "it cannot share data with the source of this offloaded copy", "")
 	}
 	x.References = x.References.with(r)
 	f.set(x)
@@ -277,7 +277,7 @@ func referenceOf(p *metapb.Reference) (r Reference, err error) {
 	r = Reference{At: placement.Chunk(p.GetAt()), End: placement.Chunk(p.GetEnd()), Source: Source{Snapshot: p.GetSnapshot()},
 		Off: p.GetOff(), Depth: int(p.GetDepth()), Ending: p.GetEnding()}
 	if r.At >= r.End {
-		return r, refuse(ErrInvalid, "reference", "it has no chunks", "")
+		return r, refuse(ErrInvalid, "offloaded copy", "its range is empty", "")
 	}
 	r.Disk, err = idOf(p.GetDisk(), "disk id")
 	return r, err

@@ -112,7 +112,7 @@ func (n *State) checkRelease(need uint32, replaced string) error {
 	if len(old) == 0 {
 		return nil
 	}
-	return refuse(ErrInvalid, "", fmt.Sprintf("all nodes need petal %s for that: upgrade %s first", Version(need), strings.Join(old, " and ")),
+	return refuse(ErrInvalid, "", fmt.Sprintf("this feature needs petal %s on all nodes: upgrade %s first", Version(need), strings.Join(old, " and ")),
 		"`petal cluster status` shows how far the upgrade is")
 }
 

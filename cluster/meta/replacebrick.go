@@ -45,7 +45,7 @@ func CheckReplaceable(s *State, at placement.Brick) error {
 	}
 	node := s.Node(at.Server)
 	return refuse(ErrInUse, brickThing(node, new(node.Brick(at.Number))),
-		fmt.Sprintf("it has data of %s that no brick in service has", phrase.Named("disk", disks)),
+		fmt.Sprintf("it holds data of %s that has no other copy in service", phrase.Named("disk", disks)),
 		"start the nodes that are down, or bring the drive back and restart the node; if that is impossible, give up the data with --accept-loss")
 }
 
@@ -60,7 +60,8 @@ func replaceBrick(n *State, c *metapb.ReplaceBrick) error {
 	}
 	from := placement.Brick{Server: node.ID, Number: old.Number}
 	if old.Failed.IsZero() && !node.Absent(old.Number) {
-		return refuse(ErrInUse, brickThing(node, &old), "it is in service", "run the command again, so that its data is moved")
+		return refuse(ErrInUse, brickThing(node, &old), "it is still in service",
+			"run the command again, so that the brick's data is moved to the new drive")
 	}
 	if err := CheckReplaceable(n, from); err != nil && !c.AcceptLoss {
 		return err
@@ -92,7 +93,7 @@ func successor(node *Node, old uint32, path string) (Brick, error) {
 	b, known := node.findBrick(func(b Brick) bool { return b.Path == path && b.Number != old })
 	switch {
 	case path == "" || len(path) > maxPath:
-		return b, refuse(ErrInvalid, "brick", fmt.Sprintf("its path has %d bytes", len(path)), "")
+		return b, refuse(ErrInvalid, "brick", fmt.Sprintf("its path is empty or too long (%d bytes)", len(path)), "")
 	case !known:
 		return node.newBrick(path)
 	case node.unsuitability(b) > 1:

@@ -96,7 +96,7 @@ func (n *State) setReplication(c *metapb.Replication) error {
 		}
 		if d.Replica && x.Every > 0 {
 			return refuse(ErrInvalid, diskThing(d.Name), "it is a replica, so petal cannot create snapshots of it",
-				"omit --every; the snapshots that the replica receives are then forwarded")
+				"omit --every; petal then forwards the snapshots that the replica receives")
 		}
 		old := n.Replication(id)
 		if old == nil {
@@ -225,8 +225,8 @@ func (n *State) applyReplicaRule(d *Disk, c *metapb.CutDisk) error {
 }
 
 func RefuseReplica(d *Disk) error {
-	return refuse(ErrInUse, diskThing(d.Name), "it is a replica, which only replication from the other cluster can change",
-		fmt.Sprintf("clone one of its snapshots, or take it over: `petal replicate takeover %s`", d.Name))
+	return refuse(ErrInUse, diskThing(d.Name), "it is a replica, so only replication from the other cluster can change it",
+		fmt.Sprintf("clone one of its snapshots, or take over the replica: `petal replicate takeover %s`", d.Name))
 }
 
 // RefuseTaken returns the error for an increment that is sent to a disk which is not a replica.

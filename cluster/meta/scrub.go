@@ -117,11 +117,12 @@ func (n *State) setScrub(c *metapb.SetScrub) error {
 	}
 	switch {
 	case x.Every != 0 && x.Every < time.Minute || x.Every > 366*day:
-		return refuse(ErrInvalid, "", "scrubs must be between a minute and a year apart", "the default is 14d; with off, only `petal scrub now` starts a scrub")
+		return refuse(ErrInvalid, "", "the interval between scrubs must be between a minute and a year",
+			"the default is 14d; if you set it to `off`, only `petal scrub now` starts a scrub")
 	case x.Rate < 1<<20 || x.Rate > 1<<40:
 		return refuse(ErrInvalid, "", "the rate of a scrub must be between 1MiB and 1TiB per second", "the default is 64MiB")
 	case x.From >= day || x.Until >= day:
-		return refuse(ErrInvalid, "", "the hours for scrubs must be given as two times of day", "write it like 22:00-06:00")
+		return refuse(ErrInvalid, "", "the hours for scrubs must be given as two times of day", "write them like 22:00-06:00")
 	}
 	if x != n.Scrub() {
 		n.event("scrub.changed", About{}, "changed the scrub settings")
@@ -193,7 +194,7 @@ func (s *State) decodeScrubs(p *metapb.State) error {
 	for _, c := range p.Scrubbed {
 		id := linkID(c.Gmap, c.Position)
 		if s.initialMembers(id) == nil {
-			return fmt.Errorf("meta: %s was scrubbed and does not exist", linkThing(id))
+			return fmt.Errorf("meta: there is a scrub record for %s, which does not exist", linkThing(id))
 		}
 		s.scrubs.set(id, linkScrubOf(c, c.EndedMs))
 	}

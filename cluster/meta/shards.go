@@ -133,13 +133,13 @@ func (s *State) decodeShards(p *metapb.State) error {
 			x.Places = append(x.Places, ShardPlace{At: decodeBrick(place.At), To: decodeBrick(place.To), Lacks: place.Lacks})
 		}
 		if g := s.gmaps[id.GMap]; s.initialMembers(id) == nil || !g.Scheme.Seals() || len(x.Places) != g.Scheme.Width() || x.Ver == 0 || !x.distinct() {
-			return fmt.Errorf("meta: %s can't have the shard places %v", linkThing(id), x)
+			return fmt.Errorf("meta: %s has invalid locations for its shards: %v", linkThing(id), x)
 		}
 		s.shards.set(id, x)
 	}
 	for _, id := range s.Links() {
 		if s.gmaps[id.GMap].Scheme.Seals() && s.shards.get(id) == nil {
-			return fmt.Errorf("meta: %s has no shard places", linkThing(id))
+			return fmt.Errorf("meta: %s has no locations for its shards", linkThing(id))
 		}
 	}
 	return nil

@@ -63,7 +63,7 @@ func checkShards(t *rapid.T, old, s *State, cmd *metapb.Command) {
 
 func TestParityDisks(t *testing.T) {
 	refused(t, clusterOf(t, 5), diskOf("a", 1, "parity:4+2"), ErrInvalid, "needs 6 nodes", "the cluster has 5", "--scheme parity")
-	refused(t, clusterOf(t, 5), diskOf("a", 1, "parity:3+1"), ErrInvalid, "K 2, 4 or 8")
+	refused(t, clusterOf(t, 5), diskOf("a", 1, "parity:3+1"), ErrInvalid, "K is 2, 4 or 8")
 	old := clusterOf(t, 3)
 	old.nodes[2].Release = 2
 	refused(t, old, diskOf("a", 1, "parity:2+1"), ErrInvalid, "upgrade n2")

@@ -311,7 +311,7 @@ func (n *State) CheckCut(d *Disk, snapshot, backTo string) error {
 				advice = fmt.Sprintf("first convert it with `petal disk set %s --scheme %s`, or %s", d.Name, n.gmaps[n.Family(d.Family).GMap].Scheme, advice)
 			}
 			return refuse(ErrInvalid, snapshotThing(d.Name, backTo),
-				"the disk cannot be rolled back to it, because the snapshot was left out when the disk was flattened or changed its scheme", advice)
+				"the disk cannot be rolled back to this snapshot, which was left out when the disk was flattened or converted to another scheme", advice)
 		}
 	}
 	if x := n.replacement(d.ID); x != nil && backTo != "" {

@@ -74,13 +74,13 @@ func TestMoveBetweenBricks(t *testing.T) {
 	is("it comes", bricks{old, next}, 0b01, 0)
 	refused(t, s, addedOn(s, l, 1, 1), ErrExists)
 	refused(t, s, addedOn(s, l, 2, 0), ErrInUse)
-	refused(t, s, droppedFrom(s, l, 1, 0), ErrInUse, "needs the copy")
+	refused(t, s, droppedFrom(s, l, 1, 0), ErrInUse, "cannot be removed")
 	without := droppedFrom(s, l, 1, 0)
 	without.GetDropMember().Brick = nil
 	refused(t, s, without, ErrInvalid, "on two bricks of node n1")
 	s = s.with(t, rejoined(l, s.Link(l).Ver, 1))
 	is("it gets what is written", bricks{old, next}, 0b11, 0)
-	refused(t, s, droppedFrom(s, l, 1, 0), ErrInUse, "needs the copy")
+	refused(t, s, droppedFrom(s, l, 1, 0), ErrInUse, "cannot be removed")
 	s = s.with(t, filledNow(s, l, 1), droppedFrom(s, l, 1, 0))
 	if f := s.LinkInfo(l).Fenced; f != 0b01 {
 		t.Fatalf("%b are asked to stop", f)
@@ -99,7 +99,7 @@ func TestTwoBricksAreOneCopy(t *testing.T) {
 	s = s.with(t, addedOn(s, l, 1, 1))
 	s = s.with(t, rejoined(l, s.Link(l).Ver, 2))
 	s = s.with(t, filledNow(s, l, 2))
-	refused(t, s, dropOf(s, l, 2), ErrInUse, "needs the copy of node n2")
+	refused(t, s, dropOf(s, l, 2), ErrInUse, "the copy on node n2 cannot be removed")
 	two, _ := s.MemberOf(l, 2)
 	alone := s.with(t, reconfigure(s, l, placement.Members(0b111).Without(two), 2))
 	if alone.LinkInfo(l).Degraded.IsZero() {

@@ -299,7 +299,7 @@ func readHandshake(r io.Reader, m *wire.Message, want wire.Kind) (g greeting, er
 	}
 	head := wire.HeaderSize + detail
 	if payload > greetingMax {
-		return g, fmt.Errorf("%w: greeting of %d bytes", wire.ErrCorrupt, payload)
+		return g, fmt.Errorf("%w: the greeting has an invalid length (%d bytes)", wire.ErrCorrupt, payload)
 	}
 	if _, err := io.ReadFull(r, b[wire.HeaderSize:head+payload]); err != nil {
 		return g, err
@@ -308,7 +308,7 @@ func readHandshake(r io.Reader, m *wire.Message, want wire.Kind) (g greeting, er
 		return g, err
 	}
 	if m.Kind != want {
-		return g, fmt.Errorf("%w: %v instead of %v", wire.ErrCorrupt, m.Kind, want)
+		return g, fmt.Errorf("%w: received %v instead of %v", wire.ErrCorrupt, m.Kind, want)
 	}
 	if !m.Kind.HasBody() {
 		return g, nil

@@ -105,7 +105,7 @@ func (b *bundle) later(s, t session) bool {
 	return s.number > t.number
 }
 
-var errLater = errors.New("replaced by a newer session")
+var errLater = errors.New("a newer connection has replaced this one")
 
 // acceptSession reserves a place for an incoming connection of session s. If s supersedes the current
 // session, acceptSession closes that session and waits until all its messages have been handled (R13).
@@ -166,9 +166,9 @@ func (b *bundle) setIncarnation(number, incarnation uint64) error {
 	case b.state != forming || b.session.number != number:
 		return errLater
 	case b.which == bundleData && incarnation < b.highest:
-		return fmt.Errorf("answered by incarnation %d, but incarnation %d was already seen", incarnation, b.highest)
+		return fmt.Errorf("an old process of the other node answered (start number %d, but the latest is %d)", incarnation, b.highest)
 	case b.session.incarnation != 0 && b.session.incarnation != incarnation:
-		return fmt.Errorf("answered by incarnations %d and %d", b.session.incarnation, incarnation)
+		return fmt.Errorf("two processes of the other node answered (start numbers %d and %d)", b.session.incarnation, incarnation)
 	}
 	b.session.incarnation, b.highest = incarnation, max(b.highest, incarnation)
 	return nil
@@ -316,7 +316,7 @@ func (b *bundle) recheck() {
 	for _, c := range b.conns {
 		if t, ok := c.net.(*tls.Conn); ok {
 			if err := b.opt().TLS.Verify(t.ConnectionState()); err != nil {
-				b.end(fmt.Errorf("no longer trusted: %w", err))
+				b.end(fmt.Errorf("the other node's certificate is no longer trusted: %w", err))
 				return
 			}
 		}
@@ -347,7 +347,7 @@ func (b *bundle) send(class wire.Class, m *wire.Message) bool {
 func (b *bundle) stop() {
 	b.mu.Lock()
 	b.stopped = true
-	b.end(errors.New("no longer a peer"))
+	b.end(errors.New("this node no longer needs the connection"))
 	b.wakeAll()
 	for b.state != idle {
 		b.awaitChange()

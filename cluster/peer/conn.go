@@ -55,7 +55,7 @@ func (c *conn) tick(now time.Duration) error {
 }
 
 // errKeysDue closes a connection whose keys have reached their data limit. It is redialled immediately.
-var errKeysDue = errors.New("renewing the encryption keys")
+var errKeysDue = errors.New("the connection is closed to renew its encryption keys")
 
 // ReturnRoom frees the window space of a handled message. It sends credit to the peer once a quarter of the
 // window has been freed. It may be called from any goroutine.
@@ -76,7 +76,7 @@ func (c *conn) onControl(m *wire.Message, now time.Duration) error {
 		c.offsets.sample(m.At, m.Sent, now)
 	case wire.Credit:
 		if !c.queue.allow(int64(m.Index)) {
-			return fmt.Errorf("credit decreased to %d", m.Index)
+			return fmt.Errorf("the other node has reduced the flow-control credit to %d, which is not allowed", m.Index)
 		}
 	default:
 		return fmt.Errorf("unexpected %v on an established connection", m.Kind)

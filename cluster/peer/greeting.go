@@ -116,7 +116,7 @@ func (g *greeting) append(b []byte) []byte {
 // parseGreeting decodes the output of greeting.append, and rejects anything else.
 func parseGreeting(b []byte) (g greeting, err error) {
 	if len(b) <= greetingSize || b[48] > releaseMax || len(b) <= greetingSize+int(b[48]) {
-		return g, fmt.Errorf("%w: greeting of %d bytes", wire.ErrCorrupt, len(b))
+		return g, fmt.Errorf("%w: the greeting has an invalid length (%d bytes)", wire.ErrCorrupt, len(b))
 	}
 	release, rest := b[greetingSize:greetingSize+int(b[48])], b[greetingSize+int(b[48]):]
 	le := binary.LittleEndian
@@ -125,7 +125,7 @@ func parseGreeting(b []byte) (g greeting, err error) {
 		rest, generation = rest[:end], le.Uint64(rest[end:])
 	}
 	if len(rest) != 1+int(rest[0]) {
-		return g, fmt.Errorf("%w: greeting of %d bytes", wire.ErrCorrupt, len(b))
+		return g, fmt.Errorf("%w: the greeting has an invalid length (%d bytes)", wire.ErrCorrupt, len(b))
 	}
 	g = greeting{
 		Cluster: [16]byte(b), From: placement.NodeID(le.Uint32(b[16:])), To: placement.NodeID(le.Uint32(b[20:])),
@@ -135,7 +135,7 @@ func parseGreeting(b []byte) (g greeting, err error) {
 	}
 	bad := strings.ContainsFunc(g.Release+g.Addr, func(r rune) bool { return r < ' ' || r == 0x7f || r == utf8.RuneError })
 	if g.From == 0 || g.To == 0 || g.Class >= wire.Classes || g.Least > g.Most || bad {
-		return g, fmt.Errorf("%w: greeting from node %d to %d for %v", wire.ErrCorrupt, g.From, g.To, g.Class)
+		return g, fmt.Errorf("%w: invalid greeting from node %d to node %d on the connection for %v", wire.ErrCorrupt, g.From, g.To, g.Class)
 	}
 	return g, nil
 }

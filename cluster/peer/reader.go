@@ -159,11 +159,11 @@ func (r *reader) deliver(bytes int) error {
 	}
 	defer m.Data.Release()
 	if m.Kind.Class() != c.class {
-		return fmt.Errorf("%v on the connection for %v", m.Kind, c.class)
+		return fmt.Errorf("received a message of type %v on the connection for %v", m.Kind, c.class)
 	}
 	c.arrived += int64(bytes)
 	if c.arrived-c.handled.Load() > c.window {
-		return fmt.Errorf("the peer sent more than its credit of %d bytes", c.window)
+		return fmt.Errorf("the other node sent more than its flow-control credit of %d bytes", c.window)
 	}
 	c.counters.recvMessages.Add(1)
 	m.Age = c.offsets.age(m.Sent, now)

@@ -54,19 +54,19 @@ func (l *linkMember) checkDrive() {
 	case !x.left:
 		if inSync.Has(l.self) && (drive == DriveStalled && complete != 0 || drive == DriveSlow && complete&l.peers != 0 && now >= x.stayUntil) {
 			x.left, x.leftAt = true, now
-			l.s.c.Log.Error("leaving a link because the drive is too slow or not responding", "link", l.id)
+			l.s.c.Log.Error("taking this node's copy of some data out of service, because the drive is too slow or not responding", "link", l.id)
 			l.answerInFlight(wire.Failed)
 			l.step(&link.Event{Kind: link.EventDurable, Failed: true})
 		}
 	case drive == DriveWorks && (l.m.State() == link.Out || l.m.State() == link.Closed):
 		x.left = false
-		l.s.c.Log.Info("rejoining a link because the drive is responding again", "link", l.id)
+		l.s.c.Log.Info("bringing this node's copy of some data back into service, because the drive is responding again", "link", l.id)
 		l.step(&link.Event{Kind: link.EventRepaired})
 	case drive == DriveSlow && l.m.State() == link.Closed && now-x.leftAt >= complain:
 		// The member has not been excluded in time, which means that no other member can take over. Serving
 		// from a slow drive is better than not serving at all.
 		x.left, x.stayUntil = false, now+stayComplains*complain*time.Duration(1+l.self)
-		l.s.c.Log.Warn("serving a link from a slow drive, because no other copy has taken over", "link", l.id)
+		l.s.c.Log.Warn("serving some data from a slow drive, because no other copy has taken over", "link", l.id)
 		l.step(&link.Event{Kind: link.EventRepaired})
 	}
 }

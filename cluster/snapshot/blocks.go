@@ -119,7 +119,8 @@ func (c *blockCopier) confirmLoss(t *job.Task, before *meta.State, r *blockRun) 
 	if bad.Off > r.off || c.m.c.State().Versions(c.gmap) != before.Versions(c.gmap) {
 		return nil
 	}
-	c.m.c.Log.Error("blocks without a good copy stay unreadable after a merge or a copy", "offset", r.off, "bytes", min(int(bad.N), r.len))
+	c.m.c.Log.Error("some blocks have no good copy, so they will still be unreadable after the merge or the disk copy",
+		"offset", r.off, "bytes", min(int(bad.N), r.len))
 	return c.lose(t, r, bad)
 }
 

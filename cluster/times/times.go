@@ -85,14 +85,14 @@ func (t Times) Check() error {
 		{2*t.Election < t.Lease, "2 x election < lease", "losing the raft leader alone must not make any lease expire"},
 		{t.Heartbeat >= t.Tick && t.Heartbeat%t.Tick == 0, "heartbeat is a multiple of tick", "raft counts ticks"},
 		{t.Election >= 4*t.Heartbeat, "election >= 4 x heartbeat", "one lost heartbeat must not end a term"},
-		{t.Admission < t.Lease, "admission < lease", "a lease with less than the admission window left admits nothing"},
+		{t.Admission < t.Lease, "admission < lease", "a node accepts requests only while more than the admission window remains of its lease"},
 		{t.Command > t.Guard+t.Admission/2, "command > guard + admission / 2", "a command must survive a failover"},
 		{t.Command/2 <= t.Lease, "command <= 2 x lease",
 			"nodes agree only on the lease, and must remember a command for as long as another node may resend it"},
 		{t.Replace > 4*t.Guard, "replace > 4 x guard", "a node that restarts must not lose its vote"},
 	} {
 		if !r.holds {
-			return fmt.Errorf("times: %s does not hold: %s", r.rule, r.why)
+			return fmt.Errorf("times: the rule \"%s\" is violated: %s", r.rule, r.why)
 		}
 	}
 	return nil

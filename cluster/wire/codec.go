@@ -81,7 +81,7 @@ func (m *Message) Check() error {
 	r := &kinds[m.Kind]
 	switch {
 	case r.name == "":
-		return fmt.Errorf("wire: no such message: %v", m.Kind)
+		return fmt.Errorf("wire: unknown message type %v", m.Kind)
 	case m.Flags&^flagsKnown != 0:
 		return fmt.Errorf("wire: %v with flags %#x", m.Kind, m.Flags)
 	case len(m.Body) > r.body:

@@ -34,7 +34,7 @@ func (m *Message) Decode(head []byte) (err error) {
 	m.Kind = Kind(h[atKind])
 	r := &kinds[m.Kind]
 	if r.name == "" {
-		return corrupt("no such message: %v", m.Kind)
+		return corrupt("unknown message type %v", m.Kind)
 	}
 	m.header(h)
 	if m.Flags&^flagsKnown != 0 {

@@ -146,7 +146,7 @@ func (a *Authority) Sign(request []byte, node placement.NodeID, now time.Time) (
 	}
 	public, ok := req.PublicKey.(*ecdsa.PublicKey)
 	if !ok || public.Curve != elliptic.P256() {
-		return nil, errors.New("pki: certificate request with a key that is not ECDSA P-256")
+		return nil, errors.New("pki: the key in the certificate request is not ECDSA P-256")
 	}
 	if err := req.CheckSignature(); err != nil {
 		return nil, fmt.Errorf("pki: certificate request: %w", err)

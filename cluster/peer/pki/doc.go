@@ -53,7 +53,7 @@ func (n Name) url() *url.URL {
 // Reasons for refusing a certificate.
 var (
 	// ErrName means that the certificate does not name a node of a cluster.
-	ErrName = errors.New("pki: certificate names no node of a petal cluster")
+	ErrName = errors.New("pki: the certificate does not identify a node of a petal cluster")
 	// ErrOther means that the certificate belongs to another node or cluster.
 	ErrOther = errors.New("pki: the certificate belongs to another node or cluster")
 )

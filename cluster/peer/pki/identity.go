@@ -166,7 +166,7 @@ func (id *Identity) config(protocol string) *tls.Config {
 
 func negotiated(s tls.ConnectionState, protocol string) error {
 	if s.NegotiatedProtocol != protocol {
-		return fmt.Errorf("pki: protocol %q, not %q", s.NegotiatedProtocol, protocol)
+		return fmt.Errorf("pki: the connection uses protocol %q instead of %q", s.NegotiatedProtocol, protocol)
 	}
 	return nil
 }
