@@ -58,8 +58,8 @@ type driveProbe struct {
 	failure atomic.Pointer[metapb.Command] // the proposed report of a stall, until this node has applied it
 
 	inFlight atomic.Bool
-	// waited is the age of the probe in flight. It is a sum of timer intervals and not a difference of clock
-	// readings, so that a pause of the process is not blamed on the drive.
+	// waited is how long the probe in flight has been waiting. It is counted in timer intervals instead of
+	// being read from a clock, so that a pause of the whole process is not blamed on the drive.
 	waited atomic.Int64
 	speed  driveSpeed
 }
@@ -135,7 +135,8 @@ func (l *brickList) stallReport(s *meta.State, b openBrick) *metapb.Command {
 // mayHang reports whether a brick has failed, or has not answered its last probe.
 func (b openBrick) mayHang() bool { return b.Failed() != nil || b.probe.inFlight.Load() }
 
-// anyMayHang reports whether a brick is being opened, is being closed after its removal, or may hang.
+// anyMayHang reports whether any brick may be waiting for a drive that hangs. Besides the bricks for which
+// mayHang is true, this includes those that are being opened, or closed after their removal.
 func (l *brickList) anyMayHang() bool {
 	var open []openBrick
 	if st := l.storage.Load(); st != nil {
@@ -151,8 +152,9 @@ func (l *brickList) anyMayHang() bool {
 	})
 }
 
-// awaitUnlessHanging calls f, and reports whether it has returned. It stops waiting at the deadline of ctx. It also
-// stops if f is slow while a drive may be hanging, provided that no other brick is being flushed.
+// awaitUnlessHanging calls f and waits for it, and reports whether f has returned. It gives up at the
+// deadline of ctx. It also gives up if f is slow while a drive may be hanging, but not before the bricks on
+// the working drives have been flushed.
 func (l *brickList) awaitUnlessHanging(ctx context.Context, f func()) bool {
 	if l.env.Manual {
 		f()
