@@ -43,9 +43,10 @@ func restoreState(ctx context.Context, conf *config.Config, name string, logTo i
 	}
 	switch r := p.recovery; {
 	case len(p.Lost) > 0:
-		return nil, config.WithHint(fmt.Errorf("%s was not alone: its cluster also has %s", p.Node, phrase.Named("node", p.Lost)),
-			"add --token, with a token from `petal cluster token` on one of them; if they have no quorum, first follow `petal cluster status` there; "+
-				"if they are all lost, give this node an address for other nodes (cluster.listen, or --nodes in setup), "+
+		return nil, config.WithHint(fmt.Errorf("%s was not a standalone node: its cluster also has %s", p.Node, phrase.Named("node", p.Lost)),
+			"run `petal cluster token` on one of the other nodes, and add --token to this command. "+
+				"If those nodes have no quorum, first follow the advice of `petal cluster status` there. "+
+				"If they are all lost, set this node's cluster.listen (--nodes in setup), "+
 				"and run `petal cluster recover --replace "+strings.Join(p.Lost, ",")+" --config "+conf.Source.File+"`")
 	case conf.AcceptLoss:
 	case len(p.Absent) > 0:
