@@ -77,8 +77,9 @@ func (l *brickList) claimID(c *configuredBrick, id meta.ID) error {
 	defer l.mu.Unlock()
 	for _, o := range l.list {
 		if o != c && o.id == id {
-			return &meta.Error{Kind: meta.ErrInUse, Thing: fmt.Sprintf("brick %x", id), Why: "the same brick is also at " + o.Path,
-				Advice: "remove the copy from the configuration"}
+			return &meta.Error{Kind: meta.ErrInUse, Thing: fmt.Sprintf("brick %x", id),
+				Why:    "the configuration lists this brick twice; the other copy is at " + o.Path,
+				Advice: "remove one of the two from the configuration"}
 		}
 	}
 	c.id = id

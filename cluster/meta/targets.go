@@ -129,7 +129,7 @@ func (n *State) renameTarget(c *metapb.RenameTarget) error {
 	for _, l := range old.LUNs {
 		if !c.Force && n.Mistaken(l.Disk, Export{c.To, l.Number}) {
 			return refuse(ErrInUse, fmt.Sprintf("LUN %d of %s", l.Number, targetThing(c.To)),
-				"another disk was unmapped from it while in use, and hosts that reconnect would write to the wrong disk",
+				"another disk was unmapped from this LUN while hosts were using it, and hosts that reconnect would write to the wrong disk",
 				"choose another name; or log those hosts out, and use --force")
 		}
 	}

@@ -15,7 +15,7 @@ import (
 func (l *linkMember) fail(err error) {
 	if !l.broken {
 		l.broken = true
-		l.s.c.Log.Error("a drive error has stopped the local copy of a link", "link", l.id, "error", err)
+		l.s.c.Log.Error("a drive error has taken this node's copy of some data out of service", "link", l.id, "error", err)
 	}
 	l.answerInFlight(wire.Failed)
 	l.step(&link.Event{Kind: link.EventDurable, Failed: true})
@@ -58,7 +58,7 @@ func Withhold(s *Server, number uint32, withheld bool) {
 func (l *linkMember) leaveForSpace() {
 	l.full = true
 	l.store.avail.Store(0) // report no free space until the next measurement
-	l.s.c.Log.Error("leaving a link because the drive is full", "link", l.id)
+	l.s.c.Log.Error("taking this node's copy of some data out of service, because the drive is full", "link", l.id)
 	l.step(&link.Event{Kind: link.EventDurable, Failed: true})
 }
 
@@ -66,7 +66,7 @@ func (l *linkMember) leaveForSpace() {
 func (l *linkMember) checkSpace() {
 	if l.full && !l.broken && l.m.State() == link.Out && l.store.avail.Load() >= rejoinSpaceBytes {
 		l.full = false
-		l.s.c.Log.Info("rejoining a link because the drive has free space again", "link", l.id)
+		l.s.c.Log.Info("bringing this node's copy of some data back into service, because the drive has free space again", "link", l.id)
 		l.step(&link.Event{Kind: link.EventRepaired})
 	}
 }
