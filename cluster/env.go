@@ -28,6 +28,8 @@ type Env struct {
 	// Manual means that the node starts no goroutines, so that a simulator controls the order of all work.
 	// The caller must call Node.Step until there is no more work.
 	Manual bool
+	// MapFlushPause is the time for which a Manual node postpones flushing a brick's map after it has destaged.
+	MapFlushPause time.Duration
 }
 
 // BrickEnv is the storage of a brick.

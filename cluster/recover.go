@@ -354,7 +354,7 @@ func (r *Recovery) errAnswers() error {
 	for _, name := range r.Answer {
 		running = append(running, s.NodeByName(name).ID)
 	}
-	advice := "start it if it is not serving; to give it up anyway, first switch it off permanently"
+	advice := "to keep it in the cluster, name it after --keep; to give it up anyway, first switch it off permanently"
 	if s.Majority(running) {
 		advice = "the nodes that answer have a majority, so the cluster needs no recovery; if this node does not start because its state is " +
 			"lost or old, run `petal node join --token TOKEN --replace " + r.Server + "`, which keeps the data on its bricks"

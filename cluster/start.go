@@ -234,7 +234,9 @@ func (n *Node) destage(b *brick.Brick) {
 	if !n.env.Manual {
 		return
 	}
-	n.env.Clock.AfterFunc(destageEvery, func() {
+	flushed := n.env.Clock.Now()
+	var round func()
+	round = func() {
 		if n.ctx.Err() != nil || b.Failed() != nil {
 			return
 		}
@@ -244,7 +246,11 @@ func (n *Node) destage(b *brick.Brick) {
 		}
 		for b.StepDestage(age) {
 		}
-		_ = b.StepFlushMap() // an error marks the brick as failed
-		n.destage(b)
-	})
+		if now := n.env.Clock.Now(); age == 0 || now-flushed >= n.env.MapFlushPause {
+			flushed = now
+			_ = b.StepFlushMap() // an error marks the brick as failed
+		}
+		n.env.Clock.AfterFunc(destageEvery, round)
+	}
+	n.env.Clock.AfterFunc(destageEvery, round)
 }

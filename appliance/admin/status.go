@@ -66,7 +66,7 @@ func (a status) Status(context.Context) (api.Status, error) {
 func (a status) facts(s *meta.State, c api.Cluster, bricks []cluster.BrickStatus) health.Facts {
 	now := a.node.Now()
 	f := health.Facts{
-		Self: a.node.Self(), Now: now, Started: a.process.Started, Replace: a.node.Times().Current().Replace, Cluster: c,
+		Self: a.node.Self(), Name: a.conf.Node.Name, Now: now, Started: a.process.Started, Replace: a.node.Times().Current().Replace, Cluster: c,
 		Resync: a.resync(), Scrub: describeScrub(s, a.process.Started, now), Lost: health.Lost(s), Notified: a.notifier.Outcomes(),
 		Superseded: a.node.Superseded(), Removed: a.node.Removed(), NotServed: a.exports.Problems(),
 		Certificate: a.process.Certificate().Check(now),

@@ -30,8 +30,8 @@ type Fix struct {
 
 // The values of Fix.Needs.
 const (
-	// NeedsMachine means that the command runs on a new or reinstalled machine. The word TOKEN in the command stands
-	// for a join token.
+	// NeedsMachine means that the command runs on a new or reinstalled machine. It needs a join token, which takes the
+	// place of the word TOKEN in the command, or is read from standard input if the command has `--token -`.
 	NeedsMachine = "machine"
 	// NeedsDrive means that the word DRIVE in the command stands for the path of an empty drive.
 	NeedsDrive = "drive"

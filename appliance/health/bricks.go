@@ -24,9 +24,18 @@ func brickFixes(s *meta.State, brick api.Subject) []api.Fix {
 	replace := fixOn(node.Name, "if the drive is lost, replace it", "petal brick replace "+path+" --drive DRIVE")
 	replace.Needs = api.NeedsDrive
 	b, known := node.BrickAt(brick.Name)
-	if !known || len(s.PartsOn(node.ID, b.Number)) == 0 && len(node.AllBricks()) > 1 {
-		remove := fmt.Sprintf("petal brick remove %s %s", phrase.ShellWord(node.Name), path)
-		return []api.Fix{restart, fixOn(node.Name, "the node needs no data from this brick, so it can be removed", remove), replace}
+	remove := fixOn(node.Name, "the node needs no data from this brick, so it can be removed",
+		fmt.Sprintf("petal brick remove %s %s", phrase.ShellWord(node.Name), path))
+	switch {
+	case !known:
+		return []api.Fix{restart, remove, replace}
+	case len(s.PartsOn(node.ID, b.Number)) > 0 || len(s.Disks()) == 0:
+	case len(node.AllBricks()) > 1: // its data was given up or rebuilt elsewhere, so a restart would bring nothing back
+		replace.Description = "or replace its drive"
+		return []api.Fix{remove, replace}
+	default:
+		replace.Description = "the node needs no data from this brick; replace its drive"
+		return []api.Fix{replace}
 	}
 	if disks := meta.OnlyOnBrick(s, placement.Brick{Server: node.ID, Number: b.Number}); len(disks) > 0 {
 		replace.Description += ", and give up the data of " + phrase.Named("disk", disks) + " that no brick in service has"

@@ -135,8 +135,8 @@ func look(description, command string) api.Fix {
 
 // newNode returns the fix that sets up one more node. purpose is the beginning of its description.
 func newNode(purpose string) api.Fix {
-	return api.Fix{Description: purpose + "; run on the new machine, with a token from `petal cluster token`",
-		Command: "petal setup --token TOKEN", Needs: api.NeedsMachine}
+	return api.Fix{Description: purpose + "; run on the new machine, and enter a token from `petal cluster token`",
+		Command: "petal setup --token -", Needs: api.NeedsMachine}
 }
 
 func lossyFix(description, command string) api.Fix {

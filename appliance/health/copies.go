@@ -19,6 +19,7 @@ type linkView struct {
 	degraded time.Time
 	spare    bool    // a node is up that could take over a lost copy
 	giveUp   api.Fix // ends the wait for the bricks that may have the only good copy; zero if there are none
+	makeRoom api.Fix // provides a node for a copy or place if there is no spare one
 	members  []memberView
 	shards   shardsView
 }
@@ -46,6 +47,37 @@ func (l *linkView) names(matches func(memberView) bool) (out []string) {
 		}
 	}
 	return out
+}
+
+// outages names what is out of service on each of some members' nodes: the brick if the node is up, and otherwise the node.
+func (l *linkView) outages(nodes ...string) []string {
+	out := slices.Clone(nodes)
+	for _, m := range l.members {
+		if i := slices.Index(nodes, m.name); i >= 0 && !m.gone() && m.brickName != "" {
+			out[i] = m.brickName
+		}
+	}
+	return out
+}
+
+// homesOf returns the nodes that could take over a copy or a place, and the fix that provides one more. That fix repairs a
+// node that is out of service if there is one, and otherwise adds a node.
+func homesOf(s *meta.State) (homes []*meta.Node, more api.Fix) {
+	more = newNode("add a node, because no other node can store the missing copies or shards")
+	for _, v := range slices.Backward(s.DataNodes()) {
+		bricks := v.AllBricks()
+		switch {
+		case v.Draining:
+		case !v.Down.IsZero():
+			more = viewBrick(s, placement.Brick{Server: v.ID}).replaceFix()
+		case !slices.ContainsFunc(bricks, func(b meta.Brick) bool { return b.Failed.IsZero() }):
+			fixes := brickFixes(s, brickSubject(s, v, bricks[0].Number))
+			more = fixes[len(fixes)-1]
+		case v.Fullest() <= 80:
+			homes = append(homes, v)
+		}
+	}
+	return homes, more
 }
 
 // merged combines links with the same members, because the same conditions apply to them. A disk
@@ -114,7 +146,7 @@ func viewLinks(s *meta.State, gmap uint32) []linkView {
 	if g == nil {
 		return nil
 	}
-	homes := slices.DeleteFunc(s.DataNodes(), func(v *meta.Node) bool { return v.Draining || !v.Down.IsZero() || v.Fullest() > 80 })
+	homes, makeRoom := homesOf(s)
 	views := make([]linkView, g.NumLinks)
 	for b := range g.Table {
 		views[g.Table[b]].buckets++
@@ -123,7 +155,7 @@ func viewLinks(s *meta.State, gmap uint32) []linkView {
 		v := &views[p]
 		v.id = placement.LinkID{GMap: g.ID, Position: uint32(p)}
 		l := s.LinkInfo(v.id)
-		v.degraded, v.copies, v.shards = l.Degraded, g.Copies, viewShards(s, v.id, homes)
+		v.degraded, v.copies, v.shards, v.makeRoom = l.Degraded, g.Copies, viewShards(s, v.id, homes), makeRoom
 		for m, id := range l.Members() {
 			view := viewBrick(s, placement.Brick{Server: id, Number: l.Bricks[m]})
 			view.inSync, view.filling, view.blank, view.coming = l.InSync.Has(m), l.Filling.Has(m), l.Blank.Has(m), l.Coming.Has(m)

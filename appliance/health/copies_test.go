@@ -18,7 +18,7 @@ var noon = time.Date(2026, 11, 21, 12, 0, 0, 0, time.Local)
 func ring(n, copies int, change func(p, node int, m *memberView)) []linkView {
 	var links []linkView
 	for p := range n {
-		l := linkView{id: placement.LinkID{GMap: 1, Position: uint32(p)}, buckets: placement.Buckets / n}
+		l := linkView{id: placement.LinkID{GMap: 1, Position: uint32(p)}, buckets: placement.Buckets / n, makeRoom: newNode("add a node")}
 		for i := range copies {
 			node := (p+i)%n + 1
 			m := memberView{name: fmt.Sprintf("n%d", node), inSync: true, replaced: noon.Add(5 * time.Minute)}
@@ -144,7 +144,8 @@ func TestHealth(t *testing.T) {
 			if node == 3 {
 				m.failed = noon
 			}
-		}), "unavailable", 75, "brick-failed disk-unavailable", "is on n3, which is out of service", "restart n3", "n1 25 lost; n2 25 lost; n4 25 lost"},
+		}), "unavailable", 75, "brick-failed disk-unavailable", "is on n3, which is out of service", "bring the brick of n3 back",
+			"n1 25 lost; n2 25 lost; n4 25 lost"},
 		{"an extra copy is being made", ring(4, 3, func(p, node int, m *memberView) {
 			m.coming = node == (p+2)%4+1
 			m.inSync, m.blank = !m.coming, m.coming

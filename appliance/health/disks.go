@@ -108,15 +108,10 @@ func (a assessment) withLoss(s *meta.State, d *meta.Disk) assessment {
 	if d.LostSince.IsZero() {
 		return a
 	}
-	g, buckets := s.GMap(s.Family(d.Family).GMap), 0
+	g := s.GMap(s.Family(d.Family).GMap)
 	for p := range uint32(g.NumLinks) {
 		if d.Lost.Has(p) {
 			a.LostLinks++
-		}
-	}
-	for _, p := range g.Table {
-		if d.Lost.Has(uint32(p)) {
-			buckets++
 		}
 	}
 	a.LostSince = new(d.LostSince)
@@ -127,8 +122,15 @@ func (a assessment) withLoss(s *meta.State, d *meta.Disk) assessment {
 	}
 	loss := dataLost.of(api.Subject{}, message, api.Fix{Description: "delete the disk, or restore it from a backup and then run",
 		Command: "petal disk set " + d.Name + " --clear-loss", Needs: api.NeedsBackup})
-	a.findings = append(findings{{loss, max(buckets, 1)}}, a.findings...)
+	a.findings = append(findings{{loss, shareOf(s, d, d.Lost.Has)}}, a.findings...)
 	return a
+}
+
+// shareOf returns the share of a disk's blocks that the selected links hold, out of placement.Buckets and at least 1. It
+// differs from their number of buckets if the disk is too small to use all buckets.
+func shareOf(s *meta.State, d *meta.Disk, selected func(position uint32) bool) int {
+	blocks := meta.BlocksIn(s.GMap(s.Family(d.Family).GMap), d.Family, d.Size, selected)
+	return max(1, int(float64(blocks)/float64(meta.BlocksOf(d.Size))*placement.Buckets))
 }
 
 // state returns api.Health.State for a node that has a quorum.

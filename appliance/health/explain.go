@@ -44,8 +44,6 @@ func union(a, b []api.Fix) []api.Fix {
 	return a
 }
 
-var addNode = newNode("add a node, because no other node can store the missing copies or shards")
-
 // explain returns what is wrong with the links of a placement.
 func explain(links []linkView) (all findings) {
 	for _, l := range merged(links) {
@@ -64,7 +62,7 @@ func explain(links []linkView) (all findings) {
 		case slices.ContainsFunc(l.members, func(m memberView) bool { return m.coming && m.up() }):
 			fixes = append(fixes, fix("wait: the missing copies are being made", ""))
 		case len(coming) == 0 && missing && !l.spare && l.hasSource():
-			fixes = append(fixes, addNode)
+			fixes = append(fixes, l.makeRoom)
 		}
 		if l.isServed("") || fixes != nil {
 			all.addPart(diskLacksCopies, &l, "has fewer current copies than it should", fixes...)
@@ -107,12 +105,13 @@ func (all *findings) explainUnavailable(l *linkView) {
 		others := phrase.Or(rest)
 		if l.hasSource() {
 			all.addPart(diskUnavailable, l, fmt.Sprintf("is partly unavailable: the blocks that %s has not copied yet are only on %s", partial, others),
-				fix("bring "+others+" back into service", ""), l.giveUp, l.keepPartial("if "+phrase.And(rest)+" will never return, ", partial))
+				fix("bring "+phrase.Or(l.outages(rest...))+" back into service", ""), l.giveUp,
+				l.keepPartial("if "+phrase.And(rest)+" will never return, ", partial))
 		} else {
 			all.addPart(diskUnavailable, l,
 				fmt.Sprintf("is unavailable: only %s has the latest writes, and the blocks that it had not copied yet are on %s", partial, others),
-				fix(fmt.Sprintf("bring both %s and %s back into service", partial, others), ""), l.giveUp,
-				l.keepOlder("if "+partial+" will never return, ", rest[0]))
+				fix(fmt.Sprintf("bring both %s and %s back into service", l.outages(partial)[0], phrase.Or(l.outages(rest...))), ""),
+				l.giveUp, l.keepOlder("if "+partial+" will never return, ", rest[0]))
 		}
 		return
 	}
@@ -123,7 +122,7 @@ func (all *findings) explainUnavailable(l *linkView) {
 		state = "out of service"
 	}
 	n, who := len(current), phrase.And(current)
-	fixes := []api.Fix{fix("bring "+phrase.Or(current)+" back into service", ""), l.giveUp}
+	fixes := []api.Fix{fix("bring "+phrase.Or(l.outages(current...))+" back into service", ""), l.giveUp}
 	if len(older) > 0 && state == "down" { // a link cannot be forced while the node of its current copy is up
 		fixes = append(fixes, l.keepOlder("if "+who+" will never return, ", older[0]))
 	}
@@ -202,7 +201,7 @@ func (all *findings) explainShards(l *linkView) {
 		} else if p.up() || p.to != "" {
 			fixes = union(fixes, []api.Fix{fix("wait: the missing shards are being rebuilt", "")})
 		} else if p.gone() && !v.spare {
-			fixes = union(fixes, []api.Fix{addNode})
+			fixes = union(fixes, []api.Fix{l.makeRoom})
 		}
 	}
 	switch {

@@ -110,18 +110,12 @@ func (a assessment) withGaps(s *meta.State, d *meta.Disk) assessment {
 	if d.Gaps == nil {
 		return a
 	}
-	buckets := 0
-	for _, p := range s.GMap(s.Family(d.Family).GMap).Table {
-		if d.Gaps.In(uint32(p)) != nil {
-			buckets++
-		}
-	}
 	loss := rangesLost.of(api.Subject{}, "was lost: hosts get an I/O error when they read blocks that have not been overwritten since", overwrite(""),
 		lossyFix("or let hosts read zeros or older data there, without an error", "petal disk set "+d.Name+" --clear-loss"))
 	if d.Replica {
 		loss.Fixes = []api.Fix{lossyFix("if the original disk is intact, delete this replica, and replicate the disk again",
 			"petal disk delete "+d.Name+" --snapshots")}
 	}
-	a.findings = append(findings{{loss, max(buckets, 1)}}, a.findings...)
+	a.findings = append(findings{{loss, shareOf(s, d, func(p uint32) bool { return d.Gaps.In(p) != nil })}}, a.findings...)
 	return a
 }

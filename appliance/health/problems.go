@@ -14,6 +14,7 @@ import (
 // Facts holds what the reporting node knows beyond the cluster state.
 type Facts struct {
 	Self    placement.NodeID
+	Name    string // from the node's configuration; used until the node has received the cluster state
 	Now     time.Time
 	Started time.Time     // when the node's process started
 	Replace time.Duration // how long a voter may be down before another node gets its vote
@@ -51,7 +52,7 @@ type Brick struct {
 
 // Problems returns the conditions that make the reporting node's status degraded. Members and Disks return the others.
 func Problems(s *meta.State, f Facts) []api.Condition {
-	c := &checker{s: s, Facts: f, self: subjectOf(s, meta.AboutNode(f.Self))}
+	c := newChecker(s, f)
 	c.checkMembership()
 	c.checkExports()
 	c.checkLoss()
@@ -73,7 +74,7 @@ func Problems(s *meta.State, f Facts) []api.Condition {
 // Own returns the subset of Problems that only the reporting node can know. Their messages name the node, so that
 // another node can show them.
 func Own(s *meta.State, f Facts) []api.Condition {
-	c := &checker{s: s, Facts: f, self: subjectOf(s, meta.AboutNode(f.Self))}
+	c := newChecker(s, f)
 	c.checkMembership()
 	c.checkExports()
 	c.checkBricks()
@@ -91,6 +92,14 @@ type checker struct {
 	s     *meta.State
 	self  api.Subject
 	found []api.Condition
+}
+
+func newChecker(s *meta.State, f Facts) *checker {
+	c := &checker{s: s, Facts: f, self: subjectOf(s, meta.AboutNode(f.Self))}
+	if len(s.Nodes()) == 0 && f.Name != "" {
+		c.self.Name = f.Name
+	}
+	return c
 }
 
 func (c *checker) add(code Code, subject api.Subject, message string, fixes ...api.Fix) {
@@ -187,7 +196,7 @@ func (c *checker) checkBricks() {
 		if b.ChecksumErrors > 0 {
 			c.add(brickChecksums, subject, fmt.Sprintf("brick %s has returned %s with a wrong checksum since the node started",
 				b.Path, phrase.Count(int(b.ChecksumErrors), "block")),
-				fix("repair the damage and list what is lost; replace a drive that does this again", "petal scrub now --wait"))
+				fix("repair the damage and find out what is lost; replace a drive that does this again", "petal scrub now"))
 		}
 		if b.WaitsForSpace {
 			c.add(brickFull, subject, fmt.Sprintf("the file system of brick %s is full: new data stays in the journal, and writes stop when that is full", b.Path),

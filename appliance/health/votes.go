@@ -88,7 +88,10 @@ func (c *checker) quorumFixes() (fixes []api.Fix) {
 	}
 	left := append(voters, others...)
 	if len(left) == 0 { // the node has not received the cluster state yet
-		return []api.Fix{fix("start the voters that are down, or repair the network to them", "")}
+		leave := fixOn(c.self.Name, "if the voters are permanently lost, stop this node before you recover the cluster on another node; "+
+			"it has no cluster state, and can join again afterwards", "systemctl stop petal")
+		leave.LosesData = true // it is a step of the recovery
+		return []api.Fix{fix("start the voters that are down, or repair the network to them", ""), leave}
 	}
 	fixes = append(fixes, api.Fix{Description: "if the addresses of other nodes have changed, give the new ones to " + c.self.Name,
 		Command: "petal config peers ADDRESSES && systemctl restart petal", Node: c.self.Name, Needs: api.NeedsAddresses})

@@ -245,10 +245,14 @@ func (w *processWorld) Run(node string, words ...string) operator.Result {
 	case line.Is("systemctl reload petal"):
 		err = api.NewClient(m.socket()).Reload(w.ctx)
 	case line.Is("petal setup"):
+		flags, ok := line.JoinFlags()
+		if !ok {
+			return operator.Result{Status: operator.Misuse, Err: "--token takes a file or -"}
+		}
 		if err = w.writeConfig(m); err != nil {
 			break
 		}
-		if r := w.petal(m, slices.Concat([]string{"node", "join", "--config", m.file()}, words[2:])); r.Status != 0 {
+		if r := w.petal(m, slices.Concat([]string{"node", "join", "--config", m.file()}, flags)); r.Status != 0 {
 			os.Remove(m.file())
 			return r
 		}

@@ -184,7 +184,7 @@ func TestReplaceDestroyedNode(t *testing.T) {
 	s.want(n[1].petal("disk", "seal", "coded"), "")
 	l := n[1].load("mirror3")
 	n[0].kill()
-	const wayOut = "petal setup --token TOKEN --replace n1"
+	const wayOut = "petal setup --token - --replace n1"
 	n[1].awaitFix(wayOut)
 	next, token := s.newBox("n1", 1), n[1].token()
 	s.want(next.offline("node", "join", "--token", token), wayOut)
@@ -250,7 +250,7 @@ func TestReplaceInPair(t *testing.T) {
 	n[1].start()
 	s.want(n[0].offline("serve"), "no longer a member of the cluster")
 	replace := func(b *box) *box {
-		n[1].awaitFix("--token TOKEN --replace " + b.name)
+		n[1].awaitFix("--token - --replace " + b.name)
 		s.want(b.offline("node", "join", "--token", n[1].token(), "--replace", b.name), "")
 		b.start()
 		return b

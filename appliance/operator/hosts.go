@@ -31,11 +31,12 @@ type Hosts interface {
 // Version 0 stands for data that no write of the test has produced.
 type version uint64
 
-const magic = 0x6f70657261746f72
-
+// fill writes the content of a version into a block. The content includes a hash of the version, because the parity of
+// some blocks could otherwise be mistaken for another version.
 func (v version) fill(block []byte) {
+	hash := rand.NewPCG(uint64(v), 1).Uint64()
 	for i := 0; i < BlockSize; i += 16 {
-		binary.LittleEndian.PutUint64(block[i:], magic+uint64(i))
+		binary.LittleEndian.PutUint64(block[i:], hash+uint64(i))
 		binary.LittleEndian.PutUint64(block[i+8:], uint64(v))
 	}
 }

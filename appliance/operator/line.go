@@ -24,3 +24,18 @@ func (l Line) Flag(flag string) string {
 	}
 	return ""
 }
+
+// input is the word of a line after which the command's standard input follows, as in a shell.
+const input = "<<<"
+
+// JoinFlags converts a line that runs `petal setup` into the flags of the `petal node join` that setup runs. ok is false
+// unless the token comes from standard input, because setup refuses a token on its command line.
+func (l Line) JoinFlags() (flags Line, ok bool) {
+	end := slices.Index(l, input)
+	if end < 0 || l.Flag("--token") != "-" {
+		return nil, false
+	}
+	flags = slices.Clone(l[2:end])
+	flags[slices.Index(flags, "--token")+1] = l.Flag(input)
+	return flags, true
+}

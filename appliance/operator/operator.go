@@ -286,7 +286,7 @@ func (o *Operator) apply(v view, c api.Condition, f api.Fix) error {
 			o.Logf("[%s] no token for %s: %s", c.Code, line, r.Err)
 			return nil
 		}
-		node, line = o.SupplyMachine(replaced(f)), strings.Replace(line, "TOKEN", token.Token, 1)
+		node, line = o.SupplyMachine(replaced(f)), line+" "+input+" "+token.Token
 	case api.NeedsDrive:
 		line = strings.Replace(line, "DRIVE", o.SupplyDrive(node), 1)
 	case api.NeedsAddresses:

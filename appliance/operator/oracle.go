@@ -26,7 +26,7 @@ type oracle struct {
 	damaged                 map[string]bool // the nodes on which data was destroyed
 	bricks                  []brick.Options // copies of the bricks after the last failure
 
-	found map[version]bool // the intact versions on those bricks; nil until it is needed
+	found map[version]string // the intact versions on those bricks, with the path of one brick each; nil until it is needed
 }
 
 // mustSurvive reports whether a block must still be readable, whichever of its possible versions it has.
@@ -36,18 +36,27 @@ func (o *oracle) mustSurvive(m misread) (bool, error) {
 			continue
 		}
 		if o.found == nil {
-			o.found = map[version]bool{}
+			o.found = map[version]string{}
 			for _, b := range o.bricks {
 				if err := o.survey(b); err != nil {
 					return false, fmt.Errorf("the oracle cannot read a copy of brick %s: %w", b.Path, err)
 				}
 			}
 		}
-		if !o.found[v] {
+		if o.found[v] == "" {
 			return false, nil
 		}
 	}
 	return true, nil
+}
+
+// needlessLoss returns the error for a block that had to survive.
+func (o *oracle) needlessLoss(m misread) error {
+	where := ""
+	if path := o.found[m.want[0]]; path != "" {
+		where = " on " + path
+	}
+	return fmt.Errorf("a good copy existed%s, but %v", where, m)
 }
 
 // survey adds the versions that a brick holds. A search of the brick's files would also find deleted data. Instead,
@@ -71,7 +80,7 @@ func (o *oracle) survey(opt brick.Options) error {
 		mu.Lock()
 		defer mu.Unlock()
 		for block := range slices.Chunk(data[:len(data)/BlockSize*BlockSize], BlockSize) {
-			o.found[versionOf(block)] = true
+			o.found[versionOf(block)] = opt.Path
 		}
 	}}
 	_, err = brick.Check(opt, func(brick.Problem) {})

@@ -102,7 +102,7 @@ func (r *run) join() error {
 	if err != nil || json.Unmarshal([]byte(result.Out), &token) != nil {
 		return fmt.Errorf("no token: %v", err)
 	}
-	if result := r.Run(r.SupplyMachine(""), "petal", "setup", "--token", token.Token); result.Status != 0 {
+	if result := r.Run(r.SupplyMachine(""), "petal", "setup", "--token", "-", input, token.Token); result.Status != 0 {
 		return fmt.Errorf("petal setup: %s", result.Err)
 	}
 	return nil

@@ -42,7 +42,11 @@ func (w *simWorld) Run(node string, words ...string) Result {
 	case line.Is("petal disk create"):
 		err = w.createDisk(m, line)
 	case line.Is("petal setup"):
-		err = w.setup(m, line)
+		flags, ok := line.JoinFlags()
+		if !ok {
+			return Result{Status: Misuse, Err: "--token takes a file or -"}
+		}
+		err = w.setup(m, flags)
 	case line.Is("petal cluster recover"):
 		err = w.recover(m, line)
 	case line.Is("petal brick add --drive"), line.Is("petal brick replace"):

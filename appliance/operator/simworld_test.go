@@ -228,6 +228,11 @@ func (w *simWorld) start(m *simMachine) error {
 	}
 	opt := w.options(m)
 	m.Machine.Address = m.address
+	// Flushing the maps after every destage would take a third of a run's time. It is necessary before a drive is
+	// corrupted, because the oracle would otherwise find good copies in journal records that are already destaged.
+	if !slices.ContainsFunc(w.plan.Failures, func(f Failure) bool { return f.Kind == Rot && f.Node == m.name }) {
+		m.MapFlushPause = 4 * time.Second
+	}
 	m.OnExit = func(err error) {
 		w.log("%7.2f %s exits: %v", w.Now().Seconds(), m.name, err)
 		m.stopped()

@@ -81,7 +81,7 @@ func (r *run) verifyDisk(d *image) error {
 		return errors.Join(r.excuse(hidden[0]), err)
 	}
 	if wrong, err = r.readAll(d); len(wrong) > 0 {
-		return fmt.Errorf("a good copy existed, but %v (and %d more)", wrong[0], len(wrong)-1)
+		return fmt.Errorf("%w (and %d more)", r.oracle.needlessLoss(wrong[0]), len(wrong)-1)
 	}
 	return err
 }
@@ -120,7 +120,7 @@ func (r *run) excuse(m misread) error {
 	case err != nil:
 		return err
 	case must:
-		return fmt.Errorf("a good copy existed, but %v", m)
+		return r.oracle.needlessLoss(m)
 	case m.err == nil && !m.asked:
 		return fmt.Errorf("a lost block does not read as MEDIUM ERROR: %v", m)
 	}

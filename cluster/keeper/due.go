@@ -115,6 +115,7 @@ func (w *work) sealItem() job.Item {
 		p := w.plan(f, freeze, seals)
 		return p.walks || p.frozen && seals
 	})
+	due = due || seals && len(weakStripes(w)) > 0
 	return job.Item{Idle: !due, Version: w.situation()}
 }
 
@@ -124,6 +125,11 @@ func (w *work) sealLink() (first error) {
 		return job.ErrInterrupted
 	}
 	freeze, seals, families := w.lastFreeze(), w.maySeal(), w.families()
+	if seals {
+		if first = reseal(w, families); first == job.ErrInterrupted {
+			return first
+		}
+	}
 	for i, f := range families {
 		w.task.Progress(uint64(i), uint64(len(families)))
 		err := w.keepFamily(f, freeze, seals)

@@ -131,6 +131,8 @@ type notes struct {
 	surveyed  surveyed // when the lost blocks were last listed
 	stalledAt uint64   // version of the places at which a stalled rebuild last requested a scrub
 
+	weak []placement.Seal // stripes that must be sealed again; see reseal.go
+
 	scrubWanted bool // damage was seen, and a scrub must find out which blocks it affects
 }
 

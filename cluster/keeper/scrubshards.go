@@ -127,7 +127,11 @@ func (x *scrub) judge(left *findings, g group, s *shard.Stripe, found *checkedSt
 		left.add(metapb.ScrubFindingKind_LOST, c.Key, lost, at...)
 		left.addAwaited(c.Key, unread&short.awaited&^lost, at...)
 		left.add(metapb.ScrubFindingKind_DIFFERS, c.Key, differ, x.here(), x.Shards.Places[i].At)
-		left.add(metapb.ScrubFindingKind_UNREPAIRED, c.Key, named&weak&^lost&^short.awaited&^short.lost, at...)
+		exposed := named & weak &^ lost &^ short.awaited &^ short.lost
+		left.add(metapb.ScrubFindingKind_UNREPAIRED, c.Key, exposed, at...)
+		if s.Sure && exposed&s.Lacking() != 0 {
+			noteWeak(x.work, s.Seal)
+		}
 	}
 }
 

@@ -17,12 +17,7 @@ import (
 // seal seals the groups for which that saves space. It normally considers only the frozen epochs of a family. After a
 // freeze, the caller sets freeze, and seal considers all epochs. It leaves out epochs that are being merged.
 func (w *work) seal(f *meta.Family, freeze bool) error {
-	merging := map[placement.Epoch]bool{}
-	for _, x := range w.state.Merges(f) {
-		if !x.Stays {
-			merging[x.From], merging[x.Into] = true, true
-		}
-	}
+	merging := mergingEpochs(w.state, f)
 	seals := func(e placement.Epoch) bool { return f.Has(e) && (freeze || f.Epoch(e).Frozen) && !merging[e] }
 	found := false
 	for x := range f.Epochs() {
@@ -40,6 +35,17 @@ func (w *work) seal(f *meta.Family, freeze bool) error {
 		}
 		return err
 	})
+}
+
+// mergingEpochs returns the epochs of a family whose blocks a merge is moving.
+func mergingEpochs(s *meta.State, f *meta.Family) map[placement.Epoch]bool {
+	merging := map[placement.Epoch]bool{}
+	for _, x := range s.Merges(f) {
+		if !x.Stays {
+			merging[x.From], merging[x.Into] = true, true
+		}
+	}
+	return merging
 }
 
 // selects reports whether to seal a group now. Until a sparsely written chunk is destaged, it is unknown
@@ -179,7 +185,8 @@ func (w *work) code(watch *replica.Watch, g group, x *shard.Stripe) (chunks []br
 	var data placement.ShardSet
 	for _, c := range g {
 		i := w.shardOf(c.Key)
-		if lacking := (c.Valid | c.Seals.Mask&^c.Seals.Lost() | c.Missing) &^ x.Shard[i].Have; lacking != 0 && lacking&^watch.Written(c.Key) != 0 {
+		lacking := (c.Valid | c.Seals.Mask&^c.Seals.Lost() | c.Missing) &^ x.Shard[i].Have
+		if !w.resealing && lacking != 0 && lacking&^watch.Written(c.Key) != 0 {
 			x.Release()
 			w.skipped = true
 			return nil, nil

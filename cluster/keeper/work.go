@@ -30,6 +30,8 @@ type work struct {
 
 	// skipped means that sealing has left out chunks, which must be considered again after the next freeze.
 	skipped bool
+	// resealing means that a group is sealed even if some of its blocks cannot be read. Those keep their old seals.
+	resealing bool
 }
 
 // newWork returns nil if the link has already changed.

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"math"
 	"slices"
+	"time"
 
 	"petal/cluster/meta/metapb"
 	"petal/placement"
@@ -75,6 +76,23 @@ func (s *State) AwaitsCopies(gmap uint32) bool {
 		for m := range l.Members() {
 			if !l.Blank.Has(m) && (!l.InSync.Has(m) || !s.Serves(bricks[m])) {
 				return true
+			}
+		}
+		return false
+	})
+}
+
+// MayComplete reports whether a merge that has processed all blocks may end. It may not while a link of its
+// placement has recently been reduced to one member in sync. The member that has left has missed the merge, so it
+// would lose the child's blocks when it drops the child. Those blocks are needed if the remaining member is lost too.
+// The wait ends when the missing copy is due to be rebuilt elsewhere, or if the absent member's brick needs the space.
+func (x Merge) MayComplete(s *State, now time.Time) bool {
+	f := s.Family(x.Family)
+	return f == nil || !slices.ContainsFunc(s.LinksIn(f.GMap), func(id placement.LinkID) bool {
+		l := s.LinkInfo(id)
+		for m, node := range l.Members() {
+			if v := s.nodes[node]; v != nil && !(l.InSync | l.Blank).Has(m) && v.Brick(l.Bricks[m]).Full == 0 {
+				return l.InSync.Len() == 1 && !l.Degraded.IsZero() && !s.failedForLong(l.Degraded, now.UnixMilli())
 			}
 		}
 		return false

@@ -65,10 +65,11 @@ func (s *State) moves(now int64) (out []Move) {
 // space. The brick with more data would then seem larger, and would receive even more.
 func (s *State) rooms(now int64) (rooms []placement.Room) {
 	for _, v := range s.copyNodes(now) {
+		givenUp := !v.Down.IsZero() && len(s.PartsOf(v.ID)) == 0 // rebuilds must not wait for such a node
 		for _, b := range v.AllBricks() {
 			if v.Incarnation > 0 && !b.Draining && !s.failedForLong(b.Failed, now) {
 				rooms = append(rooms, placement.Room{Brick: placement.Brick{Server: v.ID, Number: b.Number},
-					Site: v.Site, Weight: b.Capacity, Full: v.unsuitability(b) > 0})
+					Site: v.Site, Weight: b.Capacity, Full: givenUp || v.unsuitability(b) > 0})
 			}
 		}
 	}
@@ -208,7 +209,7 @@ func (v *Situation) move() *metapb.Command {
 		return s.moveShardsCommand(cancels)
 	}
 	adds = slices.DeleteFunc(adds, func(a add) bool {
-		due := a.drained || a.why > forBalance && v.settled || a.why == forBalance && calm
+		due := a.drained || a.why > forBalance && (v.settled || a.vacant) || a.why == forBalance && calm
 		return !due || !v.Live(a.to.Server)
 	})
 	if now := v.choose(adds, coming); len(now) > 0 {
@@ -302,6 +303,7 @@ type add struct {
 	to      placement.Brick
 	why     need
 	drained bool // the brick that it replaces is draining
+	vacant  bool // it fills a slot or place that no node has, so there is no node whose return to wait for
 	margin  int  // how many more copies or places the link could lose
 	shards  bool
 	place   int // index of the shard place
@@ -360,7 +362,14 @@ func (v *Situation) nextMember(l *Link, wanted []placement.Brick) (a add, ok boo
 	if at < 0 || !v.copied(l) || l.Coming != 0 || l.Slots.Len() > v.State.copies(l.ID) {
 		return a, false
 	}
-	return add{link: l.ID, to: wanted[at], why: v.State.needs(l, v.UnixMs), drained: v.State.drains(l), margin: l.whole().Len() - 1}, true
+	members := 0
+	for _, id := range l.Members() {
+		if v.State.nodes[id] != nil {
+			members++
+		}
+	}
+	return add{link: l.ID, to: wanted[at], why: v.State.needs(l, v.UnixMs), drained: v.State.drains(l),
+		vacant: members < v.State.copies(l.ID), margin: l.whole().Len() - 1}, true
 }
 
 // needs returns why a link has to change its members.

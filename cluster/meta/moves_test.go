@@ -291,6 +291,14 @@ func TestMoveOrder(t *testing.T) {
 		t.Errorf("just after a start of all: %s", got)
 	}
 
+	// The copies of a node that was given up are rebuilt immediately, and none of them waits for that node.
+	given := base.with(t, downSince(ms-1, 2), Command(&metapb.AcceptLoss{Bricks: []*metapb.LinkMember{{Node: 2}}, Over: []uint32{2}}))
+	v = situationOf(t, given, []placement.NodeID{1, 3, 4}, nil)
+	v.UnixMs, v.wants, v.settled = ms, func() []want { return given.plan(given.rooms(ms)) }, false
+	if got, want := len(toAdd(v.move())), len(base.LinksOf(2)); got != want {
+		t.Errorf("%d of the %d copies that were given up are being rebuilt", got, want)
+	}
+
 	// A drain waits for links that have lost a copy.
 	s := base.with(t, drainOf("n4"), downSince(1, 2))
 	v = situationOf(t, s, []placement.NodeID{1, 3, 4}, nil)

@@ -114,7 +114,7 @@ func (v *Situation) nextPlaces(l *Link, wanted []placement.Brick) (adds, cancels
 			cancels = append(cancels, add{link: l.ID, shards: true, place: i})
 		case !taken && v.copied(l) && s.Serves(to):
 			adds = append(adds, add{link: l.ID, shards: true, place: i, to: to, why: s.placeNeeds(p.At, v.UnixMs),
-				drained: s.drained(p.At.Server, p.At.Number), margin: s.margin(l.ID, v.Live)})
+				drained: s.drained(p.At.Server, p.At.Number), vacant: s.nodes[p.At.Server] == nil, margin: s.margin(l.ID, v.Live)})
 		}
 	}
 	return adds, cancels, there

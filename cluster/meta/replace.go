@@ -35,7 +35,7 @@ func ReplaceCommand(v *Node) string {
 	if v.Kind == Witness {
 		return "petal witness --token TOKEN --replace " + v.Name
 	}
-	return "petal setup --token TOKEN --replace " + v.Name
+	return "petal setup --token - --replace " + v.Name
 }
 
 // AdviceRetake is the advice for a node whose directory is lost or unusable.
@@ -71,6 +71,7 @@ func replaceNode(n *State, c *metapb.ReplaceNode) error {
 	if err := n.renameNode(node, m.Name); err != nil {
 		return err
 	}
+	takeAddresses(n, old, m.Addresses)
 	node.nextGeneration()
 	node.Evicting, node.Draining, node.Maintenance = n.conf.Has(node.ID), false, false
 	node.Site, node.Release, node.Addresses, node.Portals = m.Site, m.Release, slices.Clone(m.Addresses), slices.Clone(m.Portals)
@@ -119,7 +120,11 @@ func checkReplacement(n *State, c *metapb.ReplaceNode, old *Node) error {
 	if err := n.checkCompatible(thing, old.ID, m.Release, m.TimesPermille); err != nil {
 		return err
 	}
-	if err := n.checkAddressesFree(old, m.Addresses); err != nil {
+	// The recorded address of a node that is down may be out of date, so the new machine may have it.
+	contested := slices.DeleteFunc(slices.Clone(m.Addresses), func(a string) bool {
+		return slices.ContainsFunc(n.Nodes(), func(v *Node) bool { return !v.Down.IsZero() && slices.Contains(v.Addresses, a) })
+	})
+	if err := n.checkAddressesFree(old, contested); err != nil {
 		return err
 	}
 	return checkBricksFollow(n, c, old)

@@ -88,6 +88,9 @@ type mergePosition struct {
 	// skipped is the error that kept some blocks before the chunk at from moving out of the child. The other
 	// blocks still move and free their space, but the merge needs another pass.
 	skipped error
+	// provisional means that meta.Merge.MayComplete was false during this pass, so another pass must follow. An
+	// outdated copy may have become the current one in the meantime.
+	provisional bool
 }
 
 // merge is an attempt at a merge. It may stop at any time, because nothing reads what it has written until the cluster
@@ -113,6 +116,7 @@ func (m *Manager) merge(t *job.Task, fold meta.Merge) error {
 	}
 	gmap := s.Family(fold.Family).GMap
 	x := &merge{&m.merged, blockCopier{m: m, from: v, to: v, gmap: gmap}, t, s.GMap(gmap).Scheme.Seals()}
+	x.provisional = x.provisional || !x.MayComplete(s, m.c.Wall())
 	switch {
 	case x.Stays:
 		return x.eraseCovered(s)
@@ -126,6 +130,11 @@ func (m *Manager) merge(t *job.Task, fold meta.Merge) error {
 	}
 	if err, x.skipped = x.skipped, nil; err != nil {
 		return err
+	}
+	if x.provisional || !x.MayComplete(m.c.State(), m.c.Wall()) {
+		x.provisional = false
+		t.Postpone(m.c.Times.Current().Lease)
+		return nil
 	}
 	end := &metapb.MergeEpoch{Family: uint32(x.Family), Into: uint32(x.Into), From: uint32(x.From), Round: x.Round}
 	if _, err := m.propose(t, meta.Command(end)); err != nil {
