@@ -16,7 +16,9 @@ func TestFixesFitTheFailure(t *testing.T) { synctest.Test(t, fixesFitTheFailure)
 
 func fixesFitTheFailure(t *testing.T) {
 	agree := agreeing(t)
-	s := agree(start(1), join("n2"), start(2), join("n3"), start(3), create("three", 1, "mirror3"), create("one", 2, "stripe"))
+	small := create("one", 2, "stripe")
+	small.GetCreateDisk().Size = placement.ChunkSize
+	s := agree(start(1), join("n2"), start(2), join("n3"), start(3), create("three", 1, "mirror3"), small)
 	expect := func(disk, has, lacks string) {
 		t.Helper()
 		h := NewDisks(s, true).Of(s.Disk(disk))
@@ -31,7 +33,7 @@ func fixesFitTheFailure(t *testing.T) {
 	s = agree(exclude(s, 3), meta.Command(&metapb.Reconfigure{Down: []uint32{3}}))
 	expect("three", "`petal setup --token - --replace n3`", "add a node")
 
-	// The disk has 1 MiB, so one link holds all of it.
+	// The disk has one chunk, so one link holds all of it.
 	d := s.Disk("one")
 	holder := s.LinkNodes(s.GMap(s.Family(d.Family).GMap).LinkOf(placement.BucketOf(d.Family, 0)))[0]
 	node, incarnation := uint32(holder), s.Node(holder).Incarnation

@@ -41,7 +41,7 @@ func healthOfShards(t *testing.T) {
 		"n3 lacks some", "being rebuilt", "20% of the disk is not sealed because shards are missing")
 	is(agree(checked(12)), "unavailable", 80, "", "too few shards left")
 	s = agree(checked(0), down(2))
-	is(s, "degraded", 100, "n1 100; n3 100; n4 100; n5 100", "n2 is down", "store the missing copies or shards", "because n2 is out of service")
+	is(s, "degraded", 100, "n1 100; n3 100; n4 100; n5 100", "n2 is down", "--replace n2", "because n2 is out of service")
 	if l := describeLink(s, viewLinks(s, 1)[0], nil); l.Shards[1] != (api.ShardPlace{Node: "n2", Away: true}) ||
 		!slices.Equal(StopsWithout(s, s.Node(4)), []string{"d"}) {
 		t.Errorf("the link is %+v, and without n4 stop %v", l, StopsWithout(s, s.Node(4)))

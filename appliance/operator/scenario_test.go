@@ -1,9 +1,19 @@
 package operator
 
 import (
+	"bytes"
+	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
+
+	"petal/cluster"
+	"petal/cluster/brick"
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/cluster/slab"
+	"petal/placement"
 )
 
 // scenario is a run that raises conditions which the seeded failures raise rarely or never.
@@ -72,6 +82,78 @@ var scenarios = []scenario{
 		w.names = w.names[:3]
 		s.Await("target-not-offered")
 	}},
+	{"unreachable shards", 3, "parity:2+1", nil, func(s *Script, w *simWorld) {
+		state := w.machines["n1"].Node().State()
+		family := state.Disk("b").Family
+		link := state.GMap(state.Family(family).GMap).LinkOf(placement.BucketOf(family, 0))
+		members := state.LinkNodes(link)
+		head := w.machines[state.NameOf(members[state.Link(link).Head])]
+		other := w.machines[state.NameOf(1+2+3-members[0]-members[1])] // it has shards of the link, but no copy
+		head.Partition(other.Machine, true)
+		s.Petal("scrub now")
+		s.Await("job-failing")
+		head.Partition(other.Machine, false)
+	}},
+	{"drain without room", 3, "mirror3", nil, func(s *Script, w *simWorld) {
+		// The command refuses such a drain, but nodes can be lost after one has begun.
+		s.Do(func() error {
+			_, err := wait(w, func(done func(*meta.State, error)) {
+				w.machines["n1"].Node().ProposeAsync(meta.Command(&metapb.Drain{Name: "n3"}), done)
+			})
+			return err
+		})
+		s.Await("drain-blocked")
+	}},
+	{"return to a full drive", 3, "mirror", []Failure{{Kind: Full, Node: "n2"}, {Kind: PowerOff, Node: "n2"}}, func(s *Script, _ *simWorld) {
+		s.Await("node-down")
+		s.r.fillUp()
+		s.On("n2", "systemctl start petal")
+		s.Await("resync-no-space")
+	}},
+	{"no room for the state", 3, "mirror", nil, func(s *Script, w *simWorld) {
+		for group := range 12 { // each adds 40 KB to the cluster state
+			names := ""
+			for i := range 200 {
+				names += fmt.Sprintf(" iqn.2026-11.petal:%0180d", i)
+			}
+			s.Inject(Full, "n2")
+			s.Petal(fmt.Sprint("target group add g", group, names))
+			w.Sleep(100 * time.Millisecond)
+		}
+		s.Await("brick-state-copy-stale")
+	}},
+	{"differing copies", 3, "mirror", nil, func(s *Script, w *simWorld) {
+		write := func() error {
+			return s.r.insist("a write", func(done func(error)) { w.Write("c", 0, bytes.Repeat([]byte{1}, placement.ChunkSize), done) })
+		}
+		s.Petal("disk create c --size 1MiB --scheme mirror3")
+		s.Do(write)
+		w.Sleep(10 * time.Second)
+		s.Do(func() error { return w.zeroOneCopy(w.machines["n2"], "c") })
+		w.Sleep(5 * time.Second)
+		s.Petal("scrub now")
+		s.Await("scrub-copies-differ")
+		s.Do(write)
+	}},
+}
+
+// zeroOneCopy stops a node, replaces its copy of a disk's first chunk by zeros with valid checksums, and starts it again.
+func (w *simWorld) zeroOneCopy(m *simMachine, disk string) error {
+	d := m.Node().State().Disk(disk)
+	m.kill()
+	env := m.BrickEnv(&cluster.BrickOptions{Path: m.paths[0]})
+	pool := slab.New(16 << 20)
+	defer pool.Discard()
+	b, _, err := brick.Open(brick.Options{FS: env.FS, MapFS: env.MapFS, Path: env.Path, JournalBytes: journalBytes, SegmentBytes: journalBytes / 8,
+		Pool: pool, Manual: true})
+	if err != nil {
+		return err
+	}
+	err = b.Append(&brick.Record{Kind: brick.Zero, Key: placement.Key{Family: d.Family, Node: d.Epoch}, Mask: placement.Full,
+		Done: func(r *brick.Record, _ error) { b.Commit(r) }})
+	for b.Step() || b.StepDestage(0) {
+	}
+	return errors.Join(err, b.StepFlushMap(), b.Close(), w.start(m))
 }
 
 // TestScenarios checks that the conditions of the scenarios are raised and cleared.

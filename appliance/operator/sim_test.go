@@ -151,9 +151,6 @@ func runChild(first, end uint64) (results []result) {
 	return results
 }
 
-// withoutScenario lists the conditions that neither world raises.
-var withoutScenario = []string{"brick-slow", "brick-state-copy-stale", "not-served", "scrub-copies-differ"}
-
 func summarize(t *testing.T, results []result) {
 	var failed []uint64
 	var fixes, lossy, hidden int
@@ -176,8 +173,6 @@ func summarize(t *testing.T, results []result) {
 			t.Logf("%-24s raised and cleared in %d runs", code, n)
 		case slices.Contains(ProcessCodes, string(code)):
 			t.Logf("%-24s left to TestOperatorScenarios in package integration", code)
-		case slices.Contains(withoutScenario, string(code)):
-			t.Logf("%-24s NOT COVERED: no scenario raises it", code)
 		default:
 			t.Errorf("%-24s was not raised and cleared in any run", code)
 		}
