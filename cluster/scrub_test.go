@@ -172,7 +172,9 @@ func scrubOfShards(t *testing.T) {
 	for _, shard := range []int{1, 4, 5} {
 		flip(shard, 12)
 	}
-	d.scrub(0, "UNREPAIRED chunk 0 blocks [12]", "LOST chunk 1 blocks [12]", "UNREPAIRED chunk 2 blocks [12]", "UNREPAIRED chunk 3 blocks [12]")
+	d.propose(&metapb.SetScrub{Now: true})
+	d.until("the readable blocks of the row are sealed again", func(s *meta.State) bool { return len(s.Scrubbed(d.link()).Findings) == 1 })
+	d.scrub(0, "LOST chunk 1 blocks [12]")
 	for i, s := range d.nodes {
 		s.cache.Clear()
 		defer func() {

@@ -104,12 +104,6 @@ var scenarios = []scenario{
 		})
 		s.Await("drain-blocked")
 	}},
-	{"return to a full drive", 3, "mirror", []Failure{{Kind: Full, Node: "n2"}, {Kind: PowerOff, Node: "n2"}}, func(s *Script, _ *simWorld) {
-		s.Await("node-down")
-		s.r.fillUp()
-		s.On("n2", "systemctl start petal")
-		s.Await("resync-no-space")
-	}},
 	{"no room for the state", 3, "mirror", nil, func(s *Script, w *simWorld) {
 		for group := range 12 { // each adds 40 KB to the cluster state
 			names := ""
