@@ -199,7 +199,7 @@ func (c *checker) checkBricks() {
 				fix("repair the damage and find out what is lost; replace a drive that does this again", "petal scrub now"))
 		}
 		if b.WaitsForSpace {
-			c.add(brickFull, subject, fmt.Sprintf("the file system of brick %s is full: new data stays in the journal, and writes stop when that is full", b.Path),
+			c.add(brickFull, subject, fmt.Sprintf("the file system of brick %s is full: data stays in the journal, and writes stop when that fills", b.Path),
 				fix("delete files of other programs from that file system", ""), largerDrive(c.self.Name, b.Path))
 		} else if b.Total > 0 && b.Available < b.Kept+(b.Total-b.Kept)/50 {
 			c.add(brickFull, subject, fmt.Sprintf("brick %s is full: writes that need new space fail, while reads and overwrites continue", b.Path),

@@ -83,7 +83,8 @@ func TestDestageWaitsForSpace(t *testing.T) {
 		t.Fatal(err)
 	}
 	for c := range placement.Chunk(chunks) {
-		if err := g.append(&modelRecord{r: &Record{Key: placement.Key{Family: 1, Node: 1, Chunk: c}}, mask: []placement.Mask{placement.Full &^ 1, 7}[c%2]}); err != nil {
+		mask := []placement.Mask{placement.Full &^ 1, 7}[c%2] // for an extent, or for slots
+		if err := g.append(&modelRecord{r: &Record{Key: placement.Key{Family: 1, Node: 1, Chunk: c}}, mask: mask}); err != nil {
 			t.Fatal(err)
 		}
 		for g.b.Step() {
