@@ -96,7 +96,7 @@ func (a status) facts(s *meta.State, c api.Cluster, bricks []cluster.BrickStatus
 	return f
 }
 
-// PeerConditions returns the conditions that only the other nodes can know.
+// PeerConditions asks the other nodes for the conditions that only they can detect.
 func (a status) PeerConditions(ctx context.Context) ([]api.Condition, error) {
 	answers, out := query.Conditions.AskAll(ctx, a.node.Queries(), query.None{}), []api.Condition{}
 	for _, node := range a.node.State().Nodes() {

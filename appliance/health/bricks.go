@@ -14,7 +14,7 @@ func brickFixes(s *meta.State, brick api.Subject) []api.Fix {
 	restart, node := restartNode(brick.Node, "if the drive works again"), s.NodeByName(brick.Node)
 	path := phrase.ShellWord(brick.Name)
 	if node == nil || brick.Name == "" || !s.Supports(meta.EqualBricks) {
-		command := "petal serve --accept-loss" // a node of petal 0.1 has one brick, and has not reported its path
+		command := "petal serve --accept-loss" // a node that runs petal 0.1 has only one brick, and does not report the brick's path
 		if brick.Name != "" {
 			command += "-of " + path
 		}

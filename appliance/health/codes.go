@@ -17,7 +17,7 @@ var (
 	NoQuorum      = declare("no-quorum", critical, byNotifier)
 	noLease       = declare("no-lease", critical, noAlert) // a node without a lease must not record anything
 	noWitness     = declare("no-witness", warning, noAlert)
-	quorumAtRisk  = declare("quorum-at-risk", warning, noAlert) // node-down already alerts, except during maintenance
+	quorumAtRisk  = declare("quorum-at-risk", warning, noAlert) // node-down already alerts for the missing voter, unless that node is in maintenance
 	healthUnknown = declare("health-unknown", warning, noAlert)
 
 	NodeDown          = declare("node-down", warning, byEvent)
@@ -86,11 +86,11 @@ type alerting int
 
 const (
 	noAlert        alerting = iota
-	byEvent                 // the change that causes the condition writes an event; see alerts
-	onlyEvent               // like byEvent, but the status never shows it, because it does not last
+	byEvent                 // the change that causes the condition also writes an event; see the table alerts
+	onlyEvent               // like byEvent, but the condition is momentary, so the status never shows it
 	byNotifier              // package notify sends it without an event
-	recorded                // all nodes see the condition; the first data node that is up records it
-	recordedByNode          // only one node sees it, and records it; the subject is that node or one of its bricks
+	recorded                // all nodes see the condition; the Recorder of the first data node that is up records it as a trouble
+	recordedByNode          // only one node sees the condition, and records it as a trouble; the subject is that node or one of its bricks
 )
 
 type declaration struct {
@@ -127,8 +127,9 @@ func fixOn(node, description, command string) api.Fix {
 	return api.Fix{Description: description, Command: command, Node: node}
 }
 
-// look returns a fix whose command only displays information, or must be completed by a person. The command goes into
-// the description instead of Fix.Command, because a program would gain nothing by running it.
+// look returns a fix whose command only displays information, or is incomplete until a person adds arguments.
+// The command goes into the description instead of Fix.Command, because a program would gain nothing by
+// running it.
 func look(description, command string) api.Fix {
 	return api.Fix{Description: description + ": `" + command + "`"}
 }

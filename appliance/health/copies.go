@@ -18,7 +18,7 @@ type linkView struct {
 	copies   int                // number of copies that the scheme requires
 	degraded time.Time
 	spare    bool    // a node is up that could take over a lost copy
-	giveUp   api.Fix // ends the wait for the bricks that may have the only good copy; zero if there are none
+	giveUp   api.Fix // the fix that stops waiting for absent bricks that may have the only good copy; zero if the link waits for none
 	makeRoom api.Fix // provides a node for a copy or place if there is no spare one
 	members  []memberView
 	shards   shardsView
@@ -33,13 +33,14 @@ func (l *linkView) holders() []memberView {
 	return all
 }
 
-// lacksCopies reports whether the link has fewer copies than it should. The extra member that a link has
-// while data moves is not a missing copy. Two bricks of one node count as one copy.
+// lacksCopies reports whether fewer nodes serve a complete copy of the link than its scheme requires. Two
+// bricks of one node count as one copy. While data moves, a link has an extra member that is still
+// incomplete, which does not count as a missing copy.
 func (l *linkView) lacksCopies() bool {
 	return len(l.names(memberView.serves)) < l.copies
 }
 
-// names returns the nodes of the members that match, each once.
+// names returns the node names of the members that match, without duplicates.
 func (l *linkView) names(matches func(memberView) bool) (out []string) {
 	for _, m := range l.members {
 		if matches(m) && !slices.Contains(out, m.name) {
@@ -80,8 +81,8 @@ func homesOf(s *meta.State) (homes []*meta.Node, more api.Fix) {
 	return homes, more
 }
 
-// merged combines links with the same members, because the same conditions apply to them. A disk
-// may have hundreds of links, but few different kinds.
+// merged combines links that have the same members, because the same conditions apply to all of them. A disk
+// may have hundreds of links, but only a few different sets of members.
 func merged(links []linkView) (out []linkView) {
 	same := func(a, b []memberView) bool {
 		return len(a) == len(b) && !slices.ContainsFunc(a, func(m memberView) bool { return !slices.Contains(b, m) })
@@ -109,13 +110,14 @@ func (l *linkView) isServed(without string) bool {
 	if _, gone := l.onlyPartial(); without != "" || len(gone) > 0 {
 		return false
 	}
-	// A member that lacks blocks gets them from another member, unless no member has them any more.
+	// A member that lacks blocks can still serve them, because it fetches them from another member that has
+	// them.
 	return slices.ContainsFunc(l.members, func(m memberView) bool { return m.up() && m.inSync && !m.coming })
 }
 
-// onlyPartial checks whether the only member in sync lacks blocks. If so, it returns that member's node, and
-// the nodes out of sync that may have the blocks. The blocks cannot be served until one of those nodes is
-// back.
+// onlyPartial detects a link that has only one member in sync, where that member still lacks blocks. It
+// returns that member's node, and the out-of-sync nodes that may have the missing blocks. Those blocks cannot
+// be served until one of these nodes is back. For any other link, both results are empty.
 func (l *linkView) onlyPartial() (who string, gone []string) {
 	for _, m := range l.members {
 		switch {
@@ -133,10 +135,12 @@ func (l *linkView) onlyPartial() (who string, gone []string) {
 	return who, gone
 }
 
-// waits reports whether the link cannot be rebuilt until a brick returns or is given up.
+// waits reports whether the link cannot be rebuilt until an absent brick returns or an administrator accepts
+// its loss.
 func (l *linkView) waits() bool { return l.giveUp != api.Fix{} }
 
-// hasSource reports whether a member is up from which others can copy what they missed.
+// hasSource reports whether the link has a running member from which the other members can copy the writes
+// that they have missed.
 func (l *linkView) hasSource() bool {
 	return slices.ContainsFunc(l.members, func(m memberView) bool { return m.inSync && m.up() && !m.coming })
 }
@@ -177,7 +181,8 @@ func Earlier(a, b time.Time) time.Time {
 	return a
 }
 
-// Percent returns the share of a disk that a number of buckets hold. It is at least 1 unless there are none.
+// Percent returns the percentage of a disk that the given number of buckets holds. The result is at least 1
+// unless buckets is 0.
 func Percent(buckets int) int {
 	if buckets == 0 {
 		return 0

@@ -22,8 +22,9 @@ func Unwell(s *meta.State, quorum bool) []api.Unwell {
 	return out
 }
 
-// Disks computes the health of disks and snapshots in one cluster state. Disks with the same placement differ only in
-// the data that they have lost, so it examines each placement once. It is not safe for concurrent use.
+// Disks computes the health of disks and snapshots in one cluster state. It examines each placement only
+// once, because disks with the same placement have the same health, apart from any data that they have lost.
+// It is not safe for concurrent use.
 type Disks struct {
 	s      *meta.State
 	quorum bool
@@ -31,8 +32,8 @@ type Disks struct {
 	lost   func() map[meta.ID]uint64
 }
 
-// assessment is the health of a placement (a gmap). The method health fills in the fields that depend on the
-// findings.
+// assessment is the health of a placement (a gmap). The fields of api.Health that depend on the findings stay
+// empty until the method health fills them in.
 type assessment struct {
 	api.Health
 	findings findings
@@ -79,7 +80,7 @@ func (j Disks) placed(gmap uint32) assessment {
 	return a
 }
 
-// assess examines the links of a placement. It leaves out the risks.
+// assess examines the links of a placement. It does not set Health.Risks.
 func assess(links []linkView) assessment {
 	var since time.Time
 	unserved := 0
@@ -103,7 +104,7 @@ func assess(links []linkView) assessment {
 	return a
 }
 
-// withLoss adds the data that a disk has permanently lost.
+// withLoss adds a finding to the assessment if the disk has permanently lost data.
 func (a assessment) withLoss(s *meta.State, d *meta.Disk) assessment {
 	if d.LostSince.IsZero() {
 		return a
@@ -144,7 +145,8 @@ func (a assessment) state() string {
 	return api.DiskHealthy
 }
 
-// health applies the assessment to a disk. Without a quorum the node's state may be old, so the health is unknown.
+// health returns the assessment as the health of the given disk. A node without a quorum may have an outdated
+// cluster state, so it reports the health as unknown.
 func (a assessment) health(disk api.Subject, quorum bool) api.Health {
 	h := a.Health
 	h.State = a.state()

@@ -9,7 +9,8 @@ import (
 )
 
 // finding is a condition of a placement, and applies to every disk that uses the placement. If buckets is not
-// 0, the subject is the disk, and the message completes a sentence that begins like `25% of disk "data"`.
+// 0, the finding concerns that many buckets of each disk. Its message is then only the end of a sentence, and
+// assessment.health adds a beginning such as `25% of disk "data"`.
 type finding struct {
 	api.Condition
 	buckets int
@@ -28,7 +29,7 @@ func (all *findings) add(c api.Condition, buckets int) {
 	f.buckets, f.Fixes = f.buckets+buckets, union(f.Fixes, c.Fixes)
 }
 
-// addPart adds a condition of the part of a disk that a link holds.
+// addPart adds a condition that applies to the part of a disk that is stored in link l.
 func (all *findings) addPart(code Code, l *linkView, message string, fixes ...api.Fix) {
 	fixes = slices.DeleteFunc(slices.Clone(fixes), func(f api.Fix) bool { return f == api.Fix{} }) // l.giveUp may be zero
 	all.add(code.of(api.Subject{}, message, fixes...), l.buckets)
@@ -99,7 +100,8 @@ func (all *findings) explainMember(l *linkView, m memberView) {
 	}
 }
 
-// explainUnavailable adds which nodes hold the data of a link that is not served.
+// explainUnavailable adds the condition of a link that is not served. The condition names the nodes that hold
+// the link's data.
 func (all *findings) explainUnavailable(l *linkView) {
 	if partial, rest := l.onlyPartial(); partial != "" {
 		others := phrase.Or(rest)
@@ -123,15 +125,15 @@ func (all *findings) explainUnavailable(l *linkView) {
 	}
 	n, who := len(current), phrase.And(current)
 	fixes := []api.Fix{fix("bring "+phrase.Or(l.outages(current...))+" back into service", ""), l.giveUp}
-	if len(older) > 0 && state == "down" { // a link cannot be forced while the node of its current copy is up
+	if len(older) > 0 && state == "down" { // petal refuses to force a link while the node with its current copy is up
 		fixes = append(fixes, l.keepOlder("if "+who+" will never return, ", older[0]))
 	}
 	all.addPart(diskUnavailable, l, fmt.Sprintf("is unavailable: its only current %s on %s, which %s %s",
 		phrase.Pick(n, "copy is", "copies are"), who, phrase.Pick(n, "is", "are"), state), fixes...)
 }
 
-// explainLost handles a link that is not served because all its complete copies are permanently lost. It returns
-// false for any other link.
+// explainLost adds the condition of a link whose complete copies are all permanently lost, and returns true.
+// For any other link it adds nothing and returns false.
 func (all *findings) explainLost(l *linkView) bool {
 	var had, older []string
 	partial := ""

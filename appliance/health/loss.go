@@ -40,7 +40,7 @@ func acceptLoss(s *meta.State, bricks []placement.Brick) api.Fix {
 		phrase.And(slices.Sorted(slices.Values(meta.BrickNames(s, bricks))))), "petal cluster accept-loss "+strings.Join(slices.Compact(nodes), " "))
 }
 
-// checkAwaited reports the damaged blocks of which a brick out of service may have a good copy.
+// checkAwaited reports damaged blocks whose only good copy may be on a brick that is out of service.
 func (c *checker) checkAwaited() {
 	var bricks []placement.Brick
 	blocks := uint64(0)
@@ -58,7 +58,7 @@ func (c *checker) checkAwaited() {
 		fix("bring "+phrase.Or(who)+" back into service", ""), acceptLoss(c.s, bricks))
 }
 
-// checkGaps reports the disks and snapshots of which whole links were lost.
+// checkGaps reports the disks and snapshots that have lost all data of one or more links.
 func (c *checker) checkGaps() {
 	var names []string
 	var lost []api.LostData
@@ -79,7 +79,9 @@ func (c *checker) checkGaps() {
 
 func lostName(x api.LostData) string { return strings.TrimSuffix(x.Disk+"@"+x.Snapshot, "@") }
 
-// lossFixes returns the fixes that end final losses. command is to be run after the disks' lost ranges have been overwritten.
+// lossFixes returns the fixes for data that is permanently lost: overwriting the lost ranges of disks, and
+// deleting damaged snapshots. If command is not empty, the administrator should run it after overwriting the
+// ranges.
 func lossFixes(lost []api.LostData, command string) (fixes []api.Fix) {
 	const mostSnapshots = 5
 	var deletes []string
@@ -105,7 +107,7 @@ func overwrite(command string) api.Fix {
 	return api.Fix{Description: text, Command: command, Needs: api.NeedsBackup}
 }
 
-// withGaps adds the links of a disk that were lost as a whole.
+// withGaps adds a finding to the assessment if the disk has lost all data of one or more links.
 func (a assessment) withGaps(s *meta.State, d *meta.Disk) assessment {
 	if d.Gaps == nil {
 		return a

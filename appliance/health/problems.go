@@ -177,7 +177,7 @@ func (c *checker) checkSpace() {
 // checkBricks checks the bricks of the reporting node.
 func (c *checker) checkBricks() {
 	for _, b := range c.Bricks {
-		if node := c.s.Node(c.Self); node != nil { // a brick that could not be opened does not know its number
+		if node := c.s.Node(c.Self); node != nil { // look up the number by path, because a brick that could not be opened does not know its number
 			if known, ok := node.BrickAt(b.Path); ok {
 				b.Number = known.Number
 			}

@@ -30,8 +30,9 @@ func viewVotes(s *meta.State) []voteView {
 	return out
 }
 
-// pivotal returns the voters that are up if losing any one of them would lose the majority, and nil
-// otherwise. Without a majority no node gets a lease, so nothing is served, however many copies exist.
+// pivotal returns the voters that are up, if they form the smallest possible majority. Otherwise it returns
+// nil. The loss of any one of these voters stops all disks, however many copies exist, because no node gets a
+// lease without a majority.
 func pivotal(votes []voteView) []string {
 	var up []string
 	for _, v := range votes {
@@ -45,7 +46,7 @@ func pivotal(votes []voteView) []string {
 	return up
 }
 
-// withVotes adds the loss of the majority to the risks of a disk.
+// withVotes adds a risk for each voter whose failure would leave the cluster without a majority.
 func withVotes(risks []api.Risk, votes []voteView) []api.Risk {
 	for _, name := range pivotal(votes) {
 		i := slices.IndexFunc(risks, func(r api.Risk) bool { return r.Node == name })
@@ -58,7 +59,7 @@ func withVotes(risks []api.Risk, votes []voteView) []api.Risk {
 	return risks
 }
 
-// checkVotes reports that the failure of one more node would cost the majority.
+// checkVotes adds a condition if the failure of one more node would leave the cluster without a majority.
 func (c *checker) checkVotes() {
 	if len(c.s.Nodes()) == 2 {
 		c.add(noWitness, wholeCluster, "the cluster has two nodes and no witness: the loss of "+phrase.Or(c.Cluster.Voters)+" stops both",
@@ -68,9 +69,9 @@ func (c *checker) checkVotes() {
 	}
 }
 
-// quorumFixes returns the ways to regain a quorum. A recovery keeps the nodes that the reporting node hears from. All
-// of those nodes advise running the recovery on the same node. A voter is preferred, because a voter's log is the most
-// likely to be complete.
+// quorumFixes returns the ways to regain a quorum. The last resort is a recovery, which keeps the nodes that
+// the reporting node can still reach. Each of those nodes picks the same node to run the recovery, so that
+// their advice agrees. They prefer a voter, because a voter's log is the most likely to be complete.
 func (c *checker) quorumFixes() (fixes []api.Fix) {
 	var voters, others, lost []string
 	replaceable := true
@@ -95,7 +96,7 @@ func (c *checker) quorumFixes() (fixes []api.Fix) {
 	}
 	fixes = append(fixes, api.Fix{Description: "if the addresses of other nodes have changed, give the new ones to " + c.self.Name,
 		Command: "petal config peers ADDRESSES && systemctl restart petal", Node: c.self.Name, Needs: api.NeedsAddresses})
-	if len(voters) > len(c.s.Conf().Voters)/2 { // an election is about to end the condition
+	if len(voters) > len(c.s.Conf().Voters)/2 { // a majority is reachable, so an election is about to restore the quorum
 		return fixes
 	}
 	command := "petal cluster recover --accept-loss"
@@ -110,8 +111,8 @@ func (c *checker) quorumFixes() (fixes []api.Fix) {
 		Command: "systemctl stop petal; " + command + "; systemctl start petal", Node: left[0], LosesData: true})
 }
 
-// voteRisk returns a condition if one more failure would cost the majority. replace is how long a voter may be down
-// before it loses its vote, and spare reports whether another node could get that vote.
+// voteRisk returns a condition if one more failure would leave the cluster without a majority. replace is how
+// long a voter may be down before it loses its vote. spare is true if another node could get that vote.
 func voteRisk(votes []voteView, replace time.Duration, spare bool) []api.Condition {
 	up := pivotal(votes)
 	if len(up) == 0 {

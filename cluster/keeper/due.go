@@ -13,8 +13,8 @@ import (
 	"petal/placement"
 )
 
-// situation is the state of a link at the time of a complete tally. If it changes, the tally must be
-// repeated.
+// situation summarizes the state of a link on which a tally depends. If it has changed since the last
+// complete tally, the tally must be repeated.
 type situation struct {
 	ver, places uint64 // versions of the link and of its places
 	up          shard.Holders
@@ -71,8 +71,8 @@ func (w *work) tallyDue() bool {
 	return *was != now || lack != 0
 }
 
-// rebuildItem describes the link for RebuildJob. Links that lack shards go first, beginning with the one that can
-// tolerate the fewest further failures.
+// rebuildItem returns the link's item for RebuildJob. Links that lack shards get the highest priorities, and
+// among them the link that can tolerate the fewest further failures goes first.
 func (w *work) rebuildItem() job.Item {
 	if !w.knowsSeals() || !w.tallyDue() {
 		return job.Item{Idle: true}
@@ -102,7 +102,7 @@ func (w *work) tallyLink() error {
 	return nil
 }
 
-// sealItem describes the link for SealJob. Sealing waits until the link has been tallied.
+// sealItem returns the link's item for SealJob. Sealing waits until the link has been tallied.
 func (w *work) sealItem() job.Item {
 	if !w.knowsSeals() || w.tallyDue() {
 		return job.Item{Idle: true}
@@ -147,15 +147,16 @@ func (w *work) setTallied(s situation) {
 	w.notes.tallied = s
 }
 
-// When a brick is more than crowdedPercent full, freezes (see lastFreeze) occur crowdedFreezes times as often.
+// When a brick is more than crowdedPercent full, the interval between freezes (see lastFreeze) is divided by
+// crowdedFreezes.
 const (
 	crowdedPercent = 80
 	crowdedFreezes = 16
 )
 
 // lastFreeze returns the time of the last periodic freeze, at which existing data became due for sealing.
-// Freezes occur at multiples of the interval on the wall clock, so they need no agreement and a restart
-// postpones none.
+// Freezes occur when the wall clock reaches a multiple of the interval. The nodes therefore need not agree on
+// them, and a restart does not postpone the next one.
 func (w *work) lastFreeze() time.Time {
 	every := w.c.ColdAfter
 	if used, _, total := w.store.Space(); used > replica.Shared(total)/100*crowdedPercent {
@@ -170,15 +171,16 @@ type version struct {
 	replica.Changes
 }
 
-// pass records the circumstances of the last pass over a family.
+// pass records the circumstances of the last pass over a family. A pass seals the family's data in one link,
+// if possible, and tallies it.
 type pass struct {
 	family *meta.Family
 	zeros  uint64
 	sealed bool          // sealing was possible during the pass
 	quiet  time.Duration // until this time, unmapping does not cause another pass
 
-	// These describe the last pass that followed a freeze. Only such a pass seals the epochs to which disks
-	// write.
+	// These fields describe the last pass that followed a freeze. Other passes seal only snapshots, and not
+	// the epochs to which disks still write.
 	freeze, frozen time.Time
 	at             version
 }
@@ -188,12 +190,13 @@ type plan struct {
 	last    pass
 	at      version
 	frozen  bool // there has been a freeze since the last pass
-	written bool // frozen is true, and the family has been written since that pass
-	walks   bool // the family needs a pass: it must be sealed, if that is possible, and tallied
+	written bool // like frozen, but the family has also been written since that pass
+	walks   bool // the family needs a pass
 }
 
-// plan returns the work that is due in a family. A pass is due if the family was written before a freeze, its
-// epochs have changed, or parts were unmapped. freeze is the result of lastFreeze, and seals that of maySeal.
+// plan returns the work that is due in a family. A pass is due in three cases: the family was written before
+// the latest freeze, its epochs have changed, or parts of it were unmapped. The argument freeze is the result
+// of lastFreeze, and seals is the result of maySeal.
 func (w *work) plan(f *meta.Family, freeze time.Time, seals bool) plan {
 	at, wall := version{w.head.Ver, w.head.Changes(f.ID)}, w.c.Wall()
 	w.mu.Lock()
@@ -245,8 +248,8 @@ func (w *work) keepFamily(f *meta.Family, freeze time.Time, seals bool) (err err
 	return nil
 }
 
-// SealedLinks counts the links with this node as their head in which a family has been sealed since it was
-// frozen at the given time.
+// SealedLinks counts the links in which a family has been sealed since the freeze at the given time. It
+// considers only the links of which this node is the head.
 func (k *Keeper) SealedLinks(f placement.Family, frozen time.Time) (n int) {
 	for _, h := range k.c.Replica.Heads() {
 		notes := k.notesOf(h.Link)

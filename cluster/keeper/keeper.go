@@ -118,15 +118,15 @@ func (k *Keeper) addJob(name, title string, describe func(*work) job.Item, run f
 		ReportAfter: 32 * lease, GoneAfter: 16 * lease})
 }
 
-// notes is what this process remembers about a link. Keeper.mu guards it. Only lastSeal is needed for
-// correctness.
+// notes holds what this process remembers about a link. Keeper.mu guards it. Only lastSeal is needed for
+// correctness; the other fields avoid repeated work.
 type notes struct {
 	lastSeal placement.Seal
 	families map[placement.Family]pass
 
 	tallied   situation     // situation at the last complete tally
 	tried     situation     // situation at the last attempt to tally
-	lostSince time.Duration // every tally since then has found stripes that cannot be rebuilt; 0 if the last one did not
+	lostSince time.Duration // time since which every tally has found stripes that cannot be rebuilt; 0 if the last tally found none
 
 	surveyed  surveyed // when the lost blocks were last listed
 	stalledAt uint64   // version of the places at which a stalled rebuild last requested a scrub

@@ -37,8 +37,8 @@ func (x *scrub) shards(f placement.Family) error {
 	})
 }
 
-// checkedStripe has the result for each shard of a stripe. Bad includes all blocks that a place should have
-// and cannot read.
+// checkedStripe holds the result of the check for each shard of a stripe. The mask Bad also includes the
+// blocks that a place should have but lacks.
 type checkedStripe [placement.MaxShards]shard.Checked
 
 // checkStripes reads and verifies all shards of a run of stripes.
@@ -95,8 +95,8 @@ func (x *scrub) repairStripes(f placement.Family, holders []shard.Holder, run []
 	return found, nil
 }
 
-// judge adds the damage of a stripe to the findings, in terms of the blocks of the group that are read from
-// the stripe.
+// judge adds the damage of a stripe to the findings. Findings name the blocks of a disk and not those of
+// shards, so judge reports the blocks of group g that are stored in the damaged parts of the stripe.
 func (x *scrub) judge(left *findings, g group, s *shard.Stripe, found *checkedStripe) {
 	var weak placement.Mask // rows that lack a shard
 	var at []placement.Brick
@@ -135,14 +135,15 @@ func (x *scrub) judge(left *findings, g group, s *shard.Stripe, found *checkedSt
 	}
 }
 
-// shortage describes the rows of a stripe that lack too many shards because some places cannot be read.
+// shortage describes the rows of a stripe that cannot be reconstructed because some places cannot be read. A
+// row consists of the blocks at the same position in all shards.
 type shortage struct {
-	away, gone placement.ShardSet // places whose brick is out of service, and places without a brick
+	away, gone placement.ShardSet // away: places whose brick is out of service; gone: places without a brick
 	lost       placement.Mask     // rows that lack too many shards even if the places in away return
-	awaited    placement.Mask     // other damaged rows that cannot be repaired until then
+	awaited    placement.Mask     // other damaged rows, which can be repaired only when those places return
 }
 
-// shortageOf returns the shortage of a stripe, which is empty while a node lacks ExactLoss.
+// shortageOf returns the shortage of a stripe. The result is empty until all nodes support meta.ExactLoss.
 func (x *scrub) shortageOf(s *shard.Stripe, found *checkedStripe) (out shortage) {
 	if !x.state.Supports(meta.ExactLoss) {
 		return out

@@ -14,8 +14,9 @@ import (
 	"petal/placement"
 )
 
-// seal seals the groups for which that saves space. It normally considers only the frozen epochs of a family. After a
-// freeze, the caller sets freeze, and seal considers all epochs. It leaves out epochs that are being merged.
+// seal seals those groups of a family that would take less space as stripes. It normally considers only the
+// epochs that take no more writes. If freeze is true, a freeze has occurred, and it considers all epochs.
+// Epochs that are being merged are always left out.
 func (w *work) seal(f *meta.Family, freeze bool) error {
 	merging := mergingEpochs(w.state, f)
 	seals := func(e placement.Epoch) bool { return f.Has(e) && (freeze || f.Epoch(e).Frozen) && !merging[e] }
@@ -48,16 +49,17 @@ func mergingEpochs(s *meta.State, f *meta.Family) map[placement.Epoch]bool {
 	return merging
 }
 
-// selects reports whether to seal a group now. Until a sparsely written chunk is destaged, it is unknown
-// whether the chunk will take slots or a whole extent, so a group with such a chunk sets w.skipped.
+// selects reports whether to seal a group in this pass. The decision may be premature if a sparsely written
+// chunk is still in the journal, because it is not yet known whether the chunk will take a few slots or a
+// whole extent. selects then sets w.skipped, so that the group is considered again.
 func (w *work) selects(g group) bool {
 	worth := g.worthSealing(w.K, w.M)
 	w.skipped = w.skipped || slices.ContainsFunc(g, func(c brick.Listed) bool { return c.Pending && c.Valid != 0 && (!worth || isThin(c)) })
 	return worth
 }
 
-// isThin reports whether a chunk is so sparsely written that it stays mirrored, because all copies of its
-// slots take less space than a shard.
+// isThin reports whether a chunk is so sparsely written that it should stay mirrored. Such a chunk is stored
+// in slots of a shared extent, and all its copies together take less space than a shard.
 func isThin(c brick.Listed) bool {
 	return c.Seals.Mask == c.Seals.Lost() && c.Takes < placement.BlocksPerChunk
 }
@@ -162,8 +164,9 @@ func (w *work) readSealed(f placement.Family, run []group, stripes []*shard.Stri
 	return nil
 }
 
-// stripesOf returns the stripes to which the groups refer, set up to read the blocks that are in use. of[i]
-// is the index of the group that refers to stripe i.
+// stripesOf returns the stripes to which the groups refer. Each stripe is set up so that gather reads the
+// blocks that are still in use. The second result holds, for each stripe, the index of the group that refers
+// to it.
 func (w *work) stripesOf(run []group) (stripes []*shard.Stripe, of []int) {
 	for n, g := range run {
 		for _, seal := range g.seals() {
@@ -179,8 +182,9 @@ func (w *work) stripesOf(run []group) (stripes []*shard.Stripe, of []int) {
 	return stripes, of
 }
 
-// code gives a stripe its seal and its parity, and returns its chunks with their new seals. If a block of the
-// group could not be read, the group stays as it is and the stripe is emptied.
+// code assigns a new seal to a stripe and computes its parity. It returns the stripe's chunks with their new
+// seals. If a block of the group could not be read, code empties the stripe instead, and the group stays
+// unsealed.
 func (w *work) code(watch *replica.Watch, g group, x *shard.Stripe) (chunks []brick.Listed, err error) {
 	var data placement.ShardSet
 	for _, c := range g {
@@ -213,8 +217,8 @@ func (w *work) code(watch *replica.Watch, g group, x *shard.Stripe) (chunks []br
 	return chunks, nil
 }
 
-// nextSeal returns a seal that has never been used. A counter is enough, because each version of a link has
-// only one head, in one process.
+// nextSeal returns a seal that has never been used. A seal consists of the link's version and a counter. The
+// counter need not be stored, because only one process is ever the head of a given version.
 func (w *work) nextSeal(data placement.ShardSet) (placement.Seal, error) {
 	w.mu.Lock()
 	last, count := w.notes.lastSeal, uint32(0)

@@ -97,7 +97,8 @@ func (d *Drive) Fill(leave int64) error {
 	return errors.Join(f.Allocate(0, int64(free)-leave, false), f.Sync(), f.Close(), d.mem.SyncDir("."))
 }
 
-// Damage lets change modify the first bytes of each data file of the brick on the drive.
+// Damage corrupts the brick on the drive. It passes the beginning of each data file, up to the given number
+// of bytes, to a function that modifies the data.
 func (d *Drive) Damage(bytes int64, change func([]byte)) (err error) {
 	for _, name := range d.mem.Files() {
 		if info, missing := d.mem.Stat(name); missing == nil && strings.HasPrefix(name, "data/") {
@@ -109,8 +110,8 @@ func (d *Drive) Damage(bytes int64, change func([]byte)) (err error) {
 	return err
 }
 
-// damageUsed lets change modify a chunk of a file, and writes back only the blocks that differ, so that the file stays
-// sparse.
+// damageUsed passes a chunk of a file to a function that modifies it. It writes back only the blocks that
+// have changed, so that the file stays sparse.
 func damageUsed(d *disk, name string, off int64, change func([]byte)) error {
 	f, err := d.mem.Open(name, 0)
 	if err != nil {
