@@ -162,14 +162,15 @@ func (b *Brick) choosePlace(p *chunkPlan) (err error) {
 // allocateBlocks allocates space for the valid blocks of a chunk that has no extent: slots for a few blocks,
 // and otherwise an extent.
 //
-// A chunk with later pending records always gets an extent, except in a merge. Those records rely on the
-// reservation that is used up here, and the extent lets them be written in place.
+// A chunk with later pending records always gets an extent, except in a merge. The chunk has only one
+// reservation, which is used up here. With an extent, the later records can be written in place and need no
+// further space.
 func (b *Brick) allocateBlocks(p *chunkPlan) error {
 	e := &p.after
 	unplaced := e.Valid
 	if p.before.Kind == kindFrags {
 		unplaced &^= p.before.Valid
-		for i := range (e.Valid & p.before.Valid).All() { // an intermediate seal may have overwritten Slot[i]
+		for i := range (e.Valid & p.before.Valid).All() { // restore the slots, because a seal that a later record overwrote may have changed Slot[i]
 			e.Slot[i] = p.before.Slot[i]
 		}
 	}
@@ -210,8 +211,8 @@ func (b *Brick) allocateBlocks(p *chunkPlan) error {
 	return nil
 }
 
-// takeReservation takes over the chunk's reservation, if there is one. alone is true if the plan includes all
-// pending records of the chunk.
+// takeReservation takes over the chunk's reservation, if there is one. The result "alone" is true if the plan
+// includes all pending records of the chunk.
 func (b *Brick) takeReservation(p *chunkPlan) (alone, reserved bool) {
 	s := b.pending.shard(p.key)
 	s.mu.Lock()

@@ -17,23 +17,24 @@ import (
 )
 
 const (
-	// entriesInFlight is how many chunks move out of a child epoch concurrently without their data. Their
-	// records share the blocks of the journal.
+	// entriesInFlight is how many chunks are moved out of a child epoch concurrently by moveEntries, which
+	// transfers no data. The number is large so that many of these small records share one journal block.
 	entriesInFlight = 128
 	// movesInFlight is how many runs of blocks are copied out of a child epoch concurrently. A merge needs free
 	// space for that many chunks.
 	movesInFlight = 16
-	// runsInFlight is the same for the other kinds of merges.
+	// runsInFlight is how many runs of blocks are processed concurrently in the other kinds of merges.
 	runsInFlight = 32
 	// referencesPerPage is how many referenced chunks are listed at a time. After a failure, the whole page
 	// is written again.
 	referencesPerPage = 1024
 	// checksPerLease limits how many epochs of a family are checked for covered blocks in one lease time.
 	checksPerLease = 16
-	// brickMergeTime limits the rate of a merge, while a brick is filling up, to the brick's capacity in this
-	// time.
+	// brickMergeTime limits the rate of a merge while a brick is filling up. The merge may copy as many bytes
+	// in this time as the brick's capacity.
 	brickMergeTime = 50 * time.Second
-	// catchUpPause is the wait before a chunk is offered again to a brick that has too many moves to destage.
+	// catchUpPause is the delay before a move is retried, after a head has refused it because its brick has
+	// too many moves to destage.
 	catchUpPause = 50 * time.Millisecond
 )
 
@@ -80,21 +81,23 @@ func explainMerge(x meta.Merge, err error) error {
 	return err
 }
 
-// mergePosition records the progress of the last merge, so that it need not start over after a failure.
+// mergePosition records the progress of the most recent merge, so that the merge need not start over after a
+// failure.
 type mergePosition struct {
 	meta.Merge
-	at placement.Chunk // the chunks before it are done
+	at placement.Chunk // all chunks before this one are done
 
-	// skipped is the error that kept some blocks before the chunk at from moving out of the child. The other
-	// blocks still move and free their space, but the merge needs another pass.
+	// skipped is set if an error kept some blocks before the chunk "at" from moving out of the child. The
+	// other blocks still move and free their space, but the merge needs another pass.
 	skipped error
 	// provisional means that meta.Merge.MayComplete was false during this pass, so another pass must follow. An
 	// outdated copy may have become the current one in the meantime.
 	provisional bool
 }
 
-// merge is an attempt at a merge. It may stop at any time, because nothing reads what it has written until the cluster
-// has agreed that the merge is complete.
+// merge is an attempt at a merge. It may stop at any time, because none of its steps changes the data that a
+// disk or snapshot reads. In this file, "the epoch" is the epoch of the deleted snapshot (meta.Merge.Into),
+// and "the child" is its child (meta.Merge.From).
 type merge struct {
 	*mergePosition
 	blockCopier // from and to are the same volume, which reads the child and writes into the epoch
@@ -144,12 +147,13 @@ func (m *Manager) merge(t *job.Task, fold meta.Merge) error {
 	return nil
 }
 
-// eraseCovered erases the blocks that no child reads from an epoch whose children stay. Hosts keep
-// overwriting blocks, so this is repeated, at an interval that grows with the time that it takes.
+// eraseCovered performs a merge in which the children stay. It erases the covered blocks from the epoch,
+// which are the blocks that no child reads any more. Hosts keep overwriting blocks, so the merge is repeated
+// periodically. The longer a round takes, the longer the interval.
 //
-// If only one disk reads the epoch, the blocks that it still reads there are first moved into the disk's own
-// epoch, which holds most other blocks of their chunks. If that fails, the blocks that have moved can still
-// be erased.
+// An extent becomes free only when all its blocks are erased. So if only one disk reads the epoch,
+// eraseCovered first copies the remaining blocks of partly overwritten chunks into the disk's own epoch. If
+// that fails part of the way, the blocks that were copied are still erased.
 func (x *merge) eraseCovered(s *meta.State) error {
 	began := x.task.Now()
 	if disk := x.soleReader(s); disk != nil {
@@ -172,7 +176,7 @@ func (x *merge) eraseCovered(s *meta.State) error {
 // that disk.
 func (x *merge) soleReader(s *meta.State) *volume.Volume {
 	d := s.SoleReader(x.Merge)
-	// moving would turn erasure-coded blocks into full copies, which need more space
+	// Copying would turn erasure-coded blocks into full copies, which a nearly full brick has no room for.
 	if d == nil || d.ReadOnly || d.Replica || x.sealed && s.FullHolder(x.AsDisk()) != nil {
 		return nil
 	}
@@ -180,11 +184,13 @@ func (x *merge) soleReader(s *meta.State) *volume.Volume {
 	return v
 }
 
-// lister returns the page of a list that begins at a chunk. At the end of the list the page is empty and does not advance.
+// lister returns one page of a list of chunks, beginning at the chunk "from". At the end of the list, the
+// page is empty and its field "next" is not beyond "from".
 type lister func(from placement.Chunk) (page, error)
 
-// changedSince lists the chunks that the child has, or those that are covered if the children stay. With epoch 0 it
-// lists all chunks.
+// changedSince returns a lister for the merge's volume. With the epoch x.Into, it lists the blocks that the
+// child has or, if the children stay, the covered blocks. Epoch 0 is used only if the children stay, and
+// lists the blocks to copy into the disk's own epoch.
 func (x *merge) changedSince(epoch placement.Epoch) lister {
 	return func(from placement.Chunk) (page, error) { return changed(x.task, x.from, epoch, from) }
 }
@@ -203,8 +209,9 @@ func (x *merge) endingReferences(from placement.Chunk) (page, error) {
 	return p, nil
 }
 
-// sweep calls do for all listed runs from the current position on, in batches of n, and then resets the position.
-// It omits the chunks that moveEntries has moved.
+// sweep calls the function "do" for each run of blocks in the list, in batches of n runs. It starts at the
+// current position, and resets the position at the end. If the merge empties the child, sweep first tries
+// moveEntries, and calls "do" only for the chunks that were not moved.
 func (x *merge) sweep(list lister, n int, do func(*job.Task, blockRun) error) error {
 	for {
 		p, err := list(x.at)
@@ -260,7 +267,8 @@ func (x *merge) moveEntries(chunks []replica.MappedChunk) (left []replica.Mapped
 	return left, nil
 }
 
-// moveEntry asks the head to move a chunk, and waits while the head's brick is catching up with earlier moves.
+// moveEntry asks the head to move a chunk, and retries while the head's brick has too many earlier moves to
+// destage.
 func (x *merge) moveEntry(t *job.Task, c placement.Chunk) (bool, error) {
 	for {
 		moved, err := job.Call(t, func(done func(bool, error)) { volume.Move(x.to, c, done) })
@@ -273,7 +281,8 @@ func (x *merge) moveEntry(t *job.Task, c placement.Chunk) (bool, error) {
 	}
 }
 
-// batch calls do for some runs concurrently, and then pauses for at least as long as that took.
+// batch calls the function "do" for some runs concurrently, and then pauses for at least as long as that
+// took.
 func (x *merge) batch(runs []blockRun, do func(*job.Task, blockRun) error) error {
 	began, bytes, skipped := x.task.Now(), 0, make([]error, len(runs))
 	for _, r := range runs {
@@ -295,13 +304,13 @@ func (x *merge) batch(runs []blockRun, do func(*job.Task, blockRun) error) error
 	return x.task.Sleep(max(x.task.Now()-began, x.leastRest(bytes)))
 }
 
-// leastRest returns the minimum pause after a merge has moved some bytes, if bricks are filling up. A head
-// learns of the other members' free space with a delay, and a member without room for a record has to leave
-// the link.
-//
-// Erased blocks become free only when they are destaged, about a second later. Blocks that move in that time
-// occupy space twice, so the rate is limited to a fraction of each such brick's capacity. That only slows
-// down very small bricks.
+// leastRest returns the minimum pause after a merge has copied the given number of bytes. A pause is needed
+// only if bricks are filling up, for two reasons:
+//   - A head learns of the other members' free space with a delay. Without a pause it could send a record to
+//     a member that has no room for it, and that member would have to leave the link.
+//   - Erased blocks become free only when they are destaged, about a second later. Until then, a copied block
+//     occupies space twice. The rate is therefore limited to a fraction of each such brick's capacity per
+//     second, which slows down only very small bricks.
 func (x *merge) leastRest(bytes int) (rest time.Duration) {
 	s := x.m.c.State()
 	if !x.Moves() || s.Family(x.Family) == nil || len(s.DataNodes()) == 1 {
@@ -323,7 +332,8 @@ func (x *merge) leastRest(bytes int) (rest time.Duration) {
 // rewrite reads blocks through the child or through references, and writes them into the epoch.
 func (x *merge) rewrite(t *job.Task, r blockRun) error { return x.copy(t, &r) }
 
-// move copies blocks from the child into the epoch, and erases them in the child. Sealed blocks keep their shards, and only their seals move.
+// move copies blocks from the child into the epoch, and erases them in the child. For sealed blocks it copies
+// only the seals, and the shards stay where they are.
 func (x *merge) move(t *job.Task, r blockRun) (err error) {
 	if !x.m.c.State().Supports(meta.MovingMerges) {
 		return x.rewrite(t, r)
@@ -331,7 +341,7 @@ func (x *merge) move(t *job.Task, r blockRun) (err error) {
 	if !x.sealed {
 		err = x.rewrite(t, r)
 	}
-	if x.sealed || isUnreadable(err) { // a block that is already marked as lost has a seal, and need not wait for any node
+	if x.sealed || isUnreadable(err) { // a block that is already marked as lost has a lost seal, which can move although the block is unreadable
 		err = x.moveWithSeals(t, r)
 	}
 	if err != nil {
@@ -357,7 +367,8 @@ func (x *merge) moveWithSeals(t *job.Task, r blockRun) error {
 }
 
 // cover copies blocks of the epoch into the current epoch of a disk, by writing the same data to the disk. It
-// uses compare-and-write, so a concurrent write by a host wins. A run with an unreadable block is not copied.
+// uses compare-and-write, so it never overwrites a concurrent write by a host. A run with an unreadable block
+// is not copied.
 func (x *merge) cover(t *job.Task, disk *volume.Volume, r blockRun) error {
 	data := make([]byte, r.len)
 	err := t.Await(func(done func(error)) { read(x.from, r.off, data, done) })
