@@ -114,7 +114,7 @@ func refusedStartUndoesNothing(t *testing.T) {
 	for range 2 {
 		c.open(0)
 		<-s.Ready()
-		if err := s.Status().Bricks[0].Failed; err == nil || !strings.Contains(err.Error(), "were damaged in the journal") {
+		if err := s.Status().Bricks[0].Failed; err == nil || !strings.Contains(err.Error(), "some acknowledged writes are lost") {
 			t.Fatalf("the brick is opened: %v", err)
 		}
 		c.kill(0)

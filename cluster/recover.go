@@ -192,8 +192,8 @@ func (r *Recovery) inspect(opt *Options, self placement.NodeID, keep []string, b
 	left := append([]placement.NodeID{self}, r.change.Keep...)
 	if s.Majority(left) && !r.Restored && r.Expelled == "" {
 		return IntactError{r.Server, &meta.Error{Kind: meta.ErrInvalid, Thing: "the cluster of node " + r.Server,
-			Why:    "it has a majority without the lost nodes",
-			Advice: "start the remaining nodes, which continue by themselves, and check `petal cluster status`"}}
+			Why:    "it needs no recovery, because the remaining nodes are a majority",
+			Advice: "start the remaining nodes, and check `petal cluster status`"}}
 	}
 	r.Term, r.Entry = s.Term(), s.Index()
 	if e := s.Events(); len(e) > 0 {
@@ -222,7 +222,7 @@ func (r *Recovery) resolveNames(s *meta.State, self placement.NodeID) error {
 		switch thing := fmt.Sprintf("node %q", name); {
 		case o == nil || o.ID == self:
 			return &meta.Error{Kind: meta.ErrNotFound, Thing: thing, Why: "it is not one of the other members of this cluster",
-				Advice: "the others are " + otherNames(s, self)}
+				Advice: "the other members are " + otherNames(s, self)}
 		case i < len(r.Keep):
 			r.change.Keep = append(r.change.Keep, o.ID)
 		case slices.Contains(r.Keep, name):
@@ -356,11 +356,11 @@ func (r *Recovery) errAnswers() error {
 	}
 	advice := "to keep it in the cluster, name it after --keep; to give it up anyway, first switch it off permanently"
 	if s.Majority(running) {
-		advice = "the nodes that answer have a majority, so the cluster needs no recovery; if this node does not start because its state is " +
-			"lost or old, run `petal node join --token TOKEN --replace " + r.Server + "`, which keeps the data on its bricks"
+		advice = "the nodes that answer have a majority, so the cluster needs no recovery; if this node cannot start because its cluster state is " +
+			"lost or out of date, run `petal node join --token TOKEN --replace " + r.Server + "`; the data on its bricks is kept"
 	}
 	return &meta.Error{Kind: meta.ErrInUse, Thing: "node " + strings.Join(r.Answer, " and "), Advice: advice,
-		Why: "it answers, so it is not lost: if both halves of a cluster served, each would miss the writes of the other"}
+		Why: "it answers, so it is not lost; a recovery would split the cluster into two parts that serve different data"}
 }
 
 // Close unlocks the directory.

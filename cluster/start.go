@@ -180,12 +180,12 @@ func (n *Node) checkJournalLoss(b *configuredBrick, number uint32, rec *brick.Re
 		}
 	}
 	if rec.LostUnknown == 0 && alone == 0 {
-		n.opt.Log.Warn("the journal has lost writes, but other nodes have all of them", "buckets", len(rec.Gaps))
+		n.opt.Log.Warn("some writes in the brick's journal are damaged; no data is lost, because other nodes have all of them", "buckets", len(rec.Gaps))
 		return nil
 	}
 	return &meta.Error{Kind: meta.ErrInvalid, Thing: "the brick's journal",
-		Why: fmt.Sprintf("acknowledged writes were damaged in the journal before they were destaged (records %d to %d, in %s), "+
-			"and the affected blocks are unknown", rec.Lost[0].From, rec.Lost[len(rec.Lost)-1].To, strings.Join(rec.LostIn, ", ")),
+		Why: fmt.Sprintf("it is damaged, so some acknowledged writes are lost (records %d to %d, in %s); "+
+			"petal cannot tell which blocks they were for", rec.Lost[0].From, rec.Lost[len(rec.Lost)-1].To, strings.Join(rec.LostIn, ", ")),
 		Advice: brick.HintLoss}
 }
 

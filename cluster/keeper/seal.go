@@ -235,7 +235,7 @@ func (w *work) nextSeal(data placement.ShardSet) (placement.Seal, error) {
 		w.head.Reopen()
 	}
 	if !ok {
-		return 0, fmt.Errorf("version %d of the link has no more seals", w.head.Ver)
+		return 0, fmt.Errorf("version %d of the link has used up its seal numbers", w.head.Ver)
 	}
 	return seal, nil
 }

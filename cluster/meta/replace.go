@@ -39,8 +39,8 @@ func ReplaceCommand(v *Node) string {
 }
 
 // AdviceRetake is the advice for a node whose directory is lost or unusable.
-const AdviceRetake = "`petal node join --token TOKEN --replace NAME`, with this node's name and a token from another node, " +
-	"recreates its directory and keeps the data on its bricks; on a node that is alone, `petal cluster recover` does that"
+const AdviceRetake = "run `petal node join --token TOKEN --replace NAME` with this node's name and a token from another node; " +
+	"this recreates the node's directory and keeps the data on its bricks (on a standalone node, run `petal cluster recover` instead)"
 
 // AdviceReplace describes how to replace a dead node.
 func AdviceReplace(v *Node) string {
@@ -102,7 +102,7 @@ func checkReplacement(n *State, c *metapb.ReplaceNode, old *Node) error {
 	case old.Leaving:
 		return refuse(ErrInvalid, thing, "it is being removed", "join without --replace, with empty bricks")
 	case uint32(old.ID) != c.Dead || old.Incarnation != c.DeadIncarnation:
-		return refuse(ErrStale, thing, "it has been started or replaced", "check `petal node list`, then try again")
+		return refuse(ErrStale, thing, "it has just been started, or replaced by another machine", "check `petal node list`, then try again")
 	case old.Kind != kindOf(m.Kind):
 		return refuse(ErrInvalid, thing, fmt.Sprintf("it is a %s node, and the new machine is configured as a %s node", old.Kind, kindOf(m.Kind)),
 			"use `"+ReplaceCommand(old)+"`")
@@ -110,7 +110,7 @@ func checkReplacement(n *State, c *metapb.ReplaceNode, old *Node) error {
 		owner := placement.NodeID(c.Owner)
 		advice := "that node was removed, so its data is out of date; use empty bricks and an empty directory"
 		if v := n.nodes[owner]; v != nil {
-			advice = fmt.Sprintf("use --replace %s, or give this machine the drives of %s or empty ones", v.Name, old.Name)
+			advice = fmt.Sprintf("use --replace %s, or give this machine either empty drives or the drives of %s", v.Name, old.Name)
 		}
 		return refuse(ErrInUse, "the data on this machine", fmt.Sprintf("it belongs to %s, and not to %s", n.NameOf(owner), old.Name), advice)
 	}
@@ -137,7 +137,8 @@ func checkBricksFollow(n *State, c *metapb.ReplaceNode, old *Node) error {
 	if c.Reached <= n.index && !slices.ContainsFunc(n.recovered, lostBy) {
 		return nil
 	}
-	return refuse(ErrOld, "the cluster state", fmt.Sprintf("the bricks of %s have seen changes that the other nodes lack, and may hold later writes", old.Name),
+	return refuse(ErrOld, "the cluster state",
+		fmt.Sprintf("the bricks of %s have a newer version of it than the other nodes, and may also hold newer data", old.Name),
 		"to keep the data of the other nodes, repeat the command with empty drives; to keep the data of these bricks instead, "+
 			"stop the other nodes and run `petal cluster recover --replace NODES` on this machine")
 }
@@ -170,12 +171,12 @@ func matchBricks(node *Node, c *metapb.ReplaceNode) (pairs []adoption, missing [
 		at := slices.IndexFunc(missing, func(b Brick) bool { return b.ID == id })
 		switch {
 		case len(f.Path) > maxPath:
-			return nil, nil, refuse(ErrInvalid, "brick", fmt.Sprintf("its path has %d bytes", len(f.Path)), "")
+			return nil, nil, refuse(ErrInvalid, "brick", fmt.Sprintf("its path is too long (%d bytes)", len(f.Path)), "")
 		case slices.ContainsFunc(c.Bricks[:i], func(o *metapb.FoundBrick) bool { return slices.Equal(o.Id, f.Id) }):
 			return nil, nil, refuse(ErrInUse, "brick "+f.Path, "it is a copy of another brick of this machine", "leave out the older of the two")
 		case at < 0 && f.HoldsData:
-			return nil, nil, refuse(ErrOld, "brick "+f.Path, fmt.Sprintf("it holds data of %s, but the node has continued without it", node.Name),
-				"leave it out, or use an empty drive in its place; keep it for as long as its data may be needed")
+			return nil, nil, refuse(ErrOld, "brick "+f.Path, fmt.Sprintf("its data is out of date, because node %s has continued without this brick", node.Name),
+				"leave the brick out, or use an empty drive in its place; do not erase the brick while you may still need its data")
 		case at < 0:
 			unused = append(unused, f)
 		default:

@@ -25,7 +25,7 @@ func TestReplaceDuringUpgrade(t *testing.T) {
 	refused(t, s, Command(c), ErrInvalid, "upgrade "+s.NameOf(2)+" first")
 	runs(2, 4)
 	c.Reached = s.Index() + 1
-	refused(t, s, Command(c), ErrOld, "have seen changes")
+	refused(t, s, Command(c), ErrOld, "have a newer version")
 	c.Reached = 0
 	s = s.with(t, Command(c))
 	if v := s.Node(3); !v.Evicting || !v.Awaited() || s.Release() != 4 {

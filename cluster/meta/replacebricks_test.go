@@ -22,6 +22,6 @@ func TestBricksAheadOfRecovery(t *testing.T) {
 				Dead: 2, DeadIncarnation: s.Node(2).Incarnation, Reached: reached})
 		}
 		s.with(t, replace(100))
-		refused(t, s, replace(101), ErrOld, "have seen changes")
+		refused(t, s, replace(101), ErrOld, "have a newer version")
 	}
 }

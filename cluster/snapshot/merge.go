@@ -72,11 +72,11 @@ func explainMerge(x meta.Merge, err error) error {
 	case errors.Is(err, volume.ErrClosed): // the merge is no longer due
 		return job.ErrInterrupted
 	case errors.Is(err, syscall.ENOSPC) && x.Itself():
-		return job.NoSpace("copies that hosts have made from them need their own space, and a brick is nearly full")
+		return job.NoSpace("offloaded copies still use their data, and a brick is too full to store that data separately")
 	case errors.Is(err, syscall.ENOSPC):
-		return job.Explain(err, "the file system of a brick is completely full", "free some MiB in it, delete or discard data, or add space")
+		return job.Explain(err, "the file system of a brick is completely full", "free a few MiB in that file system, delete or discard data, or add space")
 	case isUnreadable(err):
-		return job.Explain(err, unreadable, "bring it back, or remove it from the cluster")
+		return job.Explain(err, unreadable, "bring back that node or drive, or remove it from the cluster")
 	}
 	return err
 }
