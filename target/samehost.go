@@ -39,9 +39,9 @@ func (s *Server) awaitClosing(e *entry) error {
 }
 
 // awaitGuests is like awaitClosing, but waits for the host's sessions that were redirected to other nodes
-// under other ISIDs. came is false if one of those sessions never arrived at its node; the caller then does
-// not redirect this login. Each such session makes came false only once, so that a single failure does not
-// keep the host on this node permanently.
+// under other ISIDs. It returns came = false if the host never arrived at the node to which one of those
+// sessions was redirected; the caller then does not redirect this login. Each failed redirection is reported
+// only once. Otherwise a single failure would prevent all later logins of the host from being redirected.
 func (s *Server) awaitGuests(e *entry) (came bool, err error) {
 	rs, came := &s.moves.redirections, true
 	for _, sent := range rs.others(e) {

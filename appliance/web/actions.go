@@ -195,7 +195,8 @@ func cloneSnapshot(s api.Snapshot) form {
 func rollBack(s api.Snapshot) form {
 	return form{title: "Roll back to " + s.String(), Button: "Roll back", Confirm: s.Disk,
 		About: []string{fmt.Sprintf("%s returns to its contents at %s, with a size of %s. "+
-			"Data written since its latest snapshot is lost, unless you keep it.", s.Disk, when(s.Created), size(s.Size))},
+			"All snapshots are kept, including later ones. Data that is not in any snapshot is lost, "+
+			"unless you enter a name below to save the present contents as a new snapshot.", s.Disk, when(s.Created), size(s.Size))},
 		Fields: []field{{Name: "keep", Label: "Keep the present contents as the snapshot",
 			Help: "A snapshot name. If empty, the present contents are lost."}, forceField},
 		do: func(ctx context.Context, c *api.Client, in entries) (string, string, error) {

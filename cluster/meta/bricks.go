@@ -74,9 +74,9 @@ func (v *Node) Fullest() (percent int) {
 	return percent
 }
 
-// Absent reports whether the node's latest process has not opened a brick, and so does not serve it. If the
-// node's Start command registered its first brick, that brick is never absent, because such a process cannot
-// run without it.
+// Absent reports whether the node's latest process has not opened a brick, and so does not serve it. A
+// process may register the first brick as part of its Start command. Such a process cannot run without the
+// first brick, so Absent then always returns false for that brick.
 func (v *Node) Absent(brick uint32) bool {
 	return (brick != 0 || v.BricksFollow || v.NoFirst) && v.Brick(brick).Confirmed != v.Incarnation
 }
@@ -259,7 +259,7 @@ func (n *State) numberBrick(node *Node, c *metapb.OpenBrick, thing string) (b Br
 	}
 	b.Confirmed, b.Draining = 0, false
 	switch {
-	case b.ID == ID{} || len(n.PartsOn(node.ID, b.Number)) == 0: // replaceBrick adds a brick before it is created
+	case b.ID == ID{} || len(n.PartsOn(node.ID, b.Number)) == 0: // the ID is zero if replaceBrick added the entry before the brick was created
 		return b, asKnown, nil
 	case !c.AcceptLoss:
 		return b, 0, refuse(ErrNotFound, thing, "the directory no longer contains the brick that held the node's data",
@@ -313,7 +313,7 @@ func (v *Node) brickForNextLink(held map[placement.Brick]int) uint32 {
 
 // similarCapacity reports whether two capacities should be treated as equal. They are if they differ by at
 // most a quarter, or if one is unknown. The tolerance is needed because capacities are inexact: if bricks
-// share a file system, each of them counts all of its free space.
+// share a file system, each brick counts all the free space of that file system as its own.
 func similarCapacity(least, most uint64) bool { return least == 0 || most-most/4 <= least }
 
 // Takes reports whether a brick of the node accepts new data.

@@ -149,8 +149,10 @@ func (n *nemesis) brickFault() {
 		n.failMap(m, b)
 	case 5:
 		st := m.proc.state()
-		number, _ := b.number(m, st) // do not hide a brick without data, because the empty directory would replace it permanently
+		number, _ := b.number(m, st)
 		m.kill("for a brick to be missing")
+		// The node will find an empty directory in place of the brick. Do this only to a brick that holds data,
+		// because otherwise the node would accept the directory as the brick's permanent replacement.
 		if number != 0 && len(st.PartsOn(m.id, number)) > 0 && !slices.ContainsFunc(m.bricks(), func(b *store) bool { return b.blank }) {
 			b.away = newStore(m, b.path, rng)
 		}
