@@ -53,7 +53,7 @@ func (m *Machine) repaired() {
 	case m.state == Closed && m.cause == CauseFailed:
 		m.failed, m.cause = false, CauseLapsed
 		m.reopen()
-	case m.state == Closed: // closed for another reason; the failure has not been reported under this version
+	case m.state == Closed || m.alone(): // the failure has not been reported under this version
 		m.failed = false
 	}
 }

@@ -62,6 +62,11 @@ func (l *linkMember) checkDrive() {
 		x.left = false
 		l.s.c.Log.Info("bringing this node's copy of some data back into service, because the drive is responding again", "link", l.id)
 		l.step(&link.Event{Kind: link.EventRepaired})
+	case drive != DriveStalled && inSync.Has(l.self) && inSync.Len() == 1:
+		// The other members were excluded first, so this one serves again. If it still reported a failure when one of
+		// them returns, it would be excluded in favour of a copy that lacks blocks.
+		x.left = false
+		l.step(&link.Event{Kind: link.EventRepaired})
 	case drive == DriveSlow && l.m.State() == link.Closed && now-x.leftAt >= complain:
 		// The member has not been excluded in time, which means that no other member can take over. Serving
 		// from a slow drive is better than not serving at all.

@@ -51,3 +51,30 @@ func TestSlowMembersServeIfNotExcluded(t *testing.T) {
 	c := w.chunkOf(0, 0)
 	w.ok(w.write(w.head(c), c, 0, pattern(1, 4096)))
 }
+
+// TestLastMemberWithdrawsItsFailure checks that a member which left for slowness, and then became the only one in sync,
+// does not report a failure when the other member returns. It would be excluded in favour of a copy that lacks blocks.
+func TestLastMemberWithdrawsItsFailure(t *testing.T) {
+	w := newWorld(t, 1, 2, placement.Mirror)
+	w.opened()
+	slow, other, c := w.nodes[0], w.nodes[1], w.chunkOf(0, 0)
+	left := func() bool {
+		return slices.ContainsFunc(w.asked, func(p Proposal) bool { return p.Kind == Complain && p.Member == p.By })
+	}
+	slow.s.SetDrive(0, DriveSlow)
+	w.until("the member leaves", time.Second, left)
+	other.stop(true)
+	w.exclude(other.id)
+	w.opened()
+	w.ok(w.write(slow, c, 0, pattern(1, 4096)))
+	slow.s.SetDrive(0, DriveWorks)
+	w.run(time.Second)
+	w.asked = nil
+	other.start()
+	w.healed()
+	w.run(time.Second)
+	if left() {
+		t.Error("the member reports a failure although its drive works")
+	}
+	w.same()
+}
