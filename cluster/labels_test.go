@@ -37,13 +37,14 @@ func (d *modelled) hasLabels(want int) {
 
 // TestOrphanedShards checks that the shards which survive the loss of all members of their link are hidden like an outdated
 // copy, and are served after the loss is cleared. The labels of the shards may be older than a merge, or may have been added to
-// stripes that had none, like those of petal 0.2.
+// stripes that had none, like those of petal 0.2. A merge in a degraded link may have replaced newer stripes by older ones.
 func TestOrphanedShards(t *testing.T) {
-	t.Run("merged", func(t *testing.T) { virtual(t, func(t *testing.T) { orphanedShards(t, true) }) })
-	t.Run("unlabelled", func(t *testing.T) { virtual(t, func(t *testing.T) { orphanedShards(t, false) }) })
+	for _, history := range []string{"merged", "unlabelled", "degraded"} {
+		t.Run(history, func(t *testing.T) { virtual(t, func(t *testing.T) { orphanedShards(t, history) }) })
+	}
 }
 
-func orphanedShards(t *testing.T, merged bool) {
+func orphanedShards(t *testing.T, history string) {
 	const size, chunk, k = 8 << 20, placement.ChunkSize, 4
 	d := newModelled(t, 5, "parity:4+1", size, 0)
 	d.seal()
@@ -54,12 +55,21 @@ func orphanedShards(t *testing.T, merged bool) {
 	d.snapshot("two")
 	d.takes(0, 2*size*5/4)
 	d.hasLabels(2 * size / chunk * 5 / 4)
-	if merged {
+	switch history {
+	case "merged":
 		d.propose(&metapb.DeleteSnapshot{Disk: "data", Name: "one"})
 		for s := d.nodes[0].State(); s.Snapshot(s.Disk("data").ID, "two").Epoch != 1; s = d.nodes[0].State() {
 			<-time.After(time.Millisecond)
 		}
-	} else {
+	case "degraded":
+		for c := range size / chunk { // every other stripe is overwritten completely
+			d.write(c*chunk, chunk>>(c/k%2))
+		}
+		d.snapshot("three")
+		d.takes(0, 3*size*5/4)
+		d.deleteSnapshots("one")
+		d.takes(0, 2*size*5/4) // the first epoch is sealed again, later than the third
+	case "unlabelled":
 		for _, s := range d.nodes {
 			for _, key := range d.labelsOn(s) {
 				done := make(chan error, 1)
@@ -78,6 +88,12 @@ func orphanedShards(t *testing.T, merged bool) {
 	dead := before.LinkNodes(links[slices.IndexFunc(links, func(id placement.LinkID) bool { return !slices.Contains(before.LinkNodes(id), 1) })])
 	dead = slices.Sorted(slices.Values(dead))
 	d.kill(int(dead[0]) - 1)
+	if history == "degraded" {
+		d.without(int(dead[0]) - 1)
+		d.deleteSnapshots("two")
+		d.until("the third epoch is merged", func(s *meta.State) bool { return s.Snapshot(s.Disk("data").ID, "three").Epoch == 1 })
+		<-time.After(10 * time.Second) // virtual time, in which a tally updates the labels
+	}
 	d.die(int(dead[1]) - 1)
 	d.until("both nodes are down", func(s *meta.State) bool { return len(meta.AwaitedBricks(s)) == 2 })
 	d.acceptLoss(dead...)

@@ -63,18 +63,26 @@ func eachLabels(w *work, f placement.Family, h shard.Holder, do func([]shard.Lab
 // true, it also deletes the labels of the stripes to which no seal refers.
 func (t *tally) updateLabels(f placement.Family, h shard.Holder, collects bool) error {
 	current := make([]bool, len(t.named))
+	var due []shard.Label
 	err := eachLabels(t.work, f, h, func(page []shard.Label) error {
 		var unnamed []wire.Mark
 		for _, l := range page {
+			var inUse shard.Label
 			if n, found := t.find(l.Seal.Number()); found {
-				current[n] = l.Includes(&t.named[n].Label)
+				inUse = t.named[n].Label
+				if current[n] = l.Includes(&inUse); !current[n] {
+					continue
+				}
 			} else if collects && l.Seal.Ver() <= t.head.Ver {
 				unnamed = append(unnamed, wire.Mark{Key: t.Key(f, l.Seal, h.Place).Label(), Mask: placement.Full})
+				continue
+			}
+			if narrow := t.sealed.narrow(t.state.Family(f), l, inUse); narrow != l {
+				due = append(due, narrow)
 			}
 		}
 		return t.drop(h, unnamed)
 	})
-	var due []shard.Label
 	for n, x := range t.named {
 		if !current[n] && x.Epoch != 0 && x.Seal.Shards(t.K, t.M).Has(h.Place) {
 			due = append(due, x.Label)
@@ -86,6 +94,33 @@ func (t *tally) updateLabels(f placement.Family, h shard.Holder, collects bool) 
 		}
 	}
 	return err
+}
+
+// sealedBlocks has the blocks of each group that are read from any stripe. Its key is the group's first chunk, without a family.
+type sealedBlocks map[placement.Key][8]placement.Mask
+
+func sealedIn(stripes []named) sealedBlocks {
+	sealed := sealedBlocks{}
+	for _, x := range stripes {
+		key := placement.Key{Node: x.Epoch, Chunk: x.First}
+		blocks := sealed[key]
+		for i := range blocks {
+			blocks[i] |= x.Blocks[i]
+		}
+		sealed[key] = blocks
+	}
+	return sealed
+}
+
+// narrow returns the label l without the blocks that are read from other stripes of its epoch. inUse has the blocks that are read
+// from its own stripe. A merge can replace the seals of a stripe by those of an older stripe with newer data, and restoreSeals would
+// prefer the newer stripe if both labels included a block.
+func (s sealedBlocks) narrow(f *meta.Family, l, inUse shard.Label) shard.Label {
+	epoch, _ := meta.HeirOf(f, l.Epoch)
+	for i, blocks := range s[placement.Key{Node: epoch, Chunk: l.First}] {
+		l.Blocks[i] &^= blocks &^ inUse.Blocks[i]
+	}
+	return l
 }
 
 // restoreSeals restores the seals of the families that have orphaned stripes in the link, and records that in the cluster state.

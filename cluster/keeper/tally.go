@@ -33,8 +33,9 @@ type tally struct {
 	failure  error         // the first reason why a holder has failed
 
 	// These describe the current family.
-	named []named         // in ascending order
-	lack  []shard.Holders // for each stripe in named, the holders that lack its shard
+	named  []named         // in ascending order
+	lack   []shard.Holders // for each stripe in named, the holders that lack its shard
+	sealed sealedBlocks    // derived from named
 }
 
 // named is a stripe to which the head's seals refer. A shard is complete if it has the rows that are in use.
@@ -144,7 +145,7 @@ func (t *tally) family(f placement.Family) error {
 		return err
 	}
 	t.addMoved(watch.Seals())
-	t.lack = make([]shard.Holders, len(t.named))
+	t.lack, t.sealed = make([]shard.Holders, len(t.named)), sealedIn(t.named)
 	_, up := t.Holders()
 	for h := range t.All(up &^ t.failed) {
 		if err := t.holder(f, h, collects); err != nil {
