@@ -241,4 +241,5 @@ func shardsAreRebuilt(t *testing.T) {
 	d.start(3)
 	d.start(4)
 	d.takes(0, size*3/2)
+	d.hasLabels(size * 3 / 2 / placement.ChunkSize)
 }

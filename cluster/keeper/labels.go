@@ -46,7 +46,7 @@ func labelStripes(w *work, f placement.Family, labels []shard.Label) error {
 func eachLabels(w *work, f placement.Family, h shard.Holder, do func([]shard.Label) error) error {
 	for after := placement.Seal(0); ; {
 		var page []shard.Label
-		err := w.ask(func(done func(wire.Status)) {
+		err := ask(w, func(done func(wire.Status)) {
 			w.Labels(h, f, after, func(got []shard.Label, st wire.Status) { page = got; done(st) })
 		})
 		if err != nil {

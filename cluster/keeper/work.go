@@ -229,7 +229,7 @@ func (w *work) put(f placement.Family, stripes []*shard.Stripe, to func(n int) s
 // list returns the next chunks that a brick has.
 func (w *work) list(at placement.Brick, after placement.Key) ([]wire.Mark, error) {
 	var marks []wire.Mark
-	err := w.ask(func(done func(wire.Status)) {
+	err := ask(w, func(done func(wire.Status)) {
 		w.List(at, after, func(got []wire.Mark, st wire.Status) { marks = got; done(st) })
 	})
 	if err != nil {
@@ -238,9 +238,9 @@ func (w *work) list(at placement.Brick, after placement.Key) ([]wire.Mark, error
 	return marks, nil
 }
 
-// ask is like one, but retries for a moment, because the brick's node may not have applied the latest cluster
+// ask is like work.one, but retries for a moment, because the brick's node may not have applied the latest cluster
 // state yet.
-func (w *work) ask(begin func(done func(wire.Status))) error {
+func ask(w *work, begin func(done func(wire.Status))) error {
 	for began, wait := w.task.Now(), w.c.Times.Current().Renewal/16; ; wait *= 2 {
 		err := w.one(begin)
 		if err == nil || w.task.Now()-began >= w.c.Times.Current().Renewal || w.task.Sleep(wait) != nil || w.current() != nil {

@@ -191,8 +191,9 @@ func (h *holder) sweepFamily(b *brick.Brick, number uint32, families []placement
 	if err != nil || len(marks) == 0 {
 		return false
 	}
-	p := placeOf(marks[0].Key.Chunk)
-	marks = slices.DeleteFunc(marks, func(m wire.Mark) bool { return placeOf(m.Key.Chunk) != p })
+	// The batch has either the shards or the labels of one place. Other places lie between those two ranges of keys.
+	p, end := placeOf(marks[0].Key.Chunk), marks[0].Key.Chunk|placement.MaxSealCount
+	marks = slices.DeleteFunc(marks, func(m wire.Mark) bool { return m.Key.Chunk > end })
 	next := func(error) { h.sweepLater(number, families, marks[len(marks)-1].Key) }
 	if !h.write(b, p, zeroing(marks), func() bool { return !h.has(h.s.c.State(), p) }, next) {
 		next(nil)
