@@ -22,9 +22,9 @@ type Subject struct {
 // Fix is one way to end a condition. The fixes of a condition are listed in the order in which to try them.
 type Fix struct {
 	Description string `json:"description"`
-	Command     string `json:"command,omitempty" doc:"a line for the shell; absent if a program can do nothing"`
+	Command     string `json:"command,omitempty" doc:"a shell command; absent if the fix cannot be carried out by a command"`
 	Node        string `json:"node,omitempty" doc:"the node on whose machine to run the command; absent if any node will do"`
-	Needs       string `json:"needs,omitempty" doc:"machine, drive, addresses or backup, if the operator has to supply that"`
+	Needs       string `json:"needs,omitempty" doc:"what the operator must supply, if anything: machine, drive, addresses or backup"`
 	LosesData   bool   `json:"loses_data" doc:"the fix can lose data that hosts have written"`
 }
 

@@ -205,8 +205,9 @@ func (b *Brick) redoDiscards() error {
 // destageDiscard applies one record of a Discard to the map. The record erases either a piece of a family or
 // the link's own state. The result "more" is true if the family may have more entries.
 //
-// During Open, the record is applied repeatedly until no entry remains. The map may then hold more entries
-// than when the record was written, because the crash may have restored entries that zeroing had deleted.
+// During Open, the record is applied repeatedly until no entry remains, because applying it once may not be
+// enough. If zeroing deleted map entries and a crash undid those deletions, the map holds more entries than
+// it did when the record was written.
 func (b *Brick) destageDiscard(p *pendingRecord) (more bool, err error) {
 	f := p.key.Family
 	x := b.erase(p)

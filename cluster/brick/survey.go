@@ -10,9 +10,13 @@ import (
 	"petal/placement"
 )
 
-// Survey calls the function "found" for each epoch that a closed brick has in its map or journal. An epoch
-// may be reported several times, and the highest Key.Chunk in these calls is the epoch's last chunk. A
-// family's first epoch represents the whole family: it is also reported with the chunks of all other epochs.
+// Survey finds the epochs that a closed brick has in its map or journal, and the last chunk of each. It calls
+// the function "found" one or more times for each epoch, with the key of a chunk in that epoch. The highest
+// Key.Chunk in these calls is the epoch's last chunk.
+//
+// Survey reports each of these chunks a second time, as if it belonged to the first epoch of its family. The
+// highest chunk reported for the first epoch is therefore the last chunk of the whole family.
+//
 // Survey changes nothing and reads no data. After an error the reports may be incomplete.
 func Survey(o Options, found func(placement.Key)) (err error) {
 	o.setDefaults()
@@ -34,7 +38,7 @@ func Survey(o Options, found func(placement.Key)) (err error) {
 	}
 	defer b.pmap.close()
 	report := func(k placement.Key) {
-		if k.Family.IsShards() { // shards number their chunks and epochs differently
+		if k.Family.IsShards() { // a shard's chunk and epoch numbers are not those of the disk, so report only the disk's family
 			k = placement.Key{Family: k.Family.Disks(), Node: 1}
 		}
 		found(k)

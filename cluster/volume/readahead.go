@@ -38,8 +38,8 @@ const (
 )
 
 // observe records a read of n bytes at off on a disk of size bytes, and returns the half-open range [from,
-// to) of chunks to prefetch. It does nothing if another goroutine holds the mutex, because a missed read only
-// shrinks the window slightly.
+// to) of chunks to prefetch. If another goroutine holds the mutex, observe ignores the read instead of
+// waiting. The only cost is that slightly less data is prefetched.
 func (r *readahead) observe(off uint64, n int, size uint64) (from, to placement.Chunk) {
 	if !r.mu.TryLock() {
 		return 0, 0

@@ -60,7 +60,8 @@ const (
 // Effects:
 //
 //	fail EIO     the operation fails (EIO, ENOSPC, EDQUOT, EMFILE, EROFS, EINTR) and does nothing;
-//	             a write over the whole range clears a read fault that has at=
+//	             a rule that fails reads and has an at= range is removed when a write
+//	             overwrites that whole range
 //	lose         a write claims success and does nothing
 //	misdirect N  a write or read has N added to its offset
 //	flip N       a write or read has bit N inverted, counted from at=, else from
