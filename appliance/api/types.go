@@ -160,7 +160,7 @@ type Login struct {
 type Status struct {
 	Node        string     `json:"node"`
 	Version     string     `json:"version"`
-	State       string     `json:"state" enum:"ok,degraded,suspended,draining" doc:"degraded: there are problems; suspended: the node may not serve disks now"`
+	State       string     `json:"state" enum:"ok,degraded,suspended,draining" doc:"degraded: there are problems; suspended: the node cannot serve disks now"`
 	ClusterID   string     `json:"cluster_id"`
 	Incarnation uint64     `json:"incarnation" doc:"number of starts of this node"`
 	PID         int        `json:"pid"`
@@ -188,7 +188,7 @@ type Status struct {
 type Portal struct {
 	Listen string `json:"listen"`
 	Group  uint16 `json:"group"`
-	State  string `json:"state" enum:"listening,closed" doc:"closed: the node may not serve disks now"`
+	State  string `json:"state" enum:"listening,closed" doc:"closed: the node cannot serve disks now"`
 	Error  string `json:"error,omitempty" doc:"why it failed to listen"`
 }
 

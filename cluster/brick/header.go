@@ -320,7 +320,7 @@ func (h *header) parseRest(b []byte) error {
 	case len(b) != want:
 		return corrupt("record header", "of type %s has %d bytes after its fixed part, not %d", h.Type, len(b), want)
 	case h.v1 && h.Type > typeMarker:
-		return corrupt("record header", "of type %s has version 1", h.Type)
+		return corrupt("record header", "has format version 1, in which its type %s does not exist", h.Type)
 	case h.Type.extent():
 		for i := range h.Sum {
 			h.Sum[i] = binary.LittleEndian.Uint32(b[4*i:])

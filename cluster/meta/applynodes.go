@@ -206,7 +206,8 @@ func (n *State) leave(c *metapb.Leave) error {
 	node.Leaving = true
 	n.nodes[node.ID] = node
 	n.event("member.leaving", AboutNode(node.ID), "node %s is being removed", node.Name)
-	n.vacatePlaces(node.ID) // the node can still have shard places only for disks that are deleted
+	// The node may still be assigned to shard places. checkRemovable has made sure that no existing disk uses them.
+	n.vacatePlaces(node.ID)
 	n.dropRemovedNodes()
 	return nil
 }
@@ -308,7 +309,9 @@ func (n *State) dropRemovedNodes() {
 			delete(n.nodes, v.ID)
 			delete(n.sessions, v.ID)
 			n.event(NodeRemoved, AboutNode(v.ID), "node %s is no longer a member", v.Name)
-			n.dropAllFreed() // a dropped family may have been waiting only for this node to free it
+			// A dropped family stays in the state until the nodes have freed its data. This node may have been the
+			// last one that had not done so.
+			n.dropAllFreed()
 		}
 	}
 }

@@ -28,7 +28,8 @@ type membership struct {
 // mostJoins limits how many machines join in a run.
 const mostJoins = 4
 
-// one starts a join or a removal.
+// one starts at most one change of membership, chosen at random: a new machine joins, or a machine that joined
+// earlier is removed. If over is set, no machine joins.
 func (n *membership) one(over bool) {
 	rng := n.s.faults.rng
 	n.look()

@@ -29,7 +29,8 @@
 //	    v Run
 //	 running     the device server executes it
 //	    v Done
-//	answered     Data-In, status; Finish once the borrowed buffers have been sent
+//	answered     the session sends Data-In and status; when the data has been sent,
+//	             it calls Finish to return the buffers to the device server
 //
 // If Begin already decides the result of a command, the task goes from collecting to answered once all its
 // unsolicited data has been received and discarded. An aborted task ends immediately, unless it is running;

@@ -66,7 +66,7 @@ type Config struct {
 
 // Stats holds the counters of a session since its start.
 type Stats struct {
-	Commands, BytesIn, BytesOut uint64 // BytesIn is written by the initiator, BytesOut is read by it
+	Commands, BytesIn, BytesOut uint64 // BytesIn counts data received from the initiator, BytesOut data sent to it
 	InFlight                    int
 }
 
