@@ -19,8 +19,8 @@ const (
 	maxVers    = 12
 )
 
-// world models a small cluster around one link. It excludes the members' state machines, which are real. It
-// contains no pointers, so assignment makes a deep copy.
+// world models a small cluster around one link. The members' state machines are not part of a world, because the search
+// runs the real link.Machine for them. A world contains no pointers, so assignment makes a deep copy.
 type world struct {
 	log       [maxLog]entry // the committed raft log
 	nlog      uint8

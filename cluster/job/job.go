@@ -50,8 +50,8 @@ type Job struct {
 	// MaxReports limits how many failures of this job are reported in the cluster at one time. 0 means 16.
 	// More reports rarely help, because items that fail together usually have the same cause.
 	MaxReports int
-	// Gone is the text with which the report of a failure ends if the item is no longer listed, such as "no
-	// longer exists". See Reports.End.
+	// Gone is the outcome that the runner passes to Reports.End when an item with a reported failure is no longer
+	// listed. An example is "no longer exists".
 	Gone string
 	// GoneAfter is how long a failing item may be missing from the list before it is considered gone. It is for jobs
 	// whose list is incomplete while the node starts or lacks a lease.

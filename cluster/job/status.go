@@ -27,7 +27,7 @@ type Status struct {
 	Local  bool // see Job.Local
 	Active bool // this node runs the job at present
 	State  State
-	// Done counts the items that have succeeded since the job last had no work. Total adds those in Items.
+	// Done counts the items that have succeeded since the job last had no work. Total is Done plus the length of Items.
 	Done, Total uint64
 	Items       []ItemStatus // the items that have work
 

@@ -26,7 +26,8 @@ type Task struct {
 }
 
 // coroutine runs a function that waits for callbacks. To wait, the function yields the operation that it wants to
-// begin. The operation begins only after the coroutine is suspended, so its callback may come at any moment.
+// begin. The operation begins only after the coroutine is suspended, so the callback can safely resume the coroutine at
+// any moment.
 type coroutine struct {
 	yield func(begin func(resume func())) bool
 	stop  func()

@@ -19,7 +19,7 @@ type situation struct {
 	ver, places uint64 // versions of the link and of its places
 	up          shard.Holders
 	whole       bool // the link has all its copies, and all members are in sync
-	labels      bool // all nodes support labels; the first such tally labels the stripes that petal 0.2 has sealed
+	labels      bool // all nodes support labels; when this becomes true, a tally labels the stripes that petal 0.2 has sealed
 }
 
 func (w *work) situation() situation {

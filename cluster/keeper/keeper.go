@@ -54,7 +54,7 @@ type Keeper struct {
 
 	mu       sync.Mutex
 	links    map[placement.LinkID]*notes
-	state    *meta.State               // the state from which families was built
+	state    *meta.State               // the state from which the field families was built
 	families map[uint32][]*meta.Family // by gmap
 }
 

@@ -96,7 +96,8 @@ func (t *tally) updateLabels(f placement.Family, h shard.Holder, collects bool) 
 	return err
 }
 
-// sealedBlocks has the blocks of each group that are read from any stripe. Its key is the group's first chunk, without a family.
+// sealedBlocks records which blocks of each group are sealed, in whichever stripe. The key is the group's first chunk,
+// with the field Family left zero.
 type sealedBlocks map[placement.Key][8]placement.Mask
 
 func sealedIn(stripes []named) sealedBlocks {
@@ -112,9 +113,10 @@ func sealedIn(stripes []named) sealedBlocks {
 	return sealed
 }
 
-// narrow returns the label l without the blocks that are read from other stripes of its epoch. inUse has the blocks that are read
-// from its own stripe. A merge can replace the seals of a stripe by those of an older stripe with newer data, and restoreSeals would
-// prefer the newer stripe if both labels included a block.
+// narrow returns the label l without the blocks that are read from other stripes of its epoch. The argument inUse has
+// the blocks that are still read from the stripe of l. Narrowing is needed because a merge can replace the seals of a
+// stripe by those of another stripe that was sealed earlier but holds newer data. If both labels included a block,
+// restoreSeals would prefer the stripe that was sealed later, and would restore outdated data.
 func (s sealedBlocks) narrow(f *meta.Family, l, inUse shard.Label) shard.Label {
 	epoch, _ := meta.HeirOf(f, l.Epoch)
 	for i, blocks := range s[placement.Key{Node: epoch, Chunk: l.First}] {
@@ -123,8 +125,8 @@ func (s sealedBlocks) narrow(f *meta.Family, l, inUse shard.Label) shard.Label {
 	return l
 }
 
-// restoreSeals restores the seals of the families that have orphaned stripes in the link, and records that in the cluster state.
-// It must succeed before a tally, which would delete those stripes.
+// restoreSeals restores the seals of the families that have orphaned stripes in the link, and records that in the
+// cluster state. It must succeed before a tally begins, because a tally deletes the stripes to which no seal refers.
 func restoreSeals(w *work) error {
 	families := slices.DeleteFunc(slices.Clone(w.families()), func(f *meta.Family) bool { return !f.Orphaned.Has(w.ID.Position) })
 	if len(families) == 0 {

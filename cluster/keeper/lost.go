@@ -28,8 +28,8 @@ func lossItem(w *work) job.Item {
 	return job.Item{Idle: w.notes.surveyed == now}
 }
 
-// markedFamilies returns the families that may have lost seals in the link. The head notes such seals when they are written, and the
-// cluster state remembers them from the next listing on.
+// markedFamilies returns the families that may have lost seals in the link. The head notes a family in memory when a
+// lost seal is written to it. The next run of listLosses records the family in the cluster state.
 func markedFamilies(w *work) []placement.Family {
 	marked := w.head.Marked()
 	for _, f := range meta.MarkedFamilies(w.state, w.ID) {
@@ -100,8 +100,8 @@ type reader struct {
 	runs    []meta.Run
 }
 
-// readersOf returns a reader for each disk and snapshot of a family whose lost blocks in the link must be
-// counted. It leaves out those for which the cluster state alone shows which blocks are lost. It also reports
+// readersOf returns a reader for each disk and snapshot of a family whose lost blocks in the link must be counted. A
+// disk or snapshot gets no reader if the cluster state alone shows which of its blocks are lost. readersOf also reports
 // whether Family.GapBounds contains a value that no gap uses.
 func readersOf(w *work, f *meta.Family) (readers []*reader, unusedBound bool) {
 	g, snapshots := w.state.GMap(w.ID.GMap), 0

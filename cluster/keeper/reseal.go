@@ -10,8 +10,8 @@ import (
 
 // A row of a stripe that has lost more than m shards cannot be rebuilt. Its remaining data shards are still readable,
 // but they have no redundancy, even after hosts have overwritten the lost blocks. Such a stripe is weak. A scrub finds
-// it, and SealJob then moves the readable blocks into a new stripe. The scrub cannot do that itself, because no seal
-// may be made during a tally.
+// it, and SealJob then moves the readable blocks into a new stripe. The scrub cannot move the blocks itself, because it
+// can run at the same time as a tally, and sealing must not overlap with a tally.
 
 // maxWeak bounds the weak stripes that are remembered for a link. The scrub that follows their repair finds the others.
 const maxWeak = 4096

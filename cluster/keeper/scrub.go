@@ -64,7 +64,7 @@ func (w *work) scrub() error {
 	}
 	x := scrub{work: w, result: &metapb.Scrubbed{Gmap: w.ID.GMap, Position: w.ID.Position, Asked: w.state.Scrub().Asked, BeganMs: w.c.Wall().UnixMilli()}}
 	if w.head.ResetLosses() {
-		w.wantScrub() // in case this scrub fails
+		w.wantScrub() // ResetLosses has cleared the reason for this scrub, which must be repeated if it fails
 	}
 	l := w.state.LinkInfo(w.ID)
 	x.result.Partial = w.state.ScrubLeavesOut(w.ID)

@@ -79,9 +79,9 @@ func (w *work) tallyAll() error {
 	return cmp.Or(t.report(&c), t.failure)
 }
 
-// acceptsLoss reports whether places count as complete without the stripes that cannot be rebuilt. Waiting
-// for those stripes would keep the link degraded forever. But a drive that is briefly unreachable also makes
-// stripes appear lost, so the loss must have persisted for some time.
+// acceptsLoss reports whether a place counts as complete even though it lacks shards that cannot be rebuilt. Waiting
+// for those shards would keep the link degraded forever. But a drive that is briefly unreachable also makes stripes
+// appear lost, so the loss must have persisted for some time.
 func (t *tally) acceptsLoss() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -96,8 +96,8 @@ func (t *tally) acceptsLoss() bool {
 	return true
 }
 
-// scrubOnce requests one scrub for each version of the places. While places are out of service or have no brick, the scrub
-// finds the blocks that keep a rebuild from completing.
+// scrubOnce requests a scrub if a copy or a place of the link is unavailable, but at most once for each version of the
+// places. The scrub finds the blocks that keep a rebuild from completing.
 func (t *tally) scrubOnce() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -125,7 +125,7 @@ func (t *tally) fail(some shard.Holders, err error) {
 // (docs/internals/protocol.md, R10).
 func (t *tally) family(f placement.Family) error {
 	t.named = t.named[:0]
-	collects := t.situation().whole // otherwise a copy that is out of sync may become the authoritative one
+	collects := t.situation().whole // delete nothing while a copy is out of sync, because that copy may become the authoritative one
 	permanently := t.head.MissesForGood()
 	watch := t.head.WatchSeals(f)
 	err := t.walk(f, func(g group) bool {

@@ -136,8 +136,8 @@ func (g group) seals() (all []placement.Seal) {
 	return all
 }
 
-// walk calls f with batches of the family's groups that the function which selects. It leaves out dropped
-// epochs. If walk returns nil, this node has been the head of the link throughout.
+// walk passes the groups of a family to f, in batches. It leaves out the groups of dropped epochs, and the groups that
+// the predicate "which" rejects. If walk returns nil, this node has been the head of the link throughout.
 func (w *work) walk(family placement.Family, which func(group) bool, f func([]group) error) error {
 	next, k := w.state.GMap(w.ID.GMap).Chunks(family, w.ID.Position), placement.Chunk(w.K)
 	var after placement.Key
@@ -176,8 +176,9 @@ func (w *work) walk(family placement.Family, which func(group) bool, f func([]gr
 	return w.current()
 }
 
-// lookUp reads the current state of the groups' chunks again. A watch reports only writes after its start, so
-// an earlier listing may be out of date.
+// lookUp reads the current state of the groups' chunks again. The caller starts a watch first. That watch does not
+// report the writes that occurred between the listing of the groups and its own start, so the listing may be out of
+// date.
 func (w *work) lookUp(run []group) error {
 	for _, g := range run {
 		for i := range g {
@@ -202,8 +203,8 @@ func (w *work) gather(f placement.Family, stripes []*shard.Stripe) error {
 	return nil
 }
 
-// put stores the shards of a run of stripes. to returns the holders that receive shards of stripe n. put
-// returns the number of stored shards, and the holders that have failed.
+// put stores the shards of a run of stripes. The call to(n) returns the holders that receive shards of stripes[n]. The
+// results of put are the number of stored shards, and the holders that have failed.
 func (w *work) put(f placement.Family, stripes []*shard.Stripe, to func(n int) shard.Holders) (stored int, failed shard.Holders, err error) {
 	holders := slices.Collect(w.All(^shard.Holders(0)))
 	var count, bad atomic.Uint32

@@ -30,9 +30,9 @@ func (m *Machine) restartRejoin() {
 
 func (m *Machine) clearFollowing() { m.each(func(_ placement.Bucket, b *bucket) { b.following = 0 }) }
 
-// rejoin sends the head a request to rejoin, with this member's last durable record of each bucket. A member
-// without a lease postpones the request until it has one (R5), because it would be excluded again
-// immediately. A member whose brick has failed postpones it until the brick is repaired.
+// rejoin sends the head a request to rejoin, with this member's last durable record of each bucket. A member without a
+// lease would be excluded again immediately, so it postpones the request until it has a lease (R5). A member whose
+// brick has failed postpones the request until the brick is repaired.
 func (m *Machine) rejoin() {
 	m.session++
 	m.syncPointsDone = false

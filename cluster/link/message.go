@@ -6,9 +6,9 @@ import (
 	"petal/placement"
 )
 
-// receive handles a message. It drops messages that do not apply to the current state, and messages of
-// another link version (R1). A message of an older version is obsolete. A message of a newer version is not
-// lost: the sender repeats it once this member reports that it has applied that version.
+// receive handles a message. It drops messages that do not apply to the current state, and messages of another link
+// version (R1). A message of an older version is obsolete. Dropping a message of a newer version does no harm, because
+// the sender repeats the message once this member reports that it has applied that version.
 func (m *Machine) receive(from placement.Member, msg *Msg, now time.Duration) {
 	if from == m.o.Self || from >= placement.MaxSlots || int(msg.Bucket) >= placement.Buckets {
 		return

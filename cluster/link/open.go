@@ -48,9 +48,10 @@ func (m *Machine) beginOpening(now time.Duration) {
 	m.exchange(now)
 }
 
-// exchange performs this member's next step of the exchange. It does nothing until this member's marks are
-// durable, because a record cannot be committed while it is being marked. If a sync point arrived during that
-// time, this member would discard the common records instead of committing them.
+// exchange performs this member's next step of the exchange. It does nothing until this member's marks are durable,
+// because a record cannot be committed while it is being marked. If the exchange went ahead, a sync point could arrive
+// during the marking. This member would then be unable to commit the records that it has in common with the sender, and
+// would discard them.
 func (m *Machine) exchange(now time.Duration) {
 	switch {
 	case m.state != Opening || m.marking != 0:

@@ -173,8 +173,8 @@ const (
 	// is missing blocks of the bucket, because the tail might hold the last copy of those blocks. In that
 	// case the shell sends no SyncPoint.
 	//
-	// Every SyncPoint also carries the bucket's history and its marks for all other members out of sync,
-	// because Member may be the next head and have to let them rejoin.
+	// Every SyncPoint also carries the bucket's history and its marks for all other members out of sync, because Member
+	// may become the next head. It would then need the history and the marks to let those members rejoin.
 	EffectSendSyncPoint
 	// EffectStoreSyncPoint asks the shell to store the current message, which is a part of a SyncPoint. The
 	// shell stores its blocks as missing, after the commits of this Step and before any later append. It also
@@ -207,12 +207,12 @@ func (k EffectKind) String() string { return name(effectNames[:], uint8(k), "eff
 type Proposal uint8
 
 const (
-	// Member is in sync: it has all blocks except those that it knows to be missing; refused only if Ver is
-	// outdated
+	// ProposeRejoined reports that Member is in sync: it has all blocks except those that it knows to be missing. The
+	// proposal is refused only if Ver is outdated.
 	ProposeRejoined Proposal = iota + 1
 	ProposeComplain          // the head cannot replicate to Member or, if Member is the proposer, its brick has failed
-	// this member's lease expired and it has a new one, so the link needs a new version with the same members
-	// (R5)
+	// ProposeReopen requests a new version of the link with the same members, because this member has obtained a new
+	// lease after its previous lease expired (R5).
 	ProposeReopen
 	ProposeFenced // this member has stopped, as EventFence requested
 )
@@ -270,7 +270,7 @@ const (
 	Held                         // the bucket is waiting for its sync point (R9), or too many records are in flight
 	OldVer                       // the message belongs to an older configuration; drop it (R1)
 	NewerVer                     // the message belongs to a configuration not yet applied here; drop it, it is resent if needed
-	Gap                          // the record is out of order, or its sender may not send it; drop it
+	Gap                          // the record is out of order, or its sender is not allowed to send it; drop it
 )
 
 var verdictNames = [...]string{

@@ -230,9 +230,9 @@ func servingMembers(s *State, l *Link, some placement.Members) (out placement.Me
 	return out
 }
 
-// homeFor chooses a new brick for a link that has lost all its copies. It never chooses a brick in the list
-// but. It prefers a brick that accepts new data, and then the brick with the fewest links. The map held
-// counts the links of each brick, and homeFor adds this link to it.
+// homeFor chooses a new brick for a link that has lost all its copies. It never chooses a brick that is listed in the
+// argument "but". It prefers a brick that accepts new data, and then the brick with the fewest links. The argument
+// "held" has the number of links on each brick, and homeFor increments the number for the chosen brick.
 func homeFor(s *State, but []placement.Brick, held map[placement.Brick]int) (best placement.Brick, ok bool) {
 	bestTakes := false
 	for _, v := range s.DataNodes() {

@@ -337,9 +337,9 @@ func (l *Link) force(m placement.Member) {
 // maxWho limits the user name in an event, in bytes.
 const maxWho = 100
 
-// checkForce returns a description of the data that would be lost if the copy of member m became the only
-// valid one. It returns an error if another member may still be able to supply that data. The list expired
-// names the nodes that are known to hold no lease.
+// checkForce returns a description of the data that would be lost if the copy of member m became the only valid one. It
+// returns an error if another member may still be able to supply that data. The argument "expired" lists the nodes that
+// are known to hold no lease.
 func (n *State) checkForce(l *Link, m placement.Member, expired []uint32) (lost string, err error) {
 	name := n.NameOf(l.Nodes[m])
 	alone := l.Filling.Has(m) && (l.InSync == placement.Members(0).With(m) || l.Coming.Has(m)) // m is incomplete, and has no member to copy from

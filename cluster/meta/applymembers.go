@@ -27,9 +27,9 @@ import (
 // copies returns the number of complete copies that the scheme of a link requires.
 func (n *State) copies(l placement.LinkID) int { return n.gmaps[l.GMap].Copies }
 
-// needed returns which of the members in some the link must keep, given that the members in others are
-// complete. If others already has as many copies on different nodes as the scheme requires, no member is
-// needed. Otherwise a member is needed unless others includes another member on the same node.
+// needed returns the members of the set "some" that the link must keep, given that the members of the set "others" are
+// complete. If the complete members are on as many different nodes as the scheme requires copies, the result is empty.
+// Otherwise the link must keep a member unless another member on the same node is complete.
 func (n *State) needed(l *Link, some, others placement.Members) (needed placement.Members) {
 	if l.copies(others) >= n.copies(l.ID) {
 		return 0

@@ -292,8 +292,8 @@ func (n *State) disksOn(links []placement.LinkID) (names []string) {
 	return names
 }
 
-// someOf lists up to eight names. Its result is stored in events, so the format must never change. For that
-// reason it does not use package phrase.
+// someOf lists up to eight names. The result is stored in events, and nodes of all releases must produce the same
+// events, so the format must never change. For that reason someOf does not use package phrase.
 func someOf(names []string) string {
 	const most = 8
 	if len(names) > most {

@@ -84,10 +84,10 @@ func OlderThanBricks(evidence string) error {
 const adviceOlder = "put back the newer directory if you have it. If other nodes still serve the disks, run `petal node join --token TOKEN --replace NAME`. " +
 	"Otherwise stop this node and run `petal cluster recover`, which restores the cluster state from the bricks"
 
-// CheckNotOlder compares s with copied, the state that a brick holds. It returns an error of kind ErrOld if s
-// lacks a change that copied has. Comparing log indexes is not enough: nodes that were restored from a backup
-// keep electing leaders, and each election raises their index. CheckNotOlder therefore also compares
-// everything that determines the location of data.
+// CheckNotOlder compares s with the copy of the state that a brick holds. It returns an error of kind ErrOld if s lacks
+// a change that the copy has. Comparing log indexes is not enough: nodes that were restored from a backup keep electing
+// leaders, and each election raises their index. CheckNotOlder therefore also compares everything that determines the
+// location of data.
 func (s *State) CheckNotOlder(copied *State) error {
 	for i, r := range s.recovered {
 		switch {
@@ -122,8 +122,8 @@ func (s *State) CheckNotOlder(copied *State) error {
 	return nil
 }
 
-// hasLaterChange reports whether s has a change to a family that f lacks. f is that family as another state
-// has it.
+// hasLaterChange compares f, which is a family from another state, with the same family in s. It reports whether the
+// family in s has a change that f lacks.
 func (s *State) hasLaterChange(f *Family) bool {
 	known := s.families.get(f.ID)
 	switch {

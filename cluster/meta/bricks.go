@@ -284,9 +284,9 @@ func (n *State) confirmBrick(node *Node, number uint32) error {
 	return nil
 }
 
-// brickForNextLink chooses which of the node's bricks gets one more link of a placement. It chooses the brick
-// with the fewest links for its size. The map held counts the links of each brick, and the new link is added
-// to it.
+// brickForNextLink chooses which of the node's bricks gets one more link of a placement. It chooses the brick with the
+// fewest links for its size. The argument "held" has the number of links on each brick, and brickForNextLink increments
+// the number for the chosen brick.
 func (v *Node) brickForNextLink(held map[placement.Brick]int) uint32 {
 	if len(v.Further) == 0 {
 		return 0
