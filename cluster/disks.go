@@ -85,9 +85,9 @@ type DiskChange struct {
 // LimitsChange lists changes to the limits of a disk. Nil fields are left unchanged.
 type LimitsChange = metapb.Limits
 
-// UpdateDisk changes a disk. It discards the data beyond the end of the disk after shrinking it. It does so
-// again before growing a disk, in case a crash interrupted an earlier shrink; old data therefore never
-// reappears. If another node changes the size meanwhile, the error is meta.ErrStale.
+// UpdateDisk changes a disk. It discards the data beyond the end of the disk after shrinking it. It also discards that
+// range before growing a disk, in case a crash interrupted an earlier shrink. Old data therefore never reappears. If
+// another node changes the size meanwhile, the error is meta.ErrStale.
 func (n *Node) UpdateDisk(ctx context.Context, name string, c DiskChange) (*meta.Disk, error) {
 	n.resizing.Lock()
 	defer n.resizing.Unlock()

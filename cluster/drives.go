@@ -64,7 +64,7 @@ type driveProbe struct {
 	speed  driveSpeed
 }
 
-// watch probes the drives once per Times.Renewal until the node closes, and reports their states to the replica.
+// watch probes the drives once per Times.Renewal until the node closes, and reports their states to the replica.Server.
 func (l *brickList) watch() {
 	if l.ctx.Err() != nil {
 		return
@@ -94,7 +94,9 @@ func (l *brickList) probe(b openBrick, every time.Duration) {
 		l.setAsideUnlessOverloaded(b)
 	}
 	if p.speed.isAside() {
-		b.Touch(func(error) {}) // the brick may be idle, and a probe only waits for earlier writes
+		// A probe only waits for earlier writes, and a brick that is set aside may have none. Touch adds a write for
+		// the probe to measure.
+		b.Touch(func(error) {})
 	}
 	b.Probe(func(error) { p.inFlight.Store(false) }) // a failed brick needs no handling here: its links exclude it
 }

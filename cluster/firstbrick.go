@@ -30,7 +30,9 @@ func describeBricks(s *meta.State, cmd *metapb.Start, bricks []*openingBrick) er
 		if !isClosed(x.examined) {
 			continue
 		}
-		if errors.Is(x.unreadable, brick.ErrNewer) { // a newer petal wrote the brick; fail the start, or status would advise replacing a sound drive
+		// If a newer version of petal wrote the brick, the start must fail. Otherwise the brick would be reported as
+		// failed, and the status would advise replacing a sound drive.
+		if errors.Is(x.unreadable, brick.ErrNewer) {
 			return fmt.Errorf("brick %s: %w", x.Path, x.unreadable)
 		}
 		if !x.own() {

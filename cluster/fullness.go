@@ -18,8 +18,8 @@ var fullPercents = []int{80, 95}
 
 const fullSlack = 3 // percent
 
-// fullness returns the highest threshold that a brick has passed, or 0. The last argument is the previous
-// result.
+// fullness returns the highest threshold that a brick has passed, or 0. The argument "was" is the previous result for
+// that brick.
 func fullness(used, total uint64, was int) int {
 	now := 0
 	for _, p := range fullPercents {

@@ -25,9 +25,9 @@ type Guard struct {
 // storedOwner takes the place of the target name when the secrets of a disk without a target are encrypted.
 const storedOwner = "guard"
 
-// GuardOf returns the access rules of a disk, or nil if it has none. There are two exceptions, for which the
-// result is Closed instead of nil: a replica, and a disk that is still being received from a stream. The
-// latter gets the rules of its source only when it is complete.
+// GuardOf returns the access rules of a disk, or nil if it has none. If a disk without rules is a replica, or is still
+// being received from a stream, the result is a Closed guard instead of nil. A disk from a stream gets the rules of its
+// source only after it has been received completely.
 //
 // If the disk is in several targets, those without rules are ignored. GuardOf starts with the rules of the
 // first target, and adds the initiators of each target that has the same accounts, subnets and portals. It

@@ -31,8 +31,8 @@ type identity struct {
 	Cluster hexID            `json:"cluster"`
 	Node    placement.NodeID `json:"server"`
 	Peers   []Peer           `json:"peers,omitempty"` // the members when the node joined
-	// Expelled is empty unless another node has reported that this one was removed. It then holds the text ",
-	// says " followed by the name of that node, for use in an error message.
+	// Expelled is empty unless another node has reported that this one was removed. After such a report, Expelled holds
+	// the end of an error message: the text ", says " followed by the name of the reporting node.
 	Expelled string `json:"expelled,omitempty"`
 }
 
@@ -81,9 +81,9 @@ func (id *identity) write(fsys vfs.FS) error {
 	return writeFile(fsys, identityName, append(b, '\n'))
 }
 
-// refuseWithoutState decides whether a member that has no cluster state may start. A member that has never
-// served may, because it can get the state from another node. A member that has served is refused: it has
-// lost its raft votes and log entries, on which the other nodes rely.
+// refuseWithoutState decides whether a member that has no cluster state may start. A member that has never served is
+// allowed to start, because it can get the state from another node. A member that has served is refused: it has lost
+// its raft votes and log entries, on which the other nodes rely.
 func (n *Node) refuseWithoutState(id *identity) error {
 	served := len(id.Peers) == 0
 	for _, b := range n.env.Bricks {
@@ -153,8 +153,8 @@ func writeFile(fsys vfs.FS, name string, b []byte) error {
 
 // A node that was removed while it was down is still a member according to its own state, and several such
 // nodes may even form a majority. Before it serves, a node therefore sends a Hello to all others. If one of
-// them answers that the node was removed, the node records that in its identity file. It could not rely on
-// asking again, because the node that knows may be down at the next start.
+// them answers that the node was removed, the node records that in its identity file. Asking again at the next start
+// would not be enough, because the node that answered may be down by then.
 
 // greetPeers sends a Hello to the nodes that can be reached within Times.Lease.
 func (n *Node) greetPeers() {

@@ -43,8 +43,8 @@ func (x *Isolation) unreached() (out []placement.NodeID) {
 	return out
 }
 
-// leasesChanged is called at each lease renewal. ids lists the nodes that hold a lease, and better means that
-// another node reaches more of them than this one does.
+// leasesChanged is called at each lease renewal. The argument "ids" lists the nodes that hold a lease. The argument
+// "better" is true if another node reaches more of them than this one does.
 func (x *Isolation) leasesChanged(ids []placement.NodeID, better bool) {
 	x.coord.SetLive(ids)
 	lost := x.unreached()

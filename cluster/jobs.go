@@ -66,8 +66,8 @@ func (r jobReports) Begin(f job.Failure) {
 	}))
 }
 
-// End implements job.Reports. It takes the name from the recorded trouble, since the subject may have been
-// deleted.
+// End implements job.Reports. It takes the subject's display name from the recorded trouble, because the subject itself
+// may have been deleted.
 func (r jobReports) End(name, subject, outcome string) {
 	s := r.n.State()
 	if t := s.Trouble(name, subject); t != nil {

@@ -12,8 +12,8 @@ import (
 	"petal/journal/vfs"
 )
 
-// keyOwner is the owner name (see meta.Cipher) with which the cluster's former keys and its wrapped current
-// key are encrypted. See meta/trust.go.
+// keyOwner is the owner name (see meta.Cipher) with which the cluster's former keys are encrypted. It is also used to
+// wrap the current key, which means to encrypt that key for one member. See meta/trust.go.
 const keyOwner = "keys"
 
 type secretKey = [32]byte

@@ -18,12 +18,13 @@ import (
 // ErrNoCluster means that a node is configured for a cluster, but neither Init nor Join has been run.
 var ErrNoCluster = errors.New("cluster: this node belongs to no cluster yet")
 
-// Open starts a node on its directory and bricks. If they are empty and the node has no cluster address, it
-// becomes a cluster by itself. Open fails if a brick is newer than the cluster state, if the state is damaged, or
-// if another process uses the node's directory. Status reports the bricks that could not be opened.
+// Open starts a node on its directory and bricks. If the directory and the bricks are empty and the node has no cluster
+// address, the node becomes a cluster by itself. Open fails if a brick is newer than the cluster state, if the state is
+// damaged, or if another process uses the node's directory. Status reports the bricks that could not be opened.
 //
 // A standalone node is already serving when Open returns. A node with peers begins to serve later, when it can
-// reach a majority of the voters (see Started and Ready). Failed reports an error in that later part of the start.
+// reach a majority of the voters (see Started and Ready). If that later part of the start fails, Node.Failed returns
+// the error.
 func Open(opt Options) (*Node, error) {
 	env, id, err := lazyEnv(&opt)
 	if err != nil {

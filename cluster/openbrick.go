@@ -113,8 +113,8 @@ func openBricks(n *Node, incarnation uint64, list []*openingBrick) error {
 		}
 		opened = append(opened, x.done)
 	}
-	// Register the known bricks first. An empty brick may be at the former path of a known one, and must not
-	// be taken for its replacement.
+	// Register the known bricks first. If a known brick has moved, an empty directory may now be at its former path.
+	// The cluster must not mistake that directory for a replacement of the known brick.
 	registerBricks(append(known, empty...), func() { reportUnnamedBricks(n, incarnation) })
 	if len(n.State().DataNodes()) > 1 {
 		n.awaitDrives(stallLeases, opened...)

@@ -95,8 +95,8 @@ func (r *reclaimer) restart() {
 }
 
 // free frees this node's part of a family, or of one epoch if the key names one, and records that in the
-// cluster state. It does nothing if this node is already in the list freed. Interrupted work is repeated at
-// the next start.
+// cluster state. The argument "freed" lists the nodes that have already freed their parts. If this node is among them,
+// free does nothing. Interrupted work is repeated at the next start.
 func (r *reclaimer) free(st *storage, what placement.Key, freed []placement.NodeID) {
 	r.mu.Lock()
 	begin := !r.closed.Load() && !r.freeing[what] && !slices.Contains(freed, r.self)

@@ -251,8 +251,8 @@ func otherNames(s *meta.State, but placement.NodeID) string {
 	return strings.Join(out, ", ")
 }
 
-// outlook describes how much of a disk the remaining nodes still hold. The list left names those nodes, and
-// absent names their bricks that are not available.
+// outlook describes how much of a disk the remaining nodes still hold. The argument "left" lists those nodes, and
+// "absent" lists their unavailable bricks.
 func outlook(s *meta.State, d *meta.Disk, left []placement.NodeID, absent []placement.Brick) Outlook {
 	isLeft := func(b placement.Brick) bool { return slices.Contains(left, b.Server) }
 	isPresent := func(b placement.Brick) bool { return isLeft(b) && !slices.Contains(absent, b) }

@@ -51,8 +51,8 @@ func PlanReplacement(opt Options, env Env, cluster meta.ID, name string) (*Repla
 	return planReplacement(&opt, env, cluster, name, meta.ID{})
 }
 
-// planReplacement is like PlanReplacement, but treats a brick as empty if it belongs to the cluster with the
-// ID unused.
+// planReplacement is like PlanReplacement, but treats the bricks of one other cluster as empty. The argument "unused"
+// is the ID of the empty standalone cluster that this machine has run, or zero.
 func planReplacement(opt *Options, env Env, cluster meta.ID, name string, unused meta.ID) (*Replacement, error) {
 	r := &Replacement{Name: name, AcceptLoss: opt.AcceptLoss}
 	for i, b := range env.Bricks {

@@ -32,9 +32,10 @@ func (r *Reservations) Load() ([]byte, uint64) {
 	return v.Value, v.Version
 }
 
-// Sync calls done once two things hold. Load reflects every change that was committed before the call. And no
-// SCSI command that only an older value allowed can take effect any more. To ensure the second, Sync repeats
-// the barrier, because the node that revoked the rights may have failed to complete it.
+// Sync calls done once two conditions hold. First, Load reflects every change that was committed before the call.
+// Second, a SCSI command can no longer take effect if it depends on rights that such a change has revoked. To ensure
+// the second condition, Sync repeats the barrier (see Store), because the node that revoked the rights may have failed
+// to complete it.
 func (r *Reservations) Sync(done func(error)) {
 	r.table.SyncAsync(func(err error) {
 		if err != nil || r.isBarrierDone() {
@@ -70,11 +71,10 @@ func (r *Reservations) awaitBarrier(s *meta.State, done func(error)) {
 // Store replaces the value, provided that version is still current. On return the new value is durable and
 // visible to Load.
 //
-// Set revokes if the new value takes rights away from an initiator. After Store has returned, no SCSI command
-// that any node admitted under an older value can then take effect. A barrier ensures this: the members of
-// the disk's links commit the commands that they have admitted, and refuse all others that carry an older
-// disk version. If revokes is false, Store gives the same guarantee for the latest value that did revoke
-// rights.
+// The argument "revokes" must be true if the new value takes rights away from an initiator. In that case, no SCSI
+// command that any node admitted under an older value can take effect after Store has returned. A barrier ensures this:
+// the members of the disk's links commit the commands that they have admitted, and refuse all others that carry an
+// older disk version. If revokes is false, Store gives the same guarantee for the latest value that did revoke rights.
 //
 // If the barrier does not complete in time, the error is ErrBarrier. The value has been replaced even then,
 // and a later Sync completes the barrier.

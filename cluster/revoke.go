@@ -47,7 +47,9 @@ func (x *Trust) revokeOnce(ctx context.Context) error {
 	var key secretKey
 	members := s.Nodes()
 	if _, own := x.identity(); own == nil && len(members) == 1 {
-		members = nil // reuse the key of an earlier attempt, if any, because that attempt's command may still take effect
+		// A standalone node gets the new key from nextKeyFile instead of from the command. If an earlier attempt has
+		// left a key in that file, the key is reused, because that attempt's command may still take effect.
+		members = nil
 		if key, err = loadKeyFile(x.env.FS, nextKeyFile, x.env.Rand); err != nil {
 			return err
 		}
@@ -69,8 +71,8 @@ func (x *Trust) revokeOnce(ctx context.Context) error {
 	return x.Submit(ctx, cmd)
 }
 
-// adoptNextKey checks whether a new cluster state has begun to use the key in nextKeyFile. It has if that key
-// decrypts former, which is the state's list of earlier keys. adoptNextKey then renames nextKeyFile to
+// adoptNextKey checks whether a new cluster state has begun to use the key in nextKeyFile. That is the case if the key
+// decrypts the argument "former", which is the state's list of earlier keys. adoptNextKey then renames nextKeyFile to
 // keyFile, gives the key to the keyring, and returns true.
 func (x *Trust) adoptNextKey(former []byte) bool {
 	b, err := readFile(x.env.FS, nextKeyFile, int64(len(secretKey{})))

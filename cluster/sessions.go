@@ -68,9 +68,9 @@ func (x *Sessions) Logins(ctx context.Context, target string) (Logins, error) {
 	return Logins{at, silent}, err
 }
 
-// askTargets asks all current members about their sessions, and adds this node's own answer. The result
-// silent lists, in ascending order, the nodes that may have sessions but gave no answer. That includes nodes
-// whose release does not support the question.
+// askTargets asks all current members about their sessions, and adds this node's own answer. The result "silent" lists,
+// in ascending order, the nodes that may have sessions but gave no answer. That includes nodes whose release does not
+// support the question.
 func askTargets[Q, A any](ctx context.Context, x *Sessions, q *query.Question[Q, A], argument Q,
 	own func(*localSessions) A) (at map[placement.NodeID]A, silent []placement.NodeID, err error) {
 	if err := x.Sync(ctx); err != nil {

@@ -26,9 +26,9 @@ const (
 	firstTrial    = 5 // how long a drive that was set aside must be fast before it is used again
 )
 
-// trialDoublings limits how often the length of the trial doubles. It doubles each time that the same drive
-// is set aside again. A drive that is slow only under load passes every trial, so with a fixed length it
-// would delay hosts half of the time.
+// trialDoublings limits how often the length of the trial doubles. The length doubles each time that the same drive is
+// set aside again. A drive that is slow only under load passes every trial, because it has no load while it is set
+// aside. If trials had a fixed length, such a drive would delay hosts half of the time.
 const trialDoublings = 5
 
 var errSlow = &meta.Error{Why: "its drive is far slower than the others",

@@ -99,8 +99,8 @@ type ParitySpace struct {
 	Estimated   bool   // some nodes did not answer, and their parts were extrapolated
 }
 
-// ParitySpace returns the space that each family with parity takes, asking all nodes until ctx ends. If only
-// is not 0, the result is limited to that family. Families without data are left out.
+// ParitySpace returns the space that each family with parity takes, asking all nodes until ctx ends. If the argument
+// "only" is not 0, the result is limited to that family. Families without data are left out.
 func (n *Node) ParitySpace(ctx context.Context, only placement.Family) map[placement.Family]ParitySpace {
 	answers := query.ParitySpace.AskAll(ctx, n.queries, only)
 	answers[n.self] = n.parityUsage(only)

@@ -83,8 +83,8 @@ func (a *standalone) check(ctx context.Context, id *identity) error {
 	return a.checkBricks(s.ClusterID())
 }
 
-// checkBricks refuses bricks that belong to a cluster other than own. If the node replaces another, the check
-// is left to planReplacement.
+// checkBricks refuses bricks of other clusters. The argument "own" is the ID of this node's cluster, or zero if it has
+// none. If the node replaces another, the check is left to planReplacement.
 func (a *standalone) checkBricks(own meta.ID) error {
 	for i, b := range a.env.Bricks {
 		if super, err := brick.Peek(b.FS); err == nil && super.Cluster != own && a.adopt == (meta.ID{}) {

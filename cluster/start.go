@@ -166,8 +166,8 @@ func (n *Node) openStorage(incarnation uint64) {
 
 // checkJournalLoss is called by a brick whose journal has lost acknowledged writes, before the brick's
 // recovery changes anything. If other members have those writes, the brick may open, and gets them back when
-// its links open (R10). Otherwise the brick is refused, unless the loss is accepted. The node would silently
-// serve older data, because it is not known which blocks are affected.
+// its links open (R10). Otherwise the brick is refused, unless the loss is accepted. If such a brick were opened, the
+// node would silently serve older data, because it is not known which blocks are affected.
 func (n *Node) checkJournalLoss(b *configuredBrick, number uint32, rec *brick.Recovery) error {
 	if b.AcceptLoss {
 		rec.GivenUp = n.soleCopies(number)

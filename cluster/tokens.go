@@ -17,9 +17,9 @@ import (
 	"petal/cluster/peer/pki"
 )
 
-// CreateAccess creates a token for administering the cluster at any node. secret authenticates the holder,
-// and the cluster stores only its hash. authority is the fingerprint by which the client recognizes the
-// cluster. With a ttl of 0 the token does not expire.
+// CreateAccess creates a token for administering the cluster at any node. The result "secret" authenticates the holder
+// of the token; the cluster stores only a hash of the secret. The result "authority" is the fingerprint by which the
+// client recognizes the cluster. With a ttl of 0 the token does not expire.
 //
 // The token stays valid when a node is removed, provided that all members support meta.LastingTokens.
 func (x *Trust) CreateAccess(ctx context.Context, name, role string, ttl time.Duration) (secret, authority [32]byte, err error) {

@@ -126,7 +126,9 @@ func (x *Trust) applyAuthority(s *meta.State) {
 		x.later(func() { x.run(x.renewIfDue) })
 		x.later(x.reencrypt)
 	}
-	if replaceable(s, x.env.Wall()) || x.publicKey(s) != nil && !x.publishing.Load() { // the last node of petal 0.1 may just have been upgraded
+	// Public keys can be published only when no node runs petal 0.1. This state may be the first in which that is the
+	// case.
+	if replaceable(s, x.env.Wall()) || x.publicKey(s) != nil && !x.publishing.Load() {
 		x.later(x.maintainKeys)
 	}
 }
@@ -212,9 +214,9 @@ func replaceable(s *meta.State, now time.Time) bool {
 		!slices.ContainsFunc(s.Nodes(), func(node *meta.Node) bool { return s.PublicKey(node.ID) == nil })
 }
 
-// expectsNodes reports whether a join token can still be used, or a machine has joined but not started. Such
-// a machine may have to repeat its request, which would fail under a new authority, because that invalidates
-// all join tokens.
+// expectsNodes reports whether a join token can still be used, or a machine has joined but not started. Such a machine
+// may have to repeat its join request. The request would fail if the authority had been replaced meanwhile, because
+// replacing the authority invalidates all join tokens.
 func expectsNodes(s *meta.State, now time.Time) bool {
 	return slices.ContainsFunc(s.Tokens(), func(t meta.Token) bool { return t.Usable(now) }) ||
 		slices.ContainsFunc(s.Nodes(), func(node *meta.Node) bool { return node.Incarnation == 0 || node.Awaited() })

@@ -56,10 +56,10 @@ type Barrier struct {
 	have    map[replica.LinkVer]placement.Members // the contents of answers, indexed by link and version
 }
 
-// Raise calls done once no command that was admitted to the disks under an older disk version than the one in
-// s can still take effect. If there is more than one disk, all must have the same gmap, and their writes must
-// be on hold. The error is ErrTimeout if the timeout expires, the node loses its lease or the node closes.
-// done may be called before Raise returns, and its Barrier is never nil.
+// Raise calls done when the older commands of the disks can no longer take effect. A command is older if it was
+// admitted under a disk version lower than the one in s. If there is more than one disk, all must have the same gmap,
+// and their writes must be on hold. The error is ErrTimeout if the timeout expires, the node loses its lease or the
+// node closes. done may be called before Raise returns, and its Barrier is never nil.
 func (r *Raiser) Raise(s *meta.State, disks []meta.ID, timeout time.Duration, done func(*Barrier, error)) {
 	b := &Barrier{Disk: disks[0], raiser: r, have: map[replica.LinkVer]placement.Members{}}
 	d := s.DiskByID(b.Disk)

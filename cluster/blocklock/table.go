@@ -6,9 +6,9 @@
 //	shard 1   ...
 //
 // A request for blocks of one chunk enters one queue. A long request, for a range of chunks, enters all of
-// them. A deadlock is impossible. No caller waits for a second lock while it holds one. Long requests enter
-// the queues one at a time, so they have the same order in every queue. Readers take no locks; they see
-// committed data.
+// them. A deadlock is impossible, for two reasons. First, no caller waits for another lock while it holds one. Second,
+// long requests enter the queues one at a time, so they have the same order in every queue. Readers take no locks; they
+// see committed data.
 //
 // Writes pass through two tables. The table at the head of a link decides their order. The table at the
 // coordinator sends conflicting commands to the head in the order in which they arrived, even if the earlier

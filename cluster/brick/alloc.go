@@ -45,7 +45,7 @@ type allocator struct {
 	limit      int64 // maximum number of extents that this brick may hold (used, free and resting)
 	ballast    ballast
 	growMu     sync.Mutex // serializes grow and punch; taken before mu
-	punchLater bool       // Open left punchUnused to punchInBackground; set only during Open
+	punchLater bool       // set during Open if the call of punchUnused is postponed; punchInBackground then makes that call
 
 	mu             sync.Mutex
 	growStep       int64 // extents to request from the file system in one call

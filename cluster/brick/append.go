@@ -363,9 +363,10 @@ func (b *Brick) Commit(r *Record) {
 	b.updateState(p, stateCommitted, 0)
 }
 
-// updateState adds flags to a record's state. When the record becomes ready for destaging, updateState may
-// release its buffer. It always does so for an extent-write, whose data can be read from the extent. For
-// other records it does so only if memory is short, because the data must then be read back from the journal.
+// updateState adds flags to a record's state. When the record becomes ready for destaging, updateState may release the
+// record's buffer. The buffer of an extent-write is always released, because its data can be read from the extent.
+// Other buffers are released only if memory is short, because without a buffer the data must be read back from the
+// journal.
 //
 // The destager may destage a ready record and reuse the struct at any time. The buffer is therefore released
 // under the shard's lock, which the destager must take first.

@@ -21,9 +21,9 @@ type Over struct {
 // which these disks and snapshots read from.Node, youngest first. Covered calls f for each chunk from
 // from.Chunk to last that has covered blocks, in order, until f returns false.
 //
-// If "others" is true, Covered instead reports the blocks that are not covered. It then reports only chunks
-// for which the youngest epoch already has an extent or a shard. Copying those blocks to the youngest epoch
-// would free the older epoch's extent.
+// If "others" is true, Covered instead reports the blocks that are not covered. It then reports only chunks for which
+// the youngest epoch already has an extent or a shard. Copying the uncovered blocks of such a chunk to the youngest
+// epoch would free the chunk's extent in the examined epoch.
 //
 // Covered uses only the map and ignores pending records, so a block that it reports is still covered after a
 // crash. Missing blocks cover nothing, because they may turn out never to have been written. The running time

@@ -66,7 +66,7 @@ func (b *Brick) finishScan() error {
 	a.used = 0
 	a.useMapped()
 	early := a.deferred.claims
-	a.deferred.claims = nil // from here on claim and freeUnmapped change the allocator
+	a.deferred.claims = nil // from here on, the methods claim and freeUnmapped change the allocator's bitmaps directly
 	for x, k := range early {
 		if a.markUsed(x) {
 			delete(early, x)
