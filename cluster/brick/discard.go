@@ -106,7 +106,8 @@ func (x *discardCall) journalNext() {
 	x.b.kickDestage()
 }
 
-// familyDone is called when one piece of a family is complete. errStop means that more remains.
+// familyDone is called when one piece of a family is complete. The error errStop means that the family may have
+// more entries to erase.
 func (x *discardCall) familyDone(f placement.Family, err error) {
 	if c := x.b.o.Cache; c != nil && err == nil {
 		c.DropFamily(f)
@@ -173,9 +174,9 @@ func (s *bucketSet) next(f placement.Family, from placement.Chunk) placement.Chu
 }
 
 // redoDiscards completes, during Open, the discards that are in the journal but not in the map. It must do so
-// before the brick serves, because the link may have been assigned to this brick again. The new member must
-// not read data from before the discard, and a late discard must not erase the new member's marks. Erasing is
-// safe at this point, because none of the link's later records is in the map yet.
+// before the brick serves, because a discarded link may since have been assigned to this brick again. The new
+// member must not read data from before the discard, and a late discard must not erase the new member's marks.
+// Erasing is safe at this point, because none of the link's later records is in the map yet.
 func (b *Brick) redoDiscards() error {
 	var all []*pendingRecord
 	b.order.ready(func(p *pendingRecord) bool {
@@ -206,8 +207,8 @@ func (b *Brick) redoDiscards() error {
 // the link's own state. The result "more" is true if the family may have more entries.
 //
 // During Open, the record is applied repeatedly until no entry remains, because applying it once may not be
-// enough. If zeroing deleted map entries and a crash undid those deletions, the map holds more entries than
-// it did when the record was written.
+// enough. A record that zeroes blocks can delete a map entry, and a crash can undo that deletion. The map may
+// therefore hold more entries than it did when the discard's record was written.
 func (b *Brick) destageDiscard(p *pendingRecord) (more bool, err error) {
 	f := p.key.Family
 	x := b.erase(p)

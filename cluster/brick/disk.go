@@ -8,8 +8,9 @@ import (
 	"petal/journal/vfs"
 )
 
-// Disk is an in-memory drive for simulation, which can lose power. A Manual brick on it is deterministic down
-// to the last byte of FS; Pebble's background goroutines in Map affect only timing.
+// Disk is an in-memory drive for simulation, which can lose power. A brick that runs on it with Options.Manual
+// behaves deterministically, so every run writes the same bytes to FS. Pebble's background goroutines, which
+// work on Map, affect only timing.
 type Disk struct {
 	FS  *vfs.Memory // everything but the map
 	Map *pebblefs.MemFS

@@ -33,7 +33,8 @@ type destagedOp struct {
 }
 
 const (
-	// doneOpsFor is how long an operation may be retried, unless Options.DoneFor is longer.
+	// doneOpsFor is how long an operation is remembered so that a retry is recognized. If Options.DoneFor returns
+	// a longer time, that time applies instead.
 	doneOpsFor  = 10 * time.Second
 	doneOpsMax  = 1 << 18
 	doneOpBytes = 24

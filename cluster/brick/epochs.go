@@ -110,7 +110,9 @@ func (b *Brick) DropEpoch(f placement.Family, epoch placement.Epoch, done func(e
 	}
 	k := placement.Key{Family: f, Node: epoch}
 	b.moves.drop(k, func() {
-		b.dropChunks(k, 0, func(err error) { // start with a piece of one chunk; the later pieces are chosen in the destager, which may read the map
+		// The first piece is just chunk 0, because choosing a larger piece would mean reading the map and waiting
+		// for the drive. The later pieces are chosen in the destager, which is allowed to wait.
+		b.dropChunks(k, 0, func(err error) {
 			b.moves.dropped(k)
 			done(err)
 		})
@@ -119,8 +121,8 @@ func (b *Brick) DropEpoch(f placement.Family, epoch placement.Epoch, done func(e
 
 // dropChunks erases an epoch's chunks from from.Chunk through last, and then continues with the next piece.
 //
-// A piece is a range of chunks rather than a number of entries. A crash may restore entries that had been
-// deleted when the piece was defined, and replaying the record must erase those too.
+// A piece is defined as a range of chunks rather than a number of entries, because a crash may restore entries
+// that were deleted before the piece was chosen. Replaying the piece's record must erase those entries too.
 func (b *Brick) dropChunks(from placement.Key, last placement.Chunk, done func(error)) {
 	b.appendControl(header{Type: typeDropEpoch, Key: from, Target: uint64(last)}, func(err error) {
 		if err != nil || last == maxChunk {

@@ -89,9 +89,9 @@ func (b *Brick) applyOwn(h *header) {
 	}
 }
 
-// writeMarker journals a marker if nothing was appended since the destager's previous call. A marker has no
-// effect, but proves that the records before it are durable and complete. Without that proof, recovery would
-// mistake a corrupt last record for a torn one (a write that the crash interrupted).
+// writeMarker journals a marker if nothing has been appended since the destager last called writeMarker. A
+// marker has no effect, but proves that the records before it are durable and complete. Without that proof,
+// recovery would mistake a corrupt last record for a torn one (a write that the crash interrupted).
 func (b *Brick) writeMarker() {
 	d := &b.destager
 	next := b.journal.Next()
@@ -107,8 +107,9 @@ func (b *Brick) MarkerWritten() bool { return uint64(b.journal.Next()-1) <= b.ma
 
 // DropFamily erases all epochs of a family. done is called when the drop is durable; the space is freed
 // shortly afterwards. No read of the family may be in flight, and its number must never be reused. Records of
-// the family may still be prepared, or arrive late from a head that does not know of the drop. They complete
-// normally and leave no data, unless the brick is reopened in between.
+// the family may still be prepared, or arrive late from a head that does not know of the drop. Such records
+// complete normally. They leave no data, unless the brick was reopened after the drop, because the brick
+// remembers dropped families only in memory.
 func (b *Brick) DropFamily(f placement.Family, done func(error)) {
 	if f == 0 {
 		done(errors.New("brick: 0 is not a valid family"))

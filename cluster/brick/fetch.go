@@ -43,7 +43,7 @@ func (b *Brick) fetch(at *places, want placement.Mask, to *target) (bad placemen
 		for m := run; m != 0; m &= m - 1 {
 			i := bits.TrailingZeros16(uint16(m))
 			e := err
-			if err != nil && run != 1<<i { // read one at a time to find the bad ones
+			if err != nil && run != 1<<i { // the run failed, so read its blocks one at a time to find the bad ones
 				e = b.readRun(at, 1<<i, to)
 			}
 			if e != nil {
@@ -101,8 +101,8 @@ type gather struct {
 var gathers = sync.Pool{New: func() any { return new(gather) }}
 
 // readTogether reads several runs from extents concurrently, and returns the blocks that it read. It reads
-// nothing if there is only one run. If a read fails or a file cannot be opened immediately, it leaves these
-// blocks to readRun.
+// nothing if there is only one run. The result omits a run whose file cannot be opened immediately, and is
+// empty if any read fails. The caller reads the omitted blocks with readRun.
 func (b *Brick) readTogether(at *places, want placement.Mask, to *target) (done placement.Mask) {
 	if at.firstRun(want, to) == want {
 		return 0

@@ -14,10 +14,10 @@ import (
 // changes the map. If that count is the same after both lookups, they are consistent; otherwise they are
 // repeated.
 //
-// Each epoch is searched slightly later than its child. In between, a host may write a block in the child,
-// and a merge may then zero the parent's copy, which nothing needs any more. The search would return zeros,
-// which were never the block's contents. If a block reads as zeros at an older epoch, find therefore searches
-// again, until two consecutive searches agree.
+// Each epoch is searched slightly later than its child. Between these two searches, a host may write a block in
+// the child. A merge may then zero that block in the parent, because the new write hides it. The search would
+// return zeros, which were never the block's contents. If a block reads as zeros at an older epoch, find
+// therefore searches again, until two consecutive searches agree.
 func (b *Brick) find(op *ReadOp, at *places) error {
 	if err := b.findOnce(op, at); err != nil || len(op.Lineage) == 1 {
 		return err

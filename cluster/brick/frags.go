@@ -49,8 +49,8 @@ func (t *fragTable) close(extent uint64) {
 	}
 }
 
-// closeEpoch closes the open extent of an epoch whose slots are moving to its parent. Nothing writes to the epoch
-// any more, so the extent's free slots would otherwise stay unused.
+// closeEpoch closes the open extent of an epoch whose slots are moving to its parent. Nothing writes to the
+// epoch any more, so the extent's free slots would stay unused unless other epochs can take them.
 func (t *fragTable) closeEpoch(a *allocator, epoch placement.Key) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -17,8 +17,8 @@ import (
 // will take, and never uses the file system's reserve by accident.
 
 // ampleBytes is the free space above which growAhead allocates new extents instead of waiting for resting
-// ones to become free. With less free space, the journal or other users of the file system may need the
-// space.
+// ones to become free. Below this threshold growAhead relies on the resting extents, because the journal or
+// other users of the file system may need the remaining space.
 const ampleBytes = 8 << 30
 
 // growAhead preallocates free extents and the ballast. While space is ample it ignores resting extents,
@@ -41,11 +41,12 @@ func (a *allocator) growAhead() error {
 	return nil
 }
 
-// giveBackMax limits the extents that one giveBack returns, because the destager waits for it.
+// giveBackMax limits the number of extents that one call of giveBack returns to the file system, because the
+// destager waits for that call.
 const giveBackMax = 16 * stepExtents
 
-// giveBack returns to the file system the free extents that have not been needed since the last call. They
-// accumulate because every written chunk reserves an extent, but many then take only a slot.
+// giveBack returns to the file system the free extents that have not been needed since the last call. Free
+// extents accumulate because every written chunk reserves an extent, but many chunks then take only slots.
 func (a *allocator) giveBack() error {
 	surplus := a.surplus()
 	a.mu.Lock()
@@ -85,9 +86,9 @@ func (d *dataFile) takeLast(extents []uint64, most int) []uint64 {
 	return extents
 }
 
-// punchNowBelow is a threshold for the free space of the file system. Below it, Open runs punchUnused before
-// it returns. Otherwise punchUnused runs in the background, because punching can take tens of seconds, during
-// which hosts would wait.
+// punchNowBelow is a threshold for the free space of the file system. If less space is free, Open does not
+// return until punchUnused has finished. Otherwise punchUnused runs in the background, because punching can
+// take tens of seconds, during which hosts would wait.
 const punchNowBelow = 1 << 30
 
 // backReserved allocates space for the extents that were reserved before a restart. The records that need

@@ -80,7 +80,7 @@ const (
 	typeFillSeal   recordType = 22 // like typeSeal, but only for blocks that are missing at this point
 
 	typeErase recordType = 23 // remove the blocks of mask from the epoch, so reads continue at its parent
-	typeMove  recordType = 24 // transfers the blocks of mask from the epoch in target, and erases the chunk there
+	typeMove  recordType = 24 // transfer the blocks of mask from the child epoch (target) to this epoch, and erase the chunk in the child
 )
 
 var recordTypeNames = [...]string{

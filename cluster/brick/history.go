@@ -7,8 +7,8 @@ import (
 )
 
 // History identifies the records of a bucket that were ever committed. For each version of the link it holds
-// the stamp of the last committed record. The earlier records of that version were committed too, and no
-// later record of that version ever was. A returning member uses the history to learn which of its last
+// the stamp of the last committed record. All earlier records of that version were committed too, and no later
+// record of that version was ever committed. A returning member uses the history to learn which of its last
 // records are valid (R9).
 //
 // A committed record is committed on all members, so histories agree wherever they overlap. Any histories of

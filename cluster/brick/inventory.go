@@ -246,7 +246,8 @@ func (a *allocator) useMapped() {
 }
 
 // writeInventory adds the inventory's changes to a batch, one data file at a time, and reports whether it
-// wrote all of them. It starts no further file once it has written "most" pieces.
+// wrote all of them. The argument "most" limits the number of pieces, but the limit is checked only between
+// files.
 func (b *Brick) writeInventory(batch *pebble.Batch, most int) (all bool, err error) {
 	a := &b.alloc
 	a.mu.Lock()
@@ -455,8 +456,8 @@ func (a *allocator) markAllDirty() {
 }
 
 // claimInventory records the journal's current opening number in the inventory, before anything else in the
-// map changes. If the inventory is invalid, claimInventory rewrites it first. That is impossible while the
-// map has not been scanned, so in that case the inventory stays invalid.
+// map changes. If the inventory is invalid, claimInventory rewrites it first. If the map has not been scanned
+// yet, the inventory cannot be rewritten and stays invalid.
 func (b *Brick) claimInventory(applied journal.LSN) error {
 	commit := func(f func(*pebble.Batch) error) error {
 		batch := b.pmap.db.NewBatch()

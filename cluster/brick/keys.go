@@ -60,9 +60,9 @@ type Listed struct {
 	Pending bool // the chunk has records that are not destaged yet
 }
 
-// List is like Keys, but also returns the state of each chunk as of the call or later. A listed chunk may
-// have become empty. The function "next" defines the set of chunks to list: it returns the set's first chunk
-// at or after its argument, or NoChunk.
+// List is like Keys, but also returns the state of each chunk. That state is at least as recent as the start of
+// the call, so a chunk may be listed although it has become empty meanwhile. The function "next" defines the
+// set of chunks to list: it returns the set's first chunk at or after its argument, or NoChunk.
 func (b *Brick) List(f placement.Family, next func(placement.Chunk) placement.Chunk, from placement.Key, most int) (list []Listed, err error) {
 	err = b.walk(f, next, from, most, func(k placement.Key, it *pebble.Iterator) error {
 		list = append(list, Listed{Key: k, Pending: it == nil})

@@ -40,8 +40,9 @@ func (x *limits) beyond(id bucketID, s placement.Stamp) bool {
 	return ok && s != (placement.Stamp{}) && !s.Before(at)
 }
 
-// apply rolls the buckets' progress back to before their limits, in the map too. Otherwise a later Open would
-// consider the buckets complete once the gap had been trimmed from the journal.
+// apply rolls the progress of each bucket back to before its limit, and has the change written to the map. If
+// the map kept the old progress, a later Open would consider the bucket complete once the torn or lost record
+// had been trimmed from the journal.
 func (x *limits) apply(b *Brick) {
 	for id, at := range x.at {
 		l := b.progress.get(id.link, id.bucket)
@@ -182,8 +183,8 @@ func (b *Brick) findGaps(log []loggedRecord, rec *Recovery) (count int) {
 // limitGaps sets the limit of each bucket that has lost records. Normally the limit is the first lost record,
 // so that the later records in doubt are undone.
 //
-// A link in rec.GivenUp is different, because it must keep the records that all other members lack. The limit
-// of its buckets is the first record in doubt after those records.
+// For a link in rec.GivenUp, this brick must keep the records that all other members lack. The limit of such a
+// bucket is therefore the first record in doubt that follows the last of those records.
 func (b *Brick) limitGaps(rec *Recovery, log []loggedRecord, x *limits) {
 	links := map[LinkID]*GivenUp{}
 	for i := range rec.GivenUp {

@@ -23,9 +23,9 @@ import (
 // applied mark, an LSN stored in the map, shows where they end: the effect of every record up to that LSN is
 // in the map.
 //
-// Three rules keep this true. Every batch sets the applied mark. The map is flushed before the journal is
-// trimmed. Pebble's Ingest is never used, because an ingested table could become durable before earlier
-// batches.
+// Three rules ensure that the applied mark is correct, and that the journal has all records after it. Every
+// batch sets the applied mark. The map is flushed before the journal is trimmed. Pebble's Ingest is never used,
+// because an ingested table could become durable before earlier batches.
 type pmap struct {
 	skips atomic.Uint64 // number of seeks with which lookupAlong has skipped other branches
 
@@ -336,8 +336,8 @@ func (m *pmap) split(parts int) (at [][]byte) {
 
 // hotEntries is a direct-mapped cache of decoded entries, including absent ones. After a miss, a caller reads
 // the map and calls put. The map may change in between, so get returns a generation number, which increases
-// with each change. The caller passes it to put, and put does nothing if it has increased. The cache
-// therefore never holds an outdated entry.
+// with each change. The caller passes that number to put, which does nothing if the generation has increased
+// since. The cache therefore never holds an outdated entry.
 type hotEntries struct {
 	shards [hotShards]hotShard
 }

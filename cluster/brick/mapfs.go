@@ -42,7 +42,8 @@ func (f realMapFile) SyncData() error                         { return f.own.Syn
 
 // retryFS is the map's file system while a brick is open. It retries any operation that fails for lack of
 // space or file descriptors, because Pebble cannot recover from a failed write of its manifest and the brick
-// cannot work without the map. It first releases the ballast; after that it waits until space is freed.
+// cannot work without the map. Before a retry, it releases the ballast to make room. Once the ballast is gone,
+// it waits until something else frees space.
 type retryFS struct {
 	pebblefs.FS
 	await func() bool // waits before a retry; returns false to give up

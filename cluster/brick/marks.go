@@ -18,9 +18,9 @@ func (b *Brick) AddMarks(link LinkID, members placement.Members, marks []Mark, v
 }
 
 // Marks appends to dst the blocks of a bucket that member m of a link lacks: the marks from AddMarks and from
-// records that exclude m, unless they were dropped. They are sorted by family, chunk and epoch, newest epoch
-// first. They start after the key "from", or at the beginning if that is zero. Marks stops when dst reaches
-// its capacity, so if dst is not full, there are no more marks. Marks may wait for the drive.
+// records that exclude m, unless they were dropped. The marks are sorted by family, chunk and epoch, newest
+// epoch first. The list starts after the key "from", or at the beginning if that key is zero. Marks stops when
+// dst reaches its capacity, so if dst is not full, there are no more marks. Marks may wait for the drive.
 //
 // The marks of prepared records are included, so a caller that copies the blocks to the member must wait
 // until those records are committed (see Conflict).

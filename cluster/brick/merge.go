@@ -99,7 +99,8 @@ func prefersSlots(b *Brick) bool {
 // mergesIntoSlots reports whether a chunk that would normally get an extent takes slots instead, because a
 // merge wrote it and the brick is nearly full. The blocks may have come from slots, and an extent would take
 // several times their space. The argument "alone" is true if the plan includes all pending records of the
-// chunk. If it does not, mergesIntoSlots reserves an extent for the remaining records.
+// chunk. If the chunk takes slots and has further pending records, mergesIntoSlots reserves an extent for those
+// records.
 func (b *Brick) mergesIntoSlots(p *chunkPlan, alone bool) bool {
 	if !p.records[0].merge || p.after.Valid == placement.Full {
 		return false

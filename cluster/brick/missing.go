@@ -10,8 +10,8 @@ import (
 
 // AddMissing records that this copy lacks blocks of a bucket that another member of the link has (R9). Any
 // local contents of the blocks are hidden, and reads return ErrBlocksMissing until AppendFill supplies the
-// blocks or a later record overwrites them. Records appended before the call stay hidden even if they are
-// committed later.
+// blocks or a later record overwrites them. If a record was appended before the call, its data for these blocks
+// stays hidden even if the record is committed later.
 //
 // If the stamp "last" is not zero, it becomes the bucket's sync point, and every record up to that stamp is
 // considered committed (see BucketProgress). The blocks of those records must be present on this brick, or

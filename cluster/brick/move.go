@@ -53,10 +53,10 @@ func addTwin(b *Brick, move *pendingRecord, child placement.Epoch) {
 // destaged only together with the parent's half.
 func (p *pendingRecord) isTwin() bool { return p.twin != nil && p.typ != typeMove }
 
-// findMoved is findAt for a chunk that has a pending move into the key's epoch. It reads the map entries of
-// all the epochs involved in one consistent lookup. The entries may already include the effect of some
-// pending records. That is harmless as long as all those records are still in the index, so findMoved starts
-// over if any was removed in the meantime.
+// findMoved does the work of findAt for a chunk that has a pending move into the key's epoch. It reads the map
+// entries of all the epochs involved in one consistent lookup. The entries may already include the effect of
+// some pending records. That is harmless as long as all those records are still in the index, so findMoved
+// starts over if any was removed in the meantime.
 func (s *pendingShard) findMoved(m *pmap, key placement.Key, want placement.Mask, at *places) (gone placement.Mask, err error) {
 	for {
 		s.mu.Lock()
@@ -125,8 +125,9 @@ func followMoves(epoch placement.Epoch, p *pendingRecord, entries map[placement.
 	return search.gone | search.above.fromMap(&e, search.left, at)
 }
 
-// skipBeforeMoves marks a record as destaged if a later move of its chunk is in the map. Replaying the record
-// without the move would restore the parent's older data, or give the child an extent that belongs to the parent.
+// skipBeforeMoves marks a record as destaged if a later move of its chunk is in the map. Recovery does not
+// replay that move. If it replayed the earlier record alone, it would restore the parent's older data, or give
+// the child an extent that now belongs to the parent.
 func skipBeforeMoves(log []loggedRecord) {
 	moved := map[placement.Key]bool{}
 	for i := range slices.Backward(log) {

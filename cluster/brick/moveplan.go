@@ -16,9 +16,9 @@ const (
 	moveRetryFor = 5 * time.Second
 )
 
-// collectMoves adds the moves that chooseChunks has found to the batch, if they have no older records left in
-// either epoch. It adds two plans for each move: the parent's, and then the child's. The batch has no other
-// plans for these keys, because collect stops at a move.
+// collectMoves extends the batch with the moves that chooseChunks has found. It skips a move whose chunk has
+// older pending records in either epoch. It adds two plans for each move: the parent's, and then the child's.
+// The batch has no other plans for these keys, because collect stops at a move.
 func (d *destager) collectMoves(b *Brick, before journal.LSN) {
 	for _, move := range d.moves {
 		s := b.pending.shard(move.key)
@@ -60,7 +60,8 @@ func (m movePlan) plan() error {
 	if err := m.b.pmap.lookup(m.child.key, child); err != nil {
 		return err
 	}
-	m.dropped, m.child.dropped = m.b.isDropped(m.key), m.b.isDropped(m.key) // the family's drop erases the result
+	// The move is planned as usual even if its family was dropped, because destaging the drop erases the entries.
+	m.dropped, m.child.dropped = m.b.isDropped(m.key), m.b.isDropped(m.key)
 	moved := m.records[0].mask & (child.held() | child.Zero)
 	*e = entry{
 		Valid:   m.before.Valid&^moved | child.Valid&moved,
@@ -92,7 +93,8 @@ func (m movePlan) plan() error {
 // place chooses where the parent's blocks are stored after a move. The mask "kept" holds the valid
 // blocks that come from the parent, and "moved" holds those from the child. If either epoch has an extent,
 // the parent gets the extent that already holds more of these blocks. Otherwise the parent takes over the
-// slots. If there are too many slots and the brick has room, it gets a new extent instead.
+// slots. If that would give the parent more than fragsMax slots and the brick has room, the parent gets a new
+// extent instead.
 func (m movePlan) place(kept, moved placement.Mask) (err error) {
 	parent, child, e := &m.before, &m.child.before, &m.after
 	if parent.Kind != kindExtent {
@@ -159,7 +161,8 @@ func (m movePlan) postpone() bool {
 	return true
 }
 
-// freeUnused frees the extent or the slots of the plan's old entry that the parent does not use after a move.
+// freeUnused frees the extent or the slots of the plan's old entry, except for those that the parent uses after
+// the move.
 func (p *chunkPlan) freeUnused(parent *entry) {
 	if p.before.Kind == kindExtent && !parent.in(p.before.Extent) {
 		p.freed = append(p.freed, restingExtent{p.before.Extent, true})

@@ -17,7 +17,8 @@ import (
 // Invariant: applied <= committed, applied <= settled, and both <= last.
 //
 // A record is added when it is durable, and no watermark advances past an LSN whose record has not been
-// added. A lazy record that was committed early therefore advances the watermarks only once it is durable.
+// added. A lazy record can be committed before it is durable, but it does not advance the watermarks until it
+// is durable.
 type order struct {
 	mu    sync.Mutex
 	base  journal.LSN      // LSN of the record in slots[first]
@@ -29,7 +30,7 @@ type order struct {
 	committed atomic.Uint64 // every record up to here is committed
 	settled   atomic.Uint64 // the extents of all records up to here are complete
 	applied   atomic.Uint64 // every record up to here is wholly in the map
-	torn      atomic.Uint64 // first record that recovery undid and whose abort is not durable yet; zero if none
+	torn      atomic.Uint64 // LSN of the first record that recovery undid; zero once all the aborts are durable
 }
 
 // watermarks returns the watermarks to store in the header of a new record.

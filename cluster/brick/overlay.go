@@ -2,9 +2,9 @@ package brick
 
 import "petal/placement"
 
-// overlay holds the fills and repairs that a search has passed on its way to a block's last ordinary record.
-// Fills and repairs are conditional: their effect depends on the block's state at their position in the
-// journal:
+// overlay holds the fills and repairs that are newer than a block's last unconditional record. A search
+// collects them as it goes from the newest record to the oldest. Fills and repairs are conditional: their
+// effect depends on the block's state at their position in the journal:
 //
 //	record    takes effect if the block is       and makes it
 //	fill      missing                            the record's data, zeros, sealed or absent

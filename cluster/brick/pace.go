@@ -52,9 +52,9 @@ func (b *Brick) destageLoop() {
 	}
 }
 
-// destageRound destages the records that are due and preallocates extents. It also flushes the map and
-// returns unneeded space when those are due. Records that become due meanwhile wait for the next round,
-// because each batch costs a sync.
+// destageRound destages the records that are due and preallocates extents. From time to time it also flushes
+// the map and returns unneeded space to the file system. Records that become due during a round wait for the
+// next round, because each batch costs a sync.
 func (b *Brick) destageRound() error {
 	d := &b.destager
 	began := b.now()

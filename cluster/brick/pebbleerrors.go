@@ -167,8 +167,8 @@ func mapError(err error) error {
 	return fmt.Errorf("brick: map: %w", err)
 }
 
-// mapOpenError is mapError for a failure to open the map read-only. Any error other than a system error then
-// means that a file is damaged or missing.
+// mapOpenError is like mapError, but handles a failure to open the map read-only. In that situation, any error
+// other than a system error means that a file is damaged or missing.
 func mapOpenError(fsys pebblefs.FS, dir string, err error) error {
 	var errno syscall.Errno
 	if errors.As(err, &errno) && errno != syscall.ENOENT {

@@ -237,8 +237,8 @@ func (s *pendingShard) get(k placement.Key) *pendingChunk {
 }
 
 // collect returns the chunk's records that may be destaged, oldest first. It stops at the first record that
-// may not, because a record must never reach the map before an older record of its chunk or an older control
-// record. It also stops at a move, which collectMoves handles. The caller holds the shard's lock.
+// cannot be destaged yet, because a record must never reach the map before an older record of its chunk or an
+// older control record. It also stops at a move, which collectMoves handles. The caller holds the shard's lock.
 func (c *pendingChunk) collect(dst []*pendingRecord, before journal.LSN) []*pendingRecord {
 	for p := c.open; p != nil; p = p.older {
 		if l := p.origin(); l != 0 {
@@ -258,8 +258,9 @@ func (c *pendingChunk) collect(dst []*pendingRecord, before journal.LSN) []*pend
 }
 
 // beforeErase cuts a chunk's list of records short at the first erase that must not be destaged yet. A merge
-// copies blocks to an older epoch and then erases them in this one. The erase must wait until the copy is
-// destaged, because a map lookup must always find the blocks in one of the two epochs. The caller holds s.mu.
+// copies blocks to an older epoch, and then erases them in the epoch from which it copied them. The erase must
+// wait until the copy is destaged, because a map lookup must always find the blocks in one of the two epochs.
+// The caller holds s.mu.
 func (s *pendingShard) beforeErase(records []*pendingRecord) []*pendingRecord {
 	for i, p := range records {
 		if p.typ != typeErase && p.typ != typeFillAbsent {

@@ -162,15 +162,17 @@ func (b *Brick) choosePlace(p *chunkPlan) (err error) {
 // allocateBlocks allocates space for the valid blocks of a chunk that has no extent: slots for a few blocks,
 // and otherwise an extent.
 //
-// A chunk with later pending records always gets an extent, except in a merge. The chunk has only one
-// reservation, which is used up here. With an extent, the later records can be written in place and need no
-// further space.
+// If the chunk has pending records that are not in the plan, it always gets an extent, except in a merge. The
+// reason is that the chunk has only one reservation, which is used up here. With an extent, the later records
+// can be written in place and need no further space.
 func (b *Brick) allocateBlocks(p *chunkPlan) error {
 	e := &p.after
 	unplaced := e.Valid
 	if p.before.Kind == kindFrags {
 		unplaced &^= p.before.Valid
-		for i := range (e.Valid & p.before.Valid).All() { // restore the slots, because a seal that a later record overwrote may have changed Slot[i]
+		// Restore the slots. If one record of the plan sealed a block and a later record wrote the block again,
+		// Slot[i] holds the seal instead of the block's slot.
+		for i := range (e.Valid & p.before.Valid).All() {
 			e.Slot[i] = p.before.Slot[i]
 		}
 	}
@@ -222,8 +224,9 @@ func (b *Brick) takeReservation(p *chunkPlan) (alone, reserved bool) {
 	return c.open == nil && c.newest == p.records[len(p.records)-1], reserved
 }
 
-// takeExtent takes an extent. If none is free, it flushes the map to release the resting ones, and then asks the file
-// system for the space of the reservations. If that fails too, it returns errNoExtent and tries neither again in this batch.
+// takeExtent takes an extent. If none is free, it flushes the map to release the resting extents. If that does
+// not help, it asks the file system to allocate space for the reserved extents. If that fails too, it returns
+// errNoExtent, and later calls in the same batch skip both steps.
 func (b *Brick) takeExtent(reserved bool) (uint64, error) {
 	a, starved := &b.alloc, &b.destager.starved
 	x, ok := a.take(reserved)
@@ -284,7 +287,8 @@ func (e *entry) count(k placement.Key, add func(epoch placement.Key, blocks int6
 	}
 }
 
-// sealedBlocks returns how many blocks of the chunk k are read from shards. The seals in the label of a shard stand for none.
+// sealedBlocks returns how many blocks of the chunk k are read from shards. The label of a shard also contains
+// seals, but they represent no blocks and are not counted.
 func (e *entry) sealedBlocks(k placement.Key) int64 {
 	if k.Family.IsShards() {
 		return 0

@@ -43,8 +43,8 @@ func (b *Brick) loadRecord(op *ReadOp) error {
 	return nil
 }
 
-// loadBlocks reads a record's blocks. For the blocks in the mask "over", it reads the data of the next record
-// that wrote them.
+// loadBlocks reads a record's blocks. For each block in the mask "over", it instead reads the data of the next
+// later record that wrote the block, if there is one.
 func (b *Brick) loadBlocks(op *ReadOp, over placement.Mask) (bad placement.Mask, cause error) {
 	r := op.record
 	op.place = places{}

@@ -234,10 +234,11 @@ func (l *bucketProgress) parse(v []byte) bool {
 	return true
 }
 
-// saveProgressAhead handles the records of a batch that lie beyond the applied mark, because an older record
-// is still pending. After a crash, recovery replays these records although they are in the map, and it must
-// know that they were committed. saveProgressAhead therefore adds the progress of their buckets to the batch.
-// It also lists the records that recovery must not replay at all (see relocate).
+// saveProgressAhead handles the records of a batch whose LSNs are above the applied mark. A batch has such
+// records when an older record is still pending and holds the mark back. After a crash, recovery replays these
+// records although they are in the map, and it must know that they were committed. saveProgressAhead therefore
+// adds the progress of their buckets to the batch. It also lists the records that recovery must not replay at
+// all (see relocate).
 //
 // The progress of all other records is stored at the next map flush. Until then, recovery gets it from the
 // journal.

@@ -51,8 +51,8 @@ func (q *queue[T]) pop(wait bool) (v T, ok bool) {
 	return q.shift(), true
 }
 
-// batchMax is the maximum number of items in a batch. For extents that is 2 MiB, which bounds how long a
-// record waits for the others in its batch.
+// batchMax is the maximum number of items in a batch. A full batch of extent-writes holds 2 MiB. The limit
+// bounds how long a record waits for the others in its batch.
 const batchMax = 32
 
 // popBatch appends the oldest items to dst. If there are any, the caller must call done later. If "wait" is

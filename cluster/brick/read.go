@@ -277,8 +277,8 @@ func (b *Brick) collectRun(op *ReadOp, i, n int) {
 }
 
 // borrow takes blocks from the cache instead of the drive, if they are cached at the epochs where find
-// located them. It does so only if all blocks of one request to the drive are cached. Taking only some of
-// them could split the request in two.
+// located them. Adjacent blocks are read from the drive with one request, and borrow takes them only if they
+// are all cached. Taking only some of them could split the request in two.
 func (op *ReadOp) borrow(f *cache.Fill) {
 	end := op.First + op.Count
 	for i, n := op.First, 1; i < end; i, n = i+n, 1 {

@@ -40,11 +40,11 @@ type Recovery struct {
 	// In all other links, Open undoes the records in doubt that follow a lost record, because the other
 	// members will resend them together with the lost ones.
 	//
-	// In a link of GivenUp, the records that all other members lack may have been acknowledged by this member
-	// alone. Open therefore commits a bucket's records in doubt up to the last such record. The bucket's last
-	// stamp then becomes (GivenUp.Ver, 1). No other member can have that stamp, so a rejoining member copies
-	// the whole bucket. This applies to the buckets that have lost records or, if LostUnknown is not zero, to
-	// every bucket of the link.
+	// In a link that GivenUp lists, some records may be absent from all other members, and this member alone may
+	// have acknowledged them. Open therefore commits a bucket's records in doubt up to the last such record. The
+	// bucket's last stamp then becomes (GivenUp.Ver, 1). No other member can have that stamp, so a rejoining
+	// member copies the whole bucket. This applies to the buckets that have lost records or, if LostUnknown is not
+	// zero, to every bucket of the link.
 	GivenUp []GivenUp
 	// Corrupt lists the records with an intact header but corrupt data, oldest first. Reading their blocks
 	// returns a medium error until they are overwritten or repaired.
@@ -93,8 +93,9 @@ type GivenUp struct {
 type LostRange struct{ From, To journal.LSN }
 
 // Open locks the brick in a directory exclusively and recovers it. Afterwards every block has the contents of
-// the last record that was committed on this brick; without HoldPrepared, that includes prepared records. If
-// the directory does not hold a usable brick, the error is ErrNoBrick, ErrNewer, ErrCorrupt or ErrForeign.
+// the last record that was committed on this brick. Unless HoldPrepared is set, Open also commits the prepared
+// records. If the directory does not hold a usable brick, the error is ErrNoBrick, ErrNewer, ErrCorrupt or
+// ErrForeign.
 func Open(o Options) (*Brick, *Recovery, error) {
 	o.setDefaults()
 	began := time.Now()

@@ -8,10 +8,10 @@ import (
 	"petal/placement"
 )
 
-// relocate prevents uncommitted records from blocking the trimming of the journal. A link whose other member
-// has died commits nothing for seconds, while other links continue. Once the journal is half full,
-// uncommitted records in its older half are copied to its end. Each copy keeps the original's position in the
-// order of records, through its origin field.
+// relocate prevents uncommitted records from blocking the trimming of the journal. When another member of a
+// link dies, that link commits nothing for several seconds, while other links keep filling the journal. Once
+// the journal is half full, relocate copies the uncommitted records in its older half to its end. Each copy
+// keeps the original's position in the order of records, through its origin field.
 //
 //	before   [ 7 prepared | 8 | 9 ......... | 90 ]            7 pins 8 .. 90
 //	after    [ 7 -------- | 8 | 9 ......... | 90 | 91: 7 ]    8 .. 90 may be trimmed

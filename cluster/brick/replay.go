@@ -67,9 +67,9 @@ type loggedRecord struct {
 // version 1 always are.
 //
 // Every record that is in the map is known to be committed, and so is every record that caused an extent to
-// be freed (see saveProgressAhead). If an extent-write or the records that cover it are in doubt, its extent
-// therefore cannot have been reused. So recovery voids a covered extent-write only if all these records are
-// known to be committed.
+// be freed (see saveProgressAhead). The extent of an extent-write therefore cannot have been reused while the
+// extent-write, or the records that cover it, are in doubt. So recovery voids a covered extent-write only if it
+// and the covering records are all known to be committed.
 //
 // A later write may already have been destaged into the extent, even if that write is in doubt after the
 // crash. The blocks that it covers are therefore not verified. If later writes cover the whole chunk, the
@@ -345,8 +345,8 @@ func (b *Brick) markVoid(log []loggedRecord, settled journal.LSN, rec *Recovery)
 		switch h.Type {
 		case typeWrite:
 			above.overwritten |= h.Mask
-		// keep the child's earlier records unverified, because the move needs them and later records of the
-		// parent may have been destaged into their extent
+		// The child's earlier records are kept, because the move needs them. They cannot be verified, because later
+		// records of the parent may have been destaged into the extent that the move took over from the child.
 		case typeMove:
 			above.overwritten |= h.Mask
 			covered[h.childKey()] = cover{overwritten: placement.Full}
