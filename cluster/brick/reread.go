@@ -10,10 +10,10 @@ import (
 	"petal/placement"
 )
 
-// reread describes the blocks of a chunk that must be destaged but are not in memory. They must be read from
-// the drive first. That happens if their records have released their buffers, so that the data is only in the
-// journal. It also happens if a chunk moves from slots to an extent, and if a move copies blocks between two
-// epochs.
+// reread describes the blocks of a chunk that must be destaged but are not in memory. The destager must read them
+// from the drive first. There are three cases. The records of the blocks have released their buffers, so that the
+// data is only in the journal; or the chunk changes from slots to an extent; or a move copies the blocks between
+// two epochs.
 type reread struct {
 	plan        *chunkPlan
 	blocks, bad placement.Mask

@@ -106,8 +106,8 @@ func (op *ReadOp) Bad() (placement.Mask, error) {
 // records need no order: they have no link or stamp, and take effect at Done(nil) without Commit. Whole
 // shards get contiguous extents if possible, and are then written with one request.
 //
-// Done is called for every record. It also receives the errors that Append would return, in that case
-// possibly before AppendShards returns.
+// Done is called for every record. An error that Append would return is passed to Done instead, and that call of
+// Done may happen before AppendShards returns.
 func (b *Brick) AppendShards(records []*Record) {
 	var whole []*Record
 	extents := b.takeRow(records)

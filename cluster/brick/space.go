@@ -25,8 +25,8 @@ func (u usage) add(epoch placement.Key, blocks int64) {
 }
 
 // Usage returns the bytes of extent space that epoch n uses exclusively, or that the whole family uses if n
-// is 0. It ignores records that are not destaged yet. For f.Seals() it returns the size of f's sealed blocks,
-// which use no space on this brick.
+// is 0. It ignores records that are not destaged yet. If the family is a derived number from Family.Seals, Usage
+// returns the size of the original family's sealed blocks, which use no extents of their own on this brick.
 func (b *Brick) Usage(f placement.Family, n placement.Epoch) int64 {
 	b.usageMu.Lock()
 	defer b.usageMu.Unlock()
@@ -180,8 +180,8 @@ func (x *pendingIndex) mapped(f placement.Family, from, last placement.Chunk, ze
 	return found
 }
 
-// writes reports whether the chunk's committed records may leave data. It ignores records that are older than
-// a zeroing of the whole chunk.
+// writes reports whether the chunk may have data or missing blocks as a result of its committed records. It ignores
+// records that are older than a zeroing of the whole chunk.
 func (c *pendingChunk) writes() bool {
 	for p := c.newest; p != nil; p = p.older {
 		if p.typ.stores() || p.typ.seals() || p.typ == typeMissing || p.typ == typeMove {

@@ -68,8 +68,8 @@ func appendChunkSuffix(b []byte, k placement.Key) []byte {
 	return append(b, appendKey(make([]byte, 0, keySize), k)[1:]...)
 }
 
-// parseStale decodes the chunk suffix of a stale index key, and its value. A value without a version gets the
-// highest possible one.
+// parseStale decodes the chunk suffix of a stale index key, and its value. The value for missing blocks has no
+// version. For such a value parseStale returns the highest possible version, so that the entry is never void.
 func parseStale(tail, v []byte) (k placement.Key, m placement.Mask, ver uint64, err error) {
 	if len(tail) != chunkSuffixSize || len(v) != 2 && len(v) != 10 {
 		return k, 0, 0, corrupt("map", "has a malformed stale index entry %x of %d bytes", tail, len(v))
@@ -152,7 +152,8 @@ func (x *progressTable) addStale(p *pendingRecord) {
 	x.mu.Unlock()
 }
 
-// mayLeaveMissing reports whether the record can make blocks of its chunk missing. A move does so if the child lacks them.
+// mayLeaveMissing reports whether the record can make blocks of its chunk missing. A move makes blocks missing in
+// the parent epoch if they are missing in the child epoch.
 func (p *pendingRecord) mayLeaveMissing() bool { return p.typ == typeMissing || p.typ == typeMove }
 
 // removeStale removes a record from the stale index. It must be called before the struct is reused.

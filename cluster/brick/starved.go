@@ -47,7 +47,8 @@ func (d *destager) planBatch(b *Brick) error {
 	return nil
 }
 
-// undoAllocation returns the slots of the given blocks and the chunk's reservation, after allocateBlocks has found no extent.
+// undoAllocation is called when allocateBlocks has found no extent. It releases the slots that were taken for the
+// given blocks. If the plan took over the chunk's reservation, undoAllocation gives it back to the chunk.
 func (p *chunkPlan) undoAllocation(b *Brick, slots placement.Mask, reserved bool) {
 	for i := range slots.All() {
 		b.alloc.restSlot(p.after.Slot[i])

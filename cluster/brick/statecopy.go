@@ -13,8 +13,8 @@ import (
 // StateSource supplies the cluster state of which a brick keeps a copy. Its methods are called by
 // the journal's committer, and must not wait for the brick.
 type StateSource interface {
-	// Index returns the index of the current state. No record that has been given to the brick may depend on
-	// a newer state. It is called before every write of the journal and must be cheap.
+	// Index returns the index of the current state. That state must be at least as new as any state on which the
+	// records given to the brick depend. Index is called before every write of the journal and must be cheap.
 	Index() uint64
 	// Whole encodes the state that Index refers to, and returns its index. It may be called
 	// concurrently with the other methods.

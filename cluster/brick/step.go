@@ -8,10 +8,10 @@ import "time"
 // Step does one piece of any waiting work, except destage and map flush.
 func (b *Brick) Step() bool { return b.StepWrite() || b.StepRead() || b.StepJournal() }
 
-// StepJournal writes one group of the journal. Done is called from here.
+// StepJournal writes one group of the journal, and calls Done for the records that this write completes.
 func (b *Brick) StepJournal() bool { return b.journal.Commit() }
 
-// StepWrite writes the extents that are queued. Done is called from here.
+// StepWrite writes the extents that are queued, and calls Done for the records that these writes complete.
 func (b *Brick) StepWrite() bool {
 	ok := b.writer.take(b, false)
 	if ok {

@@ -32,10 +32,10 @@ import (
 // Magic, format, length and the trailing CRC keep their positions in all future formats, so that a corrupt
 // copy is never mistaken for a newer one.
 //
-// The superblock is replaced in four steps: write copies 0 and 1, sync, write copies 2 and 3, sync. A crash
-// before the first sync completes leaves copies 2 and 3 unchanged; after it, copies 0 and 1 hold the new
-// version. There is thus always an intact copy, and the highest sequence is either the old or the new
-// superblock. A failed sync fails the brick.
+// The superblock is replaced in four steps: write copies 0 and 1, sync, write copies 2 and 3, sync. Until the first
+// sync completes, copies 2 and 3 are unchanged. Once that sync has completed, copies 0 and 1 hold the new version.
+// A crash thus always leaves an intact copy, and the intact copy with the highest sequence is either the old or the
+// new superblock. A failed sync fails the brick.
 const (
 	superName   = "super"
 	superMagic  = "petalbrk"

@@ -11,7 +11,7 @@ import (
 // A map value locates the blocks of one chunk that were written in one epoch. The format is little-endian and
 // must never change.
 //
-//	 0  kind     u8   low 4 bits: valueKind; high 4 bits: format, 3 with more than fragsMax slots, else 2 if there are seals, else 1
+//	 0  kind     u8   low 4 bits: valueKind; high 4 bits: format
 //	 1  extent   u40  kindExtent only; otherwise 0
 //	 6  valid    u16  blocks that are stored on this brick
 //	 8  zero     u16  blocks that read as zeros and hide older epochs
@@ -20,13 +20,15 @@ import (
 //	    slot     u48 for each valid block, in order; kindFrags only: extent << 4 | block within it
 //	    seals         from format 2 on: blocks that are read from shards, see placement.Seals
 //
-// The four sets of blocks are disjoint. A block in none of them is read from the parent epoch, or as zeros if
-// there is no parent.
+// The format is 3 if the value has more than fragsMax slots. Otherwise it is 2 if the value has seals, and 1 if not.
+//
+// The sets of valid, zero, missing and sealed blocks are disjoint. A block in none of them is read from the parent
+// epoch, or as zeros if there is no parent.
 const (
 	valueFormat = 3 // the newest
 	valueFixed  = 12
-	// fragsMax is the maximum number of valid blocks of a kindFrags entry; only a merge creates entries with
-	// more. The limit keeps the encoded value shorter than that of a full extent.
+	// fragsMax is the normal limit on the number of valid blocks in a kindFrags entry. Only a merge may exceed it. The
+	// limit keeps the encoded value shorter than that of a full extent.
 	fragsMax = 4
 )
 

@@ -12,9 +12,9 @@ import (
 //	one run of extents   one request that is durable when it returns (O_DSYNC)
 //	several runs         one request each, concurrently, then one sync of each file
 //
-// A record is settled, and may be acknowledged, only after the sync. The journal writes the record
-// concurrently. A crash between the two writes can leave a record whose extent does not match its checksums;
-// recovery undoes it (replay.go).
+// A record is settled, and may be acknowledged, only after the sync. The record itself is written to the journal
+// while its extent is being written. A crash can therefore leave a record in the journal whose checksums do not
+// match its extent. Recovery undoes such a record (replay.go).
 type extentWriter struct {
 	batch []*Record     // sorted by extent
 	runs  []vfs.Request // not written yet

@@ -61,7 +61,7 @@ type memory struct {
 	fills   sync.Pool // of *Fill
 }
 
-// shard is a part of the entries and the budget that has a separate lock, to reduce contention.
+// shard holds some of the entries and has a share of the budget. Each shard has its own lock, to reduce contention.
 type shard struct {
 	mu        sync.Mutex
 	entries   map[placement.Key]*entry

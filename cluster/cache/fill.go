@@ -27,8 +27,8 @@ type Waiter struct {
 }
 
 // BeginFill announces a read of key from the drive. Call it before looking up where the blocks are stored.
-// Otherwise a write could be committed in between, and the fill would replace it with older data. The blocks
-// in the mask "want" are counted as accessed; the mask is empty for a prefetch.
+// Otherwise a write could be committed between the lookup and BeginFill, and the fill would cache data that is
+// older than that write. The blocks in the mask "want" are counted as accessed; the mask is empty for a prefetch.
 //
 // BeginFill returns nil if the chunk already has a fill in flight. In that case w, if it is not nil, is
 // notified when that fill ends.
@@ -70,8 +70,8 @@ func (f *Fill) Get(epoch placement.Epoch, first, count int, dst *Refs) bool {
 // Put caches verified blocks that were read from the drive. buf holds the blocks of mask, packed in order, or
 // is the pool's Zero. The argument "found" is the subset of mask that belongs to the given epoch, and only
 // those blocks are cached. Put skips blocks that are already cached, or were written or dropped since
-// BeginFill. The caller keeps its reference, and the memory must not be modified afterwards. If buf is nil,
-// Put only makes the blocks that are already cached available at the reader's epoch.
+// BeginFill. The caller keeps its reference, and the memory must not be modified afterwards. If buf is nil, Put
+// stores no data. It only lends the found blocks that are already cached in the given epoch to the reader's epoch.
 func (f *Fill) Put(epoch placement.Epoch, found, mask placement.Mask, buf *slab.Buf) {
 	c, key := f.c, f.key
 	s, h := c.shard(&key)

@@ -15,9 +15,9 @@ import (
 const maxComplaints = 4096
 
 // Complain reports to the leader that this node has been unable to replicate to a member for Times.Complain.
-// Both of the last two arguments are members of the link at version ver: first this node's member, which is
-// the head, and then the member that it cannot reach. If the two are equal, the complaint means that this
-// node's drive has failed and the node has stopped serving the link. The caller must repeat the complaint for
+// The arguments "from" and "about" are members of the link at version ver. "from" is this node's member, which is
+// the head, and "about" is the member that the head cannot reach. If the two are equal, the complaint means that
+// this node's drive has failed and the node has stopped serving the link. The caller must repeat the complaint for
 // as long as it is true.
 func (g *Group) Complain(link placement.LinkID, ver uint64, from, about placement.Member) {
 	m := &metapb.Complaint{Gmap: link.GMap, Position: link.Position, Ver: ver, From: uint32(from), About: uint32(about)}
@@ -100,7 +100,8 @@ func (g *Group) endHold() *metapb.Command {
 	return meta.Command(&metapb.ReleaseHold{Cut: holds[0].Cut[:]})
 }
 
-// proposeForController proposes a command of the controller, which pauses until the command is decided.
+// proposeForController proposes a command for the controller. tickLeader does not run the controller again until
+// that proposal has been answered.
 func (g *Group) proposeForController(cmd *metapb.Command) {
 	term := g.leader.term
 	g.leader.busy = true

@@ -30,8 +30,8 @@ func explain(err error) error {
 }
 
 // confirmation tracks how much of the log is proven to have been durable. Each record proves that all earlier
-// records were durable, but nothing proves it of the last record. If that record were corrupted, recovery
-// would mistake it for a torn write, and would forget a committed change or a vote.
+// records were durable, but nothing proves that the last record was durable. If that record were corrupted,
+// recovery would mistake it for a torn write, and would forget a committed change or a vote.
 type confirmation struct {
 	next  journal.LSN   // the log's next LSN when confirmLog last ran
 	since time.Duration // when next last changed

@@ -9,10 +9,10 @@ import (
 )
 
 // When another machine replaces a node, the two machines share a node number but not their logs and votes
-// (see meta/replace.go). Raft is safe only if each node counts the answers of just one of them. In raft's
-// membership, a node's number therefore stands for the one machine whose generation is in the applied state.
-// To pass the number to another machine, the leader first removes it from the membership, and then adds it
-// again.
+// (see meta/replace.go). Raft is safe only if every node counts the answers of just one of the two machines. In
+// raft's membership, a node's number therefore stands for the one machine whose generation is in the applied state.
+// To pass the number to another machine, the leader first removes the node from the membership, and then adds the
+// node again.
 
 // counts reports whether, in the state s, the machine of the given generation represents the raft member id.
 func counts(s *meta.State, id placement.NodeID, generation uint64) bool {
@@ -26,7 +26,7 @@ func counts(s *meta.State, id placement.NodeID, generation uint64) bool {
 // ignores reports whether g drops all messages from a machine. Every node ignores a machine that was
 // replaced. The leader also ignores the new machine until the old one has left raft. A follower must not
 // ignore the new machine: the follower's state may be outdated, and the new machine may have become the
-// leader from which it would get a newer state.
+// leader, from which the follower must get the newer state.
 func ignores(g *Group, id placement.NodeID, generation uint64) bool {
 	node := g.view.Node(id)
 	return node != nil && (generation < node.Generation || generation == node.Generation && node.Evicting && g.isLeader())

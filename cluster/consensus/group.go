@@ -62,8 +62,8 @@ type Config struct {
 	// not block.
 	Held func() uint64
 	// OnLive is called for each grant of a lease, with the nodes that have a lease. It is not called for the
-	// first grants of a new leader, which does not know those nodes yet. betterConnected is true if this node
-	// cannot reach all of the nodes, but another data node can. Both arguments are only hints, because any
+	// first grants of a new leader, which does not know those nodes yet. betterConnected is true if this node fails to
+	// reach some of those nodes, while another data node reaches them all. Both arguments are only hints, because any
 	// node may have died since the grant.
 	OnLive func(nodes []placement.NodeID, betterConnected bool)
 	// OnReservation is called for every new value of a disk's reservations, in order, before the watchers see

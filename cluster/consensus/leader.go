@@ -235,8 +235,9 @@ func (g *Group) receiveDeath(m *metapb.Death) {
 }
 
 // leaderDied makes this follower stop waiting for the leader. The live voter with the lowest number starts an
-// election immediately. Each further voter would start one a little later, in case the earlier voters do not.
-// If the leader is alive after all, no harm is done, because an election is always safe.
+// election immediately. The other voters wait, each a little longer than the one before it, and start an election
+// only if the earlier voters have not done so. If the leader is alive after all, no harm is done, because an
+// election is always safe.
 func (g *Group) leaderDied(id placement.NodeID) {
 	g.armElection()
 	g.election.forgot = true
@@ -271,8 +272,8 @@ func (g *Group) handOver() {
 }
 
 // checkProposal checks a proposal before the leader appends it to the log. If the proposal assumes that some
-// nodes have no lease, the leader writes those nodes into the proposal, and grants them no lease until it is
-// decided. changed reports whether p was modified.
+// nodes have no lease, the leader writes those nodes into the proposal, and grants them no lease until the proposal
+// is decided. The result "changed" reports whether p was modified.
 func (g *Group) checkProposal(p *metapb.Proposal) (changed bool, err error) {
 	switch k := p.Command.Kind.(type) {
 	case *metapb.Command_Reconfigure, *metapb.Command_Fence:

@@ -23,9 +23,9 @@ import (
 //	once i is applied (M15)
 //
 // Since t0 precedes g, the lease always ends for its holder before it ends for the leader. The quorum round
-// prevents a deposed leader from granting leases. It proves that any later leader was elected after the
-// round. That leader waits for Times.Guard after its election before it treats any lease as expired. See also
-// the type block in leader.go.
+// prevents a deposed leader from granting leases. The round proves that any later leader was elected after the
+// round began. Such a leader waits for Times.Guard after its election before it treats any lease as expired. See
+// also the type block in leader.go.
 
 // ownLease is this node's side of its lease.
 type ownLease struct {
@@ -33,7 +33,7 @@ type ownLease struct {
 	released    bool   // the node requests no more leases
 	gaveUp      bool   // GiveUp has been called
 	renewed     time.Duration
-	asked       bool             // the field renewed has been set
+	asked       bool             // this process has requested a lease, so the field "renewed" is valid
 	lead        placement.NodeID // the leader when retryPending last ran
 	until       time.Duration    // end of the lease in effect; 0 if there is none
 	end         times.Timer      // fires at until, so that the expiry is reported before the next tick

@@ -76,8 +76,8 @@ func (g *Group) receiveForgot(from placement.NodeID, m *metapb.Forgot) {
 }
 
 // checkSession starts a new meta.Session if an earlier process has used the current session number, which
-// happens when the directory was lost or restored. Otherwise this process's proposals would be mistaken for
-// duplicates.
+// happens when the directory was lost or restored. Without a new session, this process's proposals would be
+// mistaken for duplicates of the earlier process's.
 func (g *Group) checkSession() {
 	seen := g.view.Session(g.cfg.Self)
 	if g.failed != nil || g.wal.renewing != 0 || g.cfg.survivor || seen.ID < g.wal.session || seen.ID == g.wal.session && seen.Highest() <= g.proposals.next {

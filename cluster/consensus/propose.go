@@ -153,7 +153,7 @@ func (g *Group) offer(data []byte) error {
 func (g *Group) receivePropose(from placement.NodeID, m *metapb.Propose) {
 	var p metapb.Proposal
 	if proto.Unmarshal(m.Proposal, &p) != nil || placement.NodeID(p.Origin) != from || !g.isLeader() || g.view.Node(from) == nil {
-		return // a removed node may not propose
+		return // among other cases, this drops the proposals of a node that has been removed
 	}
 	if e, ok := errors.AsType[*meta.Error](g.offer(m.Proposal)); ok {
 		g.send(from, &metapb.Message{Kind: &metapb.Message_Refused{Refused: &metapb.Refused{Session: p.Session, Number: p.Number,
@@ -289,7 +289,7 @@ func (g *Group) askIndex(r *read) {
 }
 
 // leaderBehind reports whether this node is the leader but has not yet applied an entry of its own term.
-// Until it has, it may not know of all committed entries, and so must not answer reads. The raft library
+// Until then, the leader might be unaware of some committed entries, and so must not answer reads. The raft library
 // normally ensures that, but with a single voter it trusts the stored commit index, which may be too low.
 func (g *Group) leaderBehind() bool {
 	st := g.rn.BasicStatus()
@@ -318,7 +318,7 @@ func (g *Group) retryPending() {
 }
 
 // readState handles raft's answer to a ReadIndex request. The answer is the leader's commit index at the time
-// when the request reached it. A quorum has since confirmed that it was still the leader.
+// when the request reached the leader. A quorum has since confirmed that the same node was still the leader.
 func (g *Group) readState(rs raft.ReadState) {
 	c := rs.RequestCtx
 	if len(c) != 21 || binary.LittleEndian.Uint32(c[1:]) != uint32(g.cfg.Self) || binary.LittleEndian.Uint64(c[5:]) != g.wal.session {

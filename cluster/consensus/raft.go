@@ -61,7 +61,7 @@ func (g *Group) isLeader() bool { return g.rn.BasicStatus().RaftState == raft.St
 func (g *Group) leaderID() placement.NodeID { return placement.NodeID(g.rn.BasicStatus().Lead) }
 
 // raft runs f, which calls the raft library. The library panics if its invariants are broken, for example by
-// invalid messages or lost writes. raft recovers from such a panic and fails the group, so that the process
+// invalid messages or lost writes. This method recovers from such a panic and fails the group, so that the process
 // keeps running.
 func (g *Group) raft(f func() error) {
 	if g.failed != nil {
@@ -79,8 +79,8 @@ func (g *Group) raft(f func() error) {
 }
 
 // receiveRaft handles a raft message. If the message carries a snapshot, data is the snapshot's content.
-// counted must be true if the sender is the machine that represents its node in raft's membership. If it is
-// false, any message that would count towards a quorum is dropped.
+// The argument "counted" says whether the sender is the machine that represents its node in raft's membership. If
+// "counted" is false, receiveRaft drops any message that would count towards a quorum.
 func (g *Group) receiveRaft(from placement.NodeID, counted bool, body, data []byte) {
 	var m raftpb.Message
 	if proto.Unmarshal(body, &m) != nil || !g.validMessage(from, &m) || !counted && isAnswer(m.GetType()) {
@@ -278,7 +278,7 @@ func (g *Group) applyNormal(e *raftpb.Entry) {
 	g.unblock(p)
 	switch p.Command.Kind.(type) {
 	case *metapb.Command_FenceConfirm, *metapb.Command_Filled:
-		if g.leader.leading { // run the controller without waiting for a tick, because after a fence hosts wait for its next step
+		if g.leader.leading { // run the controller now, not at the next tick: after a fence, hosts are waiting for the controller's next step
 			g.later(func() { g.enter(g.tickLeader) })
 		}
 	}

@@ -46,11 +46,11 @@ func (x *scaling) tooOld(age, now time.Duration) bool { return x.step > 0 && now
 func (x *scaling) nextStep(now, elected time.Duration) *metapb.Command {
 	var due time.Duration
 	switch s := x.scales; {
-	case s.Former != 0: // an earlier leader may have granted leases of that scale up to the election
+	case s.Former != 0: // an earlier leader may have granted leases of the former scale until this leader was elected
 		due = max(x.since, elected) + drainTime(x.configured.At(s.Former))
-	case s.Next > s.Current: // all serving nodes must first begin to remember operations for longer
+	case s.Next > s.Current: // the scale grows; all serving nodes must first begin to remember operations for longer (R12)
 		due = x.since + drainTime(x.configured.At(s.Current))
-	case s.Next != 0: // pings must become more frequent, so wait until their present timers expire
+	case s.Next != 0: // the scale shrinks; pings must first become more frequent, which happens when their running timers expire
 		due = x.since + 2*x.configured.At(s.Current).Renewal
 	default:
 		return nil
@@ -62,6 +62,6 @@ func (x *scaling) nextStep(now, elected time.Duration) *metapb.Command {
 }
 
 // drainTime returns how long to wait until the present leases have expired and no command that began during
-// them can take effect any more. A command can take effect for Command plus Admission. Nodes may configure
-// these two differently, but times.Check limits their sum to three lease times.
+// them can take effect any more. A command can take effect until Times.Command plus Times.Admission have passed.
+// These two intervals may differ between nodes, but times.Check limits their sum to three lease times.
 func drainTime(t times.Times) time.Duration { return t.Guard + 3*t.Lease }

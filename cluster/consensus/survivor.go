@@ -14,9 +14,9 @@ type Survivor struct {
 	state *meta.State
 }
 
-// OpenSurvivor opens a group's directory for Recover. It treats all entries of the log as committed. Any of
-// them may have been committed by the lost majority, and committing the others does no harm. The stored state
-// does not change before Recover. cfg needs FS, Dir, Self, Clock, Rand and Times.
+// OpenSurvivor opens a group's directory for Recover. It treats all entries of the log as committed. The lost
+// majority may have committed any of these entries, and it does no harm to commit an entry that the majority had
+// not committed. The stored state does not change before Recover. cfg needs FS, Dir, Self, Clock, Rand and Times.
 func OpenSurvivor(cfg Config) (*Survivor, error) {
 	cfg.Manual, cfg.survivor, cfg.Transport = true, true, noTransport{}
 	if err := cfg.check(); err != nil {
@@ -70,7 +70,7 @@ func (v *Survivor) Recover(r meta.Recovery) (*meta.State, error) {
 	if err != nil {
 		return nil, err
 	}
-	g.wal.session = max(g.wal.session, s.Session(g.cfg.Self).ID+1) // the state may be newer than the log
+	g.wal.session = max(g.wal.session, s.Session(g.cfg.Self).ID+1) // a state from a brick may know later sessions than the log does
 	if err := g.restart(s); err != nil {
 		return nil, g.fail(err)
 	}

@@ -27,8 +27,8 @@ type electorate struct {
 }
 
 // votersFor returns the number of voters for a cluster of n members. It is at most five, and odd, because an
-// even number tolerates no more failures than the odd number below it. A cluster of two has one voter, so
-// that it survives the failure of the other member.
+// even number tolerates no more failures than the odd number below it. A cluster of two has one voter, so that the
+// cluster survives the failure of the member that does not vote.
 func votersFor(n int) int {
 	switch {
 	case n < 3:
@@ -99,8 +99,8 @@ func (e *electorate) swap() (in, out []placement.NodeID) {
 	keep, lost := e.incumbents()
 	want := votersFor(e.staying())
 	candidates := e.candidates(keep)
-	// Choose one voter at a time, because each choice changes the number of voters per site that best
-	// compares.
+	// Choose one voter at a time, because each choice changes the number of voters in a site, and e.best ranks the
+	// candidates by that number.
 	for len(keep)+len(in) < want && len(candidates) > 0 {
 		best := e.best(candidates, append(slices.Clone(keep), in...))
 		in = append(in, best)

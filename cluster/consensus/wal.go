@@ -179,9 +179,10 @@ func (r *replayed) add(lsn journal.LSN, m *metapb.Record) error {
 		r.hard = m.Hard
 	}
 	r.session = max(r.session, m.Session)
-	// Discard the entries so far if a snapshot has replaced them. The snapshot's mark normally shows that,
-	// but a crash may have prevented the mark from being written. In that case the next process has recorded
-	// a commit index that covers the snapshot, and has continued the log after the snapshot.
+	// Discard the entries replayed so far if a snapshot has replaced them. The snapshot's mark normally shows that,
+	// but a crash may have prevented the mark from being written. In that case the evidence comes from the process
+	// that started after the crash: it has recorded a commit index that covers the snapshot, and has continued the log
+	// after the snapshot.
 	if m.Snapshot.GetReset_() || m.Hard.GetCommit() >= r.index && r.disagrees() {
 		r.entries, r.records = nil, nil
 	}

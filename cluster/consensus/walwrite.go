@@ -71,7 +71,7 @@ func (g *Group) install(m *raftpb.Message) {
 	s := g.wal.received
 	if g.wal.received = nil; s == nil || s.Index() != m.GetSnapshot().GetMetadata().GetIndex() {
 		var err error
-		if s, err = meta.Unmarshal(m.GetSnapshot().GetData()); err != nil { // takeState has decoded it before
+		if s, err = meta.Unmarshal(m.GetSnapshot().GetData()); err != nil { // this should not fail, because takeState has decoded the same data
 			g.fail(err)
 			return
 		}
@@ -123,8 +123,8 @@ func (g *Group) write(w *walWrite, mark *metapb.Mark) {
 	}
 }
 
-// appendRecord appends a record to the journal, and calls durable under the lock once the record is durable.
-// If it cannot be written, the group fails instead.
+// appendRecord appends a record to the journal, and calls the function "durable" under the lock once the record is
+// durable. If the record cannot be written, the group fails instead.
 func (g *Group) appendRecord(m *metapb.Record, durable func()) journal.LSN {
 	head, err := proto.Marshal(m)
 	if err != nil || journal.RecordBytes(len(head), 0) > g.log.MaxRecord() || len(head) > journal.MaxHead {
@@ -241,8 +241,8 @@ func (g *Group) compact() {
 }
 
 // trim drops the part of the log that a snapshot covers. It may be called only after the record with the
-// snapshot's mark is durable. That record repeats raft's term and vote, whose earlier copies are lost as soon
-// as a trimmed segment is overwritten.
+// snapshot's mark is durable. The reason is that this record repeats raft's term and vote. Their earlier copies are
+// lost as soon as a trimmed segment is overwritten.
 func (g *Group) trim(w *walWrite) {
 	g.wal.encoder.ready, g.wal.received = nil, nil // free these if they were never used, because they can be large
 	if keep := g.keepFrom(w.trim); keep > 0 {

@@ -22,7 +22,7 @@ type brick struct {
 	index       [maxWrites]indexed       // by write
 	missing     uint8                    // missing blocks, as seen by reads
 	missed      uint8                    // missing blocks, as stored durably
-	resyncBound uint8                    // durable; records up to this link version may not list the members out of sync as excluded
+	resyncBound uint8                    // durable; records up to this link version might fail to list the members out of sync as excluded
 	marks       [maxMembers]uint8        // durable marks for each member, not including those in recs
 	past        [maxBlocks]commitHistory // per bucket: committed records, not including those in recs
 }

@@ -49,8 +49,8 @@ const (
 	Added                // the head made all writes but the last; the last node was added and is about to join
 	Arrived              // as Added, but the node has joined and is missing those writes
 	Filled               // as Arrived, but the node has copied them
-	// as Replaced, but the last member was partitioned from raft, lost its lease, and does not know that it
-	// was dropped
+	// the head made all writes but the last; the last member was partitioned from raft and lost its lease; it was
+	// then dropped and replaced, and does not know that
 	DroppedWithoutLease
 	DroppedWithLease // as Degraded; then the last member was partitioned from raft and replaced, but still has its lease
 	RecordLostInMove // 2 was added to replace 1, and lost its last record; 1 was dropped; 0 and 2 have restarted
@@ -65,8 +65,8 @@ const (
 	SourceDownOfThree
 	CommitUnheard       // as SourceDownOfThree, but 2 has write 0 and does not know that it was committed
 	HeadWithTailOfThree // as HeadWithTail; 2 was out meanwhile, rejoined, and is the only member in sync
-	Marked              // 1 missed write 0, copied it, and made write 1, which 0 lacks; 1 was excluded and has restarted
-	JoinInterrupted     // the last member received the last write while rejoining and lost it when both crashed; both are back
+	Marked              // member 1 missed write 0, copied it, and made write 1, which member 0 lacks; member 1 was excluded and has restarted
+	JoinInterrupted     // the last member got the last write while rejoining, and lost it when it and the head crashed; both are back
 	Remembered          // as CommitUnheard, but 1 was out of sync while 2 received write 0, and so believes that 2 is empty
 )
 

@@ -43,7 +43,7 @@
 //	rejoin-buckets          R9, 2 buckets, 1 disconnect                 8,698     24,036   38
 //	rejoin-rot              R9, 1 crash that loses the last record    181,976    601,818   44
 //	joined                  a member with missing blocks, 1 crash      10,920     28,831   27
-//	source-down             its source out of sync, 1 crash               820      1,519   24
+//	source-down             the source is out of sync, 1 crash            820      1,519   24
 //	head-with-tail          a head comes back with a tail, 1 crash      3,620      8,751   32
 //	marked                  a member misses a block it had marked       1,463      3,286   30
 //	join-interrupted        a joiner loses its records, 1 crash         6,836     18,166   35

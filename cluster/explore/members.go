@@ -8,8 +8,8 @@ import (
 // place moves node x to its slot in the new configuration, and reports the node's new peers to its state
 // machine. The caller passes the configuration to the state machine afterwards.
 //
-// If the node has changed slots or become blank, it gets a new state machine. If it has left the link, it has
-// none. If it has left or become blank, it also discards its data.
+// If the node has changed slots or become blank, it gets a new state machine. A node that has left the link has no
+// state machine. A node that has left or become blank also discards its data.
 func (s *state) place(x int, old, now *entry) {
 	v := &s.w.nodes[x]
 	slot, member := now.slot(x)

@@ -226,7 +226,8 @@ func (s *state) mayFetch(x, y, block int) bool {
 	return s.w.nodes[y].up && s.w.net[pairOf(x, y)] == netUp && s.m[y].Config().Ver == s.m[x].Config().Ver && s.mayRead(y, block)
 }
 
-// mayCorrupt reports whether another member in sync has the block that x would lose.
+// mayCorrupt reports whether x may lose the last durable record of its journal. Another member in sync must have
+// that record's block, and any earlier corruption must have been repaired.
 func (s *state) mayCorrupt(x int) bool {
 	d := &s.w.nodes[x].brick
 	if s.w.corrupted != 0 {

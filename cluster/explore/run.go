@@ -113,7 +113,8 @@ func (s *state) effect(x int, e *link.Effect) {
 	}
 }
 
-// drop queues the deletion of marks. If there is nothing to wait for, step completes it immediately.
+// drop queues the deletion of marks. If there are no marks to delete and no earlier updates to wait for, drop
+// queues nothing, and the method step reports the deletion as complete.
 func (s *state) drop(x int, e *link.Effect) {
 	d := &s.w.nodes[x].brick
 	if s.k.Broken&KeepMarks == 0 && d.lacks(e.Member) != 0 || d.next(rest) >= 0 {
@@ -219,8 +220,8 @@ func (s *state) sendWhole(x int, e *link.Effect) {
 }
 
 // collectSyncPoint computes the blocks of a sync point: the marked blocks, and the blocks that the joining
-// member has lost. The member has lost blocks if it reports an earlier last stamp than it once had. If the
-// lost blocks are unknown, it uses all blocks that the head has.
+// member has lost. The member has lost blocks if it reports an earlier last stamp than it once had. If the head
+// cannot tell which blocks were lost, the sync point lists all of the bucket's blocks that the head has.
 func (s *state) collectSyncPoint(x int, e *link.Effect) {
 	d := &s.w.nodes[x].brick
 	b, prev := uint8(e.Bucket), small(e.Prev)
@@ -257,8 +258,8 @@ func (s *state) collectSyncPoint(x int, e *link.Effect) {
 	}
 }
 
-// trusted returns the resync bound, or 0 if the bound is unknown. The bound is the last link version whose
-// records may not list the joining member as excluded.
+// trusted returns the resync bound, or 0 if the bound is unknown. The bound is the last link version whose records
+// might fail to list the joining member as excluded.
 func (s *state) trusted(x int, session uint8) uint8 {
 	v := &s.w.nodes[x]
 	if !s.k.trusts() {
