@@ -63,6 +63,7 @@ type Operator struct {
 
 	runs     map[string][]view // what the status showed at each run of a fix
 	seen     map[string]bool   // the values of view.progress so far
+	lost     []api.LostData    // the unreadable ranges in the last report of a node with a quorum
 	progress time.Duration     // when the status last showed something new, or a fix succeeded
 }
 
@@ -83,6 +84,7 @@ type report struct {
 	Conditions []api.Condition
 	Moves      api.Moves
 	Scrub      api.Scrub
+	Lost       []api.LostData
 }
 
 // maxFixes bounds the fixes of one operator, so that fixes which undo each other end the run.
@@ -151,6 +153,7 @@ func (o *Operator) look(all bool) (v view) {
 	}
 	v.progress = strings.Join(v.keys(), ", ")
 	if current != nil {
+		o.lost = current.Lost
 		work := workLeft(current, len(v.conditions) == 0)
 		v.healthy = v.healthy && len(v.conditions) == 0 && work == ""
 		v.progress += work

@@ -37,6 +37,32 @@ func (r *run) verifyImages(snapshots, disks []*image) error {
 		if err := r.verifyDisk(d); err != nil {
 			return err
 		}
+		if err := r.restoreListed(d); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// restoreListed overwrites the blocks of a disk that the status lists as lost, although hosts can still read them from a
+// node's cache. It leaves the blocks that had to survive as they are, so that later reads check them.
+func (r *run) restoreListed(d *image) error {
+	for _, x := range r.operator.lost {
+		if x.Disk != d.name || x.Snapshot != "" {
+			continue
+		}
+		for _, lost := range x.Ranges {
+			for block := int(lost.Offset / BlockSize); block < int((lost.Offset+lost.Length)/BlockSize); block++ {
+				must, err := r.oracle.mustSurvive(misread{image: d, block: block, want: d.blocks[block]})
+				if err == nil && !must {
+					r.Lost++
+					err = r.write(d, block, 1)
+				}
+				if err != nil {
+					return err
+				}
+			}
+		}
 	}
 	return nil
 }
