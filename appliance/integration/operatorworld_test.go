@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -286,8 +287,22 @@ func (w *processWorld) petal(m *processMachine, args []string) operator.Result {
 	var out, errs strings.Builder
 	cmd := exec.CommandContext(ctx, binary, args...)
 	cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), rareCollections, "PETAL_ADMIN="+m.socket()), &out, &errs
+	if operator.Line(args).Is("brick replace") {
+		cmd.Stderr = io.MultiWriter(&errs, drainWatch{time.AfterFunc(healLimit, cancel)})
+	}
 	w.wait(cmd, cmd.Run)
 	return operator.Result{Status: cmd.ProcessState.ExitCode(), Out: out.String(), Err: errs.String()}
+}
+
+// drainWatch interrupts a command whose drain has begun and makes no progress, because it may wait for a node that the
+// operator has yet to repair. The drain continues without the command.
+type drainWatch struct{ interrupt *time.Timer }
+
+func (d drainWatch) Write(text []byte) (int, error) {
+	if bytes.HasSuffix(text, []byte(" left\n")) {
+		d.interrupt.Reset(15 * time.Second)
+	}
+	return len(text), nil
 }
 
 // processKinds are the failures that can happen to real processes. They all share the machine's clock, and a drive
