@@ -45,3 +45,22 @@ func fixesFitTheFailure(t *testing.T) {
 	expect("one", `100% of disk "one" was lost`, "systemctl restart")
 	expect("three", "`petal brick replace /b --drive DRIVE`", "add a node")
 }
+
+// TestRemovedNodeIsOnlyStopped checks that the fixes of a removed node name its machine, and do not recover the cluster.
+func TestRemovedNodeIsOnlyStopped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, stops := agreeing(t)(start(1), join("n2"), start(2)), 0
+		for _, c := range Problems(s, Facts{Self: 3, Name: "n3", Removed: []string{"n1"}, Silent: []placement.NodeID{1}}) {
+			for _, f := range c.Fixes {
+				if f.Command == "systemctl stop petal" && f.Node == "n3" {
+					stops++
+				} else if f.Command != "" && c.Subject.Kind == "node" {
+					t.Errorf("%s has the fix `%s` on %q", c.Code, f.Command, f.Node)
+				}
+			}
+		}
+		if stops == 0 {
+			t.Error("no fix stops the node")
+		}
+	})
+}

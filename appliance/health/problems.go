@@ -14,7 +14,7 @@ import (
 // Facts holds what the reporting node knows beyond the cluster state.
 type Facts struct {
 	Self    placement.NodeID
-	Name    string // from the node's configuration; used until the node has received the cluster state
+	Name    string // from the node's configuration; used while the cluster state does not list the node
 	Now     time.Time
 	Started time.Time     // when the node's process started
 	Replace time.Duration // how long a voter may be down before another node gets its vote
@@ -96,7 +96,7 @@ type checker struct {
 
 func newChecker(s *meta.State, f Facts) *checker {
 	c := &checker{s: s, Facts: f, self: subjectOf(s, meta.AboutNode(f.Self))}
-	if len(s.Nodes()) == 0 && f.Name != "" {
+	if s.Node(f.Self) == nil && f.Name != "" {
 		c.self.Name = f.Name
 	}
 	return c
@@ -107,8 +107,13 @@ func (c *checker) add(code Code, subject api.Subject, message string, fixes ...a
 }
 
 func (c *checker) checkMembership() {
+	leave := fixOn(c.self.Name, "stop it; it can join again with an empty directory and empty bricks", "systemctl stop petal")
 	if !c.Cluster.Quorum {
-		c.add(NoQuorum, c.self, "no quorum: this node cannot reach a majority of the voters, which are "+voterAddresses(c.s), c.quorumFixes()...)
+		fixes := c.quorumFixes()
+		if len(c.Removed) > 0 { // the cluster continues without this node, so a recovery here would create a second cluster
+			fixes = []api.Fix{fixOn(c.self.Name, "this node is not a member, so "+leave.Description, leave.Command)}
+		}
+		c.add(NoQuorum, c.self, "no quorum: this node cannot reach a majority of the voters, which are "+voterAddresses(c.s), fixes...)
 	}
 	if cutOff := phrase.And(c.Cluster.CutOff); cutOff != "" {
 		c.add(nodeCutOff, c.self, fmt.Sprintf("this node cannot reach %s, although another node can: it has closed its portals", cutOff),
@@ -132,8 +137,7 @@ func (c *checker) checkMembership() {
 			fixOn(c.self.Name, "stop this process, and delete one of the two copies of the node", "systemctl stop petal"))
 	}
 	if len(c.Removed) > 0 {
-		c.add(nodeRemoved, c.self, "this node was removed from the cluster, according to "+phrase.And(c.Removed),
-			fixOn(c.self.Name, "stop it; it can join again with an empty directory and empty bricks", "systemctl stop petal"))
+		c.add(nodeRemoved, c.self, "this node was removed from the cluster, according to "+phrase.And(c.Removed), leave)
 	}
 }
 
