@@ -140,7 +140,8 @@ var processScenarios = map[string]func(processScript){
 		w.t.Cleanup(func() { clone.signal(syscall.SIGKILL) })
 		resume := original.suspend()
 		s.Do(func() error {
-			return errors.Join(copyDir(filepath.Join(original.system, "node"), filepath.Join(clone.system, "node")), copyDir(original.drives[0], clone.drives[0]))
+			err := copyDir(filepath.Join(original.system, "node"), filepath.Join(clone.system, "node"))
+			return errors.Join(err, copyDir(original.drives[0], clone.drives[0]))
 		})
 		s.Do(func() error { return errors.Join(w.writeConfig(clone), w.start(clone)) })
 		eventually(w.t, healLimit, "the clone serves", func() bool {
