@@ -52,7 +52,9 @@ func callerOf(t meta.Access, known bool, authority [32]byte, now time.Time) (api
 		why = "the cluster does not know this token: it has been removed or revoked, or it belongs to another cluster"
 	case t.Expired(now):
 		why = fmt.Sprintf("token %s expired at %s", t.Name, t.Expires.Format(time.RFC3339))
-	case t.Authority != authority: // petal 0.2 replaces the token's authority when a node is removed
+	// While a node runs petal 0.2, removing any node replaces the certificate authority for access tokens. A
+	// token that was created under the old authority is then invalid.
+	case t.Authority != authority:
 		why = fmt.Sprintf("token %s is no longer valid, because a node was removed after the token was created", t.Name)
 	default:
 		return api.Caller{Name: "token " + t.Name, Role: api.Role(t.Role)}, nil
@@ -112,10 +114,11 @@ func (t *tokenTrust) check(ctx context.Context) error {
 		Advice:  "ask another node, or log in to this node and omit --node; `petal status` shows what is wrong"}
 }
 
-// These limits keep requests without a valid token from flooding the log, since anybody who reaches the port
-// can send them. The node logs refusalBurst refusals one by one, and after that refusalRate per second. It
-// only counts the others, and logs a summary after summaryAfter. The summary has one line for each of the
-// first summaryAddresses addresses, and one line for all other addresses.
+// Anybody who reaches the port can send requests without a valid token. These limits keep such requests from
+// flooding the log. The node logs the first refusalBurst refusals one by one, and after that refusalRate
+// refusals per second. It counts the remaining refusals without logging them, and logs a summary after
+// summaryAfter. The summary has one line for each of the first summaryAddresses addresses, and one line for
+// all other addresses.
 const (
 	refusalBurst     = 100
 	refusalRate      = 1

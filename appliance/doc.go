@@ -5,12 +5,13 @@
 //	                                 |                                         |
 //	                      health, transfer, notify       admin.metrics <-- telemetry
 //
-// The life of a node:
+// A node goes through these steps:
 //
-//	bind portals, admin socket    nothing is written if an address is taken
-//	open bricks and state         recovery; a lock keeps other processes out
-//	export, serve, READY=1
-//	SIGTERM, STOPPING=1           refuse logins; complete commands in flight; flush; close
+//  1. It binds the portals and the admin socket. If an address is taken, it fails before it writes any data.
+//  2. It opens and recovers the bricks and the cluster state. A lock keeps other processes out.
+//  3. It exports the disks, begins to serve, and sends READY=1 to systemd.
+//  4. On SIGTERM it sends STOPPING=1, refuses new logins, and completes the commands in flight. It then
+//     flushes and closes the bricks.
 //
 // A second signal kills the process immediately. That is safe, because acknowledged writes are always
 // durable. The orderly stop serves only to spare initiators a lost connection.

@@ -119,7 +119,8 @@ func (d *adminListeners) serve(b adminHandlers, log *slog.Logger) {
 	warn := slog.NewLogLogger(log.Handler(), slog.LevelWarn)
 	d.admin = &http.Server{Handler: b.admin, ConnContext: server.ConnContext, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: scrapeLimit, ErrorLog: warn}
 	go d.admin.Serve(d.socket)
-	// Anyone who reaches the address may read the metrics, but must not use up the node's file descriptors.
+	// Anyone who reaches the address may read the metrics. The number of connections is therefore limited, so
+	// that clients cannot use up the node's file descriptors.
 	d.metrics.newServer = func(l net.Listener) (*http.Server, net.Listener) {
 		mux := http.NewServeMux()
 		mux.Handle("GET /metrics", b.metrics)
@@ -158,7 +159,8 @@ func (d *adminListeners) move(to config.Admin) error {
 	return nil
 }
 
-// moveTCP closes all listeners whose address changes before it opens any, because they may swap ports.
+// moveTCP moves the TCP listeners to new addresses. It closes every listener whose address changes before it
+// opens any, because the two listeners may be swapping ports.
 func (d *adminListeners) moveTCP(to config.Admin) (err error) {
 	d.metrics.closeUnlessAt(to.Metrics)
 	d.remote.closeUnlessAt(to.Listen)

@@ -78,8 +78,9 @@ func (c *partition) wrap(conn net.Conn) net.Conn {
 	return &partitionConn{Conn: conn, partition: c, closed: make(chan struct{})}
 }
 
-// partitionConn waits after each read and before each write. Data that was in flight when the partition began
-// arrives when it ends, unless the connection is closed first.
+// partitionConn is a connection that blocks while the partition is on. It waits for the end of the partition
+// after each read and before each write. Data that was in flight when the partition began is delivered when
+// the partition ends, unless the connection is closed or the read deadline passes first.
 type partitionConn struct {
 	net.Conn
 	partition *partition

@@ -21,7 +21,7 @@ import (
 )
 
 // Reload holds the signals that ask a running node to reload its configuration, and the function that reads
-// it.
+// the configuration.
 type Reload struct {
 	Requests <-chan os.Signal
 	Read     func() (*config.Config, error) // nil if there is no file to read
@@ -111,7 +111,8 @@ func needsRestart(key string) bool {
 	return slices.ContainsFunc(restartKeys, func(f string) bool { return strings.HasPrefix(key, f) })
 }
 
-// refuseReload logs each problem of a configuration. The status shows the first one until a reload succeeds.
+// refuseReload logs each problem of a configuration that was refused. The node's status shows the first
+// problem until a reload succeeds.
 func (a *appliance) refuseReload(err error) {
 	all := []error{err}
 	if errs := (config.Errors)(nil); errors.As(err, &errs) {
@@ -143,7 +144,8 @@ func (a *appliance) applyConfig(next *config.Config) error {
 	a.admin.certificate.Store(certificate)
 	a.logFormat.Set(next.Log)
 	a.server.SetTimers(next.ISCSI.NopInterval, next.ISCSI.NopTimeout, next.ISCSI.LoginTimeout)
-	if next.Cluster.ResyncRate != now.Cluster.ResyncRate { // only if the key has changed, so that a reload does not undo `petal node throttle`
+	// Set the rate only if the key has changed, so that a reload does not undo `petal node throttle`.
+	if next.Cluster.ResyncRate != now.Cluster.ResyncRate {
 		a.node.SetResyncRate(next.Cluster.ResyncRate)
 	}
 	a.applyBricks(next.Bricks)
@@ -157,8 +159,8 @@ func (a *appliance) applyConfig(next *config.Config) error {
 // at the next start.
 func (a *appliance) applyBricks(next []config.Brick) {
 	now := a.live.Load().Bricks
-	// Open no bricks if the new file has none of the present ones. Such a file either describes another node,
-	// or has a new node.dir, which changes the path of the default brick.
+	// Open no bricks if the new file lists none of the node's present bricks. Such a file either describes
+	// another node, or has a new node.dir, which changes the path of the default brick.
 	related := slices.ContainsFunc(now, func(b config.Brick) bool {
 		return slices.ContainsFunc(next, func(o config.Brick) bool { return o.Path == b.Path })
 	})

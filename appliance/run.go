@@ -70,8 +70,9 @@ func Run(ctx context.Context, conf *config.Config, reload Reload, logTo io.Write
 	return a.stop()
 }
 
-// wait returns nil when ctx ends, or the reason why the node cannot continue. A start can still fail at this
-// point, because a node detects some problems only when it hears from the other members.
+// wait blocks until ctx ends, and then returns nil. If the node fails to start, wait returns the reason
+// instead. The start can fail this late because a node detects some problems only when it hears from the
+// other members.
 func (a *appliance) wait(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
@@ -226,7 +227,8 @@ func (a *appliance) open(ctx context.Context) (err error) {
 		defer close(opened)
 		node, err = cluster.Open(opt)
 	}()
-	if late := awaitStart(ctx, opened, startExtension/6); late != nil { // the next start recovers as it would after a crash
+	// If ctx ends first, the recovery is abandoned. The next start then recovers as it would after a crash.
+	if late := awaitStart(ctx, opened, startExtension/6); late != nil {
 		return late
 	}
 	a.node = node
@@ -244,8 +246,8 @@ func (a *appliance) stop() error {
 		a.log.Warn("not all commands completed in time; their initiators will send them again", "err", err)
 	}
 	a.server.Close()
-	// Closing the node gets a separate time limit, because flushing the bricks is worthwhile even if the
-	// sessions have used up theirs.
+	// Closing the node gets a separate time limit, because flushing the bricks is worthwhile even if draining
+	// the sessions has used up all of node.drain_timeout.
 	ctx, cancel = context.WithTimeout(context.Background(), CloseLimit)
 	defer cancel()
 	err = a.node.Close(ctx)

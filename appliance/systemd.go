@@ -36,8 +36,9 @@ func awaitStart(ctx context.Context, over <-chan struct{}, each time.Duration) e
 	}
 }
 
-// feedWatchdog notifies the service manager's watchdog twice as often as required. It calls alive before each
-// message. If the node deadlocks, alive does not return, and the service manager restarts the node.
+// feedWatchdog notifies the service manager's watchdog twice as often as required. Before each message it
+// calls the function alive. If the node deadlocks, that call does not return, so the messages stop and the
+// service manager restarts the node.
 func feedWatchdog(ctx context.Context, alive func()) {
 	interval, err := daemon.SdWatchdogEnabled(false)
 	if err != nil || interval == 0 {

@@ -13,10 +13,10 @@ import (
 	"petal/placement"
 )
 
-// rewrite flattens a clone or changes the scheme of a disk, if c asks for that. It starts a copy, which
-// replaces the data of the disk and its snapshots when it is complete. Asking for the scheme that the disk
-// already has normally does nothing. But if an earlier change left some snapshots in an old scheme, it starts
-// a copy that converts them.
+// rewrite flattens a clone or changes the scheme of a disk, if c asks for that. It starts a copy of the disk
+// and its snapshots. When the copy is complete, it replaces their data. Asking for the scheme that the disk
+// already has normally does nothing. But if an earlier change left some snapshots in an old scheme, rewrite
+// starts a copy that converts them.
 func (a disks) rewrite(ctx context.Context, d *meta.Disk, c api.DiskChange) error {
 	s := a.node.State()
 	_, clone := originOf(s, d)
@@ -50,8 +50,8 @@ func (a disks) rewrite(ctx context.Context, d *meta.Disk, c api.DiskChange) erro
 	return nil
 }
 
-// checkSnapshotsMove returns an error if the snapshots of a disk cannot be copied to a scheme, because one is
-// unreadable or there is not enough space.
+// checkSnapshotsMove returns an error if the snapshots of a disk cannot be copied to a scheme, because a
+// snapshot is unreadable or there is not enough space.
 func (a disks) checkSnapshotsMove(ctx context.Context, s *meta.State, d *meta.Disk, moving []*meta.Snapshot, scheme string) error {
 	kind, err := placement.ParseScheme(scheme)
 	if err != nil || len(moving) == 0 {

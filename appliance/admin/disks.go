@@ -125,8 +125,9 @@ func (a disks) setSource(ctx context.Context, spec *cluster.DiskSpec, d api.NewD
 	return err
 }
 
-// warnAboutExport warns if hosts may mistake a newly exported disk for another one, if every host may use it,
-// or if it has no mask although other LUNs of the target do.
+// warnAboutExport checks a newly exported disk. It warns if hosts may mistake the disk for an earlier disk at
+// the same LUN, if every host may use the disk, or if its LUN has no mask although other LUNs of the target
+// are masked.
 func (a *core) warnAboutExport(ctx context.Context, target, disk string) {
 	state := a.node.State()
 	d := state.Disk(disk)
@@ -258,8 +259,9 @@ func describeCopy(s *meta.State, d *meta.Disk) *api.Copy {
 	return out
 }
 
-// createDisk creates a disk. To copy a live disk it takes a snapshot first, so that the contents of the copy
-// are fixed before the copy exists.
+// createDisk creates a disk. If the new disk is a copy of a live disk, createDisk first takes a snapshot of
+// the source. The copy therefore cannot contain anything that hosts write to the source after the copy was
+// created.
 func (a disks) createDisk(ctx context.Context, spec cluster.DiskSpec) (made *meta.Disk, err error) {
 	if !spec.Copy || spec.FromSnapshot != "" {
 		return a.node.CreateDisk(ctx, spec)
@@ -311,7 +313,8 @@ func (a disks) checkCopySpace(ctx context.Context, from, scheme string) error {
 		Advice:  "add a node, add a drive (`petal brick add`), or delete unneeded data"}
 }
 
-// freeSpace returns the bytes that copies may use on the nodes that accept new data.
+// freeSpace returns how many bytes are available for copying a disk, summed over the nodes that accept new
+// data.
 func (a disks) freeSpace(ctx context.Context, s *meta.State) (free uint64) {
 	ctx, cancel := context.WithTimeout(ctx, copyingTimeout)
 	defer cancel()

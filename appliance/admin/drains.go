@@ -14,8 +14,8 @@ import (
 )
 
 // partsToDrain returns the links whose copies or shards a drain has to move off a node. If the node is down,
-// it leaves out the links that hold only deleted disks and snapshots. The node cannot free that data, but it
-// can be removed anyway.
+// partsToDrain leaves out the links that hold only deleted disks and snapshots. A node that is down cannot
+// free that data, but the data does not prevent the removal of the node.
 func partsToDrain(s *meta.State, node *meta.Node) []placement.LinkID {
 	parts := s.PartsOf(node.ID)
 	if node.Down.IsZero() {

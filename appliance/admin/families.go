@@ -21,7 +21,7 @@ type tree struct {
 	state      *meta.State
 	stored     func(placement.Family, placement.Epoch) uint64 // see cluster.Node.Stored
 	referenced func() map[meta.Source]uint64
-	upTo       map[epoch]base // cached results of the method including
+	upTo       map[epoch]base // caches the results of tree.including
 }
 
 // base describes an epoch together with its ancestors.
@@ -30,8 +30,8 @@ type base struct {
 	bytes    uint64 // total bytes stored in them
 }
 
-// including describes an epoch together with its ancestors. The result is the base on which each child of the
-// epoch builds.
+// including returns the description of an epoch and all its ancestors. The result is the base on which each
+// child of the epoch builds.
 func (t tree) including(f *meta.Family, at placement.Epoch) base {
 	b, known := t.upTo[epoch{f.ID, at}]
 	if !known && at != 0 {

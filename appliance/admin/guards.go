@@ -15,8 +15,8 @@ import (
 	"petal/cluster/phrase"
 )
 
-// exportRequest specifies how to export a new disk. If neither initiators nor open is set, the disk inherits
-// the access rules of its source.
+// exportRequest specifies how to export a new disk. If the field initiators is empty and the field open is
+// false, the disk inherits the access rules of its source.
 type exportRequest struct {
 	target     string  // empty for the disk's default target
 	lun        *uint16 // nil for the lowest free LUN
@@ -32,9 +32,10 @@ func checkOpen(open, noExport bool, initiators []string) error {
 	return nil
 }
 
-// inherits returns the access rules that the new disk gets from its source. That is g, the rules of the
-// source, unless the request replaces them; then the result is nil. It warns if the replacement drops CHAP
-// accounts or subnets.
+// inherits returns the access rules that the new disk gets from its source. Normally the result is g, which
+// holds the rules of the source. If the request lists initiators or opens the disk to all, the result is nil.
+// If a list of initiators replaces rules that have CHAP accounts or subnets, inherits warns that these are
+// dropped.
 func (w exportRequest) inherits(ctx context.Context, disk string, g *cluster.Guard) *cluster.Guard {
 	if g == nil || !w.open && len(w.initiators) == 0 {
 		return g
@@ -151,8 +152,9 @@ func storedRules(node *cluster.Node, s *meta.State, d *meta.Disk) string {
 	return describeGuard(g)
 }
 
-// warnNotApplied warns if mapping a disk has dropped some of its stored access rules. That is the case if the
-// rules had a list of initiators, CHAP accounts or subnets, and the target has no restriction of that kind.
+// warnNotApplied warns if mapping a disk to a target has dropped some of the disk's stored access rules. That
+// is the case if the rules had a list of initiators, CHAP accounts or subnets, and the target has no
+// restriction of that kind.
 func warnNotApplied(ctx context.Context, before, after *meta.State, target, disk string) {
 	d, t := before.Disk(disk), after.Target(target)
 	if d == nil || t == nil || len(before.Exports(d.ID)) > 0 {
@@ -177,8 +179,8 @@ func warnNotApplied(ctx context.Context, before, after *meta.State, target, disk
 	}
 }
 
-// warnOpen warns about the disks of a target that every initiator may use. If disk is set, it checks only
-// that one.
+// warnOpen warns about those disks in a target that are open to every initiator. If the argument disk is not
+// empty, warnOpen checks only that disk.
 func warnOpen(ctx context.Context, s *meta.State, target, disk string) {
 	t := s.Target(target)
 	if t == nil {

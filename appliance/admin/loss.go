@@ -35,8 +35,8 @@ func (a links) AcceptLoss(ctx context.Context, in api.AcceptLoss) (api.AcceptedL
 }
 
 // nodesToGiveUp resolves node names. It also accepts the name of a node that is no longer a member, if the
-// cluster still waits for its data. If no names are given, it returns all nodes for whose data the cluster
-// waits.
+// cluster is still waiting for that node's data. If no names are given, it returns every node that has data
+// for which the cluster is waiting.
 func nodesToGiveUp(s *meta.State, names []string) (ids []placement.NodeID, _ error) {
 	var awaited []placement.NodeID
 	for _, b := range meta.AwaitedBricks(s) {

@@ -84,8 +84,9 @@ func sumMoves(s *meta.State, all []meta.Move, copying map[placement.NodeID]query
 }
 
 // linkSize estimates the bytes in a link. The map perLink holds the average size of a link on each node.
-// Among the nodes with a complete copy, linkSize uses the smallest average. The average of a nearly drained
-// node is too high, because it includes data that the node is still deleting.
+// Among the nodes that have a complete copy of the link, linkSize uses the one with the smallest average. The
+// reason is that the average of a nearly drained node is too high: it includes data that the node is still
+// deleting.
 func linkSize(l meta.Link, perLink map[placement.NodeID]uint64) (least uint64) {
 	for m, member := range l.Members() {
 		if size := perLink[member]; (l.InSync &^ l.Filling).Has(m) && size > 0 && (least == 0 || size < least) {

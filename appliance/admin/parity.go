@@ -21,9 +21,9 @@ import (
 // parity seals disks with parity, and reports usable space.
 type parity struct{ *core }
 
-// queryTimeout returns a context that limits how long other nodes may take to report their space. Without a
-// quorum, the context expires immediately. The cluster state then does not show which nodes are down, so
-// every query would wait for them until its timeout.
+// queryTimeout returns a context that limits how long other nodes may take to report their space. If this
+// node has no quorum, the context expires immediately. Without a quorum, the cluster state does not show
+// which nodes are down, so every query would otherwise wait for those nodes until it timed out.
 func (a *core) queryTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	if !a.hasQuorum() {
 		return context.WithTimeout(ctx, 0)
@@ -33,9 +33,9 @@ func (a *core) queryTimeout(ctx context.Context) (context.Context, context.Cance
 
 func gmapOf(s *meta.State, d *meta.Disk) *placement.GMap { return s.GMap(s.Family(d.Family).GMap) }
 
-// parities returns a function that adds the space figures to the description of a disk with parity. However
-// often that function is called, it queries the nodes at most once. The query is about the given family, or
-// about all families if the family is 0.
+// parities returns a function that adds the space figures to the description of a disk with parity. That
+// function queries the nodes at most once, no matter how often it is called. The query covers the family that
+// the last argument names, or all families if that argument is 0.
 func (a *core) parities(ctx context.Context, s *meta.State, only placement.Family) func(*meta.Disk, api.Disk) api.Disk {
 	spaces := sync.OnceValue(func() map[placement.Family]cluster.ParitySpace {
 		ctx, cancel := a.queryTimeout(ctx)
@@ -150,8 +150,9 @@ func (a *core) scheme(ctx context.Context, asked string) string {
 	return name
 }
 
-// parityFor returns the scheme that "parity" means for a number of nodes. It prefers surviving two failures
-// to saving space, provided that this takes less space than a mirror.
+// parityFor returns the scheme that "parity" means for a number of nodes. It prefers a scheme that survives
+// two failures to a more compact one that survives only one, provided that the safer scheme takes less space
+// than a mirror.
 func parityFor(nodes int) placement.Scheme {
 	for _, s := range []placement.Scheme{placement.Parity(8, 2), placement.Parity(4, 2), placement.Parity(4, 1)} {
 		if s.Width() <= nodes {

@@ -217,7 +217,7 @@ func (a replications) exportTakenOver(ctx context.Context, d *meta.Disk, t api.T
 	g, _, err := a.node.Targets.GuardOf(s, d)
 	if err == nil && len(s.Guards(d.ID)) == 0 {
 		g = &cluster.Guard{Closed: true}
-		err = a.node.Targets.StoreGuard(ctx, d.ID, g) // clones inherit the rules even if the disk stays unexported
+		err = a.node.Targets.StoreGuard(ctx, d.ID, g) // store the rules now, so that clones inherit them even if the disk stays unexported
 	}
 	if err != nil || t.NoExport {
 		return apierr.From(err)

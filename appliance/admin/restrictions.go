@@ -165,7 +165,8 @@ func (a targets) SetDiscoveryCHAP(ctx context.Context, account api.CHAPAccount) 
 	return a.commit(ctx, a.node.Targets.SetCHAP(ctx, "", cluster.Account(account)), "discovery chap changed")
 }
 
-// checkAccount makes the checks that the cluster cannot make, because it sees only encrypted secrets.
+// checkAccount validates a CHAP account. The cluster state cannot make these checks, because it receives the
+// secrets only in encrypted form.
 func checkAccount(c api.CHAPAccount) error {
 	invalid := func(advice, format string, args ...any) error {
 		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf(format, args...), Advice: advice}

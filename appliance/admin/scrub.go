@@ -113,7 +113,8 @@ func describeScrub(s *meta.State, started, now time.Time) api.Scrub {
 	return out
 }
 
-// addFindings lists findings by disk and LBA. It subtracts findings in deleted data from the totals.
+// addFindings adds the findings to out, sorted by disk and LBA. If a finding is in data that has been
+// deleted, addFindings leaves it out and subtracts its size from the totals in out.
 func addFindings(out *api.Scrub, s *meta.State, findings []meta.Finding) {
 	readersOf := readers(s)
 	for _, f := range findings {

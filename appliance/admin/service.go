@@ -123,9 +123,9 @@ type core struct {
 	conf     *config.Config // the configuration at startup; process.Config returns the current one
 }
 
-// publish completes a request that has tried to change the state; err is the result of that attempt. On
-// success it waits until all nodes serve the new state to hosts, and warns about nodes that do not confirm
-// this in time.
+// publish completes a request that has tried to change the state; err is the result of that attempt. If the
+// attempt succeeded, publish waits until all nodes serve the new state to hosts, and warns about nodes that
+// do not confirm this in time.
 func (a *core) publish(ctx context.Context, err error) error {
 	s := a.node.State()
 	a.exports.Apply(s)

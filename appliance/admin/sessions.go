@@ -57,16 +57,16 @@ func (a sessions) Sessions(ctx context.Context) ([]api.Session, error) {
 	return a.monitor.Sessions(ctx)
 }
 
-// The consequences of --force, for the hint of an error.
+// These texts describe the consequences of --force. They appear in the hint of an error.
 const (
 	harmOfRemoval  = "hosts that use it then get I/O errors"
 	harmOfRollback = "a host that has it mounted then damages its file system"
 )
 
-// checkUnused returns an error if initiators are logged in to certain targets, at any node. The function
-// targets selects those targets. It is called after the nodes have answered, with the cluster state of that
-// moment. The argument thing names the disk or target in the error, and harm describes the consequences of
-// --force.
+// checkUnused returns an error if initiators are logged in to certain targets, at any node. The last argument
+// is a function that selects those targets. checkUnused calls it after the nodes have answered, with the
+// cluster state of that moment. For the text of the error, the argument "thing" names the disk or target, and
+// the argument "harm" describes the consequences of --force.
 //
 // The check does not block logins. An initiator that logs in afterwards is affected as if --force had been
 // given.

@@ -17,14 +17,16 @@ import (
 // shares lets several hosts use one disk.
 type shares struct{ *core }
 
-// ShareDisk exports a disk to exactly the given hosts. If it is interrupted, it can be repeated, and at no
-// point does it expose the disk to other hosts.
+// ShareDisk exports a disk to exactly the given hosts. An interrupted call can be repeated. None of its steps
+// exposes the disk to other hosts.
 func (a shares) ShareDisk(ctx context.Context, name string, initiators []string) (api.Share, error) {
 	hosts, err := a.hostList(ctx, initiators)
 	if err != nil {
 		return api.Share{}, err
 	}
-	if err := a.node.Sync(ctx); err != nil { // otherwise an export just made through another node would stay unrestricted
+	// Catch up with the cluster state first. Otherwise this node could miss an export that was just made
+	// through another node, and would leave that export unrestricted.
+	if err := a.node.Sync(ctx); err != nil {
 		return api.Share{}, apierr.From(err)
 	}
 	state := a.node.State()

@@ -55,8 +55,8 @@ func (a snapshots) FindSnapshots(_ context.Context, q api.SnapshotSearch) ([]api
 	})
 }
 
-// maxListed limits a list of the snapshots of several disks, so that it fits into an answer that clients accept.
-// Tests lower it.
+// maxListed is the maximum number of snapshots in a list that covers several disks. It keeps the response
+// below the size that clients accept. It is a variable so that tests can lower it.
 var maxListed = 150_000
 
 // listSnapshots describes the snapshots that pick returns for each disk, in the order of the disks' names.
@@ -99,7 +99,7 @@ func (a snapshots) describeSnapshot(t tree, d *meta.Disk, s *meta.Snapshot) api.
 	out.Parent, out.Shared = on.snapshot, on.bytes
 	// Cache the result for the child of s, which usually comes next in a list.
 	t.upTo[epoch{s.Family, s.Epoch}] = base{out.String(), on.bytes + out.Own}
-	if out.Deleting = s.Ending; s.IsSource() { // only sources are referenced
+	if out.Deleting = s.Ending; s.IsSource() { // references can point only to a source
 		out.Referenced = t.referenced()[meta.Source{Disk: s.Disk, Snapshot: s.Name}]
 	}
 	for _, l := range s.Labels {
@@ -194,8 +194,9 @@ const (
 // cleanupTimeout is how long a request waits for the deletion of its temporary snapshot.
 const cleanupTimeout = 3 * time.Second
 
-// withSnapshot calls use with a temporary snapshot of a disk, and then deletes the snapshot unless a copy is
-// reading it. If the deletion fails or this node crashes, the cluster deletes the snapshot later.
+// withSnapshot takes a temporary snapshot of a disk and passes its name to the callback. Afterwards it
+// deletes the snapshot, unless the callback has started a copy that reads the snapshot. If the deletion fails
+// or this node crashes, the cluster deletes the snapshot later.
 func (a *core) withSnapshot(ctx context.Context, disk, purpose string, use func(snapshot string) error) error {
 	x := a.node.Snapshots().Reserve(purpose)
 	defer x.Release()

@@ -108,7 +108,8 @@ func (a status) PeerConditions(ctx context.Context) ([]api.Condition, error) {
 	return out, nil
 }
 
-// A node sends at most maxOwnConditions conditions to another, with maxConditionText bytes per message.
+// A node reports at most maxOwnConditions conditions to another node. The text of each condition is shortened
+// to maxConditionText bytes.
 const maxOwnConditions, maxConditionText = 64, 1024
 
 func (a status) answerConditions(query.None) []byte {
@@ -239,7 +240,8 @@ func describeJob(node string, s job.Status) api.Job {
 			if it.Err != nil {
 				x.Error = api.Excerpt(it.Err.Error(), maxJobText)
 			}
-			// The items of one brick share a name, so only the first is listed.
+			// Several items can have the same name, such as the items of one brick. List only the first of
+			// them.
 			if !slices.ContainsFunc(j.Items, func(other api.JobItem) bool { return other.Name == x.Name }) {
 				j.Items = append(j.Items, x)
 			}

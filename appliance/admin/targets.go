@@ -95,7 +95,8 @@ func (a targets) DeleteTarget(ctx context.Context, name string, force bool) erro
 }
 
 // checkTargetUnused returns the named target. Unless force is true, it fails if an initiator is logged in to
-// the target. The result inUse reports that hosts may still try to use the target.
+// the target. The result inUse reports that hosts may still try to use the target, either because force has
+// skipped the check or because a host has lost its session without logging out.
 func (a targets) checkTargetUnused(ctx context.Context, name string, force bool) (t api.Target, inUse bool, err error) {
 	t, err = a.Target(ctx, name)
 	if inUse = force; err == nil && !force {

@@ -20,9 +20,9 @@ import (
 // transfers sends and receives the contents of disks.
 type transfers struct{ *core }
 
-// Send writes a stream of a snapshot, or of its changes since another one. If no snapshot is named, Send
-// takes a temporary snapshot and sends that. This needs petal 0.3 on all nodes, because older nodes would
-// delete the temporary snapshot too early.
+// Send writes a stream of a snapshot, or of its changes since an earlier snapshot. If no snapshot is named,
+// Send takes a temporary snapshot and sends that. Sending a temporary snapshot needs petal 0.3 on all nodes,
+// because older nodes would delete it too early.
 func (a transfers) Send(ctx context.Context, disk string, of api.Contents, to io.Writer) error {
 	if of == (api.Contents{}) && a.node.State().Supports(meta.TemporarySnapshots) {
 		return a.withSnapshot(ctx, disk, forExport, func(snapshot string) error {
@@ -45,7 +45,8 @@ func (a transfers) Reached(ctx context.Context, disk string, of api.Reached) (ap
 	return a.receiver.Reached(ctx, disk, of)
 }
 
-// Receive creates or updates a disk from a stream. It checks the requested export before the data arrives.
+// Receive creates or updates a disk from a stream. It validates the options for exporting the disk before it
+// reads the disk's data.
 func (a transfers) Receive(ctx context.Context, name string, ask api.Receive, from io.Reader) (api.Disk, error) {
 	s, err := transfer.OpenStream(from)
 	if err != nil {
@@ -95,14 +96,17 @@ func (a transfers) storedGuard(disk string) *cluster.Guard {
 		return nil
 	}
 	g, _, err := a.node.Targets.GuardOf(s, d)
-	if err != nil { // do not fail: a request with --to or --open does not need the unreadable secrets
+	// The secrets in the rules are unreadable. Return rules that admit nobody instead of failing, because a
+	// request with --to or --open does not need the secrets.
+	if err != nil {
 		return &cluster.Guard{Closed: true}
 	}
 	return g
 }
 
-// guardOfStream returns the access rules for the disk that a stream creates, or nil. If the stream is from a
-// snapshot of this cluster, the rules of that disk apply, including its CHAP accounts.
+// guardOfStream returns the access rules for the disk that a stream creates, or nil. If the stream was made
+// from a snapshot in this cluster, the result is the rules of that snapshot's disk, including its CHAP
+// accounts.
 func guardOfStream(node *cluster.Node, h stream.Header) (*cluster.Guard, error) {
 	x, s := h.Access, node.State()
 	if d := s.Disk(h.Disk); d != nil {
@@ -158,7 +162,8 @@ func storeGuard(ctx context.Context, node *cluster.Node, disk string, g *cluster
 		return nil
 	}
 	// Keep the old rules if they are equivalent to the new ones. If the disk was once an ordinary disk of
-	// this cluster, its rules may name groups and portals, which a stream cannot express.
+	// this cluster, its old rules may name groups and portals. A stream cannot express those, so storing its
+	// rules would lose them.
 	if old, _, err := node.Targets.GuardOf(s, d); err == nil && len(s.Guards(d.ID)) > 0 && (old.Equal(g) || old.Portable(s).Equal(g)) {
 		return nil
 	}

@@ -71,8 +71,8 @@ type NodeSession struct {
 // quarter of a lease) for a node to respond. They do not wait for nodes that are down or that have stopped
 // responding (Node.Silent).
 type ActivityService interface {
-	// Activity needs a fifth of a second to measure the load, unless a recent call provides the starting
-	// values.
+	// Activity needs a fifth of a second to measure the load, unless it can use the values from a recent call
+	// as the start of the measurement.
 	Activity(ctx context.Context) (Activity, error)
 	AllSessions(ctx context.Context) ([]NodeSession, error)
 }

@@ -17,8 +17,8 @@ type BrickReplaced struct {
 }
 
 // ReplaceBrick takes the next step of a replacement on the node that the client talks to. If the old brick is
-// out of service, it is removed immediately. If it still works, it is drained first, and the caller must
-// repeat the call until the result has Finished set.
+// out of service, the node removes it immediately. If the old brick still works, the node drains it first,
+// and the caller must repeat the call until the result has Finished set.
 func (c *Client) ReplaceBrick(ctx context.Context, r BrickReplacement) (out BrickReplaced, err error) {
 	err = c.call(ctx, "POST", "/v1/bricks/replace", r, &out)
 	return out, err

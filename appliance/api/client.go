@@ -63,8 +63,8 @@ func Unusable(err error) *Client { return &Client{unusable: err} }
 // Remote reports whether the client talks to the node over the network.
 func (c *Client) Remote() bool { return c.token != "" }
 
-// call sends a request and decodes the response into answer, unless that is nil. A body that is an io.Reader is
-// sent unchanged; any other non-nil body is sent as JSON.
+// call sends a request and decodes the response into the last argument, unless that argument is nil. A body
+// that is an io.Reader is sent unchanged; any other non-nil body is sent as JSON.
 func (c *Client) call(ctx context.Context, method, path string, body, answer any) error {
 	r, ready := body.(io.Reader)
 	if body != nil && !ready {
@@ -170,9 +170,9 @@ func answeredError(resp *http.Response, text []byte) *Error {
 	return e
 }
 
-// restore reverses the redaction of an error. When a request contains secrets, the server replaces its values
-// in the error with placeholders such as <user>. restore puts the values from body back, except for the
-// secrets, so that the user sees which value is meant.
+// restore reverses the redaction of an error. When a request contains secrets, the server replaces all values
+// that the error quotes from the request with placeholders such as <user>. restore puts the values from body
+// back, except for the secrets, so that the user sees which value is meant.
 func restore(e *Error, body any) *Error {
 	if e == ErrOlder || body == nil || !protocol.TakesSecrets(reflect.TypeOf(body)) {
 		return e
@@ -311,8 +311,8 @@ func (c *Client) DrainNode(ctx context.Context, name string, on bool) error {
 	return c.call(ctx, "PUT", "/v1/nodes/"+url.PathEscape(name)+"/drain", protocol.OnBody{On: on}, nil)
 }
 
-// MaintainNode starts or ends the maintenance of a node. During maintenance the node may be off, and petal
-// does not rebuild its copies on other nodes.
+// MaintainNode starts or ends the maintenance of a node. During maintenance the node can be turned off, and
+// petal does not rebuild the node's copies on other nodes.
 func (c *Client) MaintainNode(ctx context.Context, name string, on bool) (Maintenance, error) {
 	return get[Maintenance](ctx, c, "PUT", "/v1/nodes/"+url.PathEscape(name)+"/maintenance", protocol.OnBody{On: on})
 }

@@ -79,9 +79,9 @@ func (c *Client) Send(ctx context.Context, disk string, of Contents, to io.Write
 	})
 }
 
-// Receive creates a disk from a stream, or updates a disk that has the stream's base snapshot. The disk is created
-// or updated only when the stream is complete. After an interruption, the next Receive of the same contents
-// resumes.
+// Receive creates a disk from a stream, or updates a disk that has the stream's base snapshot. The disk is
+// created or updated only when the stream is complete. If the transfer is interrupted, the next Receive of
+// the same contents resumes it.
 func (c *Client) Receive(ctx context.Context, disk string, r Receive, from io.Reader) (Disk, error) {
 	query := url.Values{"scheme": {r.Scheme}, "export": {strconv.FormatBool(r.Export)}, "target": {r.Target}, "force": {strconv.FormatBool(r.Force)},
 		"replica": {strconv.FormatBool(r.Replica)},
@@ -131,7 +131,8 @@ func (c *Client) stream(ctx context.Context, path string, f func(io.Reader) erro
 	return err
 }
 
-// watchedReader calls silent if a read takes too long, and records the error of the last read.
+// watchedReader calls the function in its field silent if a read takes longer than protocol.IdleTimeout. It
+// also records the error of the last read.
 type watchedReader struct {
 	r      io.Reader
 	silent func()

@@ -60,7 +60,8 @@ func IsKind(err error, kind Kind) bool {
 	return ok && e.Kind == kind
 }
 
-// anyToken matches access tokens, also in lower case, and the tokens with which nodes join.
+// anyToken matches join tokens and access tokens. It also matches an access token that has been converted to
+// lower case.
 var anyToken = regexp.MustCompile(`petal-(access-|A)[\w-]{60,}`)
 
 // Excerpt makes a text safe for a response or a log. It hides tokens, which users sometimes paste in place of

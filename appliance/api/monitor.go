@@ -38,8 +38,8 @@ func (c *Client) Diagnostics(ctx context.Context) (Diagnostics, error) {
 	return get[Diagnostics](ctx, c, "GET", "/v1/diagnostics", nil)
 }
 
-// Fetch returns the unparsed response to a GET request. The parameter takes is how long the node is expected
-// to work on the request. It is added to the client's timeout.
+// Fetch returns the unparsed response to a GET request. The last argument is the time that the node is
+// expected to work on the request. Fetch adds this time to the client's timeout.
 func (c *Client) Fetch(ctx context.Context, path string, takes time.Duration) ([]byte, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, takes+c.timeout, errTimeout)
 	defer cancel()

@@ -7,12 +7,12 @@ import (
 	"petal/appliance/api/internal/protocol"
 )
 
-// Service is the set of operations that every node offers. A node implements it, and so does Client.
-// All methods may be called concurrently. A change is durable when its method returns nil. If a
-// request is refused, the error is an *Error.
+// Service is the set of operations that every node offers. A node implements it, and so does Client. All
+// methods may be called concurrently. A change is durable when its method returns nil. If a request is
+// refused, the error is an *Error.
 //
-// ConditionService, ContentsService, JobService, MonitorService, ReplicationService and SyncService are optional. The
-// server offers their routes if the Service implements them.
+// ConditionService, ContentsService, DoctorService, JobService, MonitorService, ReplicationService and
+// SyncService are optional. The server offers their routes if the Service implements them.
 type Service interface {
 	AccessService
 	ActivityService

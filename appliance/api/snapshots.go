@@ -128,10 +128,9 @@ type Schedule struct {
 	Error string `json:"error,omitempty" doc:"why the schedule is failing or late, and what to do; ignored in requests"`
 }
 
-// Keep is the retention policy of a schedule. Last is the number of most recent snapshots to keep. Hourly is
-// the number of hours for which one snapshot is kept in addition: the schedule finds the most recent hours
-// that have snapshots, and keeps the newest snapshot of each. Daily, Weekly and Monthly do the same for days,
-// weeks and months.
+// Keep is the retention policy of a schedule. Last is the number of most recent snapshots to keep. In
+// addition, if Hourly is N, the schedule finds the N most recent hours that have snapshots, and keeps the
+// newest snapshot of each of these hours. Daily, Weekly and Monthly do the same for days, weeks and months.
 type Keep struct {
 	Last    int `json:"last" minimum:"0"`
 	Hourly  int `json:"hourly" minimum:"0"`

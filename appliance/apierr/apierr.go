@@ -14,7 +14,8 @@ import (
 	"petal/cluster/volume"
 )
 
-// From converts an error of a node into an *api.Error. It returns nil and errors of the API unchanged.
+// From converts an error of a node into an *api.Error. If err is nil, or already is or wraps an *api.Error,
+// From returns it unchanged.
 func From(err error) error {
 	var known *api.Error
 	if err == nil || errors.As(err, &known) {
@@ -33,7 +34,7 @@ func From(err error) error {
 		out.Kind, out.Advice = api.Unavailable, "nothing has changed: try again; `petal cluster status` shows which nodes are slow or down"
 	case volume.Unavailable(err), errors.Is(err, volume.ErrClosed):
 		out.Kind, out.Advice = api.Unavailable, "try again, or ask another node; `petal cluster status` shows which nodes are down"
-		out.Message, _, _ = strings.Cut(out.Message, "\n") // concurrent requests repeat the same reason
+		out.Message, _, _ = strings.Cut(out.Message, "\n") // keep only the first line; concurrent requests each add the same reason
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
 		out.Kind, out.Advice = api.Unavailable, "try again"
 	}

@@ -261,8 +261,8 @@ func (c *ceph) makeImage(ctx context.Context) error {
 
 // export starts tgtd with the image as LUN 1.
 func (c *ceph) export(ctx context.Context) error {
-	// Each command occupies a thread of tgtd. The default of 16 threads would limit the jobs with a queue
-	// depth of 32 to half of that.
+	// Each SCSI command occupies a thread of tgtd. With the default of 16 threads, a job with a queue depth
+	// of 32 would effectively run at a depth of 16.
 	if err := c.spawn("tgtd --nr_iothreads 32 " + strings.Join(c.tgtdArgs(), " ")); err != nil {
 		return err
 	}
@@ -272,7 +272,8 @@ func (c *ceph) export(ctx context.Context) error {
 	return c.parent.configureTGTD(ctx, c.setting, "--bstype rbd -b rbd/bench")
 }
 
-// awaitCount runs a command until its output matches pattern exactly want times.
+// awaitCount repeats a command until the number of matches of pattern in its output equals the argument
+// "want".
 func (c *ceph) awaitCount(ctx context.Context, line, pattern string, want int, what string) error {
 	re := regexp.MustCompile(pattern)
 	for {

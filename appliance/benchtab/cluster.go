@@ -17,9 +17,9 @@ import (
 const deadNode = 3
 
 // startCluster starts a cluster with a mirrored disk. The URL of the result leads to the first node, and its
-// portals lead to the other live nodes. If dead is set, the cluster runs without a supervisor and one node is
-// killed once the disk exists. Failover is complete before the first measured job, because the whole region
-// is written first.
+// portals lead to the other live nodes. If the argument "dead" is true, the cluster runs without a
+// supervisor, and one node is killed as soon as the disk exists. The failover does not affect the
+// measurement: it completes while the whole region is written, which happens before the first measured job.
 func startCluster(ctx context.Context, s *setting, dead bool, flags ...string) (*server, error) {
 	nodes := s.options.nodes
 	if dead {

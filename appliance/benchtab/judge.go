@@ -27,11 +27,13 @@ const (
 )
 
 // goalDegraded is the goal for reads from a cluster with a dead node. Ideally, such a cluster of N nodes
-// reaches (N-1)/N of the IOPS of a healthy one. The goal is this fraction of the ideal.
+// reaches (N-1)/N of the IOPS of a healthy one. The goal is met if the cluster reaches goalDegraded times
+// that ideal.
 const goalDegraded = 0.85
 
-// heldJobs returns the jobs for the pair whose nodes have CPU budgets. The number of sessions is a multiple
-// of both N and N-1, so they divide evenly among the live nodes, with or without a dead node.
+// heldJobs returns the jobs for the pair whose nodes have CPU budgets. For a cluster of N nodes, the number
+// of sessions is a multiple of both N and N-1. The sessions therefore divide evenly among the live nodes,
+// with or without a dead node.
 func heldJobs(nodes int) []load.Job {
 	sessions := nodes * (nodes - 1)
 	return []load.Job{

@@ -17,7 +17,8 @@
 //	cluster-dead   / cluster one node is dead, and sessions are spread evenly over the others. Every node is limited
 //	                         to --cpu, because otherwise the survivors would inherit the dead node's CPU time.
 //
-// With --before BINARY, the only pair is the node or cluster and the same one run by that earlier build.
+// With --before BINARY, there is only one pair. It compares the node or cluster with an identical setup that
+// runs BINARY, an earlier build of petal.
 //
 // These rules keep the comparison fair:
 //
@@ -220,7 +221,7 @@ func (p *pair) config(o *options) load.Config {
 		jobs = heldJobs(o.nodes)
 	}
 	for _, j := range jobs {
-		// Run derives job names from Describe, so match on the same text.
+		// load.Run names each job with the result of Describe, so apply the --jobs filter to the same text.
 		if strings.Contains(j.Describe(), o.jobs) {
 			c.Jobs = append(c.Jobs, j)
 		}

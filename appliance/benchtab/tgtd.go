@@ -57,8 +57,9 @@ func startTGTD(ctx context.Context, s *setting) (*server, error) {
 	return v, nil
 }
 
-// control returns the number of tgtd's control port. It is not a TCP port but part of a socket's name. It
-// must be unique among the tgtd processes, and below 32768.
+// control returns the number of tgtd's control port. Despite its name, the control port is not a TCP port:
+// the number is part of the name of a socket. The number must be unique among the tgtd processes, and below
+// 32768.
 func (s *setting) control() string {
 	return strconv.Itoa(s.port % 32768)
 }

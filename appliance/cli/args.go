@@ -83,8 +83,9 @@ func appFlags() []cli.Flag {
 	return []cli.Flag{cli.HelpFlag, cli.VersionFlag}
 }
 
-// takeFlag checks the flag in word, and returns how many of the next words are its value (0 or 1). usage
-// names the command's arguments. It appears in the hint, in case the user has written an argument as a flag.
+// takeFlag checks the flag in word, and returns how many of the next words are its value (0 or 1). The
+// parameter usage names the command's arguments. The hint for an unknown flag includes it, in case the user
+// has written an argument as a flag.
 func takeFlag(command string, known []cli.Flag, word string, next []string, usage string) (int, error) {
 	name, _, hasValue := strings.Cut(strings.TrimLeft(word, "-"), "=")
 	var names []string

@@ -187,8 +187,8 @@ func benchConfig(c *call) (conf load.Config, err error) {
 	return conf, cmp.Or(errOffset, errLength, err)
 }
 
-// pathPing is how long a path may be silent before it is pinged. If it stays silent for as long again, it is
-// considered lost.
+// pathPing is how long a path may be silent before it is pinged. If the path then stays silent for another
+// pathPing, it is considered lost.
 const pathPing = 5 * time.Second
 
 // benchNumbers refuses counts and times that are out of range.

@@ -139,8 +139,8 @@ func (x *newBrick) mount(drive string) error {
 	return err
 }
 
-// list prepares the brick's directory, and adds the brick to petal.toml. It skips the edit if an earlier,
-// interrupted run of the command has already made it.
+// list prepares the brick's directory, and adds the brick to petal.toml. It leaves the file unchanged if an
+// earlier, interrupted run of the command has already added the brick.
 func (x *newBrick) list() (edited bool, err error) {
 	isNew := func(b config.Brick) bool { return b.Path == x.Path }
 	repeatable := x.replaces != "" || x.c.String("drive") != ""
@@ -173,8 +173,8 @@ func (x *newBrick) use() error {
 }
 
 // checkNewBrick refuses a new brick while any node runs a version that supports only one brick per node. It
-// also refuses a path at which the node still has a removed brick open. The node would mistake the removed
-// brick for the new one, and then close it.
+// also refuses the path of a removed brick that the node has not closed yet. Otherwise the node would mistake
+// the removed brick for the new one, and would then close that brick.
 func checkNewBrick(ctx context.Context, node *api.Client, path string) error {
 	st, err := node.Status(ctx)
 	if err != nil {

@@ -145,7 +145,7 @@ func findBrick(ctx context.Context, node *api.Client, name, brick string) (liste
 	if at < 0 {
 		return listedBrick{}, &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("there is no node %q", name), Advice: "see `petal node list`"}
 	}
-	path, err := filepath.Abs(brick) // like brick add, it accepts a relative path or one that ends with a slash
+	path, err := filepath.Abs(brick) // as in `petal brick add`, the path may be relative or end with a slash
 	if err != nil {
 		return listedBrick{}, err
 	}

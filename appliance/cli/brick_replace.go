@@ -54,7 +54,9 @@ func runBrickReplace(c *call) error {
 	}
 	listed := slices.IndexFunc(x.conf.Bricks, func(b config.Brick) bool { return b.Path == old })
 	_, err = x.node.ReplaceBrick(c.ctx(), r)
-	removed := api.IsKind(err, api.NotFound) && listed >= 0 // an earlier run has removed the old brick from the cluster, or it was never in service
+	// The old brick may be listed in petal.toml but unknown to the cluster. Then an earlier run of this
+	// command has removed it from the cluster, or it was never in service.
+	removed := api.IsKind(err, api.NotFound) && listed >= 0
 	if err != nil && !removed {
 		return err
 	}

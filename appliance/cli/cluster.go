@@ -71,8 +71,9 @@ func runClusterStatus(c *call) error {
 }
 
 // addProblems adds conditions that other nodes have reported. It inserts them into r.Conditions after the
-// responding node's own problems. If a condition is already listed, the new one replaces it, because the
-// affected node reports more detail.
+// responding node's own problems. A condition may already be listed further down, among the nodes and bricks
+// that are out of service. The new condition then replaces that entry, because the affected node reports more
+// detail.
 func (r *clusterReport) addProblems(conditions []api.Condition) {
 	for _, c := range conditions {
 		n := len(r.Problems)
@@ -179,7 +180,9 @@ type upgrade struct {
 	Release uint32   `json:"release"` // the newest release that any node runs
 	Left    []string `json:"left"`    // the nodes that run an older release
 	nodes   int
-	restart bool // the remaining nodes run the new program, but skipped a version and need another restart
+	// restart means that the nodes in Left already run the new program, but still act as an older release
+	// because the upgrade skipped a version. They need another restart (see meta.ReleaseToAnnounce).
+	restart bool
 }
 
 // upgradeOf returns the progress of an upgrade, or nil if all nodes run the same release.

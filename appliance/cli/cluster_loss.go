@@ -66,7 +66,8 @@ func showAcceptedLoss(w io.Writer, x api.AcceptedLoss) {
 	facts(w, lines...)
 }
 
-// showLost prints the first lost ranges of the first disks and snapshots, after an empty line.
+// showLost prints an empty line and then a table of lost data. The table is limited to the first few disks
+// and snapshots, and to the first few ranges of each.
 func showLost(w io.Writer, lost []api.LostData) {
 	const mostRows, mostRanges = 20, 4
 	if len(lost) == 0 {

@@ -26,8 +26,8 @@ The names of disks, targets and nodes are completed by asking the running node.`
 // The completion scripts run petal to find the words that may come next. They pass all words before the
 // current one, followed by completionFlag. PETAL_CURRENT contains the beginning of the current word.
 const (
-	// bash splits words at the colon of an IQN and at the @ of a snapshot. The script therefore removes
-	// everything up to that character from each suggestion.
+	// bash splits words at the colon of an IQN and at the @ of a snapshot, and replaces only the last part
+	// with a suggestion. The script therefore removes everything up to that character from each suggestion.
 	bashCompletion = `_petal() {
     local line=${COMP_LINE:0:COMP_POINT} current= words IFS=$' \t\n'
     read -ra words <<< "$line"

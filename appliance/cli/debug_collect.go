@@ -158,9 +158,9 @@ func (b *bundle) addProfiles(ctx context.Context, node *api.Client, cpu time.Dur
 
 func withoutArguments(stacks []byte) []byte { return arguments.ReplaceAll(stacks, []byte("(...)")) }
 
-// addMachine adds the parts that do not need a running node. It does not copy the configuration file, which
-// may contain secrets, even in comments. It parses the file and encodes the settings without the
-// secrets.
+// addMachine adds the parts that do not need a running node. It does not copy the configuration file, because
+// the file may contain secrets, even in comments. Instead, addMachine parses the file and encodes the
+// settings without the secrets.
 func (b *bundle) addMachine(ctx context.Context, from bundleSources) {
 	about := fmt.Appendf(nil, "time %s\npetal %s\n%s %s/%s, %d processors\n", time.Now().Format(time.RFC3339),
 		appliance.Version, runtime.Version(), runtime.GOOS, runtime.GOARCH, runtime.NumCPU())

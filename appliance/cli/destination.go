@@ -24,9 +24,10 @@ type destination struct {
 	room uint64   // the size of a block device in bytes; otherwise 0
 }
 
-// writeTo calls write to produce the contents of path, or of standard output if path is "-". If writeTo
-// returns nil, the contents are durable. If write fails or ctx ends, writeTo leaves no new file behind. If
-// standard output is a regular file, writeTo then truncates it to its old length.
+// writeTo uses the callback to produce the contents of path, or of standard output if path is "-". If writeTo
+// returns nil, the contents are durable. If the callback fails or ctx ends, writeTo leaves no new file
+// behind. If the output goes to standard output and that is a regular file, such a failure truncates the file
+// to its old length.
 func (c *call) writeTo(ctx context.Context, path string, write func(*destination) error) error {
 	if path == "-" {
 		if isTerminal(c.out) {
@@ -96,8 +97,9 @@ func (c *call) writeOpened(ctx context.Context, f *os.File, name string, write f
 		}
 		out.room = uint64(end)
 	}
-	// Do not use interruptible here, because write must have returned before the file is truncated. Unlike a
-	// pipe, a file or device does not block writes indefinitely, so write returns soon after ctx ends.
+	// Do not use c.interruptible here, because the callback must have returned before the file is truncated.
+	// Unlike a pipe, a file or device does not block writes indefinitely, so the callback returns soon after
+	// ctx ends.
 	if err = write(out); err == nil {
 		err = f.Sync()
 	} else if ctx.Err() != nil {

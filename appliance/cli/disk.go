@@ -177,7 +177,8 @@ func runDiskSeal(c *call) error {
 			return name + ": " + sealProgress(x), x.Left == 0, err
 		})
 	}
-	// The bricks report the new space usage only a few seconds later.
+	// The bricks report their new space usage with a delay of a few seconds, so refer the user to `petal disk
+	// list` instead of printing the usage here.
 	return c.line(x, err, "%s: %s; `petal disk list` shows the space that it uses", name, sealProgress(x))
 }
 

@@ -110,7 +110,9 @@ func (c *call) applyExportFlags(req *api.NewDisk) (err error) {
 	if req.Open = c.Bool("open"); req.Open && (c.Bool("no-export") || c.IsSet("to")) {
 		return c.misuse("--open contradicts --to and --no-export", "leave one of them out")
 	}
-	if slices.Contains(c.list("to"), "") { // refuse an empty --to, as from an unset variable in a script, because it would admit every initiator
+	// Refuse an empty --to, because it would admit every initiator. An unset variable in a script can produce
+	// such a value.
+	if slices.Contains(c.list("to"), "") {
 		return c.misuse("--to is empty", "give the names of initiators, separated by commas")
 	}
 	req.ReadOnly = req.ReadOnly || c.Bool("read-only")

@@ -159,7 +159,7 @@ type zeroedRanges struct {
 
 const zeroedShown = 16
 
-// add adds a range that lies behind all others. It joins adjacent ranges.
+// add adds a range, which must come after all ranges that were added before. It joins adjacent ranges.
 func (z *zeroedRanges) add(offset, length uint64) {
 	if z.count == 0 || offset != z.end {
 		if z.count++; z.count <= zeroedShown {

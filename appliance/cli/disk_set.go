@@ -56,8 +56,8 @@ func runDiskSet(c *call) error {
 // hasScheme reports whether a disk has the requested scheme. "parity" matches every parity scheme.
 func hasScheme(d api.Disk, asked string) bool { return strings.HasPrefix(d.Scheme+":", asked+":") }
 
-// choice returns the value of a flag that has two possible values. The result is true if the value equals yes,
-// false if it equals no, and nil if the flag was not given.
+// choice returns the value of a flag that has two possible values, which the last two arguments specify. The
+// result is false for the first of these values, true for the second, and nil if the flag was not given.
 func choice(c *call, flag, no, yes string) (*bool, error) {
 	if !c.IsSet(flag) {
 		return nil, nil

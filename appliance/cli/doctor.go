@@ -56,8 +56,9 @@ func runDoctor(c *call) error {
 	return nil
 }
 
-// withOwnClock adds the check of this machine's clock to the findings. The node cannot make this check
-// itself, because the sandbox of its systemd service prevents it.
+// withOwnClock checks that this machine's clock is synchronized, and adds the result to the findings. The
+// node cannot make this check itself, because the sandbox of its systemd service forbids the necessary system
+// call.
 func withOwnClock(c *call, found []api.Condition) ([]api.Condition, error) {
 	st, err := c.client().Status(c.ctx())
 	all := doctor.Sorted(found, doctor.ExamineClock(st.Node))

@@ -78,8 +78,8 @@ func (w endpoint) client() *api.Client {
 	return api.NewClient(config.DefaultSocket)
 }
 
-// token reads the token from the environment or a file. It never comes from the command line,
-// because other users can see that.
+// token reads the access token from the environment or a file. The token is never taken from the command
+// line, because other users can see the command line of a process.
 func (w endpoint) token() (string, error) {
 	path := w.tokenFile
 	if path == "" {

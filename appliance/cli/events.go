@@ -146,8 +146,9 @@ func (f *follower) continues(events []api.Event) bool {
 func (f *follower) newOf(events []api.Event) []api.Event {
 	first := slices.IndexFunc(events, func(e api.Event) bool { return e.Number > f.last.Number })
 	// The response may lack f.last for two reasons. The node may still be catching up, in which case no event
-	// is later than f.last. Or the events belong to another history, in which case later events reuse numbers
-	// that were already seen.
+	// has a later time than f.last. Or the events belong to another history, in which case events with a
+	// later time reuse numbers that were already seen. Comparing the times finds the new events in both
+	// cases.
 	if n := len(events); n > 0 && !f.last.Time.IsZero() && !f.continues(events) && events[0].Number <= f.last.Number {
 		if first = slices.IndexFunc(events, func(e api.Event) bool { return e.Time.After(f.last.Time) }); first >= 0 {
 			f.say("petal: the event numbers start again from %d, because the cluster was recovered or the node belongs to another cluster "+

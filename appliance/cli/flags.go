@@ -35,9 +35,9 @@ func (v *durationValue) Set(text string) error {
 // list returns the words of a flag that may be repeated.
 func (c *call) list(flag string) []string { return c.split(c.StringSlice(flag), nil) }
 
-// split splits lists that the user has typed into words. An empty entry gives an empty word, so that the
-// caller can refuse it; it usually comes from an unset variable in a script. The last parameter lists known
-// names, and an entry that equals one of them is not split.
+// split takes lists that the user has typed, and splits them into words. An empty entry usually comes from an
+// unset variable in a script. It gives an empty word, so that the caller can refuse it. The last parameter
+// lists known names, and an entry that equals one of them is not split.
 //
 // An initiator name may contain spaces, because QEMU appends the name of its virtual machine. A word that
 // follows an iSCSI name after a space is therefore taken as part of that name, unless the word is itself an

@@ -60,7 +60,8 @@ func showHealth(w io.Writer, disks []api.Unwell) {
 	}
 }
 
-// diskConditions returns the conditions of a disk. A node of petal 0.2 sends only sentences, which become one condition.
+// diskConditions returns the conditions of a disk. A node of petal 0.2 sends plain sentences instead of
+// conditions, and diskConditions combines those into one condition.
 func diskConditions(d api.Unwell) []api.Condition {
 	if len(d.Health.Conditions) > 0 {
 		return d.Health.Conditions
@@ -72,8 +73,8 @@ func diskConditions(d api.Unwell) []api.Condition {
 	return []api.Condition{c}
 }
 
-// problemFacts returns the problems of a status and their fixes, as arguments for facts. A node of petal 0.2 sends no
-// conditions, and its problems include the fixes.
+// problemFacts returns the problems of a status and their fixes, as arguments for the function facts. A node
+// of petal 0.2 sends no conditions; the text of each of its problems includes the fixes.
 func problemFacts(problems []string, conditions []api.Condition) (lines []string) {
 	for i, text := range problems {
 		c := api.Condition{Message: text}

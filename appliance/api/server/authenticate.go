@@ -22,8 +22,8 @@ type Authenticator struct {
 	// Known looks up a token by the SHA-256 of its secret, and returns the token's holder. If the token must
 	// be refused, it returns an *api.Error with the reason.
 	Known func(hash [32]byte) (api.Caller, error)
-	// Refused is called for each request without a valid token. The text why begins with the request's method
-	// and path.
+	// Refused is called for each request without a valid token. Its second argument is the request's method
+	// and path, followed by the reason for the refusal.
 	Refused func(from netip.Addr, why string)
 	// Current, if not nil, returns an *api.Error if the node cannot know whether tokens have been revoked. Tokens
 	// are then accepted only for the status, the metrics and /openapi.json.
@@ -61,8 +61,8 @@ func (g *Authenticator) wrap(next http.Handler) http.Handler {
 }
 
 // Admit checks a token that the request r carries somewhere other than in its Authorization header, and
-// returns the token's holder. A wrong token is counted against the sender's address, as it is in that header.
-// The error is an *api.Error.
+// returns the token's holder. A wrong token is counted against the sender's address, just like a wrong token
+// in that header. The error is an *api.Error.
 func (g *Authenticator) Admit(r *http.Request, token string) (api.Caller, error) {
 	return g.admit(r, "Bearer "+token)
 }
@@ -128,7 +128,9 @@ func (g *Authenticator) tries(from netip.Addr) *rate.Limiter {
 func (g *Authenticator) count(from netip.Addr) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.wrong == nil || len(g.wrong) >= maxWrongAddrs { // forget all addresses; an attacker with that many could not be slowed down anyway
+	// When the table is full, forget all addresses. An attacker with that many addresses could not be slowed
+	// down anyway.
+	if g.wrong == nil || len(g.wrong) >= maxWrongAddrs {
 		g.wrong = map[netip.Addr]*rate.Limiter{}
 	}
 	if g.wrong[from] == nil {
@@ -146,8 +148,8 @@ func includes(have, need api.Role) bool { return have == onSocket || have.May(ne
 
 // Attributor is a Service that needs to know its callers.
 type Attributor interface {
-	// Attribute returns the context for one request. The parameter who is the Name of the request's Caller.
-	// The parameter from is the sender's address, which is zero on the admin socket.
+	// Attribute returns the context for one request. The second argument is the Name of the request's Caller.
+	// The third is the sender's address, which is zero on the admin socket.
 	Attribute(ctx context.Context, who string, from netip.Addr) context.Context
 }
 

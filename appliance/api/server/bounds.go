@@ -101,7 +101,7 @@ func checkJSON(body []byte) error {
 	for values := 0; ; {
 		token, err := d.Token()
 		if err != nil {
-			return nil // the end, since the syntax is valid
+			return nil // the syntax is valid, so the error can only mean the end of the body
 		}
 		if token == json.Delim(']') || token == json.Delim('}') {
 			open = open[:len(open)-1]

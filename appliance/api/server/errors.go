@@ -123,7 +123,7 @@ func lingering(next http.Handler) http.Handler {
 }
 
 // minBare is the minimum length at which redact replaces a value that is not in quotes. A shorter value could
-// be a word of the message itself, and no valid secret is that short.
+// match an ordinary word of the message. Skipping such values is safe, because every valid secret is longer.
 const minBare = 8
 
 // redact finds the values of a request's body in a message, and replaces them with placeholders such as

@@ -50,8 +50,9 @@ func body[B, O any](f func(context.Context, B) (O, error)) handler {
 	return result(func(ctx context.Context, in *byBody[B]) (O, error) { return f(ctx, in.Body) })
 }
 
-// grant is like body, for an operation that returns a new token. It withholds the token if the caller's own token was
-// revoked while the request ran, because the new one could otherwise outlive the revocation.
+// grant is like the function body, but for an operation that returns a new token. It withholds the new token
+// if the caller's own token was revoked while the request ran. Otherwise the caller could keep its access by
+// using the new token.
 func grant[B, O any](f func(context.Context, B) (O, error)) handler {
 	return body(func(ctx context.Context, in B) (O, error) {
 		token, err := f(ctx, in)

@@ -45,7 +45,7 @@ type operation struct {
 	hasBody  bool // it takes a JSON body
 	secret   bool // it takes a secret, so refusals must not quote its body
 	transfer bool // it is a download or an upload, which may take any time
-	audited  bool // audit all requests; if false, only those refused before they reach the Service
+	audited  bool // all requests are audited; if false, only those that are refused before they reach the Service
 }
 
 // register returns the handler that registers f as the operation of a route.
@@ -143,11 +143,11 @@ func (c *call) admit(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	r.Body = io.NopCloser(bytes.NewReader(body))
-	return c.checkToken() // it may have been removed while the body arrived
+	return c.checkToken() // the token may have been removed while the body arrived
 }
 
-// checkToken cancels the call and returns the reason if its token is no longer accepted. It may be
-// called concurrently.
+// checkToken checks that the caller's token is still accepted. If it is not, checkToken cancels the call and
+// returns the reason. checkToken may be called concurrently.
 func (c *call) checkToken() error {
 	if c.recheck == nil || c.path == statusPath {
 		return nil
@@ -162,9 +162,10 @@ func (c *call) checkToken() error {
 	return nil
 }
 
-// A transfer checks its token as data flows. It also checks it every watchInterval, because no data flows
-// while it waits for the client or the Service. If the token is no longer accepted, the transfer has the time
-// watchGrace to send the reason to the client. After that, reads and writes on its connection fail.
+// A transfer checks its token as data flows. It also checks the token every watchInterval, because no data
+// flows while the transfer waits for the client or the Service. If the token is no longer accepted, the
+// transfer has watchGrace to send the reason to the client. After that time, reads and writes on its
+// connection fail.
 const (
 	watchInterval = 200 * time.Millisecond
 	watchGrace    = 500 * time.Millisecond
@@ -188,7 +189,7 @@ func (c *call) watch(control *http.ResponseController) (stop func()) {
 			if deadline.IsZero() && c.checkToken() != nil {
 				deadline = time.Now().Add(watchGrace)
 			}
-			if !deadline.IsZero() { // set them at every tick, because the transfer overwrites the deadlines
+			if !deadline.IsZero() { // set the deadlines at every tick, because the transfer overwrites them
 				control.SetReadDeadline(deadline)
 				control.SetWriteDeadline(deadline)
 			}

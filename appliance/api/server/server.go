@@ -85,8 +85,8 @@ func withQuorum(s api.Service, next http.Handler) http.Handler {
 	})
 }
 
-// Listen opens a socket at path with mode 0600. It replaces a socket that a dead process has left behind, but not
-// one that accepts connections.
+// Listen opens a socket at path with mode 0600. If a dead process has left a socket there, Listen replaces
+// it. If the existing socket accepts connections, Listen fails.
 func Listen(path string) (net.Listener, error) {
 	short, release, err := protocol.ShortPath(path)
 	if err != nil {
@@ -106,8 +106,8 @@ func Listen(path string) (net.Listener, error) {
 			return nil, err
 		}
 	}
-	// The socket file inherits the socket's mode at bind time. Setting the mode first means that the file is
-	// never open to other users, and needs no change of the umask.
+	// The socket file inherits the mode of the socket when the socket is bound. Setting the mode before the
+	// bind ensures that the file is never open to other users, without a change of the umask.
 	private := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
 		var err error
 		return errors.Join(c.Control(func(fd uintptr) { err = syscall.Fchmod(int(fd), 0o600) }), err)

@@ -85,7 +85,9 @@ func boundBodies(next http.Handler) http.Handler {
 	})
 }
 
-// readsTrailers reports whether a client reads trailers. The Go client of petal 0.2 does, but sends no TE header.
+// readsTrailers reports whether a client reads trailers. A client normally announces this in the TE header.
+// The Go client of petal 0.2 reads trailers without sending that header, so it is recognized by its
+// User-Agent.
 func readsTrailers(r *http.Request) bool {
 	return strings.Contains(r.Header.Get("TE"), "trailers") || strings.HasPrefix(r.UserAgent(), "Go-http-client/")
 }

@@ -30,8 +30,8 @@ const (
 	MaxText    = 1024 // bytes of one value in a request
 	MaxMessage = 2048 // bytes of a message, a hint or a warning
 
-	// Timeout is how long a client waits for the response to a read-only request. A node needs much
-	// less, even without a quorum.
+	// Timeout is how long a client waits for the response to a read-only request. A node responds in much
+	// less time, even if it has no quorum.
 	Timeout = 10 * time.Second
 	// IdleTimeout is how long each side of a transfer waits for the other side's next bytes.
 	IdleTimeout = 5 * time.Minute
@@ -45,8 +45,9 @@ type (
 	DashboardKey struct{}
 )
 
-// These types are the JSON bodies of requests whose fields the client's methods take as separate arguments.
-// The type names are the schema names in /openapi.json, so they must not change.
+// These types are the JSON bodies of some requests. Users of the client do not need them, because the
+// client's methods take their fields as separate arguments. The type names are the schema names in
+// /openapi.json, so they must not change.
 type (
 	MapBody struct {
 		Disk       string   `json:"disk"`
