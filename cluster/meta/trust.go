@@ -28,8 +28,8 @@ import (
 // Members that are down find their wrapped key in the state when they return.
 //
 // An access token contains the fingerprint of the authority under which it was created. The old authority
-// therefore stays in use for remote administration until an administrator revokes all tokens. Nodes do not
-// accept its certificates from each other.
+// therefore stays in use for remote administration until an administrator revokes all tokens. Connections between
+// nodes do not trust the old authority.
 
 // trust holds the keys that identify nodes, and records which nodes know the cluster key.
 type trust struct {
@@ -56,7 +56,7 @@ func (t *trust) know(id placement.NodeID, public []byte) {
 	}
 	k := t.keys[id]
 	if !bytes.Equal(k.public, public) {
-		k.wrapped = nil // the node cannot unwrap it with its new key
+		k.wrapped = nil // the node cannot unwrap the stored cluster key with its new private key
 	}
 	k.public = bytes.Clone(public)
 	t.keys = cloneMap(t.keys)
@@ -71,9 +71,9 @@ func (s *State) PublicKey(id placement.NodeID) []byte {
 	return s.trust.keys[id].public
 }
 
-// Keys returns two encrypted values. wrapped is the cluster key, encrypted for the member id. It is nil if
-// the member received the current key when it joined, or if the key was never replaced. former holds all
-// earlier cluster keys; decrypt it with the current key's Cipher and the owner "keys".
+// Keys returns two encrypted values. wrapped is the cluster key, encrypted for the member id. wrapped is nil if
+// the member received the current key when it joined, or if the key was never replaced. former holds all earlier
+// cluster keys; decrypt it with the current key's Cipher and the owner "keys".
 func (s *State) Keys(id placement.NodeID) (wrapped, former []byte) {
 	return s.trust.keys[id].wrapped, s.trust.former
 }
@@ -144,7 +144,7 @@ func (n *State) replaceCA(c *metapb.SetCA) error {
 		revokeTokens(n)
 		return nil
 	case len(t.accessCert) > 0:
-		n.tokens = map[string]Token{} // they name the old authority, and a removed node may know one
+		n.tokens = map[string]Token{} // join tokens name the old authority, and a removed node may know one of them
 		advice = "access tokens stay valid; if a removed machine was stolen, run `petal cluster revoke`"
 	}
 	n.event("member.keys-replaced", About{},

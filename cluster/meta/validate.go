@@ -91,8 +91,9 @@ func nextMultiple(n, of uint64) uint64 {
 	return (n + of - 1) / of * of
 }
 
-// checkInitiator accepts any name that can be stored and displayed. The proposer has already normalized its
-// case, because the result of apply must not depend on Unicode tables.
+// checkInitiator accepts any name that can be stored and displayed. The node that proposed the command has
+// already normalized the case of the name. That cannot be done here, because the result of applying a command
+// must not depend on Unicode tables.
 func checkInitiator(name string) error {
 	if name == "" || len(name) > MaxTargetName || strings.ContainsFunc(name, func(r rune) bool { return r < ' ' || r == 0x7f }) {
 		return refuse(ErrInvalid, fmt.Sprintf("initiator name %q", name), "", "use 1 to 223 bytes of printable text")
@@ -100,7 +101,8 @@ func checkInitiator(name string) error {
 	return nil
 }
 
-// checkACL checks an access list. If text is set, it also accepts names that are not iSCSI names.
+// checkACL checks an access list. If the argument "text" is true, checkACL also accepts names that are not iSCSI
+// names.
 func checkACL(acl []string, text bool) error {
 	check := CheckISCSIName
 	if text {

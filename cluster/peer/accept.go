@@ -108,8 +108,8 @@ func (p *Peers) receive(s *unauthenticatedConn) error {
 
 // mayBeFormer reports whether the peer claims to be a node that was removed from this cluster, or whose
 // machine was replaced. The claim cannot be verified, because the authority that signed the peer's
-// certificate has since been replaced. The handshake continues anyway, so that the peer learns that it was
-// removed. Otherwise it could keep serving together with other removed nodes.
+// certificate has since been replaced. The handshake continues anyway, so that this node can tell the peer that
+// it was removed. Otherwise the peer could keep serving disks together with other removed nodes.
 func (p *Peers) mayBeFormer(state tls.ConnectionState) bool {
 	name, err := pki.NameOf(state.PeerCertificates)
 	return err == nil && state.NegotiatedProtocol == protocolPeer && name.Cluster == p.opt.Cluster && (p.wasRemoved(name.Node) || p.generationOf(name.Node) > 0)
@@ -231,8 +231,9 @@ func (p *Peers) refuseDialer(g *greeting) refusal {
 	return wrongDirection
 }
 
-// waitStarted waits until this node has an incarnation. Waiting is faster than refusing the Hello: a
-// restarting node connects as soon as raft assigns the incarnation, and not only when its peers dial again.
+// waitStarted waits until this node has an incarnation. If a restarting node refused the Hello instead, it would
+// stay disconnected until the peer dialled again. By waiting, it connects as soon as raft assigns the
+// incarnation.
 func (p *Peers) waitStarted(ctx context.Context) bool {
 	select {
 	case <-p.started:

@@ -2,7 +2,7 @@ package peer
 
 import "time"
 
-// Two clocks diverge by at most 1/drift of the elapsed time, because each may be off by 1 %
+// Two clocks diverge by at most 1/drift of the elapsed time, because each may run 1 % fast or slow
 // (docs/internals/protocol.md, Leases).
 const drift = 50
 

@@ -58,14 +58,14 @@ type session struct {
 
 // bundle is a set of connections that are either all up or all down.
 //
-// Invariant: alive counts the reader and writer goroutines of conns. The state is idle only if alive is zero,
-// no callback is running and conns is empty.
+// Invariant: the field "alive" counts the reader and writer goroutines of conns. The state is idle only if alive
+// is zero, no callback is running and conns is empty.
 type bundle struct {
 	peer    *peer
 	which   int
 	classes []wire.Class
 
-	dialNow chan struct{} // a send ends the pause before the next dial early; capacity 1
+	dialNow chan struct{} // sending on this channel interrupts the pause between two dials; capacity 1
 
 	// ready holds the connections that Send uses; nil unless the bundle is up.
 	ready [wire.Classes]atomic.Pointer[conn]
@@ -156,9 +156,9 @@ func (b *bundle) has(class wire.Class) bool {
 	return slices.ContainsFunc(b.conns, func(c *conn) bool { return c.class == class })
 }
 
-// setIncarnation records the incarnation of the peer that answered a session dialled by this node. It returns
-// an error unless the same incarnation answers all connections of the session, and is not older than one
-// already seen.
+// setIncarnation records the incarnation of the peer that answered a session dialled by this node. It returns an
+// error if another incarnation has answered an earlier connection of the session. For the data bundle, it also
+// returns an error if a newer incarnation of the peer has already been seen.
 func (b *bundle) setIncarnation(number, incarnation uint64) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -31,7 +31,7 @@ type conn struct {
 	bytesBefore [2]uint64     // bytes that the class had sent and received before this connection
 	arrived     int64         // bytes of messages received; used by the reader only
 	handled     atomic.Int64  // bytes of messages handled
-	credited    atomic.Int64  // the value of handled last reported to the peer
+	credited    atomic.Int64  // the value of the field "handled" that was last reported to the peer
 
 	counters *counters   // shared by the bundle's connections of this class
 	busy     atomic.Bool // the handler is processing a message, so nothing is being read

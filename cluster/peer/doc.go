@@ -9,8 +9,8 @@
 //	           batches all queued messages        64 KiB: straight into slab memory
 //
 // The node with the higher ID dials. IDs increase over time, so a new node dials the nodes whose addresses it
-// received when it joined. The older nodes need not know the new node's address, so even one that was down
-// during the join gets connected. Because only one side dials, no rule is needed for simultaneous dials.
+// received when it joined. The older nodes need not know the new node's address, so the new node can connect even
+// to a node that was down during the join. Because only one side dials, no rule is needed for simultaneous dials.
 //
 // The connections of a pair form two bundles. Each bundle is up or down as a whole. Each attempt to bring a
 // bundle up starts a new session, which the dialling node numbers. The bundles are:
@@ -47,7 +47,7 @@
 // peer's clock. The peer answered after t0, so t0 - r is a lower bound on this node's clock minus the peer's.
 // The reader uses the highest bound seen, reduced by 2 % of the time since its measurement to allow for
 // drift. This makes Message.Age an upper bound: a message is never considered younger than it is. The usual
-// alternative is to assume that the fastest message seen so far took no time. That is as cheap, but
+// alternative is to assume that the fastest message seen so far took no time. That method costs the same, but it
 // underestimates the age if every message is delayed.
 //
 // The rules R1 to R14 are in docs/internals/protocol.md.

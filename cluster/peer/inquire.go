@@ -16,9 +16,9 @@ import (
 )
 
 // inquireAlways finds out why a node with a higher ID is not dialling this node. This node may have been
-// removed from the cluster, another process may be running under its ID, or the peer may not know its current
-// address. inquireAlways sends a Hello, which is always refused. The refusal shows whether one of the first
-// two cases applies, and the Hello gives the peer this node's current address.
+// removed from the cluster, another process may be running under its ID, or the peer might not know this node's
+// current address. inquireAlways sends a Hello, which is always refused. The refusal shows whether one of the
+// first two cases applies, and the Hello gives the peer this node's current address.
 func (b *bundle) inquireAlways() {
 	every := b.opt().inquiry()
 	waited := false // the bundle was already idle at the previous check
@@ -71,8 +71,8 @@ type refusedPeer struct {
 
 func (t refusedPeer) Error() string { return fmt.Sprintf("node %d: %v", t.node, t.why) }
 
-// reportRefused reports a refused connection if an administrator should act on it. The peer must have a
-// certificate of this cluster, or the cluster must use no certificates. Other failures are not reported,
+// reportRefused reports a refused connection if an administrator should act on it. It does so only if the peer
+// has a certificate of this cluster, or if the cluster uses no certificates. Other failures are not reported,
 // because anyone can cause them.
 func (p *Peers) reportRefused(from net.Conn, err error) {
 	if p.opt.Refused == nil {
@@ -155,9 +155,9 @@ func (p *Peers) Introduce(ctx context.Context) {
 	wg.Wait()
 }
 
-// introduce contacts one member. The argument "dials" is set if that member is the one that dials this node,
-// which it normally does soon after this node starts. If no connection arrives, the member may regard this
-// node as removed, so this node sends a Hello to find out.
+// introduce contacts one member. The argument "dials" is true if that member has the higher ID and therefore
+// dials this node. The member normally dials soon after this node starts. If no connection arrives, the member
+// may regard this node as removed, so this node sends a Hello to find out.
 func (b *bundle) introduce(ctx context.Context, dials bool) {
 	opt := b.opt()
 	limit := opt.Clock.Now() + 2*opt.Times.Current().Election

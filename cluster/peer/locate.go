@@ -12,9 +12,9 @@ import (
 )
 
 // locateAlways finds members that have taken each other's addresses. The cluster state can record a new
-// address only when a majority is connected, so the nodes must be able to find each other without that. While
-// a member is not connected, locateAlways asks which node answers at each of the other addresses that the
-// cluster has recorded.
+// address only when a majority is connected, so the nodes must be able to find each other before their new
+// addresses are recorded. While a member is not connected, locateAlways asks which node answers at each of the
+// other addresses that the cluster has recorded.
 func locateAlways(p *Peers) {
 	for {
 		tick := make(chan struct{})
@@ -68,9 +68,9 @@ func recordFound(p *Peers, id placement.NodeID, addr string) {
 	peer.bundle[bundleRaft].skipPause()
 }
 
-// Identify returns the node of this cluster that answers at an address, or 0 if none does. It sends a Hello
-// that names this node as the receiver. Every other node refuses such a Hello, and includes its own ID in the
-// refusal.
+// Identify returns the node of this cluster that answers at an address, or 0 if none does. It sends a Hello in
+// which the sending node names itself as the receiver. Every other node refuses such a Hello, and includes its
+// own ID in the refusal.
 func Identify(ctx context.Context, p *Peers, addr string) placement.NodeID {
 	ctx, cancel := context.WithTimeout(ctx, p.opt.handshake())
 	defer cancel()

@@ -56,7 +56,7 @@ type Options struct {
 
 	// TLS is this node's identity. With Plain it is used only for joining, and may be nil.
 	TLS *pki.Identity
-	// Plain disables encryption and authentication, so a peer's claimed identity is trusted. It is for
+	// Plain disables encryption and authentication, so a peer's claimed identity is trusted. Plain is meant for
 	// networks that nobody else can access.
 	Plain bool
 
@@ -64,12 +64,11 @@ type Options struct {
 	Handler Handler
 	Joiner  Joiner // nil: no node can join through this one
 
-	// Advertise is the host:port at which other nodes dial this node. It may be empty if they already know
-	// it.
+	// Advertise is the host:port at which other nodes dial this node. It may be empty if the other nodes already
+	// know the address.
 	Advertise string
-	// Recorded, if set, returns a copy of the addresses that the cluster has recorded for this node. If it is
-	// set, Peers looks for disconnected members at these addresses and at those of the other members (see
-	// locateAlways).
+	// Recorded, if set, returns a copy of the addresses that the cluster has recorded for this node. Peers then
+	// looks for disconnected members at these addresses and at those of the other members (see locateAlways).
 	Recorded func() []string
 	// WasRemoved reports whether a non-member used to be a member. If it is nil, a node is considered removed
 	// only if SetPeers has dropped it.

@@ -140,8 +140,9 @@ func (p *Peers) SetPeers(peers []Peer) {
 	}
 }
 
-// retire stops a peer. If the node has become a member again meanwhile, its new connections start only
-// afterwards, so that Up follows Down.
+// retire stops a peer. If the node has become a member again meanwhile, retire creates a new peer for it once the
+// old peer has stopped. This order ensures that the Handler sees Down for the old connections before Up for the
+// new ones.
 func (p *Peers) retire(old *peer) {
 	old.stop()
 	p.mu.Lock()
@@ -211,7 +212,7 @@ func (p *Peers) addrs(id placement.NodeID) []string {
 
 // Send queues m for a node and never blocks. It returns false if the node is not connected or m cannot be
 // sent; m is then never sent. The caller may reuse m immediately, but must not modify the memory that Data
-// refers to until it has been written.
+// refers to until the data has been written to the connection.
 func (p *Peers) Send(to placement.NodeID, m *wire.Message) bool {
 	peer := (*p.table.Load())[to]
 	class := m.Kind.Class()

@@ -11,7 +11,8 @@ import (
 // queue holds the messages to be sent on one connection. Messages are encoded when they are pushed. Those
 // pushed during a write are sent together in the next write.
 //
-// Invariant: while closed is false, bytes and messages count the messages pushed but not yet written.
+// Invariant: until the queue is closed, the fields "bytes" and "messages" hold the total size and the number of
+// the messages that have been pushed but not yet written.
 type queue struct {
 	mu      sync.Mutex
 	wake    sync.Cond
@@ -70,8 +71,8 @@ func (p *sendBatch) reset() {
 	*p = sendBatch{heads: p.heads[:0], refs: p.refs[:0], items: p.items[:0]}
 }
 
-// control holds the pending connection control messages. Only the latest of each kind matters. They are
-// exempt from flow control, because the messages that grant credit are among them.
+// control holds the pending connection control messages. Only the latest of each kind matters. Control messages
+// are exempt from flow control, because the messages that grant credit are among them.
 type control struct {
 	ping, pong, credit bool
 	pongAt             time.Duration

@@ -14,8 +14,8 @@ const (
 	readAhead = 64 << 10
 	// directMin is the minimum amount of unbuffered data that is read directly into slab memory.
 	directMin = 8 << 10
-	// afterBulk limits read-ahead after a large payload. It covers the next header but little more, because
-	// another large payload is likely to follow and should bypass the buffer.
+	// afterBulk limits read-ahead after a large payload. The limit leaves room for the next header but little more,
+	// because another large payload is likely to follow and should bypass the buffer.
 	afterBulk = 1 << 10
 )
 
@@ -171,6 +171,6 @@ func (r *reader) deliver(bytes int) error {
 	c.busy.Store(true)
 	c.bundle.opt().Handler.Receive(c.bundle.peer.id, c.incarnation, m)
 	c.busy.Store(false)
-	m.Room.Return() // no effect if the handler kept the room
+	m.Room.Return() // frees the message's window space, unless the handler has kept it to free it later
 	return nil
 }

@@ -36,7 +36,7 @@ type Status struct {
 	Resets           uint64        // how often the data classes lost their connections
 	Why              error         // why the data classes are not connected
 	DeniesMembership bool          // the peer reports that this node is no longer a member
-	Superseded       bool          // the peer knows of another process that runs as this node, or of a later start
+	Superseded       bool          // the peer knows of another process that runs as this node, or of a later start of this node
 	Class            [wire.Classes]ClassStats
 }
 

@@ -33,7 +33,7 @@ type writer struct {
 	c        *conn
 	current  sendBatch
 	control  []byte
-	credited int64 // the value of handled in the last Credit
+	credited int64 // the value of conn.handled on which the last Credit message was based
 	vector   [][]byte
 	out      net.Buffers
 	joined   []byte // with TLS: plaintext of the next record

@@ -1,7 +1,7 @@
 // Package phrase formats counts, lists and sizes for messages that people read.
 //
-// It imports only the standard library, so both the cluster and the appliance can use it. Programs
-// must not parse its output; they have JSON.
+// It imports only the standard library, so both the cluster and the appliance can use it. Programs must not parse
+// the text that it produces. They should read petal's JSON output instead.
 package phrase
 
 import (
@@ -43,7 +43,7 @@ func Plural[N integer](n N, noun string) string {
 	return noun + "s"
 }
 
-// Pick returns one if n is 1, and many otherwise: Pick(n, "is", "are").
+// Pick returns the argument "one" if n is 1, and the argument "many" otherwise: Pick(n, "is", "are").
 func Pick[N integer](n N, one, many string) string {
 	if n == 1 {
 		return one

@@ -15,12 +15,12 @@ type Cost [2]time.Duration
 
 const (
 	// HoldMax is the longest time for which a limit delays an answer. It must be well below the 30 s after
-	// which hosts consider a command lost. As a result, a host can exceed its limit by keeping more commands
-	// in flight than the limit allows within HoldMax.
+	// which hosts consider a command lost. Because the delay is capped, a host can exceed a disk's limit. That
+	// happens if the host keeps more commands in flight than the limit allows in a period of HoldMax.
 	HoldMax = 10 * time.Second
 
-	// quantum is the amount of budget that a node keeps locally. Less would need more messages, and more
-	// would release answers in larger bursts.
+	// quantum is the amount of budget that a node keeps locally. A smaller amount would need more messages, and a
+	// larger amount would release answers in larger bursts.
 	quantum = 25 * time.Millisecond
 
 	// burstMin is the least burst that any disk has. Without it, budget would go unused during the latency of

@@ -46,8 +46,9 @@ type Pacer struct {
 	allowance Cost          // budget that this node may still spend; negative after a large command
 	asking    bool          // a request for more allowance is pending
 	wakeAt    time.Duration // when a timer next checks held; 0 if no timer is set
-	// paidAt is used on the node that keeps the budget. For each limit, it holds the time by which the limit
-	// will have made up for all amounts that were withdrawn.
+	// paidAt is used on the node that keeps the budget. Withdrawals can put the budget into debt, and the budget
+	// refills at the rate of each limit. For each limit, paidAt holds the time at which the refill covers all
+	// withdrawals so far.
 	paidAt Cost
 	waited time.Duration
 }
@@ -59,9 +60,9 @@ type heldAnswer struct {
 	answer  func()
 }
 
-// NewPacer returns a pacer for a disk, initially without limits. budget must pass an amount to Take on the
-// node that keeps the disk's budget, and call done with the result. It must not block, and must call done
-// promptly even on failure.
+// NewPacer returns a pacer for a disk, initially without limits. The function "budget" must pass an amount to
+// Take on the node that keeps the disk's budget, and call done with the result. That function must not block, and
+// must call done promptly even on failure.
 func (n *Node) NewPacer(budget func(amount Cost, done func(wait time.Duration))) *Pacer {
 	return &Pacer{node: n, budget: budget}
 }
@@ -102,9 +103,9 @@ func (p *Pacer) End(bytes int) {
 	}
 }
 
-// Hold charges a successful command to the limits, and calls answer when the host may receive the result. The
-// call comes either immediately, or from any goroutine within HoldMax. The answer is not delayed if aborted
-// is set. A caller that sets aborted later must then call Aborted.
+// Hold charges a successful command to the limits, and calls the function "answer" when the host may receive the
+// result. The call comes either immediately, or from any goroutine within HoldMax. The answer is not delayed if
+// the flag "aborted" is set. A caller that sets the flag after calling Hold must then call the method Aborted.
 func (p *Pacer) Hold(bytes int, aborted *atomic.Bool, answer func()) {
 	room := p.room()
 	if room > 0 && p.limits.Load() == nil && p.waiting.Load() == 0 {
@@ -122,8 +123,8 @@ func (p *Pacer) Hold(bytes int, aborted *atomic.Bool, answer func()) {
 	}
 	p.held = append(p.held, heldAnswer{bytes, p.node.clock.Now(), aborted, answer})
 	p.waiting.Add(1)
-	// Release only a few answers. Hosts react to earlier answers with new commands, which have not arrived
-	// yet and will need room too.
+	// Release only a few answers. Hosts send a new command for each answer. The commands that follow earlier answers
+	// have not arrived yet, and they will need room too.
 	p.release(min(room, 2*loadOf(bytes)))
 }
 
@@ -155,8 +156,8 @@ func (p *Pacer) Stats() (held int, waited time.Duration) {
 func (p *Pacer) room() int64 {
 	own := p.load.Load()
 	others := p.node.load.Load() - own
-	// No other disk is busy, so there is no limit. Still let the load grow only in steps, because another
-	// disk may merely be between two commands.
+	// If no other disk is busy, this disk's load is not limited. The load nevertheless grows in small steps once it
+	// has reached nodeLoad, because a disk that seems idle may merely be between two commands.
 	if others <= 0 {
 		return max(nodeLoad-own, 2)
 	}

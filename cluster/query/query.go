@@ -54,7 +54,8 @@ type Reply[A any] struct {
 }
 
 // Send sends the answer. It may be called from any goroutine, and after the handler has returned.
-// An answer that does not fit into a message is not sent, so the asking node reports this one as silent.
+// An answer that does not fit into a message is not sent, so the asking node reports the answering node as
+// silent.
 func (r Reply[A]) Send(answer A) {
 	if body, ok := r.codec.encode(answer); ok {
 		r.service.Send(r.To, &wire.Message{Kind: r.route.kind, Code: r.route.code, Index: r.number, Body: body})
@@ -76,9 +77,9 @@ func (q *Question[Q, A]) Answer(s *Service, answer func(Q) A) {
 	q.Handle(s, func(argument Q, r Reply[A]) { r.Send(answer(argument)) })
 }
 
-// AskEach asks the other nodes and does not wait. The first callback is called once for every node that
-// answers, and must neither block nor call the Service. done is called last, with the nodes that had not
-// answered when the question timed out, in ascending order. If ctx ends first, that list is empty.
+// AskEach asks the other nodes and does not wait. The callback "each" is called once for every node that answers,
+// and must neither block nor call the Service. done is called last, with the nodes that had not answered when the
+// question timed out, in ascending order. If ctx ends first, that list is empty.
 func (q *Question[Q, A]) AskEach(ctx context.Context, s *Service, argument Q, each func(placement.NodeID, A), done func(silent []placement.NodeID)) {
 	repeated := false
 	q.start(ctx, s, argument, each, done, func() (ids []placement.NodeID) {

@@ -21,7 +21,8 @@ func twoLeases(t times.Times) time.Duration { return 2 * t.Lease }
 func ClockTimeout(t times.Times) time.Duration { return min(t.Lease/4, MaxClockOffset/4) }
 
 var (
-	// Sessions asks how many sessions each target has. It is older than wire.Ask and has its own kind of message.
+	// Sessions asks how many sessions each target has. This question has its own kind of message, because it was
+	// introduced before wire.Ask.
 	Sessions = Question[None, map[string]int]{kind: wire.Sessions, timeout: twoLeases,
 		argument: extensible[None](), answer: codec[map[string]int]{encodeSessions, decodeSessions}}
 

@@ -63,7 +63,7 @@ type Request struct {
 	Accept  func(from placement.NodeID, body []byte) bool
 	// Overdue, if set, is called after each attempt once the request is older than Times.Lease.
 	Overdue func()
-	// Done is called once, with the nodes that are still missing. Accept is not called after that.
+	// Done is called once, with the nodes that have not answered. Accept is not called after that.
 	Done func(silent []placement.NodeID)
 
 	began time.Duration

@@ -204,8 +204,8 @@ func (s *Server) addAndRemove(v *view) (over []leftover, fresh []*linkMember) {
 	return over, fresh
 }
 
-// prefer is for a link that has two members on this node. It routes the link's operations to the member with
-// the higher preference. s.mu is held.
+// prefer chooses between two members of one link that are both on this node. It routes the link's operations to
+// the member for which linkView.preference is higher. s.mu is held.
 func (s *Server) prefer(a, b *linkView) {
 	if b.preference() > a.preference() {
 		a = b
@@ -318,8 +318,9 @@ func (s *Server) SetLease(until time.Duration, index uint64) {
 	}
 }
 
-// configure passes the link's configuration to the state machine even if it is unchanged, because a lease may
-// be waiting for the raft index.
+// configure passes the link's configuration to the state machine even if the configuration is unchanged. The
+// state machine also needs the raft index, because a lease does not take effect until a certain index has been
+// applied (see SetLease).
 func (l *linkMember) configure(v *linkView, index uint64, up map[placement.NodeID]uint64) {
 	l.lock()
 	if l.linkView.same(v) {

@@ -26,7 +26,7 @@ type backfill struct {
 	inFlight      int
 	listing       bool
 	queued        bool          // waiting in the node's copy queue
-	since         time.Duration // time at which copying began; the oldest link is served first, and the others can rejoin meanwhile
+	since         time.Duration // when copying began; the link that began first is served first, and other links can rejoin meanwhile
 	sleeping      bool          // a timer will call wake
 	full          bool          // the brick has no space for the copies
 	copied        uint64        // blocks copied since the last rejoin
@@ -49,10 +49,10 @@ const (
 	backfillBatch  = 256 // marks listed at a time
 	backfillRetry  = 500 * time.Millisecond
 	backfillIdle   = 30 * time.Second // maximum delay between two passes that copy nothing
-	// backfillLostAfter is the value of backfill.backoff at which unavailable blocks are considered lost. By
-	// then, all members have been reporting for about that long that they cannot read the blocks. Giving up
-	// sooner is unsafe: a drive that is only briefly unreachable also fails its reads, and its copy may be
-	// removed as soon as this member proposes Filled.
+	// backfillLostAfter is the value of backfill.backoff at which unavailable blocks are considered lost. The
+	// backoff doubles after each pass, so by then all members have been reporting for about backfillLostAfter that
+	// they cannot read the blocks. Giving up sooner is unsafe: a drive that is only briefly unreachable also fails
+	// its reads, and its copy may be removed as soon as this member proposes Filled.
 	backfillLostAfter = 16 * backfillRetry
 )
 
@@ -157,8 +157,8 @@ func (p *backfill) listMissing() {
 
 // countLeft updates the number of blocks left to copy. p.list holds a new listing, which starts after the
 // mark "from". The argument "stored" is the brick's count of missing blocks. That count can be too high,
-// because a copied block stays in it until the block is destaged. If one listing contains all missing blocks,
-// countLeft therefore counts the listing instead. The mutex is held.
+// because it includes a copied block until the block is destaged. Therefore, if one listing contains all missing
+// blocks, countLeft counts the blocks in the listing instead. The mutex is held.
 func (p *backfill) countLeft(from brick.Mark, stored uint64) {
 	listed := uint64(0)
 	for _, m := range p.list {

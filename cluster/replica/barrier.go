@@ -146,7 +146,7 @@ func (q *barrierRequest) begin(v *view) (gmap *placement.GMap) {
 	return gmap
 }
 
-// barrierAnswered records a member's answer and completes the request after the last one.
+// barrierAnswered records a member's answer and completes the request when all members have answered.
 func (s *Server) barrierAnswered(q *barrierRequest, a *answer) {
 	s.mu.Lock()
 	if a != nil {

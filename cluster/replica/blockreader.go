@@ -14,9 +14,9 @@ import (
 )
 
 // blockReader reads whole blocks of a task's chunk, for a Read or for the read-modify-write of partial
-// blocks. If blocks are missing or unreadable on the head, it fetches them from another member in sync. Any
-// other member redirects the operation to the head instead. Every member can read sealed blocks from their
-// shards, and referenced blocks from their source snapshot.
+// blocks. If blocks are missing or unreadable and this member is the head, blockReader fetches them from another
+// member in sync. If this member is not the head, blockReader redirects the operation to the head instead. Every
+// member can read sealed blocks from their shards, and referenced blocks from their source snapshot.
 //
 //	MayRead -> brick -> StillMayRead -> then
 //	   ^         |            |
@@ -233,7 +233,7 @@ func (x *blockReader) endLost(lost placement.Mask) {
 //
 // A block whose shards were not found is not necessarily lost. Its stripe may have been deleted after the
 // seal was looked up, because the block was rewritten or sealed again, or because its epoch was dropped. Only
-// the head, which deletes stripes, can rule that out. It repeats the read, and declares the block lost only
+// the head, which deletes stripes, can rule that out. The head repeats the read, and declares the block lost only
 // if it finds the same seal again.
 func (x *blockReader) takeShards(got *shard.Blocks, sure bool) {
 	t := x.t
@@ -268,7 +268,7 @@ func (x *blockReader) complete(lost placement.Mask) {
 
 // endIncomplete fails a read with unavailable blocks. The status is a medium error only if every member that
 // may hold the blocks has reported that it does not. Any member in sync may hold them. If the blocks are
-// missing here, rather than damaged, a member out of sync may hold them too, unless it is blank.
+// missing here, rather than damaged, a member that is out of sync and not blank may hold them too.
 func (x *blockReader) endIncomplete() {
 	t := x.t
 	if x.unanswered || t.l.memberUnreachable() || x.rd.Missing&x.lacking != 0 && t.l.mayReturn() {

@@ -11,8 +11,8 @@ import (
 )
 
 // A node leaves a link when its slot is emptied or given to another node. A node starts over in a link when
-// the cluster state lists it as blank (R14), for example because it has just been added. In both cases, no
-// state of the old member may survive into a later one, so the node takes these steps:
+// the cluster state lists it as blank (R14), for example because it has just been added. In both cases, a later
+// member on this node must not inherit any state from the old member, so the node takes these steps:
 //
 //  1. It closes the member and abandons its records in doubt.
 //  2. It discards the link's data.
@@ -146,7 +146,7 @@ func (s *Server) discarded(id placement.LinkID, st *store) {
 }
 
 // leftBehind returns the links that have data or records in doubt on a newly opened brick but are not
-// assigned to it. It returns a link only if the cluster state has a later version of the link than the
+// assigned to it. It returns a link only if the link's version is higher in the cluster state than in the
 // superblock, so that an outdated cluster state never causes data to be discarded. s.mu is held.
 func (s *Server) leftBehind(st *store, v *view) (left []placement.LinkID) {
 	if st.leftoversFound {

@@ -32,13 +32,13 @@ func (st *store) driveState() DriveState { return DriveState(st.drive.Load()) }
 // stepsAside is the state of a member that leaves its link because of a slow or stalled drive.
 type stepsAside struct {
 	left      bool          // the member has stopped serving, and has asked to be excluded
-	leftAt    time.Duration // time at which left was set
+	leftAt    time.Duration // time at which the member stopped serving
 	stayUntil time.Duration // the member does not leave for slowness before this time
 }
 
-// stayComplains is a multiple of Times.Complain. If a slow member leaves its link and no other member takes
-// over, it resumes serving, and does not leave again for that time. The time is also multiplied by the
-// member's slot number plus one, so that two slow members do not leave at the same moment again.
+// stayComplains is a time, in units of Times.Complain. If a slow member leaves its link and no other member takes
+// over, the slow member resumes serving, and does not leave again for that time. The time is also multiplied by
+// the member's slot number plus one, so that two slow members do not leave at the same moment again.
 const stayComplains = 5
 
 // checkDrive detects a drive failure that no write has reported because the link was idle or only read. It also
@@ -63,8 +63,8 @@ func (l *linkMember) checkDrive() {
 		l.s.c.Log.Info("bringing this node's copy of some data back into service, because the drive is responding again", "link", l.id)
 		l.step(&link.Event{Kind: link.EventRepaired})
 	case drive != DriveStalled && inSync.Has(l.self) && inSync.Len() == 1:
-		// The other members were excluded first, so this one serves again. If it still reported a failure when one of
-		// them returns, it would be excluded in favour of a copy that lacks blocks.
+		// The other members were excluded first, so this one serves again. If this member were still reporting a
+		// failure when one of them returned, this member would be excluded in favour of a copy that lacks blocks.
 		x.left = false
 		l.step(&link.Event{Kind: link.EventRepaired})
 	case drive == DriveSlow && l.m.State() == link.Closed && now-x.leftAt >= complain:

@@ -95,8 +95,8 @@ func (q *earlyMarksQueue) next() {
 }
 
 // sendNext sends the next part of the lists, or passes the Rejoin to the state machine after the last part.
-// It returns the delay before the next call; over is true if the link should leave the queue. The caller must
-// not hold the mutex, because sendNext reads the brick's map.
+// It returns the delay before the next call. The result "over" is true if the link should leave the queue. The
+// caller must not hold the mutex, because sendNext reads the brick's map.
 func (x *earlyMarks) sendNext() (pause time.Duration, over bool) {
 	l, s := x.l, x.l.s
 	l.lock()

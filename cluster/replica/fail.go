@@ -8,8 +8,8 @@ import (
 // A failed brick accepts no more records, and its contents are unknown. Its links continue with the other
 // copies: each member on the brick stops serving and proposes its own exclusion (R6). Operations in flight
 // fail immediately and release their locks. The other members decide whether these operations take effect,
-// and the coordinator learns that when it resends them (R12). Operations that were waiting for those locks,
-// and all later ones, are refused by admit.
+// and the coordinator learns the outcome when it resends the operations (R12). Operations that were waiting for
+// those locks, and all later ones, are refused by admit.
 
 // fail reports a drive failure to the state machine and answers the operations in flight. The mutex is held.
 func (l *linkMember) fail(err error) {
@@ -31,7 +31,7 @@ func (l *linkMember) answerInFlight(st wire.Status) {
 		}
 		op, held := t.op, t.held
 		t.op, t.held = nil, false
-		t.users.Add(1) // keep the task from being recycled, because it contains the lock that is released below
+		t.users.Add(1) // keep the task from being recycled, because the task contains the lock that is released below
 		l.afterUnlock = append(l.afterUnlock, func() {
 			if held {
 				l.store.locks.Release(&t.lock)
@@ -42,9 +42,9 @@ func (l *linkMember) answerInFlight(st wire.Status) {
 	}
 }
 
-// Withhold sets whether a brick refuses all new operations with NotReady. Unlike a failure of the brick, this
-// does not change the brick's links or the operations in flight. It also applies to links that have no other
-// copy.
+// Withhold sets whether a brick refuses all new operations with NotReady. Unlike a failure of the brick,
+// withholding does not change the brick's links or the operations in flight. A withheld brick refuses operations
+// even for links that have no other copy.
 func Withhold(s *Server, number uint32, withheld bool) {
 	for _, st := range s.bricks() {
 		if st.number == number {

@@ -34,8 +34,8 @@ func (d *diskView) hidesWrites(k placement.Key) bool {
 
 // gapChunks returns a function that finds the next chunk in a gap. That function returns the first chunk at
 // or after its argument that lies in a gap and for which "selected" is true, or maxChunk+1 if there is none.
-// Its argument must not decrease from one call to the next. Gaps that hide none of the disk's n youngest
-// epochs are ignored.
+// The argument of the returned function must not decrease from one call to the next. Gaps that hide none of the
+// disk's n youngest epochs are ignored.
 func (d *diskView) gapChunks(f placement.Family, n int, selected func(placement.Chunk) bool) func(placement.Chunk) placement.Chunk {
 	next, known := placement.Chunk(maxChunk+1), d.gaps == nil
 	return func(from placement.Chunk) placement.Chunk {
@@ -62,9 +62,9 @@ type suspicions struct {
 	keys []placement.Key
 }
 
-// add requests a scrub, which determines which blocks are lost, by making Head.LossChanged return true. Each
-// chunk causes only one scrub, even if it fails repeatedly. The zero key stands for all blocks that are
-// missing here. The mutex is held.
+// add requests a scrub by making Head.LossChanged return true. The scrub then determines which blocks are lost.
+// Each chunk causes only one scrub under a link version, even if reads of the chunk fail repeatedly. The zero key
+// stands for all blocks that are missing here. The mutex is held.
 func (x *suspicions) add(l *linkMember, k placement.Key) {
 	if x.ver != l.ver {
 		*x = suspicions{ver: l.ver}
@@ -102,8 +102,8 @@ func (h Head) Marked() []placement.Family {
 	return slices.Collect(maps.Keys(h.l.marked))
 }
 
-// ForgetMarked makes Marked ignore older records. The argument is an earlier result of Commits, and selects
-// the records that were committed by then.
+// ForgetMarked takes the result of an earlier call of Commits. It makes Marked ignore the records that had been
+// committed at the time of that call.
 func (h Head) ForgetMarked(commits uint64) {
 	h.l.lock()
 	defer h.l.unlockAndRun()

@@ -12,9 +12,9 @@ import (
 
 // In a link with three copies, a sync point carries more than the blocks that the receiver lacks (R9). It
 // also hands over the bucket's history (brick.History) and the marks for the other members that are out of
-// sync, so that the receiver can let those members rejoin if it becomes the head. These messages precede the
-// sync point, and the receiver writes them to its journal in order of arrival. They are therefore durable by
-// the time the sync point is durable. Their bodies are:
+// sync, so that the receiver can let those members rejoin if it becomes the head. The messages that carry the
+// history and the marks precede the sync point, and the receiver writes them to its journal in order of arrival.
+// They are therefore durable by the time the sync point is durable. Their bodies are:
 //
 //	LinkControl, codeHistory   from u64, then ver u64 and seq u64 of each version's last record
 //	LinkControl, codeMarks     members u8, then marks as in wire.Missing
@@ -204,7 +204,8 @@ func (l *linkMember) askResend(from placement.Member) {
 }
 
 // findCommon sets e.Common to the last record that this member shares with the rejoining member. It looks the
-// record up in the bucket's history (brick.History), because the state machine does not know it.
+// record up in the bucket's history (brick.History), because the state machine does not know which record that
+// is.
 //
 // If the history does not reach back far enough, the rejoining member will discard its whole tail. That is
 // unsafe if blocks of the bucket are missing here, because the tail may hold their last copy. findCommon

@@ -41,7 +41,7 @@ func (h Head) Leads() bool {
 	return g != nil && g.head && g.ver == h.Ver && h.l.s.now() < g.until
 }
 
-// MissesForGood reports whether this member has missing blocks and no other member has any of them.
+// MissesForGood reports whether this member has missing blocks, none of which can be copied from another member.
 func (h Head) MissesForGood() bool {
 	missing := uint64(max(0, h.l.store.MissingCount(h.Link)))
 	h.l.lock()
@@ -85,7 +85,8 @@ func (l *linkMember) countChange(r *brick.Record) {
 }
 
 // Watch records which blocks of a family are written at one member, including writes in flight when the watch
-// starts. For all other blocks, data read after the start is current.
+// starts. If the watch has not recorded a block, then data that was read from that block after the watch started
+// is still current.
 //
 // Comparing checksums would not detect every write. Some file systems end each block with the CRC32C of its
 // contents, and all such blocks have the same checksum.

@@ -60,8 +60,9 @@ type committedRecord struct {
 
 // historyMax is the normal capacity of the history, and equals the number of records that a journal of 1 GiB
 // can hold. Every record that one member can lose from its journal is therefore still in the history of the
-// others (R11). So are the operations of the last few seconds (R12). An entry takes 72 bytes. If a record is
-// needed after it has been dropped, the bucket's floor shows that, and the whole bucket is copied instead.
+// others (R11). The history also holds the operations of the last few seconds (R12). An entry takes 72 bytes. If
+// a record is needed after it has been dropped, the bucket's floor shows that, and the whole bucket is copied
+// instead.
 const (
 	historyPage = 1 << 12
 	historyMax  = 1 << 18
@@ -70,8 +71,8 @@ const (
 	historyLimit = 1 << 20
 
 	// keepOpsFor is the minimum time for which operations are remembered, unless the history reaches
-	// historyLimit. The method keep extends it if the cluster's time scale is raised. No coordinator resends
-	// an operation after that time (R13).
+	// historyLimit. If the cluster's time scale is raised, history.keep may return a longer time. No coordinator
+	// resends an operation after that time (R13).
 	keepOpsFor = 10 * time.Second
 
 	// opsMax is the maximum number of a bucket's recent operations that are sent to a rejoining member.
@@ -143,8 +144,10 @@ func (h *history) add(r *brick.Record, now time.Duration) {
 	h.mu.Unlock()
 }
 
-// restore adds the records found in the journal. A bucket's floor is set to its first record or, if it has
-// sync points (entries with an empty mask), to the last of those, because the earlier records are unknown.
+// restore adds the records found in the journal. The records before those in the journal are unknown, so restore
+// sets each bucket's floor to the bucket's first record in the journal. If the journal holds sync points of the
+// bucket (entries with an empty mask), the floor is the last sync point instead, because the records before a
+// sync point are unknown too.
 func (h *history) restore(recent []brick.Recent) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -223,8 +226,8 @@ func (h *history) lookUp(id placement.OpID) (done, over bool) {
 	return done, done || h.indexed == h.next
 }
 
-// since calls f for the records of a bucket after prev up to last, oldest first. If the history lacks some of
-// these records, the result is false and f is not called. f must not use the history.
+// since calls f for each record of a bucket whose stamp is after "prev" and not after "last", oldest first. If
+// the history lacks some of these records, the result is false and f is not called. f must not use the history.
 func (h *history) since(gmap uint32, b placement.Bucket, prev, last placement.Stamp, f func(*committedRecord)) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -46,8 +46,8 @@ func NewIdentity(key Key, cert, authority []byte) (*Identity, error) {
 		return nil, err
 	}
 	// Validity dates are checked only by the peer, so that an expired certificate can be loaded and renewed.
-	// The certificate may have been signed by an older authority, because a crash during Store can leave that
-	// combination.
+	// A certificate that an older authority has signed is accepted too, because a crash during Store can leave the
+	// new authority on the drive together with the old certificate.
 	if err := leaf.CheckSignatureFrom(ca); err != nil && generation(leaf.Issuer) >= Generation(ca) {
 		return nil, fmt.Errorf("pki: the certificate was signed by another authority: %w", err)
 	}
@@ -115,7 +115,7 @@ func (id *Identity) NotAfter() time.Time { return id.current.Load().Leaf.NotAfte
 // remains. Zero or less means immediately.
 //
 // A certificate that is not yet valid is also due immediately. That happens if the clock was ahead when the
-// certificate was issued. Peers would refuse it, and its regular renewal might be years away.
+// certificate was issued. Peers would refuse the certificate, and its regular renewal might be years away.
 func (id *Identity) Due(now time.Time) time.Duration {
 	leaf := id.current.Load().Leaf
 	if now.Before(leaf.NotBefore) {
@@ -174,8 +174,8 @@ func negotiated(s tls.ConnectionState, protocol string) error {
 // verify accepts a certificate of this cluster if the authority signed it, or if it has the node's known key.
 // If want.Node is not 0, the certificate must belong to that node.
 //
-// A node that was down while the authority was replaced is therefore accepted. That node learns the new
-// authority from a peer whose key it knows, and can then accept other peers too. An unknown node with a
+// Because of the known keys, a node that was down while the authority was replaced is accepted. That node learns
+// the new authority from a peer whose key it knows, and can then accept other peers too. An unknown node with a
 // certificate from a replaced authority is refused.
 func (id *Identity) verify(s tls.ConnectionState, protocol string, want Name) error {
 	if err := negotiated(s, protocol); err != nil {

@@ -15,8 +15,9 @@ const (
 	fileNode      = "node.pem"
 )
 
-// Store durably writes the identity to a directory, which it creates if necessary. A crash during Store
-// leaves the previous identity.
+// Store durably writes the identity to a directory, which it creates if necessary. After a crash during Store,
+// the directory may still hold the node's previous certificate and key, with either the previous or the new
+// authority.
 func (id *Identity) Store(dir string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
