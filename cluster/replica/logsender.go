@@ -11,10 +11,10 @@ import (
 	"petal/placement"
 )
 
-// logSender sends a member the records of a bucket that it lacks, in order and with their original stamps
-// (R10). A record that is not known to be committed is sent with its data from the journal. A committed
-// record is sent with the current contents of its blocks. These may come from a later record, which is safe
-// because all later records are sent too.
+// logSender sends a member the records of a bucket that it lacks, in order and with their original stamps (R10). A
+// record that is not known to be committed is sent with its data from the journal. A committed record is sent with
+// the current contents of its blocks. A later record may have written those contents. That is safe because all
+// later records are sent too.
 type logSender struct {
 	l    *linkMember
 	e    link.Effect
@@ -119,7 +119,8 @@ func (x *logSender) read() {
 		x.release()
 		return
 	}
-	// absent blocks have been erased, except in the first epoch, where absent means zeros
+	// If a block of the record is absent now, it has been erased since. The first epoch is an exception, because
+	// it stores zeros as absent blocks.
 	if erased := r.key.Node != 1 && x.rd.Absent&r.mask != 0; x.rd.Err != nil || erased {
 		x.rd.Bufs.Release()
 		x.sendSyncPoint() // the blocks are unreadable here, sealed or erased; the member will fetch them
@@ -188,8 +189,9 @@ func (x *logSender) release() {
 	}
 }
 
-// sendSyncPoint sends a list of blocks to fetch in place of the records. It lists the blocks of these
-// records, or the whole bucket if the store's history has forgotten some of them (R11).
+// sendSyncPoint sends a list of blocks to fetch in place of the records. The list holds the blocks that the
+// records change. If the store's history has forgotten some of the records, the list covers the whole bucket
+// (R11).
 func (x *logSender) sendSyncPoint() {
 	l := x.l
 	defer x.release()

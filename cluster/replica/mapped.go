@@ -45,8 +45,8 @@ func (s *Server) Mapped(links *placement.Positions, key placement.Key, since pla
 		done(nil, false, wire.NotReady)
 		return
 	}
-	// A brick that has further chunks has listed exactly "most" of them. No chunk is therefore absent from
-	// the first "most" entries of the sorted list.
+	// A brick omits chunks only after it has listed as many as the limit "most" allows, and it omits the highest
+	// ones. An omitted chunk would therefore come after the limit in the sorted list too.
 	slices.SortFunc(list, func(a, b MappedChunk) int { return cmp.Compare(a.Chunk, b.Chunk) })
 	done(list[:min(most, len(list))], more || len(list) > most, wire.OK)
 }
@@ -97,7 +97,7 @@ func (st *store) mapped(d *diskView, links *placement.Positions, key placement.K
 }
 
 // candidates yields, in order, the chunks from key.Chunk to last that may match the query. It stops after an
-// error. nextLost is a result of gapChunks.
+// error. The function nextLost, which gapChunks returns, finds the next chunk that lies in a gap.
 func (st *store) candidates(d *diskView, key placement.Key, q mappedQuery, last placement.Chunk,
 	nextLost func(placement.Chunk) placement.Chunk) iter.Seq2[placement.Chunk, error] {
 	next := func(c placement.Chunk) placement.Chunk { return min(d.nextReferenced(q.layers, c), nextLost(c)) }

@@ -181,9 +181,9 @@ func (t *task) hasSpace() bool {
 	return t.l.store.Sums(t.rec.Key, &has) == nil && t.rec.Mask&^(has.Valid|has.Missing) == 0
 }
 
-// peerLowOnSpace reports whether another member in sync is nearly out of space. This node's brick needs no
-// check, because it refuses the record itself. The threshold for merges is lower, because they free as much
-// as they allocate.
+// peerLowOnSpace reports whether another member in sync is nearly out of space. This node's brick needs no check
+// here, because Append fails if that brick is full. The threshold is lower for a merge, because a merge frees as
+// much space as it allocates.
 func (l *linkMember) peerLowOnSpace(merge bool) bool {
 	least := uint64(lowSpaceBytes)
 	if merge {

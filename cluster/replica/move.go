@@ -7,12 +7,12 @@ import (
 )
 
 // prepareMove makes the task's record a move of its chunk, which each member performs on its own map
-// (docs/internals/protocol.md, Merging). It sets op.Bad to all blocks if the record is ready, and leaves it empty
-// if the blocks must be copied instead.
+// (docs/internals/protocol.md, Merging). If the record is ready, prepareMove sets op.Bad to all blocks. If the
+// blocks must be copied instead, op.Bad stays empty.
 //
-// A move carries no data, but like any record it makes the copy of an absent member obsolete. It is therefore
-// allowed only while every member is in sync and complete. Otherwise it could hide the only good copy of a
-// block.
+// A move carries no data, but like any record it makes the blocks obsolete on a member that is out of sync. That
+// member may have the only good copy of a block, which the move would then hide. A move is therefore allowed only
+// while every member is in sync and complete.
 //
 // A chunk with seals is not moved either; the merge uses MoveSeals for it. The records of MoveSeals list
 // their seals, so a tally that is running at the same time sees them (see WatchSeals).
@@ -44,9 +44,9 @@ func prepareMove(t *task) wire.Status {
 // isMove reports whether the task has the record of a move. t may be nil.
 func (t *task) isMove() bool { return t != nil && t.rec.Kind == brick.Move }
 
-// childGone reports whether the child epoch, which a move empties, has been dropped from the cluster state.
-// The move must then not be repeated on a member that lacks it. That member has lost the record, and may
-// since have freed the child's blocks.
+// childGone reports whether the child epoch, which a move empties, has been dropped from the cluster state. If so,
+// the move must not be repeated on a member that has lost the move's record, because that member may since have
+// freed the child's blocks.
 func (v *view) childGone(move *brick.Record) bool {
 	if v.state == nil {
 		return false

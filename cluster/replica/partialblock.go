@@ -53,9 +53,9 @@ func (t *task) completeLast() {
 	t.merged()
 }
 
-// endsDisk reports whether the operation reaches the end of the disk. A disk may end in the middle of a
-// block. The rest of that block holds no data, so a write need not read it. If it had to, no host could
-// overwrite that block once it is lost, because the read would always fail.
+// endsDisk reports whether the operation reaches the end of the disk. A disk may end in the middle of a block. The
+// rest of that block holds no data, so a write need not read it. If a write did read the rest, a lost last block
+// could never be overwritten, because that read would always fail.
 func endsDisk(t *task) bool {
 	return uint64(t.op.Key.Chunk)*placement.ChunkSize+uint64(t.op.To) == t.d.size
 }

@@ -83,8 +83,9 @@ func (l *linkMember) memberUnreachable() bool {
 	return l.m.Config().InSync.Without(l.self)&^l.peers != 0
 }
 
-// mayReturn reports whether a member out of sync may return with the blocks that are missing here. A blank
-// member cannot, because its data is invalid (R14), for example after an administrator has accepted the loss.
+// mayReturn reports whether a member out of sync may return with the blocks that are missing here. A blank member
+// cannot supply them, because its data is invalid (R14). A member is blank, for example, after an administrator
+// has accepted the loss of its data.
 func (l *linkMember) mayReturn() bool {
 	l.lock()
 	defer l.unlockAndRun()
@@ -119,9 +120,9 @@ func (s *Server) Receive(from placement.NodeID, incarnation uint64, m *wire.Mess
 	}
 }
 
-// addressee returns the member on this node that a message is for, or nil, and the slot of the sending
-// member. A message has a Pair only if some node has two members of the link. Without a Pair, the two nodes
-// identify the members.
+// addressee returns the member on this node that a message is for, or nil, and the slot of the sending member. A
+// message has a Pair only if some node has two members of the link. Otherwise the sending node and this node each
+// have one member, so the node IDs are enough to find both.
 func (s *Server) addressee(from placement.NodeID, m *wire.Message) (*linkMember, placement.Member) {
 	who, to, named := m.Pair.Members()
 	for _, l := range s.membersOf(m.Link) {

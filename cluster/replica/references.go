@@ -57,8 +57,8 @@ func (d *diskView) nextReferenced(n int, c placement.Chunk) placement.Chunk {
 	return next
 }
 
-// reads reports whether an epoch is still in a disk's lineage. If it is not, a merge may have erased the
-// epoch's blocks, so a block that is absent there may nevertheless have been written.
+// reads reports whether an epoch is still in a disk's lineage. If the epoch has left the lineage, a merge may have
+// erased its blocks. The absence of a block from that epoch then does not prove that the block was never written.
 func (s *Server) reads(disk placement.Key, epoch placement.Epoch) bool {
 	d := s.view.Load().disk(disk)
 	return d != nil && slices.Contains(d.lineage, epoch)
@@ -73,8 +73,8 @@ func (x *blockReader) floor() placement.Epoch {
 	return x.rd.Lineage[len(x.rd.Lineage)-1]
 }
 
-// readSource reads the referenced blocks, if any, from their source and finishes the read. All other blocks
-// have been read.
+// readSource reads the referenced blocks, if any, from their source and finishes the read. It is called after all
+// other blocks have been read.
 func (x *blockReader) readSource() {
 	t, absent := x.t, x.rd.Absent&x.mask()
 	if absent == 0 {

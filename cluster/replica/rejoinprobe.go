@@ -57,7 +57,9 @@ func (x *rejoinProbe) measured(took time.Duration) {
 	switch {
 	case took > complain/4 || l.full || l.store.driveState() != DriveWorks:
 		x.passedOnce = false
-	case !x.passedOnce: // require a second write, because one can be fast by chance if it arrives just before a slow write completes
+	case !x.passedOnce:
+		// Require a second write. A single write can be fast by chance, if it reaches the drive just before a
+		// slow write completes.
 		x.passedOnce = true
 		x.run()
 		return

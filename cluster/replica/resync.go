@@ -13,8 +13,8 @@ import (
 // marksMax is the maximum number of marks in one message or journal record.
 const marksMax = 4096
 
-// addMarks handles link.EffectMark. It durably marks the blocks of a record for members that lack the record,
-// although its journal entry does not list them as excluded (R7, R8).
+// addMarks handles link.EffectMark. The given members lack a record, but the record's journal entry does not list
+// them as excluded. addMarks durably marks the record's blocks for these members (R7, R8).
 func (l *linkMember) addMarks(r link.Record, members placement.Members) {
 	rec := l.tasks[r.Ref-1].rec
 	l.store.AddMarks(l.id, members, changedBy(rec), l.ver, func(err error) {
@@ -79,9 +79,9 @@ func (l *linkMember) sendSyncPoint(e link.Effect) {
 	case !known:
 		how = scopeHeld
 	}
-	// First store durably that the records up to e.Stamp are committed here. After a crash they could
-	// otherwise be mistaken for a tail. If the member that lacks them had become the head by then, they would
-	// be discarded.
+	// First store durably that the records up to e.Stamp are committed here. Otherwise this member could mistake
+	// them for a tail after a crash. It would then discard them if the rejoining member, which lacks them, had
+	// meanwhile become the head.
 	l.store.AddMissing(l.id, e.Bucket, nil, e.Stamp, func(err error) {
 		if err == nil {
 			l.runLocked(func() { l.afterUnlock = append(l.afterUnlock, func() { l.finishSyncPoint(&e, marks, how) }) })

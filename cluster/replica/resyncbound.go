@@ -11,10 +11,10 @@ import (
 // resyncBound lets a head that has restarted send a rejoining member only the blocks that it missed, instead
 // of whole buckets.
 //
-// The bound is the last version of the link under which other members were in sync or rejoining. Every record
-// of a later version lists the members out of sync as excluded, so their marks cover it (R8). Records up to
-// the bound may not list them. After a restart, the head does not know which of these older records the other
-// member has. If the member reports that it has all of them, the marks are a complete list of what it lacks.
+// The bound is the last version of the link under which other members were in sync or rejoining. Every record of a
+// later version lists the members out of sync as excluded, so their marks cover it (R8). Records up to the bound
+// might omit those members from the list. After a restart, the head does not know which of these older records the
+// other member has. If the member reports that it has all of them, the marks are a complete list of what it lacks.
 //
 // The bound is stored in the superblock before the version opens or its first sync point is sent, so it
 // survives changes of membership. It is invalid if records were lost from the journal, because the lost
@@ -51,8 +51,9 @@ func (l *linkMember) lastUnmarked(e *link.Effect) (till placement.Stamp, ok bool
 	}
 	h := l.store.History(l.id, e.Bucket)
 	till, ok = h.Common(placement.Stamp{Ver: x.bound, Seq: math.MaxUint64})
-	// If the bucket had no records up to the bound, the bound is not reliable for it. An empty bucket needs
-	// no sync point, so a member may have started to rejoin without raising the bound.
+	// If the bucket had no records up to the bound, the bound is not reliable for it. The head raises the bound
+	// when it sends a sync point (see recordJoin), but an empty bucket needs no sync point. A member may therefore
+	// have started to rejoin while the bound stayed unchanged.
 	return till, ok && till != placement.Stamp{}
 }
 

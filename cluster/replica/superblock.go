@@ -10,10 +10,10 @@ import (
 	"petal/placement"
 )
 
-// superWrites batches changes to the link versions in the brick's superblock (R14). A start or a failure
-// changes all links of a node together, and each write takes two syncs. So one write stores all changes from
-// one Apply, together with all changes that arrived during the previous write. A link waits only for the
-// write that stores its own change.
+// superWrites batches changes to the link versions in the brick's superblock (R14). When a node starts or fails,
+// the versions of all its links change together, and each write of the superblock takes two syncs. So one write
+// stores all changes from one Apply, together with all changes that arrived during the previous write. A link
+// waits only for the write that stores its own change.
 type superWrites struct {
 	mu      sync.Mutex
 	waiting []linkVersionChange

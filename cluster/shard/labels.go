@@ -32,10 +32,10 @@ func (l *Label) Includes(o *Label) bool {
 // labelWords selects the checksum fields of a map entry that hold a label.
 const labelWords placement.Mask = 1<<7 - 1
 
-// entry returns the label in its on-disk format, which reuses the format of sealed blocks. The result is a
-// map entry without data, in which the first seven blocks have the stripe's seal. The checksum fields of
-// these blocks hold no checksums. They hold the epoch, the low and the high half of First, and then two
-// elements of Blocks each.
+// entry returns the label in its on-disk format, which reuses the format of sealed blocks. The result is a map
+// entry without data, in which the first seven blocks have the stripe's seal. The checksum fields of these blocks
+// hold no checksums. The first field holds the epoch, and the next two hold the low and the high half of First.
+// Each of the last four holds two elements of Blocks.
 func (l *Label) entry() *placement.Seals {
 	words := []uint32{uint32(l.Epoch), uint32(l.First), uint32(l.First >> 32)}
 	for pair := range slices.Chunk(l.Blocks[:], 2) {
@@ -81,8 +81,9 @@ func (l Link) PutLabels(h Holder, f placement.Family, labels []Label, done func(
 	l.callWith(h.Brick, codePutLabels, l.Key(f, 0, h.Place), &call{done: statusTo(done)}, func(b []byte) []byte { return appendLabels(b, labels) })
 }
 
-// Labels returns a holder's next labels of a family, in the order of their keys. The list starts after the label of the given
-// seal, or at the beginning if that is 0. More labels may follow a list of ListMax labels.
+// Labels returns a holder's next labels of a family, in the order of their keys. The list starts after the label
+// of the given seal, or at the beginning if the seal is 0. If the list has ListMax entries, the holder may have
+// more labels.
 func (l Link) Labels(h Holder, f placement.Family, after placement.Seal, done func([]Label, wire.Status)) {
 	l.call(h.Brick, codeLabels, l.Key(f, after, h.Place).Label(), nil, &call{done: func(st wire.Status, body []byte) {
 		labels, ok := parseLabels(body)

@@ -69,7 +69,8 @@ func zeroing(marks []wire.Mark) (records []*brick.Record) {
 
 // write makes a request's records durable and then replies.
 func (r *request) write(m *wire.Message, records []*brick.Record) {
-	// Only deletions and labels have more records than a run, and those records carry no data.
+	// Count at most one run towards the brick's limit. A request has more records than a run only if it deletes
+	// shards or stores labels, and such records carry no data.
 	h, blocks := r.h, min(len(records), brick.RunChunks)*placement.BlocksPerChunk
 	if !r.enter(blocks) {
 		release(records)
@@ -91,8 +92,8 @@ func (r *request) write(m *wire.Message, records []*brick.Record) {
 // write appends records to a place if the function "may" returns true. It releases the records' data in
 // either case.
 //
-// Until the records are durable, List requests for the place are refused. A head that lists the place under a
-// later cluster state than the one that allowed the write therefore always sees the records.
+// Until the records are durable, List requests for the place are refused. So if one cluster state has allowed the
+// write, a head that lists the place under a later state always sees the records.
 func (h *holder) write(b *brick.Brick, p place, records []*brick.Record, may func() bool, done func(error)) (began bool) {
 	defer release(records)
 	h.mu.Lock()
@@ -191,7 +192,8 @@ func (h *holder) sweepFamily(b *brick.Brick, number uint32, families []placement
 	if err != nil || len(marks) == 0 {
 		return false
 	}
-	// The batch has either the shards or the labels of one place. Other places lie between those two ranges of keys.
+	// Limit the batch to either the shards or the labels of one place. The shards and the labels are two separate
+	// ranges of keys, and the keys of other places lie between them.
 	p, end := placeOf(marks[0].Key.Chunk), marks[0].Key.Chunk|placement.MaxSealCount
 	marks = slices.DeleteFunc(marks, func(m wire.Mark) bool { return m.Key.Chunk > end })
 	next := func(error) { h.sweepLater(number, families, marks[len(marks)-1].Key) }

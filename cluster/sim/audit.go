@@ -266,8 +266,8 @@ func (o opened) has(st *meta.State, l placement.LinkID) bool {
 }
 
 // checkBlank checks that a replacement drive is recognized as empty when its node begins to serve (R14). This
-// needs a direct check, because clients would not notice a violation. An empty drive lacks the last stamp of
-// each bucket, so its node would copy all data in any case.
+// needs a direct check, because clients would not notice a violation. An empty drive lacks the last stamp of each
+// bucket, so its node would copy all data even if the drive were not recognized as empty.
 func (s *Sim) checkBlank(m *machine, b *store, st *meta.State) {
 	number, _ := b.number(m, st)
 	for _, id := range st.LinksOn(m.id, number) {

@@ -167,9 +167,9 @@ func (n *nemesis) brickFault() {
 	}
 }
 
-// drainBrick takes the next step in draining a brick. If the brick is not draining, it starts a drain,
-// provided that the machine has another brick. If the brick is draining, it removes the brick if that is
-// empty, and otherwise stops the drain.
+// drainBrick takes the next step in draining a brick. If the brick is not draining, it starts a drain, provided
+// that the machine has another brick. If the brick is draining, is empty and is not the machine's first brick,
+// drainBrick removes it. For any other draining brick, drainBrick stops the drain.
 func (n *membership) drainBrick(m *machine, b *store) {
 	s := n.s
 	via := s.reachAny(s.faults.bricks)

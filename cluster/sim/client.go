@@ -53,9 +53,10 @@ type command struct {
 	count  int
 }
 
-// These are the timeouts of hosts. A host considers a silent path lost after hostTimeout, which is 5 s until
-// it sends a NOP-Out and 5 s for the answer. It resends the path's commands after a further wait of length
-// replacement, which is the minimum that petal requires of hosts (R13).
+// These are the timeouts of hosts. A host considers a silent path lost after hostTimeout: it waits 5 s before it
+// sends a NOP-Out, and another 5 s for the answer. The host then waits again before it resends the path's
+// commands. The constant "replacement" is the length of that wait, and is the minimum that petal requires of hosts
+// (R13).
 const (
 	hostTimeout = 10 * time.Second
 	replacement = 5 * time.Second
@@ -260,7 +261,7 @@ type workload struct {
 
 	link   *placement.LinkID // if set, all chunks are in this link
 	hot    []uint64          // chunks
-	hosts  uint64            // the chunk of the clustered hosts, which is not hot; in link, if possible
+	hosts  uint64            // the chunk that the clustered hosts use; it is not in w.hot, but is in w.link if possible
 	blocks []int             // within a chunk
 	unit   int               // logical block length, bytes
 	pause  time.Duration     // usual upper limit of the time between a client's commands
@@ -350,9 +351,9 @@ func (w *workload) draw(c *client) *command {
 	return op
 }
 
-// drawSealed may adapt the command to a parity disk, and reports whether it did. It turns most writes to the
-// later chunks of the workload into reads, so that some chunks stay sealed for a long time. It also makes a
-// few commands write or unmap whole stripes.
+// drawSealed may adapt the command to a parity disk, and reports whether it did. The later a chunk comes in w.hot,
+// the more of its writes drawSealed turns into reads, so that some chunks stay sealed for a long time. It also
+// makes a few commands write or unmap whole stripes.
 func (w *workload) drawSealed(r *rand.Rand, op *command) bool {
 	chunk := op.off / placement.ChunkSize
 	at := slices.Index(w.hot, chunk)

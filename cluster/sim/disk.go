@@ -26,11 +26,13 @@ type disk struct {
 	full bool
 	// dead makes every operation fail with EIO, also in later processes.
 	dead bool
-	// refuse makes the next write or sync fail with EIO. Two fields restrict it: the file's name must begin
-	// with the prefix in only, and if syncs is set, the operation must be a sync.
+	// refuse makes the next write or sync fail with EIO. Two fields restrict which operation fails. The file's
+	// name must begin with the prefix in the field "only". If the field "syncs" is set, the operation must be a
+	// sync.
 	//
-	// The failure sets hurt and stores the file's name in lost. As on Linux, later syncs of that file report
-	// success although the data was discarded. The process must therefore not rely on the drive afterwards.
+	// The failure sets the field "hurt" and stores the file's name in the field "lost". As on Linux, later syncs
+	// of that file report success although the data was discarded. The process must therefore not rely on the
+	// drive afterwards.
 	refuse, hurt bool
 	syncs        bool
 	only, lost   string

@@ -65,8 +65,8 @@ func (w *fullNode) reservations() *cluster.Reservations {
 // mine returns the value of the reservation while this host holds it. The value is empty while no host does.
 func (f *fencer) mine() []byte { return []byte{byte(f.id)} }
 
-// write keeps up to three writes in flight through random nodes. A host keeps trying even after it has been
-// fenced, because it is not notified of that.
+// write keeps up to three writes in flight through random nodes. A host is not notified when it is fenced, so it
+// keeps trying to write.
 func (f *fencer) write() {
 	if f.over() {
 		return

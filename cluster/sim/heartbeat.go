@@ -17,12 +17,12 @@ import (
 //	  v
 //	if the block holds the value of an aborted command, continue from it; otherwise the datastore is lost
 //
-// No aborted command may take effect after the host has read the block. The next beat would miscompare, and
-// the host would conclude that another host had written the block.
+// An aborted command must not take effect after the host has read the block. If it did, the next beat would
+// miscompare, and the host would conclude that another host had written the block.
 type heartbeat struct {
 	host
 	off     uint64
-	last    value   // the block holds this value or one in aborted
+	last    value   // the block holds either this value or one of those in the field "aborted"
 	aborted []value // values of commands whose status the host did not receive
 }
 
@@ -31,7 +31,8 @@ const abortAfter = 8 * time.Second
 
 func (b *heartbeat) beat() {
 	b.connected(func(m *machine, _ *fullNode) {
-		// Also abort within the few milliseconds that a healthy command takes, to find the races there.
+		// Half of the commands get a timeout within the few milliseconds that a healthy command takes. This finds
+		// races between an abort and the command.
 		timeout := []time.Duration{b.s.scaled(abortAfter), between(b.rng, 0, 2*time.Millisecond)}[b.rng.IntN(2)]
 		b.issue(m, opCAW, b.off, b.last, func(a *attempt) {
 			switch {

@@ -60,8 +60,9 @@ func (h *host) failOver() { h.node = h.s.otherNode(h.node, h.rng) }
 
 var errSilent = errors.New("sim: no answer")
 
-// await returns a function that passes the first error it receives to the given callback. If that function is
-// not called before a timeout, the callback receives errSilent instead.
+// await returns a function that reports the result of a command. The first call of that function passes its
+// argument, which may be nil, to the callback "then". If there is no call within hostTimeout, the callback
+// receives errSilent instead.
 func (h *host) await(then func(error)) func(error) {
 	ended := false
 	end := func(err error) {

@@ -26,7 +26,8 @@ func (s *Sim) startSchedule() {
 	s.propose(s.machines[0], meta.Command(x.Command()))
 }
 
-// skipMinutes keeps advancing the wall clocks of all machines by a minute, because most runs are shorter than that.
+// skipMinutes keeps advancing the wall clocks of all machines by a minute. The schedule takes one snapshot a
+// minute, and most runs last less than a minute.
 func (s *Sim) skipMinutes(rng *rand.Rand, until time.Duration) {
 	if s.e.now < until {
 		s.advanceClocks(time.Minute)
