@@ -97,8 +97,9 @@ var commands = commandTable(
 	row(4, advanceConversion),
 )
 
-// releaseOfFields returns the release that introduced the newest field which msg sets. It returns 0 if msg sets
-// no field that is newer than its command. An older node would ignore such a field and reach a different state.
+// releaseOfFields returns the release that introduced the newest field which msg sets. It returns 0 if all fields
+// that msg sets are as old as the command itself. The command must not be accepted until all nodes run that
+// release, because an older node would ignore the new field and reach a different state.
 func releaseOfFields(msg proto.Message) uint32 {
 	var in3, in4 bool
 	switch c := msg.(type) {

@@ -42,9 +42,9 @@ type Situation struct {
 	StableSince  func(placement.LinkID) time.Duration // when the link got its current version
 
 	wants func() []want // the planned location of each link
-	// settled is true once the leader has been running for goneAfter. Until then, the copies of nodes that
-	// are down are not rebuilt elsewhere. If all nodes were switched off overnight, for example, the last one
-	// to start is thus not treated as lost.
+	// settled is true once the leader has been running for goneAfter. Until then, the copies of nodes that are down
+	// are not rebuilt elsewhere. Suppose that all nodes were switched off overnight. Without this delay, the last
+	// node to start would be treated as lost, because it has been down for hours.
 	settled bool
 }
 
@@ -160,9 +160,9 @@ func (v *Situation) failed(id placement.LinkID, ver uint64, m placement.Member) 
 	return slices.ContainsFunc(v.Complaints, func(c Complaint) bool { return c.Link == id && c.Ver == ver && c.From == m && c.About == m })
 }
 
-// fence returns the command that starts to exclude a live member, or nil. That is necessary when a head
-// cannot replicate to a member although both have leases (see Exclusion in docs/internals/protocol.md). The
-// command covers all links that the excluded node must leave for the same reason.
+// fence returns the command that starts to exclude a live member, or nil. That is necessary when a head cannot
+// replicate to a member although both have leases (see Exclusion in docs/internals/protocol.md). The command covers
+// all links that the excluded node must leave because of the same pair of nodes.
 func (v *Situation) fence() *metapb.Fence {
 	var f *metapb.Fence
 	var first victim

@@ -88,7 +88,8 @@ func advanceConversion(n *State, c *metapb.AdvanceConversion) error {
 		return noSnapshot(source.Name, d.PassSnapshot(c.Pass))
 	}
 	for _, name := range []string{at.Base, at.Next} {
-		// x no longer lists all its blocks, so its differences from the copy are unknown
+		// A snapshot that has lost data no longer lists all its blocks, so its differences from the copy are
+		// unknown.
 		if x := n.Snapshot(source.ID, name); x != nil && !x.LostSince.IsZero() {
 			return refuse(ErrInvalid, diskThing(source.Name), "it has lost data while it was being copied",
 				fmt.Sprintf("run `petal disk delete %s`, and start again", d.Name))
@@ -176,7 +177,7 @@ func withdrawSnapshot(n *State, d *Disk, x *Snapshot) {
 		return
 	}
 	kept.Name, kept.Labels = n.UnusedSnapshotName(fmt.Sprintf("copy-%x-deleted", d.ID[:4]), x.Disk), []string{d.CopyLabel()}
-	for i := range kept.Cut { // change the cut ID, by which a replication would otherwise still find this snapshot
+	for i := range kept.Cut { // change the cut ID, so that a replication no longer finds the deleted snapshot
 		kept.Cut[i] ^= d.ID[i]
 	}
 	n.snapshots.remove(snapshotKey{x.Disk, x.Name})
@@ -192,8 +193,8 @@ func withdrawSnapshot(n *State, d *Disk, x *Snapshot) {
 	n.disks.set(d.ID, d)
 }
 
-// finishConversion moves the snapshots of a disk to the epochs of their twins in the copy d. They keep their
-// names, labels and cuts, so other clusters still recognize them.
+// finishConversion moves the snapshots of a disk to the epochs of their twins in the copy d. The snapshots keep
+// their names, labels and cut IDs, so other clusters still recognize them.
 func finishConversion(n *State, d *Disk) error {
 	all := slices.DeleteFunc(n.Snapshots(d.Copy.Of), func(x *Snapshot) bool { return !x.Convertible() })
 	if d.Copy.Conversion.Next != "" || slices.ContainsFunc(all, func(x *Snapshot) bool { return n.Snapshot(d.ID, x.Name) == nil }) {

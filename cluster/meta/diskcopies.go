@@ -14,9 +14,9 @@ import (
 // DiskCopy marks a disk as an unfinished copy of another disk, Of. Nothing else may use the copy until it is
 // complete. The first node that is up copies the data.
 //
-// If Replaces is false, a single pass copies one snapshot. If it is true, the original disk finally switches
-// to the copied data. Hosts keep writing meanwhile, so there are several passes, each of which reads a new
-// snapshot:
+// If Replaces is false, a single pass copies one snapshot. If Replaces is true, the original disk switches to the
+// copied data at the end. Hosts keep writing to the original disk until then, so there are several passes, each of
+// which reads a new snapshot:
 //
 //	pass 1   all data of the first snapshot
 //	pass 2   the changes up to the next snapshot
@@ -107,9 +107,9 @@ func (s *State) readByCopy(x *Snapshot) bool {
 	return d != nil && d.reads(x.Name) || s.disks.get(x.Disk).Copy != nil
 }
 
-// TakenOver reports whether a node must stop writing to a copy, because another node has taken the copy over
-// or the copy is complete. x is the state of the copy when the node began its work, and now is the current
-// state.
+// TakenOver reports whether a node must stop writing to a copy, because another node has taken the copy over or the
+// copy is complete. The receiver x is the state of the copy when the node began its work, and the argument is its
+// current state.
 func (x *DiskCopy) TakenOver(now *DiskCopy) bool { return x != nil && (now == nil || now.Run != x.Run) }
 
 // FullHolder returns a node that holds data of d and has a brick at FullPercent, or nil.
@@ -353,8 +353,8 @@ func (n *State) CheckSwitch(d, to *Disk) error {
 	return nil
 }
 
-// switchDisk gives d the data of another disk, and deletes that disk. The hold must include reads, because no
-// host may read the old data afterwards.
+// switchDisk gives d the data of another disk, and deletes the other disk. The hold must include reads, because
+// hosts must not read the old data of d after the switch.
 func (n *State) switchDisk(d *Disk, other []byte, h Hold) error {
 	to, err := n.diskWithID(other)
 	if err != nil {

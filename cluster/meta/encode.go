@@ -188,7 +188,7 @@ func (s *State) decodeTargets(p *metapb.State) error {
 	return nil
 }
 
-// idOf converts an id from a message. The argument what names the id in an error.
+// idOf converts an id from a message. The second argument describes the id for error messages.
 func idOf(b []byte, what string) (ID, error) {
 	if len(b) != len(ID{}) {
 		return ID{}, refuse(ErrInvalid, what, fmt.Sprintf("it has an invalid length (%d bytes)", len(b)), "")

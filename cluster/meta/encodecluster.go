@@ -199,8 +199,8 @@ func (s *State) decodeLink(p *metapb.Link) error {
 	return nil
 }
 
-// slotsOf decodes the members of a link. A brick may have one slot and a node two, and the last slot must not
-// be empty.
+// slotsOf decodes the members of a link. A brick can have at most one slot, and a node can have at most two. The
+// last slot must not be empty.
 func slotsOf(p []*metapb.LinkMember) ([]placement.NodeID, error) {
 	if len(p) > placement.MaxSlots || p[len(p)-1].Node == 0 {
 		return nil, fmt.Errorf("the list of members is too long (%d slots) or ends with an empty slot", len(p))

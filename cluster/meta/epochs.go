@@ -21,9 +21,9 @@ const (
 	// than 1 GiB could not be read again. It allows about six million snapshots with the names and labels of
 	// schedules.
 	maxSnapshotBytes = 768 << 20
-	// lastEpoch is the limit for ordinary epoch numbers. All numbers must stay below ownEpoch, because the
-	// higher bits are flags (see Merge.AsDisk). The numbers between the two are reserved for recoveries, and
-	// for the snapshots that are needed to copy a disk to a new family.
+	// lastEpoch is the limit for ordinary epoch numbers. All epoch numbers must stay below ownEpoch, because that
+	// bit and the higher bits are flags (see Merge.AsDisk). The numbers between lastEpoch and ownEpoch are reserved
+	// for recoveries, and for the snapshots that are needed to copy a disk to a new family.
 	lastEpoch = ownEpoch - ownEpoch/16
 )
 
@@ -142,8 +142,8 @@ func (n *State) dropFreed(f *Family) {
 	n.dropGMap(f.GMap)
 }
 
-// allFreed reports whether freed includes all nodes that hold data of a placement. With onlyUp, it ignores
-// nodes that are down.
+// allFreed reports whether every node that holds data of a placement is in the given list. If onlyUp is set, it
+// ignores nodes that are down.
 func (n *State) allFreed(gmap uint32, freed []placement.NodeID, onlyUp bool) bool {
 	return !slices.ContainsFunc(n.Holders(gmap), func(id placement.NodeID) bool {
 		v := n.nodes[id]

@@ -101,8 +101,9 @@ func (a About) encode() *metapb.About {
 	return &metapb.About{Type: a.Type, Id: a.ID, Name: a.Name}
 }
 
-// aboutOf decodes the subject of an event, and truncates long fields. It must not refuse a long field: a node
-// of petal 0.2 ignores these fields and accepts the command, and all nodes must reach the same state.
+// aboutOf decodes the subject of an event, and truncates long fields. A long field must not cause the command to be
+// refused. A node of petal 0.2 ignores these fields and would accept the command, so the nodes would reach
+// different states.
 func aboutOf(node uint32, p *metapb.About) About {
 	return About{Node: placement.NodeID(node), Type: truncate(p.GetType()), ID: truncate(p.GetId()), Name: truncate(p.GetName())}
 }
@@ -222,9 +223,10 @@ func CallerOf(ctx context.Context) string {
 	return caller
 }
 
-// recordRefusal logs an event if a refused command is important enough that an administrator should learn of
-// it, even when a program sent the command. This applies when a node may not join, start or be removed, when
-// a link may not be forced to another copy, and when a new disk cannot be placed.
+// recordRefusal logs an event if a refused command is important enough that an administrator should learn of it,
+// even when a program sent the command. This applies to the commands that join, replace, start or remove a node,
+// and to the command that forces a link to another copy. It also applies to the creation of a disk if the error is
+// ErrInvalid, for example because the disk cannot be placed.
 func (n *State) recordRefusal(cmd *metapb.Command, why error) {
 	e, refused := errors.AsType[*Error](why)
 	if n.clusterID == (ID{}) || !refused {
@@ -248,7 +250,7 @@ func (n *State) refusalText(cmd *metapb.Command, e *Error) (EventCode, placement
 	case *metapb.Command_Join:
 		return JoinRefused, 0, fmt.Sprintf("node %q was not let in", k.Join.Name)
 	case *metapb.Command_ReplaceNode:
-		if n.Supports(Replacements) { // a node of petal 0.2 may yet return, and must reach the same state
+		if n.Supports(Replacements) { // otherwise a node of petal 0.2 might return, and it would not log this event
 			return JoinRefused, 0, fmt.Sprintf("node %q was not replaced", k.ReplaceNode.Name)
 		}
 	case *metapb.Command_Start:

@@ -22,7 +22,7 @@ type Family struct {
 	GapBounds []placement.Epoch  // includes Gap.Below of every gap in the family; replaced, not modified
 	Frozen    time.Time          // time of the latest request to seal all its data; never decreases
 
-	Losses   uint32              // how often the family has got gaps
+	Losses   uint32              // number of times that links of its placement have lost data (see addGaps)
 	Orphaned placement.Positions // links whose seals are still to be restored from labels
 	merged   []mergedPair        // the latest merges of a family with parity, oldest first; replaced, not modified
 
@@ -123,8 +123,9 @@ func (f *Family) youngestChild(parent placement.Epoch) (youngest Epoch, n int) {
 	return youngest, n
 }
 
-// EpochsSince calls changed for each epoch that differs between old and f. old may be nil. The first argument of
-// changed is nil for a new epoch, and the second is nil for a removed one. Neither may be modified.
+// EpochsSince calls the given function for each epoch that differs between f and an older version of the family,
+// which may be nil. The function receives the old and the new version of the epoch, and must not modify them. The
+// old version is nil for a new epoch, and the new version is nil for a removed one.
 func (f *Family) EpochsSince(old *Family, changed func(then, now *Epoch)) {
 	changes(&cmp.Or(old, &Family{}).epochs, &f.epochs, changed)
 }

@@ -121,7 +121,7 @@ func addGaps(n *State, links []placement.LinkID) (names []string) {
 	return slices.Compact(names)
 }
 
-// linksWithin returns those of some links that hold any of the first size bytes of a family.
+// linksWithin returns the subset of the given links that hold any part of the byte range [0, size) of a family.
 func linksWithin(g *placement.GMap, f placement.Family, size uint64, some placement.Positions) (out placement.Positions) {
 	for c := placement.Chunk(0); c < placement.Buckets && uint64(c)*placement.ChunkSize < size && out != some; c++ {
 		if p := g.Position(placement.BucketOf(f, c)); some.Has(p) {
@@ -141,8 +141,8 @@ func positionsByGMap(links []placement.LinkID) map[uint32]placement.Positions {
 	return out
 }
 
-// separates reports whether a gap may hide an epoch but not its child. The child must then not be merged into
-// the epoch, because its blocks would become hidden too.
+// separates reports whether there might be a gap that hides an epoch but does not hide its child. The child must
+// then not be merged into the epoch, because the child's blocks would become hidden too.
 func (f *Family) separates(epoch, child placement.Epoch) bool {
 	return slices.ContainsFunc(f.GapBounds, func(below placement.Epoch) bool { return epoch < below && below <= child })
 }

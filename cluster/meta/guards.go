@@ -12,8 +12,8 @@ import (
 // of an exported disk follow from its targets. The state stores them only for disks that are in no
 // target: replicas, disks that were created without an export, and disks that were unmapped.
 type Guard struct {
-	// Target is a target without LUNs that would enforce the rules. Its ACL combines the access
-	// list and the LUN mask. Its secrets are encrypted for its Name, which need not exist any more.
+	// Target is a target without LUNs that would enforce the rules. Its ACL combines the access list and the LUN
+	// mask. Its secrets are encrypted for the name in Target.Name, even if no target has that name any more.
 	Target
 	// Closed means that no initiator has access, or that the rules are unknown.
 	Closed bool

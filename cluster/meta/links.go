@@ -60,8 +60,8 @@ func (l *Link) On(id placement.NodeID) (on placement.Members) {
 	return on
 }
 
-// copies counts the nodes of a set of members. Two members on one node are one copy, because they fail
-// together.
+// copies counts the different nodes that the given members are on. Two members on one node count as one copy,
+// because they fail together.
 func (l *Link) copies(some placement.Members) (n int) {
 	for m, node := range l.Members() {
 		if first := (some & l.On(node)).First(); some.Has(m) && first == m {
@@ -92,9 +92,9 @@ func (l *Link) lacks(m placement.Member) int {
 // GMap returns a placement, or nil.
 func (s *State) GMap(id uint32) *placement.GMap { return s.gmaps[id] }
 
-// GMapGone reports whether a placement is known to have been deleted. A missing placement may also be newer
-// than this state. It is certainly deleted if one with a higher number exists, because numbers are assigned
-// in order and never reused.
+// GMapGone reports whether a placement is known to have been deleted. A placement that is missing from this state
+// has either been deleted, or was created in a later state. It has certainly been deleted if a placement with a
+// higher number exists, because numbers are assigned in order and never reused.
 func (s *State) GMapGone(id uint32) bool {
 	if s.gmaps[id] != nil {
 		return false

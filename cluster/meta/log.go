@@ -59,7 +59,8 @@ func (s *State) ApplyEntry(term, index uint64, data []byte) (n *State, p *metapb
 	if !fresh {
 		return keep(s), p, ErrDuplicate
 	}
-	// the proposal is from a replaced machine, and the leader did not know that yet
+	// Refuse a proposal from a machine that has been replaced. The leader accepted the proposal before it knew of
+	// the replacement.
 	if v := s.nodes[placement.NodeID(p.Origin)]; v != nil && v.Evicting {
 		return keep(s), p, refuse(ErrStale, namedNodeThing(v.Name), "another machine has taken its place", "")
 	}
@@ -86,9 +87,9 @@ func (s *State) ApplyConf(term, index uint64, conf Conf, context []byte) *State 
 	return n
 }
 
-// confTime returns the time at which the leader proposed a membership change. A joint change takes two log
-// entries, and raft proposes the second one itself, without a context. For that entry, confTime returns the
-// time of the last event, because the entry immediately follows the first.
+// confTime returns the time at which the leader proposed a membership change. A joint change takes two log entries,
+// and raft proposes the second one itself, without a context. For the second entry, confTime returns the time of
+// the latest event in the state. That time is close enough, because the second entry immediately follows the first.
 func (n *State) confTime(context []byte) int64 {
 	switch {
 	case len(context) == 8:

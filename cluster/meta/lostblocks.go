@@ -17,7 +17,8 @@ const (
 	MaxLostParts = 64 // disks and snapshots in the list of one link
 	MaxLostRuns  = 16 // runs in the entry of each disk or snapshot
 
-	// ListLost lists at most maxListedRuns runs for each of the first maxListed disks and snapshots.
+	// ListLost reports runs only for the first maxListed disks and the first maxListed snapshots. It reports at
+	// most maxListedRuns runs for each of them.
 	maxListed, maxListedRuns = 64, 256
 )
 
@@ -60,8 +61,8 @@ func LostBlocks(s *State, id placement.LinkID) []*metapb.LostPart {
 	return s.lostBlocks.get(id).GetParts()
 }
 
-// MarkedFamilies returns the numbers of the families in which the head's last listing of a link has found lost seals. The caller
-// must not modify the result.
+// MarkedFamilies returns the numbers of the families that have lost seals in a link, according to the last report
+// of the link's head. The caller must not modify the result.
 func MarkedFamilies(s *State, id placement.LinkID) []uint32 { return s.lostBlocks.get(id).GetMarked() }
 
 // setLostBlocks replaces the list of a link's lost blocks, and ends the gaps that have been overwritten completely.
@@ -80,7 +81,8 @@ func setLostBlocks(n *State, c *metapb.LostBlocks) error {
 		if err != nil {
 			return err
 		}
-		// Ignore a report about another epoch, because a rollback may have brought the gap back.
+		// Ignore a report that is not about the disk's current epoch, because a rollback may have restored the gap
+		// since the report was made.
 		old := n.disks.get(id)
 		if old == nil || old.Gaps.In(c.Position) == nil || uint32(old.Family) != x.Family || uint32(old.Epoch) != x.Epoch {
 			continue

@@ -82,10 +82,11 @@ func (s *State) AwaitsCopies(gmap uint32) bool {
 	})
 }
 
-// MayComplete reports whether a merge that has processed all blocks may end. It may not while a link of its
-// placement has recently been reduced to one member in sync. The member that has left has missed the merge, so it
-// would lose the child's blocks when it drops the child. Those blocks are needed if the remaining member is lost too.
-// The wait ends when the missing copy is due to be rebuilt elsewhere, or if the absent member's brick needs the space.
+// MayComplete reports whether a merge that has processed all blocks may end. The merge must wait if a link of its
+// placement has recently been reduced to one member in sync. The absent member has missed the merge, and so has the
+// child's blocks only in the child. If the merge ended, that member would drop the child and lose those blocks,
+// which are needed if the remaining member is lost too. The wait ends when the missing copy is due to be rebuilt
+// elsewhere, or when the absent member's brick is short of space.
 func (x Merge) MayComplete(s *State, now time.Time) bool {
 	f := s.Family(x.Family)
 	return f == nil || !slices.ContainsFunc(s.LinksIn(f.GMap), func(id placement.LinkID) bool {
@@ -122,8 +123,9 @@ func (s *State) Merges(f *Family) (stay []Merge) {
 	return stay
 }
 
-// firstMove returns the first merge of the family that drops a child. After a loss it is a different merge, which starts over,
-// because an outdated copy or restored seals may have put blocks back into the child.
+// firstMove returns the first merge of the family that drops a child. The result includes Family.Losses as its
+// Round, so that a loss of data makes the merge start over. That is necessary because an outdated copy or restored
+// seals may have put blocks back into the child.
 func (f *Family) firstMove(s *State) (Merge, bool) {
 	for id := range f.absorbing.all() {
 		if child, _ := f.youngestChild(id); f.DiskFrom(s, child.ID) == nil && !f.separates(id, child.ID) {
@@ -133,7 +135,8 @@ func (f *Family) firstMove(s *State) (Merge, bool) {
 	return Merge{}, false
 }
 
-// Due reports whether x is among the results of Merges. Its cost does not depend on their number.
+// Due reports whether x is among the results of Merges. The cost of Due does not depend on the number of pending
+// merges.
 func (x Merge) Due(s *State) bool {
 	f := s.Family(x.Family)
 	if f == nil || f.Dropped || hasOrphans(f) || !f.Keeps(x.Into) {

@@ -60,9 +60,10 @@ func (s *State) moves(now int64) (out []Move) {
 	return out
 }
 
-// rooms returns the bricks that may hold copies, as input for the planner. It treats similar capacities as
-// equal, because capacities are inexact. If bricks share a file system, each of them counts all of its free
-// space. The brick with more data would then seem larger, and would receive even more.
+// rooms returns the bricks that may hold copies, as input for the planner. It treats similar capacities as equal,
+// because capacities are inexact. If bricks share a file system, each brick counts all free space of that file
+// system as part of its own capacity. The brick with more data would then seem larger, and would receive even more
+// data.
 func (s *State) rooms(now int64) (rooms []placement.Room) {
 	for _, v := range s.copyNodes(now) {
 		givenUp := !v.Down.IsZero() && len(s.PartsOf(v.ID)) == 0 // rebuilds must not wait for such a node
@@ -164,7 +165,8 @@ const movesMax = 4
 //   - intoLinks is the greatest number of links. It is high, because the move of a small link spends most of
 //     its time waiting for raft.
 //   - intoBytes limits their total size, because hosts' writes to a moving link go to one more node.
-//   - intoLarge links are allowed whatever their size, so that one is copied while another waits for raft.
+//   - intoLarge is the number of links that are allowed regardless of their size, so that one link can be copied
+//     while another waits for raft.
 const (
 	intoLinks = 32
 	intoLarge = 2
@@ -237,8 +239,8 @@ func (s *State) addCommand(adds []add) *metapb.Command {
 	return Command(all[0])
 }
 
-// choose returns the additions that can start now, most urgent first. coming lists the links that each node
-// is already receiving.
+// choose returns the additions that can start now, most urgent first. The second argument lists the links that each
+// node is already receiving.
 func (v *Situation) choose(adds []add, coming map[placement.NodeID][]placement.LinkID) (now []add) {
 	slices.SortStableFunc(adds, func(a, b add) int { return cmp.Or(cmp.Compare(b.why, a.why), cmp.Compare(a.margin, b.margin)) })
 	sizes := map[placement.NodeID]uint64{}
@@ -260,8 +262,9 @@ func (v *Situation) choose(adds []add, coming map[placement.NodeID][]placement.L
 	return now
 }
 
-// size estimates the bytes in a link as the average size of the links on a complete member's node. sizes
-// caches that average by node.
+// size estimates the bytes in a link. For the node of each complete member, it computes the average size of the
+// links on that node, and it returns the greatest of these averages. The map in the second argument caches the
+// average of each node.
 func (v *Situation) size(link placement.LinkID, sizes map[placement.NodeID]uint64) (bytes uint64) {
 	l := v.State.LinkInfo(link)
 	for m, id := range l.Members() {
@@ -303,7 +306,7 @@ type add struct {
 	to      placement.Brick
 	why     need
 	drained bool // the brick that it replaces is draining
-	vacant  bool // it fills a slot or place that no node has, so there is no node whose return to wait for
+	vacant  bool // no node has the slot or place that it fills, so it need not wait for a node to return
 	margin  int  // how many more copies or places the link could lose
 	shards  bool
 	place   int // index of the shard place

@@ -44,8 +44,8 @@ func (s *State) Serves(b placement.Brick) bool {
 	return node != nil && node.Incarnation > 0 && node.Down.IsZero() && !node.Absent(b.Number) && node.Brick(b.Number).Failed.IsZero()
 }
 
-// margin returns how many more places of a link could fail before its sealed data becomes unreadable. It
-// counts only complete places on nodes for which up is true.
+// margin returns how many more places of a link could fail before its sealed data becomes unreadable. It counts
+// only complete places that are in service, and for whose nodes the given function returns true.
 func (s *State) margin(id placement.LinkID, up func(placement.NodeID) bool) int {
 	return s.spareOf(id, func(b placement.Brick) bool { return up(b.Server) && s.Serves(b) })
 }
@@ -84,9 +84,9 @@ func (s *State) shardMoves(w *want, now int64) (out []Move) {
 	return out
 }
 
-// movable reports whether the destination (To) of a shard place may change. Normally that requires that all
-// the place's shards can be copied or rebuilt. If they cannot, the shards that the present destination has
-// already received may be needed. There are two exceptions:
+// movable reports whether the destination (To) of a shard place may change. Normally that requires that all the
+// place's shards can be copied or rebuilt. Otherwise the destination must stay the same, because the shards that it
+// has already received may be needed. There are two exceptions:
 //   - A place without a brick may move if its link has already lost too many places. The link cannot seal
 //     until the place has a brick.
 //   - A place without a destination may get one even if only some of its shards can be rebuilt.
@@ -120,8 +120,8 @@ func (v *Situation) nextPlaces(l *Link, wanted []placement.Brick) (adds, cancels
 	return adds, cancels, there
 }
 
-// shardMovesInProgress records in the map coming which nodes are receiving the shards of which links. It
-// reports whether all places are complete and in service, ignoring links that are beyond repair.
+// shardMovesInProgress adds to the given map the links whose shards each node is receiving. It reports whether all
+// places are complete and in service, ignoring links that are beyond repair.
 func (v *Situation) shardMovesInProgress(coming map[placement.NodeID][]placement.LinkID) (whole bool) {
 	s, whole := v.State, true
 	for id, x := range s.shards.all() {

@@ -57,7 +57,7 @@ type Node struct {
 	Generation   uint64 // incarnation at which its machine was last replaced; 0 if never (see replace.go)
 	Evicting     bool   // raft's members still include the previous machine
 	NoFirst      bool   // its first brick was removed, so Further lists all its bricks
-	BricksFollow bool   // its latest process started without its first brick, and opens it like any other
+	BricksFollow bool   // its latest process started without its first brick, and opens that brick later like any other
 }
 
 // takes reports whether a node accepts new data.

@@ -30,7 +30,8 @@ func orphanStripes(n *State, links []placement.LinkID) {
 // restored seals belong in the epochs as they were at the time of the loss.
 func hasOrphans(f *Family) bool { return f.Orphaned != placement.Positions{} }
 
-// checkNoOrphans refuses a change that could uncover blocks of a disk whose seals are still being restored.
+// checkNoOrphans returns an error if the seals of the disk's family are still being restored. It is called before a
+// disk is resized or its loss is cleared, because these changes could make hidden blocks readable.
 func checkNoOrphans(s *State, d *Disk) error {
 	if !hasOrphans(s.families.get(d.Family)) {
 		return nil
@@ -58,11 +59,12 @@ func sealsRestored(n *State, c *metapb.SealsRestored) error {
 // mergedPair records that the epoch from was merged into its parent.
 type mergedPair struct{ from, into placement.Epoch }
 
-// mergesRemembered is how many merges a family with parity remembers. The labels on a brick follow a merge within seconds, or
-// when the brick returns to service.
+// mergesRemembered is how many merges a family with parity remembers. The labels on a brick are updated within
+// seconds of a merge. If the brick is out of service, they are updated when it returns.
 const mergesRemembered = 16
 
-// rememberMerge adds a completed merge to a modifiable family, if labels may name the child.
+// rememberMerge records a completed merge in f, which must be a modifiable copy. It does so only if the family has
+// shard labels, because these might still name the child epoch that was merged.
 func rememberMerge(s *State, f *Family, x Merge) {
 	if s.Supports(ShardLabels) && s.gmaps[f.GMap].Scheme.Seals() {
 		f.merged = append(slices.Clone(f.merged[max(0, len(f.merged)+1-mergesRemembered):]), mergedPair{x.From, x.Into})

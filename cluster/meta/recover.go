@@ -81,8 +81,8 @@ func (s *State) Majority(nodes []placement.NodeID) bool {
 	return most(s.conf.Voters) && (!s.conf.Joint() || most(s.conf.Outgoing))
 }
 
-// Recover returns the state with which node self continues as the only voter. The argument own is the state
-// in that node's log. The receiver s is either the same state or a newer one from a brick.
+// Recover returns the state with which node self continues as the only voter. The second argument is the state in
+// that node's raft log. The receiver s is either the same state or a newer one from a brick.
 func (s *State) Recover(self placement.NodeID, own *State, r Recovery) (*State, Salvage, error) {
 	n := s.clone()
 	n.now = max(r.Now.UnixMilli(), 1)
@@ -161,7 +161,7 @@ func (n *State) leapFamilies() {
 	}
 }
 
-// loseNodes removes all nodes for which stays is false, and returns a text that names them.
+// loseNodes removes all nodes for which the given function returns false, and returns a text that names them.
 func (n *State) loseNodes(stays func(placement.NodeID) bool) string {
 	var names []string
 	var sealed []placement.LinkID

@@ -31,7 +31,8 @@ type Source struct {
 	Snapshot string
 }
 
-// Limits of references. A copy that would exceed one copies the data instead.
+// These constants limit references. An offloaded copy that would exceed a limit copies the data instead of creating
+// a reference.
 const (
 	// MaxSources limits the number of sources that a disk has. It also limits the number of epochs with
 	// references in a family. The limit exists because such epochs cannot be removed by a merge, and each one
@@ -191,7 +192,8 @@ func (n *State) addReference(c *metapb.AddReference) error {
 	switch {
 	case d.Held || d.ReadOnly || d.Revoked > c.Vver || uint32(d.Family) != c.Family || uint32(d.Epoch) != c.Epoch || len(x.References.Within(r.At, r.End)) > 0:
 		return refuse(ErrStale, diskThing(d.Name), "it has changed since the offloaded copy began", "")
-	// a family's first epoch does not record zeroed blocks, so zeros could not hide the reference
+	// A family's first epoch cannot have references. It does not record zeroed blocks, so a block that a host
+	// zeroes later would still be read from the reference.
 	case x.Parent == 0 || r.Depth > maxDepth || !n.MayRefer(&d, source.Family):
 		return refuse(ErrInUse, diskThing(d.Name), "it cannot share data with the source of this offloaded copy", "")
 	}

@@ -22,8 +22,8 @@ import (
 const Release = 4
 
 // ReleaseToAnnounce returns the release that node self announces when it starts. Normally that is Release. If
-// another member is more than one release behind, the result is the newest release that this member accepts.
-// The node then behaves like that older release, and can announce a later one at its next start.
+// another member is more than one release behind, the result is the newest release that the other member accepts.
+// Node self then behaves like the announced release, and can announce a later one at its next start.
 func ReleaseToAnnounce(s *State, self placement.NodeID) uint32 {
 	release := uint32(Release)
 	for _, v := range s.Nodes() {
@@ -96,9 +96,9 @@ func (f Feature) In(release uint32) bool { return release >= uint32(f) }
 // Supports reports whether all members have the feature.
 func (s *State) Supports(f Feature) bool { return f.In(s.Release()) }
 
-// checkRelease returns an error if some member runs an older release than need. If the command replaces a
-// dead node, the second argument names that node. Its release is ignored, because it will never apply the
-// command.
+// checkRelease returns an error if some member runs a release that is older than the given one. If the command
+// replaces a dead node, the second argument names that node. The release of the dead node is ignored, because that
+// node will never apply the command.
 func (n *State) checkRelease(need uint32, replaced string) error {
 	if need <= n.Release() {
 		return nil

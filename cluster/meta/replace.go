@@ -47,7 +47,8 @@ func AdviceReplace(v *Node) string {
 	return fmt.Sprintf("if %s is permanently lost, `%s` puts a new or reinstalled machine in its place", v.Name, ReplaceCommand(v))
 }
 
-// NodeToReplace returns the node that c replaces, or nil. A repeated request finds the node under its new name.
+// NodeToReplace returns the node that c replaces, or nil. If c repeats a request that has already renamed the node,
+// the node is found under the name of the new machine.
 func NodeToReplace(s *State, c *metapb.ReplaceNode) *Node {
 	if v := s.NodeByName(c.Name); v != nil {
 		return v
@@ -120,7 +121,8 @@ func checkReplacement(n *State, c *metapb.ReplaceNode, old *Node) error {
 	if err := n.checkCompatible(thing, old.ID, m.Release, m.TimesPermille); err != nil {
 		return err
 	}
-	// The recorded address of a node that is down may be out of date, so the new machine may have it.
+	// The recorded address of a node that is down may be out of date, so the new machine is allowed to use that
+	// address.
 	contested := slices.DeleteFunc(slices.Clone(m.Addresses), func(a string) bool {
 		return slices.ContainsFunc(n.Nodes(), func(v *Node) bool { return !v.Down.IsZero() && slices.Contains(v.Addresses, a) })
 	})
@@ -154,8 +156,9 @@ func (a adoption) current() bool {
 	return ID(a.found.Id) == a.old.ID && a.found.Witnessed >= a.old.Confirmed
 }
 
-// matchBricks matches the bricks that the new machine has found with the bricks that the state lists for the node. Each
-// empty brick of the machine replaces one listed brick that was not found. missing holds the listed bricks that remain.
+// matchBricks matches the bricks that the new machine has found with the bricks that the state lists for the node.
+// Each empty brick of the machine replaces one listed brick that was not found. The second result holds the listed
+// bricks that were neither found nor replaced.
 func matchBricks(node *Node, c *metapb.ReplaceNode) (pairs []adoption, missing []Brick, err error) {
 	missing = slices.DeleteFunc(node.AllBricks(), func(b Brick) bool { return b.ID == ID{} })
 	pair := func(at int, f *metapb.FoundBrick) {
@@ -189,9 +192,9 @@ func matchBricks(node *Node, c *metapb.ReplaceNode) (pairs []adoption, missing [
 	return pairs, missing, nil
 }
 
-// adoptBricks gives the node the bricks of the new machine, and returns how many of them are up to date. A brick for which the
-// machine has no successor stays in the state as absent, so that its drive can still be mounted later. If the command accepts a
-// loss, such bricks are given up instead, unless no data depends on them.
+// adoptBricks gives the node the bricks of the new machine, and returns how many of them are up to date. A brick
+// for which the machine has no successor stays in the state as absent, so that its drive can still be mounted
+// later. If the command accepts a loss and some data depends on such bricks, they are given up instead.
 func adoptBricks(n *State, node *Node, c *metapb.ReplaceNode) (adopted int, err error) {
 	pairs, missing, err := matchBricks(node, c)
 	if err != nil {
@@ -223,7 +226,8 @@ func adoptBricks(n *State, node *Node, c *metapb.ReplaceNode) (adopted int, err 
 	return len(pairs) - len(replaced), nil
 }
 
-// putBrick carries out an adoption. It invalidates the data of the node's brick unless the machine has it.
+// putBrick carries out an adoption. It invalidates the data of the node's brick unless the new machine has the
+// current version of that brick.
 func putBrick(n *State, node *Node, a adoption) error {
 	b := a.old
 	if !a.current() {

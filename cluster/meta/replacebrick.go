@@ -102,8 +102,8 @@ func successor(node *Node, old uint32, path string) (Brick, error) {
 	return b, nil
 }
 
-// passOnSlots gives the slots of an emptied brick to another brick of its node. If a link was moving between the
-// two, one of its two slots is vacated.
+// passOnSlots gives the slots of an emptied brick to another brick of its node. If a link was moving between these
+// two bricks, it has a slot on each of them, and one of the slots is vacated.
 func passOnSlots(n *State, from, to placement.Brick) {
 	for _, id := range n.LinksOn(from.Server, from.Number) {
 		l := n.LinkInfo(id)

@@ -188,7 +188,7 @@ func (n *State) noteReplicated(c *metapb.NoteReplicated) error {
 	return nil
 }
 
-// unreplicate removes a disk from its replication, and deletes the replication with its last disk.
+// unreplicate removes a disk from its replication, and deletes the replication if no disk is left in it.
 func (n *State) unreplicate(disk ID) {
 	old := n.Replication(disk)
 	if old == nil {

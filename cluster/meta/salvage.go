@@ -16,10 +16,10 @@ import (
 //   - The surviving node accepted writes to a new epoch before it learned of the snapshot that began the
 //     epoch.
 //
-// The bricks then hold epochs and families that the state has never assigned, and whose parents are unknown.
-// The recovery assumes that these epochs came from snapshots, not from clones or rollbacks, and presents them
-// as new read-only disks. It marks the new disks as having lost data, and also every existing disk that may
-// lack those writes. The administrator then decides which data is correct.
+// The bricks then hold epochs and families that the state has never assigned, and whose parents are unknown. The
+// recovery assumes that these epochs came from snapshots, not from clones or rollbacks, and presents them as new
+// read-only disks. It records a loss of data for the new disks, and for every existing disk that may lack the
+// writes in these epochs. The administrator then decides which data is correct.
 
 // Holdings maps each epoch that has data on a node's bricks to its highest chunk. The Chunk field of each key
 // is zero. The entry for a family's first epoch holds the highest chunk in any epoch of that family.
@@ -143,7 +143,7 @@ func (n *State) adopt(family placement.Family, epochs []placement.Epoch, r *Reco
 		f.set(Epoch{ID: id, Parent: parent, Frozen: id != epochs[len(epochs)-1]})
 		parent, d.Epoch, d.Size = id, id, max(d.Size, endOfChunk(r.Holdings[placement.Key{Family: family, Node: id}]))
 	}
-	// give origin a new epoch, so that its later writes do not appear in the new disk
+	// Give the original disk a new epoch, so that later writes to that disk do not appear in the new disk.
 	if from != nil && origin.Family == family && origin.Epoch == from.Epoch {
 		moved := *origin
 		f.change(origin.Epoch, func(x *Epoch) { x.Frozen, x.Unnamed = true, true })

@@ -113,7 +113,7 @@ func (n *State) removeSchedule(c *metapb.RemoveSchedule) error {
 	return nil
 }
 
-// unschedule removes a disk from all schedules, and deletes a schedule with its last disk.
+// unschedule removes a disk from all schedules, and deletes each schedule in which no disk is left.
 func (n *State) unschedule(disk ID) {
 	for _, old := range n.schedules.values() {
 		if !slices.Contains(old.Disks, disk) {

@@ -15,7 +15,7 @@ type Scrub struct {
 	Every time.Duration // interval between the starts of a link's scrubs; 0 means only on request
 	Rate  int64         // bytes per second for all heads on one brick together
 	// Automatic scrubs run daily between From and Until, both measured from midnight UTC. The window may span
-	// midnight. If they are equal, it is the whole day.
+	// midnight. If From and Until are equal, the window is the whole day.
 	From, Until time.Duration
 	Asked       uint64 // number of times that a full scrub has been requested
 }
@@ -68,10 +68,10 @@ func (s *State) Scrubbed(id placement.LinkID) LinkScrub {
 	return LinkScrub{}
 }
 
-// ScrubDue reports whether a link should be scrubbed. That is the case if a scrub was requested, if the
-// interval has passed, or if the last scrub should be repeated because the copies that it could not read are
-// back or were given up. If a wrong clock has dated the last scrub far in the future, the next one is not
-// postponed.
+// ScrubDue reports whether a link should be scrubbed. That is the case if a scrub was requested, if the interval
+// has passed, or if the last scrub should be repeated because the copies that it could not read are back or were
+// given up. A scrub is also due if the last one is dated at least one interval in the future, so that a wrong clock
+// cannot postpone scrubbing for long.
 func (s *State) ScrubDue(id placement.LinkID, now time.Time) bool {
 	x, last := s.Scrub(), s.Scrubbed(id)
 	again := last.Partial && !s.ScrubLeavesOut(id) // the copies that the last scrub skipped are available

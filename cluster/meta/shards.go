@@ -22,9 +22,9 @@ type ShardPlace struct {
 //
 // Invariant: no node is in two places, as At or as To.
 type Shards struct {
-	// Ver starts at 1, and each new value makes the link's head check the places. It rises with every change
-	// of the places, except for changes that the head has reported itself. It also rises when the node of a
-	// place starts or opens its brick.
+	// Ver starts at 1, and each new value makes the link's head check the places. Ver rises with every change of
+	// the places, except for changes that the head itself has reported. Ver also rises when the node of a place
+	// starts or opens its brick.
 	Ver    uint64
 	Places []ShardPlace
 }

@@ -268,8 +268,8 @@ func (n *State) cut(c *metapb.Cut) error {
 	return nil
 }
 
-// ScheduleLabel is the prefix of the label of scheduled snapshots. They cause no events, because they would
-// flood the log.
+// ScheduleLabel is the prefix of the label of scheduled snapshots. These snapshots cause no events, because so many
+// events would flood the log.
 const ScheduleLabel = "schedule="
 
 // IsAutomatic reports whether a label marks a snapshot that petal deletes automatically, because it belongs

@@ -14,8 +14,8 @@ import (
 type table[K comparable, V any, O order[K]] struct {
 	root *treeNode[K, V]
 	size int
-	// loading lets set modify nodes in place, which saves most of the time for decoding a large state. It may be
-	// true only from the creation of a table until its first copy.
+	// If loading is true, the method set modifies tree nodes in place, which saves most of the time for decoding a
+	// large state. The field must be false from the moment at which the table is first copied.
 	loading bool
 }
 

@@ -145,8 +145,8 @@ func (n *State) renameTarget(c *metapb.RenameTarget) error {
 	return nil
 }
 
-// renameLUNs moves the history of a target's LUNs to its new name. LUNs that were unmapped while in use are
-// also kept under the old name, where hosts will look for them.
+// renameLUNs moves the history of a target's LUNs to its new name. The records of LUNs that were unmapped while in
+// use are also kept under the old name, because hosts that reconnect will use that name.
 func (n *State) renameLUNs(old *Target, to string, inUse bool) {
 	for lun := uint16(0); lun <= MaxLUN; lun++ {
 		if disk, had := n.retired.find(retiredKey{old.Name, lun}); had {

@@ -9,8 +9,9 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// Trouble is a lasting failure. One node detects it and records it in the state, so that every node reports it.
-// Its beginning and its end are one event each, with the codes KIND.began and KIND.ended.
+// Trouble is a lasting failure. One node detects it and records it in the state, so that every node reports it. An
+// event with the code KIND.began is logged when the trouble begins, and an event with the code KIND.ended when it
+// ends.
 type Trouble struct {
 	Kind    string // the name of a job or the code of a condition
 	Subject string // distinguishes troubles of one kind; must not change when something is renamed
