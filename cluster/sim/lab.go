@@ -177,7 +177,8 @@ func (x *Machine) Unplug(path string) {
 // Knows reports whether the machine's last process has looked for other nodes at an address.
 func (x *Machine) Knows(address string) bool { return slices.Contains(x.addresses, address) }
 
-// BrickEnv returns the storage of a brick for the running process. A path at which no drive is mounted is empty.
+// BrickEnv returns the storage of a brick for the running process. If no drive is mounted at the brick's path,
+// BrickEnv mounts a new, empty drive there.
 func (x *Machine) BrickEnv(o *cluster.BrickOptions) cluster.BrickEnv {
 	i := slices.IndexFunc(x.Drives, func(d *Drive) bool { return d.name == o.Path })
 	if i < 0 {
@@ -207,7 +208,7 @@ func (x *Machine) Env(opt cluster.Options) cluster.Env {
 	return e
 }
 
-// Start starts a node, which may fail later; see OnExit.
+// Start starts a node. The node's startup continues after Start returns, and can still fail; see OnExit.
 func (x *Machine) Start(opt cluster.Options) (err error) {
 	m := x.m
 	m.life, m.stepping, x.pool = &life{}, false, slab.New(poolBytes)

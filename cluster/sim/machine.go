@@ -52,8 +52,8 @@ type machine struct {
 // was any.
 type process interface {
 	step() bool
-	// started reports whether the process believes that it is serving. If it does, the method volume returns
-	// the disk, provided that the disk exists and initiators could have sessions with the node.
+	// started reports whether the process believes that it is serving. While started is true, the method volume
+	// returns the disk, provided that the disk exists and initiators could have sessions with the node.
 	started() bool
 	volume() servedDisk
 	state() *meta.State
@@ -169,7 +169,7 @@ func (m *machine) end(why string, least, most time.Duration) {
 		m.s.upkeep.count(m.stats())
 		proc := m.proc
 		m.proc = nil
-		// Defer this, because the process may be on the call stack.
+		// Free the process's memory in a later event, because code of the process may be on the call stack.
 		m.s.e.after(0, nil, nil, proc.abandon)
 	}
 	m.s.clientsOf(m)

@@ -100,8 +100,9 @@ func (f mapFile) SyncData() error {
 	return f.File.SyncData()
 }
 
-// mapFails injects a fault into the flushes or the next opening of the map of a machine's first brick. The
-// brick then fails, and the node keeps serving without it.
+// mapFails injects a fault into the map of a machine's first brick. Either every flush of the map fails, or the
+// machine's process is restarted and cannot open the map. The brick then fails, and the node keeps serving without
+// it.
 func (n *nemesis) mapFails() {
 	m := n.target()
 	if !m.alive() {
@@ -123,7 +124,7 @@ func (n *nemesis) failMap(m *machine, b *store) {
 	}
 	fault := b.mapFault
 	n.later(n.long(), func() {
-		if b.mapFault == fault { // otherwise it has already been restarted
+		if b.mapFault == fault { // otherwise the process that had the fault has already ended
 			m.kill("for its map has failed it")
 		}
 		m.start()

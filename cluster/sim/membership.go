@@ -29,7 +29,7 @@ type membership struct {
 const mostJoins = 4
 
 // one starts at most one change of membership, chosen at random: a new machine joins, or a machine that joined
-// earlier is removed. If over is set, no machine joins.
+// earlier is removed. If the argument "over" is true, no machine joins.
 func (n *membership) one(over bool) {
 	rng := n.s.faults.rng
 	n.look()
@@ -50,8 +50,8 @@ func (n *membership) one(over bool) {
 	}
 }
 
-// join asks members to admit the machine until one succeeds. Without an answer the outcome is unknown, so it
-// asks again.
+// join asks a random member to admit the machine n.joining, and repeats the request until it succeeds. A request
+// that gets no answer is repeated too, because its outcome is unknown.
 func (n *membership) join() {
 	s, m := n.s, n.joining
 	via := s.reachAny(s.faults.rng)

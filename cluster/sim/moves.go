@@ -15,7 +15,7 @@ import (
 // scale.
 const replaceAfter = 5 * time.Minute
 
-// lostMore limits how much longer a lost machine stays down.
+// lostMore is the longest time for which a lost machine stays down after replaceAfter has passed.
 const lostMore = time.Minute
 
 // drainSome starts or stops the drain of a random machine.

@@ -50,7 +50,7 @@ type conn struct {
 	up     [2]bool
 	closed [2]bool
 	ways   [2]way // from side 0, from side 1
-	fate   uint64 // generation of the latest timeout; invalidates older ones
+	fate   uint64 // counts the timeouts that were scheduled; only the latest one can close the connection
 }
 
 // way is one direction of a connection.
@@ -223,7 +223,8 @@ func (n *network) open(c *conn, side int) {
 	p.m.kick()
 }
 
-// release delivers the held messages from side, unless they are still blocked.
+// release delivers the held messages that the given side has sent. It does nothing if the other side is not up yet,
+// or if a partition still blocks that direction.
 func (n *network) release(c *conn, side int) {
 	to := 1 - side
 	if !c.up[to] || n.edge(c.ends[side].self, c.ends[to].self).cut {

@@ -25,7 +25,7 @@ type upkeep struct {
 	scrubs   map[placement.LinkID]time.Time   // when each link's last scrub ended
 	lastCall time.Duration                    // time of the last call or record from a head to a brick
 	mayLose  uint64                           // blocks of a link that the run destroys on purpose
-	calm     time.Duration                    // no call triggers a fault until then
+	calm     time.Duration                    // messages that store shards trigger no extra fault before this time
 }
 
 func newUpkeep(s *Sim) *upkeep {
@@ -78,7 +78,7 @@ func (u *upkeep) see(to *machine, m *wire.Message) {
 		}
 		u.seals[m.Key] = m.Seals.Seal[0]
 	}
-	if m.Kind == wire.Call || m.Kind == wire.Put || m.Kind == wire.Replicate { // a merge can write long after the hosts
+	if m.Kind == wire.Call || m.Kind == wire.Put || m.Kind == wire.Replicate { // a merge can still write long after the hosts have stopped
 		u.lastCall = s.e.now
 	}
 	if m.Kind == wire.Put && m.Index == 0 {

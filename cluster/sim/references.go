@@ -187,8 +187,8 @@ func (x *mapper) write(a *area, at int, p []byte, then func()) {
 	}, then)
 }
 
-// swap runs a COMPARE AND WRITE. It may miscompare only if one of its own earlier tries has changed the
-// block.
+// swap runs a COMPARE AND WRITE. A miscompare on the first try fails the run. On a later try it is allowed, because
+// an earlier try may have changed the block.
 func (x *mapper) swap(a *area, then func()) {
 	unit := x.s.work.unit
 	at, tries := x.rng.IntN(areaBytes/unit)*unit, 0
@@ -205,7 +205,8 @@ func (x *mapper) swap(a *area, then func()) {
 	}, then)
 }
 
-// check reads an area. Each sector must match a.want or one of others, and later reads must return the same.
+// check reads an area. Each sector must match a.want or one of the alternatives in the argument "others". check
+// then stores the data in a.want, because later reads must return the same data.
 func (x *mapper) check(a *area, others [][]byte, then func()) {
 	var got []byte
 	x.insist(a, func(v fullVolume, end func(error)) {

@@ -26,7 +26,7 @@ func (n *nemesis) rots(m *machine) bool {
 func (n *nemesis) rot() {
 	chance, rare := []float64{0.003, 0.02, 0.1}[n.rng.IntN(3)], []float64{0, 0.001, 0.01}[n.decay.IntN(3)]
 	if n.s.scheme.Seals() {
-		chance *= 4 // there are fewer requests for shards, so each needs a higher chance
+		chance *= 4 // a drive gets fewer requests for shards than for copies, so each needs a higher chance of a fault
 	}
 	n.latent = map[sector]bool{}
 	m := n.s.machine(n.victim)

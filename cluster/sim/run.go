@@ -156,9 +156,10 @@ func (s *Sim) chooseFaults(rng *rand.Rand, machinesToo bool) {
 	}
 }
 
-// chooseFaults draws some kinds of faults from the main random stream. These are the lowest firstKinds bits
-// of Faults, of which the lowest firstBenign are benign. Later kinds use separate streams, so that adding a
-// kind leaves the runs of half of all seeds unchanged.
+// chooseFaults draws some kinds of faults from the main random stream. These are the lowest firstKinds bits of
+// Faults, of which the lowest firstBenign are benign. Kinds that were added later are drawn from separate streams.
+// Adding a kind therefore changes only the runs that enable it, and the runs of at least half of all seeds stay the
+// same.
 const (
 	firstBenign = 17
 	firstKinds  = 19

@@ -18,7 +18,8 @@ import (
 	"petal/placement"
 )
 
-// snapshot is a snapshot that the run has requested. It was taken between call and ret.
+// snapshot is a snapshot that the run has requested. It was taken at some moment between the times in the fields
+// "call" and "ret".
 type snapshot struct {
 	name      string
 	call, ret int64 // logical times, as in attempt

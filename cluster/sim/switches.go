@@ -106,8 +106,8 @@ func (n *nemesis) loseAnswers() {
 	})
 }
 
-// deafen may drop all raft messages of one machine, so that it does not learn that the disk has switched and
-// keeps serving until its lease ends.
+// deafen sometimes drops all raft messages to and from one machine. That machine then does not learn that the disk
+// has switched, and keeps serving until its lease ends.
 func (n *nemesis) deafen() {
 	if !n.has(LossyRaft) || n.looks.IntN(2) == 0 {
 		return

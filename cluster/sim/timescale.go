@@ -21,8 +21,8 @@ func startRescaling(s *Sim, until time.Duration) {
 	}
 }
 
-// rescale proposes a time scale through any machine, often while an earlier change is in progress. The scale
-// never exceeds Config.Scale, because the timeouts of the simulated hosts are set for that.
+// rescale proposes a time scale through any machine, often while an earlier change is in progress. The scale never
+// exceeds Config.Scale, because the timeouts of the simulated hosts are based on Config.Scale.
 func rescale(s *Sim, rng *rand.Rand, until time.Duration) {
 	if s.failed() {
 		return

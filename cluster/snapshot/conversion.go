@@ -13,7 +13,7 @@ import (
 )
 
 // convert performs a pass of a conversion (see meta.Conversion). Each pass has its own snapshot of the disk.
-// convert first copies the snapshots that are older than that one, and then the pass's own snapshot.
+// convert first copies the snapshots that are older than the pass's snapshot, and then the pass's snapshot itself.
 func (c *copier) convert(t *job.Task, pass uint32) error {
 	for advanced := false; ; advanced = true {
 		d, _, err := c.disks()
@@ -41,8 +41,9 @@ func (c *copier) convert(t *job.Task, pass uint32) error {
 	}
 }
 
-// clearBeyondNext erases the end of the copy if the next snapshot is smaller than the base, whose contents
-// the copy currently has. Otherwise the data beyond the end would reappear in a later, larger snapshot.
+// clearBeyondNext prepares the copy for a snapshot that is smaller than the base, which is the snapshot whose
+// contents the copy currently has. It erases the part of the copy that lies beyond the end of the smaller snapshot.
+// If that data stayed, it would reappear in a later, larger snapshot.
 func (c *copier) clearBeyondNext(t *job.Task, pass uint32) error {
 	return c.retry(t, func() error {
 		_, base, next, err := c.reading(pass)

@@ -22,7 +22,8 @@ const (
 	// the copier pauses for as long as the chunk took. It therefore slows down when hosts keep the drives
 	// busy.
 	chunksInFlight = 16
-	// If a pass copies less than fewBytes, the disk is switched to its copy next, however long the pass took.
+	// If a whole pass copies less than fewBytes, the next step is to switch the disk to its copy, no matter how
+	// long the pass took.
 	fewBytes = 1 << 20
 
 	copyTimeoutLeases = 15 // lease times for which a step is retried before the attempt fails

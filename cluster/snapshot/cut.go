@@ -17,8 +17,8 @@ type CutDisk struct {
 	Snapshot string // name for the disk's contents before the cut; if empty, no snapshot keeps them
 	BackTo   string // snapshot to which the disk is rolled back; if empty, the disk keeps its contents
 
-	// TakenFrom names another disk of the same family that owns the snapshot BackTo. The cut gives the snapshot to
-	// this disk.
+	// TakenFrom names another disk of the same family that owns the snapshot BackTo. The cut transfers the snapshot
+	// from that owner to the disk that is rolled back.
 	TakenFrom string
 
 	Replica metapb.ReplicaRule // with the zero value, a disk that is rolled back must not be a replica
@@ -199,7 +199,8 @@ func (c *cut) commit() {
 	})
 }
 
-// abort releases the hold. If the proposal fails, the leader releases the hold when it times out.
+// abort releases the hold. If the proposal to release it fails, the hold lasts until its time limit, and the leader
+// then releases it.
 func (c *cut) abort(err error) {
 	c.m.c.Propose(meta.Command(&metapb.ReleaseHold{Cut: c.cmd.Cut}), func(*meta.State, error) { c.done(nil, err) })
 }

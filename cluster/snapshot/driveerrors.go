@@ -8,8 +8,8 @@ import (
 
 const (
 	driveErrorsMax = 4096
-	// A block is forgotten if it has not failed for driveErrorsKept times the duration that the caller passes
-	// to driveErrors.lasted.
+	// driveErrors.lasted forgets a block when its last failure is older than driveErrorsKept multiplied by the
+	// argument "wait".
 	driveErrorsKept = 12
 )
 

@@ -38,8 +38,8 @@ func (c *idleSchedules) work(x *meta.Schedule, zone *time.Location, now time.Tim
 		_, due = dueAt(s, x, zone, now)
 		prunes = len(prunable(s, x, zone)) > 0
 	}
-	// An expired snapshot is kept while a replication or a copy reads it. That can end without a change to
-	// any snapshot, so the schedules of such disks are never remembered as idle.
+	// An expired snapshot is kept while a replication or a copy reads it. The replication or copy can stop needing
+	// it without a change to any snapshot, so the schedules of such disks are never remembered as idle.
 	retains := func(id meta.ID) bool { return s.Replication(id) != nil || s.CopyOf(id) != nil }
 	if !due && !prunes && !slices.ContainsFunc(x.Disks, retains) {
 		c.now[x] = at

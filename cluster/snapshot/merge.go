@@ -30,8 +30,8 @@ const (
 	referencesPerPage = 1024
 	// checksPerLease limits how many epochs of a family are checked for covered blocks in one lease time.
 	checksPerLease = 16
-	// brickMergeTime limits the rate of a merge while a brick is filling up. The merge may copy as many bytes
-	// in this time as the brick's capacity.
+	// brickMergeTime limits the rate of a merge while a brick is filling up. At the limit, the merge would take
+	// this long to copy an amount of data equal to the brick's capacity.
 	brickMergeTime = 50 * time.Second
 	// catchUpPause is the delay before a move is retried, after a head has refused it because its brick has
 	// too many moves to destage.
@@ -90,8 +90,9 @@ type mergePosition struct {
 	// skipped is set if an error kept some blocks before the chunk "at" from moving out of the child. The
 	// other blocks still move and free their space, but the merge needs another pass.
 	skipped error
-	// provisional means that meta.Merge.MayComplete was false during this pass, so another pass must follow. An
-	// outdated copy may have become the current one in the meantime.
+	// provisional means that meta.Merge.MayComplete was false during this pass, so another pass must follow. Some
+	// link then had only one member in sync. If that member has since been lost, the link may have continued with
+	// an outdated copy, which lacks the changes of this pass.
 	provisional bool
 }
 
@@ -172,8 +173,8 @@ func (x *merge) eraseCovered(s *meta.State) error {
 	return err
 }
 
-// soleReader returns the only disk that reads the epoch, or nil if there is none or blocks may not move into
-// that disk.
+// soleReader returns the volume of the only disk that reads the epoch. It returns nil if there is no such disk, or
+// if the merge must not copy blocks into that disk.
 func (x *merge) soleReader(s *meta.State) *volume.Volume {
 	d := s.SoleReader(x.Merge)
 	// Copying would turn erasure-coded blocks into full copies, which a nearly full brick has no room for.

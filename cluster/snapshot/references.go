@@ -83,8 +83,8 @@ func latestSource(s *meta.State, disk meta.ID) *meta.Snapshot {
 	return nil
 }
 
-// cutForCopies takes a new source snapshot of a disk if that is allowed, and calls done in any case. A disk
-// gets at most one source within five times Times.Lease, because each snapshot delays its writes.
+// cutForCopies takes a new source snapshot of a disk if that is allowed, and calls done in any case. The sources of
+// a disk are taken at least five lease times apart, because each snapshot delays the disk's writes.
 func (m *Manager) cutForCopies(disk meta.ID, done func()) {
 	s, now := m.c.State(), m.c.Wall()
 	d, sources := s.DiskByID(disk), s.Sources(disk)
@@ -114,9 +114,10 @@ func (m *Manager) cutForCopies(disk meta.ID, done func()) {
 	})
 }
 
-// ReferAsync makes whole chunks of a disk read from a source, beginning at the source's offset off. The
-// reference is treated like a write that was admitted at the time of the call. If a host's right is revoked
-// later, the reference cannot take effect after that revocation has completed.
+// ReferAsync adds a reference to a disk, so that reads of the range "to" return the data of a source, beginning at
+// the source's offset off. The range must consist of whole chunks. The reference is treated like a write that was
+// admitted at the time of the call. If a host's right is revoked later, the reference cannot take effect after that
+// revocation has completed.
 //
 // After done(true, nil) the reference is durable, and all nodes read through it. After done(false, nil) the
 // caller must copy the data, and meanwhile each block may be old or new. After an error, the reference may

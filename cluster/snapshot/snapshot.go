@@ -10,8 +10,9 @@
 //	gaps.go        job "gap": makes the lost parts of disks writable
 //	cleanup.go     job "cleanup": deletes the snapshots that petal took for its own use
 //
-// All progress is in the cluster state or on the bricks. The first node that is up runs the jobs, and when it fails
-// the next one continues. Two nodes may both run a job for a moment; each job explains why that is safe.
+// All progress is in the cluster state or on the bricks. The first node that is up runs the jobs. If that node
+// fails, the next node continues them. Two nodes may both run a job for a moment; each job explains why that is
+// safe.
 //
 // The code in cut.go and references.go uses callbacks instead of a job.Task, because it also serves requests from outside jobs.
 package snapshot

@@ -5,8 +5,8 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// Switch is a switch in progress, which replaces the data of a disk with its copy, which may have another
-// scheme or gmap. Hosts' reads and writes wait from BeginSwitch until End, but for at most Times.Admission.
+// Switch is a switch in progress. A switch replaces the data of a disk with a copy of that data. The copy may have
+// another scheme or gmap. Hosts' reads and writes wait from BeginSwitch until End, but for at most Times.Admission.
 // After that time the leader ends the hold, and End fails.
 //
 // After a switch the disk has the family, scheme and gmap of the copy, and the copy is gone. The disk keeps
@@ -20,9 +20,9 @@ type Switch struct {
 // names the copy, a disk that is not in use and has the contents of an earlier snapshot. The caller must
 // durably write the changes between the two snapshots to that copy, and call End.
 //
-// The cluster deletes the snapshot about 10 seconds after the switch. Until then it keeps the old family in
-// existence, so that coordinators can ask the old heads whether unanswered writes took effect. The snapshot
-// may also exist after a failure.
+// The cluster deletes the snapshot about 10 seconds after the switch. Until then the snapshot keeps the old family
+// in existence, so that coordinators can ask the old heads whether unanswered writes took effect. The snapshot may
+// also exist after a failure.
 func (m *Manager) BeginSwitch(disk, to, name string, done func(*Switch, error)) {
 	s := m.c.State()
 	d, other := s.Disk(disk), s.Disk(to)

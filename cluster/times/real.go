@@ -48,9 +48,9 @@ func (Real) Now() time.Duration {
 	return mono + o.boot
 }
 
-// renew measures the offset boot again. The caller has read mono before renew reads BOOTTIME, so the time
-// between the two readings is added to the offset. Real may therefore be slightly ahead from then on, but
-// never behind.
+// renew measures the offset between BOOTTIME and MONOTONIC again. The caller has read MONOTONIC (the argument
+// "mono") before renew reads BOOTTIME, so the time between the two readings is added to the offset. Real may
+// therefore be slightly ahead from then on, but never behind.
 func (o *ahead) renew(mono, skew time.Duration) *ahead {
 	for {
 		n := &ahead{boot: max(o.boot, bootTime()-mono), skew: skew}

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Permille is a time scale in thousandths of the default. The value 0 means that there is none.
+// Permille is a time scale in thousandths of the default. The value 0 means that no scale is set.
 type Permille uint32
 
 // The limits of a time scale.
@@ -76,8 +76,8 @@ type Source interface {
 	// Longest returns the longest intervals that any node may be using. It determines how long a node
 	// must remember an operation (R12), and how long an abandoned command may still take effect (R13).
 	Longest() Times
-	// TooOld reports whether a head must refuse an operation that was sent age ago (R13). now is read from the
-	// node's Clock.
+	// TooOld reports whether a head must refuse an operation because of its age, which is the time since it was
+	// sent (R13). The argument "now" is the current time of the node's Clock.
 	TooOld(age, now time.Duration) bool
 }
 
@@ -109,8 +109,8 @@ func NewFollower(configured Times) *Follower {
 	return f
 }
 
-// Follow adopts the scales of a new cluster state, and reports whether they have changed. now is read from the
-// node's Clock. Calls must not overlap.
+// Follow adopts the scales of a new cluster state, and reports whether they have changed. The argument "now" is the
+// current time of the node's Clock. Calls must not overlap.
 func (f *Follower) Follow(s Scales, now time.Duration) bool {
 	old := f.now.Load()
 	if s == old.scales {

@@ -56,7 +56,7 @@ type chunkOp struct {
 	hint          placement.NodeID // node that the last reply redirected to, or 0
 	avoid         placement.NodeID // for a read: the node that failed to serve the last attempt
 	slot          int              // index of the op in its command
-	attemptHalves atomic.Int32     // number of the two calls sendLocal and Done that have finished in a local attempt
+	attemptHalves atomic.Int32     // for a local attempt: sendLocal and Done each add 1 when they finish
 	atReplica     bool             // this node's replica is using the embedded Op
 	refsDropped   atomic.Int32     // for a detached op: how many of its two users, the command and the replica, have released it
 }
@@ -137,8 +137,8 @@ func (p *chunkOp) startUnlocked(st *volumeState, lazy bool) {
 
 // prepare assigns the op its ID and the volume's current state, and starts counting its age.
 //
-// The age is counted in ticks, which advance only while some op is in a list of the coordinator. An op that
-// waits for a lock is in no list. It still ages, because the op that holds the lock is in one.
+// The age is counted in ticks, which advance only while some op is in a list of the coordinator. An op that waits
+// for a lock is in no list. The ticks advance nevertheless, because the op that holds the lock is in a list.
 func (p *chunkOp) prepare(st *volumeState, lazy bool) {
 	p.began = p.v.c.tick.Load()
 	p.VVer, p.Key, p.Lazy = st.vver, st.key(p.span.chunk), lazy
@@ -167,7 +167,7 @@ func (p *chunkOp) refresh(st *volumeState) error {
 	p.VVer = st.vver
 	switch key := st.key(p.span.chunk); {
 	case key == p.Key:
-	case p.inDoubt: // if an earlier attempt took effect, the disk's copy already has the write, so cancel before resending
+	case p.inDoubt: // the new location may already have the write from an earlier attempt, so cancel that attempt before resending
 		p.cancelling, p.relocated, p.hint = true, true, 0
 	default:
 		p.Key, p.hint = key, 0

@@ -212,9 +212,9 @@ func (c *Coordinator) send(p *chunkOp) {
 	}
 }
 
-// sendLocal passes the op to this node's replica. If Done is called before Do returns, as for a cached read,
-// the op is never tracked. Otherwise sendLocal tracks the op, which may race with Done. Whichever of the two
-// finishes last handles the result.
+// sendLocal passes the op to this node's replica. If Done is called before Do returns, as for a cached read, the op
+// is never tracked. Otherwise sendLocal tracks the op, and the replica may call Done at the same time. The result
+// is then handled by sendLocal or by Done, whichever finishes last.
 func (c *Coordinator) sendLocal(p *chunkOp, r *route) {
 	m := c.localReplica()
 	if m == nil {

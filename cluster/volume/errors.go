@@ -62,8 +62,8 @@ func (e *MediumError) Cause() replica.Cause {
 	return replica.Corrupt
 }
 
-// clip removes the part of a MediumError's range that precedes from, for a command that starts inside a
-// block.
+// clip shortens the range of a MediumError so that it does not begin before the offset "from". This is needed for a
+// command that starts inside a block, because errors are reported for whole blocks.
 func clip(err error, from uint64) error {
 	e, ok := err.(*MediumError)
 	if ok && e.Off < from && from-e.Off < e.N {

@@ -9,10 +9,10 @@ import (
 	"petal/placement"
 )
 
-// This file implements hedged reads. A read is late if it has waited for longer than another copy takes to
-// answer nearly all its reads. A late read is sent to that copy too, and the command uses the first good
-// reply. Both nodes obey R4 and R5, so neither reply is stale. Hedges are limited to one per hedgeCost reads,
-// with a small burst allowance, so that they add little load when all copies are slow.
+// This file implements hedged reads. A read is late if it has waited for longer than the 99.5th percentile of
+// another copy's read latency. A late read is sent to that copy too, and the command uses the first good reply.
+// Both nodes obey R4 and R5, so neither reply is stale. Hedges are limited to one per hedgeCost reads, with a small
+// burst allowance, so that they add little load when all copies are slow.
 //
 //	first  ----------- sent ------------------ late ......... reply, ignored
 //	second                    '--- sent ------------ reply, used

@@ -8,9 +8,9 @@ import (
 	"petal/placement"
 )
 
-// When the lease ends (R5), the other nodes may continue without this one, so it must not answer any command.
-// Its sessions are closed. Commands in flight must not delay the closing, so each fails immediately with an
-// error that leaves its outcome unknown. Their ops are handled as follows:
+// When the lease ends (R5), the other nodes may continue without this node, so this node must not answer any
+// command. Its sessions are closed. Commands in flight must not delay the closing, so each fails immediately with
+// an error that leaves its outcome unknown. Their ops are handled as follows:
 //
 //   - A read, or a write that no node has received, is dropped.
 //   - A write that may still take effect becomes an orphan. It stays in the coordinator's lists without a

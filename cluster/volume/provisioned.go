@@ -62,7 +62,7 @@ type mapQuery struct {
 	since      time.Duration
 	done       func(mapped bool, run uint64, err error)
 	after      placement.Epoch                                                    // list only blocks written after this epoch; 0 lists all
-	list       func(found []replica.MappedChunk, next placement.Chunk, err error) // if set, called instead of done with all chunks found
+	list       func(found []replica.MappedChunk, next placement.Chunk, err error) // if set, receives all chunks found, and done is not called
 
 	any bool // the caller only needs to know whether any chunk is found
 
@@ -205,7 +205,8 @@ func (l *mapQuery) run() (mapped bool, run uint64) {
 	}
 }
 
-// same returns the number of consecutive blocks, starting at first, whose bit in mask equals mapped.
+// same returns the length in blocks of the run that starts at the block "first". The run consists of
+// blocks whose bit in mask is set if "mapped" is true, and clear otherwise.
 func same(mask placement.Mask, first int, mapped bool) int {
 	m := uint16(mask) >> first
 	if mapped {

@@ -104,7 +104,8 @@ func (c *Coordinator) Isolated(id placement.NodeID) bool {
 	return s != nil && s.isolated(c.clock.Now(), c.isolatedAfter())
 }
 
-// isolated reports whether the node has had a lease while unreachable for longer than timeout.
+// isolated reports whether the node is unreachable although it has a lease, and both have been true for longer than
+// timeout.
 func (s *copyState) isolated(now, timeout time.Duration) bool {
 	live := s.live.Load()
 	return live != 0 && !s.up.Load() && now-time.Duration(max(live, s.down.Load())) > timeout
@@ -117,8 +118,8 @@ func (t *copyTable) setQueue(id placement.NodeID, l wire.Load) {
 	}
 }
 
-// begin and end count and time an attempt of a read. A local read from the cache completes immediately and is
-// not timed.
+// begin is called before each attempt of a read, and the method "end" after it. They count the outstanding
+// reads of each node, and measure the latency. A local read from the cache completes immediately and is not timed.
 func (t *copyTable) begin(p *chunkOp) {
 	if p.writes() || p.cancelling {
 		return

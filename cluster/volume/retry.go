@@ -171,7 +171,7 @@ func (c *Coordinator) canceled(p *chunkOp) {
 	}
 }
 
-// arm sets the timer to due, unless it is already set to an earlier time. mu is held.
+// arm sets the timer to the time "due", unless the timer is already set to an earlier time. mu is held.
 func (c *Coordinator) arm(due time.Duration) {
 	if c.timer != nil {
 		if c.timerAt <= due {

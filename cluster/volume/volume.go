@@ -28,10 +28,10 @@ import (
 // is then canceled at the head (R12). Only then does the command fail. The error is ErrBusy if the command's
 // unfinished ops are certain never to take effect. Any other error leaves the outcome unknown.
 //
-// Write-back caching applies only to chunks whose only copy is on this node. All other writes are durable
-// when they are acknowledged, regardless of WriteCache. The reason is that an initiator can tell that cached
-// writes were lost only because its session ends. If another node cached the writes and crashed, the sessions
-// on this node would continue, and the initiator would not notice the loss.
+// Write-back caching applies only to chunks whose only copy is on this node. All other writes are durable when they
+// are acknowledged, regardless of WriteCache. The reason is that the end of its session is an initiator's only sign
+// that cached writes were lost. If another node cached the writes and crashed, the sessions on this node would
+// continue, and the initiator would not notice the loss.
 type Volume struct {
 	c         *Coordinator
 	id        meta.ID
@@ -185,7 +185,7 @@ func spanAt(off, n uint64) span {
 
 func (s span) bytes() int { return s.to - s.from }
 
-// first and count describe the range of blocks that the span touches.
+// first returns the first block that the span touches. The method "count" returns the number of such blocks.
 func (s span) first() int { return s.from / placement.BlockSize }
 func (s span) count() int { return (s.to-1)/placement.BlockSize - s.first() + 1 }
 
