@@ -27,8 +27,7 @@ type ballast struct {
 	held int64
 }
 
-// The ballast takes 1% of the brick's capacity, but at least ballastMin and at most ballastMax bytes. One
-// percent is ten times the size that the brick's map can reach.
+// The ballast takes 1% of the brick's capacity, but at least ballastMin and at most ballastMax bytes.
 const (
 	ballastName  = "ballast"
 	ballastParts = 100
