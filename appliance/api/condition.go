@@ -8,13 +8,13 @@ type Condition struct {
 	Severity string  `json:"severity" enum:"critical,warning,info" doc:"critical: hosts are affected or data is at stake; info: no action is needed"`
 	Subject  Subject `json:"subject"`
 	Message  string  `json:"message" doc:"for people; the wording may change in any version"`
-	Fixes    []Fix   `json:"fixes,omitempty" doc:"what to do; those that can lose data come last"`
+	Fixes    []Fix   `json:"fixes,omitempty" doc:"what to do; fixes that can lose data come last"`
 }
 
 // Subject identifies what a condition or an event is about.
 type Subject struct {
 	Kind string `json:"kind" doc:"cluster, node, brick, disk, target, schedule, job, ..."`
-	ID   string `json:"id,omitempty" doc:"unique within the kind; that of a node, brick or disk survives a rename"`
+	ID   string `json:"id,omitempty" doc:"unique within the kind; the ID of a node, brick or disk does not change with its name"`
 	Name string `json:"name,omitempty"`
 	Node string `json:"node,omitempty" doc:"name of the node that a brick belongs to"`
 }

@@ -38,7 +38,7 @@ func brickFixes(s *meta.State, brick api.Subject) []api.Fix {
 		return []api.Fix{replace}
 	}
 	if disks := meta.OnlyOnBrick(s, placement.Brick{Server: node.ID, Number: b.Number}); len(disks) > 0 {
-		replace.Description += ", and give up the data of " + phrase.Named("disk", disks) + " that no brick in service has"
+		replace.Description += ", and give up the data of " + phrase.Named("disk", disks) + " that has no other copy in service"
 		replace.Command, replace.LosesData = replace.Command+" --accept-loss", true
 	}
 	return []api.Fix{restart, replace}

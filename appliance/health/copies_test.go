@@ -93,7 +93,7 @@ func TestHealth(t *testing.T) {
 				m.inSync = false
 			}
 		}), "unavailable", 75, "disk-missing-copies disk-unavailable node-catching-up node-down",
-			"n4 is up but has missed writes, and no node that has them is up", "`petal link force 1.2 --node n4 --accept-loss`", "n2 25 lost"},
+			"n4 is up but has missed writes, and all nodes that have those writes are down", "`petal link force 1.2 --node n4 --accept-loss`", "n2 25 lost"},
 		{"two neighbours down, of which the second has the only current copy", ring(4, 2, func(p, node int, m *memberView) {
 			if node == 2 || node == 3 {
 				m.down, m.inSync = noon, node == 3 && p == 1
@@ -109,7 +109,7 @@ func TestHealth(t *testing.T) {
 			"degraded", 100, "disk-missing-copies node-lost", "n1 is permanently lost", "petal cluster token", "n2 100 lost"},
 		{"the node with the current copy is lost", ring(2, 2, func(_, node int, m *memberView) { m.lost, m.inSync = node == 1, node == 1 }),
 			"unavailable", 0, "disk-part-lost node-catching-up node-lost",
-			`100% of disk "data" has lost its latest writes, which were only on n1`, "serve the older copy on n2", ""},
+			`100% of disk "data" has lost its latest writes, which were only on n1`, "use the older copy on n2", ""},
 		{"the source of a copy is lost", ring(2, 2, func(_, node int, m *memberView) { m.lost, m.inSync, m.filling = node == 1, node == 2, node == 2 }),
 			"unavailable", 0, "disk-part-lost node-lost", "were only on n1", "`petal link force 1.0 1.1 --node n2 --accept-loss`", ""},
 		{"the only copy is lost", ring(3, 1, func(_, node int, m *memberView) { m.lost = node == 1 }),

@@ -121,7 +121,7 @@ func (a assessment) withLoss(s *meta.State, d *meta.Disk) assessment {
 	if g.Scheme.Seals() {
 		message += ", or get an I/O error where too few shards are left"
 	}
-	loss := dataLost.of(api.Subject{}, message, api.Fix{Description: "delete the disk, or restore it from a backup and then run",
+	loss := dataLost.of(api.Subject{}, message, api.Fix{Description: "delete the disk, or restore it from a backup and then clear this condition",
 		Command: "petal disk set " + d.Name + " --clear-loss", Needs: api.NeedsBackup})
 	a.findings = append(findings{{loss, shareOf(s, d, d.Lost.Has)}}, a.findings...)
 	return a

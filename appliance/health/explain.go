@@ -80,7 +80,7 @@ func explain(links []linkView) (all findings) {
 
 // explainMember adds the reason why a member does not serve its copy.
 func (all *findings) explainMember(l *linkView, m memberView) {
-	progress := look("wait; to see its progress, run on "+m.name, "petal status")
+	progress := look("wait; you can watch the progress on "+m.name, "petal status")
 	switch {
 	case m.coming:
 	case m.lost:
@@ -92,7 +92,7 @@ func (all *findings) explainMember(l *linkView, m memberView) {
 	case !m.up():
 		all.add(m.outage(l.hasSource() && l.shards.isServed(""), l.spare && !l.waits()), 0)
 	case !m.inSync && !l.hasSource():
-		all.add(nodeCatchingUp.of(m.node, m.name+" is up but has missed writes, and no node that has them is up"), 0)
+		all.add(nodeCatchingUp.of(m.node, m.name+" is up but has missed writes, and all nodes that have those writes are down"), 0)
 	case !m.inSync:
 		all.add(nodeCatchingUp.of(m.node, m.name+" is up but has missed writes, and is about to copy them", progress), 0)
 	case m.filling && l.isServed("") && !l.waits():
@@ -165,7 +165,7 @@ func (all *findings) explainLost(l *linkView) bool {
 
 // keepOlder returns the fix that serves a copy that has missed writes. when is a prefix for its description.
 func (l *linkView) keepOlder(when, node string) api.Fix {
-	return lossyFix(fmt.Sprintf("%sserve the older copy on %s, without the writes since %s and without any blocks that it had not copied by then",
+	return lossyFix(fmt.Sprintf("%suse the older copy on %s; this loses the writes since %s, and any blocks that it had not copied by then",
 		when, node, localTime(l.degraded)), l.forceCommand(node))
 }
 
@@ -208,10 +208,10 @@ func (all *findings) explainShards(l *linkView) {
 	}
 	switch {
 	case v.isServed(""):
-		all.addPart(diskLacksShards, l, "lacks shards: reads compute its erasure-coded data from the others, and new data stays mirrored", fixes...)
+		all.addPart(diskLacksShards, l, "lacks shards: reads are slower because they must reconstruct the data, and new data stays mirrored", fixes...)
 	case v.survives(""):
 		all.addPart(diskUnavailable, l, "is partly unavailable: too few shards of its erasure-coded data are on nodes that are up",
-			fix("bring the nodes and bricks that are out of service back", ""), l.giveUp)
+			fix("bring back the nodes and bricks that are out of service", ""), l.giveUp)
 	default:
 		all.addPart(diskPartLost, l, "has too few shards left: hosts get an I/O error when they read data that cannot be rebuilt",
 			fixes...)

@@ -36,7 +36,7 @@ func acceptLoss(s *meta.State, bricks []placement.Brick) api.Fix {
 		nodes = append(nodes, s.NameOf(b.Server))
 	}
 	slices.Sort(nodes)
-	return lossyFix(fmt.Sprintf("if %s will never return, give up that data, so that everything else is rebuilt; the command first shows what is lost",
+	return lossyFix(fmt.Sprintf("if %s will never return, give up that data so that the rest can be rebuilt (the command first shows what would be lost)",
 		phrase.And(slices.Sorted(slices.Values(meta.BrickNames(s, bricks))))), "petal cluster accept-loss "+strings.Join(slices.Compact(nodes), " "))
 }
 
@@ -53,8 +53,8 @@ func (c *checker) checkAwaited() {
 		return
 	}
 	who := meta.BrickNames(c.s, bricks)
-	c.add(copyAwaited, wholeCluster, fmt.Sprintf("only %s may have a good copy of some damaged data (%s): hosts get an I/O error when they read it, "+
-		"and rebuilds and drains wait for it", phrase.Or(who), phrase.Size(blocks*placement.BlockSize)),
+	c.add(copyAwaited, wholeCluster, fmt.Sprintf("only %s may have a good copy of some damaged data (%s): hosts get an I/O error when they read that data, "+
+		"and rebuilds and drains cannot finish", phrase.Or(who), phrase.Size(blocks*placement.BlockSize)),
 		fix("bring "+phrase.Or(who)+" back into service", ""), acceptLoss(c.s, bricks))
 }
 
@@ -102,7 +102,7 @@ func lossFixes(lost []api.LostData, command string) (fixes []api.Fix) {
 func overwrite(command string) api.Fix {
 	text := "on a host, overwrite the ranges that `petal status` lists, for example from a backup, or discard them"
 	if command != "" {
-		text += "; then check them"
+		text += "; then scrub again"
 	}
 	return api.Fix{Description: text, Command: command, Needs: api.NeedsBackup}
 }

@@ -107,7 +107,7 @@ func (c *checker) add(code Code, subject api.Subject, message string, fixes ...a
 }
 
 func (c *checker) checkMembership() {
-	leave := fixOn(c.self.Name, "stop it; it can join again with an empty directory and empty bricks", "systemctl stop petal")
+	leave := fixOn(c.self.Name, "stop this node; to let it join again, first empty its directory and its bricks", "systemctl stop petal")
 	if !c.Cluster.Quorum {
 		fixes := c.quorumFixes()
 		if len(c.Removed) > 0 { // the cluster continues without this node, so a recovery here would create a second cluster
@@ -116,7 +116,8 @@ func (c *checker) checkMembership() {
 		c.add(NoQuorum, c.self, "no quorum: this node cannot reach a majority of the voters, which are "+voterAddresses(c.s), fixes...)
 	}
 	if cutOff := phrase.And(c.Cluster.CutOff); cutOff != "" {
-		c.add(nodeCutOff, c.self, fmt.Sprintf("this node cannot reach %s, although another node can: it has closed its portals", cutOff),
+		c.add(nodeCutOff, c.self, fmt.Sprintf("this node cannot reach %s, although another node can: "+
+			"this node has closed its portals, so that hosts use other nodes", cutOff),
 			fix("repair the network between this node and "+cutOff, ""))
 	}
 	if c.Cluster.Lease {
@@ -134,7 +135,7 @@ func (c *checker) checkMembership() {
 	}
 	if len(c.Superseded) > 0 {
 		c.add(nodeDuplicate, c.self, "another process runs with this node's identity, according to "+phrase.And(c.Superseded),
-			fixOn(c.self.Name, "stop this process, and delete one of the two copies of the node", "systemctl stop petal"))
+			fixOn(c.self.Name, "stop this process, and make sure that only one machine has this node's directory", "systemctl stop petal"))
 	}
 	if len(c.Removed) > 0 {
 		c.add(nodeRemoved, c.self, "this node was removed from the cluster, according to "+phrase.And(c.Removed), leave)
@@ -148,7 +149,7 @@ func (c *checker) checkExports() {
 	}
 	for _, name := range c.Unoffered {
 		c.add(targetNotOffered, subjectOf(c.s, meta.AboutName("target", name)), fmt.Sprintf("no portal offers target %q, so no host can reach it", name),
-			look("show the nodes and portal groups that are chosen for it, and choose others", "petal target offer "+name),
+			look("see which nodes and portal groups are selected for the target, and select others", "petal target offer "+name),
 			fix("or offer it at all portals", "petal target offer "+name+" --nodes all --portal-groups all"))
 	}
 }
@@ -200,7 +201,7 @@ func (c *checker) checkBricks() {
 		if b.ChecksumErrors > 0 {
 			c.add(brickChecksums, subject, fmt.Sprintf("brick %s has returned %s with a wrong checksum since the node started",
 				b.Path, phrase.Count(int(b.ChecksumErrors), "block")),
-				fix("repair the damage and find out what is lost; replace a drive that does this again", "petal scrub now"))
+				fix("run a scrub, which repairs the damage and finds what is lost; if the errors return, replace the drive", "petal scrub now"))
 		}
 		if b.WaitsForSpace {
 			c.add(brickFull, subject, fmt.Sprintf("the file system of brick %s is full: data stays in the journal, and writes stop when that fills", b.Path),
@@ -223,7 +224,8 @@ func (c *checker) checkResync() {
 		lost += r.Unrecoverable
 	}
 	if lost > 0 {
-		c.add(blocksLost, c.self, fmt.Sprintf("no node has a copy of %s that this node lacks: hosts get an I/O error when they read it", phrase.Size(lost)),
+		c.add(blocksLost, c.self, fmt.Sprintf("this node lacks %s of data, and no other node has a copy: "+
+			"hosts get an I/O error when they read that data", phrase.Size(lost)),
 			lossFixes(c.Lost, "")...)
 	}
 	if slices.ContainsFunc(c.Resync, func(r api.Resync) bool { return r.Full }) {
@@ -245,22 +247,22 @@ func (c *checker) checkScrub() {
 	const again, scrub = ", then scrub again", "petal scrub now"
 	damage(scrubDataLost, "lost", c.Scrub.Lost-min(c.Scrub.Lost, c.Scrub.Awaited),
 		"a scrub has found data without a good copy (%s): hosts get an I/O error when they read it", lossFixes(c.Lost, scrub)...)
-	damage(scrubCopiesDiffer, "differing", c.Scrub.Differing, "a scrub has found copies that differ (%s): hosts may read either",
+	damage(scrubCopiesDiffer, "differing", c.Scrub.Differing, "a scrub has found copies that differ (%s): hosts may read either version",
 		fix("write the correct data from a host"+again, scrub))
 	damage(scrubRepairFailed, "unmended", c.Scrub.Unmended, "a scrub could not repair a damaged copy (%s): hosts read the good copies",
 		fix("make room on the brick or replace its drive"+again, scrub))
 	if c.Scrub.Overdue > 0 {
 		share := max(1, 100*c.Scrub.Overdue/c.Scrub.Links)
 		c.add(scrubOverdue, wholeCluster, fmt.Sprintf("the scrub is overdue for about %d%% of the data: damage may go unnoticed", share),
-			look("give it a higher rate, more hours per day or a longer interval", "petal scrub set"),
-			fix("to catch up now", "petal scrub now"))
+			look("give the scrub a higher rate, more hours per day or a longer interval", "petal scrub set"),
+			fix("or start a scrub now", "petal scrub now"))
 	}
 }
 
 func (c *checker) checkConfig() {
 	const reload = "systemctl reload petal"
 	if err := c.Certificate; err != nil {
-		c.add(certificateInvalid, c.self, fmt.Sprintf("browsers do not get a valid admin.certificate: %v", err),
+		c.add(certificateInvalid, c.self, fmt.Sprintf("the dashboard's certificate (admin.certificate) is not valid: %v", err),
 			fixOn(c.self.Name, meta.HintOf(err)+", then reload", reload))
 	}
 	if c.ReloadRefused != "" {
@@ -273,7 +275,7 @@ func (c *checker) checkConfig() {
 	for _, n := range c.Notified {
 		if n.Error != "" {
 			c.add(notifyFailing, subjectOf(c.s, meta.AboutName("receiver", n.Receiver)), "notifications by "+n.Receiver+" are not delivered: "+n.Error,
-				fix("the nodes try again by themselves; to try now", "petal notify test"))
+				fix("the nodes retry by themselves; you can also send a test message now", "petal notify test"))
 		}
 	}
 }

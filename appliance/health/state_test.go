@@ -106,7 +106,7 @@ func healthOfAState(t *testing.T) {
 	s = agree(join("n2"), start(2))
 	says(s, well, "no-witness", "the loss of n1 stops both")
 	s = agree(join("n3"), start(3), create("d", 1, "mirror"))
-	says(s, well, "quorum-at-risk", "only n1 votes: its loss would stop the whole cluster")
+	says(s, well, "quorum-at-risk", "only n1 is a voter: its loss would stop the whole cluster")
 	says(s, api.Cluster{}, "no-lease no-quorum", "`petal config peers ADDRESSES && systemctl restart petal`")
 	says(s, api.Cluster{CutOff: []string{"n2", "n3"}}, "no-lease no-quorum node-cut-off", "n1 (h1:1)")
 	healthy(s, "healthy", 100, "", "n1 100")

@@ -119,7 +119,7 @@ func voteRisk(votes []voteView, replace time.Duration, spare bool) []api.Conditi
 		return nil
 	}
 	if len(votes) == 1 {
-		return []api.Condition{quorumAtRisk.of(wholeCluster, "only "+up[0]+" votes: its loss would stop the whole cluster",
+		return []api.Condition{quorumAtRisk.of(wholeCluster, "only "+up[0]+" is a voter: its loss would stop the whole cluster",
 			look("start the nodes that have joined; they become voters when they have received the cluster state", "systemctl start petal"))}
 	}
 	c := quorumAtRisk.of(wholeCluster,
@@ -130,7 +130,7 @@ func voteRisk(votes []voteView, replace time.Duration, spare bool) []api.Conditi
 		}
 	}
 	if spare {
-		c.Fixes = append(c.Fixes, fix(fmt.Sprintf("or wait: another node takes over the vote of a node that has been down for %v", replace), ""))
+		c.Fixes = append(c.Fixes, fix(fmt.Sprintf("or wait: when a voter has been down for %v, another node takes over its vote", replace), ""))
 	}
 	return []api.Condition{c}
 }

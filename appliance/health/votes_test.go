@@ -27,7 +27,7 @@ func TestVotes(t *testing.T) {
 		{"all up", voters("", "n1", "n2", "n3"), true, "n2 25 lost", ""},
 		{"alone", nil, false, "n2 25 lost", ""},
 		{"one voter down", voters("n3", "n1", "n2", "n3"), true, "n1 100 majority; n2 100 majority lost",
-			"or wait: another node takes over the vote of a node that has been down for 5m0s"},
+			"or wait: when a voter has been down for 5m0s, another node takes over its vote"},
 		{"no node to replace it", voters("n3", "n1", "n2", "n3"), false, "n1 100 majority; n2 100 majority lost",
 			"only 2 of the 3 voters are up: the loss of n1 or n2"},
 		{"one of five down", voters("n3", "n1", "n2", "n3", "n4", "n5"), true, "n2 25 lost", ""},

@@ -19,8 +19,9 @@ type Site interface {
 	Nodes() []string
 	// Run runs one command on the machine of a node.
 	Run(node string, words ...string) Result
-	// SupplyMachine provides a machine for `petal setup`, and returns its name. If the drives of the node to replace
-	// still exist, it reinstalls that node's machine. replaces is empty for an additional node.
+	// SupplyMachine provides a machine for `petal setup`, and returns its name. replaces names the node that
+	// the machine will replace, or is empty for an additional node. If the drives of the replaced node still
+	// exist, SupplyMachine reinstalls that node's machine instead of providing a new one.
 	SupplyMachine(replaces string) string
 	// SupplyDrive puts an empty drive into the machine of a node, and returns its path.
 	SupplyDrive(node string) string
@@ -42,7 +43,7 @@ const (
 	NoMachine = 255 // the machine cannot be reached, as with ssh
 )
 
-// Timeouts are the periods without progress after which an operator acts.
+// Timeouts specifies how long an operator waits without seeing progress before it takes each kind of action.
 type Timeouts struct {
 	Poll   time.Duration // the shortest interval between two looks at the status
 	Safe   time.Duration // before it runs the next fix that loses no data
@@ -87,10 +88,12 @@ type report struct {
 	Lost       []api.LostData
 }
 
-// maxFixes bounds the fixes of one operator, so that fixes which undo each other end the run.
+// maxFixes limits the number of fixes that one operator runs. Without it, two fixes that undo each other
+// would keep a run going forever.
 const maxFixes = 100
 
-// Repair runs fixes until the cluster has been healthy for Timeouts.Safe. It returns an error at a dead end.
+// Repair runs fixes until the cluster has been healthy for Timeouts.Safe. It returns an error if it reaches a
+// dead end, where the cluster is unhealthy and no fix is left to try.
 func (o *Operator) Repair() error {
 	o.progress, o.seen = o.Now(), map[string]bool{}
 	for len(o.Fixes) < maxFixes {
@@ -117,8 +120,8 @@ func (o *Operator) Repair() error {
 	return fmt.Errorf("the cluster is not healthy after %d fixes", maxFixes)
 }
 
-// look asks nodes for the status of the cluster. Once a node with a quorum has answered, it asks only the nodes that
-// this node does not list as up, unless all is set.
+// look asks the nodes for the status of the cluster. Once a node with a quorum has answered, look skips the
+// nodes that this answer lists as up. If all is set, it skips none.
 func (o *Operator) look(all bool) (v view) {
 	var reports []report
 	var current *report
@@ -145,7 +148,7 @@ func (o *Operator) look(all bool) (v view) {
 	for _, r := range reports {
 		v.add(r, current != nil && !r.Cluster.Quorum)
 	}
-	if len(reports) == 0 { // the error of every command gives this advice
+	if len(reports) == 0 { // no node answers, and in that case the error message of every petal command advises starting the service
 		for _, node := range o.Nodes() {
 			v.conditions = append(v.conditions, api.Condition{Code: "unreachable", Subject: api.Subject{Name: node},
 				Fixes: []api.Fix{{Command: "systemctl start petal", Node: node}}})
@@ -164,8 +167,9 @@ func (o *Operator) look(all bool) (v view) {
 	return v
 }
 
-// add adds the conditions of a report. outvoted means that the reporting node lacks a quorum while other nodes have
-// one. Its reports about those nodes are then ignored.
+// add adds the conditions of a report. outvoted is true if the reporting node lacks a quorum while other
+// nodes have one. Such a node wrongly believes that the others are down, so add drops its fixes that lose
+// data or replace a machine.
 func (v *view) add(r report, outvoted bool) {
 	all := r.Conditions
 	for _, d := range r.Disks {
@@ -179,8 +183,9 @@ func (v *view) add(r report, outvoted bool) {
 	}
 }
 
-// workLeft describes the background work of a cluster, or returns "" if there is none. The number of planned
-// moves can go up and down while a failure blocks them, so it counts only if countMoves is set.
+// workLeft describes the background work of a cluster, or returns "" if there is none. While a failure blocks
+// moves, the number of planned moves can go up and down, which would look like progress. The description
+// therefore includes that number only if countMoves is set.
 func workLeft(r *report, countMoves bool) string {
 	links, bytes := 0, uint64(0)
 	for _, m := range r.Moves.Moves {
@@ -200,7 +205,8 @@ func workLeft(r *report, countMoves bool) string {
 
 var percentage = regexp.MustCompile(`^\d+%`)
 
-// keys identifies the conditions, in alphabetical order. The affected share of a disk is a part of the key.
+// keys returns a sorted list of strings that identify the conditions. Each includes the percentage of the
+// disk that is affected, if the condition's message has one.
 func (v view) keys() []string {
 	keys := map[string]bool{}
 	for _, c := range v.conditions {
@@ -219,8 +225,8 @@ func (v view) String() string {
 	return strings.Join(lines, "\n")
 }
 
-// choose returns the fix to run after a period without progress. It prefers fixes that lose no data, then those that
-// come early in the list of their condition.
+// choose returns the fix to run, given how long the operator has waited without progress. It prefers fixes
+// that lose no data. Among those, it prefers the fixes that their condition lists first.
 func (o *Operator) choose(v view, waited time.Duration) (condition api.Condition, fix api.Fix, found bool) {
 	best := 0
 	for _, c := range v.conditions {

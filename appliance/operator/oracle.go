@@ -29,7 +29,8 @@ type oracle struct {
 	found map[version]string // the intact versions on those bricks, with the path of one brick each; nil until it is needed
 }
 
-// mustSurvive reports whether a block must still be readable, whichever of its possible versions it has.
+// mustSurvive reports whether a block must still be readable. A block can have several possible versions
+// after failed writes, and it must be readable only if all of them must survive.
 func (o *oracle) mustSurvive(m misread) (bool, error) {
 	for _, v := range m.want {
 		if v > o.beforeLast || v <= o.beforeFirst && len(o.damaged) <= tolerance[m.image.scheme] {
@@ -59,8 +60,9 @@ func (o *oracle) needlessLoss(m misread) error {
 	return fmt.Errorf("a good copy existed%s, but %v", where, m)
 }
 
-// survey adds the versions that a brick holds. A search of the brick's files would also find deleted data. Instead,
-// survey destages the journal, and then watches which blocks a check of the brick reads.
+// survey adds the versions that a brick holds to o.found. It does not simply search the brick's files,
+// because that would also find deleted data. Instead, it destages the journal, runs brick.Check, and records
+// the blocks that the check reads.
 func (o *oracle) survey(opt brick.Options) error {
 	opt.Pool, opt.Manual = slab.New(64<<20), true
 	defer opt.Pool.Discard()
@@ -87,7 +89,7 @@ func (o *oracle) survey(opt brick.Options) error {
 	return err
 }
 
-// watchedFS calls its function see with all bytes that are read from the data files of a brick.
+// watchedFS is a file system that passes everything read from a brick's data files to the callback see.
 type watchedFS struct {
 	vfs.FS
 	see func([]byte)

@@ -36,7 +36,7 @@ type Outcome struct {
 	Codes  map[string]bool // the conditions that were raised and cleared
 	Fixes  int
 	Lost   int // blocks of disks and snapshots that had no good copy left
-	Hidden int // blocks that were served from an outdated copy only on request
+	Hidden int // blocks that survived only in an outdated copy, which petal served after the operator asked for older data
 }
 
 type run struct {
@@ -48,7 +48,7 @@ type run struct {
 	oracle    oracle
 	snapshots []*image
 	clones    int
-	filler    bool         // the disk filler exists; its content is not checked
+	filler    bool         // whether the disk named "filler" exists; its content is not checked
 	busyUntil atomic.Int64 // a time.Duration; see stir
 }
 
@@ -239,8 +239,8 @@ func (r *run) fail() (err error) {
 	return err
 }
 
-// fillUp writes to the disk filler until a write fails. A brick allocates space ahead, so it can still accept writes
-// when its file system is full.
+// fillUp writes to the disk named "filler" until a write fails. Filling the file system is not enough,
+// because a brick allocates space in advance and can accept writes until that space is used up.
 func (r *run) fillUp() {
 	data, ended := bytes.Repeat([]byte{1}, 256<<10), make(chan error, 1)
 	for off := 0; off < r.FillLimit(); off += len(data) {
@@ -259,7 +259,8 @@ func (r *run) scenario() error {
 	return s.Err
 }
 
-// scrub runs a scrub, as the schedule would within two weeks, to find the damage that no host has read.
+// scrub runs a scrub to find the damage in blocks that no host has read. In a real cluster, the scheduled
+// scrub would find that damage within two weeks.
 func (r *run) scrub() error {
 	_, err := r.petal("scrub now")
 	return err
@@ -268,9 +269,10 @@ func (r *run) scrub() error {
 // olderData lists the commands with which an operator asks for older data or zeros in place of lost blocks.
 var olderData = []string{"petal link force", "--clear-loss", "petal serve --accept-loss"}
 
-// before prepares for a fix. Lost blocks are examined before they are overwritten, and a snapshot before it is deleted.
+// before prepares for a fix. If the fix will overwrite lost blocks or delete a snapshot, before first
+// verifies the affected disks or snapshots, while the evidence still exists.
 func (r *run) before(_ api.Condition, f api.Fix) error {
-	if cleansUp(f) && r.filler { // it has no backup
+	if cleansUp(f) && r.filler { // the disk named "filler" has no backup to restore from
 		if _, err := r.petal("disk delete filler --force"); err != nil {
 			return err
 		}
@@ -306,5 +308,6 @@ func (r *run) forget(command string) (deleted []*image) {
 	return deleted
 }
 
-// stir makes the hosts busy until the operator's next step. They rest during longer waits, which keeps a run cheap.
+// stir keeps the hosts reading and writing for the next Timeouts.Safe, which lasts until the operator's next
+// step. During longer waits the hosts are idle, which keeps a run cheap.
 func (r *run) stir() { r.busyUntil.Store(int64(r.Now() + r.operator.Safe)) }

@@ -8,8 +8,8 @@ import (
 
 func (r *run) verify() error { return r.verifyImages(r.snapshots, r.load.disks) }
 
-// verifyImages reads every block of some snapshots and disks, and overwrites the blocks of disks that are lost, as a restore
-// from a backup would. It reads a snapshot through a clone.
+// verifyImages reads every block of the given snapshots and disks. It reads each snapshot through a clone. It
+// overwrites any lost blocks, as a restore from a backup would.
 func (r *run) verifyImages(snapshots, disks []*image) error {
 	r.load.locked(func() { r.load.paused = true })
 	defer r.load.locked(func() { r.load.paused = false })
@@ -67,10 +67,11 @@ func (r *run) restoreListed(d *image) error {
 	return nil
 }
 
-// verifyDisk reads a disk, checks that its lost blocks had no good copy, and overwrites them.
+// verifyDisk reads a disk, checks that no good copy of its lost blocks survived, and overwrites those blocks.
 //
-// Petal cannot know which blocks of an outdated copy are still current, so it serves them only on request. If blocks
-// are unreadable although a copy of them survived, verifyDisk makes that request, and they must then be correct.
+// Petal cannot know which blocks of an outdated copy are still current, so it serves such a copy only if the
+// administrator asks for older data. If blocks are unreadable although a copy of them survived, verifyDisk
+// asks for older data. The blocks must then read correctly.
 func (r *run) verifyDisk(d *image) error {
 	wrong, err := r.readAll(d)
 	if err != nil {
@@ -139,8 +140,8 @@ func (r *run) readAll(want *image) (all []misread, err error) {
 	return all, err
 }
 
-// excuse returns an error if a misread block had to survive, or if a host received wrong data although the operator had
-// not asked for older data.
+// excuse checks whether a misread block is acceptable. It returns an error if the block had to survive. It
+// also returns an error if the host received wrong data, unless the operator had asked for older data.
 func (r *run) excuse(m misread) error {
 	switch must, err := r.oracle.mustSurvive(m); {
 	case err != nil:
@@ -153,7 +154,7 @@ func (r *run) excuse(m misread) error {
 	return nil
 }
 
-// judge checks the wrong data that hosts have read during the run.
+// judge calls excuse for every block that a host has read with wrong content during the run.
 func (r *run) judge() error {
 	var all []misread
 	r.load.locked(func() { r.load.paused, all = true, slices.Clone(r.load.misreads) })

@@ -12,8 +12,7 @@ import (
 type moveKind uint8
 
 const (
-	mvInvoke        moveKind = iota + 1 // a client sends the next write
-	mvAdmit                             // a admits write c
+	mvAdmit         moveKind = iota + 1 // a admits write c
 	mvSync                              // the next update of class b becomes durable at a
 	mvDestage                           // a destages its committed records
 	mvRead                              // a client reads block b at a

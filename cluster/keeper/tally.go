@@ -38,7 +38,8 @@ type tally struct {
 	sealed sealedBlocks    // derived from named
 }
 
-// named is a stripe to which the head's seals refer. A shard is complete if it has the rows that are in use.
+// named is a stripe to which the head's seals refer, with the rows that are still in use. A shard of the
+// stripe counts as complete if it has these rows.
 type named struct {
 	shard.Label // only Seal is set if the stripe is known only from a seal that a merge has moved
 	rows        placement.Mask
@@ -120,9 +121,10 @@ func (t *tally) fail(some shard.Holders, err error) {
 	t.failed, t.failure = t.failed|some, cmp.Or(t.failure, err)
 }
 
-// family tallies one family. A seal that the head does not have can never reappear: only the head makes
-// seals, it makes none during a tally, and the opening of the link has settled those of earlier heads
-// (docs/internals/protocol.md, R10).
+// family tallies one family. It may delete the shards of any seal that the head does not have, because such a
+// seal can never reappear. Only the head creates seals, and it creates none during a tally. The seals of
+// earlier heads were either committed or discarded when the link was opened (R10 in
+// docs/internals/protocol.md).
 func (t *tally) family(f placement.Family) error {
 	t.named = t.named[:0]
 	collects := t.situation().whole // delete nothing while a copy is out of sync, because that copy may become the authoritative one
@@ -243,8 +245,9 @@ func (t *tally) drop(h shard.Holder, marks []wire.Mark) error {
 	return t.one(func(done func(wire.Status)) { t.Drop(h.Brick, marks, done) })
 }
 
-// rebuild gives holders the shards that they lack, except holders from which a place is moving away. Stripes
-// that were sealed together have consecutive seals, so their shards are read and written in runs.
+// rebuild gives holders the shards that they lack. If a place is moving, only its destination receives
+// shards. Stripes that were sealed together have consecutive seals, so their shards are read and written in
+// runs.
 func (t *tally) rebuild(f placement.Family) error {
 	all, _ := t.Holders()
 	for at := 0; at < len(t.named); {
@@ -269,8 +272,8 @@ func (t *tally) rebuild(f placement.Family) error {
 	return nil
 }
 
-// spareFull stops moving shards to destination bricks that are nearly full and still lack shards of the
-// stripes in t.named[from:]. The remaining space on those bricks is kept for hosts.
+// spareFull stops moving shards to bricks that are nearly full, so that their remaining space is kept for
+// hosts. It marks such a destination as failed if it still lacks shards of the stripes in t.named[from:].
 func (t *tally) spareFull(from int) {
 	all, _ := t.Holders()
 	for h := range t.All(shard.HoldersOf(0, all.To()) &^ t.failed) {

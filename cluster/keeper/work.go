@@ -63,7 +63,7 @@ func (w *work) all(n int, begin func(i int, done func(wire.Status))) error {
 	return w.task.All(n, func(i int, done func(error)) {
 		begin(i, func(st wire.Status) {
 			if st != wire.OK {
-				done(fmt.Errorf("a brick has answered %q", st))
+				done(fmt.Errorf("a request to a brick failed with status %q", st))
 				return
 			}
 			done(nil)
@@ -84,13 +84,15 @@ func (w *work) current() error {
 	return nil
 }
 
-// While hosts use this node, each step is followed by a pause. These are the ratios of the pause to the step.
+// While hosts use this node, each step is followed by a pause. The pause lasts as long as the step,
+// multiplied by one of these factors.
 const (
 	restUrgent = 1
 	restUsual  = 4
 )
 
-// rest pauses after a step, to yield to hosts and to charge the written chunks to the node's copy rate limit.
+// rest pauses after a step. It yields to hosts, and then waits until the node's limit on the copy rate allows
+// for the given number of written chunks.
 func (w *work) rest(chunks int, times time.Duration) (err error) {
 	if w.c.Replica.HostsActive() {
 		err = w.task.Sleep(min(times*(w.task.Now()-w.began), w.c.Times.Current().Lease))

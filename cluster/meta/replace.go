@@ -178,7 +178,8 @@ func matchBricks(node *Node, c *metapb.ReplaceNode) (pairs []adoption, missing [
 		case slices.ContainsFunc(c.Bricks[:i], func(o *metapb.FoundBrick) bool { return slices.Equal(o.Id, f.Id) }):
 			return nil, nil, refuse(ErrInUse, "brick "+f.Path, "it is a copy of another brick of this machine", "leave out the older of the two")
 		case at < 0 && f.HoldsData:
-			return nil, nil, refuse(ErrOld, "brick "+f.Path, fmt.Sprintf("its data is out of date, because node %s has continued without this brick", node.Name),
+			return nil, nil, refuse(ErrOld, "brick "+f.Path,
+				fmt.Sprintf("its data is out of date, because node %s has continued without this brick", node.Name),
 				"leave the brick out, or use an empty drive in its place; do not erase the brick while you may still need its data")
 		case at < 0:
 			unused = append(unused, f)
