@@ -8,10 +8,10 @@ import (
 	"petal/cluster/peer"
 )
 
-// claimAddresses adjusts the Start command of a node whose address has changed. The cluster state may record
-// the new address for another node, which has then usually changed its address too, so the command asks to
-// take the address over. But if that other node still answers at the address, claimAddresses leaves the
-// command unchanged, and the cluster refuses it.
+// claimAddresses adjusts the Start command of a node whose address has changed. The cluster state may still assign
+// the new address to another node. Usually that node has changed its address too, so the command asks to take the
+// address over. But if that other node still answers at the address, claimAddresses leaves the command unchanged, and
+// the cluster refuses it.
 func claimAddresses(b *base, s *meta.State, cmd *metapb.Start) {
 	if len(cmd.Addresses) == 0 || slices.Equal(cmd.Addresses, s.Node(b.self).Addresses) {
 		return

@@ -44,9 +44,9 @@ type base struct {
 	incarnation atomic.Uint64           // 0 until the node serves
 	syncs       sharedCall
 
-	closing sync.Mutex // keeps run from starting a goroutine while markClosed runs
+	closing sync.Mutex // prevents the method run from starting a goroutine during markClosed
 	closed  atomic.Bool
-	busy    sync.WaitGroup // goroutines started by run
+	busy    sync.WaitGroup // goroutines started by the method run
 }
 
 // State returns the latest cluster state that this node has applied.
@@ -150,7 +150,7 @@ func (b *base) run(f func()) {
 // later calls f soon from a timer, so that f runs outside the caller's callback and locks.
 func (b *base) later(f func()) { b.env.Clock.AfterFunc(0, f) }
 
-// markClosed stops run from starting goroutines. It reports whether the node was open.
+// markClosed prevents the method run from starting further goroutines. It reports whether the node was open.
 func (b *base) markClosed() bool {
 	b.closing.Lock()
 	defer b.closing.Unlock()
@@ -167,8 +167,8 @@ func (b *base) send(to placement.NodeID, m *wire.Message) bool {
 	return b.net != nil && b.net.Send(to, m)
 }
 
-// sharedCall lets many callers share one query. A caller that arrives while a query is in flight waits for
-// the next query, because its answer must be newer than its call.
+// sharedCall lets many callers share one query. A caller that arrives while a query is in flight waits for the next
+// query, because the query in flight began before the call, and its answer could be out of date.
 //
 // Sharing protects the leases. Initiators can cause any number of calls, through reservation conflicts and
 // refused logins. If each call sent a query to the voters, the queries could delay lease renewals.

@@ -69,9 +69,9 @@ func (l *brickList) takeUntried() (list []*configuredBrick) {
 	return list
 }
 
-// claimID records which brick was found at a path. It refuses a brick whose ID was also found at another
-// path. One of the two is then a copy. If both were opened, both would record this start, and the outdated
-// one could no longer be recognized.
+// claimID records which brick was found at a path. It refuses a brick whose ID was also found at another path. One of
+// the two is then a copy. If both were opened, both would record the node's new incarnation in their superblocks, and
+// the outdated one could no longer be recognized.
 func (l *brickList) claimID(c *configuredBrick, id meta.ID) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -112,8 +112,9 @@ func (l *brickList) update(list []BrickOptions, env func(*BrickOptions) BrickEnv
 	return fresh
 }
 
-// whyNotOpen returns why a brick is not in service, or nil if it may open soon. If another brick of this node
-// has been found at b's path, then b is treated as missing from the configuration.
+// whyNotOpen returns why a brick is not in service. It returns nil if the brick is configured and opening it has not
+// failed, so that it might still open. If another brick of this node has been found at b's path, then b is treated as
+// missing from the configuration.
 func (l *brickList) whyNotOpen(b *meta.Brick) error {
 	node := l.State().Node(l.self)
 	l.mu.Lock()
@@ -209,8 +210,9 @@ var ErrOpening = errors.New("it is being opened or closed")
 // That is true of a chunk if its disk was deleted, or if its link was scrubbed after the damage was last
 // seen.
 //
-// A scrub that finds the damage counts as seeing it, and so always begins before the damage is last seen.
-// Such a scrub is accepted if it has repaired everything that it found.
+// When a scrub reads a damaged block, the brick records that it has seen the damage again. A scrub that finds the
+// damage has therefore always begun before the damage was last seen. Such a scrub counts nevertheless if it has
+// repaired everything that it found.
 func scrubbedSince(s *meta.State, damage map[placement.Key]time.Time) bool {
 	for k, seen := range damage {
 		var links []placement.LinkID

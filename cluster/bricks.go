@@ -126,7 +126,7 @@ func (n *Node) openAdded(fresh []*configuredBrick) {
 			}
 		}
 		if n.Started() {
-			_ = openBricks(n, n.incarnation.Load(), examineBricks(n)) // cannot fail, because a brick is required only while the node starts
+			_ = openBricks(n, n.incarnation.Load(), examineBricks(n)) // a brick that does not open causes an error only while the node starts
 		}
 	})
 }
@@ -149,8 +149,8 @@ func (n *Node) closeRemoved(b openBrick) {
 	// the brick.
 	n.env.Clock.AfterFunc(n.times.Current().Admission, func() {
 		n.run(func() {
-			// Clear the link versions, so that the brick is treated as new if it is added again. That is not
-			// possible on a failed brick, and the error is only logged.
+			// Clear the link versions, so that the brick is treated as new if it is added again. The superblock of a
+			// failed brick cannot be updated. In that case the error is only logged.
 			marks := b.UpdateSuper(func(s *brick.Super) error { clear(s.Links); return nil })
 			err := errors.Join(marks, b.Close())
 			n.opt.Log.Info("brick closed", "path", b.conf.Path, "error", err)

@@ -58,8 +58,8 @@ func (x *Targets) DecryptCHAPUser(target string, u meta.CHAPUser) (Account, erro
 	return Account{u.User, string(secret), u.MutualUser, string(mutual)}, nil
 }
 
-// chapOwner returns the owner name with which a CHAP secret is encrypted (see meta.Cipher). A space can
-// separate the target from the initiator, because target names contain no spaces.
+// chapOwner returns the owner name with which a CHAP secret is encrypted (see meta.Cipher). A space separates the
+// target from the initiator or group. This is unambiguous, because target names contain no spaces.
 func chapOwner(target, who string, mutual bool) string {
 	if who != "" {
 		target += " " + who

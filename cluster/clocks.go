@@ -26,8 +26,8 @@ func (n *Node) WatchClocks() {
 	}})
 }
 
-// ClockOffsets calls done with how far the clock of each node is ahead of this node's. It ignores late
-// answers, because their delay would distort the result.
+// ClockOffsets measures how far the clock of each node is ahead of this node's clock, and passes the offsets to the
+// callback. It ignores late answers, because their delay would distort the result.
 func (n *Node) ClockOffsets(done func(map[placement.NodeID]time.Duration, error)) {
 	deadline := n.env.Clock.Now() + query.ClockTimeout(n.times.Current())
 	offsets := map[placement.NodeID]time.Duration{n.self: 0}

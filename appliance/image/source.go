@@ -17,7 +17,8 @@ import (
 type Source struct {
 	Size      uint64 // in bytes; 0 if it is only known at the end
 	BlockSize int    // the logical block size in bytes; 0 if the source has none
-	// Copy writes the contents in ascending order, without overlaps. It may leave out zeros if Size is set.
+	// Copy writes the contents in ascending order, without overlaps. If Size is not 0, Copy is allowed to skip ranges
+	// that hold only zeros.
 	Copy func(ctx context.Context, to io.WriterAt) error
 }
 

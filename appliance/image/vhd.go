@@ -10,9 +10,9 @@ import (
 // dynamic image also has a copy of it in its first sector.
 const vhdCookie = "conectix"
 
-// openVHD opens a VHD image. It reads a fixed image directly, without qemu-img. The first sector of such an
-// image is the virtual machine's data, and if that looked like a footer, qemu-img would use it instead of the
-// real one. openVHD rejects a differencing image, which qemu-img would read as if it had no parent.
+// openVHD opens a VHD image. It reads a fixed image directly, without qemu-img. The first sector of such an image is
+// the virtual machine's data, and if that sector looked like a footer, qemu-img would use it instead of the real
+// footer. openVHD rejects a differencing image, which qemu-img would read as if it had no parent.
 func openVHD(ctx context.Context, f file) (*Source, error) {
 	const fixed, differencing = 2, 4
 	footer, err := f.bytesAt(f.size-min(f.size, sectorSize), sectorSize)

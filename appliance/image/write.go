@@ -45,9 +45,9 @@ func (s *sequential) Write(offset uint64, data []byte) error {
 
 func (s *sequential) Finish() error { return s.Write(s.size, nil) }
 
-// raw writes a raw image. It writes the start of the disk last, after the rest is durable. The start holds
-// the partition table and the file system signatures, so an incomplete image is not mistaken for a valid
-// disk.
+// raw writes a raw image. It writes the start of the disk last, after the rest is durable. The start holds the
+// partition table and the file system signatures. An incomplete image therefore lacks them, and is not mistaken for a
+// valid disk.
 type raw struct {
 	to    Medium
 	start []byte
@@ -56,8 +56,9 @@ type raw struct {
 	size  uint64
 }
 
-// NewRaw returns a writer of a raw image of size bytes. If empty is true, the medium is an empty file, in which zeros
-// become holes. Otherwise every byte is written, and the start of the medium is erased immediately.
+// NewRaw returns a writer of a raw image of size bytes. If the argument empty is true, the medium must be an empty
+// file, and the ranges that the caller skips become holes. Otherwise every byte is written, and the start of the
+// medium is erased immediately.
 func NewRaw(to Medium, size uint64, empty bool) (Writer, error) {
 	r := &raw{to: to, start: make([]byte, min(size, uint64(len(zeros)))), size: size}
 	if empty {

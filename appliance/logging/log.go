@@ -89,8 +89,8 @@ type anyLevel struct{ slog.Handler }
 
 func (anyLevel) Enabled(context.Context, slog.Level) bool { return true }
 
-// logTailBytes is how many bytes of the latest lines a Tail keeps at least. A Tail uses up to twice that much
-// memory.
+// logTailBytes limits the size of a Tail. When its text exceeds twice this many bytes, the Tail keeps only the whole
+// lines within the last logTailBytes bytes.
 const logTailBytes = 512 << 10
 
 // Tail keeps the latest lines that are written to it. It is safe for concurrent use.

@@ -32,8 +32,8 @@ const (
 	skipAfter  = 200 // advance Progress after this many events that need no message, so that they do not count as missed when the log drops them
 )
 
-// courier sends the messages for one receiver, the webhook or mail. Only the goroutine that runs the method
-// look may use its mutable fields, except for ownFailure and works.
+// courier sends the messages for one receiver, the webhook or mail. Any goroutine may use the fields ownFailure and
+// works. The courier's other mutable fields belong to the goroutine that runs the method look.
 type courier struct {
 	receiver
 	node   Node
@@ -41,9 +41,9 @@ type courier struct {
 	log    *slog.Logger
 
 	ownFailure atomic.Pointer[string] // why the events in quorumWatch.own could not be delivered; nil if they were
-	works      atomic.Bool            // a test message was delivered since look last ran
+	works      atomic.Bool            // a test message was delivered since the method look last ran
 
-	conf config.Notify // the configuration when look last ran
+	conf config.Notify // the configuration when the method look last ran
 	backlog
 	quorumWatch
 }
@@ -152,8 +152,9 @@ func (c *courier) deliver(ctx context.Context, events []api.Event, missed uint64
 	return err
 }
 
-// sendEvents takes the next step in delivering the cluster's events. Each step stores a new Progress in the
-// cluster state. If that is refused, for example because another node was faster, the next call starts over.
+// sendEvents takes the next step in delivering the cluster's events. Each step stores a new Progress in the cluster
+// state. If the cluster refuses the change, for example because another node has taken the turn first, the next call
+// starts over.
 func (c *courier) sendEvents(ctx context.Context, v View) error {
 	p := v.Progress
 	next := func(to Progress) bool {

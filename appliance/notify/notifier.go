@@ -90,8 +90,8 @@ type Notifier struct {
 	couriers []*courier
 }
 
-// New returns a Notifier. outage returns how long a node may lack a quorum in normal operation, such as during an
-// election.
+// New returns a Notifier. The function outage returns how long a node may lack a quorum in normal operation, such as
+// during an election.
 func New(node Node, outage func() time.Duration, log *slog.Logger) *Notifier {
 	n := &Notifier{node: node}
 	for _, r := range receivers {

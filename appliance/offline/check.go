@@ -35,9 +35,9 @@ type BrickReport struct {
 // maxProblems limits the problems that a report lists. Found counts all of them.
 const maxProblems = 1000
 
-// CheckBrick verifies the superblock, the journal, the map and every block checksum of a brick, and changes
-// nothing. No node may have the brick open. nodeDir is the directory of the brick's node, and may be empty.
-// If it is given, the report names the affected disks instead of giving only their family numbers.
+// CheckBrick verifies the superblock, the journal, the map and every block checksum of a brick, and changes nothing.
+// The brick must not be open in a running node. nodeDir is the directory of the brick's node, or "". If nodeDir is
+// given, the report names the affected disks instead of giving only their family numbers.
 func CheckBrick(dir, nodeDir string) (BrickReport, error) {
 	r := BrickReport{Path: dir, Problems: []string{}}
 	path, err := filepath.Abs(dir)
@@ -72,8 +72,8 @@ func CheckBrick(dir, nodeDir string) (BrickReport, error) {
 
 const checkMemory = 64 << 20 // bytes of buffers
 
-// disksFile names a file in the node's directory that maps families to disk names. Only CheckBrick reads it,
-// so it need not be durable.
+// disksFile names a file in the node's directory that maps families to disk names. The file need not be durable,
+// because only CheckBrick reads it.
 const disksFile = "disks.json"
 
 type diskNote struct {

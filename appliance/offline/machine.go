@@ -79,8 +79,8 @@ func NodeUser(conf *config.Config) (string, error) {
 	return u.Username, nil
 }
 
-// ownerOf returns the owner of dir. That user runs the node. known is false if dir cannot be
-// examined, as before the first start.
+// ownerOf returns the owner of dir. That user runs the node. The second result is false if dir cannot be examined,
+// for example because it does not exist before the node's first start.
 func ownerOf(dir string) (owner *syscall.Stat_t, known bool) {
 	info, err := os.Stat(dir)
 	if err != nil {
@@ -170,8 +170,9 @@ func freeForBrick(dir string) (uint64, bool) {
 	return s.Bavail * uint64(s.Bsize), true
 }
 
-// checkFiles reads the files that a configuration names, as the node would. It returns warnings for files
-// that the owner of node.dir may be unable to read.
+// checkFiles reads the files that a configuration names, as the node would. It returns a warning for each file that
+// the owner of node.dir appears unable to read. This is not an error, because the check ignores the supplementary
+// groups of that user.
 func checkFiles(conf *config.Config) (warnings, errs config.Errors) {
 	if err := keypair.Load(conf.Admin).Check(time.Now()); err != nil {
 		errs = append(errs, conf.Source.Blame("admin.certificate", conf.Admin.Certificate, err.Error(), meta.HintOf(err)))

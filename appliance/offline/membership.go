@@ -65,8 +65,9 @@ func clusterOptions(conf *config.Config, logTo io.Writer) (cluster.Options, erro
 	return NodeOptions(conf, logging.New(conf.Log, logTo)), nil
 }
 
-// CheckUnused returns nil if the node is standalone and has nothing that an administrator has created. If
-// discard is true, it then also removes the node's state and empties its bricks.
+// CheckUnused returns nil if the node is standalone and has nothing that an administrator has created. If the node is
+// unused in this sense and the argument discard is true, CheckUnused also removes the node's state and empties its
+// bricks.
 func CheckUnused(ctx context.Context, conf *config.Config, discard bool, logTo io.Writer) error {
 	if err := ActAsOwner(conf); err != nil {
 		return err

@@ -39,7 +39,7 @@ func BrickOptions(b config.Brick, log *slog.Logger) cluster.BrickOptions {
 	go func() { defer close(checked); warnVolatile(b.Path, log) }()
 	select {
 	case <-checked:
-	case <-time.After(time.Second): // the drive hangs, which must not delay a start or a reload
+	case <-time.After(time.Second): // stop waiting, so that a drive that hangs does not block a start or a reload
 	}
 	return cluster.BrickOptions{Path: b.Path, Journal: b.Journal, Capacity: b.Capacity}
 }

@@ -53,9 +53,9 @@ type RecoverDisk struct {
 	Text string `json:"text"`
 }
 
-// PlanRecovery determines what would be left if all nodes were permanently lost, except this one and those in
-// keep. The nodes in replace are lost too, but stay members so that new machines can take their places.
-// PlanRecovery changes nothing. The caller must close the plan.
+// PlanRecovery determines what would be left if all nodes were permanently lost, except this node and those that the
+// argument keep names. The nodes that the argument replace names count as lost too, but stay members so that new
+// machines can take their places. PlanRecovery changes nothing. The caller must close the plan.
 func PlanRecovery(ctx context.Context, conf *config.Config, keep, replace []string, logTo io.Writer) (*RecoverPlan, error) {
 	if err := CheckConfig(conf, "configuration"); err != nil {
 		return nil, err
@@ -104,8 +104,8 @@ func stateOwner(conf *config.Config) string {
 	return state
 }
 
-// checkOwner returns an error if dir belongs to another user, who could not read the files that this process
-// writes.
+// checkOwner returns an error if this process does not run as the owner of dir. The owner would then be unable to
+// read the files that the process writes.
 func checkOwner(dir string) error {
 	info, err := os.Stat(dir)
 	if err != nil {

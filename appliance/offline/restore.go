@@ -59,8 +59,9 @@ func restoreState(ctx context.Context, conf *config.Config, name string, logTo i
 	return append(stateWarnings(p.recovery), secretWarnings(p.recovery.Secrets)...), p.Recover()
 }
 
-// checkName refuses bricks that belong to a node other than the named one. It also accepts the name in the
-// configuration, because the node may have been renamed already.
+// checkName refuses bricks that belong to a node other than the named one. The argument found is the name of the node
+// to which the bricks belong. checkName also accepts the name in the configuration, because the node may have been
+// renamed already.
 func checkName(found, name string, conf *config.Config) error {
 	if found == name || conf.Node.Named && found == conf.Node.Name {
 		return nil

@@ -30,7 +30,7 @@ func (m *Machine) MountDrive(ctx context.Context, name string, node RunningNode,
 	if err != nil {
 		return "", err
 	}
-	only := []device{*found} // reading any other drive could hang
+	only := []device{*found} // examine only this drive, because reading another one could hang
 	m.readSignatures(ctx, only)
 	d := &only[0]
 	switch {
@@ -78,8 +78,9 @@ func (m *Machine) showMount(ctx context.Context, place string, pid int) error {
 		"check that the drive is mounted there, run `systemctl restart petal`, and then run this command again")
 }
 
-// UnmountDrive takes the drive of a removed brick out of fstab and unmounts it, without waiting for the
-// drive. It does so only if Setup or MountDrive has added the drive, and otherwise returns false.
+// UnmountDrive takes the drive of a removed brick out of fstab and unmounts it. The unmount is lazy, so it does not
+// wait for the drive to respond. If neither Setup nor MountDrive has added the drive to fstab, UnmountDrive changes
+// nothing and returns false.
 func (m *Machine) UnmountDrive(ctx context.Context, place string, progress func(string)) (bool, error) {
 	table, err := m.readFile(fstab)
 	if err != nil {

@@ -20,8 +20,8 @@ import (
 	"petal/appliance/offline"
 )
 
-// Machine is the computer to set up. Setup changes it only by running programs through the field run, which
-// tests replace.
+// Machine is the computer to set up. Setup changes the machine only by running programs. It runs them through the
+// function in the field run, so that tests can substitute their own function.
 type Machine struct {
 	root string // prefix for the paths of files that setup reads; empty except in tests
 	run  func(ctx context.Context, input string, words ...string) (output string, err error)
@@ -80,7 +80,7 @@ func (m *Machine) inspect(ctx context.Context, o *Options) (*facts, error) {
 	}
 	st, err := m.node(f.config).Status(ctx)
 	f.running, f.name = err == nil, st.Node
-	if f.systemd && !f.running { // the service may be starting and not respond yet
+	if f.systemd && !f.running { // a service that is still starting does not respond yet, but counts as running
 		state, _ := m.run(ctx, "", "systemctl", "show", "--property=ActiveState", "petal")
 		f.running = !slices.Contains([]string{"ActiveState=inactive", "ActiveState=failed"}, strings.TrimSpace(state))
 	}

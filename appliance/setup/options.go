@@ -40,8 +40,8 @@ const (
 // Asker asks the user a question. It returns fallback if the answer is empty.
 type Asker func(question, fallback string) (string, error)
 
-// ask asks for the role and the addresses, unless flags or an earlier setup have provided them. If place is true,
-// it also asks where to store the data.
+// ask asks for the role and the addresses, unless flags or an earlier setup have provided them. If the argument place
+// is true, it also asks where to store the data.
 func (o *Options) ask(f *facts, ask Asker, place bool) (err error) {
 	if o.Role == "" && !f.member {
 		if o.Role, err = choose(ask, "Start a new cluster, join an existing one, or run as a single node?",
@@ -77,9 +77,8 @@ func (o *Options) ask(f *facts, ask Asker, place bool) (err error) {
 	return nil
 }
 
-// interview completes the options interactively. It asks where to store the data even if the node already has
-// bricks, unless a flag has specified that. It also offers to enable the dashboard, which the method assume
-// does not do.
+// interview completes the options interactively. It asks where to store the data even if the node already has bricks,
+// unless a flag has named drives or a directory. Unlike the method assume, it also offers to enable the dashboard.
 func (o *Options) interview(f *facts, ask Asker) error {
 	if err := o.ask(f, ask, len(o.Disks) == 0 && o.Dir == ""); err != nil || o.Admin != "" {
 		return err
@@ -171,8 +170,9 @@ func choose(ask Asker, question string, words ...string) (string, error) {
 	}
 }
 
-// assume completes the options without asking. If yes is true it uses the defaults; otherwise it returns an error
-// that names the missing flag. There is never a default for where to store the data.
+// assume completes the options without asking. If the argument yes is true, missing options get their defaults.
+// Otherwise a missing option causes an error that names its flag. There is never a default for where to store the
+// data.
 func (o *Options) assume(f *facts, yes bool) error {
 	missing := func(flag, hint string) error {
 		return config.Usage("petal setup: "+flag+" is missing", hint)

@@ -152,7 +152,7 @@ func planSetup(f *facts, o *Options) (steps []step, err error) {
 	if replaces {
 		membership = o.planReplace(f, bricks)
 	}
-	if write || len(membership) > 0 { // write is always true for a discarded node, because its bricks change
+	if write || len(membership) > 0 { // if the node is discarded, its bricks change, so the variable write is true
 		if f.running && !f.systemd {
 			return nil, config.WithHint(errors.New("the node is running"), "stop it, then run `petal setup` again")
 		}
@@ -219,7 +219,8 @@ func (f *facts) mayWrite(text string, replace bool) (bool, error) {
 		"edit it yourself (`petal config example` explains every key), or use --replace-config, which keeps a copy of the old file")
 }
 
-// sameNode reports whether the existing configuration a already has the settings that setup has chosen in b.
+// sameNode reports whether the existing configuration (a) already has the settings that setup has chosen for the new
+// one (b).
 func sameNode(a, b *config.Config) bool {
 	return a.Node.Name == b.Node.Name && a.Cluster.Listen == b.Cluster.Listen && (b.Admin.Listen == "" || a.Admin.Listen == b.Admin.Listen) &&
 		slices.EqualFunc(a.Portals, b.Portals, func(a, b config.Portal) bool { return a.Listen == b.Listen }) &&

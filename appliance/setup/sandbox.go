@@ -186,9 +186,9 @@ func (m *Machine) PrepareBrick(ctx context.Context, conf *config.Config, b confi
 	if err := offline.PrepareBrick(conf, b, force); err != nil {
 		return err
 	}
-	// The drop-in takes effect at the service's next start. Write it even if the service can already write to
-	// the drive: that is true of a drive that was mounted after the service started, but only until the next
-	// restart.
+	// The drop-in takes effect at the service's next start. It is needed even if the running service can already
+	// write to the drive. A drive that was mounted after the service started is writable without a drop-in, but only
+	// until the service restarts.
 	if s.obstacle(b.Path, true) != "" {
 		steps := planDropIn(append(slices.Clone(conf.Bricks), b))
 		// ReadWritePaths= applies only to a directory that exists, so create a missing one as the node's

@@ -14,8 +14,8 @@ import (
 // undoneConfig is where Undo keeps the petal.toml that setup wrote.
 const undoneConfig = config.DefaultFile + ".undone"
 
-// Undo reverses a setup and returns the descriptions of its steps. It keeps the node's data if destroy is
-// empty. To erase the data too, pass the node's name as destroy.
+// Undo reverses a setup and returns the descriptions of its steps. If the argument destroy is empty, Undo keeps the
+// node's data. To erase the data too, pass the node's name in that argument.
 func (m *Machine) Undo(ctx context.Context, destroy string, progress func(step string)) ([]string, error) {
 	f, err := m.inspect(ctx, &Options{})
 	if err != nil {

@@ -59,9 +59,9 @@ type Header struct {
 	From      uint64    `json:"from,omitempty"`     // disk offset at which this stream resumes an interrupted one
 	Access    *Access   `json:"access,omitempty"`   // nil: the disk has no access rules
 
-	// Unsized means that the size of the disk was unknown when the stream began, so only the end frame has
-	// it. A Writer must then be given a Size of 0, which makes older versions of petal reject the stream
-	// immediately. A Reader sets Size to MaxUnsized.
+	// Unsized means that the size of the disk was unknown when the stream began, so only the end frame records the
+	// size. The header that is passed to NewWriter must then have a Size of 0. Older versions of petal, which do not
+	// know this field, reject such a header immediately. A Reader sets Size to MaxUnsized.
 	Unsized bool `json:"unsized,omitempty"`
 }
 

@@ -68,9 +68,9 @@ func (m *Monitor) ownSessions() sessionsReport {
 	return sessionsReport{len(list), list}
 }
 
-// reachableAt converts a listening address into one that clients can connect to. It replaces a wildcard host
-// with one of the cluster or portal addresses of member. If member is nil or has no specific address, it uses
-// the machine's host name.
+// reachableAt converts a listening address into one that clients can connect to. It replaces a wildcard host with the
+// host of one of the given node's cluster or portal addresses. If that node is nil or has only wildcard addresses,
+// reachableAt uses the machine's host name.
 func reachableAt(listen string, member *meta.Node) string {
 	specific := func(host string) bool { return host != "" && !net.ParseIP(host).IsUnspecified() }
 	host, port, err := net.SplitHostPort(listen)
@@ -122,7 +122,8 @@ func (m *Monitor) Activity(ctx context.Context) (api.Activity, error) {
 	return out, nil
 }
 
-// mergeActivity adds up the reports of nodes. Percentiles are taken from the sum of their buckets.
+// mergeActivity adds up the reports of nodes. It adds up the latency histograms of the nodes first, and computes the
+// percentiles from the sum.
 func mergeActivity(reports map[string]activityReport, now time.Time) api.Activity {
 	out, all := api.Activity{Time: now, Nodes: []api.NodeActivity{}}, newPeriod(rateUnit)
 	for name, r := range reports {

@@ -56,9 +56,9 @@ func (h useHistory) with(s useSample) (out useHistory) {
 // growth returns the growth in bytes per second and the observed period in seconds, or zeros if there are too
 // few samples.
 //
-// A single import or deletion is not a trend. growth therefore finds the short stretch of the history whose
-// growth deviates most from the mean, and leaves it out. A stretch is two sampling intervals long, because a
-// sample may fall in the middle of an import.
+// A single import or deletion is not a trend. This method therefore finds the short stretch of the history whose
+// growth deviates most from the mean, and computes the rate without that stretch. A stretch is two sampling intervals
+// long, because a sample may fall in the middle of an import.
 func (h useHistory) growth() (rate, watched float64) {
 	if len(h) < growthMinSamples {
 		return 0, 0
@@ -79,9 +79,9 @@ func (h useHistory) growth() (rate, watched float64) {
 	return rate, watched
 }
 
-// forecast returns the growth in bytes per second, and the period in seconds over which it was measured. That
-// period is normally the whole history. If the growth of the last hour is faster and would fill the brick
-// within a day, forecast uses only the last hour, so that a quiet week cannot hide a surge.
+// forecast returns the growth in bytes per second, and the period in seconds over which it was measured. That period
+// is normally the whole history. If the growth in the last hour is faster than over the whole history, and would fill
+// the brick within a day, forecast uses only the last hour, so that a quiet week cannot hide a surge.
 func (h useHistory) forecast(available uint64, now time.Time) (rate, watched float64) {
 	rate, watched = h.growth()
 	first := slices.IndexFunc(h, func(s useSample) bool { return s.Unix >= now.Add(-time.Hour).Unix() })

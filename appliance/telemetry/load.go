@@ -35,7 +35,7 @@ func (t *tally) add(o *tally) { t.combine(o, func(a, b uint64) uint64 { return a
 // rateUnit is the common period to which the tallies of nodes are scaled before they are added.
 const rateUnit = 1000 * time.Second
 
-// addRate adds the counts of o to t. o was counted over the duration span, so its counts are first scaled to
+// addRate adds the counts of o to t. It first scales them from span, the time during which they were counted, to
 // rateUnit.
 func (t *tally) addRate(o *tally, span time.Duration) {
 	factor := float64(rateUnit) / float64(span)
@@ -90,9 +90,9 @@ func newPeriod(span time.Duration) *period {
 }
 
 const (
-	shortestPeriod = 200 * time.Millisecond  // a shorter sample is too noisy; the first call of current waits this long
-	loadWindow     = 900 * time.Millisecond  // current sums recent periods until they cover this much time
-	longestPeriod  = 2500 * time.Millisecond // an older sample is not current
+	shortestPeriod = 200 * time.Millisecond  // a shorter sample is too noisy; the first call of loadMeter.current waits this long
+	loadWindow     = 900 * time.Millisecond  // loadMeter.current sums recent periods until they cover this much time
+	longestPeriod  = 2500 * time.Millisecond // an older sample is discarded, because it does not show the current load
 )
 
 // loadMeter derives the current load from counters that only grow. It samples them only on request, and all

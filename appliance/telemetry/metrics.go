@@ -67,7 +67,8 @@ type Metrics struct {
 	disks      map[string]map[string]*lunMetrics // by disk and initiator
 }
 
-// NewMetrics returns empty counters. names returns the state that maps LUNs to disks; it is called for every command.
+// NewMetrics returns empty counters. Its argument is a function that returns the cluster state, which maps LUNs to
+// disks. That function is called for every command.
 func NewMetrics(names func() *meta.State) *Metrics {
 	m := &Metrics{names: names, initiators: map[string]struct{}{}, disks: map[string]map[string]*lunMetrics{},
 		Refused: prometheus.NewCounter(prometheus.CounterOpts{Name: "petal_admin_refused_total", Help: "Requests at admin.listen without a valid token."}),

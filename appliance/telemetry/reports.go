@@ -14,9 +14,9 @@ import (
 	"petal/cluster/query"
 )
 
-// Nodes send each other reports for `petal top` and the dashboard. A number is an unsigned varint, a text is
-// its length and its bytes, and a list is its length and its rows. Later versions may append fields to a
-// report.
+// Nodes send each other reports for `petal top` and the dashboard. A number is encoded as an unsigned varint. A text
+// is encoded as its length followed by its bytes, and a list as the number of its rows followed by the rows. Later
+// versions may append fields to a report.
 //
 //	activity  sessions, listen, list of bricks, span in ns, tally, list of disks, list of hosts
 //	sessions  total number, list of sessions
@@ -61,7 +61,8 @@ func appendTexts(b []byte, texts ...string) []byte {
 	return b
 }
 
-// appendList appends the first rows, as many as fit into room bytes.
+// appendList appends a list with as many of the leading rows as fit. The argument room limits the total size of the
+// rows, in bytes.
 func appendList[T any](b []byte, rows []T, room int, appendRow func([]byte, T) []byte) []byte {
 	var list []byte
 	n := uint64(0)

@@ -95,12 +95,12 @@ func (c *contents) location(s *meta.State) (placement.Family, placement.Epoch) {
 
 var errConverted = errors.New("the disk is switching to another scheme or placement")
 
-// query calls ask, which reads or lists c.volume. While ask fails temporarily, query repeats it until the
-// timeout.
+// query calls the function ask, which reads or lists c.volume. While that function fails temporarily, query calls it
+// again until the timeout.
 //
-// query also repeats ask if a conversion has meanwhile moved the contents to another family, because the
-// answer may then be wrong. Epochs have different numbers in the new family. And a node that has not learned
-// of the move may have answered from old epochs that are already being merged.
+// query also repeats the call if a conversion has meanwhile moved the contents to another family. The answer can then
+// be wrong for two reasons. First, epochs have different numbers in the new family. Second, a node that has not
+// learned of the move may have answered from old epochs that are already being merged.
 func (c *contents) query(ctx context.Context, timeout time.Duration, ask func() error) error {
 	return retry(ctx, timeout, func() error {
 		before, _ := c.location(c.node.State())
@@ -201,7 +201,8 @@ func joined(in iter.Seq[api.Range]) iter.Seq[api.Range] {
 	}
 }
 
-// Changes calls each, in ascending order, for the ranges that hold data or that have changed since of.Since.
+// Changes passes ranges of a disk or snapshot to the callback, in ascending order. If of.Since is set, these are the
+// ranges that have changed since that snapshot. Otherwise they are the ranges that hold data.
 func Changes(ctx context.Context, node *cluster.Node, disk string, of api.Contents, each func(api.Range) error) error {
 	c, err := openContents(node, disk, of)
 	if err != nil {
@@ -264,9 +265,9 @@ func Exceeds(ctx context.Context, node *cluster.Node, disk, snapshot string, lim
 
 var errStopped = errors.New("stopped early")
 
-// inOrder calls do concurrently on the elements of a sequence, with at most the given number of calls in
-// flight. It passes the results to the last argument, in the order of the elements. It returns the first
-// error, but only after all calls that it has started have returned.
+// inOrder applies the function do concurrently to the elements of a sequence, with at most the given number of calls
+// in flight. It passes the results to the last argument, in the order of the elements. It returns the first error,
+// but only after all calls that it has started have returned.
 func inOrder[T, R any](ctx context.Context, ahead int, in iter.Seq2[T, error], do func(T) (R, error), then func(R) error) error {
 	type result struct {
 		r   R

@@ -15,8 +15,8 @@ import (
 // A stream marks the blocks that are permanently lost, so that one lost block does not prevent all others
 // from being sent. The receiver makes the marked blocks unreadable too.
 
-// extentsAround reads ranges that contain unreadable blocks, and marks those blocks as lost in the result. It
-// fails if any of them may not be sent as lost (see sendsAsLost).
+// extentsAround reads ranges that contain unreadable blocks, and marks those blocks as lost in the result. It fails
+// if sendsAsLost does not allow one of those blocks to be marked.
 func (c *contents) extentsAround(ranges ...api.Range) (list []stream.Extent, _ error) {
 	for _, r := range ranges {
 		for r.Length > 0 {
@@ -41,10 +41,10 @@ func (c *contents) extentsAround(ranges ...api.Range) (list []stream.Extent, _ e
 	return list, nil
 }
 
-// sendsAsLost reports whether a stream should mark an unreadable range as lost and continue. The range would
-// then stay lost at the receiver, even if it was unreadable here only for a moment. The loss must therefore
-// be certain: either it is recorded as final, or a scrub has confirmed it. If the drive reports an error,
-// that error must also have lasted for some time.
+// sendsAsLost reports whether a stream should mark an unreadable range as lost and continue. The range would then
+// stay lost at the receiver, even if it was unreadable here only for a moment. The loss must therefore be certain:
+// either it is recorded as final, or a scrub has confirmed it. If the loss is not final and a drive has failed to
+// read the data, the failure may be temporary, so the scrub must also have ended at least Times.Replace ago.
 //
 // An incremental stream never marks a gap as lost, because the receiver may have the only good copy of that
 // data.

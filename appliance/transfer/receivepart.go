@@ -22,8 +22,9 @@ import (
 	"petal/placement"
 )
 
-// chunksAhead limits how many chunks may be written to a part beyond its oldest incomplete write. After a
-// crash, only the last chunksAhead chunks that were written to the part can therefore be incomplete.
+// chunksAhead limits how many chunks may be written to a part, counting from the oldest write that is still
+// incomplete. After a crash, only the last chunksAhead chunks that were written to the part can therefore be
+// incomplete.
 const chunksAhead = 512
 
 // writePart writes the stream to its part and takes a snapshot of the part, unless that snapshot exists.
@@ -173,7 +174,7 @@ func writeStream(ctx context.Context, v *volume.Volume, s *stream.Reader, earlie
 		}
 		return nil
 	})
-	if err == nil { // an empty extent at the end makes the verifier check the rest of the disk
+	if err == nil { // if the stream is resumed, an empty extent at the end makes the verifier check the rest of the disk
 		err = write(ctx, stream.Extent{Offset: s.Size()})
 	}
 	w.all.Wait()
@@ -270,7 +271,7 @@ func writeExtent(v *volume.Volume, x stream.Extent) error {
 // isImport reports whether the source of the stream is not a snapshot, and so may change between attempts.
 func (in *receiving) isImport() bool { return in.h.Snapshot == "" && in.h.From == 0 }
 
-// openPart finds or creates the part. resumed reports that it holds data of an earlier attempt.
+// openPart finds or creates the part. The second result is true if the part holds data of an earlier attempt.
 func (in *receiving) openPart(ctx context.Context) (part *meta.Disk, resumed bool, err error) {
 	reached := uint64(0)
 	if part = in.Node.State().Disk(in.part); part != nil && !in.isImport() {

@@ -38,9 +38,9 @@ func ReplicationJob(node *cluster.Node, log *slog.Logger) job.Job {
 		Pause: 5 * time.Second, MaxPause: 10 * time.Minute, ReportAfter: job.Never}
 }
 
-// items returns one job item for each replication. The item's Key holds the settings, so changing them
-// interrupts a running transfer. Its Version is the cut to send, so a newer cut ends the pause after a
-// failure.
+// items returns one job item for each replication. The item's Key holds the replication's settings, so changing them
+// interrupts a running transfer. The item's Version is the cut to send, so a failed item is retried without a pause
+// when a newer cut appears.
 func (r replicator) items() (items []job.Item) {
 	state := r.node.State()
 	for _, x := range state.Replications() {
@@ -227,9 +227,9 @@ func hasContents(list []api.Snapshot, x *meta.Snapshot) bool {
 	return slices.ContainsFunc(list, func(s api.Snapshot) bool { return s.Contents == id })
 }
 
-// cannotFollow reports whether a replica is unable to receive x, given that it has no snapshot on which x is
-// based. The argument has lists the replica's snapshots. The replica can still receive x in two cases: if it
-// already has x, or if it has no snapshots because its first stream was interrupted in the last step.
+// cannotFollow reports whether a replica is unable to receive x, given that it has no snapshot on which x is based.
+// The first argument lists the replica's snapshots. Even without such a base, the replica can receive x in two cases:
+// if it already has x, or if it has no snapshots because its first stream was interrupted in the last step.
 func cannotFollow(has []api.Snapshot, x *meta.Snapshot) bool {
 	return len(has) > 0 && !hasContents(has, x)
 }
@@ -247,7 +247,7 @@ func baseOf(s *meta.State, x *meta.Snapshot, list []api.Snapshot) *meta.Snapshot
 // errRemoteComplete stops a stream when the other cluster needs no more of it.
 var errRemoteComplete error = &api.Error{Kind: api.Exists, Message: "the other cluster already has the snapshot"}
 
-// pipe passes the stream that send writes to a replica in the other cluster.
+// pipe calls the function send to produce a stream, and passes that stream to a replica in the other cluster.
 func pipe(ctx context.Context, remote *api.Client, name, scheme string, send func(context.Context, io.Writer) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -268,7 +268,7 @@ func pipe(ctx context.Context, remote *api.Client, name, scheme string, send fun
 	r.CloseWithError(ended)
 	all.Wait()
 	if failed != nil && failed != ended {
-		return failed // the other cluster only sees that the stream has stopped
+		return failed // prefer the sender's error, because the other cluster can only report that the stream has stopped
 	}
 	return err
 }
@@ -283,9 +283,9 @@ func (m *watchdogReader) Read(b []byte) (int, error) {
 	return m.r.Read(b)
 }
 
-// pruneReplica deletes the oldest snapshots that a replica has received, until keep of them are left. It
-// never deletes the snapshot that holds the replica's current contents, which after a rollback may not be the
-// newest one.
+// pruneReplica deletes the oldest snapshots that a replica has received, until their number is down to the argument
+// keep. It never deletes the snapshot that holds the replica's current contents. After a rollback, that snapshot is
+// not necessarily the newest one.
 func pruneReplica(ctx context.Context, remote *api.Client, name string, keep int, current string) error {
 	ctx, cancel := context.WithTimeout(ctx, replicateTimeout) // the client has no timeout for changes
 	defer cancel()

@@ -36,9 +36,9 @@ func ContentsID(x *meta.Snapshot) string {
 	return meta.UUID(x.AsDisk().ID)
 }
 
-// Send writes a stream of a snapshot, or of its changes since another one, beginning at the given offset.
-// of.Snapshot must be set. If secrets is true, the stream includes the disk's CHAP accounts. progress, if not
-// nil, receives the offsets that are being read; it is called concurrently.
+// Send writes a stream of a snapshot, or of its changes since another one, beginning at the given offset. of.Snapshot
+// must be set. If the argument secrets is true, the stream includes the disk's CHAP accounts. The function progress,
+// if not nil, is called with each offset at which a read begins. These calls can be concurrent.
 func Send(ctx context.Context, node *cluster.Node, disk string, of api.Contents, from uint64, secrets bool, to io.Writer, progress func(uint64)) error {
 	c, err := openContents(node, disk, of)
 	if err != nil {
@@ -189,7 +189,8 @@ const (
 	streamPause   = 200 * time.Millisecond // between two attempts
 )
 
-// retry repeats do until the timeout while it fails for a reason that may be temporary. An *api.Error is final.
+// retry calls a function, and calls it again as long as it fails for a reason that may be temporary. It gives up
+// after the timeout. An *api.Error is never treated as temporary.
 func retry(ctx context.Context, timeout time.Duration, do func() error) error {
 	for end := time.Now().Add(timeout); ; {
 		err := do()
@@ -204,8 +205,8 @@ func retry(ctx context.Context, timeout time.Duration, do func() error) error {
 	}
 }
 
-// accessOf returns the access rules of a disk for the header of a stream, or nil if it has none. If the disk
-// requires CHAP but secrets is false, the rules admit nobody (Closed).
+// accessOf returns the access rules of a disk for the header of a stream, or nil if it has none. If the disk requires
+// CHAP but the argument secrets is false, the rules admit nobody (Closed).
 func accessOf(node *cluster.Node, d *meta.Disk, secrets bool) *stream.Access {
 	s := node.State()
 	g, _, err := node.Targets.GuardOf(s, d)

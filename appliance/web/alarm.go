@@ -145,8 +145,8 @@ func (a *alarm) addDisks(unwell []api.Unwell) {
 	}
 }
 
-// addAdvice lists the first conditions and their fixes. It omits fixes that can lose data, because an
-// administrator should read them only together with the full state of the disk.
+// addAdvice lists the first conditions and their fixes. It omits fixes that can lose data, because an administrator
+// should see such a fix only together with the full state of the affected disk.
 func (a *alarm) addAdvice(st api.Status) {
 	groups := health.Summary(st)
 	omitted := len(groups) > maxAlarmLines

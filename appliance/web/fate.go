@@ -17,8 +17,8 @@ type fate struct {
 	// Earlier holds the disks that would lose snapshots which were taken before a change of the disk's
 	// scheme.
 	Earlier diskGroup
-	// Unsure means that the prediction may be incomplete, because some data is already unavailable. The
-	// cluster reports no risks for such data, although this node may have its last copy.
+	// Unsure means that the prediction may be incomplete, because some data is already unavailable. The cluster
+	// reports no risks for such data, even if the node in question holds the last copy of that data.
 	Unsure bool
 	// CutOff and Rerouted list the hosts that have sessions on the node. Those in CutOff would lose their
 	// last path to some target. Those in Rerouted have other paths.
@@ -79,8 +79,8 @@ func fateOf(n api.Node, disks []api.Disk, sessions []api.NodeSession) fate {
 	return f
 }
 
-// hostsAt lists the hosts that have sessions on a node. cutOff are those that would lose their last path to
-// some target if the node failed, and rerouted are the rest.
+// hostsAt lists the hosts that have sessions on a node. The first result holds the hosts that would lose their last
+// path to some target if the node failed. The second result holds the others.
 func hostsAt(node string, sessions []api.NodeSession) (cutOff, rerouted []string) {
 	type path struct{ host, target string }
 	elsewhere := map[path]bool{}

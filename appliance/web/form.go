@@ -135,7 +135,8 @@ func (e entries) size(name string, block int) (uint64, error) {
 	return bytes, nil
 }
 
-// confirm returns an error unless name is empty or the user typed it.
+// confirm returns an error unless the user has typed the given name into the confirmation field. If the name is
+// empty, no confirmation is needed.
 func (e entries) confirm(name string) error {
 	if name == "" || e.text("confirm") == name {
 		return nil

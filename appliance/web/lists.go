@@ -29,8 +29,8 @@ type lists struct {
 	addresses    sync.Map // dashboard addresses by node name, kept for when those nodes do not answer
 }
 
-// How long a cached list is used without fetching it again. freshHealth is for lists that show failures,
-// freshLoad for lists that change every second, and freshLong for long lists.
+// These constants determine how long a cached list is used before it is fetched again. freshHealth is for lists that
+// show failures, freshLoad for lists that change every second, and freshLong for long lists.
 const (
 	freshHealth = 100 * time.Millisecond
 	freshLoad   = 900 * time.Millisecond
@@ -184,8 +184,9 @@ func (k *cached[T]) peek() (T, error) {
 	return soonest(last, next)
 }
 
-// soonest returns the result of the fetch next if it completes quickly, and otherwise the earlier result
-// last. The constant moment limits the wait, counted from the start of the fetch. next may be nil.
+// soonest chooses between an earlier result (last) and a fetch in progress (next), which may be nil. It returns the
+// result of the fetch if the fetch completes quickly, and otherwise the earlier result. The constant moment limits
+// the wait, counted from the start of the fetch.
 func soonest[T any](last, next *answer[T]) (T, error) {
 	if next != nil {
 		select {

@@ -185,7 +185,8 @@ func (d *dashboard) showLogin(w http.ResponseWriter, r *http.Request) {
 // ownPage matches the URLs that a login may redirect to.
 var ownPage = regexp.MustCompile(`^` + root + `[a-z/-]*(\.csv)?(\?[!-~]*)?$`)
 
-// nextOf returns next, the URL to show after a login, or root if that URL is too long.
+// nextOf checks the length of the URL to show after a login. It returns the URL unchanged, or the dashboard's root
+// path if the URL is too long.
 func nextOf(next string) string {
 	if len(next) > maxNext {
 		return root

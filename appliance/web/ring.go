@@ -77,8 +77,8 @@ const (
 	labelRunes = 14
 )
 
-// picture is the input for drawing a ring. picked is the selected node or disk, if any. If a disk is
-// selected, links holds only that disk's links.
+// picture is the input for drawing a ring. The field picked is the selected node or disk, if any. If a disk is
+// selected, the field links holds only that disk's links.
 type picture struct {
 	nodes    []api.Node
 	links    []api.Link
@@ -122,8 +122,8 @@ func holders(l api.Link) []string {
 	return out
 }
 
-// sharesOf returns, for each node, the percentage of a disk for which the node holds a copy or shards. links
-// are the links of that disk.
+// sharesOf returns, for each node, the percentage of a disk for which the node holds a copy or shards. The argument
+// lists the links of that disk.
 func sharesOf(links []api.Link) map[string]int {
 	shares, all := map[string]int{}, 0
 	for _, l := range links {
@@ -200,7 +200,7 @@ func (n *ringNode) place(turns float64, crowded bool) {
 	}
 }
 
-// usedOf sums the space of bricks. used counts all space that is not available, not only petal's data.
+// usedOf sums the space of bricks. The used space includes all space that is not available, not only petal's data.
 func usedOf(bricks []api.BrickSpace) (used, total uint64) {
 	for _, b := range bricks {
 		used, total = used+b.Total-min(b.Available, b.Total), total+b.Total
@@ -208,9 +208,9 @@ func usedOf(bricks []api.BrickSpace) (used, total uint64) {
 	return used, total
 }
 
-// rimPart divides a node's rim into equal segments, and returns two SVG paths for segment i: the whole
-// segment and its filled part. The third parameter is the number of segments. filled is a fraction from 0 to
-// 1.
+// rimPart divides a node's rim into equal segments, and returns two SVG paths for segment i: the whole segment and
+// its filled part. The third parameter is the number of segments. The last parameter is the fraction of the segment
+// that is filled, from 0 to 1.
 func rimPart(radius float64, i, of int, filled float64) (track, used string) {
 	radius *= 0.84
 	gap := min(0.03, 0.25/float64(of))
