@@ -53,12 +53,13 @@ type Holding struct {
 // one link.
 //
 // Each gmap is balanced separately, because the links of one gmap hold equal amounts of data, while links of
-// different gmaps do not. The total over all gmaps is balanced too; otherwise one room could receive the
-// rounding remainder of every gmap. Heads are balanced like copies, with as few changes as possible.
+// different gmaps do not. The total over all gmaps is balanced too. Shares are rounded to whole links, and
+// otherwise the share of the same room could be rounded up in every gmap. Heads are balanced like copies, with as
+// few changes as possible.
 //
-// Planning again in the middle of a plan adds no work: unless a room is full, the new plan makes at most as
-// many copies as the old plan had left to make. The result does not depend on the order of the arguments. If
-// a brick holds copies but is not among the rooms, the plan moves all its copies elsewhere.
+// Calling Plan again while an earlier plan is being carried out adds no work. Unless a room is full, the new plan
+// makes at most as many copies as the earlier plan had left to make. The result does not depend on the order of the
+// arguments. If a brick holds copies but is not among the rooms, the plan moves all its copies elsewhere.
 func Plan(rooms []Room, links []Holding) [][]Brick { return plan(rooms, links, false) }
 
 // PlanEven is like Plan, but shares are always kept to within one link.

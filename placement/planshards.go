@@ -23,9 +23,9 @@ type ShardHolder struct {
 // copies, or as PlanEven does if even is set. Shards are balanced separately from copies. In addition:
 //
 //   - A node that stays in a link keeps its place, because a different place holds different shards.
-//   - A move in progress continues as long as the plan still uses its destination for the link. If the plan
-//     also uses the source node, that node gets a different place of the link, which it can take only after
-//     the move has finished.
+//   - A move in progress continues as long as the plan still uses its destination for the link. If the plan also
+//     uses the source node, that node gets a different place of the link. No node may occupy two places, so the
+//     source node can take its new place only after the move has finished.
 //   - Where there is a choice, a data place goes to the brick with the smallest proportion of data places.
 //   - A place stays on its current brick if no node has space for it.
 func PlanShards(rooms []Room, links []Sharding, even bool) [][]Brick {

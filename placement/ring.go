@@ -40,7 +40,8 @@ func orderSites(sites []string, bySite map[string][]NodeID, copies int) []string
 	return turns
 }
 
-// roundRobin gives each site a position in turn, until its nodes run out.
+// roundRobin gives each site a position in turn. It skips a site once that site has a position for each of its
+// nodes.
 func roundRobin(sites []string, bySite map[string][]NodeID) []string {
 	var ring []string
 	for round, any := 0, true; any; round++ {
@@ -115,8 +116,8 @@ func costAt(ring []string, copies, i, j int) (cost int) {
 	return cost
 }
 
-// linkCost counts the pairs of members of the link at p that are in one site. A link whose
-// members are all in one site costs more than any number of pairs.
+// linkCost considers the link whose members begin at ring position p, and counts the pairs of members that share a
+// site. A link whose members are all in one site costs more than any number of pairs.
 func linkCost(ring []string, copies, p int) int {
 	n, pairs := len(ring), 0
 	for i := range copies {

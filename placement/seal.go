@@ -51,7 +51,8 @@ func (s ShardSet) Len() int { return bits.OnesCount16(uint16(s)) }
 // All returns the shards of the set, ascending.
 func (s ShardSet) All() iter.Seq[int] { return Mask(s).All() }
 
-// MaxFamily is the highest family number of a disk. The two bits above it select the derived families below.
+// MaxFamily is the highest family number of a disk. The two highest bits of a Family select a derived family; see
+// the methods Seals, DataShards and ParityShards.
 const MaxFamily Family = 1<<30 - 1
 
 // Seals returns a derived family number, which bricks use only to count the sealed blocks of f. No chunks are
@@ -94,8 +95,8 @@ func (k Key) Shard() (position uint32, i int, number uint64) {
 	return uint32(k.Chunk &^ labelBit >> 28), int(k.Chunk >> 24 & 15), uint64(k.Node)<<24 | uint64(k.Chunk&MaxSealCount)
 }
 
-// Seals records which blocks of a chunk are read from shards, and from which stripes. Block i of chunk c is
-// block i of shard c mod k. Nearly always, all blocks have the same seal.
+// Seals records which blocks of a chunk are read from shards, and from which stripes. In a stripe with k data
+// shards, block i of chunk c is block i of shard number (c mod k). Nearly always, all blocks have the same seal.
 type Seals struct {
 	Mask Mask
 	Seal [BlocksPerChunk]Seal   // by block; valid only for the blocks in Mask

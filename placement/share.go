@@ -52,7 +52,8 @@ func near(share float64) (least, most int) {
 	return int(math.Ceil(max(0, share-slack))), int(math.Floor(share + slack))
 }
 
-// exact allows only the whole numbers next to the share. It tolerates a floating-point error in the share.
+// exact allows only the share rounded down or up to a whole number. It tolerates a floating-point error in the
+// share.
 func exact(share float64) (least, most int) {
 	return int(math.Floor(share + 1e-9)), int(math.Ceil(max(0, share-1e-9)))
 }

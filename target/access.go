@@ -11,8 +11,8 @@ import (
 
 // User is a CHAP account that is limited to some initiators.
 type User struct {
-	// Name identifies the account within its target. If Name equals the name of an initiator in Initiators,
-	// this is the personal account of that initiator, which then cannot log in with any other account. An
+	// Name identifies the account within its target. If Name equals the name of an initiator in Initiators, the
+	// account is that initiator's personal account, and the initiator cannot log in with any other account. An
 	// initiator without a personal account may use any account that lists it.
 	Name       string
 	Initiators []string

@@ -19,10 +19,10 @@ func (s *Server) SetTimers(nopInterval, nopTimeout, loginTimeout time.Duration) 
 	s.cfg.NopInterval, s.cfg.NopTimeout, s.cfg.LoginTimeout = nopInterval, nopTimeout, loginTimeout
 }
 
-// ReplacePortals closes the portals whose Listen addresses are in gone, and then opens the portals in new. If
-// a new portal cannot be opened, it restores the old portals and returns the error. Initiators that are
-// connected through a closed portal are asked to log out, and are disconnected if they have not done so after
-// two seconds. They must then reach their disks through other portals.
+// ReplacePortals closes the portals whose Listen addresses are in the list "gone", and then opens the portals in
+// the list "new". If a new portal cannot be opened, it restores the old portals and returns the error. Initiators
+// that are connected through a closed portal are asked to log out, and are disconnected if they have not done so
+// after two seconds. They must then reach their disks through other portals.
 func (s *Server) ReplacePortals(gone []string, new []Portal) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -128,7 +128,7 @@ func (x *connection) failed(m *login.Machine, err error) {
 // dropped.
 func (x *connection) refuse(m *login.Machine, out login.Output) {
 	if x.server.isSuspended() {
-		return // send nothing, so that the initiator retries; some never do after a refusal
+		return // send nothing, so that the initiator retries; some initiators never retry after a refusal
 	}
 	if out.Status.Redirects() {
 		x.send(out)
@@ -179,7 +179,7 @@ func (x *connection) session(r *login.Result, last login.Output) {
 	s := x.server
 	e := x.entry(r)
 	attached := func() {}
-	if e.device != nil { // the reservations of the session that this login reinstates must outlive that session
+	if e.device != nil { // if this login replaces an old session, the nexus must keep its RESERVE reservations in between
 		attached = e.device.Reinstate(x.nexusConfig(e, r))
 	}
 	if !s.sessions.add(e) {
@@ -207,8 +207,8 @@ func (x *connection) session(r *login.Result, last login.Output) {
 	x.run(e, r, last, attached)
 }
 
-// run completes the login of a session that stays on this node, and runs the session. It calls attached once
-// the session is attached to its device.
+// run completes the login of a session that stays on this node, and runs the session. It calls the function
+// "attached" as soon as the session has been attached to its device.
 func (x *connection) run(e *entry, r *login.Result, last login.Output, attached func()) {
 	s := x.server
 	e.begun.Store(true)

@@ -22,8 +22,8 @@ type question struct {
 	Port   uint16 `json:",omitempty"` // relative target port of that portal
 	Via    uint16 `json:",omitempty"` // tag of the portal to which the host is redirected
 
-	// Arrived makes an askThere question stricter, so that the answer is yes only for a guest that is logged
-	// in. If the guest's login is overdue, the answer is no. While the login is still expected, or the guest
+	// The flag Arrived makes an askThere question stricter, so that the answer is yes only for a guest that is
+	// logged in. If the guest's login is overdue, the answer is no. While the login is still expected, or the guest
 	// is closing, the node does not answer. Older versions ignore this field.
 	Arrived bool `json:",omitempty"`
 }
@@ -231,8 +231,8 @@ func (m *moves) arrive(e *entry) bool {
 }
 
 // depart is called when a session has ended. If the session was a guest, depart deletes the guest record and
-// notifies the origin. Without that notice, the origin would have to recall the guest at the host's next
-// login, and this node might have stopped by then and be unable to answer.
+// notifies the origin. Without that notice, the origin would have to recall the guest at the host's next login. By
+// then this node might have stopped, and the login would have to wait for an answer that never comes.
 func (s *Server) depart(e *entry) {
 	m, g := &s.moves, e.guest
 	m.mu.Lock()

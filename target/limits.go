@@ -36,8 +36,8 @@ const (
 	// wait longer than maxRefusalWait, the server closes the connection instead.
 	refusalPause   = time.Second
 	maxRefusalWait = 3 * time.Second
-	// currentLimit is the timeout of Config.Current, with which a node brings its configuration up to date
-	// before it refuses a login. The sum of currentLimit and maxRefusalWait is below the 5 s login timeout of
+	// currentLimit is the timeout of Config.Current. A node calls that function to bring its configuration up to
+	// date before it refuses a login. The sum of currentLimit and maxRefusalWait is below the 5 s login timeout of
 	// ESXi.
 	currentLimit = 1500 * time.Millisecond
 	// maxRefusals limits the number of refused initiators that the server remembers.

@@ -28,8 +28,8 @@ import (
 //	  -- login -------------->  | -- recall it ---------------> |  ends the guest
 //
 // A guest keeps the target port of its origin, so it remains the same I_T nexus. Its registrations stay
-// valid, and VPD page 83h does not change. A guest also cannot reinstate, and thereby end, a session that the
-// same host has with the other node's own target port.
+// valid, and VPD page 83h does not change. The same host may also have an ordinary session with the other node.
+// That session uses a different target port, so the guest's login cannot reinstate and thereby end it.
 //
 // The host sees a single path throughout, and retries its commands as soon as it has logged in. A login
 // therefore completes only when no command of the previous session can take effect any more: either the node
@@ -121,10 +121,10 @@ func (m *moves) settledAt() time.Time {
 	return m.settled
 }
 
-// StepBack tells the server whether this node is about to be stopped. While on is true, the server accepts no
-// guests. It also redirects the login of each host that has no path through another node, if some node
-// accepts the session. Such hosts that are already logged in are asked to log in again; StepBack does not
-// wait for them.
+// StepBack tells the server whether this node is about to be stopped. After a call with the argument true, and
+// until a call with false, the server accepts no guests. It also redirects the login of each host that has no path
+// through another node, if some node accepts the session. If such a host is already logged in, the server asks it
+// to log in again. StepBack does not wait for that login.
 func (s *Server) StepBack(on bool) {
 	if !on {
 		s.moves.setMode(accepting)
@@ -133,9 +133,9 @@ func (s *Server) StepBack(on bool) {
 	}
 }
 
-// requestMoves sends a logout request to each host whose session another node would accept. While commands
-// that this node has abandoned may still take effect, no login can be redirected. requestMoves therefore
-// postpones the requests until that time has passed.
+// requestMoves sends a logout request to each host whose session another node would accept. It also sends one to
+// each guest whose origin is up. No login can be redirected as long as commands that this node has abandoned may
+// still take effect. requestMoves therefore postpones the requests until those commands can no longer take effect.
 func (s *Server) requestMoves() {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -241,8 +241,8 @@ func (s *Server) route(e *entry) (portal string, err error) {
 	return "", nil
 }
 
-// recall ends the session of nexus n on the node to which it was redirected, if any. came is false if that
-// node reports that the host never logged in there. If the node does not answer, reconcile repeats the recall
+// recall ends the session of nexus n on the node to which it was redirected, if any. The result "came" is false if
+// that node reports that the host never logged in there. If the node does not answer, reconcile repeats the recall
 // later.
 func (s *Server) recall(n nexus) (came bool, err error) {
 	sent, ok := s.moves.redirections.comeBack(n)
@@ -257,9 +257,10 @@ func (s *Server) recall(n nexus) (came bool, err error) {
 	return got != answerNeverCame, err
 }
 
-// askUntilSafe waits until the commands of a guest can no longer take effect, and then returns nil. That is
-// the case when ask returns true, or when Moving.Patience has passed since the host's new login at the time
-// back. askUntilSafe returns errTooEarly if neither happens within reinstateTimeout.
+// askUntilSafe waits until the commands of a guest can no longer take effect, and then returns nil. The wait ends
+// when the function "ask" returns true, or when Moving.Patience has passed since the host logged in here again. The
+// parameter "back" is the time of that login. askUntilSafe returns errTooEarly if neither happens within
+// reinstateTimeout.
 func (s *Server) askUntilSafe(back time.Time, ask func(context.Context) bool) error {
 	safe := back.Add(s.cfg.Moving.timeout())
 	ctx, cancel := context.WithTimeout(context.Background(), min(time.Until(safe), reinstateTimeout))
@@ -364,11 +365,11 @@ func (s *Server) candidates(e *entry) (peers []uint32, dests []destination) {
 	return peers, dests
 }
 
-// mayHangWithoutRoute reports whether the session's host could hang if it were redirected to an address
-// outside network, the network of its current portal. A host inside that network may have no route to other
-// networks. Its connect then fails immediately, and libiscsi never retries after such a failure. The function
-// recognizes libiscsi by its ISIDs, which have the random format (RFC 7143, section 11.12.5), unlike those of
-// Linux, Windows and ESXi.
+// mayHangWithoutRoute reports whether the session's host could hang if it were redirected to an address outside the
+// given network, which is the network of the host's current portal. A host inside that network might have no route
+// to other networks. Its attempt to connect then fails immediately, and libiscsi never retries after such a
+// failure. The function recognizes libiscsi by its ISIDs, which have the random format (RFC 7143, section 11.12.5),
+// unlike those of Linux, Windows and ESXi.
 func mayHangWithoutRoute(e *entry, network netip.Prefix) bool {
 	const formatRandom = 0b10
 	return e.nexus.ISID[0]>>6 == formatRandom && network.Contains(e.source)
@@ -380,8 +381,8 @@ func (s *Server) isUp(node uint32) bool {
 	return slices.ContainsFunc(s.peers, func(p Peer) bool { return p.Node == node && !p.Down })
 }
 
-// redirectOrDrop ends a login whose session does not start on this node. If the error why is nil, it
-// redirects the host to portal. Otherwise it sends no response.
+// redirectOrDrop ends a login whose session does not start on this node. If the parameter "why" is nil, it
+// redirects the host to the given portal. Otherwise it sends no response.
 func (x *connection) redirectOrDrop(e *entry, last login.Output, portal string, why error) {
 	log := x.server.log.With("initiator", e.initiator, "target", e.target, "peer", e.info.Remote)
 	if why == nil {

@@ -18,8 +18,8 @@ type Peer struct {
 	// Portals are the addresses where the node listens. Only Advertise and TPGT are used.
 	Portals []Portal
 	// Down means that the node cannot serve at present. Discovery still reports its portals, after those of
-	// the other nodes. If it omitted them, an initiator would forget them and not use them when the node
-	// returns.
+	// the other nodes. If discovery omitted these portals, an initiator would forget them, and would not use them
+	// when the node returns.
 	Down bool
 	// Far means that the node is in another site. Sessions are preferably moved within the site.
 	Far bool
@@ -103,8 +103,8 @@ func (a *authority) ownFirst() []*portal {
 //   - The address family must match, and only a loopback initiator gets loopback addresses.
 //   - A wildcard portal is reported with the address that the initiator has just used.
 //   - A portal advertised by host name is kept, for the initiator to resolve.
-//   - If some portals lie within the prefix network, the others are omitted. The initiator is known to reach
-//     that network, but perhaps not the node's other networks.
+//   - If some portals lie within the given network, the others are omitted. The initiator is known to reach that
+//     network, but might be unable to reach the node's other networks.
 //   - A link-local address is reported without its zone, which names an interface of this machine. The
 //     initiator must add its own zone, as open-iscsi does.
 func (a *authority) reachable(all []*portal, network netip.Prefix) []login.Portal {

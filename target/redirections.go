@@ -28,10 +28,10 @@ type redirection struct {
 	back     time.Time // when the host first logged in here again; zero if it has not
 	orphaned time.Time // when Node was first found to have left the cluster; zero if it is a member
 
-	// unanswered and missed concern logins of the same host with another ISID (see awaitGuests). unanswered
-	// is the time at which such a login first asked Node about this session. It is reset to zero when Node
-	// answers. missed is set once such a login has been kept on this node because this session never arrived
-	// at Node.
+	// The next two fields concern logins of the same host with another ISID (see awaitGuests). During such a login,
+	// this server asks Node about the redirected session. The field "unanswered" is the time of the first question
+	// that Node has not answered, and is reset to zero when Node answers. The field "missed" is set once the server
+	// has kept such a login here because the redirected session never arrived at Node.
 	unanswered time.Time
 	missed     bool
 }

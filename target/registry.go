@@ -38,10 +38,11 @@ type entry struct {
 	device    *lun.Device
 	session   *session.Session
 	info      SessionInfo
-	begun     atomic.Bool   // the session is served here; until then it may still be redirected
+	begun     atomic.Bool   // set when this node starts to serve the session; before that, the login may still be redirected
 	gone      chan struct{} // closed when the entry has left the registry
 
-	// replaced is done when a login of the same host with another ISID has replaced this session.
+	// The context "replaced" is cancelled when a login of the same host with another ISID has replaced this
+	// session.
 	replaced     context.Context
 	markReplaced func()
 }

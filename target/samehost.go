@@ -39,9 +39,9 @@ func (s *Server) awaitClosing(e *entry) error {
 }
 
 // awaitGuests is like awaitClosing, but waits for the host's sessions that were redirected to other nodes
-// under other ISIDs. It returns came = false if the host never arrived at the node to which one of those
-// sessions was redirected; the caller then does not redirect this login. Each failed redirection is reported
-// only once. Otherwise a single failure would prevent all later logins of the host from being redirected.
+// under other ISIDs. The result "came" is false if one of those redirections has failed, because the host never
+// arrived at the other node. The caller then does not redirect this login. Each failed redirection is reported only
+// once. Otherwise a single failure would prevent all later logins of the host from being redirected.
 func (s *Server) awaitGuests(e *entry) (came bool, err error) {
 	rs, came := &s.moves.redirections, true
 	for _, sent := range rs.others(e) {
@@ -67,8 +67,8 @@ func (s *Server) awaitGuests(e *entry) (came bool, err error) {
 	return came, nil
 }
 
-// others returns the redirections of e's host that have other ISIDs, and marks them as unanswered. The caller
-// must then ask their nodes whether the sessions still exist.
+// others returns the redirections of e's host that have other ISIDs, and marks them as unanswered. For each of
+// them, the caller must then ask the destination node whether the session still exists.
 func (rs *redirections) others(e *entry) (out []redirection) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()

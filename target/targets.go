@@ -166,8 +166,8 @@ func (s *Server) ensureCurrent() error {
 // returns true if the node cannot bring its configuration up to date.
 func (a *authority) outdated() bool { return a.differs(a.decideAgain()) }
 
-// differs reports whether now, a fresh decision, differs from the decision that Authorize made for this
-// login.
+// differs reports whether the given decision, which has just been made, differs from the decision that Authorize
+// made earlier for this login.
 func (a *authority) differs(now login.Authorization) bool {
 	return now.Status != a.admitted.Status || !reflect.DeepEqual(now.CHAP, a.admitted.CHAP)
 }
@@ -201,8 +201,8 @@ func (a *authority) decide(initiator, name string) login.Authorization {
 }
 
 // redirectToOffering redirects a login from a portal that does not offer the target to the first portal that
-// SendTargets reports. If there is none, the initiator should retry, because such a portal may appear. The
-// caller holds mu.
+// SendTargets reports. If SendTargets reports no portal, the status is "service unavailable". The initiator then
+// retries, and by that time a portal may offer the target. The caller holds mu.
 func (a *authority) redirectToOffering(initiator, name string) login.Authorization {
 	to := a.addresses(initiator, name)
 	if len(to) == 0 {

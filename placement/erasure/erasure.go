@@ -62,8 +62,10 @@ func (c *Coder) Fill(row *Row, have, want placement.ShardSet) (err error) {
 // encoders caches the encoder of each task. There are 135 tasks for 8+2.
 var encoders sync.Map
 
-// encoder returns an encoder that treats the shards in t.from as data and those in t.want as parity. The code
-// is linear, so reconstructing from the rows of an identity matrix yields the coefficients.
+// encoder returns an encoder that treats the shards in t.from as data and those in t.want as parity. The
+// Reed-Solomon code is linear, so each wanted shard is a weighted sum of the shards in t.from. To find the weights,
+// the method fills the shards in t.from with the rows of an identity matrix, and reconstructs the other shards from
+// them.
 func (t task) encoder() (reedsolomon.Encoder, error) {
 	if e, ok := encoders.Load(t); ok {
 		return e.(reedsolomon.Encoder), nil

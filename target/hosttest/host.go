@@ -19,8 +19,8 @@ var (
 	ErrUnjudged = errors.New("the test host does not know how to react")
 )
 
-// requeueLimit is how long a host keeps resending a command when the reaction to its answer is requeue. These
-// attempts do not use up the profile's retries. The value is the 180 s that Linux allows.
+// requeueLimit is how long a host keeps resending a command if the target's answer calls for the reaction "requeue"
+// (see reactions.go). These attempts do not use up the profile's retries. The value is the 180 s that Linux allows.
 const requeueLimit = 3 * time.Minute
 
 // Host uses one disk as an operating system does. Offsets and lengths are bytes, in whole blocks. It is not safe for
@@ -108,7 +108,8 @@ func (h *Host) reactionTo(e *initiator.StatusError) reaction {
 	return h.profile.reactionTo(answer{e.Status, e.Sense.Key, e.Sense.Code})
 }
 
-// information returns the INFORMATION field of an error, if the host's reaction to the error is want.
+// information returns the INFORMATION field of an error's sense data, provided that the host's reaction to the
+// error equals the parameter "want".
 func (h *Host) information(err error, want reaction) (info uint64, ok bool) {
 	e, answered := errors.AsType[*initiator.StatusError](err)
 	if !answered || h.reactionTo(e) != want {

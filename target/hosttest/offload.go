@@ -30,8 +30,9 @@ func (h *Host) Zero(ctx context.Context, off, n uint64) error {
 	return h.finish(ctx, off, n, done*h.block, err, func([]byte, uint64) error { return nil })
 }
 
-// finish completes an operation on the n bytes at off. The first offloaded bytes are done, and finish writes
-// the rest with the data that fill supplies. why is the error, if any, that stopped the offload.
+// finish completes an operation on the n bytes at off. The parameter "offloaded" is the number of leading bytes
+// that the target has already handled. finish writes the rest, with data that the function "fill" supplies. The
+// parameter "why" is the error, if any, that stopped the offload.
 func (h *Host) finish(ctx context.Context, off, n, offloaded uint64, why error, fill func(p []byte, at uint64) error) error {
 	h.Offloaded += offloaded
 	if why != nil && !errors.Is(why, ErrIO) {
@@ -115,8 +116,8 @@ func (h *Host) sendToken(ctx context.Context, action uint8, list []byte) error {
 	return err
 }
 
-// tokenResult asks for the result of the latest token command. Blocks in the result is 0 unless the command
-// has succeeded, wholly or in part.
+// tokenResult asks for the result of the latest token command. The field Blocks of the result is 0 unless the
+// command has succeeded, wholly or in part.
 func (h *Host) tokenResult(ctx context.Context) (scsi.TokenInfo, error) {
 	t, err := h.send(ctx, request{cdb: initiator.TokenInfo(h.listID, 1024), in: 1024})
 	if err != nil {

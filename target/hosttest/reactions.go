@@ -18,7 +18,7 @@ const (
 	noSpace                  // Windows takes the disk offline, Linux returns ENOSPC, ESXi pauses the virtual machine
 	lost                     // the disk is considered permanently lost
 	counted                  // partial success; the INFORMATION field of the sense data gives the number of blocks done
-	upToLBA                  // failure, but transferred blocks before the LBA in INFORMATION count as done
+	upToLBA                  // failure; the INFORMATION field gives an LBA, and the blocks transferred before that LBA count as done
 )
 
 // answer is a status with its sense key and code.

@@ -148,8 +148,8 @@ func GetLBAStatus(lba uint64, length int) CDB {
 func Unmap(length uint16) CDB { return cdb10(scsi.OpUnmap, 0, length) }
 
 // CopyOut is a third-party copy command that sends a parameter list of length bytes: EXTENDED COPY,
-// POPULATE TOKEN or WRITE USING TOKEN. The list identifier of EXTENDED COPY is in the list, so id
-// must be 0 for it.
+// POPULATE TOKEN or WRITE USING TOKEN. The parameter id is the list identifier. For EXTENDED COPY, id must be 0,
+// because that command carries its identifier in the parameter list.
 func CopyOut(action uint8, id uint32, length int) CDB {
 	return service(cdb16(scsi.OpCopyOut, uint64(id), uint32(length)), action)
 }

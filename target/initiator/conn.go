@@ -33,9 +33,9 @@ const (
 	HalfSent                          // the second half is not sent, and the sending side is closed
 )
 
-// Conn is an iSCSI connection that sends and receives single PDUs. It checks only framing and digests. It
-// does not use the target's code for either, because a test could then not find bugs in that code. One
-// goroutine may send while another receives.
+// Conn is an iSCSI connection that sends and receives single PDUs. It checks only framing and digests. It has its
+// own code for both. If it shared the target's code, a test could not find bugs in that code. One goroutine may
+// send while another receives.
 type Conn struct {
 	nc net.Conn
 	// HeaderDigest and DataDigest apply from the next PDU on. Login sets them.
@@ -147,8 +147,8 @@ func (c *Conn) Recv() (*PDU, error) {
 	return p, nil
 }
 
-// readChecked fills b from the connection. If digest is set, it then reads a digest and checks it against the
-// bytes of before followed by b.
+// readChecked fills b from the connection. If the flag "digest" is set, it then reads and verifies a digest. The
+// digest covers the bytes in the parameter "before", followed by the bytes in b.
 func (c *Conn) readChecked(digest bool, before, b []byte) error {
 	if _, err := io.ReadFull(c.nc, b); err != nil {
 		return unexpected(err)

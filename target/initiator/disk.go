@@ -39,8 +39,8 @@ func OpenDisk(ctx context.Context, s *Session) (*Disk, error) {
 	return d, nil
 }
 
-// Command runs one command and returns the number of bytes received into in. The error is a *StatusError if
-// the status is not GOOD.
+// Command runs one command and returns the number of bytes that it has received into the buffer "in". The error is
+// a *StatusError if the status is not GOOD.
 func (d *Disk) Command(ctx context.Context, cdb CDB, out, in []byte) (int, error) {
 	t := &Task{}
 	for range unitAttentions {

@@ -64,8 +64,8 @@ type Event struct {
 // DefaultPathDelay is the replacement_timeout that petal recommends for initiators.
 const DefaultPathDelay = 5 * time.Second
 
-// loginTimeout limits one attempt to connect and log in. pathTimeout limits it if there are other
-// portals to try.
+// loginTimeout limits one attempt to connect and log in. If there are other portals to try, the shorter pathTimeout
+// applies instead.
 const (
 	loginTimeout = 15 * time.Second
 	pathTimeout  = 3 * time.Second
@@ -271,9 +271,8 @@ func (l *loginRun) round(stage, next iscsi.Stage, transit bool, text []byte) (*P
 	return in, nil
 }
 
-// gather returns the keys of the login response that the parameter in points to. If the response is continued
-// (C bit), gather fetches the following responses and joins their text. It overwrites *in with the last
-// response.
+// gather returns the keys of the given login response. If the response is continued (C bit), gather fetches the
+// following responses and joins their text. It overwrites the given PDU with the last response.
 func (l *loginRun) gather(in *PDU, stage iscsi.Stage) (map[string]string, error) {
 	var whole iscsi.TextBuffer
 	for {

@@ -111,8 +111,8 @@ func (s *Session) notify(e Event) {
 
 const retryEvery = 50 * time.Millisecond
 
-// paths returns the portals to try. since is the time since the connection was lost. Until Options.PathDelay
-// has passed, the result is only the current portal. After that it is all portals.
+// paths returns the portals to try. The argument is the time that has passed since the connection was lost. Until
+// Options.PathDelay has passed, the result is only the current portal. After that it is all portals.
 func (s *Session) paths(since time.Duration) []string {
 	delay := s.options.PathDelay
 	if delay == 0 {
@@ -211,7 +211,7 @@ func (s *Session) dispatch(h *iscsi.BHS) error {
 	return protocolErrorf("sent a PDU with %v", h.Opcode())
 }
 
-// recordNumbers records the sequence numbers of a response. advances is set if the response consumes a
+// recordNumbers records the sequence numbers of a response. The flag "advances" is set if the response consumes a
 // StatSN. The caller holds s.mu.
 func (s *Session) recordNumbers(r iscsi.Response, advances bool) error {
 	if advances {

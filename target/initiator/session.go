@@ -179,7 +179,7 @@ func (s *Session) Params() Params {
 // LUN returns the LUN field for the URL's logical unit.
 func (s *Session) LUN() uint64 { return WireLUN(s.url.LUN) }
 
-// Submit queues t. It is sent by the next call of Flush, or by the session's goroutine once that has handled
+// Submit queues t. The task is sent by the next call of Flush, or by the session's goroutine after it has handled
 // all received PDUs. If the session has ended, Submit returns the reason and Done is not called.
 func (s *Session) Submit(t *Task) error {
 	t.kind = kindCommand
@@ -265,7 +265,8 @@ func (s *Session) Flush() {
 		done, err := try.Flush(w)
 		if err == nil && !done {
 			// The socket is full. Blocking here could deadlock, because this may be the goroutine that reads
-			// responses. The target would then stop reading too, and the socket would never drain.
+			// responses. If its responses were not read, the target would stop reading requests, and the socket
+			// would never drain.
 			go s.finishFlush(conn, w)
 			return
 		}

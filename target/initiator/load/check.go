@@ -49,7 +49,7 @@ type region struct {
 }
 
 // checkRead records the completion of a read of the units [first, first+count), and returns the findings in
-// its data. began is the time at which the read started.
+// its data. The parameter "began" is the time at which the read started.
 func (m *model) checkRead(r *region, first, count int, began uint64, data []byte) []Finding {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -71,7 +71,7 @@ func (m *model) checkRead(r *region, first, count int, began uint64, data []byte
 }
 
 // checkUnit checks the data of one unit and appends to findings. If all sectors are correct and come from one
-// write, same is true and op is the number of that write.
+// write, the result "same" is true, and op is the number of that write.
 func (m *model) checkUnit(r *region, l *list, floor, sector uint64, data []byte, findings *[]Finding) (op uint64, same bool) {
 	before := len(*findings)
 	same = true

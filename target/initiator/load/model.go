@@ -14,8 +14,8 @@ const zeroes = 1 << 63
 
 // version is one possible content of a unit, namely the data of the write with the number op.
 //
-// If sure is set, the write took effect at some moment between began and ended. Otherwise the write failed or
-// its session ended, and it took effect either in that interval or never.
+// If the flag "sure" is set, the write took effect at some moment between the times in the fields "began" and
+// "ended". Otherwise the write failed or its session ended, and it took effect either in that interval or never.
 type version struct {
 	op           uint64 // 0 means the content before any write of this run
 	began, ended uint64 // on the model's clock; ended may be inFlight
@@ -37,9 +37,9 @@ type list struct {
 	users    int // number of reads and writes in progress on it
 }
 
-// crash records a moment at which the target may have crashed. A disk with a volatile cache may then have
-// lost the writes that were acknowledged after the last sync (the field synced) and before the crash (the
-// field at).
+// crash records a moment at which the target may have crashed. The field "at" is that moment, and the field
+// "synced" is the start of the last sync that had completed by then. A disk with a volatile cache may have lost the
+// writes that were acknowledged between these two times.
 type crash struct{ at, synced uint64 }
 
 // model tracks, for each unit of the region under test, every content that a read may return. It allows any
@@ -192,8 +192,8 @@ func (m *model) durable(v version) bool {
 	return m.certain(v) && (!m.volatile || v.ended < m.synced)
 }
 
-// floor returns the latest start time among the versions for which ok returns true. Versions that ended
-// before that time have been overwritten.
+// floor returns the latest start time among the versions for which the function "ok" returns true. Versions that
+// ended before that time have been overwritten.
 func (l *list) floor(ok func(version) bool) uint64 {
 	var floor uint64
 	for _, v := range l.versions {
@@ -204,16 +204,17 @@ func (l *list) floor(ok func(version) bool) uint64 {
 	return floor
 }
 
-// permitted returns a time that determines which versions in l a read may see. began is the start of that
-// read. A version that ended before the returned time is not permitted, because a write that completed before
-// the read started has overwritten it.
+// permitted returns a time that determines which versions in l a read may see. The parameter "began" is the start
+// of that read. The read must not see a version that ended before the returned time. Such a version was overwritten
+// by a later write, and that write completed before the read started.
 func (m *model) permitted(l *list, began uint64) uint64 {
 	return l.floor(func(w version) bool { return w.ended < began && m.certain(w) })
 }
 
-// observed records that a read found only the data of the write op in unit i. began is the start of that
-// read. If op is durable, all other writes that completed before the read must have preceded op. Their data
-// cannot reappear, so observed removes their versions.
+// observed records that a read found only the data of the write op in unit i. The parameter "began" is the start of
+// that read. Any other write that completed before the read cannot have taken effect after op, or the read would
+// have found its data. If op is durable, the data of those writes cannot reappear, so the method removes their
+// versions.
 func (m *model) observed(i int, op, began uint64) {
 	l := m.list(i)
 	k := slices.IndexFunc(l.versions, func(v version) bool { return v.op == op })

@@ -22,8 +22,8 @@ func (e HoldsDataError) Error() string {
 // signature is a magic string at a fixed offset that shows what a disk is used for.
 type signature struct {
 	what string
-	// at is the offset of the magic in bytes. A negative offset is relative to the end of the disk. For this
-	// purpose the disk's size is rounded down to a multiple of align, unless align is 0.
+	// The field "at" is the offset of the magic string in bytes. A negative offset is relative to the end of the
+	// disk. For this purpose the disk's size is rounded down to a multiple of align, unless align is 0.
 	at, align int64
 	magic     string
 }

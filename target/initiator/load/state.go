@@ -14,8 +14,9 @@ import (
 // The state file holds what a later process needs to check the disk. It is little-endian, and consists of:
 //  1. the magic "PETALVS2"
 //  2. a stateHeader
-//  3. for each unit, the number of the write that it holds (8 bytes), or the constant several
-//  4. for each unit marked as several, a count (4 bytes) and that many write numbers (8 bytes each)
+//  3. for each unit, the number of the write that it holds (8 bytes), or the marker "several" if it has several
+//     possible contents
+//  4. for each unit with that marker, a count (4 bytes) and that many write numbers (8 bytes each)
 //  5. the CRC32C of all preceding bytes
 //
 // Version 1 had no Disk in the header. It is not supported.
@@ -36,7 +37,8 @@ const (
 	maxVersions = 1 << 16 // for one unit
 )
 
-// several marks a unit with more than one possible content in the file.
+// several is the value that the file stores in place of a write number for a unit with more than one possible
+// content.
 const several = ^uint64(0)
 
 var errState = errors.New("the file is damaged, or is not the state file of a verified run")

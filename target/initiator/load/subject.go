@@ -163,7 +163,7 @@ func (s *subject) onEvent(e initiator.Event) {
 	}
 }
 
-// verify sets the verifier. No phase may be in progress.
+// verify sets the verifier. It must not be called while a phase is in progress.
 func (s *subject) verify(v *verifier) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
