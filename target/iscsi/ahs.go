@@ -15,7 +15,7 @@ const (
 //	0 | AHSLength     | AHSType       | AHS-specific  |
 //	4 | AHS-specific ...              | padding to 4  |
 //
-// AHSLength counts from byte 3 to the end without padding.
+// AHSLength is the number of AHS-specific bytes, which begin at byte 3. It does not include the padding.
 const (
 	ahsFixed  = 3 // the bytes of a segment that AHSLength does not include
 	ahsHeader = 4 // the offset of the CDB or length; byte 3 is reserved in both types

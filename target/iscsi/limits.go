@@ -17,11 +17,11 @@ const (
 	// MaxSendDataSegment is the longest data segment that the target sends, even if the initiator
 	// accepts more. Longer PDUs gain nothing.
 	MaxSendDataSegment = 256 << 10
-	// MaxBurst is the largest MaxBurstLength (section 13.13). It is 1 KiB less than 16 MiB, which is the
-	// value that open-iscsi requests.
+	// MaxBurst is the largest MaxBurstLength (section 13.13). It equals the value that open-iscsi requests, 1 KiB
+	// less than 16 MiB.
 	MaxBurst = 16776192
-	// FirstBurst is the largest FirstBurstLength (section 13.14). It is small because the target must buffer
-	// unsolicited data, whether or not it was ready to request that data with an R2T.
+	// FirstBurst is the largest FirstBurstLength (section 13.14). It is small because an initiator sends this much
+	// data without waiting for an R2T, and the target must buffer the data even if it is not ready for it.
 	FirstBurst = 256 << 10
 	// MinBurst is the smallest MaxBurstLength, FirstBurstLength and MaxRecvDataSegmentLength.
 	MinBurst = 512

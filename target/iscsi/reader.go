@@ -45,9 +45,9 @@ type Reader struct {
 	vector [][]byte // scratch space for ReadData
 }
 
-// VectorReader is a source that can read into several buffers with one call, as readv(2) does. It
-// returns n > 0 bytes or an error. A Reader whose source implements it reads large data and the
-// header that follows with one call. SocketReader implements it.
+// VectorReader is a source that can read into several buffers with one call, as readv(2) does. It returns n > 0
+// bytes or an error. With such a source, a Reader needs only one call to read both a large data segment and the
+// header of the next PDU. SocketReader implements this interface.
 type VectorReader interface {
 	ReadVector(v [][]byte) (int, error)
 }
@@ -167,8 +167,8 @@ func (r *Reader) ReadData(dst [][]byte) (int, error) {
 // directMin is the smallest length of data that bypasses the buffer.
 const directMin = 16 << 10
 
-// afterBulk limits read-ahead after a large data segment. It is enough for the next header, but small,
-// because more large data is likely to follow and should bypass the buffer.
+// afterBulk limits read-ahead after a large data segment. The limit leaves room for the next header. It is small
+// because that header is likely to be followed by another large data segment, which should bypass the buffer.
 const afterBulk = 2 << 10
 
 // trim shortens dst to the rest of the data segment, and returns it with its total length.

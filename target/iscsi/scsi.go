@@ -14,7 +14,8 @@ import "petal/target/serial"
 //	32 | CDB (16)                                                      |
 type SCSICommand struct{ Request }
 
-// Read and Write are the R and W bits. The initiator expects to read data, or to write data.
+// Read and Write are the R and W bits. R means that the initiator expects to read data, and W means that it
+// expects to write data.
 func (c SCSICommand) Read() bool      { return c.bit(1, 0x40) }
 func (c SCSICommand) SetRead(v bool)  { c.setBit(1, 0x40, v) }
 func (c SCSICommand) Write() bool     { return c.bit(1, 0x20) }
@@ -59,7 +60,7 @@ type Residual struct {
 // The data segment is SenseLength (2 bytes) and the sense data, or nothing.
 type SCSIResponse struct{ Response }
 
-// Code is the iSCSI service response. Status is valid only if it is CommandCompleted.
+// Code is the iSCSI service response. Status is valid only if Code is CommandCompleted.
 func (r SCSIResponse) Code() ResponseCode     { return ResponseCode(r.BHS[2]) }
 func (r SCSIResponse) SetCode(v ResponseCode) { r.BHS[2] = byte(v) }
 

@@ -49,8 +49,9 @@ func (t *TryFlusher) Flush(w *Writer) (bool, error) {
 	return true, nil
 }
 
-// FlushWait blocks until all pending data has been sent. It increments taken after each partial write. The
-// connection's write deadline applies. It is not safe for concurrent use.
+// FlushWait blocks until all pending data has been sent. After each write that leaves data pending, it increments
+// the counter *taken, so that the caller can observe the progress. The connection's write deadline applies.
+// FlushWait is not safe for concurrent use.
 func (t *TryFlusher) FlushWait(w *Writer, taken *atomic.Uint32) error {
 	t.wait = true
 	for w.Pending() > 0 {

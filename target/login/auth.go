@@ -94,8 +94,8 @@ func (a *authenticator) choose(mine []iscsi.Pair) ([]iscsi.Pair, *refusal) {
 	return []iscsi.Pair{{Key: "AuthMethod", Value: want}}, nil
 }
 
-// expect checks that mine, the security keys of a request, consists of exactly the given keys. It sorts mine
-// into the order of keys.
+// expect checks that a request has exactly the given security keys. The slice mine holds the security keys of the
+// request, and expect sorts it into the order in which the expected keys are given.
 func expect(mine []iscsi.Pair, keys ...string) *refusal {
 	for i, k := range keys {
 		at := slices.IndexFunc(mine, func(p iscsi.Pair) bool { return p.Key == k })

@@ -14,8 +14,8 @@ import (
 // Initiators treat a refusal as final. Before Authorize refuses a login, it may therefore wait briefly to
 // confirm that the local state is up to date.
 type Authority interface {
-	// Authorize decides whether to allow a login, based on its names and before authentication. target is
-	// empty for a discovery session. Both names are normalized.
+	// Authorize decides whether to allow a login, based on the names of the initiator and the target. It is called
+	// before authentication. Both names are normalized, and the target name is empty for a discovery session.
 	Authorize(initiator, target string) Authorization
 	// Targets returns the targets that the initiator may see, each with the portals that this
 	// initiator can use.
@@ -71,8 +71,8 @@ type Sessions interface {
 	NewTSIH() (uint16, bool)
 }
 
-// CHAP holds the credentials with which an initiator authenticates itself to a target. If
-// MutualSecret is set, the target must also authenticate itself to the initiator.
+// CHAP holds the credentials with which an initiator authenticates itself to a target. If MutualSecret is set, the
+// target also authenticates itself to an initiator that requests mutual CHAP.
 type CHAP struct {
 	Account                  string      // the Authority's name for these credentials; never sent
 	Algorithms               []Algorithm // allowed algorithms; if empty, all are allowed

@@ -54,8 +54,8 @@ func (c *CHAP) allows(a Algorithm) bool {
 	return hashes[a] != nil && (len(c.Algorithms) == 0 || slices.Contains(c.Algorithms, a))
 }
 
-// offerChallenge answers CHAP_A, the initiator's list of algorithms in order of preference. The account is
-// not known yet, so every account must allow the chosen algorithm.
+// offerChallenge answers CHAP_A, the initiator's list of algorithms in order of preference. The initiator names
+// its account only in the next request, so offerChallenge chooses the first algorithm that every account allows.
 func (a *authenticator) offerChallenge(mine []iscsi.Pair, random io.Reader) ([]iscsi.Pair, *refusal) {
 	if no := expect(mine, "CHAP_A"); no != nil {
 		return nil, no

@@ -17,8 +17,8 @@ const (
 
 // negotiation holds the parameters during the negotiation.
 //
-// Invariant: p holds the values that apply if nothing more is negotiated. Initially these are the defaults
-// from the table rows.
+// Invariant: p holds the values that apply if nothing more is negotiated. Initially these are the defaults from
+// the table of keys in keys.go.
 type negotiation struct {
 	p         Params
 	discovery bool
@@ -43,8 +43,8 @@ func (n *negotiation) params() Params {
 	if n.declared {
 		p.MaxRecv = iscsi.RecvDataSegment
 	}
-	// Section 13.14: "FirstBurstLength MUST NOT exceed MaxBurstLength". That also holds if one of
-	// them is a default or was negotiated earlier.
+	// Section 13.14: "FirstBurstLength MUST NOT exceed MaxBurstLength". The rule also applies if one of the two
+	// keys has kept its default, or if FirstBurstLength was negotiated in an earlier request than MaxBurstLength.
 	p.FirstBurst = min(p.FirstBurst, p.MaxBurst)
 	return p
 }
@@ -130,8 +130,8 @@ func (n *negotiation) compute(r *row, value string) (answer string, ok bool) {
 	return result, true
 }
 
-// result returns the result of a key for the value that the initiator offers, or false if it may
-// not offer that value.
+// result returns the value that the key takes when the initiator offers the given value. It returns false if the
+// offer is invalid or, for a list, contains no choice that the target supports.
 func (r *row) result(value string) (string, bool) {
 	switch r.kind {
 	case and, or:

@@ -16,9 +16,8 @@ import (
 //	                                                  +--> answering: one PDU per
 //	                                                       empty request, then idle
 //
-// While collecting or answering, a Target Transfer Tag marks the exchange; a
-// request without it begins a new one (section 11.10.4). Not safe for
-// concurrent use.
+// In the states "collecting" and "answering", a Target Transfer Tag identifies the exchange. A request without a
+// tag begins a new exchange (section 11.10.4). A Text is not safe for concurrent use.
 type Text struct {
 	authority Authority
 	result    *Result

@@ -68,8 +68,8 @@ func (a *attentions) clear(k attention) { a.bits.And(^uint32(1 << k)) }
 
 func (a *attentions) pending() bool { return a.bits.Load() != 0 }
 
-// mayDefer reports whether a command may run although unit attentions are pending. That is allowed if the
-// previous command reported one, and all that remain are in the set notices.
+// mayDefer reports whether a command may run although unit attentions are pending. That is allowed if the previous
+// command reported a unit attention, and all the remaining ones are only informative (see notices).
 //
 // The purpose is to avoid an unbroken series of unit attentions. Windows retries READ CAPACITY and MODE SENSE
 // only once and a write only four times, and then returns an error to the application.

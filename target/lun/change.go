@@ -78,8 +78,9 @@ func (c *Command) whenCurrent(f func()) {
 		go f()
 		return
 	}
-	// Sync needs a separate goroutine. The store may report changes before Sync returns, and refresh then
-	// waits for the commands inside Unit.gate, which may include this one.
+	// Sync needs a separate goroutine, because the store may call the unit's watcher before Sync returns. The
+	// watcher calls refresh, which waits for the commands inside Unit.gate. This command may be one of them, and
+	// would then wait for itself.
 	go store.Sync(func(err error) {
 		if err != nil {
 			c.path.unit.cfg.AfterFunc(dropPause, c.drop)

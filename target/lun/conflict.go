@@ -86,9 +86,9 @@ func (p *path) restriction(s *reservationState) (under int, restricted bool) {
 	return underWriteExclusive, true
 }
 
-// allowed looks the command up in the column under of conflictMatrix. It also allows two commands that the
-// matrix forbids: START STOP UNIT that starts the unit (except under RESERVE), and PREVENT ALLOW MEDIUM
-// REMOVAL that allows removal.
+// allowed looks the command up in the given column of conflictMatrix. It also allows two commands that the matrix
+// forbids: START STOP UNIT that starts the unit (except under RESERVE), and PREVENT ALLOW MEDIUM REMOVAL that
+// allows removal.
 func (c *Command) allowed(under int) bool {
 	switch {
 	case c.row.Conflict == scsi.ConflictStart && under != underReserve && c.CDB[4]&0xF1 == 1,

@@ -83,8 +83,8 @@ type Origin struct {
 	Credentials [32]byte // a hash of the CHAP user and secret; zero without CHAP
 }
 
-// mayActFor reports whether n may use the units that the nexus other sees. Both must have the same initiator
-// name and address, and if other used CHAP, n must have used the same credentials. The name alone proves
+// mayActFor reports whether n may use the units that another nexus sees. Both nexuses must have the same initiator
+// name and address. If the other nexus used CHAP, n must have used the same credentials. The name alone proves
 // nothing, because any host can claim it at a target without CHAP.
 func (n *Nexus) mayActFor(other *Nexus) bool {
 	own, its := n.cfg.Host, other.cfg.Host

@@ -88,9 +88,9 @@ func (s stream) overlapsItself() bool {
 	return false
 }
 
-// inPieces splits the span whole at multiples of copyPiece and calls do for each piece, up to copyWidth at a
-// time. It starts no piece after a failure, and returns when all calls have returned. It adds the length of
-// each successful piece to j.bytes, but stops counting at the first piece that failed.
+// inPieces splits the given span at multiples of copyPiece and calls do for each piece, up to copyWidth at a time.
+// It starts no piece after a failure, and returns when all calls have returned. It adds the length of each
+// successful piece to j.bytes, but stops counting at the first piece that failed.
 func (j *copyJob) inPieces(whole span, do func(piece span) *failure) (f *failure) {
 	type flight struct {
 		n     uint64
@@ -200,8 +200,8 @@ func (b *batch) fail(f *failure) bool {
 	return b.failure != nil
 }
 
-// start issues a disk operation that transfers n bytes, unless the batch has failed or the job may not
-// continue.
+// start issues a disk operation that transfers n bytes, unless the batch has failed or copyJob.admit refuses the
+// operation. It reports whether the operation was issued.
 func (b *batch) start(n int, op func(done func(error))) bool {
 	gate := &b.path.unit.gate
 	defer gate.leave(gate.enter())
@@ -267,8 +267,9 @@ type mappedRun struct {
 	loan any
 }
 
-// read reads the mapped parts of one piece of the stream from. disk is the stream's own disk or an image of
-// it (see Mapper). After success, the caller must release the result.
+// read reads the mapped parts of one piece of the source stream. It reads them from the given disk, which is
+// either the stream's own disk or an image of that disk (see Mapper). After success, the caller must release the
+// result.
 func (j *copyJob) read(from stream, disk Disk, piece span) (contents, *failure) {
 	b := &batch{job: j, path: from.path, class: scsi.ConflictRead}
 	data, at := contents{disk: disk}, piece.off
@@ -335,8 +336,8 @@ func (c contents) fill(b []byte, off uint64) {
 	clear(b[filled:])
 }
 
-// write fills the whole stream to with source bytes from data, starting at the source offset off, and then
-// releases data. Where the source has a hole, write unmaps the destination. If a physical block of the
+// write fills the entire destination stream with the source bytes held in data, starting at the source offset off.
+// It releases data. Where the source has a hole, write unmaps the destination. If a physical block of the
 // destination receives both data and a hole, the hole is written as zeros instead.
 func (j *copyJob) write(to stream, data contents, off uint64) *failure {
 	b := &batch{job: j, path: to.path, class: scsi.ConflictWrite}

@@ -18,8 +18,8 @@ type Mapper interface {
 	// Image returns an image for reading, or nil if it no longer exists.
 	Image(unit [16]byte, image string) Disk
 
-	// Refer copies by reference. The destination is the range given by at, in the unit identified by to, and
-	// consists of whole chunks. The source is the named image of the unit from, starting at the offset off.
+	// Refer copies by reference. The first two arguments give the destination: a unit, and a range of whole chunks
+	// in that unit. The next three give the source: a unit, an image of that unit, and an offset in the image.
 	//
 	// For reservations, Refer is equivalent to a write issued to the Disk. After done(true, nil) the change
 	// is durable. After done(false, nil) the caller must copy the data instead. After an error the outcome is
@@ -51,8 +51,8 @@ func mappable(from, to stream) (parts []span) {
 	return parts
 }
 
-// freeze creates an image of the stream from, for a copy to the given unit. It returns the image's name, or
-// "" if no image was created.
+// freeze creates an image of the source stream, for a copy to the given unit. It returns the image's name, or ""
+// if no image was created.
 func (j *copyJob) freeze(from stream, to *Unit) string {
 	m, unit := j.copier.cfg.Mapper, from.path.unit.cfg.UUID
 	if m == nil || from.length() < minReferBytes || !m.Maps(unit, to.cfg.UUID) || j.admit(from.path, scsi.ConflictRead) != nil {
@@ -74,9 +74,9 @@ func (j *copyJob) freeze(from stream, to *Unit) string {
 	}
 }
 
-// transfer copies a section of the source stream to the entire destination stream. The span whole selects the
-// section. If image is not empty, transfer copies by reference where possible. It calls byData for each
-// remaining piece of the source, to read and write it.
+// transfer copies a section of the source stream to the entire destination stream. The span argument selects the
+// section. If image is not empty, transfer copies by reference where possible. It calls byData for each remaining
+// piece of the source, to read and write it.
 func (j *copyJob) transfer(from stream, image string, whole span, to stream, byData func(piece span) *failure) *failure {
 	at := whole.off
 	if image != "" {

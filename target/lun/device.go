@@ -19,8 +19,9 @@ type Device struct {
 	ports   atomic.Pointer[Ports]
 }
 
-// lostMax limits how many lost nexuses a device remembers. A forgotten nexus gets POWER ON OCCURRED instead
-// of I_T NEXUS LOSS OCCURRED, which is safe because the former implies the latter.
+// lostMax limits how many lost nexuses a device remembers. If a nexus that is not remembered logs in again, it
+// gets the unit attention POWER ON OCCURRED instead of I_T NEXUS LOSS OCCURRED. That is safe, because a power-on
+// implies the loss of the nexus.
 const lostMax = 1024
 
 // NewDevice returns a device without logical units. name is the target's iSCSI name.

@@ -78,9 +78,9 @@ type Disk interface {
 	Provisioned(off, limit uint64) (mapped bool, run uint64, err error)
 }
 
-// MaxTransfer is the maximum length of one Read or Reserve, in bytes. The device server refuses longer
-// commands, and VPD page B0h reports the limit. ESXi passes on the requests of its guests, which are up to 32
-// MiB long.
+// MaxTransfer is the maximum length of one Read or Reserve, in bytes. The device server refuses longer commands,
+// and VPD page B0h reports the limit. The limit is this high because ESXi passes on the requests of its virtual
+// machines, and these requests are up to 32 MiB long.
 const MaxTransfer = 32 << 20
 
 // MediumError is an error that names the bytes that could not be read.

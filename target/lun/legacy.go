@@ -149,9 +149,9 @@ func (u *Unit) keptSession(id NexusID) bool {
 	return id != u.lost && u.hasSession(id)
 }
 
-// recordLost records that the nexus id is lost, if it holds the unit by RESERVE and has no session left. The
-// nexus may log in again before the unit is released, and without this record it would then appear never to
-// have been lost. The caller holds mu.
+// recordLost records that the nexus id is lost, if it holds the unit by RESERVE and has no session left. The nexus
+// may log in again before the unit is released. Without this record, keptSession would then find the new session
+// and overlook the loss. The caller holds mu.
 func (u *Unit) recordLost(id NexusID) {
 	if u.reservations.state.Load().reserved == id && !u.hasSession(id) {
 		u.lost = id
@@ -177,9 +177,9 @@ func (u *Unit) hasSession(id NexusID) bool {
 	return u.returning[id] > 0
 }
 
-// Reinstate announces that a new session of the nexus is about to replace the current session, if any. The
-// nexus then keeps its RESERVE reservations while it is between the two sessions. After the call, the caller
-// ends the old session. It calls done when the new session is attached or has failed.
+// Reinstate announces that a new session of the nexus is about to replace the current session, if any. The nexus
+// then keeps its RESERVE reservations while it is between the two sessions. After the call, the caller ends the
+// old session. The caller must call done when the new session is attached or has failed.
 func (d *Device) Reinstate(cfg NexusConfig) (done func()) {
 	units, id := *d.units.Load(), cfg.holder()
 	for _, u := range units {

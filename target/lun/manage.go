@@ -77,9 +77,9 @@ func (n *Nexus) path(lunField uint64) *path {
 
 // reset performs a hard reset of every logical unit that the requesting nexus sees (SAM-5 6.3.2).
 //
-// A cold reset also ends all sessions of the target. The server ends those on this node, and the other nodes
-// end theirs when they see the reset in the stored state. That would affect units that a mask hides from the
-// requesting nexus, so a cold reset is refused if there are such units (RFC 7143 11.5.1).
+// A cold reset also ends all sessions of the target. The server ends those on this node, and the other nodes end
+// theirs when they see the reset in the stored state. Ending the sessions would also affect units that a mask
+// hides from the requesting nexus, so a cold reset is refused if there are such units (RFC 7143 11.5.1).
 func (d *Device) reset(by *Nexus, f Function, done func(Response)) {
 	units := by.units()
 	if f == TargetColdReset && d.hidesFrom(by) {
@@ -172,9 +172,10 @@ func (s *reservationState) resetAttention() (k attention, reset bool) {
 	return attentionHardReset, s.action == actionWarmReset || s.action == actionColdReset
 }
 
-// notifyReset establishes a unit attention if the state s results from a reset. This is the second unit
-// attention of the reset. The nexuses got the first when their commands were aborted, but they may have
-// reserved the unit or set its mode pages since then, and s has undone that too.
+// notifyReset establishes a unit attention if the state s results from a reset. This is the second unit attention
+// of the reset. The nexuses got the first when their commands were aborted, before the stored state was reset.
+// Between these two steps, a nexus may have reserved the unit or set its mode pages, and must learn that the reset
+// has undone this change too.
 //
 // After a TARGET COLD RESET on another node, notifyReset also ends the sessions of that target.
 func (u *Unit) notifyReset(s *reservationState) {

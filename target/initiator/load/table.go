@@ -56,7 +56,7 @@ func (r *Result) writeJobs(b *strings.Builder) {
 	t.Flush()
 }
 
-// ratios returns the two columns with the ratios of the first disk to disk i.
+// ratios returns the table cells "IOPS ratio" and "CPU ratio", which compare the first disk with disk i.
 func (j *JobResult) ratios(i int) string {
 	for _, x := range j.Ratios {
 		if x.Disk == i {

@@ -6,7 +6,8 @@ import (
 	"sync/atomic"
 )
 
-// verifier connects the model with the slots of a subject.
+// verifier checks the I/O on one disk under load (a subject). It records the start and the end of each operation
+// in the model, and collects the findings of the reads.
 type verifier struct {
 	model     *model
 	region    region
