@@ -15,9 +15,9 @@ import (
 // joinTimeout limits a join, which needs a few round trips and one change of the cluster state.
 const joinTimeout = 30 * time.Second
 
-// startAdvice returns advice on how to start the node that a command has prepared. It suggests the systemd
-// service first, which also starts the node at every boot. A node without a petal.toml must be started with
-// the flags of that command.
+// startAdvice returns advice on how to start the node that a command has prepared. It prefers the systemd
+// service, because the service also starts the node at every boot. If the command was given --dir, the node has
+// no petal.toml, so the advice is a `petal serve` command that repeats the flags which describe the node.
 func startAdvice(c *call) string {
 	dir := c.String("dir")
 	if dir == "" {

@@ -197,7 +197,7 @@ func writeLine(w io.Writer, v any) {
 	e.Encode(v)
 }
 
-// wantsJSON reports whether a command line contains --json, even if it is invalid otherwise.
+// wantsJSON reports whether a command line contains --json, even if the rest of the command line is invalid.
 func wantsJSON(args []string) bool {
 	if end := slices.Index(args, "--"); end >= 0 {
 		args = args[:end]

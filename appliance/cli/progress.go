@@ -13,7 +13,7 @@ const (
 	printInterval = 10 * time.Second       // between two progress lines if the output is not a terminal
 )
 
-// poll calls check immediately and then at intervals, until check is done or fails, or ctx ends.
+// poll calls check immediately and then at intervals, until check returns true or an error, or until ctx ends.
 func poll(ctx context.Context, interval time.Duration, check func() (done bool, err error)) error {
 	for {
 		if done, err := check(); done || err != nil {
@@ -27,8 +27,8 @@ func poll(ctx context.Context, interval time.Duration, check func() (done bool, 
 	}
 }
 
-// await polls work that runs in the background, and shows its progress until it is done. If a signal
-// interrupts the wait, the error says that the work continues, with the given hint.
+// await polls work that runs in the background, and shows its progress until it is done. If a signal interrupts
+// the wait, await returns an error which says that the work continues. That error carries the given hint.
 func (c *call) await(work, hint string, check func(context.Context) (progress string, done bool, err error)) error {
 	ctx, cancel := c.untilSignal()
 	defer cancel()

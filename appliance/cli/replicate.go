@@ -161,7 +161,7 @@ func runReplicateNow(c *call) error {
 	if err != nil {
 		return err
 	}
-	earlier, err := c.node().Snapshots(c.ctx(), before.Disks[0]) // new snapshots are recognized by name, because clocks may be wrong
+	earlier, err := c.node().Snapshots(c.ctx(), before.Disks[0]) // a snapshot is new if it is not listed here; clocks may be wrong
 	if err != nil {
 		return err
 	}

@@ -90,7 +90,8 @@ func runScrubSet(c *call) error {
 	return c.line(x, err, "%s", scrubSchedule(x))
 }
 
-// scrubResult prints the results of scrubs unless err is set. It fails if damage remains.
+// scrubResult returns err if it is not nil. Otherwise it prints the results of the scrubs, and returns an error
+// if damage remains.
 func (c *call) scrubResult(x api.Scrub, err error) error {
 	if err := show(c, x, err, showScrub); err != nil || x.Lost+x.Differing+x.Unmended == 0 {
 		return err

@@ -17,9 +17,9 @@ import (
 
 const maxSecretFile = 4096
 
-// readSecret reads the secret of a user from the file that a flag names. If the file is "-", it reads one
-// line of standard input, and prompts for it at a terminal. fresh means that the secret is new, so the prompt
-// is repeated for confirmation.
+// readSecret reads the secret of a user from the file that a flag names. If the file is "-", it reads one line of
+// standard input, and prompts for it at a terminal. The parameter fresh means that the secret is new. In that
+// case the prompt is repeated for confirmation.
 func (c *call) readSecret(flag, user string, fresh bool) (string, error) {
 	path := c.String(flag)
 	if path != "-" {

@@ -45,7 +45,7 @@ To use several nodes, see "petal setup", or "petal cluster init" and "petal node
 }
 
 func runServe(c *call) error {
-	relaxMonitor() // call this first: it re-executes the program, and a configuration in a pipe can be read only once
+	relaxMonitor() // re-executes the program, so it must run before the configuration is read: a pipe can be read only once
 	read := func() (*config.Config, error) { return nodeConfig(c) }
 	conf, err := read()
 	if err != nil {
@@ -65,9 +65,9 @@ func runServe(c *call) error {
 	return c.runNode(conf, read)
 }
 
-// keepTwoProcessors gives the Go runtime at least two processors (GOMAXPROCS), even on a machine with one
-// core. Otherwise one blocking call, such as a sync of a brick's map, would delay all other goroutines.
-// GOMAXPROCS in the environment overrides it.
+// keepTwoProcessors gives the Go runtime at least two processors (GOMAXPROCS), even on a machine with one core.
+// Otherwise one blocking call, such as a sync of a brick's map, would delay all other goroutines. The function
+// does nothing if GOMAXPROCS is set in the environment.
 func keepTwoProcessors() {
 	if os.Getenv("GOMAXPROCS") == "" && runtime.GOMAXPROCS(0) < 2 {
 		runtime.GOMAXPROCS(2)
@@ -152,9 +152,9 @@ func nodeConfig(c *call) (*config.Config, error) {
 	return conf, nil
 }
 
-// collectSooner lets the heap grow by only a quarter between garbage collections, instead of doubling. Collections
-// are still cheap and rare, because most of the heap is Pebble's cache and tables, which have no pointers, and
-// SCSI commands allocate nothing. GOGC in the environment overrides it.
+// collectSooner lets the heap grow by only a quarter between garbage collections, instead of doubling.
+// Collections are still cheap and rare, because most of the heap is Pebble's cache and tables, which have no
+// pointers, and SCSI commands allocate nothing. The function does nothing if GOGC is set in the environment.
 func collectSooner() {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(25)

@@ -48,7 +48,8 @@ func age(t time.Time) string {
 	return fmt.Sprintf("%ds", max(0, d/time.Second))
 }
 
-// showSnapshots prints a table of snapshots. branches, which may be nil, has a prefix for each name.
+// showSnapshots prints a table of snapshots. The map branches holds the tree lines to print before each
+// snapshot's name (see asTree). It may be nil.
 func showSnapshots(w io.Writer, list []api.Snapshot, branches map[string]string) {
 	rows := make([][]string, len(list))
 	for i, s := range list {

@@ -76,8 +76,9 @@ func (c *call) withHooks(do func(context.Context) error) error {
 	if c.String("before") == "" && c.String("after") == "" {
 		return do(c.ctx())
 	}
-	// A terminal that closes may send several signals. None of them may end this process before the --after
-	// command has started. From then on, that command runs independently.
+	// A terminal that closes may send several signals. This process catches all of them until the --after command
+	// has started, so that they cannot prevent it from starting. Once started, the --after command continues even if
+	// this process ends.
 	signals, release := signal.NotifyContext(c.ctx(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
 	defer release()
 	limit := c.Duration("timeout")
@@ -101,9 +102,10 @@ func (c *call) withHooks(do func(context.Context) error) error {
 	return err
 }
 
-// shell runs the command in a flag, if any, and calls started when it is running. The command runs in a separate
-// session, so it receives no signals from the terminal and cannot prompt there. Its output goes to standard error.
-// When ctx ends, its whole process group is killed.
+// shell runs the shell command that is the value of the named flag, unless that value is empty. It calls the
+// function started as soon as the command is running. The command runs in a separate session, so it receives no
+// signals from the terminal and cannot prompt there. Its output goes to standard error. When ctx ends, its whole
+// process group is killed.
 func (c *call) shell(ctx context.Context, flag string, started func()) error {
 	text := c.String(flag)
 	if text == "" {

@@ -84,7 +84,7 @@ func (c *call) sendTo(ctx context.Context, name string, from io.Reader, req api.
 		return err
 	})
 	if err != nil {
-		return err // do not read d, because after an interrupt the upload may still be running and assign it
+		return err // do not read d: after an interrupt, the goroutine of the upload may still write to d
 	}
 	return show(c, d, nil, showNewDisk)
 }

@@ -71,7 +71,7 @@ func (c *call) receiveFrom(ctx context.Context, disk string, of api.Contents, f 
 	sent := make(chan error, 1)
 	go func() {
 		err := c.node().Send(ctx, disk, of, w)
-		w.CloseWithError(err) // f gets this error, which is more specific than an early end of the stream
+		w.CloseWithError(err) // without this error, f would see only that the stream has ended early
 		sent <- err
 	}()
 	p, err := c.checkStream(r)

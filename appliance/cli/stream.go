@@ -106,8 +106,8 @@ func (c *call) untilSignalOrHangup() (context.Context, context.CancelFunc) {
 	return ctx, func() { signal.Stop(pipes); stopHangups(); cancel() }
 }
 
-// interruptible returns the result of do, or an error as soon as ctx ends. In that case do may still be
-// blocked on a pipe.
+// interruptible calls the function do and returns its result. If ctx ends first, interruptible returns an error
+// immediately, although the function may still be blocked on a pipe.
 func (c *call) interruptible(ctx context.Context, do func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- do() }()

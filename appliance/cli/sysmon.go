@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// monitorSlack is the timer slack of the Go runtime's monitor thread (sysmon), which is how late the
-	// kernel may wake it.
+	// monitorSlack is the timer slack of the Go runtime's monitor thread (sysmon). Timer slack is the time by which
+	// the kernel may delay waking a thread.
 	//
 	// While any goroutine runs, the monitor looks for system calls that block a processor. It tries to do so
 	// every 20 us, which the kernel's default slack stretches to 70 us. If hosts send one write at a time,
@@ -64,10 +64,10 @@ func relaxMonitor() {
 // setSlack gives the calling thread the kernel's default timer slack.
 func setSlack() { unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(defaultSlack), 0, 0, 0) }
 
-// tightenThreads restores the kernel's default slack for the threads that currently run goroutines. Threads
-// that they create later inherit it. The runtime's own one or two threads keep the monitor's slack. Worker
-// threads need the default because they sleep briefly before they steal work, and more slack would delay that
-// work.
+// tightenThreads restores the kernel's default slack for the threads that currently run goroutines. Threads that
+// they create later inherit it. The runtime's own one or two threads keep the monitor's slack. The threads that
+// run goroutines need the default, because they sleep briefly before they steal work from each other. More slack
+// would prolong that sleep, and so delay the work.
 func tightenThreads() {
 	threads, err := os.ReadDir("/proc/self/task")
 	if err != nil {

@@ -90,9 +90,9 @@ func permits(initiator string, list []string, groups []api.Group) bool {
 	})
 }
 
-// confirmLostAccess warns about logged-in initiators that would lose access when an access list or a LUN's
-// mask changes. before and after are the old and the new list, and the last parameter is the text of the
-// warning. At a terminal it asks for confirmation; a script continues without confirmation.
+// confirmLostAccess warns about logged-in initiators that would lose access when an access list or a LUN's mask
+// changes. The parameters before and after are the old and the new list, and the last parameter is the text of
+// the warning. At a terminal, the function also asks for confirmation. In a script, it only prints the warning.
 func confirmLostAccess(c *call, node *api.Client, target string, before, after []string, what string) error {
 	if len(after) == 0 {
 		return nil

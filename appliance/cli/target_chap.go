@@ -97,8 +97,9 @@ func clearCHAP(c *call, target string) error {
 	return c.targetResult(c.node().ClearCHAP(c.ctx(), target))
 }
 
-// changeCHAP calls set if change is true, and returns the resulting account. An account is always replaced as
-// a whole, so setting a one-way account turns off mutual authentication. changeCHAP warns if that happens.
+// changeCHAP returns the account that the function get reports. If the parameter change is true, it first
+// replaces the account by calling the function set. An account is always replaced as a whole, so setting a
+// one-way account turns off mutual authentication. changeCHAP warns if that happens.
 func (c *call) changeCHAP(change, on bool, get func() (api.CHAP, error), set func() error) (api.CHAP, error) {
 	before, err := get()
 	if err != nil || !change {
@@ -115,8 +116,8 @@ func (c *call) changeCHAP(change, on bool, get func() (api.CHAP, error), set fun
 	return now, err
 }
 
-// chapAccount returns the account that the flags describe. change is false if there are no such
-// flags.
+// chapAccount returns the account that the flags describe. The result change is false if the flags neither set
+// nor remove an account.
 func chapAccount(c *call) (a api.CHAPAccount, change bool, err error) {
 	user, mutual := c.String("user"), c.String("mutual-user")
 	if c.Bool("off") {

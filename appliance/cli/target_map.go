@@ -94,7 +94,7 @@ func runTargetMask(c *call) error {
 	return c.targetResult(node.MaskLUN(c.ctx(), name, lun, *to))
 }
 
-// confirmLUNLoss calls confirmLostAccess for a change of a LUN's mask to the list hosts.
+// confirmLUNLoss calls confirmLostAccess for a change of a LUN's mask. The parameter hosts is the new mask.
 func confirmLUNLoss(c *call, node *api.Client, target string, lun uint16, hosts []string) error {
 	t, err := node.Target(c.ctx(), target)
 	for _, l := range t.LUNs {

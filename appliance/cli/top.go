@@ -48,7 +48,7 @@ func runTop(c *call) error {
 	view, tty, node := topView{by: c.String("by"), order: c.String("sort")}, c.terminal(), c.node()
 	live := tty != nil && isTerminal(c.out) && os.Getenv("TERM") != "dumb" && !c.Bool("once") && !c.Bool("json")
 	if live {
-		node.OnStale, node.OnWarning = nil, nil // their messages would overwrite the table, whose first line has the same information
+		node.OnStale, node.OnWarning = nil, nil // these callbacks would print over the screen, whose first line has the same information
 	}
 	if view.topSample = sampleTop(c.ctx(), node); view.err != nil {
 		return view.err

@@ -28,7 +28,7 @@ const (
 	MinCache   = 64 << 20  // bytes
 	MinJournal = 256 << 20 // bytes: four segments
 	MaxJournal = 64 << 30
-	MaxPortals = 16 // an initiator uses at most four per host and disk
+	MaxPortals = 16 // a host uses at most four portals for one disk
 	MaxBricks  = 64
 	MaxPeers   = 64
 	// MaxPortalGroup is the highest portal group. The limit leaves room for the node ID in the 16-bit target

@@ -10,7 +10,7 @@ import (
 // Error is one problem in a configuration.
 type Error struct {
 	File    string `json:"file"`
-	Line    int    `json:"line,omitempty"`  // from 1; 0 if the problem has no line
+	Line    int    `json:"line,omitempty"`  // counted from 1; 0 if the problem has no line
 	Key     string `json:"key,omitempty"`   // dotted, "brick[1].path"; empty for syntax errors
 	Value   string `json:"value,omitempty"` // approximately as it was written; empty if there is none
 	Problem string `json:"problem"`

@@ -5,8 +5,8 @@ import (
 	"regexp"
 )
 
-// Example is petal.toml.example, which lists every key with its meaning and default. The file is
-// valid, also when all keys are uncommented.
+// Example is petal.toml.example, which lists every key with its meaning and default. The file is a valid
+// configuration, and remains valid if all its keys are uncommented.
 //
 //go:embed petal.toml.example
 var Example string

@@ -19,7 +19,8 @@ func (c *Config) MarshalJSON() ([]byte, error) {
 	return json.Marshal(tree)
 }
 
-// tree returns the group's keys with their values. For an array of tables it uses the last element.
+// tree returns the group's keys with their values. For an array of tables, such as [[brick]], it returns the
+// values of the last element in c.
 func (g group) tree(c *Config) map[string]any {
 	t := map[string]any{}
 	for _, r := range g.rows {

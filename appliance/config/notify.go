@@ -86,8 +86,8 @@ var notifyRows = []row{
 	duration("gather", func(c *Config) *time.Duration { return &c.Notify.Gather }, 100*time.Millisecond, longestTimeout),
 }
 
-// Error messages never show the values of these keys. The webhook URL is a secret. The other key should hold
-// a file name, but users may write the password there by mistake.
+// Error messages never show the values of these keys. The webhook URL is a secret. The key mail_password_file
+// should hold a file name, but users may write the password there by mistake.
 const (
 	webhookKey      = "notify.webhook"
 	passwordFileKey = "notify.mail_password_file"
@@ -95,8 +95,8 @@ const (
 
 var webAddress = regexp.MustCompile(`://`)
 
-// These expressions are compiled at their first use, because counted repetitions would double the time that every
-// command of petal takes to start.
+// These expressions are compiled at their first use, because counted repetitions such as {1,255} are slow to
+// compile. Compiling them at startup would double the time that every petal command takes to start.
 var (
 	mailbox    = lazyRegexp(`^[A-Za-z0-9._%+=/'-]{1,64}@[A-Za-z0-9.-]{1,189}$`)
 	serverName = lazyRegexp(`^[A-Za-z0-9._-]{1,253}$`)

@@ -14,13 +14,13 @@ import (
 // occur any number of times.
 type group struct {
 	name string
-	add  func(*Config) error // set only for an array group; appends the element whose fields the rows then set
+	add  func(*Config) error // nil except for an array group; appends an element, which the rows then fill in
 	rows []row
 }
 
-// row describes one key: how its value is checked and where it is stored. The value has one of
-// the types of TOML: string, int64, float64, bool, time, slice or map. get returns the value in a
-// form that set would accept.
+// row describes one key: how its value is checked and where it is stored. The value has one of the types of TOML:
+// string, int64, float64, bool, time, slice or map. The function get returns the value in a form that the
+// function set would accept.
 type row struct {
 	name string
 	set  func(c *Config, value any) error
@@ -108,7 +108,7 @@ func addBrick(c *Config) error {
 	return nil
 }
 
-// text returns a row for a string that check accepts.
+// text returns a row for a string value. The function check validates the value.
 func text(name string, field func(*Config) *string, check func(string) error) row {
 	return row{name, func(c *Config, value any) error {
 		s, ok := value.(string)

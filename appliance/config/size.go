@@ -70,8 +70,8 @@ func sizeFactor(unit string) (int64, bool) {
 	return factor, power > 0
 }
 
-// FormatSize formats n bytes in the largest binary unit that fits, with at most one decimal: "10GiB",
-// "1.5KiB", "301MiB". It equals phrase.CompactSize, which this package must not import.
+// FormatSize formats n bytes in the largest binary unit that fits, with at most one decimal: "10GiB", "1.5KiB",
+// "301MiB". It duplicates phrase.CompactSize, because this package must not import package phrase.
 func FormatSize(n uint64) string {
 	units := []string{"B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"}
 	value, i := float64(n), 0

@@ -28,8 +28,8 @@ type cluster struct {
 	first     atomic.Int64 // index of the address to try first
 }
 
-// client returns a client for address. It reads the token each time, so that the Secret can change while the
-// driver runs.
+// client returns a client for address. It reads the token each time, so that the Kubernetes Secret that holds the
+// token can change while the driver runs.
 func (c *cluster) client(address string) (*api.Client, error) {
 	token, err := os.ReadFile(c.tokenFile)
 	if err != nil {

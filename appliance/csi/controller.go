@@ -120,8 +120,10 @@ func (c *controller) deleteVolume(ctx context.Context, petal *api.Client, id str
 			d.Snapshots--
 		}
 	}
-	// Some snapshots were not created by Kubernetes. Fail even if kept is set: the driver deletes a renamed
-	// disk only when Kubernetes deletes its last snapshot, so these snapshots would keep the disk forever.
+	// d.Snapshots now counts only the snapshots that Kubernetes did not create. If there are any, fail, even if the
+	// disk would merely be renamed. Once DeleteVolume has succeeded, the driver tries to delete a renamed disk only
+	// when Kubernetes deletes a snapshot. The other snapshots would still exist at the last such attempt, so the
+	// disk would remain forever.
 	if d.Snapshots > 0 {
 		return status.Errorf(codes.FailedPrecondition,
 			"volume %s has snapshots that Kubernetes did not create: delete them and their schedule first; see `petal snapshot list %[1]s`", id)

@@ -143,8 +143,8 @@ func (c creation) checkPortals(ctx context.Context) error {
 	return err
 }
 
-// source returns the snapshot to clone, as DISK@NAME. If the source is a volume, it takes a snapshot of it
-// first.
+// source returns the snapshot to clone, as DISK@NAME. If the request names a volume as the source, the method
+// first takes a snapshot of that volume.
 func (c creation) source(ctx context.Context) (string, error) {
 	source := c.request.VolumeContentSource
 	if source.GetSnapshot() != nil {

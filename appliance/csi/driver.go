@@ -53,7 +53,7 @@ func Serve(ctx context.Context, conf Config) error {
 		return err
 	}
 	if info, err := os.Lstat(conf.Socket); err == nil && info.Mode().Type() == fs.ModeSocket {
-		os.Remove(conf.Socket) // left by a driver that was killed; if this fails, so does Listen
+		os.Remove(conf.Socket) // a killed driver has left the socket; if it cannot be removed, Listen fails
 	}
 	l, err := net.Listen("unix", conf.Socket)
 	if err != nil {
@@ -94,9 +94,9 @@ func newServer(ctx context.Context, conf Config) (*grpc.Server, error) {
 	return server, nil
 }
 
-// calls serializes and logs gRPC calls. Calls about the same object run one at a time, because Kubernetes
-// retries a call that has timed out while the first one may still be running. Requests are not logged,
-// because they may contain secrets.
+// calls is the interceptor that serializes and logs gRPC calls. Calls about the same object run one at a time,
+// because Kubernetes retries a call that has timed out while the first one may still be running. Requests are not
+// logged, because they may contain secrets.
 type calls struct {
 	log  *slog.Logger
 	mu   sync.Mutex
@@ -165,7 +165,7 @@ func (c *calls) enter(ctx context.Context, subject string) (leave func(), err er
 	}
 }
 
-// ended logs failures and changes, and returns the error as a status.
+// ended logs a call that has failed, or that has a subject (see subjectOf). It returns err as a gRPC status.
 func (c *calls) ended(method, subject string, began time.Time, err error) error {
 	log := c.log.With("call", path.Base(method), "about", subject, "took", time.Since(began).Round(time.Millisecond))
 	if err = asStatus(err); err != nil {

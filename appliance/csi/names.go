@@ -26,9 +26,9 @@ var (
 	notPlain    = regexp.MustCompile(`[^a-z0-9]+`)
 )
 
-// shortName converts name to a valid petal name of at most limit bytes. A name that matches plainName and
-// fits is unchanged. Any other name is shortened, and gets a dot and a digest at its end. Unchanged names
-// never contain a dot, so the two kinds cannot collide.
+// shortName converts a name that Kubernetes has chosen to a valid petal name of at most limit bytes. A name that
+// matches plainName and fits is unchanged. Any other name is shortened, and gets a dot and a digest at its end.
+// Unchanged names never contain a dot, so the two kinds cannot collide.
 func shortName(name string, limit int) string {
 	if len(name) <= limit && plainName.MatchString(name) {
 		return name

@@ -237,7 +237,8 @@ func (n *node) NodeUnpublishVolume(_ context.Context, r *spec.NodeUnpublishVolum
 	return &spec.NodeUnpublishVolumeResponse{}, mount.CleanupMountPoint(r.TargetPath, n.fs, true)
 }
 
-// at returns the device of a volume that is staged or published at a path.
+// at returns the note and the device of a volume. It fails unless the volume is staged or published at the given
+// path.
 func (n *node) at(volume, path string) (note, host.Device, error) {
 	if err := require("volume ID", volume, "volume path", path); err != nil {
 		return note{}, host.Device{}, err

@@ -12,11 +12,11 @@ import (
 	"petal/appliance/csi/host"
 )
 
-// note is the node service's record of a volume from staging to unstaging. It is needed because later calls
-// pass only the volume ID. It contains no secrets.
+// A note is the record that the node service keeps about a volume while the volume is staged. It is needed
+// because the calls after NodeStageVolume identify the volume only by its ID. A note contains no secrets.
 type note struct {
 	host.Disk
-	ReadOnly bool   `json:"read_only,omitempty"` // this machine may only read
+	ReadOnly bool   `json:"read_only,omitempty"` // this machine must not write to the volume
 	OnlyAt   string `json:"only_at,omitempty"`   // path at which a single-pod volume was last published
 	Remount  string `json:"remount,omitempty"`   // staging path of a failed file system that is waiting to be remounted
 }

@@ -10,8 +10,8 @@ import (
 // pathsInterval is how often the node service checks for missing paths.
 const pathsInterval = 30 * time.Second
 
-// keepPaths periodically logs in to the petal nodes that were down when a volume was staged, until ctx is
-// done. open-iscsi does not do this by itself, because it only restores sessions that were established
+// keepPaths periodically logs in to the petal nodes that were down when a volume was staged, until ctx is done.
+// open-iscsi does not log in to these nodes by itself, because it restores only sessions that have existed
 // before.
 func (n *node) keepPaths(ctx context.Context, calls *calls) {
 	for {

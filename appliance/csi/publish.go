@@ -22,7 +22,7 @@ const (
 	targetKey   = "target"
 	wwidKey     = "wwid"
 	portalsKey  = "portals"  // separated by commas
-	readOnlyKey = "readOnly" // "true": the machine may only read
+	readOnlyKey = "readOnly" // "true": the machine must not write to the volume
 	userKey     = "user"
 	secretKey   = "secret"
 )
@@ -108,8 +108,8 @@ func (c *controller) admit(ctx context.Context, petal *api.Client, r *spec.Contr
 	if err != nil {
 		return none, err
 	}
-	// Other hosts may write to the disk, so do not make it read-only. This host's node service rejects its
-	// writes instead.
+	// This host only reads, but other hosts are allowed to write, so do not make the whole disk read-only. Instead,
+	// the node service on this host prevents the host from writing.
 	if u.manyWriters && u.readOnly {
 		u.readOnly = d.ReadOnly && len(hostsOf(t)) > 0
 	}
@@ -144,8 +144,8 @@ func ownTarget(ctx context.Context, petal *api.Client, d api.Disk) (t api.Target
 		"volume %s has to be the only disk of exactly one target: check `petal disk show %[1]s`, and correct it with `petal target map` or `unmap`", d.Name)
 }
 
-// checkAdmission returns an error if host may not use a disk alongside the hosts that already use it. These
-// hosts are all readers if the disk is read-only, and all writers otherwise.
+// checkAdmission returns an error if the given host is not allowed to use a disk alongside the hosts that already
+// use it. The hosts that use it are all readers if the disk is read-only, and all writers otherwise.
 func checkAdmission(d api.Disk, hosts []string, host string, u use) error {
 	others := slices.DeleteFunc(slices.Clone(hosts), func(h string) bool { return h == host })
 	how := map[bool]string{true: "reading only", false: "writing"}[d.ReadOnly]
@@ -184,9 +184,9 @@ func (c *controller) ControllerUnpublishVolume(ctx context.Context, r *spec.Cont
 // shutOutTimeout is longer than the cluster needs to declare an unresponsive node down.
 const shutOutTimeout = 30 * time.Second
 
-// awaitShutOut waits until the hosts that were removed from the target's access list can no longer write.
-// That is the case when every serving node reports sessions only for hosts in the list, because a node
-// reports a session until its last command has completed.
+// awaitShutOut waits until the hosts that were removed from the target's access list can no longer write. A node
+// reports a session until the session's last command has completed. It is therefore enough to wait until every
+// serving node reports sessions only for hosts in the list.
 func awaitShutOut(ctx context.Context, petal *api.Client, t api.Target) error {
 	asking, obstacle := *petal, ""
 	asking.OnWarning = func(text string) { obstacle = text } // a node did not answer

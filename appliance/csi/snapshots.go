@@ -59,8 +59,8 @@ func (c *controller) snapshot(ctx context.Context, petal *api.Client, id string)
 	return api.Snapshot{}, &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("snapshot %q was not created by this driver", id)}
 }
 
-// own filters list. It returns the snapshots that the driver has created and for which match returns true,
-// sorted by ID.
+// own returns those snapshots in the list that the driver has created and for which match returns true, sorted by
+// ID.
 func own(c *controller, list []api.Snapshot, match func(api.Snapshot) bool) []api.Snapshot {
 	list = slices.DeleteFunc(list, func(s api.Snapshot) bool { return !match(s) || !c.knows(s) })
 	slices.SortFunc(list, func(a, b api.Snapshot) int { return cmp.Compare(snapshotID(a), snapshotID(b)) })
@@ -104,8 +104,8 @@ func (c *controller) takeSnapshots(ctx context.Context, kind, name string, volum
 	})
 }
 
-// deleteSnapshot deletes a snapshot if it exists. With the last snapshot of a deleted volume, it also deletes
-// the disk.
+// deleteSnapshot deletes a snapshot if it exists. If the volume has been deleted and has no snapshots left,
+// deleteSnapshot also deletes its disk.
 func (c *controller) deleteSnapshot(ctx context.Context, petal *api.Client, volume, name string) error {
 	_, err := atDisk(volume, func(disk string) (any, error) { return nil, petal.DeleteSnapshot(ctx, disk, name) })
 	if err := unlessMissing(err); err != nil {
@@ -208,8 +208,8 @@ func (c *controller) CreateVolumeGroupSnapshot(ctx context.Context, r *spec.Crea
 	return &spec.CreateVolumeGroupSnapshotResponse{GroupSnapshot: describeGroup(made)}, nil
 }
 
-// members returns the snapshots of a group. listed holds the snapshot IDs from the request. If listed is not
-// empty, members fails unless it includes every snapshot of the group.
+// members returns the snapshots of a group. The parameter listed holds the snapshot IDs from the request. If the
+// request has any IDs, they must include every snapshot of the group; otherwise the method fails.
 func (c *controller) members(ctx context.Context, petal *api.Client, group string, listed []string) ([]api.Snapshot, error) {
 	members, err := c.named(ctx, petal, kindGroup, group)
 	for _, s := range members {

@@ -111,8 +111,8 @@ func (n *Node) Kill() error {
 }
 
 // Restart starts nodes with the configurations that the demo has written, and waits until they serve. It starts
-// all of them before it waits, because one node alone may have no quorum. The processes outlive the caller; the
-// demo stops them.
+// all of them before it waits, because one node alone may have no quorum. The processes keep running after the
+// calling process has exited. The demo stops them when it ends.
 func Restart(ctx context.Context, nodes []*Node) error {
 	for _, n := range nodes {
 		if pid := n.successor(); pid != 0 {

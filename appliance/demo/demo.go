@@ -113,9 +113,9 @@ func (d *Demo) choosePort() (int, error) {
 	return asked, nil
 }
 
-// supervise watches the node's process, whether this demo or `petal demo start` started it. Whenever the
-// process exits, supervise calls the function ended and notifies the cluster. The cluster then does not have
-// to wait for the node's lease to expire.
+// supervise watches the node's process, which may have been started by this demo or by `petal demo start`.
+// Whenever the process exits, supervise calls the function ended and notifies the cluster. The cluster then does
+// not have to wait for the node's lease to expire.
 func (d *Demo) supervise(ctx context.Context, n *Node, ended func()) {
 	select {
 	case <-n.exited:
@@ -237,8 +237,8 @@ func (d *Demo) createCluster(ctx context.Context) (err error) {
 	return nil
 }
 
-// waitServing waits until every node may serve, or until one has failed. After a failure the
-// others might never serve.
+// waitServing waits until every node is ready to serve. It returns as soon as one node fails, because the other
+// nodes might then never become ready.
 func (d *Demo) waitServing(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -199,8 +199,8 @@ func withSetting(text, setting string) string {
 	return out
 }
 
-// waitServing waits until the node is ready and has a lease. If others is true, it also waits until the node
-// knows that all other nodes are up. Without that wait, an initiator that logs in early would get a unit
+// waitServing waits until the node is ready and has a lease. If the parameter others is true, it also waits until
+// the node knows that all other nodes are up. Without that wait, an initiator that logs in early would get a unit
 // attention when the node learns of the other nodes.
 func (n *Node) waitServing(ctx context.Context, others bool) error {
 	ready, problem := n.ready, "is not ready"
@@ -310,7 +310,8 @@ func (n *Node) awaitSuccessorEnd(ctx context.Context) (incarnation uint64) {
 }
 
 // successorPoll is the polling interval of awaitSuccessorEnd. At this interval the demo checks whether a dead
-// node was restarted. While the new process runs, it checks whether the demo is ending.
+// node was restarted. While the new process runs, awaitSuccessorEnd checks at the same interval whether the demo
+// is ending.
 const successorPoll = 100 * time.Millisecond
 
 // endProcess stops a process that is not a child of the demo. It sends SIGTERM, waits, and then

@@ -100,7 +100,8 @@ func Sorted(lists ...[]api.Condition) []api.Condition {
 type Machine struct {
 	Name   string // of its node
 	Config *config.Config
-	// Running is false if the node is stopped and the command line runs the checks. The node's ports must then be free.
+	// Running is false if the node is stopped, in which case the petal command runs the checks itself. The node's
+	// ports must then be free.
 	Running bool
 
 	// The remaining fields are known only to a running node.

@@ -18,9 +18,9 @@ import (
 )
 
 const (
-	// A durable write that takes less than these times has probably only reached a cache. No flash drive is
-	// faster than fastestFlash. A hard disk cannot be faster than fastestPlatter: all measured writes go to
-	// the same block, so each needs one rotation, which takes 4 ms at 15,000 rpm.
+	// A durable write that takes less than these times has probably only reached a cache. No flash drive is faster
+	// than fastestFlash. A hard disk cannot be faster than fastestPlatter, because all measured writes go to the
+	// same block. Each write therefore waits for one rotation, which takes 4 ms at 15,000 rpm.
 	fastestFlash   = 8 * time.Microsecond
 	fastestPlatter = 2 * time.Millisecond
 	slowestSync    = 100 * time.Millisecond
@@ -51,7 +51,7 @@ var measuring sync.Map
 
 // checkDrives checks the file systems of the node's directory and its bricks.
 func (r *report) checkDrives(ctx context.Context, conf *config.Config) {
-	table, _ := os.ReadFile("/proc/self/mountinfo") // without it, only the times are checked
+	table, _ := os.ReadFile("/proc/self/mountinfo") // without the mount table, only the write latency is checked
 	mounts := parseMounts(string(table))
 	paths := []string{conf.Node.Dir}
 	for _, b := range conf.Bricks {
@@ -117,8 +117,8 @@ func timeSync(ctx context.Context, dir string) (time.Duration, error) {
 	return took[len(took)/2], nil
 }
 
-// isHardDisk reports whether a block device rotates. Virtual drives often claim to rotate even if they do not, so it
-// relies on the rotation rate in the device's SCSI page B1h.
+// isHardDisk reports whether a block device rotates. Virtual drives often claim to rotate even if they do not, so
+// isHardDisk ignores that claim and relies on the rotation rate in the device's SCSI page B1h.
 func isHardDisk(device string) bool {
 	for _, dir := range []string{"/", "/../"} { // a partition is below its drive
 		if page, err := os.ReadFile("/sys/dev/block/" + device + dir + "device/vpd_pgb1"); err == nil && len(page) >= 6 {

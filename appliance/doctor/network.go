@@ -36,7 +36,7 @@ func (r *report) checkOwnPorts(m Machine) {
 		}
 		if l, err := net.Listen("tcp", addr); err == nil {
 			l.Close()
-		} else if !errors.Is(err, syscall.EACCES) { // the service may use ports below 1024 even if this user may not
+		} else if !errors.Is(err, syscall.EACCES) { // this user may lack the right to use ports below 1024, which the service has
 			r.add(portTaken, free, "it cannot listen on %s: %v", addr, errors.Unwrap(err))
 		}
 	}
@@ -95,7 +95,7 @@ func (r *report) checkPortalsOf(ctx context.Context, other *meta.Node) {
 		} else if !errors.Is(err, syscall.ENETUNREACH) {
 			r.add(portUnreachable, advice("if hosts cannot connect either, "+openFirewall),
 				"it cannot connect to the portal %s of node %s: %s", addr, other.Name, cause(err))
-			return // the next portal would have no time left
+			return // this attempt may have used up the time limit, leaving none for the next portal
 		}
 	}
 }

@@ -83,8 +83,8 @@ func (r *report) checkProtection(s *meta.State, now time.Time) {
 	}
 }
 
-// checkCommitment compares the space that the disks would need if they were written completely with that of the bricks.
-// It ignores snapshots, which can need any amount.
+// checkCommitment reports if the bricks would be too small once hosts have filled all disks. It ignores
+// snapshots, because they can need any amount of space.
 func (r *report) checkCommitment(s *meta.State) {
 	var promised, capacity float64 // bytes; a sum of sizes can exceed 64 bits
 	for _, node := range s.DataNodes() {

@@ -115,9 +115,9 @@ func (e *Exporter) Server() *target.Server { return e.server }
 // applied state in which any disk or target changed.
 func (e *Exporter) Names() *meta.State { return e.names.Load() }
 
-// Apply makes the target serve state, unless a newer state has already been applied. When it
-// returns, logins and commands use that state. Its cost depends on what has changed, not on the
-// number of disks and targets.
+// Apply makes the iSCSI server serve the given cluster state, unless a newer state has already been applied. When
+// it returns, logins and commands use that state. Its cost depends on what has changed, not on the number of
+// disks and targets.
 func (e *Exporter) Apply(state *meta.State) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -214,7 +214,7 @@ func (e *Exporter) setGroups(groups []lun.Group) {
 	for _, x := range e.targets {
 		x.device.SetPorts(x.offered(e.groups))
 	}
-	for _, u := range e.units { // a unit then releases its reservation if the holder was logged in at a node that is lost
+	for _, u := range e.units { // each unit releases its reservation if the holder was logged in at a node that is now lost
 		u.PortsChanged()
 	}
 }
@@ -283,7 +283,7 @@ func (e *Exporter) newUnit(d *meta.Disk) (*unit, error) {
 // resetLimit is how long the other nodes may take to abort the commands that came before a reset.
 const resetLimit = 15 * time.Second
 
-// reset ensures that the disk's commands which any node has received earlier can no longer take effect.
+// reset ensures that no earlier command for the disk can take effect any more, whichever node has received it.
 func (e *Exporter) reset(u *unit, id meta.ID, hard bool, done func(error)) {
 	u.resets.Add(1)
 	go func() {
@@ -364,7 +364,7 @@ func (e *Exporter) applyDiscovery(state *meta.State) {
 	}
 	if err != nil {
 		e.problem("discovery", exportError{why: err.Error()})
-		_ = e.server.SetDiscovery(target.CHAP{User: "nobody", Secret: rand.Text()}) // nobody knows this random secret, so all logins are refused
+		_ = e.server.SetDiscovery(target.CHAP{User: "nobody", Secret: rand.Text()}) // no initiator knows this random secret, so all logins are refused
 	}
 }
 

@@ -64,9 +64,10 @@ func (e *Exporter) Follow(stop <-chan struct{}, observe func(*meta.State)) {
 
 const retryPortals = time.Second
 
-// applyState opens or closes the portals according to the node's lease, and applies the current cluster
-// state. Only one goroutine at a time may call it. When the lease is lost, it drops the sessions and closes
-// the portals before anything else. When the lease returns, it applies the state before it opens the portals.
+// applyState opens or closes the portals according to the node's lease, and applies the current cluster state.
+// Only one goroutine at a time may call applyState. When the lease is lost, applyState drops the sessions and
+// closes the portals before anything else. When the lease returns, it applies the state before it opens the
+// portals.
 func (e *Exporter) applyState() {
 	leased := serves(e.node.Leased(), e.node.Isolation.From())
 	if !leased && !e.suspended {
@@ -89,8 +90,8 @@ func (e *Exporter) applyState() {
 	}
 }
 
-// serves reports whether a node should accept hosts. It must have a lease, and must reach all nodes that
-// other nodes reach.
+// serves reports whether a node should accept hosts. The node must have a lease, and must be able to reach every
+// node that the other nodes can reach.
 func serves(leased bool, isolatedFrom []string) bool { return leased && len(isolatedFrom) == 0 }
 
 func (e *Exporter) portalsMissing() bool {

@@ -28,8 +28,8 @@ import (
 // maxNodeID is the greatest node number that leaves enough bits for the portal group.
 const maxNodeID = 1<<12 - 1
 
-// takeoverLeases is the longest time until other nodes take over from a failed one, as a multiple of the
-// lease time. It holds even if the failed node was the raft leader.
+// takeoverLeases is the longest time until other nodes take over from a failed one, as a multiple of the lease
+// time. This limit applies even if the failed node was the raft leader.
 const takeoverLeases = 3
 
 func portTag(group uint16, node placement.NodeID) uint16 {
@@ -145,8 +145,9 @@ func nodePorts(s *meta.State, self placement.NodeID, own []config.Portal, leased
 	return groups, peers
 }
 
-// ReplacePortals replaces the open portals, which the first list describes, by those in the second list. It
-// reopens a portal whose group has changed. After an error the portals are unchanged.
+// ReplacePortals changes the set of open portals. The first list describes the portals that are open at present,
+// and the second list those that should be open. A portal whose group has changed is reopened. After an error the
+// portals are unchanged.
 func (e *Exporter) ReplacePortals(now, next []config.Portal) error {
 	same := func(p config.Portal) func(config.Portal) bool {
 		return func(q config.Portal) bool { return p.Listen == q.Listen && p.Group == q.Group }

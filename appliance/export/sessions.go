@@ -11,9 +11,9 @@ import (
 	"petal/target"
 )
 
-// LostHostsPrefix begins the keys of some additional entries in the result of SessionCounts. Such an entry
-// counts the hosts that have lost their session with a target without logging out. No target name begins with
-// this prefix, so older nodes ignore these entries.
+// LostHostsPrefix marks additional entries in the result of SessionCounts. The key of such an entry is the prefix
+// followed by a target's name. Its value is the number of hosts that have lost their session with that target
+// without logging out. No target name begins with this prefix, so older nodes ignore these entries.
 const LostHostsPrefix = "!"
 
 // SessionCounts counts this node's sessions by target. Discovery sessions have the empty name.
@@ -41,7 +41,8 @@ func (e *Exporter) loginsTo(name string) (out []string) {
 	return out
 }
 
-// moving connects the iSCSI server to those of the other nodes, so that they can move sessions.
+// moving returns the configuration that lets this node's iSCSI server talk to the servers of the other nodes, so
+// that the servers can move sessions between them.
 func (e *Exporter) moving() target.Moving {
 	stored, err := e.node.Sessions.Moved()
 	return target.Moving{Stored: stored, Unreadable: err, Store: e.node.Sessions.StoreMoved,

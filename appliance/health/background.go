@@ -16,9 +16,9 @@ import (
 const lateAfter = time.Minute
 
 // isLate reports whether a snapshot is overdue, given when the newest one was made and the interval between
-// snapshots. It allows an extra half interval, or at least lateAfter, for creating and sending the snapshot.
-// If the newest snapshot is dated that far in the future, it also counts as late, because its real age is
-// then unknown.
+// snapshots. It allows an extra half interval, or at least lateAfter, for creating and sending the snapshot. A
+// snapshot that is dated in the future by more than the interval plus this allowance also counts as late, because
+// its real age is then unknown.
 func isLate(made, now time.Time, every time.Duration) bool {
 	return now.Sub(made).Abs() > every+max(every/2, lateAfter)
 }
@@ -53,7 +53,7 @@ func advice(hint string) []api.Fix {
 func (c *checker) checkJobs() {
 	s := c.s
 	for _, t := range s.AllTroubles() {
-		_, recorded := declared[Code(t.Kind)] // a Recorder copied it from a condition that another check reports
+		_, recorded := declared[Code(t.Kind)] // a Recorder created this trouble from a condition that another check already reports
 		ofReplication := t.Kind == meta.ScheduleTrouble && strings.HasPrefix(t.Subject, meta.ReplicationSchedule+"/")
 		if !recorded && !ofReplication {
 			c.found = append(c.found, troubleCondition(s, t))
@@ -119,8 +119,8 @@ func (c *checker) checkReplications() {
 // promisedInterval returns how often the other cluster should get a snapshot, or 0 if no schedule applies.
 //
 // If the replication has no interval of its own, the result is the shortest interval among the schedules that
-// include all of its disks. A schedule that includes only some of the disks never produces a snapshot that
-// can be sent. If there are only such schedules, the result is their longest interval, so that the
+// include all of its disks. A schedule that includes only some of the disks never produces a snapshot that can be
+// sent. If all schedules of the disks are of that kind, the result is their longest interval, so that the
 // replication is eventually reported as late.
 func promisedInterval(s *meta.State, x *meta.Replication) time.Duration {
 	if x.Every > 0 {

@@ -30,7 +30,7 @@ func brickFixes(s *meta.State, brick api.Subject) []api.Fix {
 	case !known:
 		return []api.Fix{restart, remove, replace}
 	case len(s.PartsOn(node.ID, b.Number)) > 0 || len(s.Disks()) == 0:
-	case len(node.AllBricks()) > 1: // its data was given up or rebuilt elsewhere, so a restart would bring nothing back
+	case len(node.AllBricks()) > 1: // the brick's data was given up or rebuilt elsewhere, so a restart would bring nothing back
 		replace.Description = "or replace its drive"
 		return []api.Fix{remove, replace}
 	default:

@@ -19,7 +19,7 @@ type linkView struct {
 	degraded time.Time
 	spare    bool    // a node is up that could take over a lost copy
 	giveUp   api.Fix // the fix that stops waiting for absent bricks that may have the only good copy; zero if the link waits for none
-	makeRoom api.Fix // provides a node for a copy or place if there is no spare one
+	makeRoom api.Fix // the fix that provides a node for a copy or a place, for use if there is no spare node
 	members  []memberView
 	shards   shardsView
 }
@@ -33,9 +33,9 @@ func (l *linkView) holders() []memberView {
 	return all
 }
 
-// lacksCopies reports whether fewer nodes serve a complete copy of the link than its scheme requires. Two
-// bricks of one node count as one copy. While data moves, a link has an extra member that is still
-// incomplete, which does not count as a missing copy.
+// lacksCopies reports whether fewer nodes serve a complete copy of the link than its scheme requires. Two bricks
+// of one node count as one copy. While data moves, a link has an extra member. That member is still incomplete,
+// but does not count as a missing copy.
 func (l *linkView) lacksCopies() bool {
 	return len(l.names(memberView.serves)) < l.copies
 }
@@ -50,7 +50,8 @@ func (l *linkView) names(matches func(memberView) bool) (out []string) {
 	return out
 }
 
-// outages names what is out of service on each of some members' nodes: the brick if the node is up, and otherwise the node.
+// outages returns, for each of the named nodes, the name of what is out of service there. That is the name of the
+// member's brick if the node is up and the brick has failed. Otherwise it is the name of the node.
 func (l *linkView) outages(nodes ...string) []string {
 	out := slices.Clone(nodes)
 	for _, m := range l.members {
@@ -61,8 +62,8 @@ func (l *linkView) outages(nodes ...string) []string {
 	return out
 }
 
-// homesOf returns the nodes that could take over a copy or a place, and the fix that provides one more. That fix repairs a
-// node that is out of service if there is one, and otherwise adds a node.
+// homesOf returns the nodes that could take over a copy or a place, and the fix that provides another such node.
+// If a node is down or all its bricks have failed, the fix repairs that node. Otherwise the fix adds a new node.
 func homesOf(s *meta.State) (homes []*meta.Node, more api.Fix) {
 	more = newNode("add a node, because no other node can store the missing copies or shards")
 	for _, v := range slices.Backward(s.DataNodes()) {
@@ -115,9 +116,9 @@ func (l *linkView) isServed(without string) bool {
 	return slices.ContainsFunc(l.members, func(m memberView) bool { return m.up() && m.inSync && !m.coming })
 }
 
-// onlyPartial detects a link that has only one member in sync, where that member still lacks blocks. It
-// returns that member's node, and the out-of-sync nodes that may have the missing blocks. Those blocks cannot
-// be served until one of these nodes is back. For any other link, both results are empty.
+// onlyPartial detects the case in which the link's only member in sync still lacks blocks. It returns that
+// member's node, and the out-of-sync nodes that may have the missing blocks. Those blocks cannot be served until
+// one of these nodes is back. For any other link, both results are empty.
 func (l *linkView) onlyPartial() (who string, gone []string) {
 	for _, m := range l.members {
 		switch {
@@ -190,8 +191,8 @@ func Percent(buckets int) int {
 	return max(1, (buckets*100+placement.Buckets/2)/placement.Buckets)
 }
 
-// risks returns the nodes whose failure would interrupt data that is being served. A disk with one copy
-// always has such nodes.
+// risks returns the nodes whose failure would interrupt data that is being served. For a disk with only one copy,
+// every node that serves a part of it is such a node.
 func risks(links []linkView) (out []api.Risk) {
 	names := map[string]bool{}
 	for i := range links {

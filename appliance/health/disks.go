@@ -22,9 +22,9 @@ func Unwell(s *meta.State, quorum bool) []api.Unwell {
 	return out
 }
 
-// Disks computes the health of disks and snapshots in one cluster state. It examines each placement only
-// once, because disks with the same placement have the same health, apart from any data that they have lost.
-// It is not safe for concurrent use.
+// Disks computes the health of disks and snapshots in one cluster state. It examines each placement (gmap) only
+// once, because disks with the same placement have the same health, apart from any data that they have lost. It
+// is not safe for concurrent use.
 type Disks struct {
 	s      *meta.State
 	quorum bool
@@ -127,8 +127,9 @@ func (a assessment) withLoss(s *meta.State, d *meta.Disk) assessment {
 	return a
 }
 
-// shareOf returns the share of a disk's blocks that the selected links hold, out of placement.Buckets and at least 1. It
-// differs from their number of buckets if the disk is too small to use all buckets.
+// shareOf returns the share of a disk's blocks that the selected links hold, on a scale from 1 to
+// placement.Buckets. The result differs from the number of buckets in these links if the disk is too small to use
+// all buckets.
 func shareOf(s *meta.State, d *meta.Disk, selected func(position uint32) bool) int {
 	blocks := meta.BlocksIn(s.GMap(s.Family(d.Family).GMap), d.Family, d.Size, selected)
 	return max(1, int(float64(blocks)/float64(meta.BlocksOf(d.Size))*placement.Buckets))

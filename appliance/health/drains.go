@@ -35,8 +35,8 @@ func (c *checker) checkDrains() {
 	}
 }
 
-// roomFor returns the fix for a node whose drain is blocked. If the node is up, it returns add unchanged. If
-// the node is down, it returns the fix that replaces the node.
+// roomFor returns the fix for a node whose drain is blocked. If the node is up, the result is the fix that the
+// caller has passed. If the node is down, the result is the fix that replaces the node.
 func roomFor(s *meta.State, node *meta.Node, add api.Fix) api.Fix {
 	if node.Down.IsZero() {
 		return add

@@ -60,8 +60,8 @@ var alerts = map[meta.EventCode]alert{
 	meta.CopyLoss:            {raises, CopyDamaged, ""},
 }
 
-// alertOf returns the alert of an event, or the zero value if the event does not alert. Besides the events in
-// the alerts table, all events about lost data and about troubles alert.
+// alertOf returns the alert of an event, or the zero value if the event does not alert. An event alerts if it is
+// in the table alerts, if it reports lost data, or if it begins or ends a trouble.
 func alertOf(e *meta.Event) alert {
 	if a, ok := alerts[e.Code]; ok {
 		return a
@@ -115,7 +115,7 @@ func LastEvent(s *meta.State) uint64 {
 // ends.
 type tracker struct {
 	open       map[string]bool   // by api.Event.Subject
-	subjects   map[string]string // maps a topic and a disk ID to the api.Event.Subject of the open alert, which contains the disk's name at that time
+	subjects   map[string]string // the api.Event.Subject of each open alert, by topic and disk ID; it stays the same if the disk is renamed
 	maintained map[placement.NodeID]bool
 	excused    map[placement.NodeID]bool // went down during its maintenance, and is still down
 }

@@ -163,13 +163,15 @@ func (all *findings) explainLost(l *linkView) bool {
 	return true
 }
 
-// keepOlder returns the fix that serves a copy that has missed writes. when is a prefix for its description.
+// keepOlder returns the fix that serves a copy that has missed writes. The parameter when is a prefix for the
+// fix's description.
 func (l *linkView) keepOlder(when, node string) api.Fix {
 	return lossyFix(fmt.Sprintf("%suse the older copy on %s; this loses the writes since %s, and any blocks that it had not copied by then",
 		when, node, localTime(l.degraded)), l.forceCommand(node))
 }
 
-// keepPartial returns the fix that serves a copy that lacks blocks. when is a prefix for its description.
+// keepPartial returns the fix that serves a copy that lacks blocks. The parameter when is a prefix for the fix's
+// description.
 func (l *linkView) keepPartial(when, node string) api.Fix {
 	return lossyFix(fmt.Sprintf("%sgive up the blocks that %s has not copied", when, node), l.forceCommand(node))
 }

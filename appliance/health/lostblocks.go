@@ -23,8 +23,9 @@ func finalLosses(s *meta.State) func() map[meta.ID]uint64 {
 	})
 }
 
-// withLostBlocks adds the single blocks that a disk has lost, for example because it was copied from a disk that had lost them.
-// A disk with gaps already has a finding that covers them.
+// withLostBlocks adds a finding to the assessment if the disk has lost individual blocks. That happens, for
+// example, if the disk is a copy of another disk that had lost these blocks. A disk with gaps gets no such
+// finding, because the finding about its gaps already covers the blocks.
 func (a assessment) withLostBlocks(d *meta.Disk, blocks uint64) assessment {
 	if blocks == 0 || d.Gaps != nil {
 		return a

@@ -97,8 +97,9 @@ func replaced(s *meta.State, node *meta.Node) time.Time {
 	return node.Down.Add(times.Default().Replace * time.Duration(cmp.Or(s.TimesPermille(), 1000)) / 1000)
 }
 
-// outage returns the condition of a member whose node is down or whose brick has failed. source is true if
-// other members have the member's data. spare is true if another node could store a copy of that data.
+// outage returns the condition of a member whose node is down or whose brick has failed. The parameter source is
+// true if other members have the same data. The parameter spare is true if another node could store a copy of
+// that data.
 func (m memberView) outage(source, spare bool) api.Condition {
 	if m.down.IsZero() {
 		return BrickFailed.of(m.brick, m.brickName+" failed at "+localTime(m.failed)+": the node is up, but does not serve the data on that brick",
@@ -128,7 +129,7 @@ func startNode(name string) api.Fix {
 	return fixOn(name, fmt.Sprintf("check the machine and the network of %s, and start petal there", name), "systemctl start petal")
 }
 
-// restartNode returns the fix that restarts a node. when is the beginning of its description.
+// restartNode returns the fix that restarts a node. The parameter when is the beginning of the fix's description.
 func restartNode(name, when string) api.Fix {
 	return fixOn(name, when+", restart "+name, "systemctl restart petal")
 }
@@ -137,7 +138,7 @@ func brickSubject(s *meta.State, node *meta.Node, number uint32) api.Subject {
 	return subjectOf(s, meta.AboutBrick(node.ID, number, node.Brick(number).Path))
 }
 
-// brickName names a brick in a sentence. The path is left out if the node has only one.
+// brickName names a brick in a sentence. The path is left out if the node has only one brick.
 func brickName(node *meta.Node, number uint32) string {
 	if len(node.AllBricks()) == 1 {
 		return "the brick of " + node.Name

@@ -50,7 +50,8 @@ type Brick struct {
 	WaitsForSpace    bool // data stays in its journal until space is freed in its file system
 }
 
-// Problems returns the conditions that make the reporting node's status degraded. Members and Disks return the others.
+// Problems returns the conditions that make the reporting node's status degraded. The other conditions come from
+// the function Members and the type Disks.
 func Problems(s *meta.State, f Facts) []api.Condition {
 	c := newChecker(s, f)
 	c.checkMembership()

@@ -12,9 +12,9 @@ import (
 )
 
 const (
-	// recordAfter is how long a condition must last before it alerts. Many end sooner: a replication is
-	// briefly late after the cluster has been off, and a disk with one copy is unavailable while its node
-	// restarts.
+	// recordAfter is how long a condition must last before it alerts. Many conditions end sooner, and need no alert.
+	// For example, a replication is briefly late after the cluster has been off, and a disk with one copy is
+	// unavailable while its node restarts.
 	recordAfter = 30 * time.Second
 	// maxRecorded is the largest number of troubles that are recorded for one code. More would add little,
 	// because a condition that many subjects share usually has a single cause.

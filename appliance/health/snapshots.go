@@ -129,7 +129,8 @@ func (c *checker) checkSnapshots() {
 	}
 }
 
-// condition describes snapshots of the disk d that all have the given health.
+// condition returns one condition for the whole set. All snapshots in the set must belong to the disk d and have
+// the given state of health.
 func (all snapshotSet) condition(j Disks, d *meta.Disk, state string) api.Condition {
 	subject, which := subjectOf(j.s, meta.AboutDisk(d)), phrase.Named("snapshot", all.names(j.s))
 	why, fixes := all.causes(j)

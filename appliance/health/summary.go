@@ -78,8 +78,8 @@ func Summary(st api.Status) []*Group {
 }
 
 // Text returns the group's message, followed by the disks to which it applies. The list is omitted if the
-// condition is general, applies to all disks, or already names its only disk. total is the number of disks
-// that were added to the Groups.
+// condition is general, applies to all disks, or already names its only disk. The parameter total is the number
+// of disks that were added to the Groups.
 func (g *Group) Text(total int) string {
 	switch {
 	case g.Disks[0] == "":

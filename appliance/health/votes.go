@@ -69,9 +69,10 @@ func (c *checker) checkVotes() {
 	}
 }
 
-// quorumFixes returns the ways to regain a quorum. The last resort is a recovery, which keeps the nodes that
-// the reporting node can still reach. Each of those nodes picks the same node to run the recovery, so that
-// their advice agrees. They prefer a voter, because a voter's log is the most likely to be complete.
+// quorumFixes returns the ways to regain a quorum. The last resort is a recovery, which keeps the nodes that the
+// reporting node can still reach. On each of those nodes, quorumFixes picks the same node to run the recovery, so
+// that all of them give the same advice. It prefers a voter, because a voter's log is the most likely to be
+// complete.
 func (c *checker) quorumFixes() (fixes []api.Fix) {
 	var voters, others, lost []string
 	replaceable := true
@@ -111,8 +112,9 @@ func (c *checker) quorumFixes() (fixes []api.Fix) {
 		Command: "systemctl stop petal; " + command + "; systemctl start petal", Node: left[0], LosesData: true})
 }
 
-// voteRisk returns a condition if one more failure would leave the cluster without a majority. replace is how
-// long a voter may be down before it loses its vote. spare is true if another node could get that vote.
+// voteRisk returns a condition if one more failure would leave the cluster without a majority. The parameter
+// replace is how long a voter may be down before it loses its vote. The parameter spare is true if another node
+// could get that vote.
 func voteRisk(votes []voteView, replace time.Duration, spare bool) []api.Condition {
 	up := pivotal(votes)
 	if len(up) == 0 {

@@ -48,9 +48,9 @@ type qcowTables struct {
 	zstd                 bool   // the compression of clusters; otherwise deflate
 }
 
-// checkQcow rejects a qcow or qcow2 image whose tables or compressed clusters extend beyond the end of the
-// file. It also rejects an image with an external data file. That must happen before qemu-img runs, because
-// even `qemu-img info` would open the data file.
+// checkQcow rejects a qcow or qcow2 image whose tables or compressed clusters extend beyond the end of the file.
+// It also rejects an image with an external data file. This check must run before qemu-img does, because even
+// `qemu-img info` would open the data file.
 func checkQcow(f file) error {
 	const maxL1Entries, maxL2Size = 4 << 20, 2 << 20 // as in QEMU
 	const dataFile, otherCompression, extendedL2 = 1 << 2, 1 << 3, 1 << 4

@@ -115,8 +115,8 @@ func byName(name string) func(kind) bool {
 	return func(k kind) bool { return slices.Contains(strings.Fields(k.extensions), extension) }
 }
 
-// LooksRaw reports whether a file name has no extension of another image format, an archive or a compressed
-// file.
+// LooksRaw reports whether a file name suggests a raw image. It returns false if the extension is that of another
+// image format, an archive or a compressed file.
 func LooksRaw(name string) bool {
 	return find(formats, byName(name)) == nil && find(containers, byName(name)) == nil
 }

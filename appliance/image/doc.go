@@ -9,7 +9,7 @@
 //   - The format of a file comes from its name or from the caller, never from its contents alone. A virtual machine
 //     controls the contents of its raw image, and could make them look like another format. If the contents
 //     contradict the name, the file is refused.
-//   - An image may not refer to other files, because it could then make the import read any file on this machine.
+//   - An image must not refer to other files, because it could then make the import read any file on this machine.
 //     The one exception is a VMDK descriptor, whose extents must be regular files in its own directory.
 //
 // qemu-img does not notice a truncated image, because it reads zeros beyond the end of a file. This package therefore

@@ -27,8 +27,8 @@ type nbdRequest struct {
 }
 
 // serveNBD serves an empty, write-only disk of size bytes on conn, and forwards each write to the given
-// io.WriterAt. The writes must be in ascending order. It returns nil when the client disconnects for any
-// reason; the client's exit status shows whether it wrote everything.
+// io.WriterAt. The writes must be in ascending order. serveNBD returns nil when the client disconnects for any
+// reason. The caller learns from the client's exit status whether the client has written everything.
 func serveNBD(conn io.ReadWriter, to io.WriterAt, size uint64) error {
 	be := binary.BigEndian
 	greeting := be.AppendUint32(be.AppendUint64([]byte(nbdGreeting), size), nbdFlags)

@@ -12,8 +12,9 @@ import (
 // WriteStream writes the source as a stream with the header h, and sets the size in the header. The last
 // block is padded with zeros. After an error the stream has no end frame.
 //
-// If h has no block size, the source's is used. If the source has none either, WriteStream looks for a GUID
-// partition table. It uses 4096 if it finds a table that was written for 4096-byte blocks, and 512 otherwise.
+// If h has no block size, WriteStream uses the block size of the source. If the source has none either,
+// WriteStream looks for a GUID partition table. It chooses 4096 if it finds a table that was written for
+// 4096-byte blocks, and 512 otherwise.
 func (s *Source) WriteStream(ctx context.Context, to io.Writer, h stream.Header) error {
 	if h.BlockSize == 0 && (s.BlockSize == 512 || s.BlockSize == 4096) {
 		h.BlockSize = s.BlockSize
@@ -32,8 +33,8 @@ func (s *Source) WriteStream(ctx context.Context, to io.Writer, h stream.Header)
 	return p.w.EndAt(p.size())
 }
 
-// keepAlive is how long a packer may skip zeros without sending a frame. After that it sends the zeros as an
-// extent, because a node disconnects an idle sender.
+// keepAlive is how long a packer may skip zeros without sending a frame. When this time has passed, the packer
+// sends the zeros as an extent, because a node disconnects an idle sender.
 const keepAlive = 10 * time.Second
 
 // packer turns ascending writes into a stream. It delays the header until it has seen the start of the disk,

@@ -71,7 +71,7 @@ func (h Host) iscsiadm(d Disk, args ...string) (err error) {
 }
 
 // Attach logs in to the disk's portals and returns its multipath device. One working portal is enough. The
-// error missed reports the failures of the other portals.
+// failures of the other portals are returned in the result named missed.
 func (h Host) Attach(ctx context.Context, d Disk, account Account) (dev Device, missed, err error) {
 	if len(d.sessions()) < len(d.Portals) {
 		if err := h.prepare(d, account); err != nil {
@@ -158,9 +158,9 @@ func (d Disk) Answering() []string {
 	return answering
 }
 
-// prepare registers the disk with multipath and with open-iscsi. The registration makes multipath create a
-// map whatever its setting find_multipaths is. open-iscsi is configured not to restore the sessions at boot,
-// and not to retry a login to an unresponsive portal.
+// prepare registers the disk with multipath and with open-iscsi. After this registration, multipath creates a map
+// for the disk regardless of the setting find_multipaths. prepare also tells open-iscsi not to restore the
+// sessions at boot, and not to retry a login to an unresponsive portal.
 func (h Host) prepare(d Disk, account Account) error {
 	if err := h.run("multipath", "-a", d.multipathID()); err != nil {
 		return err
@@ -230,8 +230,8 @@ func (h Host) removeMap(ctx context.Context, d Disk) error {
 	})
 }
 
-// Grow resizes the paths and the multipath map of a disk to the disk's current size. The parameter least is
-// the size in bytes that the disk is expected to have; Grow fails if it stays smaller.
+// Grow resizes the paths and the multipath map of a disk to the disk's current size. The parameter least is the
+// size in bytes that the disk is expected to have; Grow fails if a path or the map remains smaller than that.
 func (h Host) Grow(ctx context.Context, d Disk, dev Device, least int64) error {
 	return await(ctx, func() error {
 		size := int64(0)

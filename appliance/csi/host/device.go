@@ -60,8 +60,8 @@ func (d Device) hasNumber(number uint64) bool {
 	return attribute(d.dir, "dev") == fmt.Sprintf("%d:%d", unix.Major(number), unix.Minor(number))
 }
 
-// flush writes back the kernel's cache of the device. It ignores errors: they occur only if no path is left,
-// as when the host's access was revoked, and the disk must be detached even then.
+// flush writes back the kernel's cache of the device. It ignores errors. They occur only if no path is left, for
+// example because the host's access was revoked. The disk must be detached even in that case.
 func (d Device) flush() {
 	if f, err := os.Open(d.Path()); err == nil {
 		f.Sync()

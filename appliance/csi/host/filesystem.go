@@ -29,9 +29,9 @@ var formats = map[string][]string{
 	"xfs":  {"-q", "-K"},
 }
 
-// MountDevice mounts the file system on a device and grows it to the size of the device. If the device is
-// blank, it creates the file system first. If kind is empty, it accepts an existing ext4 or XFS file system,
-// and creates ext4 on a blank device.
+// MountDevice mounts the file system on a device and grows it to the size of the device. If the device is blank,
+// it creates the file system first. If the parameter kind is empty, MountDevice accepts an existing ext4 or XFS
+// file system, and creates ext4 on a blank device.
 //
 // It does not use FormatAndMount of mount-utils, which formats any device that blkid does not recognize. That
 // would destroy raw data, a file system with a damaged superblock, or a disk that was briefly unreadable.

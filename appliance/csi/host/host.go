@@ -50,7 +50,7 @@ func (h Host) run(name string, args ...string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), commandLimit)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, name, args...)
-	if h.Root != "" { // env searches PATH after the chroot
+	if h.Root != "" { // use /usr/bin/env, so that the program is looked up in PATH after the chroot
 		cmd = exec.CommandContext(ctx, "/usr/bin/env", append([]string{name}, args...)...)
 		cmd.SysProcAttr, cmd.Dir = &syscall.SysProcAttr{Chroot: h.Root}, "/"
 	}
@@ -76,7 +76,8 @@ func except(err error, codes ...int) error {
 // stepTimeout is how long the kernel, udev and multipathd may take for one step.
 const stepTimeout = time.Minute
 
-// await calls try until it succeeds. After stepTimeout it returns the last error.
+// await calls the function try until that function succeeds. After stepTimeout, or when ctx ends, await returns
+// the last error.
 func await(ctx context.Context, try func() error) error {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()

@@ -32,11 +32,12 @@ func (d Device) mounts(dir string) (at *mountinfo.Info, others []string, err err
 	return at, others, err
 }
 
-// Failed reports whether the device's file system is mounted at dir and has stopped after I/O errors. Such a
-// file system recovers only after it is unmounted everywhere. elsewhere lists its other mounts.
+// Failed reports whether the device's file system is mounted at dir and has stopped after I/O errors. Such a file
+// system recovers only after it is unmounted everywhere. The result elsewhere lists the file system's other mount
+// points.
 //
-// XFS shuts down and fails every call. ext4 aborts its journal, but turns read-only only when it next needs
-// the journal. Failed therefore probes by creating an unnamed temporary file.
+// After such errors, XFS shuts down and fails every call. ext4 aborts its journal, but turns read-only only when
+// it next needs the journal. Failed therefore probes by creating an unnamed temporary file.
 func (d Device) Failed(dir string) (failed bool, elsewhere []string, err error) {
 	at, elsewhere, err := d.mounts(dir)
 	if at == nil {

@@ -15,9 +15,9 @@ import (
 // ReadOnly returns a device that has the same contents as d but refuses writes. A read-only mount of the
 // device file would not be enough, because it still allows writes to the device.
 //
-// If the disk itself is read-only, the result is d. Otherwise it is a loop device, which all readers on the
-// machine share and Detach removes. The loop device uses direct I/O, because a cache would miss the writes of
-// other machines.
+// If the disk itself is read-only, the result is d. Otherwise the result is a loop device. All readers on the
+// machine share that device, and Detach removes it. The loop device uses direct I/O, because a cache would miss
+// the writes of other machines.
 func (d Device) ReadOnly() (Device, error) {
 	if slices.ContainsFunc(glob(d.dir+"/slaves/*"), func(path string) bool { return attribute(path, "ro") == "1" }) {
 		return d, nil
