@@ -67,7 +67,7 @@ func (j *Journal) Commit() bool {
 }
 
 // commitOne takes the queued records and writes one group. If the queue holds only Lazy records that may
-// still wait, it writes them only if all is true.
+// still wait, it writes them only if the argument "all" is true.
 //
 // This is the journal's commit point: once WriteVec succeeds, the group is durable and needs no further I/O.
 func (j *Journal) commitOne(all bool) outcome {

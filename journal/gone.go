@@ -16,11 +16,12 @@ import (
 //   - A segment file is truncated at or before the end of the log.
 //   - The log ends before a record that the owner knows to have been durable (Options.Known).
 //   - A segment header comes from a later opening than every group, and the last segment has room for another
-//     group. That opening wrote a group there before it wrote any segment header, so the group has been lost.
+//     group. If there is such room, an opening writes an empty group there before it writes any segment
+//     header. That group must therefore have been lost.
 //
-// Losing an earlier part is not an error, because later groups show which records it held (see
-// Recovery.Rotten). A crash cannot cause any of these cases. A segment file gets its name only when it has
-// its full size, and it is resized only while it holds nothing that is needed.
+// The loss of an earlier part of the journal is not an error, because later groups show which records that
+// part held (see Recovery.Rotten). A crash cannot cause any of the cases in the list. A segment file gets its
+// name only when it has its full size, and it is resized only while it holds nothing that is needed.
 var ErrGone = errors.New("part of the journal is lost, and it is unknown which records it held")
 
 // gone detects the cases of ErrGone. It returns a message for each lost part, and the segments that must be

@@ -28,7 +28,7 @@
 // # Torn writes and corruption
 //
 // Every group records the highest LSN that was known to be durable when the group was issued. Recovery takes
-// the maximum over all intact groups and segment headers, called known below, and reads the records in LSN
+// the maximum over all intact groups and segment headers, called "known" below, and reads the records in LSN
 // order:
 //
 //	record x is       x <= known                     x > known
@@ -40,8 +40,9 @@
 //	unreadable (EIO)  corrupt                        Open fails: a read error does
 //	                                                 not prove that x is torn
 //
-// If a torn record belongs to an AppendAll, recovery discards all records of that call. They are in one group
-// and become durable together, so if one of them is corrupted later, the others are kept.
+// If a torn record belongs to an AppendAll, recovery discards all records of that call. Corruption is treated
+// differently. The records of one call are in one group and become durable together, so if one of them is
+// corrupted later, recovery keeps the others.
 //
 // The last group has no successor to prove that it was durable, so corruption in it looks like a torn write.
 // Close therefore writes an empty group as that proof.
@@ -53,11 +54,12 @@
 // places this group directly after the last record that it keeps, overwriting the discarded records. Every
 // later group contains both values too.
 //
-// Recovery discards any record whose LSN is at or above the base of a later opening. A discarded record, and
-// any intact records after it, therefore stay discarded as long as one header of a later opening exists.
+// Recovery discards a record if its LSN is at or above the base of an opening that is later than the one that
+// wrote the record. A discarded record, and any intact records after it, therefore stay discarded as long as
+// one header of a later opening exists.
 //
 // If the node crashes before an opening has written any header, the next Open ends the log at the same place
-// again. Both see the same data, because Open syncs the segments before it reads them.
+// again. Both calls of Open see the same data, because Open syncs the segments before it reads them.
 //
 // Header checksums are seeded with the generation, which increases with every use of a segment. Data from an
 // earlier use of a recycled segment is therefore never valid.
@@ -170,7 +172,7 @@ type Journal struct {
 	slots []atomic.Pointer[segment] // the segments, indexed by slot; nil if a slot has no file yet
 
 	opening uint64      // number of this opening; every Open of the journal increments it
-	opened  atomic.Bool // the number of this opening is durable
+	opened  atomic.Bool // set once a header with the number of this opening is durable
 	base    LSN         // first LSN of this opening
 	groups  []group
 	corrupt []Range
@@ -182,7 +184,7 @@ type Journal struct {
 	head, tail *Record // appended, not yet taken by the committer
 	next       LSN     // LSN that the next Append assigns
 	want       LSN     // the committer must write the records up to this LSN
-	lazyBytes  int64   // bytes of the queued Lazy records whose LSN is above want
+	lazyBytes  int64   // bytes of the queued Lazy records whose LSN is above j.want
 	lazyArmed  bool    // lazyTimer is running
 	lazyTimer  *time.Timer
 	flushes    []flush // pending Flush calls, by ascending LSN
@@ -383,9 +385,10 @@ func (j *Journal) check(r *Record) {
 	}
 }
 
-// ReadBlocks reads a record's data into dst; first is the index of the record's first block to read. dst must
-// be aligned and a whole number of blocks long. The record must be durable and not trimmed; a position
-// outside the journal is an error. ReadBlocks does not verify the data, because the caller has the CRCs.
+// ReadBlocks reads a record's data into dst. The argument "first" is the index, within the record, of the
+// block at which reading starts. dst must be aligned and a whole number of blocks long. The record must be
+// durable and not trimmed; a position outside the journal is an error. ReadBlocks does not verify the data,
+// because the caller has the CRCs.
 func (j *Journal) ReadBlocks(p Position, first int, dst []byte) error {
 	if first < 0 || uint64(p.Segment) >= uint64(len(j.slots)) {
 		return fmt.Errorf("journal: no such position %v", p)

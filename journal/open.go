@@ -77,8 +77,8 @@ func (o *Options) defaults() error {
 // Open opens or creates a journal and reports its contents. It writes at most one block, and only after
 // everything else has succeeded. The caller must ensure exclusive access (vfs.FS.Lock).
 //
-// The error is fs.ErrExist, fs.ErrNotExist, ErrGone, ErrUnreadable, record.ErrVersion if a newer petal wrote
-// the journal, or a file system error. Corrupt data is not an error; see Recovery.
+// The error is fs.ErrExist, fs.ErrNotExist, ErrGone, ErrForeign, ErrUnreadable, a file system error, or
+// record.ErrVersion if a newer petal wrote the journal. Corrupt data is not an error; see Recovery.
 func Open(opts Options) (*Journal, *Recovery, error) {
 	if err := opts.defaults(); err != nil {
 		return nil, nil, err
@@ -197,7 +197,9 @@ func (j *Journal) recover(found []uint32) (*Recovery, error) {
 // least two intact. The journal recreates the segment when it next grows.
 func Shrink(opts Options) (bool, error) {
 	opts.Manual, opts.Create, opts.AcceptLoss = true, false, false
-	j, _, err := Open(opts) // Open writes the trim and the end of the log into a new group, so the header of a free segment is not needed.
+	// Open records the trim and the end of the log in a new group. Recovery then no longer needs the header of
+	// the free segment that is released below.
+	j, _, err := Open(opts)
 	if err != nil {
 		return false, err
 	}

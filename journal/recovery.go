@@ -17,14 +17,14 @@ type analysis struct {
 	generation    uint64  // highest generation in any header
 	known         LSN     // the highest LSN that is known to have been durable
 	last          *scan   // the segment with the last group kept; nil if there is none
-	endsBefore    LSN     // if not 0, the log ends before this LSN, although its owner knows of later records
+	endsBefore    LSN     // if not 0, the first LSN that the log lacks at its end; only Options.Known shows that it was durable
 	files         int     // number of segments according to the headers
 	headerOpening uint64  // highest opening number in a segment header
 	groupOpening  uint64  // highest opening number in a group header
 }
 
-// analyze applies the table in the package comment to the scans, and sets the fields end and last of each
-// segment. known is Options.Known.
+// analyze applies the table in the package comment to the scans, and sets the fields "end" and "last" of each
+// segment. The argument "known" is Options.Known.
 func analyze(scans []*scan, known LSN) (*analysis, error) {
 	a := &analysis{}
 	a.readHeaders(scans, markDiscarded(scans))
@@ -120,7 +120,7 @@ func (a *analysis) findDiscardPoint(scans []*scan) (discardFrom LSN, err error) 
 			before = sc
 			g.from = max(g.from, next)
 			for _, x := range g.badIn(g.from, g.to) {
-				if x.first <= a.known { // an earlier record of x's AppendAll was durable, so all of its records were
+				if x.first <= a.known { // the first record of x's AppendAll was durable, so all records of that call were
 					a.known = max(a.known, x.last)
 				}
 				if a.reportMissing(x.lsn, x.lsn) {

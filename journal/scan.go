@@ -121,9 +121,9 @@ func (sc *scan) read(w *window, uuid [16]byte) error {
 		}
 		if err != nil {
 			// No group begins here, so in an intact log this is the end. Search the remaining blocks anyway,
-			// because a later group would prove that this is corruption and not a torn write. The search
-			// cannot mistake a data block for a header, unless that block has the right uuid, generation,
-			// position and checksum.
+			// because a later group would prove that a group here was lost to corruption and not to a torn
+			// write. The search cannot mistake a data block for a header, unless that block has the right
+			// uuid, generation, position and checksum.
 			if errors.Is(err, record.ErrCorrupt) && record.Claimed(w.at(at, BlockSize)) == sc.generation {
 				sc.damagedHeaders = append(sc.damagedHeaders, uint32(at/BlockSize))
 			}
@@ -222,7 +222,8 @@ func (sc *scan) groupAt(w *window, uuid [16]byte, at int64) (group, record.View,
 
 // badData verifies the data of the group at the given offset against the checksums in its frames, and returns
 // the mismatching records in ascending order. Data beyond the end of the file is always treated as damaged.
-// The window returns zeros there, which could match the checksum of a block of zeros.
+// The checksum alone cannot decide this, because the window returns zeros there, which would pass the check
+// if the record's block held zeros.
 func badData(w *window, at int64, view record.View, size int64) (bad []badRecord) {
 	if view.DataBlocks() == 0 {
 		return nil

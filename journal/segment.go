@@ -309,9 +309,9 @@ func (j *Journal) Trim(below LSN) {
 	}
 }
 
-// Fill returns the bytes in use and the size to which the journal's files can grow. used covers the full live
-// segments, the written part of the active segment, and all records waiting in memory, so it may exceed
-// capacity.
+// Fill returns the bytes in use and the size to which the journal's files can grow. The bytes in use include
+// the full live segments, the written part of the active segment, and all records waiting in memory, so they
+// may exceed the capacity.
 func (j *Journal) Fill() (used, capacity int64) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -7,8 +7,8 @@ import (
 	"slices"
 )
 
-// These are the costs of choosing a room. Each is thousands of times the previous one, so that the lower
-// costs only break ties between the higher ones.
+// These are the costs of choosing a room, which is a brick that can hold copies (see Room). Each cost is
+// thousands of times the previous one, so that the lower costs only break ties between the higher ones.
 const (
 	costStep    = 1                 // one step of a path; prevents cycles of zero cost
 	costPartial = costStep << 12    // a member whose copy is incomplete
@@ -74,9 +74,9 @@ type flow struct {
 
 type arc struct{ flow, least, most int }
 
-// step is one step along a path. If task is set, that task switches to the room of the cell "to". If task is
-// noTask, the step follows an arc, which then carries one more copy, or one less if the step goes against the
-// arc's direction.
+// step is one step along a path. If the field "task" names a task, that task switches to the room of the cell
+// "to". If the field is noTask, the step follows an arc, which then carries one more copy, or one less if the
+// step goes against the arc's direction.
 type step struct {
 	to, task int32
 	cost     int64
@@ -285,8 +285,8 @@ func (f *flow) steps(vertex int32, more int64) iter.Seq[step] {
 
 // swaps yields the steps that move a task from a cell to another cell, and returns false if yield asked to
 // stop. Apart from the task's options, all rooms of one site cost the same. swaps therefore examines the
-// rooms site by site, and skips a site if no step into it can shorten a path. Otherwise the running time
-// would be proportional to the product of tasks and rooms.
+// rooms site by site, and skips a site if no step into it can shorten a path. Without this shortcut, the
+// running time would be proportional to the number of tasks times the number of rooms.
 func (f *flow) swaps(task, cell int32, more int64, yield func(step) bool) bool {
 	t, room := &f.tasks[task], cell%int32(len(f.rooms))
 	var rest [MaxShards]int32

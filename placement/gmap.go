@@ -61,7 +61,7 @@ type GMap struct {
 	Table    [Buckets]uint16 // link of each bucket
 	Uniform  bool            // the other fields follow from Ring and NumLinks, so Table need not be stored
 
-	members [][]NodeID // initial nodes of each link; slices of one array, which holds Ring followed by its first nodes again
+	members [][]NodeID // initial nodes of each link; slices of one array that holds Ring and then repeats Ring's first Copies-1 nodes
 }
 
 // New distributes the buckets evenly over nodes. Consecutive buckets go to consecutive nodes, and neighbours

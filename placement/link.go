@@ -19,8 +19,8 @@ type LinkID struct{ GMap, Position uint32 }
 
 func (l LinkID) String() string { return fmt.Sprintf("%d.%d", l.GMap, l.Position) }
 
-// Member is the number of a member's slot in a link. Initially, slot 0 holds the head candidate and the other
-// slots hold its successors on the ring.
+// Member is the number of a member's slot in a link. Initially, slot 0 holds the member that is meant to be
+// the head (the head candidate), and the other slots hold its successors on the ring.
 type Member uint8
 
 const (
@@ -79,8 +79,8 @@ type OpID struct {
 	Number      uint64
 }
 
-// Chunks returns a function that maps a chunk of the family to the first chunk, at or after it, that belongs
-// to the link at position.
+// Chunks returns a function that maps a chunk of the family to the next chunk that belongs to the link with
+// the given position. A chunk that belongs to this link is mapped to itself.
 func (g *GMap) Chunks(f Family, position uint32) func(from Chunk) Chunk {
 	var ahead [Buckets]uint16
 	for b, n := 2*Buckets-1, uint16(0); b >= 0; b-- {

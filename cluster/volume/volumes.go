@@ -147,7 +147,7 @@ func (c *Coordinator) Apply(s *meta.State) {
 		if now != nil && (then == nil || !then.Copy.TakenOver(now.Copy)) {
 			update(now)
 		} else if v := vs.open[then.ID]; v != nil && now != nil && v.opened >= s.Index() {
-			update(now) // the volume is at least as new as s, so it was opened after the takeover of the copy
+			update(now) // the volume was opened with s or a newer state, and therefore after the takeover of the copy
 		} else if v != nil {
 			v.shut()
 			delete(vs.open, then.ID)

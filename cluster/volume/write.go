@@ -14,14 +14,14 @@ import (
 // equals lun.MaxTransfer.
 const maxTransfer = 32 << 20
 
-// writeOp is a command that writes. That is a Write (which starts with Reserve), a Zero or a CompareAndWrite.
-// It is pooled.
+// writeOp is a command that writes: a Write (which starts with Reserve), a Zero or a CompareAndWrite. Values
+// of this type are pooled.
 type writeOp struct {
 	v    *Volume
 	off  uint64
 	n    int
 	vec  [][]byte   // the lent memory
-	ops  []*chunkOp // detached ops are nil
+	ops  []*chunkOp // an entry becomes nil when its op is detached (see opOwner)
 	done func(error)
 	lent atomic.Bool
 
@@ -53,9 +53,9 @@ func (op *writeOp) recycle() {
 	writeOps.Put(op)
 }
 
-// Reserve lends memory for a write of n bytes at off. The memory is aligned within 4 KiB slab blocks as the
-// data is on the disk, so that it never has to be copied. The caller must pass the loan to either Write or
-// Release.
+// Reserve lends memory for a write of n bytes at off. Each byte has the same offset within a 4 KiB block of
+// the slab as within its block of the disk, so that the data never has to be copied. The caller must pass the
+// loan to either Write or Release.
 func (v *Volume) Reserve(off uint64, n int) (vec [][]byte, loan any, err error) {
 	if n <= 0 || n > maxTransfer {
 		return nil, nil, syscall.EINVAL

@@ -65,8 +65,8 @@ func zeroParts(s span) (parts [3]span) {
 }
 
 // longZero is a Zero of many chunks. It locks the whole range and skips unallocated chunks: it asks each head
-// in turn for the chunks that hold data, and zeroes those. If a head has changed meanwhile, it starts over,
-// because the old head's list may be incomplete.
+// in turn for the chunks that hold data, and zeroes those. If the head of a link has changed meanwhile, the
+// longZero starts over, because the old head's list may be incomplete.
 //
 //	edges -> [ask head 0 -> zero its chunks] ... -> [ask head n ...] -> done
 //	              ^                                        |
@@ -138,7 +138,7 @@ func (z *longZero) begin() {
 }
 
 // step does all work that is currently possible. If another call of step is running, possibly further up the
-// stack, it leaves the work to that call.
+// stack, the new call returns and leaves the work to the running one.
 func (z *longZero) step() {
 	z.mu.Lock()
 	z.steps++

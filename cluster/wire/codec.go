@@ -255,8 +255,9 @@ func (m *Message) AppendFrame(b []byte) ([]byte, error) {
 	return b, nil
 }
 
-// DecodeFrame decodes the message at the start of b and returns its length. Data is copied to memory from
-// pool, to which m holds one reference. Body aliases b. The error is ErrShort or an error of Decode.
+// DecodeFrame decodes the message at the start of b and returns its length. The data is copied to a buffer
+// from pool, and m holds one reference to that buffer. Body aliases b. The error is ErrShort or an error of
+// Decode.
 func (m *Message) DecodeFrame(b []byte, pool *slab.Pool) (n int, err error) {
 	if len(b) < HeaderSize {
 		return 0, ErrShort

@@ -28,8 +28,8 @@
 //	54  6  sent: microseconds of the sender's clock, modulo 2^48 (R13)
 //	60  4  CRC32C of the preceding bytes and of the detail
 //
-// The detail starts with a fixed 8-byte word. It continues with the fields that the table in kind.go lists
-// for the kind, in this order:
+// The detail starts with an 8-byte word that every kind has, shown in the first row below. The detail
+// continues with the fields that the table in kind.go lists for the kind, in this order:
 //
 //	+0  1  status   +1  1  excluded   +2  1  code   +3  1  pair   +4  4  CRC32C of the body
 //	key        8  family u32, epoch u32

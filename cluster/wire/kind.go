@@ -44,7 +44,7 @@ const (
 	Ready   Kind = 3 // the connection is established; At: the Welcome's Sent
 	Ping    Kind = 4 // asks whether the other side is alive
 	Pong    Kind = 5 // At: the Ping's Sent
-	Credit  Kind = 6 // Index: total bytes that may be sent since the connection opened
+	Credit  Kind = 6 // Index: how many bytes the receiver may send in total, counted from the start of the connection
 
 	// Coordinator and member.
 	Write           Kind = 16 // to the head: write the data
@@ -67,9 +67,9 @@ const (
 	// Background requests to the head, for the blocks that [From, To) touches. Reply answers them. They need
 	// petal 0.3 or later.
 	Erase     Kind = 27 // erase the blocks in the child epoch of a merge
-	MoveSeals Kind = 28 // copy the blocks' seals from a merge's child epoch to the parent; the Reply's Bad lists those that it already had
+	MoveSeals Kind = 28 // copy the blocks' seals from a merge's child epoch to the parent; Bad in the Reply: seals that the parent already had
 	Lose      Kind = 29 // mark the blocks as lost
-	Move      Kind = 30 // move a chunk from a merge's child epoch to the parent; the Reply's Bad lists all blocks if it moved
+	Move      Kind = 30 // move a chunk from a merge's child epoch to the parent; Bad in the Reply: all blocks if the chunk was moved
 
 	// Between members of one link. All carry Link and Ver. Index identifies the rejoin attempt, and package
 	// replica defines Code.
@@ -89,8 +89,8 @@ const (
 	// Calls to a brick, for shards and scrubs (package shard). Op identifies the call, Ver is the link's
 	// version, and VVer is the version of its shard places. They need petal 0.2 or later.
 	Call     Kind = 50 // Code selects the operation; body: Mark list
-	Put      Kind = 51 // the blocks of one shard; Index is its position in the run, and FlagMore means that the run continues
-	Got      Kind = 52 // the stored blocks of chunk number Index of a Call that reads; the blocks of Bad exist but are unreadable
+	Put      Kind = 51 // the blocks of one shard; Index numbers the Puts of one call (a run), and all but the last have FlagMore
+	Got      Kind = 52 // answers a Call that reads: the stored blocks of its Mark number Index; the blocks of Bad exist but are unreadable
 	CallDone Kind = 53 // completes a Call or a run of Put; body: depends on Code
 
 	// Consensus. This package does not interpret these bodies.

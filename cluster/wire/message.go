@@ -72,9 +72,9 @@ type Message struct {
 	Room Room
 }
 
-// Pair identifies the sending and the receiving member of a link. It is needed while a node has two members,
-// because the link is moving between the node's bricks. The zero Pair is used if each of the two nodes has
-// only one member. It is the only value that petal 0.1 understands.
+// Pair identifies the sending and the receiving member of a link. It is needed while one node has two members
+// of the link, which happens when the link is moving between that node's bricks. The zero Pair is used if
+// each of the two nodes has only one member. It is the only value that petal 0.1 understands.
 type Pair uint8
 
 func PairOf(from, to placement.Member) Pair { return 1<<7 | Pair(from)<<3 | Pair(to) }
@@ -89,9 +89,9 @@ func (p Pair) valid() bool {
 	return p == 0 || p>>7 == 1 && from < placement.MaxSlots && to < placement.MaxSlots
 }
 
-// Room is the part of a connection's flow control window that a message occupies. Normally it is returned to
-// the sender when Receive returns. A receiver that works on the message for longer calls Keep, and calls
-// Return when it has finished. An overloaded receiver thus slows down its senders.
+// Room is the part of a connection's flow control window that a message occupies. Normally the room is given
+// back to the sender when Receive returns. A receiver that works on the message for longer calls Keep, and
+// calls Return when it has finished. An overloaded receiver thus slows down its senders.
 type Room struct {
 	From  interface{ ReturnRoom(bytes int) }
 	Bytes int
@@ -234,7 +234,7 @@ const (
 	Invalid     Status = 3  // the request is not valid, and never will be
 	Medium      Status = 4  // the blocks of Bad are unavailable on every copy
 	Redirect    Status = 5  // ask Head, whose link is at Ver
-	OldVVer     Status = 6  // the sender's disk version is older than VVer, the receiver's: reread the cluster state and resend
+	OldVVer     Status = 6  // the request's disk version is older than the receiver's, which is in VVer: reread the cluster state and resend
 	NotReady    Status = 7  // the link is opening or a member is unreachable: try again
 	NoLease     Status = 8  // the receiver may not serve (R5): try another node, or try again
 	TooOld      Status = 9  // the command was in transit for too long (R13): try again if time is left
@@ -271,7 +271,7 @@ const (
 	FlagLocal    Flags = 1 << 4 // Read: serve only from this node; otherwise reply Redirect
 	FlagMerge    Flags = 1 << 5 // Replicate: a record of a merge, which may use the brick's reserve; since petal 0.3
 	FlagErase    Flags = 1 << 6 // Replicate, with FlagZero: remove the blocks from the epoch; since petal 0.3
-	FlagMove     Flags = 1 << 7 // Replicate, with FlagZero: move the blocks here from the epoch in VVer; since petal 0.3
+	FlagMove     Flags = 1 << 7 // Replicate, with FlagZero: move the blocks from the epoch in VVer to the epoch in Key; since petal 0.3
 
 	flagsKnown = FlagLazy | FlagZero | FlagRecovery | FlagMore | FlagLocal | FlagMerge | FlagErase | FlagMove
 )

@@ -215,7 +215,8 @@ func (f *faultFile) distort(r *rule, vec [][]byte, off, n int64) (int, error) {
 	return int(n), err
 }
 
-// tear writes only the first keep bytes of p, and leaves the old data after them.
+// tear writes only the start of p, and leaves the old data after it. The argument "keep" is the number of
+// bytes to write.
 func (f *faultFile) tear(p []byte, off, keep int64) error {
 	if keep >= int64(len(p)) {
 		_, err := f.File.WriteAt(p, off)

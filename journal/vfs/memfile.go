@@ -184,7 +184,7 @@ func newWrite(vec [][]byte, off int64) *change {
 	return c
 }
 
-// apply applies the change to d. For a write, keep selects the sectors to apply.
+// apply applies the change to d. For a write, the function "keep" selects the sectors to apply.
 func (c *change) apply(d *content, keep func(*part) uint8) {
 	if c.do != nil {
 		c.do(d)

@@ -43,7 +43,7 @@ type Memory struct {
 
 // nameChange is a directory change that SyncDir has not yet made durable.
 type nameChange struct {
-	set, del string // the name to give to node, and the name to remove; either may be empty
+	set, del string // the name to give to the inode "node", and the name to remove; either may be empty
 	node     *inode
 }
 
@@ -82,7 +82,7 @@ func (m *Memory) SetDirect(on bool) { m.strict = on }
 
 // OnOp sets a function to call for each operation that changes the drive. The call runs on the caller's
 // goroutine, after the operation has started and before any of it is durable. A Crash inside the function may
-// therefore keep all, part or none of the operation. Set it before use.
+// therefore keep all, part or none of the operation. Call OnOp before the drive is used.
 func (m *Memory) OnOp(f func(Op)) { m.onOp = f }
 
 // Stop makes every later operation fail with err, as if the drive had failed or the process had died. Crash

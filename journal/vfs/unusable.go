@@ -6,7 +6,7 @@ import (
 )
 
 // Unusable returns a file system on which every operation fails with err. It can represent, for example, a
-// directory that the process may not access.
+// directory that the process has no permission to access.
 func Unusable(err error) FS { return unusable{err} }
 
 type unusable struct{ err error }
