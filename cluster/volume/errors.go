@@ -38,10 +38,16 @@ type MediumError struct {
 }
 
 func (e *MediumError) Error() string {
-	if e.Final {
-		return fmt.Sprintf("cluster: %d bytes at offset %d cannot be read: they are permanently lost", e.N, e.Off)
+	why := "they do not match their checksum"
+	switch {
+	case e.Final:
+		why = "they are permanently lost"
+	case e.Offline:
+		why = "the brick with their only copy is out of service"
+	case e.Drive:
+		why = "the drive has reported a read error"
 	}
-	return fmt.Sprintf("cluster: %d bytes at offset %d cannot be read: they do not match their checksum", e.N, e.Off)
+	return fmt.Sprintf("cluster: %d bytes at offset %d cannot be read: %s", e.N, e.Off, why)
 }
 
 // Temporary returns false, because repeating the read does not help.
