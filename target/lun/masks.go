@@ -9,8 +9,8 @@ import (
 // hides the LUN from all initiators. A hidden LUN looks like a LUN without a unit.
 type Masks map[uint16][]string
 
-// SetMasks replaces the masks and retains the map. Set a LUN's mask before its unit, or every initiator could
-// see the unit in between.
+// SetMasks replaces the masks and retains the map. The caller must set a LUN's mask before it adds the unit at that
+// LUN. Otherwise every initiator could see the unit between the two calls.
 //
 // A nexus whose LUNs change gets the unit attention REPORTED LUNS DATA HAS CHANGED. If a nexus loses a LUN,
 // its tasks on that LUN are aborted, so that a write that is waiting for data cannot take effect much later.

@@ -305,7 +305,7 @@ func (d *MemoryDisk) Provisioned(off, limit uint64) (mapped bool, run uint64, er
 	}
 	d.mu.RLock()
 	defer d.mu.RUnlock()
-	// Like a real disk, it examines one chunk at a time.
+	// Like a real Disk, MemoryDisk examines one chunk at a time.
 	limit = min(limit, chunk-off%chunk)
 	mapped = d.pages[off/memoryPage] != nil
 	for run < limit && off+run < d.size && (d.pages[(off+run)/memoryPage] != nil) == mapped {

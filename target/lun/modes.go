@@ -70,7 +70,9 @@ func runModeSelect(c *Command) {
 		values, _ := scsi.ParseModeSelect(c.param, long, s.modes.values(before.WriteCache), capacity)
 		m := modesOf(values)
 		switch {
-		case !c.allowedBy(s): // check again, because a change of reservations does not wait for MODE SELECT as it does for disk I/O
+		case !c.allowedBy(s):
+			// The reservations have changed since Run checked them. Such a change waits for disk I/O that
+			// has passed the check, but does not wait for MODE SELECT.
 			return s, conflict
 		case m == s.modes:
 			return s, good

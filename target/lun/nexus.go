@@ -32,8 +32,9 @@ type NexusConfig struct {
 	// LocalPort is the port of this node at which the host actually logged in.
 	Origin, LocalPort uint16
 
-	// Host determines whether copy commands may use the units of the initiator's other sessions. If it is
-	// zero, they may not.
+	// Host is the address and the credentials with which the host logged in. It determines whether this session's
+	// copy commands can use the units of the initiator's other sessions (see mayActFor). If Host is zero, copy
+	// commands cannot use those units.
 	Host Origin
 
 	// AbortAll aborts all tasks of this nexus on a logical unit (the 8-byte LUN field), and calls done, from
@@ -41,8 +42,8 @@ type NexusConfig struct {
 	// functions and reservation commands. It must not block. If a command of this nexus caused the abort,
 	// AbortAll must not abort that command.
 	//
-	// If notify is set, the tasks end with status TASK ABORTED, and otherwise without a status. notify is the
-	// TAS bit of the control mode page, which applies when another nexus caused the abort (SAM-5 5.3.1).
+	// If notify is set, the tasks end with status TASK ABORTED, and otherwise without a status. When another nexus
+	// caused the abort, notify has the value of the TAS bit of the control mode page (SAM-5 5.3.1).
 	AbortAll func(lun uint64, notify bool, done func())
 
 	// Drop ends the session after another node has carried out a TARGET COLD RESET. It must not
@@ -55,9 +56,10 @@ type NexusConfig struct {
 }
 
 // holder returns the identity under which the nexus holds a unit by RESERVE. The port in this identity always
-// belongs to this node, because only the node that owns the port detects the loss of a holder. A session that
-// was redirected here therefore uses LocalPort. To keep it distinct from a session that logged in at that
-// port directly, its initiator name gets a suffix that no real name can have.
+// belongs to this node, because only the node that owns the port detects the loss of a holder. A session that was
+// redirected here therefore uses LocalPort. The identity of a redirected session must differ from that of a session
+// that logged in at LocalPort directly, so holder appends a suffix to the initiator name that no real name can
+// have.
 func (c *NexusConfig) holder() NexusID {
 	if c.LocalPort == 0 {
 		return NexusID{Initiator: c.Initiator, ISID: c.ISID, Port: c.TargetPort}
@@ -127,8 +129,8 @@ func (n *Nexus) knowsLUNs() {
 
 func (n *Nexus) ID() NexusID { return n.id }
 
-// EndCopies stops the copies that use the nexus, whichever session began them, and allows no more.
-// It calls done, from any goroutine, when they have ended. It does not block.
+// EndCopies stops the copies that use the nexus, whichever session began them, and prevents new copies from using
+// the nexus. It calls done, from any goroutine, when the copies have ended. It does not block.
 func (n *Nexus) EndCopies(done func()) { n.copies.close(done) }
 
 // Detach ends the nexus. Call it after the session and its last command have ended. lost means that the

@@ -14,9 +14,9 @@ type Pacer interface {
 	Begin(bytes int)
 	End(bytes int)
 
-	// Hold calls answer once, from any goroutine, when the response to a command of the given size may be
-	// sent. If aborted is already set, Hold calls answer immediately. A caller that sets aborted later must
-	// then call Aborted, which causes answer to be called if it has not been yet.
+	// Hold calls answer once, from any goroutine, when the response to a command of the given size may be sent. If
+	// the flag aborted is already set, Hold calls answer immediately. A caller that sets the flag later must then
+	// call the method Aborted. The Pacer then calls answer, unless it has already done so.
 	Hold(bytes int, aborted *atomic.Bool, answer func())
 	Aborted()
 }

@@ -152,8 +152,8 @@ func (c *Command) paramError(e *scsi.ParamError, inCDB bool) {
 	}
 }
 
-// beginPersistentIn answers immediately if this node's state is certain to be current. Otherwise
-// runPersistentIn answers after synchronizing.
+// beginPersistentIn answers immediately if this node's state is certain to be current. Otherwise runPersistentIn
+// brings the state up to date and then answers.
 func beginPersistentIn(c *Command) {
 	if c.path.unit.reservations.isCurrent() {
 		c.answerPersistentIn()

@@ -65,9 +65,9 @@ func (g *Group) rank(initiator string) int {
 // seenBy returns the groups as they are reported to a nexus. The groups with the best rank are
 // active/optimized, and the other groups that are up are active/non-optimized.
 //
-// If another node has redirected the session here, the group of that node is reported with the state of this
-// node's group. The initiator still associates the path with its original group, and would fail all commands
-// on the path while that group is unavailable.
+// If another node has redirected the session here, the initiator still associates the path with the group of that
+// original node. It would fail all commands on the path if that group were reported as unavailable. seenBy
+// therefore reports the original node's group with the state of this node's group.
 func (p *Ports) seenBy(n *NexusConfig) []scsi.PortGroup {
 	if p == nil {
 		return []scsi.PortGroup{{State: scsi.ALUAActiveOptimized, Group: p.groupOf(n), Ports: []uint16{n.TargetPort}}}

@@ -33,8 +33,8 @@ func beginWriteSame(c *Command) {
 	// c.n is not set, because the range may be longer than MaxTransfer.
 }
 
-// runWriteSame zeroes the range if the pattern is all zeros. That allocates no space, with or
-// without UNMAP. It writes other patterns in pieces.
+// runWriteSame zeroes the range if the pattern is all zeros. That allocates no space, with or without UNMAP. Any
+// other pattern is written to the range piece by piece.
 func runWriteSame(c *Command) {
 	if !c.gotAll() {
 		return
@@ -150,8 +150,8 @@ func runSyncCache(c *Command) {
 	})
 }
 
-// beginPrefetch checks the range but reads nothing. It returns GOOD, not CONDITION MET, which
-// means that the blocks may not all be in the cache (SBC-3 5.8).
+// beginPrefetch checks the range but reads nothing. It returns GOOD instead of CONDITION MET. GOOD tells the
+// initiator that some of the blocks might not be in the cache (SBC-3 5.8).
 func beginPrefetch(c *Command) {
 	cdb := scsi.CDB(c.CDB)
 	if c.checkRange(cdb.LBA(), uint64(cdb.Blocks())) {
@@ -192,9 +192,9 @@ func runGetLBAStatus(c *Command) {
 	}()
 }
 
-// lbaStatus returns descriptors for the disk, starting at off. The parameter most limits their number.
-// Adjacent ranges with the same status are merged, but the blocks after the last descriptor may still have
-// the same status.
+// lbaStatus returns descriptors for the disk, starting at off. The parameter most limits their number. Adjacent
+// ranges with the same status are merged into one descriptor. The last descriptor, however, can end before the
+// status changes.
 func (u *Unit) lbaStatus(off uint64, most int) (list []scsi.LBAStatus, err error) {
 	walked := uint64(0)
 	for size := u.disk.Size(); len(list) < most && off < size && walked < lbaStatusWalk; {
@@ -225,8 +225,8 @@ func (u *Unit) lbaStatus(off uint64, most int) (list []scsi.LBAStatus, err error
 }
 
 // inWholeChunks rounds a run that starts at a chunk boundary to whole chunks. A chunk is mapped if any of its
-// blocks is. Windows rounds each descriptor up to the unmap granularity, so it would otherwise treat a chunk
-// that only begins with a hole as empty.
+// blocks is. This is needed because Windows rounds each descriptor up to the unmap granularity. If a chunk began
+// with a hole and had data after it, Windows would otherwise treat the whole chunk as empty.
 func inWholeChunks(mapped bool, run uint64) (bool, uint64) {
 	if !mapped && run >= chunk {
 		return false, run / chunk * chunk

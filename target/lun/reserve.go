@@ -15,8 +15,8 @@ import (
 // unit that all nodes share: the holder of a RESERVE reservation (legacy.go) and the mode parameters
 // (modes.go).
 //
-// ALL_TG_PT creates one registration that covers every target port, including future ones. It is removed as a
-// whole.
+// ALL_TG_PT creates one registration that covers every target port, including future ones. Such a registration can
+// be removed only as a whole, not for a single port.
 
 // registrationsMax limits the registrations of a unit. It is four times the number needed by 64 hosts with 4
 // paths each.
@@ -128,9 +128,9 @@ const (
 	paramMoveTo    = 24
 )
 
-// apply carries out a PERSISTENT RESERVE OUT of the nexus. If nothing changes, next is s itself.
-// known returns the ISIDs with which an initiator is logged in. It is used for TransportIDs that
-// name an initiator with all its ports.
+// apply carries out a PERSISTENT RESERVE OUT of the nexus. If nothing changes, next is s itself. The function known
+// returns the ISIDs with which an initiator is logged in. apply needs them for a TransportID without an ISID, which
+// stands for all ports of the initiator.
 func (s *reservationState) apply(id NexusID, o scsi.PersistentOut, known func(initiator string) [][6]byte) (next *reservationState, out outcome) {
 	if s.reserved != (NexusID{}) {
 		return s, conflict // SPC-2 5.5.1: even for the nexus that has reserved the unit
@@ -369,8 +369,8 @@ func (s *reservationState) move(id NexusID, o scsi.PersistentOut) (*reservationS
 	return next, good
 }
 
-// revokes reports whether the change from s to next takes access away from a nexus. If so, a command that s
-// allows and next forbids must not take effect after the change.
+// revokes reports whether the change from s to next takes access away from a nexus. If so, a command that is
+// allowed in the state s but forbidden in the state next must not take effect after the change.
 func (s *reservationState) revokes(next *reservationState) bool {
 	switch next.action {
 	case scsi.SAReserve, scsi.SAPreempt, scsi.SAPreemptAbort, scsi.SARegisterMove, scsi.SAClear:
@@ -383,8 +383,8 @@ func (s *reservationState) revokes(next *reservationState) bool {
 	return len(next.registrations) < len(s.registrations)
 }
 
-// removed returns the registrations that s has and next does not have. It omits those of the nexus that made
-// the change.
+// removed returns the registrations that are in the state s but not in the state next. It omits those of the nexus
+// that made the change.
 func (s *reservationState) removed(next *reservationState) []registration {
 	var gone []registration
 	for _, r := range s.registrations {

@@ -21,7 +21,7 @@ import (
 //	        2      number of registrations, at most registrationsMax
 //	        ...    registrations: key (8), flags (1: 1 ALL_TG_PT), nexus
 //	        n      nexus that has reserved the unit by RESERVE; not in version 1
-//	        1      LBPERE; this and the rest from version 3 on
+//	        1      LBPERE; this field and the thresholds exist only in version 3 and later
 //	        5      each of the four thresholds: enabled (1), count (4)
 //
 // A nexus is the length of the iSCSI name (1), the name, the ISID (6) and the

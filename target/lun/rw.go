@@ -20,8 +20,8 @@ func (c *Command) checkRange(lba uint64, blocks uint64) bool {
 	return true
 }
 
-// checkTransfer checks the fields that READ, WRITE and similar commands have in common. length is
-// the number of bytes that the CDB requests.
+// checkTransfer checks the fields that READ, WRITE and similar commands have in common. The result length is the
+// number of bytes that the CDB requests.
 func (c *Command) checkTransfer() (length int, ok bool) {
 	cdb := scsi.CDB(c.CDB)
 	if c.row.Len > 6 {

@@ -27,8 +27,8 @@ var defaultThresholds = func() (t scsi.Thresholds) {
 
 // reportedThresholds records which thresholds of a unit have been reported to a nexus.
 type reportedThresholds struct {
-	// reached holds, for each threshold that has been reported, the setting that it had at that time. The
-	// entry is reset when the threshold clears. reached is guarded by Unit.mu.
+	// reached has one entry for each threshold. When a threshold is reported, its entry records the threshold's
+	// setting at that time. The entry is reset when the threshold clears. Unit.mu guards this field.
 	reached [len(defaultThresholds.Of)]scsi.Threshold
 	offset  atomic.Uint32 // INFORMATION of the pending unit attention
 }
@@ -48,8 +48,8 @@ type levels [len(defaultThresholds.Of)]level
 // WatchSpace checks the thresholds, and reports each one that is reached once to each nexus. Call it about
 // once a second. It does not block.
 //
-// full is the percentage of the pool that is known to be in use. The caller must apply hysteresis to it,
-// because each crossing of a threshold (by default 80 % and 95 %) causes a unit attention. WatchSpace calls
+// The parameter full is the percentage of the pool that is known to be in use. The caller must apply hysteresis to
+// it, because each crossing of a threshold (by default 80 % and 95 %) causes a unit attention. WatchSpace calls
 // UnitConfig.Space only if an initiator has enabled a threshold for used or available space.
 func (u *Unit) WatchSpace(full int) {
 	t := u.modes().thresholdValues()
@@ -73,8 +73,9 @@ func (u *Unit) WatchSpace(full int) {
 	})
 }
 
-// levelOf returns the level of t. left is the distance to t in threshold sets (1 MiB each). A threshold
-// clears only at some distance, so that usage which oscillates around it causes only one unit attention.
+// levelOf returns the level of t. The parameter left is the distance that remains until t is reached, in threshold
+// sets (1 MiB each). A threshold clears only when that distance exceeds 1/32 of the threshold's count. Usage that
+// oscillates around the threshold therefore causes only one unit attention.
 func levelOf(left int64, t scsi.Threshold) level {
 	switch {
 	case left <= 0:

@@ -16,7 +16,8 @@ import (
 // piece in the token. WRITE USING TOKEN reads each piece again and writes it only if the digest still
 // matches. A token is therefore valid on every node, and detects a change made through any node.
 //
-// If the unit can copy by reference, the token names an image instead, and is valid while that image exists.
+// If the unit can copy by reference, the token contains no digests. Instead it names an image, which is a frozen
+// view of the source (see Mapper), and the token is valid while that image exists.
 //
 // The private part of a token has this layout:
 //
@@ -98,9 +99,9 @@ func (j *copyJob) redeem(t *scsi.Token) (*rod, *failure) {
 	return r, j.admit(r.path, scsi.ConflictRead)
 }
 
-// nameByCDB assigns the CDB's list identifier to the job of a token command. code is the result of parsing
-// the parameter list. nameByCDB returns a failure if the identifier cannot be assigned, or else if code
-// reports an error.
+// nameByCDB assigns the CDB's list identifier to the job of a token command. The parameter code is the result of
+// parsing the command's parameter list. nameByCDB returns a failure if the identifier cannot be assigned or if code
+// reports an error. If both apply, it returns the failure to assign the identifier.
 func (c *Command) nameByCDB(code scsi.Code) *failure {
 	f := c.nexus.copies.name(c.job.Load(), scsi.CDB(c.CDB).ListID())
 	if f == nil && code != scsi.CodeNone {
@@ -151,7 +152,8 @@ func (j *copyJob) planPopulate(list scsi.PopulateToken) (stream, *failure) {
 	return from, copyRefused(scsi.CodeInvalidFieldInParams)
 }
 
-// populate creates a token for as much of a stream as it can read within the job's window.
+// populate creates a token for as much of a stream as it can read within the job's time limit (see
+// CopierConfig.Window).
 func (j *copyJob) populate(from stream, life time.Duration) (f *failure) {
 	r := &rod{seed: rand.Uint64(), image: j.freeze(from, from.path.unit)}
 	if r.image != "" {
@@ -174,7 +176,7 @@ func (j *copyJob) populate(from stream, life time.Duration) (f *failure) {
 // tokenWrite is the work of a WRITE USING TOKEN.
 type tokenWrite struct {
 	from *rod
-	used span // the part of from that is written
+	used span // the part of the token's data that is written
 	to   stream
 }
 
@@ -198,8 +200,8 @@ func runWriteUsingToken(c *Command) {
 	})
 }
 
-// planTokenWrite checks a WRITE USING TOKEN. It refuses to write over the source, for the reason
-// that planSegment gives.
+// planTokenWrite checks a WRITE USING TOKEN. It refuses to write over the source, because a retry of the command
+// would then read data that the first attempt has overwritten (see planSegment).
 func (j *copyJob) planTokenWrite(list *scsi.WriteUsingToken) (w tokenWrite, f *failure) {
 	if f = j.admit(j.home, scsi.ConflictWrite); f != nil {
 		return w, f

@@ -18,8 +18,8 @@ type UnitConfig struct {
 	UUID         [16]byte // never changes; the serial number and the NAA identifier are derived from it
 	Name         string   // for logs
 
-	// Product is the product identification of INQUIRY, at most 16 bytes. It is the same on every node and
-	// path. The default is the prefix "VDISK-" and ten digits of the UUID. It differs between units because
+	// Product is the product identification of INQUIRY, at most 16 bytes. It is the same on every node and path.
+	// The default is the prefix "VDISK-" and ten digits of the UUID. The default differs between units, because
 	// ESXi has been seen to treat units with equal product identifications as one.
 	Product  string
 	Revision string // product revision level, at most 4 bytes; default "1"
@@ -29,10 +29,10 @@ type UnitConfig struct {
 	// call ResetElsewhere(hard), and must not block. It may be nil if this is the only node.
 	Reset func(hard bool, done func(error))
 
-	// Ports describes a target port. here reports whether the port belongs to this node. down reports whether
-	// all nodes agree that the port's node is down, in which case the nexuses at that port are lost. A node
-	// that has come back is still reported as down until all nodes have agreed that it is up. If Ports is
-	// nil, all ports belong to this node.
+	// Ports describes a target port. The result here reports whether the port belongs to this node. The result down
+	// reports whether all nodes agree that the port's node is down, in which case the nexuses at that port are
+	// lost. A node that has come back is still reported as down until all nodes have agreed that it is up. If Ports
+	// is nil, all ports belong to this node.
 	Ports func(port uint16) (here, down bool)
 
 	// Pacer may delay responses. If it is nil, none is delayed.
@@ -70,7 +70,7 @@ type Unit struct {
 
 	mu        sync.Mutex // guards the fields below
 	paths     map[*path]struct{}
-	returning map[NexusID]int // sessions that are about to replace another one
+	returning map[NexusID]int // for each nexus, the number of new sessions that are about to replace its old one
 	lost      NexusID         // the holder of a RESERVE reservation whose last session here has ended
 }
 

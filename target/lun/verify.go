@@ -50,9 +50,9 @@ func runVerify(c *Command) {
 	go func() { c.endCompare(c.compare(c.param)) }()
 }
 
-// compare reads the command's range and compares it with want. want holds either the data of the whole range,
-// or a single block that is compared with every block. If want is empty, the range is only read. differs is
-// the offset in the range of the first byte that differs, or -1.
+// compare reads the command's range and compares it with the buffer want. That buffer holds either the data of the
+// whole range, or a single block that is compared with every block. If the buffer is empty, the range is only read.
+// The result differs is the offset in the range of the first byte that differs, or -1.
 func (c *Command) compare(want []byte) (differs int64, err error) {
 	differs = -1
 	err = pieces(c.off, uint64(c.n), pieceMax, func(off uint64, n int, at uint64) error {
@@ -66,9 +66,9 @@ func (c *Command) compare(want []byte) (differs int64, err error) {
 	return differs, err
 }
 
-// compareVectors compares vec with want. vec holds the part of a command's range that begins at the offset
-// at. If cyclic is set, want is repeated over the whole range. compareVectors returns the offset in the range
-// of the first byte that differs, or -1.
+// compareVectors compares vec with want. vec holds one part of a command's range, and the parameter at is the
+// offset of that part within the range. If cyclic is set, want is repeated over the whole range. compareVectors
+// returns the offset in the range of the first byte that differs, or -1.
 func compareVectors(vec [][]byte, want []byte, at uint64, cyclic bool) int64 {
 	if len(want) == 0 {
 		return -1
@@ -116,9 +116,9 @@ func beginWriteVerify(c *Command) {
 	c.fua = true // the command verifies what the medium holds, so the data must be written to it
 }
 
-// runWriteVerify writes the data and reads it back, which checks the stored checksums. With
-// BYTCHK it also compares. The disk takes over the data when it writes, so the comparison needs a
-// copy.
+// runWriteVerify writes the data and reads it back, which checks the stored checksums. If BYTCHK is set, it also
+// compares what it has read with what it wrote. Disk.Write takes ownership of the buffers, so runWriteVerify first
+// copies the data for the comparison.
 func runWriteVerify(c *Command) {
 	if !c.gotAll() {
 		return

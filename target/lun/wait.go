@@ -14,8 +14,8 @@ import (
 // pieceMax is the most data, in bytes, that such a command holds in memory at a time.
 const pieceMax = 1 << 20
 
-// wait is like once, but returns context.Canceled without issuing the operation if the command has been
-// aborted.
+// wait issues one disk operation and waits for it, as Command.once does. If the command has been aborted, however,
+// wait returns context.Canceled without issuing the operation.
 func (c *Command) wait(op func(done func(error))) error {
 	if c.aborted.Load() {
 		return context.Canceled
@@ -87,8 +87,8 @@ func (c *Command) end(err error) {
 	c.succeed(c.moved)
 }
 
-// pieces splits the n bytes at off at multiples of size, and calls f for each part. at is the part's offset
-// from the start of the range.
+// pieces splits the n bytes at off at multiples of size, and calls f for each part. The argument at of f is the
+// part's offset from the start of the range.
 func pieces(off, n, size uint64, f func(off uint64, n int, at uint64) error) error {
 	for at := uint64(0); at < n; {
 		k := min(n-at, size-(off+at)%size)

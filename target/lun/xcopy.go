@@ -28,13 +28,13 @@ func joined(all []segment) (out []segment) {
 	return out
 }
 
-// leadsTo reports whether s ends where next begins. Both streams have a single range.
+// leadsTo reports whether the stream s ends where the stream next begins. Both streams have a single range.
 func (s stream) leadsTo(next stream) bool {
 	return s.path == next.path && s.spans[0].end() == next.spans[0].off
 }
 
 // runExtendedCopy checks all segments before it copies the first, so that a refused list leaves the disks
-// unchanged. Segments are copied sequentially, because one may read what an earlier one writes.
+// unchanged. Segments are copied sequentially, because a segment may read what an earlier segment writes.
 func runExtendedCopy(c *Command) {
 	if !c.gotAll() {
 		return

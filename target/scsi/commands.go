@@ -171,7 +171,7 @@ const (
 	ConflictWrite                   // changes the medium or the unit's state
 	ConflictStart                   // START STOP UNIT: allowed if it starts the unit, otherwise treated as a write
 	ConflictPrevent                 // PREVENT ALLOW: allowed if it allows removal, otherwise treated as a write
-	ConflictAgreed                  // reservation commands, which are checked against the stored state
+	ConflictAgreed                  // reservation commands, which check for conflicts themselves, against the stored state
 	ConflictCount
 )
 

@@ -66,9 +66,9 @@ func (q Inquiry) Append(b []byte) []byte {
 	return append(b, d[:]...)
 }
 
-// AppendInquiryAbsent appends the standard INQUIRY data of a LUN that has no logical unit (SPC-4 6.4.1).
-// first is true for LUN 0, which is reported as PeripheralVacant instead of PeripheralAbsent. Initiators ask
-// LUN 0 for the list of the other LUNs, and Windows stops scanning if LUN 0 is reported as absent.
+// AppendInquiryAbsent appends the standard INQUIRY data of a LUN that has no logical unit (SPC-4 6.4.1). The
+// parameter first is true for LUN 0, which is reported as PeripheralVacant instead of PeripheralAbsent. Initiators
+// ask LUN 0 for the list of the other LUNs, and Windows stops scanning if LUN 0 is reported as absent.
 func AppendInquiryAbsent(b []byte, first bool) []byte {
 	var d [36]byte
 	d[0] = PeripheralAbsent

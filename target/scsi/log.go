@@ -8,7 +8,7 @@ const (
 	LogProvisioning uint8 = 0x0C // Logical Block Provisioning, SBC-3 6.3.4
 )
 
-// AppendLogSupported appends log page 00h, which lists itself and these pages.
+// AppendLogSupported appends log page 00h, which lists itself and the given pages.
 func AppendLogSupported(b []byte, pages ...uint8) []byte {
 	return append(append(b, LogSupported, 0, 0, uint8(1+len(pages)), LogSupported), pages...)
 }
@@ -28,15 +28,16 @@ const (
 	scopeShared    = 0x02
 )
 
-// Resources holds the values of log page 0Ch. The counts are in units of one threshold set, whose size VPD
-// page B2h gives. The available space is shared with other logical units, and the used space belongs to this
-// one.
+// Resources holds the values of log page 0Ch. The counts are numbers of threshold sets. VPD page B2h reports the
+// size of one threshold set. The available space is shared with other logical units, and the used space belongs to
+// this one.
 type Resources struct {
 	Available, Used uint32
 	Percent         uint8 // percentage of the resources that is available
 }
 
-// AppendLogProvisioning appends log page 0Ch, with the parameters whose code is at least first.
+// AppendLogProvisioning appends log page 0Ch, with the log parameters whose code is greater than or equal to the
+// argument first.
 func AppendLogProvisioning(b []byte, first uint16, r Resources) []byte {
 	start := len(b)
 	b = append(b, LogProvisioning, 0, 0, 0)

@@ -154,9 +154,9 @@ const (
 	ModeDPOFUA uint8 = 0x10
 )
 
-// AppendModeHeader appends the mode parameter header and block descriptor of MODE SENSE. long selects the
-// format for the 10-byte CDB instead of the 6-byte CDB. descriptor is the length of the block descriptor: 8,
-// 16, or 0 for none. CloseMode fills in the length field.
+// AppendModeHeader appends the mode parameter header and block descriptor of MODE SENSE. If the parameter long is
+// set, the header has the format for the 10-byte CDB instead of the 6-byte CDB. The parameter descriptor is the
+// length of the block descriptor: 8, 16, or 0 for none. CloseMode fills in the length field.
 func AppendModeHeader(b []byte, long bool, specific uint8, descriptor int, capacity Capacity) []byte {
 	if long {
 		b = append(b, 0, 0, 0, specific, 0, 0, 0, uint8(descriptor))
@@ -237,8 +237,8 @@ func ParseModeSelect(list []byte, long bool, cur ModeValues, capacity Capacity) 
 	return v, nil
 }
 
-// checkDescriptor accepts a block descriptor only if it does not change the capacity and block
-// length. at is its offset in the list.
+// checkDescriptor accepts a block descriptor only if it does not change the capacity and block length. The
+// parameter at is the descriptor's offset in the parameter list.
 func checkDescriptor(d []byte, at int, longLBA bool, c Capacity) *ParamError {
 	var blocks uint64
 	var length uint32
@@ -264,7 +264,8 @@ func checkDescriptor(d []byte, at int, longLBA bool, c Capacity) *ParamError {
 	return nil
 }
 
-// selectPage applies one page of the list to v and returns its length. at is its offset in the list.
+// selectPage applies one page of the parameter list to v and returns the page's length. The parameter at is the
+// page's offset in the list.
 func selectPage(d []byte, at int, cur ModeValues, v *ModeValues) (int, *ParamError) {
 	head := pageHeader(d[0])
 	if len(d) < head {

@@ -41,8 +41,8 @@ const (
 	thresholdRising  = 0x01 // THRESHOLD ARMING 001b
 )
 
-// thresholdForms holds the fixed fields of each descriptor. resource identifies the quantity that the
-// threshold applies to, by its parameter code in log page 0Ch.
+// thresholdForms holds the fixed fields of each descriptor. The field resource identifies the quantity that the
+// threshold applies to. Its value is the parameter code of that quantity in log page 0Ch.
 var thresholdForms = [thresholdKinds]struct{ flags, resource uint8 }{
 	ThresholdUsed:      {thresholdRising, logUsed},
 	ThresholdAvailable: {0, logAvailable},

@@ -20,7 +20,8 @@ const (
 //	  0  ROD type                     16  CSCD descriptor of the unit that has the data
 //	  6  length of the rest, 01F8h    48  number of bytes represented
 //	  8  identifier                   96  block length
-//	128  target device descriptor, empty; from TokenPrivate on, the copy manager's own data
+//	128  target device descriptor, which is empty
+//	136  the copy manager's own data (see TokenPrivate)
 type Token [512]byte
 
 // TokenPrivate is the offset of the part of a token that only the issuing copy manager understands.
@@ -97,8 +98,9 @@ func ParseWriteUsingToken(b []byte, limits CopyLimits) (w WriteUsingToken, code 
 	return w, CodeNone
 }
 
-// parseRanges checks the lengths of a parameter list, and returns its range descriptors. The parameter at is
-// the offset of the first descriptor, and most limits their number. An incomplete last descriptor is ignored.
+// parseRanges checks the lengths of a parameter list, and returns its range descriptors. The parameter at is the
+// offset of the first descriptor. The parameter most is the maximum number of descriptors. An incomplete last
+// descriptor is ignored.
 func parseRanges(b []byte, at, most int) (list []BlockRange, code Code) {
 	be := binary.BigEndian
 	if len(b) < at {

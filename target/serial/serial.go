@@ -1,7 +1,7 @@
 // Package serial implements 32-bit serial number arithmetic (RFC 1982). iSCSI uses such numbers
 // for commands, statuses, data and R2Ts (RFC 7143, section 4.2.2.1).
 //
-// A serial number wraps at 2^32, so there is no total order: a comes before b if b is reached
+// A serial number wraps at 2^32, so there is no total order: a number a comes before a number b if b is reached
 // from a in fewer than 2^31 steps forward.
 //
 //	a+1 ... a+2^31-1    after a

@@ -100,8 +100,8 @@ func (s *Session) response(t *task, residual iscsi.Residual) {
 //	W       OutLen         underflow                overflow
 //	none    either         -                        overflow
 //
-// A command that failed before its data phase has transferred nothing. If a flag is set, only the
-// transfer in that direction is considered.
+// A command that failed before its data phase has transferred nothing. If the command's R or W flag is set, only
+// the transfer in that flag's direction is considered.
 func (t *task) residual() iscsi.Residual {
 	moved := 0
 	switch t.flagged {

@@ -122,8 +122,8 @@ func refusal(c iscsi.SCSICommand) []byte {
 	return nil
 }
 
-// start begins a task, or holds it until the memory budget allows it to begin. If refused is not nil, the
-// task fails with that sense data.
+// start begins a task, or holds it until the memory budget allows it to begin. If the argument refused is not nil,
+// the task fails with that sense data.
 func (s *Session) start(t *task, refused []byte) {
 	if refused != nil {
 		t.phase, t.decided, t.since = collecting, true, s.now
@@ -139,8 +139,9 @@ func (s *Session) start(t *task, refused []byte) {
 	s.begin(t)
 }
 
-// affords reports whether t may borrow its buffer memory now. It may not while earlier tasks are held. A
-// session that has borrowed nothing may exceed the budgets, so that even the largest task eventually begins.
+// affords reports whether t can borrow its buffer memory now. A task must wait while any earlier task is held. A
+// session that has borrowed nothing may exceed both its own budget and the shared budget, so that even the largest
+// task eventually begins.
 func (s *Session) affords(t *task) bool {
 	return len(s.heldTasks) == 0 && s.fits(t.charge)
 }
@@ -187,8 +188,8 @@ func (s *Session) startHeld() {
 	}
 }
 
-// setOf returns the task set of a LUN. A linear search with the last match in front is fast enough, because
-// initiators use few LUNs and usually the same one repeatedly.
+// setOf returns the task set of a LUN. It searches linearly and moves the match to the front of the list. That is
+// fast enough, because initiators use few LUNs and usually the same one repeatedly.
 func (s *Session) setOf(lu uint64) *taskSet {
 	for i, set := range s.sets {
 		if set.lun == lu {
@@ -237,7 +238,9 @@ func (s *Session) complete(t *task) {
 		s.inDoubt.Store(true)
 	}
 	switch {
-	case t.Drop: // even if aborted: the task may still take effect, so the abort must get no response
+	case t.Drop:
+		// The session fails even if the task was aborted. The task can still take effect, so the initiator
+		// must not receive a response that confirms the abort.
 		s.fail(ErrUnreachable)
 		s.end(t)
 	case t.aborted || s.dead:

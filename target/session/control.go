@@ -113,8 +113,9 @@ func (s *Session) RequestNegotiation(within time.Duration) {
 	})
 }
 
-// Drop sends an asynchronous message which announces that the session will be dropped, and then ends the
-// session. wait and retain are the message's Time2Wait and Time2Retain. Serve returns the error why.
+// Drop sends an asynchronous message which announces that the session will be dropped, and then ends the session.
+// The parameters wait and retain are the message's Time2Wait and Time2Retain. The parameter why is the error that
+// Serve then returns.
 func (s *Session) Drop(why error, wait, retain time.Duration) {
 	s.post(func() {
 		if s.dead || s.leave == sendingLast {

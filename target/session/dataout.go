@@ -111,8 +111,8 @@ func (s *Session) failData(t *task, why string, sense []byte) {
 	t.Status, t.Sense = uint8(scsi.StatusCheckCondition), sense
 }
 
-// place receives the current data segment, n bytes, into t's buffers. It discards data that the command
-// cannot use. If t was aborted in the meantime, place ends it.
+// place receives the current data segment, n bytes, into t's buffers. It discards data that the command cannot use.
+// If t was aborted while the data was being received, place ends t.
 func (s *Session) place(t *task, n int) error {
 	if n == 0 {
 		return nil

@@ -32,10 +32,10 @@
 //	answered     the session sends Data-In and status; when the data has been sent,
 //	             it calls Finish to return the buffers to the device server
 //
-// If Begin already decides the result of a command, the task goes from collecting to answered once all its
-// unsolicited data has been received and discarded. An aborted task ends immediately, unless it is running;
-// then it ends when the device server calls Done. A task management function is answered only when none of
-// the tasks that it aborts can take effect any more.
+// If Begin already decides the result of a command, the task stays in the phase collecting until all its
+// unsolicited data has been received and discarded. It then goes directly to the phase answered. An aborted task
+// ends immediately, unless it is running; then it ends when the device server calls Done. A task management
+// function is answered only when none of the tasks that it aborts can take effect any more.
 //
 // A RejectError rejects one PDU. Some rejects (see handleOrReject) and all other errors close the connection.
 package session

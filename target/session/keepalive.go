@@ -15,7 +15,7 @@ import (
 //	   .-------.        .-------.
 //	   v       |        v       |
 //	listening -+--> pinged -----+--> dead
-//	      silent Ping     silent PingTimeout
+//	    silent for Ping   silent for PingTimeout
 type keepalive struct {
 	timer  *time.Timer
 	bursts uint32 // Session.bursts when the timer was set

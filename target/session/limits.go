@@ -26,8 +26,8 @@ const (
 	// tasksKept is how many idle tasks a session keeps for reuse.
 	tasksKept = DefaultDepth
 
-	// DefaultPing is how long a connection may be silent before the target pings the initiator.
-	// DefaultPingTimeout is how long after the ping the connection is closed.
+	// DefaultPing is how long a connection may be silent before the target pings the initiator. DefaultPingTimeout
+	// is how long the target then waits for an answer before it closes the connection.
 	DefaultPing        = 5 * time.Second
 	DefaultPingTimeout = 10 * time.Second
 	// dataTimeout is how long commands may wait for Data-Out while none arrives. It exceeds the SCSI timeouts

@@ -32,8 +32,8 @@ func (s *Session) manage(r iscsi.TaskRequest) error {
 	case iscsi.AbortTaskSet, iscsi.ClearTaskSet:
 		s.abortAll(onLUN(lu), false, func() { s.nexus.Manage(lun.Function(f), lu, reply) })
 	case iscsi.LogicalUnitReset, iscsi.TargetWarmReset, iscsi.TargetColdReset:
-		// The session need not abort its own tasks here, because the device server does so through AbortAll.
-		// That misses tasks for a nonexistent logical unit, but such tasks have no effect.
+		// The session need not abort its own tasks here, because the device server does so through AbortAll. The
+		// device server does not abort tasks for a nonexistent logical unit, but such tasks have no effect.
 		s.nexus.Manage(lun.Function(f), lu, reply)
 	case iscsi.TaskReassign:
 		s.taskReply(itt, f, iscsi.TaskReassignNotSupported)
@@ -91,8 +91,8 @@ func (s *Session) abortTask(r iscsi.TaskRequest, reply func(lun.Response)) {
 	})
 }
 
-// abort ends a task. If notify is set, the task is answered with TASK ABORTED; otherwise it gets no response.
-// The waiter w waits until the task can no longer take effect.
+// abort ends a task. If notify is set, the task is answered with TASK ABORTED; otherwise it gets no response. abort
+// adds the task to the count of w, which is decremented when the task can no longer take effect.
 func (s *Session) abort(t *task, notify bool, w *waiter) {
 	w.tasks++
 	t.waiters = append(t.waiters, w)

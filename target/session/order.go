@@ -11,9 +11,9 @@ const (
 	attributes // the number of attributes
 )
 
-// mustWait defines the ordering within a task set (SAM-5, section 8.7). mustWait[a][b] is true if a new task
-// with the attribute a must stay dormant while the set contains an earlier, unfinished task with the
-// attribute b.
+// mustWait defines the ordering within a task set (SAM-5, section 8.7). The first index is the attribute of a new
+// task, and the second is the attribute of an earlier, unfinished task. The entry is true if the new task must stay
+// dormant while the earlier task is in the set.
 var mustWait = [attributes][attributes]bool{
 	//            simple ordered headOfQueue    <- earlier, unfinished
 	simple:      {false, true, true},
@@ -24,8 +24,8 @@ var mustWait = [attributes][attributes]bool{
 // taskSet holds the unfinished tasks of one I_T_L nexus, in the order of their CmdSN. Each I_T nexus has its
 // own task sets, which the control mode page reports as TST=001b.
 //
-// Invariant: unfinished counts the tasks in the list by attribute, and dormant counts those that are not
-// enabled.
+// Invariant: the field unfinished counts the tasks in the list by attribute, and the field dormant counts the tasks
+// that are not enabled.
 type taskSet struct {
 	lun         uint64
 	first, last *task

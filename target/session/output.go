@@ -19,8 +19,8 @@ type output struct {
 	sending bool
 	try     *iscsi.TryFlusher // nil if the connection has no descriptor (net.Pipe)
 	header  iscsi.BHS
-	// last is set when the session's final PDUs are queued. limited is set when their write deadline has been
-	// set.
+	// The flag last is set when the session's final PDUs are queued. The flag limited is set once the connection
+	// has a write deadline for these PDUs.
 	last, limited bool
 }
 
@@ -94,7 +94,7 @@ func (o *output) attempt(b *batch) (all bool, err error) {
 	return o.try.Flush(&b.Writer)
 }
 
-// sendRest writes the part of b that attempt left over.
+// sendRest writes the part of b that the non-blocking write in output.attempt could not send.
 func (o *output) sendRest(b *batch) {
 	s := o.s
 	defer s.recoverSession(false)
@@ -157,9 +157,9 @@ func (o *output) backlogged() bool {
 	return o.sending && o.filling.Pending() > backlogMax
 }
 
-// deadline marks the queued PDUs as the session's last, so that sendTimeout applies to them. The timeout does
-// not start until a write blocks. If it started now, a brief pause of this process could use it up before the
-// PDUs were sent.
+// deadline marks the queued PDUs as the session's last, so that sendTimeout applies to them. The timeout does not
+// start until a write blocks. If the timeout started now, it could expire during a brief pause of this process,
+// before the PDUs were sent.
 func (o *output) deadline() {
 	o.last = true
 	if o.sending {

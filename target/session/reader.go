@@ -150,8 +150,8 @@ func (s *Session) readSegment(vec [][]byte) (err error) {
 	return s.in.Skip()
 }
 
-// receiveCopy reads data that does not belong to a command into new memory. It accepts at most
-// limit bytes, which is below MaxRecvDataSegmentLength.
+// receiveCopy reads data that does not belong to a command into new memory. It keeps at most limit bytes, and
+// discards the rest of the data segment.
 func (s *Session) receiveCopy(limit int) ([]byte, error) {
 	b := make([]byte, min(s.in.DataLength(), limit))
 	s.oneBuffer[0] = b

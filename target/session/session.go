@@ -83,8 +83,8 @@ type Session struct {
 
 	completed completions
 	calls     calls
-	// busy is set while the holder of the session lock is certain to check completed and calls before it
-	// unlocks. A goroutine that adds to these queues then need not wake the pump.
+	// busy is set while the holder of the session lock is certain to check the two queues above, s.completed and
+	// s.calls, before it unlocks. A goroutine that adds to these queues then need not wake the pump.
 	busy     atomic.Bool
 	inFlight atomic.Int32
 	woken    atomic.Bool
@@ -207,8 +207,8 @@ func (s *Session) Stats() Stats {
 	}
 }
 
-// Close ends the session, and makes Serve return the error why. Close does not wait. The Done channel is
-// closed when the last task has ended.
+// Close ends the session. The parameter why is the error that Serve then returns. Close does not wait. The Done
+// channel is closed when the last task has ended.
 func (s *Session) Close(why error) {
 	s.closing.Store(true)
 	s.post(func() { s.fail(why) })
@@ -227,9 +227,9 @@ func (s *Session) AbortAll(lu uint64, notify bool, done func()) {
 	}
 }
 
-// Drain asks the initiator to log out and waits until the session has ended. After grace, the session stops
-// accepting commands, completes those in flight, and closes the connection. When ctx is done, Drain closes
-// the session without completing them.
+// Drain asks the initiator to log out and waits until the session has ended. If the initiator has not logged out
+// within the grace period, the session stops accepting commands, completes those in flight, and closes the
+// connection. When ctx is done, Drain closes the session without completing the commands in flight.
 func (s *Session) Drain(ctx context.Context, grace time.Duration) {
 	if !s.post(func() { s.askLogout(grace) }) {
 		<-s.ended

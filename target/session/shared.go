@@ -29,8 +29,9 @@ func (p *share) room(n int) bool {
 		p.of.taken.Load()+int64(units(n)-p.bytes) <= p.of.limit
 }
 
-// set adjusts the share when the session has borrowed n bytes in total. To touch the shared counter less
-// often, it keeps a surplus of up to four units until the session has returned all its memory.
+// set adjusts the share when the session has borrowed n bytes in total. To touch the shared counter less often, set
+// lets the share exceed what the session needs by up to four units. The surplus is given back when the session has
+// returned all its memory.
 func (p *share) set(n int) {
 	want := units(n)
 	if p.of == nil || want == p.bytes || want < p.bytes && n > 0 && p.bytes-want <= 4*sharedUnit {

@@ -42,8 +42,8 @@ type task struct {
 	reply    uint32 // number of Data-In and R2T PDUs sent
 	sense    [2]byte
 
-	// These fields are for Data-Out. want is how much of the expected data the command can use. received is
-	// how much has arrived, including discarded data.
+	// These fields are for Data-Out. The field want is the number of bytes of the expected data that the command
+	// can use. The field received is the number of bytes that have arrived, including discarded data.
 	in             cursor
 	want, received int
 	unsolicited    bool // more unsolicited data will follow, until the F bit
@@ -56,7 +56,7 @@ type task struct {
 	waiters []*waiter // notified when the aborted task ends
 
 	chain, next   *task    // links for taskTable and completions
-	set           *taskSet // the task set that contains the task; before and after link its members
+	set           *taskSet // the task set that contains the task; the two fields below link the tasks of that set
 	before, after *task
 	attr          attribute
 	enabled       bool
