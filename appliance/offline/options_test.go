@@ -46,7 +46,7 @@ func TestCheckConfig(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := CheckConfig(bad, "petal.toml"); err == nil || !strings.Contains(err.Error(), "petal.toml:1: time: times: guard >= lease") {
+	if err := CheckConfig(bad, "petal.toml"); err == nil || !strings.Contains(err.Error(), `petal.toml:1: time: times: the rule "guard >= lease`) {
 		t.Errorf("a lease longer than the guard: %v", err)
 	}
 	good, _ := config.Parse("x", "[time]\nscale = 4\n")

@@ -100,7 +100,7 @@ func (k *Keeper) addJob(name, title string, describe func(*work) job.Item, run f
 			x := describe(w)
 			x.Subject, x.Key, x.Lane = fmt.Sprint(h.Brick), h.Link, lane{h.Brick, name == ScrubJob}
 			if !x.Idle {
-				x.Name = title + " on " + w.brickName()
+				x.Name = title + " on " + brickName(w.state, w.here())
 			}
 			x.Run = func(t *job.Task) error {
 				if w := k.newWork(h, t); w != nil {

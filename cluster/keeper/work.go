@@ -47,11 +47,11 @@ func (k *Keeper) newWork(h replica.Head, t *job.Task) *work {
 	return w
 }
 
-// brickName names the head's brick for administrators.
-func (w *work) brickName() string {
-	node := w.state.Node(w.c.Self)
+// brickName names one of this node's bricks for administrators.
+func brickName(s *meta.State, at placement.Brick) string {
+	node := s.Node(at.Server)
 	for _, b := range node.AllBricks() {
-		if b.Number == w.head.Brick && b.Path != "" {
+		if b.Number == at.Number && b.Path != "" {
 			return "brick " + b.Path + " of node " + node.Name
 		}
 	}
