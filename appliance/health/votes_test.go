@@ -31,7 +31,7 @@ func TestVotes(t *testing.T) {
 		{"no node to replace it", voters("n3", "n1", "n2", "n3"), false, "n1 100 majority; n2 100 majority lost",
 			"only 2 of the 3 voters are up: the loss of n1 or n2"},
 		{"one of five down", voters("n3", "n1", "n2", "n3", "n4", "n5"), true, "n2 25 lost", ""},
-		{"one voter", voters("", "n1"), true, "n1 100 majority; n2 25 lost", "only n1 votes"},
+		{"one voter", voters("", "n1"), true, "n1 100 majority; n2 25 lost", "only n1 is a voter"},
 		{"no majority", voters("n2 n3", "n1", "n2", "n3"), true, "n2 25 lost", ""},
 	} {
 		var got []string
