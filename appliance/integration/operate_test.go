@@ -100,7 +100,7 @@ func TestForce(t *testing.T) {
 	if degraded.State != "degraded" || degraded.Since == nil || degraded.Head != "n3" {
 		t.Errorf("n4 is dead: %+v", degraded)
 	}
-	d.refuses(1, 5, []string{"n3 has all its data"}, force("n4", "--accept-loss")...)
+	d.refuses(1, 5, []string{"n3 has a complete copy"}, force("n4", "--accept-loss")...)
 	d.play("kill", 3)
 	d.play("start", 4)
 	eventually(t, healLimit, "nobody serves the link", func() bool { return d.linkOf(3, 4).State == "unavailable" && d.health(1).Served == 75 })

@@ -24,7 +24,7 @@ func (d *demo) recover(node int, args ...string) outcome {
 func (d *demo) neverServes(node int) {
 	d.t.Helper()
 	o := run(d.t, runLimit, binary, "serve", "--config", filepath.Join(d.dir, fmt.Sprintf("n%d", node), "petal.toml"))
-	if o.status == 0 || !strings.Contains(o.stderr, "no longer a member of the cluster") || !strings.Contains(o.stderr, "hint: let it join again") ||
+	if o.status == 0 || !strings.Contains(o.stderr, "no longer a member of the cluster") || !strings.Contains(o.stderr, "and let it join again") ||
 		strings.Contains(o.stderr, "the portals are open") {
 		d.t.Errorf("a node that was given up: status %d\n%s", o.status, o.stderr)
 	}
