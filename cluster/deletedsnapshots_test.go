@@ -43,6 +43,7 @@ func deletedSnapshotsDoNotCount(t *testing.T) {
 	d.takes(3*2*size, 0)
 	d.kill(2)
 	d.without(2)
+	d.mergeWithout(2)
 	for i := 1; i < meta.MaxSnapshots+20; i++ {
 		if i%32 == 0 {
 			d.write(i/32%16*placement.ChunkSize, placement.ChunkSize)

@@ -90,9 +90,7 @@ func orphanedShards(t *testing.T, history string) {
 	d.kill(int(dead[0]) - 1)
 	if history == "degraded" {
 		d.without(int(dead[0]) - 1)
-		// A merge does not wait for an absent member whose brick is short of space.
-		absent := d.nodes[0].State().Node(dead[0])
-		d.propose(&metapb.BrickSpace{Node: uint32(absent.ID), Incarnation: absent.Incarnation, Bytes: absent.Brick(0).Capacity, FullPercent: 80})
+		d.mergeWithout(int(dead[0]) - 1)
 		d.deleteSnapshots("two")
 		d.until("the third epoch is merged", func(s *meta.State) bool { return s.Snapshot(s.Disk("data").ID, "three").Epoch == 1 })
 		<-time.After(10 * time.Second) // virtual time, in which a tally updates the labels

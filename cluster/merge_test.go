@@ -342,6 +342,7 @@ func mergeWaitsForAGoodCopy(t *testing.T) {
 	d.takes(3*2*size, 0)
 	d.kill(2)
 	d.without(2)
+	d.mergeWithout(2)
 	d.rot(0, 7)
 	d.deleteSnapshots("one")
 	troubles := func(s *memMachine) int {

@@ -62,6 +62,7 @@ func TestNodeFailsDuringMoves(t *testing.T) {
 					d.net.lose(nil)
 					if excluded {
 						d.without(2)
+						d.mergeWithout(2)
 						d.hasEpochs(2)
 					}
 					d.start(2)

@@ -53,8 +53,28 @@ func (s *State) MergeAwaitsSpace(x Merge) bool {
 	if x.Itself() {
 		return s.FullHolder(x.AsDisk()) != nil
 	}
-	fillsUp := func(id placement.NodeID) bool { return s.nodes[id] != nil && s.nodes[id].Fullest() > 0 }
-	return x.Moves() && !s.Supports(MovingMerges) && slices.ContainsFunc(s.Holders(s.Family(x.Family).GMap), fillsUp)
+	return x.Moves() && !s.Supports(MovingMerges) && s.Family(x.Family).fillsUp(s)
+}
+
+// fillsUp reports whether a node that holds data of the family has a brick that is at least 80% full.
+func (f *Family) fillsUp(s *State) bool {
+	return slices.ContainsFunc(s.Holders(f.GMap), func(id placement.NodeID) bool { return s.nodes[id] != nil && s.nodes[id].Fullest() > 0 })
+}
+
+// maxPausedMerges is the number of pending merges at which a family's merges cannot wait any longer. Each pending
+// merge lengthens the lineage of a disk, which is limited to maxLineage.
+const maxPausedMerges = maxLineage / 4
+
+// MergesPaused reports whether the merges of a family must wait for a member that is out of sync. A merge rewrites
+// blocks, which makes them obsolete on that member (R8), although their contents stay the same. The blocks would
+// then have one copy less until the member has caught up. The pause ends when the member has returned, or has been
+// replaced or given up. It also ends when hosts need the space, or when too many merges are pending.
+func (f *Family) MergesPaused(s *State) bool {
+	lacksMember := func(id placement.LinkID) bool {
+		l := s.LinkInfo(id)
+		return !l.Degraded.IsZero() && l.Slots&^(l.InSync|l.Blank) != 0
+	}
+	return f != nil && slices.ContainsFunc(s.LinksIn(f.GMap), lacksMember) && f.absorbing.len() < maxPausedMerges && !f.fillsUp(s)
 }
 
 // FullPercent is the usage of a brick, in percent, at which it gets no more copies and background work stops adding data to it.

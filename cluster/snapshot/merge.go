@@ -38,13 +38,13 @@ const (
 	catchUpPause = 50 * time.Millisecond
 )
 
-// mergeItems lists the merges that are due (see meta.Merge). They run one at a time. If two nodes run the
-// same merge for a moment, they write the same data.
+// mergeItems lists the merges that are due (see meta.Merge) and not paused. They run one at a time. If two nodes run
+// the same merge for a moment, they write the same data.
 func (m *Manager) mergeItems() (items []job.Item) {
 	s := m.c.State()
 	for _, f := range s.Families() {
 		merges, name := s.Merges(f), "(deleted)"
-		if len(merges) == 0 {
+		if len(merges) == 0 || f.MergesPaused(s) {
 			continue
 		}
 		if d := f.AnyDisk(s); d != nil {
@@ -146,6 +146,13 @@ func (m *Manager) merge(t *job.Task, fold meta.Merge) error {
 	}
 	m.c.Jobs.Wake(MergeJob) // the family may have another merge
 	return nil
+}
+
+// paused reports whether the merge must stop because a member has left one of its links. The runner interrupts such a
+// merge too, but only at its next call of mergeItems.
+func (x *merge) paused() bool {
+	s := x.m.c.State()
+	return s.Family(x.Family).MergesPaused(s)
 }
 
 // eraseCovered performs a merge in which the children stay. It erases the covered blocks from the epoch,
@@ -285,6 +292,9 @@ func (x *merge) moveEntry(t *job.Task, c placement.Chunk) (bool, error) {
 // batch calls the function "do" for some runs concurrently, and then pauses for at least as long as that
 // took.
 func (x *merge) batch(runs []blockRun, do func(*job.Task, blockRun) error) error {
+	if x.paused() {
+		return job.ErrInterrupted
+	}
 	began, bytes, skipped := x.task.Now(), 0, make([]error, len(runs))
 	for _, r := range runs {
 		bytes += r.len
@@ -347,6 +357,9 @@ func (x *merge) move(t *job.Task, r blockRun) (err error) {
 	}
 	if err != nil {
 		return err
+	}
+	if x.paused() { // the member that has left may have missed the write, so its copy in the child must stay valid
+		return job.ErrInterrupted
 	}
 	return t.Await(func(done func(error)) { x.to.Erase(r.off, r.len, done) })
 }

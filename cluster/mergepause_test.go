@@ -1,0 +1,87 @@
+package cluster
+
+import (
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"petal/cluster/meta/metapb"
+	"petal/cluster/wire"
+	"petal/placement"
+)
+
+// mergeWithout lets merges continue while a node is down, by recording that its brick is short of space.
+func (d *modelled) mergeWithout(i int) {
+	d.t.Helper()
+	absent := d.nodes[0].State().Node(placement.NodeID(i + 1))
+	d.propose(&metapb.BrickSpace{Node: uint32(absent.ID), Incarnation: absent.Incarnation, Bytes: absent.Brick(0).Capacity, FullPercent: 80})
+}
+
+// TestMergeKeepsTheCopyOfAnAbsentNode checks that a block survives if a snapshot is deleted while a node is down, and the
+// block then becomes corrupt on all other nodes.
+func TestMergeKeepsTheCopyOfAnAbsentNode(t *testing.T) {
+	const size = placement.ChunkSize
+	for name, change := range map[string]func(*modelled){
+		"the child moves": func(d *modelled) {
+			d.write(0, size)
+			d.snapshot("two")
+			d.takes(3*2*size, 0)
+		},
+		"the child stays": func(d *modelled) { // the merge copies the rest of the chunk to the disk's epoch
+			d.write(size/2, size/2)
+			d.takes(3*2*size, 0)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			virtual(t, func(t *testing.T) {
+				d := newModelled(t, 3, "mirror3", size, 0)
+				d.snapshot("one")
+				change(d)
+				d.kill(2)
+				d.without(2)
+				d.deleteSnapshots("one")
+				<-time.After(10 * time.Second) // virtual time, in which a merge would be complete and destaged
+				d.rot(0, 3)
+				d.start(2)
+				d.whole(0)
+				d.takes(3*size, 0)
+				d.holds("data", d.want)
+			})
+		})
+	}
+}
+
+// TestNodeFailsWhileAMergeCopies checks that a block is not erased in the child if a node has missed its write to the parent.
+func TestNodeFailsWhileAMergeCopies(t *testing.T) { virtual(t, nodeFailsWhileAMergeCopies) }
+
+func nodeFailsWhileAMergeCopies(t *testing.T) {
+	const size = placement.ChunkSize
+	d := newModelled(t, 3, "mirror3", size, 0)
+	l, victim := d.nodes[0].State().LinkInfo(d.link()), 2
+	if l.Nodes[l.Head] == 3 {
+		victim = 1
+	}
+	d.snapshot("one")
+	d.write(0, size)
+	d.snapshot("two")
+	d.takes(3*2*size, 0)
+	d.kill(victim)
+	d.without(victim)
+	d.write(0, size)
+	var writes atomic.Int64
+	d.net.lose(func(_, to placement.NodeID, m *wire.Message) bool { // the victim cannot catch up, so the merge copies
+		return m.Kind == wire.Fetched || m.Kind == wire.Replicate && int(to) == victim+1 && writes.Add(1) > 0
+	})
+	d.start(victim)
+	<-time.After(5 * time.Second) // virtual time, in which the node rejoins
+	d.deleteSnapshots("one")
+	d.reaches("nodes, once the write is sent", 3, func(*memMachine) int { return int(min(1, writes.Load())) })
+	d.kill(victim)
+	d.net.lose(nil)
+	d.without(victim)
+	<-time.After(5 * time.Second) // virtual time, in which an erase would be destaged
+	d.takes(2*3*size, 0)
+	d.start(victim)
+	d.hasEpochs(2)
+	d.holds("data", d.want)
+}
