@@ -449,7 +449,7 @@ func (b *Brick) finishChunk(p *chunkPlan) {
 	s := b.pending.shard(p.key)
 	s.mu.Lock()
 	c := s.chunks[p.key]
-	gone := b.pending.remove(c, len(p.records))
+	b.pending.remove(c, p.records)
 	s.finished++
 	switch {
 	case c.idle():
@@ -464,11 +464,9 @@ func (b *Brick) finishChunk(p *chunkPlan) {
 		b.alloc.forceReserve(1)
 	}
 	s.mu.Unlock()
-	for gone != nil {
-		next := gone.older
-		b.progress.removeStale(gone)
-		b.recordPool.put(gone)
-		gone = next
+	for _, r := range p.records {
+		b.progress.removeStale(r)
+		b.recordPool.put(r)
 	}
 }
 

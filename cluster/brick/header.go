@@ -153,6 +153,13 @@ func (t recordType) hides() bool {
 	return t.ordered() && t != typeMove || t == typeMissing || t == typeFillExtent
 }
 
+// commutes reports whether the record has the same result before and after any ordered record other than a move.
+// Marks change no blocks. A fill or a repair has no effect after a write to its blocks, and is overwritten by that
+// write if it comes first.
+func (t recordType) commutes() bool {
+	return t == typeMarks || t == typeRepair || t == typeFill || t == typeFillZero || t == typeFillAbsent || t == typeFillSeal
+}
+
 // control reports whether the record affects more than one chunk. Each control record is destaged alone,
 // after all earlier records.
 func (t recordType) control() bool {

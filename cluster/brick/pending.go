@@ -239,9 +239,18 @@ func (s *pendingShard) get(k placement.Key) *pendingChunk {
 // collect returns the chunk's records that may be destaged, oldest first. It stops at the first record that
 // cannot be destaged yet, because a record must never reach the map before an older record of its chunk or an
 // older control record. It also stops at a move, which collectMoves handles. The caller holds the shard's lock.
+//
+// There is one exception to that order: a record that commutes may overtake an uncommitted record. A link that is
+// opening writes marks for its records in doubt. If those marks waited for the commit, they would keep the journal
+// from being trimmed, and a link cannot open once the journal is full (see relocate).
 func (c *pendingChunk) collect(dst []*pendingRecord, before journal.LSN) []*pendingRecord {
+	inDoubt := before // the oldest uncommitted record
 	for p := c.open; p != nil; p = p.older {
-		if l := p.origin(); l != 0 {
+		switch l := p.origin(); {
+		case l == 0:
+		case p.typ.ordered() && p.twin == nil:
+			inDoubt = min(inDoubt, l)
+		default:
 			before = min(before, l)
 		}
 	}
@@ -250,7 +259,8 @@ func (c *pendingChunk) collect(dst []*pendingRecord, before journal.LSN) []*pend
 	}
 	slices.Reverse(dst)
 	for i, p := range dst {
-		if p.state.Load()&stateReady != stateReady || p.relocating || p.origin() >= before || p.twin != nil {
+		if p.state.Load()&stateReady != stateReady || p.relocating || p.origin() >= before || p.twin != nil ||
+			p.origin() >= inDoubt && !p.typ.commutes() {
 			return dst[:i]
 		}
 	}
@@ -280,27 +290,29 @@ func (s *pendingShard) beforeErase(records []*pendingRecord) []*pendingRecord {
 	return records
 }
 
-// remove unlinks the chunk's n oldest records, releases their buffers, and returns them as a list. The caller
-// holds the shard's lock.
-func (x *pendingIndex) remove(c *pendingChunk, n int) *pendingRecord {
-	total := 0
-	for p := c.newest; p != nil; p = p.older {
-		total++
-	}
+// remove unlinks committed records from the chunk, and releases their buffers. The records must be sorted oldest
+// first. The caller holds the shard's lock.
+func (x *pendingIndex) remove(c *pendingChunk, records []*pendingRecord) {
 	at := &c.newest
-	for range total - n {
-		at = &(*at).older
-	}
-	oldest := *at
-	*at = nil
-	for p := oldest; p != nil; p = p.older {
+	for _, p := range slices.Backward(records) {
+		for *at != p {
+			at = &(*at).older
+		}
+		*at = p.older
 		if p.typ.extent() {
 			c.extentWrites--
 		}
 		x.uncountZero(p)
 		x.dropBuffer(p)
 	}
-	return oldest
+}
+
+// hasOnly reports whether the chunk has exactly n records, all of them committed.
+func (c *pendingChunk) hasOnly(n int) bool {
+	for p := c.newest; p != nil; p = p.older {
+		n--
+	}
+	return c.open == nil && n == 0
 }
 
 // holdBuffer and dropBuffer retain and release a record's buffer, and account for its memory. The caller

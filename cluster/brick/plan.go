@@ -221,7 +221,7 @@ func (b *Brick) takeReservation(p *chunkPlan) (alone, reserved bool) {
 	defer s.mu.Unlock()
 	c := s.chunks[p.key]
 	reserved, c.reserved = c.reserved, false
-	return c.open == nil && c.newest == p.records[len(p.records)-1], reserved
+	return c.hasOnly(len(p.records)), reserved
 }
 
 // takeExtent takes an extent. If none is free, it flushes the map to release the resting extents. If that does

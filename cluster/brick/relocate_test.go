@@ -7,7 +7,8 @@ import (
 	"petal/placement"
 )
 
-// relocatedRig returns a brick with records in doubt whose journal has since wrapped around.
+// relocatedRig returns a brick with records in doubt whose journal has since wrapped around. Marks and a fill of the
+// same chunk follow those records, as they do when a link reopens.
 func relocatedRig(t *testing.T, masks []placement.Mask) (g *memberRig, held []*memberOp) {
 	g = newMemberRig(1)
 	if err := g.start(); err != nil {
@@ -23,6 +24,11 @@ func relocatedRig(t *testing.T, masks []placement.Mask) (g *memberRig, held []*m
 			t.Fatal(err)
 		}
 		held = append(held, o)
+	}
+	for _, typ := range []recordType{typeMarks, typeFill} {
+		if err := g.localAt(typ, held[0].key, 0x0030); err != nil {
+			t.Fatal(err)
+		}
 	}
 	for i := range 600 { // of 4 KiB and more, in a journal of 1 MiB
 		o := g.enter(&memberOp{typ: typeWrite, key: placement.Key{Family: 1, Node: 1, Chunk: 8},
