@@ -193,8 +193,7 @@ func (n *network) greet(c *conn) {
 		if !n.wanted(a, b) {
 			// One process has died. Its successor may already have tried to dial, and been blocked by this
 			// connection.
-			delete(n.conns, pair(a.self, b.self))
-			n.redial(pair(a.self, b.self))
+			n.forget(c)
 			return
 		}
 		if n.edge(a.self, b.self).cut || n.edge(b.self, a.self).cut || a.m.paused() || b.m.paused() {
@@ -259,14 +258,20 @@ func (n *network) closeSide(c *conn, side int, d time.Duration) {
 				p.m.kick()
 			}
 		}
-		if k := pair(c.ends[0].self, c.ends[1].self); c.closed[0] && c.closed[1] && n.conns[k] == c {
-			delete(n.conns, k)
-			n.redial(k)
+		if c.closed[0] && c.closed[1] {
+			n.forget(c)
 		}
 	})
 }
 
-func (n *network) redial(k [2]placement.NodeID) {
+// forget removes a connection that has ended, and lets its two nodes dial again. It does nothing if they already
+// have a newer connection.
+func (n *network) forget(c *conn) {
+	k := pair(c.ends[0].self, c.ends[1].self)
+	if n.conns[k] != c {
+		return
+	}
+	delete(n.conns, k)
 	var found [2]*endpoint
 	for _, p := range n.ends {
 		for i := range k {

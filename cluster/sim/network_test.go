@@ -16,13 +16,12 @@ func (t *talker) Receive(placement.NodeID, uint64, *wire.Message) {}
 func (t *talker) Up(p placement.NodeID, _ uint64)                 { t.up[p] = true }
 func (t *talker) Down(p placement.NodeID)                         { delete(t.up, p) }
 
-// TestRestartWhileDialling checks that a restarted process gets a connection although a peer is still
-// dialling its predecessor.
-func TestRestartWhileDialling(t *testing.T) {
+// talkers returns a simulator, and a function that starts a talker on machine 1 or 2.
+func talkers(t *testing.T) (*Sim, func(placement.NodeID) *talker) {
 	s := newSim(Config{Seed: 1})
 	pool := slab.New(1 << 20)
-	defer pool.Discard()
-	start := func(id placement.NodeID) *talker {
+	t.Cleanup(func() { pool.Discard() })
+	return s, func(id placement.NodeID) *talker {
 		m, o := s.machine(id), &talker{map[placement.NodeID]bool{}}
 		m.life = &life{}
 		m.ends = s.net.attach(m, m.life, id, pool, o)
@@ -30,9 +29,34 @@ func TestRestartWhileDialling(t *testing.T) {
 		m.ends.SetIncarnation(1)
 		return o
 	}
+}
+
+// TestRestartWhileDialling checks that a restarted process gets a connection although a peer is still
+// dialling its predecessor.
+func TestRestartWhileDialling(t *testing.T) {
+	s, start := talkers(t)
 	start(1)
 	two := start(2)
 	s.machine(1).end("while it is dialled", time.Second, 2*time.Second)
+	one := start(1)
+	s.e.run(s.e.now + 10*time.Second)
+	if !one.up[2] || !two.up[1] {
+		t.Fatalf("1 has a connection with %v, 2 with %v", one.up, two.up)
+	}
+}
+
+// TestLateDial checks that the dial of an old connection does not displace a newer connection. If it did, the end of
+// the displaced connection would be reported after the start of its successor.
+func TestLateDial(t *testing.T) {
+	s, start := talkers(t)
+	start(1)
+	two := start(2)
+	old := s.net.conns[pair(1, 2)]
+	s.net.teardown(old, 0, 0)
+	s.e.run(s.e.now + time.Second)
+	s.machine(1).end("before the old dial is repeated", 5*time.Second, 6*time.Second)
+	s.net.greet(old)
+	s.e.run(s.e.now + time.Second)
 	one := start(1)
 	s.e.run(s.e.now + 10*time.Second)
 	if !one.up[2] || !two.up[1] {
