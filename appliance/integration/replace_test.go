@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"petal/appliance/api"
+	"petal/cluster/brick"
+	"petal/journal/vfs"
 )
 
 // rack is a cluster of real processes whose machines can lose their system drives and data drives separately.
@@ -52,6 +54,24 @@ func (b *box) reinstalled() *box {
 	next := b.newBox(b.name, b.address)
 	next.brick = b.brick
 	return next
+}
+
+// indexOnBrick returns the highest index of the cluster state that the machine's brick has recorded.
+func (b *box) indexOnBrick() uint64 {
+	b.t.Helper()
+	fsys, err := vfs.NewOS(b.brick)
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	super, err := brick.Peek(fsys)
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	stored, err := brick.ReadState(fsys, super.Brick)
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	return stored.Reached
 }
 
 func (b *box) client() *api.Client { return api.NewClient(filepath.Join(b.dir, "admin.sock")) }
@@ -243,8 +263,18 @@ func TestReplaceReinstalledNode(t *testing.T) {
 func TestReplaceInPair(t *testing.T) {
 	s, n := newRack(t, 2)
 	mirrored, striped := n[1].fill("mirrored", "mirror", "8MiB"), n[1].fill("striped", "stripe", "8MiB")
-	n[0].kill()
-	n[1].awaitFix("petal cluster recover --accept-loss --replace n1")
+	// The only voter commits a change before the other node has it. If the kill falls in between, the brick of n1 is ahead
+	// of the recovered state and cannot be adopted, so the test kills the node again.
+	eventually(t, healLimit, "n1 dies with no change that n2 lacks", func() bool {
+		n[0].kill()
+		n[1].awaitFix("petal cluster recover --accept-loss --replace n1")
+		ahead := n[0].indexOnBrick() > n[1].indexOnBrick()
+		if ahead {
+			n[0].start()
+			n[1].awaitHealthy(1)
+		}
+		return !ahead
+	})
 	n[1].kill()
 	s.want(n[1].offline("cluster", "recover", "--accept-loss", "--replace", "n1"), "")
 	n[1].start()
