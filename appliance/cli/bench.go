@@ -64,7 +64,7 @@ is lost, torn or misplaced, or if the disk returns data that was never written.`
 		&cli.BoolFlag{Name: "new", Usage: "the disk is new, so unwritten blocks must read as zeros"},
 		durationFlag("reconnect", "try to reconnect for `TIME` after losing a connection", 30*time.Second),
 		&cli.StringFlag{Name: "portals", Usage: "more portals of the same target, each as `ADDRESS:PORT`, separated by commas or spaces"},
-		durationFlag("path-delay", "switch to another portal `TIME` after losing one", initiator.DefaultPathDelay),
+		durationFlag("path-delay", "after losing a connection, wait for `TIME` before trying another portal", initiator.DefaultPathDelay),
 		&cli.Uint64Flag{Name: "seed", Usage: "`SEED` for offsets, command mix and data", DefaultText: "random"},
 		&cli.StringFlag{Name: "initiator", Usage: "log in as `IQN`"},
 		&cli.StringFlag{Name: "user", Usage: "CHAP `USER`"},

@@ -12,9 +12,10 @@ import (
 )
 
 // The allocator grows by asking the file system to allocate space for extents ("backing" them). It first
-// fills the holes in existing files, and then adds a file. An unbacked extent takes no space, because
-// punchUnused frees such space at each start. The allocator therefore knows in advance how much space growing
-// will take, and never uses the file system's reserve by accident.
+// fills the holes in existing files, and then adds a file. At each start, punchUnused frees any space that
+// the file system still has allocated for unbacked extents. An unbacked extent therefore takes no space, so the
+// allocator knows in advance how much space growing will take, and never uses the file system's reserve by
+// accident.
 
 // ampleBytes is the free space above which growAhead allocates new extents instead of waiting for resting
 // ones to become free. Below this threshold growAhead relies on the resting extents, because the journal or
@@ -250,8 +251,8 @@ func (a *allocator) allocateFor(f vfs.File, bytes int64) error {
 	return f.Allocate(0, bytes, false)
 }
 
-// reserveParts determines the reserve: data leaves 1/reserveParts of the file system to the map and the
-// journal. The ballast is part of the reserve.
+// reserveParts determines the size of the reserve, which is 1/reserveParts of the file system. The reserve is
+// kept for the map and the journal, and is not used for data. The ballast is part of the reserve.
 const reserveParts = 50
 
 // growRun allocates space for up to n adjacent extents, in the first file that has unbacked extents or else

@@ -250,7 +250,9 @@ func (n *State) refusalText(cmd *metapb.Command, e *Error) (EventCode, placement
 	case *metapb.Command_Join:
 		return JoinRefused, 0, fmt.Sprintf("node %q was not let in", k.Join.Name)
 	case *metapb.Command_ReplaceNode:
-		if n.Supports(Replacements) { // otherwise a node of petal 0.2 might return, and it would not log this event
+		// Log the refusal only if no member runs petal 0.2. Such a member would not log it, so its state would
+		// differ from that of the others. This includes a member that is down, because it may come back.
+		if n.Supports(Replacements) {
 			return JoinRefused, 0, fmt.Sprintf("node %q was not replaced", k.ReplaceNode.Name)
 		}
 	case *metapb.Command_Start:

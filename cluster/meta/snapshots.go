@@ -393,7 +393,8 @@ func (n *State) adoptSnapshot(d *Disk, c *metapb.CutDisk) error {
 		return err
 	}
 	if same := slices.IndexFunc(n.Snapshots(d.ID), func(x *Snapshot) bool { return x.Cut == old.Cut }); same >= 0 {
-		return refuse(ErrExists, snapshotThing(d.Name, n.Snapshots(d.ID)[same].Name), "it was created at the same moment as the new snapshot", "")
+		return refuse(ErrExists, snapshotThing(d.Name, n.Snapshots(d.ID)[same].Name),
+			fmt.Sprintf("the disk cannot also receive snapshot %q, because both were created at the same moment", c.BackTo), "")
 	}
 	now := *old
 	now.Disk = d.ID

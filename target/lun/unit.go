@@ -29,8 +29,8 @@ type UnitConfig struct {
 	// call ResetElsewhere(hard), and must not block. It may be nil if this is the only node.
 	Reset func(hard bool, done func(error))
 
-	// Ports describes a target port. The result here reports whether the port belongs to this node. The result down
-	// reports whether all nodes agree that the port's node is down, in which case the nexuses at that port are
+	// Ports describes a target port. Its first result is true if the port belongs to this node. Its second result
+	// is true if all nodes agree that the port's node is down, in which case the nexuses at that port are
 	// lost. A node that has come back is still reported as down until all nodes have agreed that it is up. If Ports
 	// is nil, all ports belong to this node.
 	Ports func(port uint16) (here, down bool)
@@ -114,9 +114,9 @@ func NewUnit(cfg UnitConfig) (*Unit, error) {
 	return u, nil
 }
 
-// NAA derives an NAA IEEE Registered Extended identifier (SPC-4 7.8.5.6.5) from a UUID: NAA 6h,
-// the locally administered company identifier 02-50-45h ("PE" after the local bit), and the last
-// 100 bits of the UUID.
+// NAA derives an NAA IEEE Registered Extended identifier (SPC-4 7.8.5.6.5) from a UUID. The identifier
+// consists of the NAA type 6h, the company identifier 02-50-45h, and the last 100 bits of the UUID. In the
+// company identifier, 02h marks it as locally administered, and 50h 45h is "PE" in ASCII.
 func NAA(uuid [16]byte) (naa [16]byte) {
 	copy(naa[3:], uuid[3:])
 	naa[0] = 0x60
