@@ -133,7 +133,9 @@ type notes struct {
 
 	weak []placement.Seal // stripes that must be sealed again; see reseal.go
 
-	scrubWanted bool // damage was seen, and a scrub must find out which blocks it affects
+	// scrubRequests counts how often damage was seen that a scrub must examine. A scrub resets the count only if no
+	// request has arrived since it began, because it may already have passed the blocks of such a request.
+	scrubRequests uint64
 }
 
 func (k *Keeper) notesOf(id placement.LinkID) *notes {

@@ -30,7 +30,7 @@ func (w *work) scrubItem() job.Item {
 	now, outdated := w.c.Wall(), lossesOutdated(w.state, w.head)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	due := w.notes.scrubWanted || outdated || w.state.ScrubDue(w.ID, now)
+	due := w.notes.scrubRequests > 0 || outdated || w.state.ScrubDue(w.ID, now)
 	return job.Item{Idle: !due || w.state.ScrubPaused(w.ID, now)}
 }
 
@@ -54,7 +54,7 @@ func lossesOutdated(s *meta.State, h replica.Head) bool {
 func (w *work) wantScrub() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.notes.scrubWanted = true
+	w.notes.scrubRequests++
 }
 
 // scrub scrubs the available copies and places of the link, and records the result in the cluster state.
@@ -66,6 +66,9 @@ func (w *work) scrub() error {
 	if w.head.ResetLosses() {
 		w.wantScrub() // ResetLosses has cleared the reason for this scrub, which must be repeated if it fails
 	}
+	w.mu.Lock()
+	requests := w.notes.scrubRequests
+	w.mu.Unlock()
 	l := w.state.LinkInfo(w.ID)
 	x.result.Partial = w.state.ScrubLeavesOut(w.ID)
 	var copies []placement.Brick
@@ -90,10 +93,12 @@ func (w *work) scrub() error {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if !w.notes.scrubWanted {
+	if requests == 0 {
 		w.notes.tallied = situation{} // request a tally, because the scrub may have repaired shards of a stripe that was being deleted
 	}
-	w.notes.scrubWanted = false
+	if w.notes.scrubRequests == requests {
+		w.notes.scrubRequests = 0
+	}
 	return nil
 }
 

@@ -93,7 +93,8 @@ func (t *tally) acceptsLoss() bool {
 	if t.notes.lostSince = cmp.Or(t.notes.lostSince, t.task.Now()); t.task.Now()-t.notes.lostSince < 8*t.c.Times.Current().Lease {
 		return false
 	}
-	t.notes.lostSince, t.notes.scrubWanted = 0, true
+	t.notes.lostSince = 0
+	t.notes.scrubRequests++
 	return true
 }
 
@@ -103,7 +104,8 @@ func (t *tally) scrubOnce() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.notes.stalledAt != t.Shards.Ver && t.state.ScrubLeavesOut(t.ID) {
-		t.notes.stalledAt, t.notes.scrubWanted = t.Shards.Ver, true
+		t.notes.stalledAt = t.Shards.Ver
+		t.notes.scrubRequests++
 	}
 }
 
