@@ -23,6 +23,7 @@ type lastLease struct {
 	*base
 	leased  func() bool
 	end     atomic.Int64 // end of the latest lease, on Env.Clock
+	waiting atomic.Bool  // a timer for the next write is set
 	writing sync.Mutex
 }
 
@@ -32,8 +33,9 @@ func (l *lastLease) record(leased bool) {
 		return
 	}
 	l.run(l.write)
-	if leased {
+	if leased && !l.waiting.Swap(true) {
 		l.env.Clock.AfterFunc(lastLeaseEvery, func() {
+			l.waiting.Store(false)
 			if l.ctx.Err() == nil && l.leased() {
 				l.record(true)
 			}

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"sync/atomic"
 	"testing"
 	"time"
 )
@@ -18,4 +19,19 @@ func leasedNoLaterThanTheLease(t *testing.T) {
 	if got, err := readLastLease(n.env.FS); err != nil || got.Sub(end).Abs() > 2*time.Second {
 		t.Errorf("%v, %v; want %v", got, err, end)
 	}
+}
+
+// TestLeaseIsRecordedOncePerInterval checks that a lease which is lost and regained does not add periodic writes.
+func TestLeaseIsRecordedOncePerInterval(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		var ticks atomic.Int32
+		l := &lastLease{base: newMemCluster(t, 2, 1).nodes[0].lastLease.base, leased: func() bool { ticks.Add(1); return true }}
+		for _, leased := range []bool{true, false, true} {
+			l.record(leased)
+		}
+		<-time.After(2*lastLeaseEvery + time.Second)
+		if got := ticks.Load(); got != 2 {
+			t.Errorf("%d timers have fired in two intervals", got)
+		}
+	})
 }
