@@ -306,7 +306,7 @@ func TestReportSupportedOpcodes(t *testing.T) {
 	for _, bad := range []string{"a3 0c 01 9e 0010 0000ffff 00 00", "a3 0c 02 28 0000 0000ffff 00 00", "a3 0c 05 28 0000 0000ffff 00 00"} {
 		r.check(r.nexus, cdb(bad), nil, scsi.KeyIllegalRequest, scsi.CodeInvalidFieldInCDB)
 	}
-	if tmf := r.good(r.nexus, cdb("a3 0d 80 00 0000 000000ff 00 00"), nil); len(tmf) != 16 || tmf[0] != 0xda {
+	if tmf := r.good(r.nexus, cdb("a3 0d 80 00 0000 000000ff 00 00"), nil); !bytes.Equal(tmf, cdb("da 00 00 0c 01 00 00 00 00000000 00000064")) {
 		t.Errorf("task management functions % x", tmf)
 	}
 }

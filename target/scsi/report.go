@@ -93,7 +93,7 @@ func AppendTMFs(b []byte, repd bool) []byte {
 		return append(b, 0, 0)
 	}
 	b = append(b, 0, 12)
-	b = append(b, 0, 0, 0, 1)               // TMFTMOV
+	b = append(b, 1, 0, 0, 0)               // TMFTMOV; all functions have the short timeout
 	b = binary.BigEndian.AppendUint32(b, 0) // no long timeout
 	return binary.BigEndian.AppendUint32(b, 100)
 }
