@@ -27,11 +27,11 @@ type URL struct {
 // maxLUN is the highest number in flat space addressing (SAM-5, 4.7.5.5).
 const maxLUN = 1<<14 - 1
 
-// ParseURL reads a URL.
+// ParseURL reads a URL. Its errors quote no part of s, because any part of a malformed URL may belong to a secret.
 func ParseURL(s string) (URL, error) {
 	u, err := parseURL(s)
 	if err != nil {
-		return URL{}, fmt.Errorf("%q: %w (want iscsi://[user%%secret@]host[:port]/target/lun)", s, err)
+		return URL{}, fmt.Errorf("the URL %w (want iscsi://[user%%secret@]host[:port]/target/lun)", err)
 	}
 	return u, nil
 }
@@ -60,13 +60,13 @@ func parseURL(s string) (URL, error) {
 	if hasLUN && lun != "" {
 		n, err := strconv.ParseUint(lun, 10, 64)
 		if err != nil || n > maxLUN {
-			return u, fmt.Errorf("%q is not a LUN from 0 to %d", lun, maxLUN)
+			return u, fmt.Errorf("has a last part that is not a LUN from 0 to %d", maxLUN)
 		}
 		u.LUN = n
 	}
 	values, err := url.ParseQuery(query)
 	if err != nil {
-		return u, err
+		return u, errors.New("has a semicolon or an invalid % escape after the question mark")
 	}
 	return u, u.setQuery(values)
 }
@@ -77,8 +77,8 @@ func splitHost(authority string) (host, port string, err error) {
 	if err != nil {
 		host, port, err = net.SplitHostPort(authority + ":3260")
 	}
-	if err == nil && (host == "" || strings.ContainsAny(host, "[]") || port == "" || strings.ContainsAny(port, "[]")) {
-		err = fmt.Errorf("%q is not a valid host", authority)
+	if err != nil || host == "" || strings.ContainsAny(host, "[]") || port == "" || strings.ContainsAny(port, "[]") {
+		err = errors.New("has an invalid host or port")
 	}
 	if authority == "" {
 		err = errors.New("has no host")
@@ -97,7 +97,7 @@ func (u *URL) setQuery(values url.Values) error {
 		case "header_digest", "data_digest":
 			on := strings.EqualFold(value, "crc32c")
 			if !on && !strings.EqualFold(value, "none") {
-				return fmt.Errorf("%s is %q, not crc32c or none", key, value)
+				return fmt.Errorf("has a %s that is not crc32c or none", key)
 			}
 			if key == "header_digest" {
 				u.HeaderDigest = on
@@ -105,7 +105,7 @@ func (u *URL) setQuery(values url.Values) error {
 				u.DataDigest = on
 			}
 		default:
-			return fmt.Errorf("has the unknown key %q", key)
+			return errors.New("has a key other than target_user, target_password, header_digest and data_digest")
 		}
 	}
 	return nil

@@ -33,8 +33,8 @@ func TestParseURLRefuses(t *testing.T) {
 		"iscsi://host/iqn.x/-1":                  "not a LUN",
 		"iscsi://host/iqn.x/16384":               "not a LUN",
 		"iscsi://host/iqn.x/0/1":                 "not a LUN",
-		"iscsi://host/iqn.x/0?colour=blue":       "colour",
-		"iscsi://host/iqn.x/0?header_digest=md5": "header_digest",
+		"iscsi://host/iqn.x/0?colour=blue":       "a key other than",
+		"iscsi://host/iqn.x/0?header_digest=md5": "has a header_digest",
 	} {
 		if u, err := ParseURL(text); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("ParseURL(%q) = %+v, %v; want an error with %q", text, u, err, want)
@@ -49,6 +49,21 @@ func TestURLHidesSecrets(t *testing.T) {
 	}
 	if s := u.String(); s != "iscsi://host:3260/iqn.x/1" {
 		t.Errorf("String is %q", s)
+	}
+	for _, text := range []string{
+		"iscsi:/anna%hush@host/iqn.x/1",
+		"iscsi://anna%hush@host/iqn.x/one",
+		"iscsi://anna%hush[/iqn.x/1",
+		"iscsi://anna%hush::/iqn.x/1",
+		"iscsi://anna%a/b/hush?@host/iqn.x/1",
+		"iscsi://anna%a?hush@host/iqn.x/1",
+		"iscsi://host/iqn.x/1?target_password=a&hush",
+		"iscsi://host/iqn.x/1?target_password=%hush",
+		"iscsi://host/iqn.x/1?data_digest=none,target_password=hush",
+	} {
+		if _, err := ParseURL(text); err == nil || strings.Contains(err.Error(), "hu") {
+			t.Errorf("ParseURL(%q) returned the error %v", text, err)
+		}
 	}
 }
 

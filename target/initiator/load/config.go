@@ -114,14 +114,14 @@ func (c Config) withDefaults() (Config, error) {
 	if len(c.URLs) == 0 {
 		return c, configErrorf("no URL given")
 	}
+	if c.VerifyState != "" {
+		c.Verify = true
+	}
 	if (c.Verify || c.CheckOnly) && len(c.URLs) != 1 {
 		return c, configErrorf("verifying needs one URL, not %d, because each disk has a separate state", len(c.URLs))
 	}
 	if c.CheckOnly && c.VerifyState == "" {
 		return c, configErrorf("a check needs the state file of the earlier run")
-	}
-	if c.VerifyState != "" {
-		c.Verify = true
 	}
 	c.Rounds = cmp.Or(c.Rounds, 1)
 	c.Time = cmp.Or(c.Time, 10*time.Second)

@@ -258,8 +258,11 @@ func TestConfigIsChecked(t *testing.T) {
 	_, url := serve(t, lun.NewMemoryDisk(regionBytes, 512))
 	good := verifying(url)
 	for want, change := range map[string]func(*Config){
-		"no URL":                      func(c *Config) { c.URLs = nil },
-		"one URL":                     func(c *Config) { c.URLs = []string{url, url} },
+		"no URL":  func(c *Config) { c.URLs = nil },
+		"one URL": func(c *Config) { c.URLs = []string{url, url} },
+		"a separate state": func(c *Config) {
+			c.URLs, c.Verify, c.VerifyState = []string{url, url}, false, filepath.Join(t.TempDir(), "x")
+		},
 		"no job":                      func(c *Config) { c.Jobs = nil },
 		"block size 100":              func(c *Config) { c.Jobs = []Job{{BlockSize: 100}} },
 		"depth 5000":                  func(c *Config) { c.Jobs = []Job{{Depth: 5000}} },
