@@ -174,7 +174,7 @@ func answeredError(resp *http.Response, text []byte) *Error {
 // that the error quotes from the request with placeholders such as <user>. restore puts the values from body
 // back, except for the secrets, so that the user sees which value is meant.
 func restore(e *Error, body any) *Error {
-	if e == ErrOlder || body == nil || !protocol.TakesSecrets(reflect.TypeOf(body)) {
+	if e == ErrOlder || body == nil || !protocol.HasSecrets(reflect.TypeOf(body)) {
 		return e
 	}
 	var pairs []string

@@ -50,19 +50,6 @@ func body[B, O any](f func(context.Context, B) (O, error)) handler {
 	return result(func(ctx context.Context, in *byBody[B]) (O, error) { return f(ctx, in.Body) })
 }
 
-// grant is like the function body, but for an operation that returns a new token. It withholds the new token
-// if the caller's own token was revoked while the request ran. Otherwise the caller could keep its access by
-// using the new token.
-func grant[B, O any](f func(context.Context, B) (O, error)) handler {
-	return body(func(ctx context.Context, in B) (O, error) {
-		token, err := f(ctx, in)
-		if err == nil {
-			err = callOf(ctx).checkToken()
-		}
-		return token, err
-	})
-}
-
 func nameBody[B, O any](f func(context.Context, string, B) (O, error)) handler {
 	return result(func(ctx context.Context, in *byNameBody[B]) (O, error) { return f(ctx, in.Name, in.Body) })
 }

@@ -44,6 +44,7 @@ type operation struct {
 
 	hasBody  bool // it takes a JSON body
 	secret   bool // it takes a secret, so refusals must not quote its body
+	grants   bool // its response may hold a secret, such as a new token
 	transfer bool // it is a download or an upload, which may take any time
 	audited  bool // all requests are audited; if false, only those that are refused before they reach the Service
 }
@@ -57,7 +58,7 @@ func register[I, O any](f func(context.Context, *I, *[]string) (*O, error)) hand
 		_, uploads := input.FieldByName("upload")
 		_, downloads := any(new(O)).(*huma.StreamResponse)
 		rules := &operation{router: r, required: route.role, path: path, summary: route.summary,
-			hasBody: hasBody, secret: protocol.TakesSecrets(input),
+			hasBody: hasBody, secret: protocol.HasSecrets(input), grants: protocol.HasSecrets(reflect.TypeFor[O]()),
 			transfer: uploads || downloads, audited: method != http.MethodGet || route.role != api.Viewer || downloads}
 		op := huma.Operation{Method: method, Path: path, OperationID: strings.ReplaceAll(route.summary, " ", "-"), Summary: route.summary,
 			MaxBodyBytes: maxBody, BodyReadTimeout: -1, Middlewares: huma.Middlewares{rules.serve}} // serve reads the body before huma does
@@ -75,6 +76,9 @@ func register[I, O any](f func(context.Context, *I, *[]string) (*O, error)) hand
 				r.settled(ctx)
 			}
 			answer, err := f(ctx, in, warnings)
+			if err == nil && rules.grants { // a caller whose token was revoked meanwhile must not keep its access with a new token
+				err = c.checkToken()
+			}
 			if failed := c.end(err); failed != nil {
 				return nil, failed
 			}

@@ -21,7 +21,12 @@ type transfers struct {
 	ranges
 	running  chan struct{}
 	ended    chan error // the result in the audit
-	creating func()     // called by CreateAccess
+	creating func()     // called by CreateAccess and CreateToken
+}
+
+func (s *transfers) CreateToken(context.Context, api.NewToken) (api.Token, error) {
+	s.creating()
+	return api.Token{Token: "secret"}, nil
 }
 
 func (s *transfers) CreateAccess(context.Context, api.NewAccess) (api.Access, error) {
@@ -164,6 +169,11 @@ func TestRemovalWhileTokenIsCreated(t *testing.T) {
 	s.creating = func() { s.removed.Store(true) }
 	if made, err := s.client.CreateAccess(t.Context(), api.NewAccess{Name: "a", Role: api.Admin}); err == nil || made.Token != "" {
 		t.Errorf("got the token %q and the error %v", made.Token, err)
+	}
+	s.wantEnd(t, "removed")
+	s.removed.Store(false)
+	if made, err := s.client.CreateToken(t.Context(), api.NewToken{}); err == nil || made.Token != "" {
+		t.Errorf("got the join token %q and the error %v", made.Token, err)
 	}
 	s.wantEnd(t, "removed")
 }

@@ -12,20 +12,20 @@ import (
 
 // IsSecret reports whether a field with the given name holds a secret. There is no other way to mark a field
 // as secret. An operation whose request has such a field is automatically treated as taking secrets (see
-// TakesSecrets).
+// HasSecrets). If its response has one, the server checks the caller's token again before it answers.
 func IsSecret(field string) bool {
 	field = strings.ToLower(field)
 	return strings.Contains(field, "secret") || strings.Contains(field, "password") || strings.HasSuffix(field, "token")
 }
 
-// TakesSecrets reports whether a request type has a secret field at any depth.
-func TakesSecrets(t reflect.Type) bool {
+// HasSecrets reports whether a type has a secret field at any depth.
+func HasSecrets(t reflect.Type) bool {
 	switch t.Kind() {
 	case reflect.Pointer, reflect.Slice, reflect.Map:
-		return TakesSecrets(t.Elem())
+		return HasSecrets(t.Elem())
 	case reflect.Struct:
 		for f := range t.Fields() {
-			if (f.IsExported() || f.Anonymous) && (IsSecret(f.Name) || TakesSecrets(f.Type)) {
+			if (f.IsExported() || f.Anonymous) && (IsSecret(f.Name) || HasSecrets(f.Type)) {
 				return true
 			}
 		}
