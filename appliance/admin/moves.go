@@ -206,9 +206,20 @@ func (a moves) ReplaceBrick(ctx context.Context, r api.BrickReplacement) (out ap
 	s := a.node.State()
 	if self := s.Node(a.node.Self()); self != nil {
 		b, _ := self.BrickAt(r.Old)
-		out.Links = len(s.PartsOn(self.ID, b.Number))
+		left := s.PartsOn(self.ID, b.Number)
+		out.Links, out.Down = len(left), downNodes(s, left)
 	}
 	return out, nil
+}
+
+// downNodes returns the names of the nodes that are down and hold a copy or shards of any of the links.
+func downNodes(s *meta.State, links []placement.LinkID) (names []string) {
+	for _, v := range s.Nodes() {
+		if !v.Down.IsZero() && slices.ContainsFunc(s.PartsOf(v.ID), func(id placement.LinkID) bool { return slices.Contains(links, id) }) {
+			names = append(names, v.Name)
+		}
+	}
+	return names
 }
 
 // links lists links, forces a link to use one of its copies, and throttles resyncs.

@@ -12,8 +12,9 @@ type BrickReplacement struct {
 
 // BrickReplaced is the progress of a BrickReplacement.
 type BrickReplaced struct {
-	Finished bool `json:"finished" doc:"the old brick is removed, and should be taken out of petal.toml"`
-	Links    int  `json:"links" doc:"number of links whose data must still move off the old brick"`
+	Finished bool     `json:"finished" doc:"the old brick is removed, and should be taken out of petal.toml"`
+	Links    int      `json:"links" doc:"number of links whose data must still move off the old brick"`
+	Down     []string `json:"down,omitempty" doc:"nodes that are down and share those links; the move may wait for them"`
 }
 
 // ReplaceBrick takes the next step of a replacement on the node that the client talks to. If the old brick is

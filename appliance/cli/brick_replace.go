@@ -92,8 +92,17 @@ func (x *newBrick) prepareInPlace() error {
 
 // awaitBrickReplaced repeats a request until the node has removed the old brick.
 func awaitBrickReplaced(c *call, node *api.Client, r api.BrickReplacement) error {
+	var down []string
 	return c.await("the drain of brick "+r.Old, "run the same command again to finish", func(ctx context.Context) (string, bool, error) {
 		step, err := node.ReplaceBrick(ctx, r)
+		if api.IsKind(err, api.NotFound) { // the node itself removes a brick that has never served and fails to open
+			return "", true, nil
+		}
+		if len(step.Down) > 0 && !slices.Equal(step.Down, down) {
+			c.say("petal: %s %s down, which can stall the move of the data; `petal cluster status` shows what to do",
+				phrase.Named("node", step.Down), phrase.Pick(len(step.Down), "is", "are"))
+		}
+		down = step.Down
 		return fmt.Sprintf("brick %s: %s left", r.Old, phrase.Count(step.Links, "link")), step.Finished, err
 	})
 }

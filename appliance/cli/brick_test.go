@@ -2,11 +2,16 @@ package cli
 
 import (
 	"bytes"
+	"encoding/json"
 	"fmt"
+	"net"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"petal/appliance/api"
 )
 
 // TestAddBrickThatIsBeingClosed checks that a removed brick that is still open is not mistaken for a new one at
@@ -54,5 +59,47 @@ func TestRemoveBrick(t *testing.T) {
 		if status := Run(args, strings.NewReader(""), &out, &stderr); status != 0 || out.String() != c.out || !strings.Contains(stderr.String(), c.stderr) {
 			t.Errorf("%s: exit status %d\n%s%s", c.line, status, &out, &stderr)
 		}
+	}
+}
+
+// TestReplaceBrickProgress checks that the command names a node that is down, and that it completes if the node has
+// removed the old brick by itself.
+func TestReplaceBrickProgress(t *testing.T) {
+	dir := t.TempDir()
+	file, old, next, socket := filepath.Join(dir, "petal.toml"), filepath.Join(dir, "old"), filepath.Join(dir, "new"), filepath.Join(dir, "s")
+	if err := os.WriteFile(file, fmt.Appendf(nil, "[node]\ndir = %q\n[[brick]]\npath = %q\n", dir, old), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	steps := make(chan string, 2)
+	steps <- `{}`
+	steps <- `{"links":2,"down":["n3"]}`
+	close(steps)
+	l, err := net.Listen("unix", socket)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	go http.Serve(l, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case "/v1/status":
+			fmt.Fprintf(w, `{"node":"n1","config":%q,"bricks":[{"path":%q,"state":"ok"}]}`, file, next)
+		case "/v1/nodes":
+			fmt.Fprintf(w, `[{"name":"n1","self":true,"bricks":[{"path":%q}]}]`, next)
+		case "/v1/bricks/replace":
+			step, known := <-steps
+			if !known {
+				w.WriteHeader(http.StatusNotFound)
+				json.NewEncoder(w).Encode(api.Error{Kind: api.NotFound, Message: "no such brick"})
+			}
+			fmt.Fprint(w, step)
+		}
+	}))
+	var out, stderr bytes.Buffer
+	status := Run([]string{"petal", "--admin", socket, "brick", "replace", old, "--with", next, "--force"}, strings.NewReader(""), &out, &stderr)
+	if status != 0 || !strings.Contains(stderr.String(), "node n3 is down") {
+		t.Errorf("exit status %d\n%s%s", status, &out, &stderr)
+	}
+	if now, err := os.ReadFile(file); err != nil || bytes.Contains(now, []byte(old)) {
+		t.Errorf("petal.toml has become %s, %v", now, err)
 	}
 }

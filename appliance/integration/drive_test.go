@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"petal/appliance/api"
 )
 
 // TestReplaceDrive replaces the only brick of a running node under verified load: first after its drive has
@@ -45,4 +47,20 @@ func TestReplaceDrive(t *testing.T) {
 		t.Errorf("petal.toml: %v\n%s", err, text)
 	}
 	d.wantWhole(victim)
+}
+
+// TestReplaceDriveWhileNodeIsDown checks that the progress of a replacement names a dead node that shares data with
+// the old brick.
+func TestReplaceDriveWhileNodeIsDown(t *testing.T) {
+	s, n := newRack(t, 3)
+	n[0].awaitHealthy(3)
+	n[0].fill("mirrored", "mirror3", "4MiB")
+	next := t.TempDir()
+	n[2].kill()
+	n[0].awaitFix("--replace n3")
+	s.want(n[0].petal("brick", "add", next, "--force", "--journal", "256MiB"), "")
+	step, err := n[0].client().ReplaceBrick(t.Context(), api.BrickReplacement{Old: n[0].brick, New: next})
+	if err != nil || !slices.Equal(step.Down, []string{"n3"}) {
+		t.Errorf("%+v, %v", step, err)
+	}
 }
