@@ -67,6 +67,8 @@ type JoinAnswer struct {
 	Peers   []Peer
 	// Generation is the machine's meta.Node.Generation.
 	Generation uint64
+	// Lost describes the data that a replacement has given up. It is empty if no loss is known.
+	Lost string
 }
 
 // AddMember proposes to add a node to the cluster or to replace one, and calls done with the outcome.
@@ -79,7 +81,7 @@ func (n *Node) AddMember(r JoinRequest, done func(JoinAnswer, error)) {
 	if n.State().Supports(meta.NodeKeys) && meta.NodeKeys.In(r.Release) {
 		cmd.GetJoin().PublicKey = r.PublicKey
 	}
-	answer := func(s *meta.State, err error) {
+	answer := func(s *meta.State, lost meta.Forecast, err error) {
 		if err != nil {
 			done(JoinAnswer{}, err)
 			return
@@ -89,10 +91,11 @@ func (n *Node) AddMember(r JoinRequest, done func(JoinAnswer, error)) {
 			done(JoinAnswer{}, &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("node %q", r.Name)})
 			return
 		}
-		done(JoinAnswer{Cluster: s.ClusterID(), Node: node.ID, Key: n.Trust.ring.key(), Peers: peersOf(s, node.ID), Generation: node.Generation}, nil)
+		done(JoinAnswer{Cluster: s.ClusterID(), Node: node.ID, Key: n.Trust.ring.key(), Peers: peersOf(s, node.ID), Generation: node.Generation,
+			Lost: lost.String()}, nil)
 	}
 	if r.Replace == nil {
-		n.ProposeAsync(cmd, answer)
+		n.ProposeAsync(cmd, func(s *meta.State, err error) { answer(s, nil, err) })
 		return
 	}
 	r.Replace.propose(&n.base, cmd.GetJoin(), n.env.Clock.Now()+2*n.times.Current().Guard, answer)
@@ -122,27 +125,31 @@ func SaveMembership(env Env, a JoinAnswer) error {
 // Join makes a node a member of the cluster that issued the token. The node must be new, or standalone and
 // empty. It must be stopped, and stays stopped. An interrupted Join can be repeated with the same name until
 // the node first starts.
-func Join(ctx context.Context, opt Options, token string) error { return join(ctx, &opt, token, "") }
+func Join(ctx context.Context, opt Options, token string) error {
+	_, err := join(ctx, &opt, token, "")
+	return err
+}
 
 // Replace is like Join, but the node takes the place of the dead member with the given name. Any bricks of
 // that member on this machine are kept, and the node's directory may still hold the member's old files. If a
-// brick with the only copy of some data is missing, Replace fails unless opt.AcceptLoss is set. It can be
+// brick with the only copy of some data is missing, Replace fails unless opt.AcceptLoss is set. The result
+// lost then describes the data that the cluster has given up, even if a later step fails. Replace can be
 // repeated with the same token until the node first starts.
-func Replace(ctx context.Context, opt Options, token, name string) error {
+func Replace(ctx context.Context, opt Options, token, name string) (lost string, err error) {
 	return join(ctx, &opt, token, name)
 }
 
-func join(ctx context.Context, opt *Options, token, replace string) error {
+func join(ctx context.Context, opt *Options, token, replace string) (lost string, err error) {
 	if err := opt.check(); err != nil {
-		return err
+		return "", err
 	}
 	t, err := peer.ParseToken(token)
 	if err != nil {
-		return err
+		return "", err
 	}
 	env, id, err := realEnv(opt)
 	if err != nil {
-		return err
+		return "", err
 	}
 	var former interface {
 		reset() error
@@ -158,23 +165,23 @@ func join(ctx context.Context, opt *Options, token, replace string) error {
 		former, r, err = openNewDirectory(ctx, opt, env, id, t.Cluster, replace)
 	}
 	if err != nil {
-		return err
+		return "", err
 	}
 	defer former.close()
 	own, a, err := requestMembership(ctx, opt, t, r)
 	if err != nil {
-		return err
+		return "", err
 	}
 	if err := former.reset(); err != nil {
-		return err
+		return a.Lost, err
 	}
 	if err := own.Store(filepath.Join(opt.Dir, "tls")); err != nil {
-		return err
+		return a.Lost, err
 	}
 	if r != nil {
-		return r.Save(*opt, env, a)
+		return a.Lost, r.Save(*opt, env, a)
 	}
-	return SaveMembership(env, a)
+	return a.Lost, SaveMembership(env, a)
 }
 
 // requestMembership asks the cluster to admit the node, and returns the node's certificate with the answer. r is
@@ -202,7 +209,7 @@ func requestMembership(ctx context.Context, opt *Options, t peer.Token, r *Repla
 	if err != nil {
 		return nil, a, err
 	}
-	a = JoinAnswer{Cluster: t.Cluster, Node: answer.Node, Generation: answer.Generation}
+	a = JoinAnswer{Cluster: t.Cluster, Node: answer.Node, Generation: answer.Generation, Lost: answer.Lost}
 	if r != nil && a.Generation == 0 {
 		return nil, a, &meta.Error{Kind: meta.ErrInvalid,
 			Why:    "the cluster runs an older version of petal, so it has added this machine as a new node instead of replacing a node",
@@ -292,7 +299,7 @@ func (j joiner) Join(ctx context.Context, secret [16]byte, q *peer.JoinRequest) 
 	if err != nil {
 		return nil, err
 	}
-	answer := &peer.JoinAnswer{Node: x.Node, Cert: cert, Authority: a.CertPEM(), SealKey: x.Key[:], Generation: x.Generation}
+	answer := &peer.JoinAnswer{Node: x.Node, Cert: cert, Authority: a.CertPEM(), SealKey: x.Key[:], Generation: x.Generation, Lost: x.Lost}
 	for _, p := range x.Peers {
 		answer.Members = append(answer.Members, peer.Peer{Node: p.Node, Addrs: p.Addresses, Name: p.Name, Generation: p.Generation, PublicKey: p.PublicKey})
 	}

@@ -93,14 +93,17 @@ func (r *Replacement) command(join *metapb.Join) *metapb.Command {
 }
 
 // propose proposes the replacement. The cluster refuses it while the dead node still appears to be up, as it
-// does shortly after its death. In that case propose retries until the given deadline.
-func (r *Replacement) propose(b *base, join *metapb.Join, until time.Duration, done func(*meta.State, error)) {
-	b.ProposeAsync(r.command(join), func(s *meta.State, err error) {
+// does shortly after its death. In that case propose retries until the given deadline. It also passes
+// to done the data that the replacement gives up.
+func (r *Replacement) propose(b *base, join *metapb.Join, until time.Duration, done func(*meta.State, meta.Forecast, error)) {
+	cmd := r.command(join)
+	lost := meta.ForecastReplacement(b.State(), cmd.GetReplaceNode())
+	b.ProposeAsync(cmd, func(s *meta.State, err error) {
 		if errors.Is(err, meta.ErrNotYet) && b.env.Clock.Now() < until {
 			b.retry(err, func() { r.propose(b, join, until, done) })
 			return
 		}
-		done(s, err)
+		done(s, lost, err)
 	})
 }
 

@@ -20,12 +20,13 @@ import (
 type replaceTest struct {
 	*memCluster
 	want map[uint64]uint64 // the pattern of each chunk
+	lost string            // JoinAnswer.Lost of the latest replacement
 }
 
 const replaceChunks = 64
 
 func newReplaceTest(t *testing.T, nodes int, scheme string, change func(i int, o *Options)) *replaceTest {
-	x := &replaceTest{newMemClusterWith(t, nodes, 1, change), map[uint64]uint64{}}
+	x := &replaceTest{newMemClusterWith(t, nodes, 1, change), map[uint64]uint64{}, ""}
 	_, err := x.nodes[0].CreateDisk(t.Context(), DiskSpec{Name: "data", Size: 16 << 20, BlockSize: 4096, Scheme: scheme})
 	x.must(err)
 	x.write(0, replaceChunks)
@@ -87,6 +88,7 @@ func (x *replaceTest) replace(i, via int, name string) error {
 	for attempt := 0; ; attempt++ {
 		a, err := job.Wait(x.t.Context(), func(done func(JoinAnswer, error)) { x.nodes[via].AddMember(q, done) })
 		if err == nil {
+			x.lost = a.Lost
 			return r.Save(o, x.env(m), a)
 		}
 		if !errors.Is(err, meta.ErrNoQuorum) || attempt == 5 {
@@ -192,6 +194,9 @@ func TestReplaceAcceptsLoss(t *testing.T) {
 		x.reinstall(2, true)
 		m.opt.AcceptLoss = true
 		x.must(x.replace(2, 0, "n3"))
+		if !strings.Contains(x.lost, "of disk data") {
+			t.Errorf("the machine is notified of the loss %q", x.lost)
+		}
 		m.opt.AcceptLoss = false
 		x.start(2)
 		failed, v := 0, x.volume(0, "data")

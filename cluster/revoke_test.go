@@ -121,7 +121,7 @@ func TestKeysChangeBeforeFirstStart(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.opts[1].Dir, c.opts[1].Listener = t.TempDir(), listen(t, 1)
-	if err := Replace(ctx, c.opts[1], token, "n2"); err != nil {
+	if _, err := Replace(ctx, c.opts[1], token, "n2"); err != nil {
 		t.Fatal(err)
 	}
 	revoke(t, one)
@@ -142,7 +142,7 @@ func TestReplacedMachineKnowsNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.opts[2].Dir, c.opts[2].Listener = t.TempDir(), listen(t, 2)
-	if err := Replace(ctx, c.opts[2], token, "n3"); err != nil {
+	if _, err := Replace(ctx, c.opts[2], token, "n3"); err != nil {
 		t.Fatal(err)
 	}
 	c.start(2)

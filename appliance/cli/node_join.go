@@ -88,11 +88,22 @@ func runJoin(c *call, witness bool) error {
 	}
 	ctx, cancel := c.within(joinTimeout)
 	defer cancel()
-	if err := offline.JoinCluster(ctx, conf, token, replace, c.err); err != nil {
+	lost, err := offline.JoinCluster(ctx, conf, token, replace, c.err)
+	if err != nil {
+		if lost != "" { // a repeated command cannot report the loss, because it is already accepted
+			c.say("petal: %s", lossNote(lost))
+		}
 		return err
 	}
 	c.say("joined; %s", startAdvice(c))
-	return c.done("joined", conf.Node.Name, nil)
+	if lost == "" {
+		return c.done("joined", conf.Node.Name, nil)
+	}
+	return c.line(map[string]string{"joined": conf.Node.Name, "lost": lost}, nil, "%s", lossNote(lost))
+}
+
+func lossNote(lost string) string {
+	return "gave up " + lost + "; `petal cluster status` lists the lost ranges"
 }
 
 // runRestore restores a standalone node, using the copy of the cluster state on its bricks.

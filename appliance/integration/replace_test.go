@@ -345,3 +345,17 @@ petal cluster token`)
 		t.Errorf("%v\n%s\n%s", err, ends(string(out)), said)
 	}
 }
+
+// TestReplaceNamesLoss checks that a replacement with --accept-loss names the disks that lose data, and no others.
+func TestReplaceNamesLoss(t *testing.T) {
+	s, n := newRack(t, 3)
+	n[0].awaitHealthy(3)
+	n[0].fill("mirrored", "mirror3", "4MiB")
+	n[0].fill("striped", "stripe", "8MiB")
+	n[2].kill()
+	n[0].awaitFix("--replace n3")
+	o := s.newBox("n3", 3).offline("node", "join", "--token", n[0].token(), "--replace", "n3", "--accept-loss")
+	if o.status != 0 || !strings.Contains(o.stdout, "of disk striped") || strings.Contains(o.stdout, "mirrored") {
+		t.Errorf("%+v", o)
+	}
+}

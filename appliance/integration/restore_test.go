@@ -118,3 +118,20 @@ func TestRecoverNamesAbsentBrick(t *testing.T) {
 		t.Errorf("with the brick: status %d\n%s%s", o.status, o.stdout, o.stderr)
 	}
 }
+
+// TestRestoreNamesLoss checks that a node which is restored without one of its bricks names the disks that need it.
+func TestRestoreNamesLoss(t *testing.T) {
+	n, second := startNode(t, ""), filepath.Join(t.TempDir(), "second")
+	n.ask(t, "brick", "add", second, "--force", "--journal", "256MiB")
+	n.createDisk(t, "data", 1<<20)
+	st, err := n.client().Status(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	n.stop()
+	must(t, runLimit, "rm", "-r", filepath.Join(n.dir, "meta"), second)
+	o := run(t, runLimit, binary, "node", "join", "--config", n.file(), "--replace", st.Node, "--accept-loss")
+	if o.status != 0 || !strings.Contains(o.stdout, "note: disk data: ") {
+		t.Errorf("%+v", o)
+	}
+}

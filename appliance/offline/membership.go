@@ -25,16 +25,17 @@ func InitCluster(ctx context.Context, conf *config.Config, name string, logTo io
 
 // JoinCluster makes the node of conf a member of the cluster that created the token. The node
 // must not be running, and must never have been in another cluster. If replace is not
-// empty, the node takes the place of the dead member with that name.
-func JoinCluster(ctx context.Context, conf *config.Config, token, replace string, logTo io.Writer) error {
+// empty, the node takes the place of the dead member with that name. The result lost is that of
+// cluster.Replace.
+func JoinCluster(ctx context.Context, conf *config.Config, token, replace string, logTo io.Writer) (lost string, err error) {
 	opt, err := clusterOptions(conf, logTo)
 	if err != nil {
-		return err
+		return "", err
 	}
 	if replace == "" {
 		err = cluster.Join(ctx, opt, token)
 	} else {
-		err = cluster.Replace(ctx, opt, token, replace)
+		lost, err = cluster.Replace(ctx, opt, token, replace)
 	}
 	if _, unreachable := errors.AsType[*net.OpError](err); unreachable || errors.Is(err, context.DeadlineExceeded) {
 		err = config.WithHint(fmt.Errorf("no node of the cluster has answered: %w", err),
@@ -43,7 +44,7 @@ func JoinCluster(ctx context.Context, conf *config.Config, token, replace string
 	if err = ExplainOpen(err); err != nil && meta.HintOf(err) == "" {
 		err = config.WithHint(err, "run `petal cluster token` on a node of the cluster to get a new token")
 	}
-	return err
+	return lost, err
 }
 
 // Member reports whether the node with that directory is in a cluster with other nodes.

@@ -56,7 +56,12 @@ func restoreState(ctx context.Context, conf *config.Config, name string, logTo i
 		return nil, config.WithHint(errors.New("no brick has a current copy of the cluster state, so the latest changes to disks would be lost"),
 			"`petal cluster recover --config "+conf.Source.File+"` shows what would be left; to continue, add --accept-loss")
 	}
-	return append(stateWarnings(p.recovery), secretWarnings(p.recovery.Secrets)...), p.Recover()
+	for _, d := range p.Disks {
+		if d.Left != "whole" {
+			notes = append(notes, "disk "+d.Name+": "+d.Text)
+		}
+	}
+	return slices.Concat(notes, stateWarnings(p.recovery), secretWarnings(p.recovery.Secrets)), p.Recover()
 }
 
 // checkName refuses bricks that belong to a node other than the named one. The argument found is the name of the node

@@ -193,6 +193,34 @@ func matchBricks(node *Node, c *metapb.ReplaceNode) (pairs []adoption, missing [
 	return pairs, missing, nil
 }
 
+// ForecastReplacement returns what the command c would give up if it were applied to s.
+func ForecastReplacement(s *State, c *metapb.ReplaceNode) Forecast {
+	node := NodeToReplace(s, c)
+	if node == nil || !c.AcceptLoss {
+		return nil
+	}
+	pairs, missing, err := matchBricks(node, c)
+	if err != nil || len(pairs) == 0 {
+		return nil
+	}
+	return forecastBricks(s, node, slices.Concat(replacedBricks(pairs), missing))
+}
+
+// replacedBricks returns the bricks whose successors are empty or out of date.
+func replacedBricks(pairs []adoption) (replaced []Brick) {
+	for _, a := range pairs {
+		if !a.current() {
+			replaced = append(replaced, a.old)
+		}
+	}
+	return replaced
+}
+
+// forecastBricks is ForecastLoss for some bricks of one node.
+func forecastBricks(s *State, node *Node, bricks []Brick) Forecast {
+	return ForecastLoss(s, mapAll(bricks, func(b Brick) placement.Brick { return placement.Brick{Server: node.ID, Number: b.Number} }))
+}
+
 // adoptBricks gives the node the bricks of the new machine, and returns how many of them are up to date. A brick
 // for which the machine has no successor stays in the state as absent, so that its drive can still be mounted
 // later. If the command accepts a loss and some data depends on such bricks, they are given up instead.
@@ -201,25 +229,17 @@ func adoptBricks(n *State, node *Node, c *metapb.ReplaceNode) (adopted int, err 
 	if err != nil {
 		return 0, err
 	}
-	var replaced []Brick
-	for _, a := range pairs {
-		if !a.current() {
-			replaced = append(replaced, a.old)
-		}
-	}
-	forecast := func(bricks []Brick) Forecast {
-		return ForecastLoss(n, mapAll(bricks, func(b Brick) placement.Brick { return placement.Brick{Server: node.ID, Number: b.Number} }))
-	}
-	if !c.AcceptLoss && !forecast(replaced).Lossless() {
+	replaced := replacedBricks(pairs)
+	if !c.AcceptLoss && !forecastBricks(n, node, replaced).Lossless() {
 		lacked := slices.Concat(replaced, missing)
-		return 0, onlyCopyError(node, lacked, forecast(lacked))
+		return 0, onlyCopyError(node, lacked, forecastBricks(n, node, lacked))
 	}
 	for _, a := range pairs {
 		if err := putBrick(n, node, a); err != nil {
 			return 0, err
 		}
 	}
-	if c.AcceptLoss && len(pairs) > 0 && !forecast(missing).Lossless() {
+	if c.AcceptLoss && len(pairs) > 0 && !forecastBricks(n, node, missing).Lossless() {
 		for _, b := range missing {
 			passOnBrick(n, node, b.Number, pairs[0].old.Number)
 		}

@@ -49,6 +49,9 @@ func TestReplaceWithFewerBricks(t *testing.T) {
 		Bricks: []*metapb.FoundBrick{{Id: append(make([]byte, 15), 0x52), Path: "/a"}}}
 	refused(t, s, Command(c), ErrOld, want)
 	c.AcceptLoss = true
+	if got := ForecastReplacement(s, c).String(); got != want {
+		t.Errorf("the forecast is %q, want %q", got, want)
+	}
 	after := s.with(t, Command(c))
 	if bricks := after.Node(1).AllBricks(); len(bricks) != 1 {
 		t.Fatalf("the node has the bricks %+v", bricks)

@@ -41,6 +41,7 @@ type JoinAnswer struct {
 	SealKey    []byte           `json:"sealKey"`              // decrypts the secrets in the cluster state
 	Members    []Peer           `json:"members"`              // the other members
 	Generation uint64           `json:"generation,omitempty"` // see Peer.Generation
+	Lost       string           `json:"lost,omitempty"`       // the data that a replacement has given up, for the administrator
 	Extra      []byte           `json:"extra,omitempty"`
 }
 
