@@ -164,9 +164,9 @@ func benchConfig(c *call) (conf load.Config, err error) {
 			return conf, c.misuse(fmt.Sprintf("--portals %q", p), "write ADDRESS:PORT")
 		}
 	}
-	for _, u := range conf.URLs {
+	for i, u := range conf.URLs {
 		if _, err := initiator.ParseURL(u); err != nil {
-			return conf, c.misuse(err.Error(), `the disk of petal demo is iscsi://127.0.0.1:3260/`+demo.Target+`/0`)
+			return conf, c.misuse(fmt.Sprintf("argument %d: %v", i+1, err), `the disk of petal demo is iscsi://127.0.0.1:3260/`+demo.Target+`/0`)
 		}
 	}
 	if !c.Bool("quiet") && (c.Bool("progress") || isTerminal(c.err)) {
