@@ -153,7 +153,7 @@ type need uint8
 
 const (
 	forBalance need = iota // the nodes would hold more even shares
-	forDrain               // a member's node or brick is draining
+	forDrain               // a member's node or brick is draining, or a member is starved
 	forSafety              // without the copies that are considered lost, the link has fewer than its scheme requires
 )
 
@@ -286,7 +286,7 @@ func (v *Situation) copiesInProgress() (coming map[placement.NodeID][]placement.
 	coming, calm = map[placement.NodeID][]placement.LinkID{}, v.State.Rebalances() || v.State.rebalancing
 	for _, l := range v.State.links.all() {
 		for m, id := range l.Members() {
-			if l.Coming.Has(m) && v.copied(l) { // without a source, the move may never finish
+			if l.Coming.Has(m) && v.copied(l) && !v.State.starved(l).Has(m) { // without a source or space, the move may never finish
 				coming[id] = append(coming[id], l.ID)
 			}
 		}
@@ -305,7 +305,7 @@ type add struct {
 	link    placement.LinkID
 	to      placement.Brick
 	why     need
-	drained bool // the brick that it replaces is draining
+	drained bool // the brick that it replaces is draining, or has a starved member
 	vacant  bool // no node has the slot or place that it fills, so it need not wait for a node to return
 	margin  int  // how many more copies or places the link could lose
 	shards  bool
@@ -362,7 +362,7 @@ func (v *Situation) nextMember(l *Link, wanted []placement.Brick) (a add, ok boo
 	if at < 0 {
 		at = slices.IndexFunc(wanted, func(b placement.Brick) bool { return !l.liesOn(b) })
 	}
-	if at < 0 || !v.copied(l) || l.Coming != 0 || l.Slots.Len() > v.State.copies(l.ID) {
+	if at < 0 || !v.copied(l) || l.Coming&^v.State.starved(l) != 0 || l.Slots.Len() > v.State.copies(l.ID) {
 		return a, false
 	}
 	members := 0
@@ -392,13 +392,25 @@ func (s *State) needs(l *Link, now int64) (why need) {
 	return forBalance
 }
 
+// drains reports whether a member of the link should leave its brick without waiting for rebalancing.
 func (s *State) drains(l *Link) bool {
 	for m, id := range l.Members() {
 		if s.drained(id, l.Bricks[m]) {
 			return true
 		}
 	}
-	return false
+	return s.starved(l) != 0
+}
+
+// starved returns the members that lack blocks, and whose bricks are nearly full. Such a member may never become complete, so
+// no move waits for it.
+func (s *State) starved(l *Link) (some placement.Members) {
+	for m, id := range l.Members() {
+		if l.Filling.Has(m) && s.NearlyFull(placement.Brick{Server: id, Number: l.Bricks[m]}) {
+			some = some.With(m)
+		}
+	}
+	return some
 }
 
 func (s *State) drained(id placement.NodeID, brick uint32) bool {

@@ -342,6 +342,31 @@ func TestMovesAtATime(t *testing.T) {
 	}
 }
 
+// TestStarvedMembersAreReplaced checks that new copies which have filled their brick are made again on another brick. There
+// are as many of them as a node may receive concurrently.
+func TestStarvedMembersAreReplaced(t *testing.T) {
+	c := diskOf("a", 1, "mirror3")
+	c.GetCreateDisk().Links = intoLinks
+	s := clusterOf(t, 3).with(t, c, join("n4", nil), start(4), downSince(1, 3))
+	s = s.with(t, Command(&metapb.AcceptLoss{Bricks: []*metapb.LinkMember{{Node: 3}}, Over: []uint32{3}}))
+	next := func() *metapb.Command {
+		v := situationOf(t, s, []placement.NodeID{1, 2, 4}, nil)
+		v.UnixMs, v.wants = 2*goneAfter.Milliseconds(), func() []want { return s.plan(s.rooms(v.UnixMs)) }
+		return v.move()
+	}
+	s = s.with(t, next())
+	for _, id := range s.Links() {
+		m, _ := s.MemberOf(id, 4)
+		s = s.with(t, Command(&metapb.Rejoined{Gmap: id.GMap, Position: id.Position, Ver: s.Link(id).Ver, Member: uint32(m)}))
+	}
+	s = s.with(t, Command(&metapb.BrickSpace{Node: 4, Incarnation: 1, Bytes: 100, FullPercent: FullPercent}))
+	s = s.with(t, openBrickOf(s, 4, 0x70, "/second", 0, false))
+	s = s.with(t, confirmBrickOf(s, 4, 1))
+	if adds := toAdd(next()); len(adds) == 0 || adds[0].GetBrick() != 1 {
+		t.Errorf("no copy is being made on the second brick: %s", words(next()))
+	}
+}
+
 // TestNoRebalance checks that, with rebalancing off, data moves only for drains and for one requested
 // rebalancing.
 func TestNoRebalance(t *testing.T) {
