@@ -103,11 +103,14 @@ func NewPlan(seed uint64, kinds []Kind) Plan {
 			gone = append(gone, f.Node)
 		}
 	}
-	if rng.IntN(20) == 0 { // long enough for other nodes to take over the copies of a node that is down
-		p.Failures[1].After = 5*time.Minute + time.Duration(rng.Int64N(int64(10*time.Second)))
+	if rng.IntN(20) == 0 {
+		p.Failures[1].After = rebuildAfter + time.Duration(rng.Int64N(int64(10*time.Second)))
 	}
 	return p
 }
+
+// rebuildAfter is how long a node is down before the other nodes rebuild its copies.
+const rebuildAfter = 5 * time.Minute
 
 // Fills reports whether the plan fills a brick of a node. A World makes such a drive small.
 func (p Plan) Fills(node string, brick int) bool {

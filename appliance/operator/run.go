@@ -25,8 +25,8 @@ type World interface {
 	Inject(Failure) error
 	// FillLimit returns how many bytes hosts write at most to fill a small drive.
 	FillLimit() int
-	// Bricks returns copies of the bricks on all drives that still work.
-	Bricks() ([]brick.Options, error)
+	// Bricks returns copies of the bricks on all drives that still work, except for those of the given nodes.
+	Bricks(except []string) ([]brick.Options, error)
 	// Every calls f periodically, also during Run and Sleep, until the world ends.
 	Every(d time.Duration, f func())
 }
@@ -222,20 +222,35 @@ func (r *run) fail() (err error) {
 		r.forget(work)
 	}
 	for _, f := range r.plan.Failures {
-		r.Sleep(f.After)
-		r.operator.Logf("failure: %s %s", f.Node, f.Kind)
-		if err := r.Inject(f); err != nil {
+		if r.Sleep(f.After); f.After >= rebuildAfter {
+			r.oracle.retired = r.operator.look(false).retired
+			r.operator.Logf("completely replaced: %v", r.oracle.retired)
+		}
+		if err := r.inject(f); err != nil {
 			return err
 		}
 		if f.Kind == Full {
 			r.fillUp()
 		}
-		if r.stir(); f.Kind.destroys() {
-			r.oracle.damaged[f.Node] = true
-		}
+		r.stir()
 	}
+	return r.noteSurvivors()
+}
+
+// inject causes a failure, and records for the oracle whether it has destroyed data.
+func (r *run) inject(f Failure) error {
+	r.operator.Logf("failure: %s %s", f.Node, f.Kind)
+	if f.Kind.destroys() {
+		r.oracle.damaged[f.Node] = true
+	}
+	return r.Inject(f)
+}
+
+// noteSurvivors shows the oracle what the failures so far have left.
+func (r *run) noteSurvivors() (err error) {
 	r.load.locked(func() { r.oracle.beforeLast = r.load.last })
-	r.oracle.bricks, err = r.Bricks()
+	r.oracle.found = nil
+	r.oracle.bricks, err = r.Bricks(r.oracle.retired)
 	return err
 }
 

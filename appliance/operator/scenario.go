@@ -41,19 +41,40 @@ func (s *Script) On(node, command string) {
 	})
 }
 
-// Inject causes a failure. It must not destroy data that the other nodes lack.
+// Inject causes a failure.
 func (s *Script) Inject(kind Kind, node string) {
-	s.Do(func() error { return s.r.Inject(Failure{Kind: kind, Node: node}) })
+	s.Do(func() error { return s.r.inject(Failure{Kind: kind, Node: node}) })
+	if kind.destroys() {
+		s.Do(s.r.noteSurvivors)
+	}
 }
 
 // Await waits until the status has a condition with a code.
-func (s *Script) Await(code string) {
+func (s *Script) Await(code string) { s.await("the status shows "+code, code, true) }
+
+// Clear waits for a condition, runs its printed fix that begins with the given command, and waits until the condition
+// ends. It runs no other fix, so it shows that this one is sufficient.
+func (s *Script) Clear(code, command string) {
+	s.Await(code)
+	s.Do(func() error {
+		v := s.r.operator.look(true)
+		for _, c := range v.conditions {
+			if i := slices.IndexFunc(c.Fixes, func(f api.Fix) bool { return strings.HasPrefix(f.Command, command) }); i >= 0 && c.Code == code {
+				return s.r.operator.apply(v, c, c.Fixes[i])
+			}
+		}
+		return fmt.Errorf("%s has no fix `%s`: %v", code, command, v)
+	})
+	s.await(code+" ends", code, false)
+}
+
+func (s *Script) await(what, code string, shown bool) {
 	s.Do(func() error {
 		var v view
-		err := s.r.until("the status shows "+code, func() bool {
+		err := s.r.until(what, func() bool {
 			s.r.Sleep(s.r.operator.Poll)
 			v = s.r.operator.look(true)
-			return slices.ContainsFunc(v.conditions, func(c api.Condition) bool { return c.Code == code })
+			return slices.ContainsFunc(v.conditions, func(c api.Condition) bool { return c.Code == code }) == shown
 		})
 		if err != nil {
 			return fmt.Errorf("%w: %v", err, v)

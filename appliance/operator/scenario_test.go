@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -129,6 +131,65 @@ var scenarios = []scenario{
 		s.Await("scrub-copies-differ")
 		s.Do(write)
 	}},
+	{"slow drive", 3, "stripe", nil, func(s *Script, w *simWorld) {
+		w.machines["n2"].Drives[0].Latency = 3 * time.Second
+		w.Every(time.Second, s.r.stir) // only a drive with writes in flight is noticed to be slow
+		s.Clear("brick-slow", "petal brick replace")
+	}},
+	{"no room to catch up", 3, "mirror3", []Failure{{Kind: NodeLost, Node: "n2"}}, func(s *Script, w *simWorld) {
+		replaceWithSmallDrive(s, w, "n2")
+		s.Clear("resync-no-space", "petal brick add")
+	}},
+	{"unavailable snapshots", 3, "stripe", nil, func(s *Script, w *simWorld) {
+		leaveSnapshotsBehind(s, w)
+		s.Inject(PowerOff, "n3")
+		s.Clear("snapshot-unavailable", "systemctl start petal")
+	}},
+}
+
+// soakScenarios run only if PETAL_SOAK is set.
+var soakScenarios = []scenario{
+	{"degraded snapshots", 3, "mirror3", nil, func(s *Script, w *simWorld) {
+		leaveSnapshotsBehind(s, w)
+		s.Inject(NodeLost, "n3")
+		s.Clear("snapshot-degraded", "petal disk set b --scheme")
+	}},
+	{"too small a drive", 3, "mirror3", []Failure{{Kind: NodeLost, Node: "n2"}}, func(s *Script, w *simWorld) {
+		replaceWithSmallDrive(s, w, "n2")
+		s.Await("resync-no-space")
+		s.Clear("brick-full", "petal brick replace")
+	}},
+	{"snapshots on a lost node", 3, "stripe", nil, func(s *Script, w *simWorld) {
+		leaveSnapshotsBehind(s, w)
+		for block := 0; block < diskBlocks; block += chunkBlocks { // afterwards only the snapshots have the earlier data
+			s.Do(func() error { return s.r.write(s.r.load.disks[1], block, chunkBlocks) })
+		}
+		w.Sleep(5 * time.Second)
+		s.Inject(NodeLost, "n3")
+		s.Await("snapshot-unavailable")
+	}},
+}
+
+// replaceWithSmallDrive replaces a lost node by a machine on whose drive the journal and the reserves leave no room for copies.
+func replaceWithSmallDrive(s *Script, w *simWorld, node string) {
+	m := w.machines[w.SupplyMachine(node)]
+	m.Drives = nil
+	w.newDrive(m, 71<<20)
+	s.Clear("node-down", "petal setup")
+}
+
+// leaveSnapshotsBehind makes disk b a mirror in the way of petal 0.2, which lets the snapshots keep the earlier scheme.
+func leaveSnapshotsBehind(s *Script, w *simWorld) {
+	node, id := w.machines["n1"].Node(), meta.ID{'B'}
+	s.Do(func() error {
+		cmd := meta.Command(&metapb.CreateDisk{Id: id[:], Name: "b-copy", FromDisk: "b", Scheme: "mirror", Links: 16, Copy: true, Replaces: true})
+		_, err := wait(w, func(done func(*meta.State, error)) { node.ProposeAsync(cmd, done) })
+		return err
+	})
+	s.Do(func() error {
+		return s.r.until("the copy is complete", func() bool { return node.State().DiskByID(id) == nil })
+	})
+	s.r.load.disks[1].scheme = "mirror"
 }
 
 // zeroOneCopy stops a node, replaces its copy of a disk's first chunk by zeros with valid checksums, and starts it again.
@@ -154,11 +215,17 @@ func (w *simWorld) zeroOneCopy(m *simMachine, disk string) error {
 func TestScenarios(t *testing.T) { runScenarios(t) }
 
 func runScenarios(t *testing.T) (results []result) {
-	for _, c := range scenarios {
+	all := scenarios
+	if os.Getenv("PETAL_SOAK") != "" {
+		all = slices.Concat(scenarios, soakScenarios)
+	}
+	for _, c := range all {
 		t.Run(c.name, func(t *testing.T) {
 			r := simulate(t, c.plan(), nil)
 			if results = append(results, r); r.Error != "" {
 				t.Errorf("%s\n%s", strings.Join(r.Log, "\n"), r.Error)
+			} else if *nodesFlag {
+				t.Log(strings.Join(r.Log, "\n"))
 			}
 		})
 	}

@@ -24,7 +24,7 @@ import (
 
 var (
 	seedFlag  = flag.Uint64("seed", 0, "run only this seed, and show what the operator does")
-	nodesFlag = flag.Bool("nodes", false, "with -seed: show the logs of the nodes, too")
+	nodesFlag = flag.Bool("nodes", false, "with -seed or in TestScenarios: show the logs of the nodes, too")
 	firstFlag = flag.Uint64("first", 1, "the first seed of TestSoak")
 	countFlag = flag.Uint64("seeds", 1000, "the number of seeds of TestSoak")
 	childFlag = flag.Bool("child", false, "TestSoak runs its seeds in this process, and prints their results")

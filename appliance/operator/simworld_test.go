@@ -390,9 +390,9 @@ func (w *simWorld) Inject(f Failure) error {
 	return nil
 }
 
-func (w *simWorld) Bricks() (all []brick.Options, _ error) {
+func (w *simWorld) Bricks(except []string) (all []brick.Options, _ error) {
 	for _, name := range w.names {
-		if m := w.machines[name]; m.Machine != nil {
+		if m := w.machines[name]; m.Machine != nil && !slices.Contains(except, name) {
 			for _, d := range m.Drives {
 				if !d.Dead() {
 					o := d.Copy()

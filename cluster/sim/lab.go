@@ -67,12 +67,31 @@ func (l *Lab) Close() {
 type Drive struct {
 	*disk
 	maps *pebblefs.MemFS
+	// Latency, if not zero, makes the drive slow. The drive then carries out its queued work in bursts, at this interval.
+	Latency time.Duration
+	wakesAt time.Duration // start of the burst for which an event is scheduled
+}
+
+// burstTime is how long a slow drive works in each of its bursts.
+const burstTime = 50 * time.Millisecond
+
+// works reports whether the drive accepts work. If it does not, works makes the machine try again at the next burst.
+func (d *Drive) works(m *machine) bool {
+	now := m.s.e.now
+	if d.Latency == 0 || now%d.Latency < burstTime {
+		return true
+	}
+	if next := now.Truncate(d.Latency) + d.Latency; d.wakesAt != next {
+		d.wakesAt = next
+		m.s.e.after(next-now, nil, nil, m.kick)
+	}
+	return false
 }
 
 // NewDrive returns an empty drive that will be mounted at a path.
 func (l *Lab) NewDrive(path string, bytes int64) *Drive {
 	l.drives++
-	return &Drive{newDisk(path, bytes, l.s.e.rng(fmt.Sprint("drive ", l.drives))), pebblefs.NewCrashableMem()}
+	return &Drive{disk: newDisk(path, bytes, l.s.e.rng(fmt.Sprint("drive ", l.drives))), maps: pebblefs.NewCrashableMem()}
 }
 
 // Path returns where the drive is mounted.
@@ -188,7 +207,8 @@ func (x *Machine) BrickEnv(o *cluster.BrickOptions) cluster.BrickEnv {
 	if l == nil {
 		l = &life{}
 	}
-	return cluster.BrickEnv{FS: x.Drives[i].attach(l), MapFS: x.Drives[i].maps, Path: o.Path}
+	d := x.Drives[i]
+	return cluster.BrickEnv{FS: d.attach(l), MapFS: d.maps, Path: o.Path, Works: func() bool { return d.works(x.m) }}
 }
 
 // Env returns the environment of a command that works on a stopped node. It has no transport.
