@@ -100,6 +100,15 @@ func (n *Node) brickOptions(b *configuredBrick, number uint32) brick.Options {
 
 // serve opens the bricks under the given incarnation and begins to serve.
 func (n *Node) serve(incarnation uint64, bricks []*openingBrick) {
+	// A replaced node must leave its bricks unchanged, or its successor could not adopt them. The only voter of a
+	// cluster gets this far without any other node, so it waits here for their answers to its Hello.
+	<-n.introduced
+	n.mu.Lock()
+	expelled := n.expelled
+	n.mu.Unlock()
+	if expelled {
+		return
+	}
 	if !n.opt.Witness {
 		n.openStorage(incarnation)
 		if err := openBricks(n, incarnation, bricks); err != nil {
@@ -107,7 +116,6 @@ func (n *Node) serve(incarnation uint64, bricks []*openingBrick) {
 			return
 		}
 	}
-	<-n.introduced
 	if n.net != nil { // storage must be open by this point, because peers send data as soon as they see the incarnation
 		n.net.SetIncarnation(incarnation)
 	}

@@ -219,7 +219,11 @@ func TestReplaceDestroyedNode(t *testing.T) {
 	t.Logf("the new machine has copied %d bytes", next.copied())
 
 	n[0].address = 5
+	index := n[0].indexOnBrick()
 	s.want(n[0].offline("serve"), "no longer a member of the cluster")
+	if now := n[0].indexOnBrick(); now != index {
+		t.Fatalf("the refused start has changed the brick: its index was %d and is %d", index, now)
+	}
 	n[2].kill()
 	n[1].awaitFix("--replace n3")
 	mirrored(next)
