@@ -30,6 +30,8 @@ type Env struct {
 	Manual bool
 	// MapFlushPause is the time for which a Manual node postpones flushing a brick's map after it has destaged.
 	MapFlushPause time.Duration
+	// Markers makes the bricks of a Manual node write markers, as other bricks always do (see brick.MarkerTick).
+	Markers bool
 }
 
 // BrickEnv is the storage of a brick.

@@ -237,7 +237,7 @@ func (n *Node) soleCopies(number uint32) (links []brick.GivenUp) {
 // destaged, unless the journal is half full.
 const destageEvery = 500 * time.Millisecond
 
-// destage periodically destages a brick of a Manual node, which has no goroutine to do so.
+// destage periodically destages a brick of a Manual node and writes its markers, because the brick has no goroutines.
 func (n *Node) destage(b *brick.Brick) {
 	if !n.env.Manual {
 		return
@@ -261,4 +261,12 @@ func (n *Node) destage(b *brick.Brick) {
 		n.env.Clock.AfterFunc(destageEvery, round)
 	}
 	n.env.Clock.AfterFunc(destageEvery, round)
+	var mark func()
+	mark = func() {
+		if n.env.Markers && n.ctx.Err() == nil && b.Failed() == nil {
+			b.StepMarker()
+			n.env.Clock.AfterFunc(brick.MarkerTick, mark)
+		}
+	}
+	mark()
 }

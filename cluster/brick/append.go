@@ -306,6 +306,7 @@ func (r *Record) journalDone(_ *journal.Record, err error) {
 	}
 	p.pos = r.Position
 	b.updateState(p, stateDurable, r.LSN)
+	b.marker.wake()
 	r.partDone(nil)
 }
 

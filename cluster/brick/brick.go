@@ -134,10 +134,7 @@ type Brick struct {
 	prefetches sync.Pool
 	destager   destager
 	doneOps    doneOps
-
-	// markerLSN is the LSN of the last durable record that needs no destage, such as a marker. That record
-	// proves to recovery that all earlier records were durable.
-	markerLSN atomic.Uint64
+	marker     marker
 
 	flushMu    sync.Mutex
 	flushes    []flushWait
@@ -200,6 +197,7 @@ func (b *Brick) start() {
 	run(b.o.Writers, func() { new(extentWriter).run(b) })
 	run(1, b.spare.prepare(&b.alloc, b.stop))
 	run(1, b.destageLoop)
+	run(1, func() { b.marker.run(b) })
 	run(1, b.punchInBackground)
 }
 

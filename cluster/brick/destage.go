@@ -38,22 +38,21 @@ import (
 // never reused while a crash could restore an entry that references it. No record is trimmed before its
 // effect is durable in the map.
 type destager struct {
-	kick     chan struct{}
-	batch    []*chunkPlan // plans in the slice's spare capacity are reused
-	writes   []blockWrite
-	rereads  []reread
-	runs     []vfs.Request
-	parts    [][]byte    // memory of the runs
-	dirty    []*openFile // the files that the runs are written to
-	marked   journal.LSN // the applied mark in the map
-	flushed  journal.LSN // the applied mark at the last map flush
-	flushAt  time.Time
-	lastNext journal.LSN // the journal's next LSN at the last call of writeMarker
-	value    []byte
-	refs     cache.Refs             // scratch space for cached
-	chosen   map[placement.Key]bool // the chunks that are in the batch
-	moves    []*pendingRecord       // the moves that chooseChunks has found
-	done     []*pendingRecord       // the records of the batch
+	kick    chan struct{}
+	batch   []*chunkPlan // plans in the slice's spare capacity are reused
+	writes  []blockWrite
+	rereads []reread
+	runs    []vfs.Request
+	parts   [][]byte    // memory of the runs
+	dirty   []*openFile // the files that the runs are written to
+	marked  journal.LSN // the applied mark in the map
+	flushed journal.LSN // the applied mark at the last map flush
+	flushAt time.Time
+	value   []byte
+	refs    cache.Refs             // scratch space for cached
+	chosen  map[placement.Key]bool // the chunks that are in the batch
+	moves   []*pendingRecord       // the moves that chooseChunks has found
+	done    []*pendingRecord       // the records of the batch
 
 	starved starvation
 

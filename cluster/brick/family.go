@@ -47,7 +47,9 @@ func (b *Brick) journalOwn(h header, then, destaged func(error)) {
 		default: // such a record needs no destage
 			b.applyOwn(&h)
 			b.order.skip(r.LSN)
-			b.markerLSN.Store(uint64(r.LSN))
+			if h.Settled == r.LSN-1 { // the record proves nothing about writes that were still in flight when it was appended
+				b.marker.lsn.Store(uint64(r.LSN))
+			}
 		}
 		b.wakeFlushes()
 		then(err)
@@ -88,22 +90,6 @@ func (b *Brick) applyOwn(h *header) {
 		b.resetProgress(h.Link)
 	}
 }
-
-// writeMarker journals a marker if nothing has been appended since the destager last called writeMarker. A
-// marker has no effect, but proves that the records before it are durable and complete. Without that proof,
-// recovery would mistake a corrupt last record for a torn one (a write that the crash interrupted).
-func (b *Brick) writeMarker() {
-	d := &b.destager
-	next := b.journal.Next()
-	idle := next == d.lastNext
-	d.lastNext = next
-	if last := uint64(next - 1); idle && last > b.markerLSN.Load() && b.order.settled.Load() >= last {
-		b.appendOwn(header{Type: typeMarker}, func(error) {})
-	}
-}
-
-// MarkerWritten reports whether the journal proves that all its records are durable.
-func (b *Brick) MarkerWritten() bool { return uint64(b.journal.Next()-1) <= b.markerLSN.Load() }
 
 // DropFamily erases all epochs of a family. done is called when the drop is durable; the space is freed
 // shortly afterwards. No read of the family may be in flight, and its number must never be reused. Records of

@@ -41,7 +41,7 @@ func (b *Brick) destageLoop() {
 		if b.Failed() != nil {
 			return
 		}
-		b.writeMarker()
+		b.marker.wake() // for the brick's internal records
 		if err := b.destageRound(); err != nil {
 			// during Close, these two errors do not fail the brick; Close reports the outcome itself
 			if !b.stopping() || !vfs.Full(err) && !errors.Is(err, errNotScanned) {
