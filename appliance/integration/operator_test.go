@@ -21,7 +21,8 @@ import (
 func operate(t *testing.T, p operator.Plan) operator.Outcome {
 	port := freePort(t)
 	t.Parallel()
-	timeouts := operator.Timeouts{Poll: time.Second, Safe: 3 * time.Second, Lossy: 15 * time.Second, GiveUp: 400 * time.Second}
+	timeouts := operator.Timeouts{Poll: time.Second, Safe: 3 * time.Second, Lossy: 15 * time.Second, GiveUp: 400 * time.Second,
+		Marker: 150 * time.Millisecond} // includes a sync on a busy drive
 	outcome, err := operator.Run(newProcessWorld(t, p, port), p, timeouts, t.Logf)
 	if err != nil {
 		t.Fatal(err)

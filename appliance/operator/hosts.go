@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"time"
 )
 
 // Every disk has diskBlocks blocks of BlockSize bytes. They form chunks of chunkBlocks.
@@ -84,6 +85,7 @@ func (m misread) String() string {
 // load writes and reads disks, and remembers what they should hold. It is safe for concurrent use.
 type load struct {
 	hosts Hosts
+	now   func() time.Duration
 
 	mu       sync.Mutex
 	rng      *rand.Rand
@@ -93,6 +95,8 @@ type load struct {
 	inFlight int
 	asked    bool // see misread
 	misreads []misread
+
+	acknowledged time.Duration // when the last write succeeded
 }
 
 func (l *load) locked(f func()) {
@@ -141,7 +145,7 @@ func (l *load) write(d *image, block, n int, done func(error)) {
 		l.locked(func() {
 			for i := range n {
 				if err == nil {
-					d.blocks[block+i] = nil
+					d.blocks[block+i], l.acknowledged = nil, l.now()
 				}
 				d.blocks[block+i] = append(slices.Clip(d.blocks[block+i]), first+version(i))
 			}

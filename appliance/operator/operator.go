@@ -49,6 +49,7 @@ type Timeouts struct {
 	Safe   time.Duration // before it runs the next fix that loses no data
 	Lossy  time.Duration // before it runs a fix that can lose data
 	GiveUp time.Duration // before it reports a dead end
+	Marker time.Duration // how long a brick takes to prove that its last write is durable; see run.Inject
 }
 
 // Operator repairs a cluster by running the fixes that the status prints.

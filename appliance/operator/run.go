@@ -54,7 +54,7 @@ type run struct {
 
 // Run carries out a plan. The error describes the first promise that petal has broken.
 func Run(w World, p Plan, t Timeouts, logf func(string, ...any)) (Outcome, error) {
-	r := &run{World: w, plan: p, load: load{hosts: w, rng: rand.New(rand.NewPCG(p.Seed, 1)), paused: true}}
+	r := &run{World: w, plan: p, load: load{hosts: w, now: w.Now, rng: rand.New(rand.NewPCG(p.Seed, 1)), paused: true}}
 	r.operator = Operator{Site: w, Timeouts: t, Before: r.before, Codes: map[string]bool{}, runs: map[string][]view{},
 		Logf: func(format string, args ...any) { logf("%7.2f "+format, append([]any{w.Now().Seconds()}, args...)...) }}
 	logf("%v", p)

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"petal/appliance/health"
+	"petal/cluster/brick"
 )
 
 var (
@@ -37,7 +38,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-var simTimeouts = Timeouts{Poll: time.Second, Safe: 5 * time.Second, Lossy: 15 * time.Second, GiveUp: 400 * time.Second}
+var simTimeouts = Timeouts{Poll: time.Second, Safe: 5 * time.Second, Lossy: 15 * time.Second, GiveUp: 400 * time.Second,
+	Marker: 2*brick.MarkerTick + time.Millisecond}
 
 // result is the result of a simulated run.
 type result struct {

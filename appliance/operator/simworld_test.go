@@ -230,9 +230,11 @@ func (w *simWorld) start(m *simMachine) error {
 	m.Machine.Address = m.address
 	// Flushing the maps after every destage would take a third of a run's time. It is necessary before a drive is
 	// corrupted, because the oracle would otherwise find good copies in journal records that are already destaged.
-	if !slices.ContainsFunc(w.plan.Failures, func(f Failure) bool { return f.Kind == Rot && f.Node == m.name }) {
+	if !w.plan.rots(m.name) {
 		m.MapFlushPause = 4 * time.Second
 	}
+	// The timer for markers is expensive too. Markers matter only to a brick that is corrupted and has to recover.
+	m.Markers = w.plan.rots(m.name) && slices.ContainsFunc(w.plan.Failures, w.plan.crashesWithRot)
 	m.OnExit = func(err error) {
 		w.log("%7.2f %s exits: %v", w.Now().Seconds(), m.name, err)
 		m.stopped()

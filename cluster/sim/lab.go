@@ -158,8 +158,9 @@ type Machine struct {
 	Address string
 	System  *Drive   // holds the node's directory
 	Drives  []*Drive // all installed data drives
-	// MapFlushPause is the cluster.Env.MapFlushPause of the machine's processes.
+	// MapFlushPause and Markers are copied to the cluster.Env of the machine's processes.
 	MapFlushPause time.Duration
+	Markers       bool
 	// OnExit, if not nil, is called when a node ends because it could not start.
 	OnExit func(error)
 
@@ -233,7 +234,7 @@ func (x *Machine) Start(opt cluster.Options) (err error) {
 	m := x.m
 	m.life, m.stepping, x.pool = &life{}, false, slab.New(poolBytes)
 	env := x.Env(opt)
-	env.MapFlushPause = x.MapFlushPause
+	env.MapFlushPause, env.Markers = x.MapFlushPause, x.Markers
 	env.Transport = func(self placement.NodeID, h cluster.Handler) (cluster.Transport, error) {
 		m.ends = m.s.net.attach(m, m.life, self, x.pool, h)
 		return labTransport{transport{m.ends}, x, opt.Peers}, nil
