@@ -44,3 +44,30 @@ func TestMerges(t *testing.T) {
 		}
 	}
 }
+
+// TestMergesPaused checks when merges wait for an absent member, and what ends the wait.
+func TestMergesPaused(t *testing.T) {
+	for name, c := range map[string]struct {
+		change func(*Family, *Link)
+		want   bool
+	}{
+		"a member is absent":   {func(*Family, *Link) {}, true},
+		"it was given up":      {func(_ *Family, l *Link) { l.Blank = l.Slots &^ l.InSync }, false},
+		"its copy was rebuilt": {func(_ *Family, l *Link) { l.Degraded = unixMs(0) }, false},
+		"it is catching up":    {func(_ *Family, l *Link) { l.InSync = l.Slots }, false},
+		"many merges are pending": {func(f *Family, _ *Link) {
+			for id := range placement.Epoch(maxPausedMerges) {
+				include(&f.absorbing, id+1, true)
+			}
+		}, false},
+	} {
+		s := clusterOf(t, 3).with(t, diskOf("data", 1, "mirror"))
+		f := s.Family(s.Disk("data").Family)
+		l := s.LinkInfo(s.LinksIn(f.GMap)[0])
+		l.InSync, l.Degraded = placement.Members(0).With(l.Head), unixMs(1)
+		c.change(f, &l)
+		if s.links.set(l.ID, &l); f.MergesPaused(s) != c.want {
+			t.Errorf("%s: paused is %v", name, !c.want)
+		}
+	}
+}
