@@ -64,6 +64,7 @@ var scenarios = []scenario{
 		s.Petal("snapshot delete b@first")
 		s.Await("schedule-failing")
 		s.Petal("snapshot schedule delete minutely")
+		s.Await("merge-failing")
 	}},
 	{"late schedule", 3, "mirror", nil, func(s *Script, w *simWorld) {
 		s.Petal("snapshot schedule set hourly a --every 1h --keep-last 1")
