@@ -119,7 +119,8 @@ func (t *copyTable) setQueue(id placement.NodeID, l wire.Load) {
 }
 
 // begin is called before each attempt of a read, and the method "end" after it. They count the outstanding
-// reads of each node, and measure the latency. A local read from the cache completes immediately and is not timed.
+// reads of each node, and measure the latency. A local read from the cache completes immediately, and counts
+// as a read that took no time.
 func (t *copyTable) begin(p *chunkOp) {
 	if p.writes() || p.cancelling {
 		return
@@ -145,6 +146,9 @@ func (t *copyTable) end(p *chunkOp, c *Coordinator, ok bool) {
 		s.queue.Store(p.Load.Queue)
 	}
 	if p.sent == 0 {
+		if ok && p.node == c.self {
+			s.addHit()
+		}
 		return
 	}
 	took := int64(c.clock.Now() - p.sent)
@@ -170,6 +174,15 @@ func (s *copyState) addSample(ns int64) {
 		s.p99.Store(high + (ns-high)/8)
 	} else {
 		s.p99.Store(high - (high-ns)/800)
+	}
+}
+
+// addHit lowers the average for a read that was served from this node's cache. Without that, only the misses would
+// be measured, and a few of them would send all later reads to other nodes. The percentiles ignore hits, because they
+// are compared with reads that are waiting.
+func (s *copyState) addHit() {
+	if old := s.service.Load(); old >= 8 {
+		s.service.Store(old - old/8)
 	}
 }
 
