@@ -32,7 +32,7 @@ func TestEarlierBuild(t *testing.T) {
 		t.Fatal(err)
 	}
 	list := pairs(o)
-	if len(list) != 1 {
+	if len(list) != 3 {
 		t.Fatalf("pairs: %+v", list)
 	}
 	for _, server := range [][2]string{{list[0].Peer, "old-petal"}, {list[0].Subject, "new-petal"}} {
@@ -48,8 +48,14 @@ func TestPairs(t *testing.T) {
 		t.Fatal(err)
 	}
 	list := pairs(o)
-	if len(list) != 3 || list[0].WriteBack || !list[1].WriteBack || list[0].Peer != "tgtd" || list[2].Peer != "gotgt" {
+	if len(list) != 5 || list[0].WriteBack || !list[1].WriteBack || list[0].Peer != "tgtd" || list[2].Peer != "gotgt" {
 		t.Errorf("pairs: %+v", list)
+	}
+	if c := list[3].config(o); list[3].Workload != fromDrive || c.Prime || c.Size < 4<<30 {
+		t.Errorf("reads from the drive: %+v", c)
+	}
+	if c := list[4].config(o); list[4].Workload != sustained || c.Time != 3*time.Minute {
+		t.Errorf("sustained writes: %+v", c)
 	}
 	o.only = "write-through"
 	if list = pairs(o); len(list) != 1 || list[0].WriteBack {
@@ -159,10 +165,13 @@ func TestVerdicts(t *testing.T) {
 		{pair{Subject: "gotgt", Peer: "tgtd", Result: judged(1, all...)}, nil},
 		{pair{Subject: "cluster", Peer: "tgtd", Result: judged(1, all...)}, nil},
 		{pair{Subject: "petal", Peer: "tgtd", Result: judged(1, read1, write1, write32)}, []string{
-			"read, depth 1: 1.00 times tgtd's IOPS (wanted 1.5 at least): MISSED", "(wanted 1 at least): met",
+			"read, depth 1: 1.00 times tgtd's IOPS (wanted 1.5 at least): MISSED", "(wanted 0.95 at least): met",
 			"(wanted 1.5 at least): MISSED", "tgtd's CPU per I/O (wanted 0.5 at most): MISSED"}},
-		{pair{Subject: "petal", Peer: "tgtd", WriteBack: true, Result: judged(1.2, write1, write32)}, []string{
+		{pair{Subject: "petal", Peer: "tgtd", WriteBack: true, Result: judged(1.2, write1, write32, write1M)}, []string{
 			"(wanted 1.2 at least): met", "(wanted 1.2 at least): met"}},
+		{pair{Subject: "petal", Peer: "tgtd", Result: judged(1, write1M)}, []string{"(wanted 0.95 at least): met", "(wanted 0.7 at most): MISSED"}},
+		{pair{Subject: "petal", Peer: "tgtd", Workload: fromDrive, Result: judged(1.7, read1, read32)}, []string{"(wanted 1.8 at least): MISSED"}},
+		{pair{Subject: "petal", Peer: "tgtd", Workload: sustained, Result: judged(1, write32)}, nil},
 		{pair{Subject: "cluster", Peer: "petal", Result: judged(2.75, write1, read32, write32, mix, write1M)}, []string{
 			"2.75 times one node's median latency (wanted 2 at most): MISSED", "CPU per I/O (wanted 2.5 at most): MISSED",
 			"(wanted 3 at most): met", "depth 4: 2.75 times one node's CPU per I/O (wanted 3 at most): met"}},
@@ -247,14 +256,14 @@ func TestTables(t *testing.T) {
 		{Name: "write-back: petal / gotgt", Peer: "gotgt", Left: "it is not there"},
 	}
 	var b strings.Builder
-	if err := writeTables(&b, &options{subject: "petal", time: time.Second, rounds: 3, size: 1 << 30}, []string{"a machine"}, list); err != nil {
+	if err := writeTables(&b, []string{"a machine"}, list); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{
 		"a machine.",
 		"### write-through: petal / tgtd\n\nseen.\n\n| job | petal IOPS | tgtd IOPS | ratio |",
-		"| 4k random read, depth 1 | 30000 | 15000 | **2.01** | 20 / 40 us | 50 / 400 us | 10.0 us | 40.0 us | 0.25 |",
-		"r 1 / 0 us, w 2 / 0 us",
+		"| 4k random read, depth 1 | 30000 | 15000 | **2.01** | 20 / 40 / 90 us | 50 / 400 / 900 us | 10.0 us | 40.0 us | 0.25 |",
+		"r 1 / 0 / 1 us, w 2 / 0 / 2 us",
 		"Not measured: it is not there",
 	} {
 		if !strings.Contains(b.String(), want) {

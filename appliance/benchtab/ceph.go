@@ -154,7 +154,7 @@ func startCeph(ctx context.Context, s *setting) (*server, error) {
 // format writes the configuration and the stores of the monitor and the OSDs.
 func (c *ceph) format(ctx context.Context) error {
 	id, mon := newUUID(), fmt.Sprintf("[v2:127.0.0.1:%d]", c.port+1)
-	size := c.options.size + cephSpare
+	size := c.size + cephSpare
 	conf := fmt.Sprintf(cephConf, id, mon, c.dir, size)
 	for _, name := range strings.Fields(cephQuiet) {
 		conf += "debug " + name + " = 0/0\n"
@@ -256,7 +256,7 @@ func (c *ceph) makeImage(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return c.runAll(ctx, "rbd pool init rbd", fmt.Sprintf("rbd create --size %dM rbd/bench", c.options.size>>20))
+	return c.runAll(ctx, "rbd pool init rbd", fmt.Sprintf("rbd create --size %dM rbd/bench", c.size>>20))
 }
 
 // export starts tgtd with the image as LUN 1.

@@ -10,10 +10,12 @@ import (
 // Performance goals, as multiples of the peer's result in the same run.
 const (
 	// One node compared with tgtd.
-	goalThrough   = 1.5 // IOPS, write-through
-	goalSyncBound = 1.0 // IOPS of 4 KiB writes at depth 1, where both wait for the disk's sync
-	goalCPU       = 0.5 // CPU per I/O, write-through, at depths above 1
-	goalBack      = 1.2 // IOPS, write-back
+	goalThrough   = 1.5  // IOPS, write-through
+	goalCPU       = 0.5  // CPU per I/O, write-through, at depths above 1
+	goalSyncBound = 0.95 // IOPS of lone and of large writes, write-through, where both wait for the drive
+	goalLargeCPU  = 0.7  // CPU per I/O of those large writes
+	goalBack      = 1.2  // IOPS, write-back; large writes have no goal, because tgtd leaves them in the page cache
+	goalFromDrive = 1.8  // IOPS of 4 KiB reads at depth 32 that miss all caches
 
 	// A cluster compared with one node. The goals do not depend on the number of nodes, because a write
 	// always has two copies.
@@ -52,7 +54,11 @@ func (p *pair) verdicts(nodes int) (out []string) {
 	cluster := strings.HasPrefix(p.Subject, "cluster")
 	for _, j := range p.Result.Jobs {
 		switch {
-		case len(j.Disks) < 2:
+		case len(j.Disks) < 2 || p.Workload == sustained:
+		case p.Workload == fromDrive:
+			if p.Subject == "petal" && p.Peer == "tgtd" && j.Job.Depth == 32 {
+				out = append(out, atLeast(j, "tgtd's IOPS", j.Ratios[0].IOPS, goalFromDrive))
+			}
 		case p.Held:
 			out = append(out, besideHealthy(j, nodes))
 		case p.Subject == "petal" && p.Peer == "tgtd":
@@ -67,10 +73,14 @@ func (p *pair) verdicts(nodes int) (out []string) {
 }
 
 func besideTGTD(j load.JobResult, writeBack bool) []string {
-	ratio := j.Ratios[0]
+	ratio, largeWrite := j.Ratios[0], j.Job.BlockSize > 4<<10 && j.Job.ReadPercent == 0
 	switch {
+	case writeBack && largeWrite:
+		return nil
 	case writeBack:
 		return []string{atLeast(j, "tgtd's IOPS", ratio.IOPS, goalBack)}
+	case largeWrite:
+		return []string{atLeast(j, "tgtd's IOPS", ratio.IOPS, goalSyncBound), atMost(j, "tgtd's CPU per I/O", ratio.CPU, goalLargeCPU)}
 	case j.Job.Depth > 1:
 		return []string{atLeast(j, "tgtd's IOPS", ratio.IOPS, goalThrough), atMost(j, "tgtd's CPU per I/O", ratio.CPU, goalCPU)}
 	case j.Job.BlockSize == 4<<10 && j.Job.ReadPercent == 0:

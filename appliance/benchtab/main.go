@@ -17,13 +17,15 @@
 //	cluster-dead   / cluster one node is dead, and sessions are spread evenly over the others. Every node is limited
 //	                         to --cpu, because otherwise the survivors would inherit the dead node's CPU time.
 //
-// With --before BINARY, there is only one pair. It compares the node or cluster with an identical setup that
-// runs BINARY, an earlier build of petal.
+// With --before BINARY, the only peer is an identical setup that runs BINARY, an earlier build of petal.
+//
+// The standard jobs read from memory. The first pair is therefore repeated with two more workloads (workload.go):
+// reads that miss all caches, and writes that last for minutes.
 //
 // These rules keep the comparison fair:
 //
-//   - The whole region is written and then read once before measuring, so no job measures first allocation.
-//     The region is smaller than either target's cache, so both serve reads from memory.
+//   - The whole region is written once before measuring, so no job measures first allocation.
+//   - CPU time includes the kernel's threads, which do the write-back for a target that uses the page cache.
 //   - Jobs alternate between the targets in rounds, and the order changes. A ratio is the median of the
 //     rounds' ratios.
 //   - WCE is read from the disks. If strace is installed, it verifies that tgtd calls fdatasync for each
@@ -58,6 +60,7 @@ type options struct {
 	before       string
 	dir          string
 	time         time.Duration
+	sustain      time.Duration
 	rounds       int
 	size         int64
 	port         int
@@ -80,12 +83,13 @@ func parse(args []string) (*options, error) {
 	f.StringVar(&o.gotgt, "gotgt", "", "a gotgt binary (default: built from target/peers/gotgt)")
 	f.StringVar(&o.dir, "dir", ".cache/bench", "where the servers' data go; must be on the file system to be measured")
 	f.DurationVar(&o.time, "time", 10*time.Second, "time measured for each job on each server, all rounds together")
+	f.DurationVar(&o.sustain, "sustain", 3*time.Minute, "time of the sustained writes on each server")
 	f.IntVar(&o.rounds, "rounds", 5, "rounds")
 	f.Int64Var(&o.size, "size", 1<<30, "bytes of the region, a multiple of 1 MiB")
 	f.IntVar(&o.port, "port", 13260, "first of three TCP ports on 127.0.0.1")
 	f.IntVar(&o.nodes, "nodes", 1, "measure a cluster of this many nodes instead of a single node")
 	f.Float64Var(&o.cpu, "cpu", 0.125, "cores that each node may use in the pair with a dead node")
-	f.BoolVar(&o.quick, "quick", false, "a short run: 256 MiB, 2 rounds, 2 s per job")
+	f.BoolVar(&o.quick, "quick", false, "a short run: 256 MiB, 2 rounds, 2 s per job, 10 s of sustained writes")
 	f.BoolVar(&o.json, "json", false, "print JSON in place of the tables")
 	f.BoolVar(&o.stock, "stock-tgtd", false, "leave tgtd's negotiation defaults")
 	f.StringVar(&o.subject, "subject", "petal", "the target that is compared with the others: petal, tgtd or gotgt")
@@ -99,13 +103,13 @@ func parse(args []string) (*options, error) {
 		return nil, fmt.Errorf("unexpected argument %q", f.Arg(0))
 	}
 	if o.quick {
-		o.time, o.rounds, o.size = 2*time.Second, 2, 256<<20
+		o.time, o.sustain, o.rounds, o.size = 2*time.Second, 10*time.Second, 2, 256<<20
 	}
 	if o.nodes < 1 || o.nodes > 16 || o.nodes == 2 || o.nodes == 3 || o.cpu <= 0 {
 		return nil, fmt.Errorf("--nodes must be 1 or 4 to 16, and --cpu positive")
 	}
-	if o.time <= 0 || o.rounds < 1 || o.size < 1<<20 || o.size%(1<<20) != 0 {
-		return nil, fmt.Errorf("--time, --rounds and --size must be positive, and --size a multiple of 1 MiB")
+	if o.time <= 0 || o.sustain <= 0 || o.rounds < 1 || o.size < 1<<20 || o.size%(1<<20) != 0 {
+		return nil, fmt.Errorf("--time, --sustain, --rounds and --size must be positive, and --size a multiple of 1 MiB")
 	}
 	return o, nil
 }
@@ -113,6 +117,7 @@ func parse(args []string) (*options, error) {
 // pair is one comparison.
 type pair struct {
 	Name      string       `json:"name"`
+	Workload  workload     `json:"workload,omitempty"`
 	WriteBack bool         `json:"write_back"`
 	Subject   string       `json:"subject"`
 	Peer      string       `json:"peer"`
@@ -142,7 +147,13 @@ func pairs(o *options) []*pair {
 		subject := all[0].Subject
 		all = []*pair{{Name: "write-through: " + subject + " / " + subject + earlier, Subject: subject, Peer: subject + earlier}}
 	}
-	return slices.DeleteFunc(all, func(p *pair) bool { return !strings.Contains(p.Name, o.only) || p.Peer == p.Subject })
+	for _, w := range []workload{fromDrive, sustained} {
+		first := all[0]
+		all = append(all, &pair{Name: string(w) + ": " + first.Subject + " / " + first.Peer, Workload: w, Subject: first.Subject, Peer: first.Peer})
+	}
+	return slices.DeleteFunc(all, func(p *pair) bool {
+		return !strings.Contains(p.Name, o.only) || p.Peer == p.Subject || len(p.config(o).Jobs) == 0
+	})
 }
 
 func main() {
@@ -169,7 +180,7 @@ func run(ctx context.Context, args []string) error {
 	m := machine(o.dir)
 	list := pairs(o)
 	if len(list) == 0 {
-		return fmt.Errorf("no pair has %q in its name", o.only)
+		return fmt.Errorf("no pair has %q in its name and a job with %q in its name", o.only, o.jobs)
 	}
 	var failed error
 	for _, p := range list {
@@ -193,7 +204,7 @@ func run(ctx context.Context, args []string) error {
 			Pairs   []*pair  `json:"pairs"`
 		}{m, list})
 	} else {
-		err = writeTables(os.Stdout, o, m, list)
+		err = writeTables(os.Stdout, m, list)
 	}
 	return errors.Join(err, failed)
 }
@@ -202,31 +213,6 @@ func run(ctx context.Context, args []string) error {
 // the run. A peer that is not installed fails the run only if there is no other pair.
 func fails(err error, pairs int) bool {
 	return pairs == 1 || !errors.Is(err, errNotInstalled)
-}
-
-const warmup = 500 * time.Millisecond
-
-// config returns the pair's load configuration, without the targets.
-func (p *pair) config(o *options) load.Config {
-	c := load.Config{
-		Rounds: o.rounds, Time: o.time / time.Duration(o.rounds), Warmup: warmup, Seed: 1,
-		Size: o.size, Fill: true, Prime: true,
-	}
-	c.Options.AnyStatSN = p.Subject == "gotgt" || p.Peer == "gotgt"
-	if i, err := os.Stderr.Stat(); err == nil && i.Mode()&os.ModeCharDevice != 0 {
-		c.Progress = os.Stderr
-	}
-	jobs := load.StandardJobs()
-	if p.Held {
-		jobs = heldJobs(o.nodes)
-	}
-	for _, j := range jobs {
-		// load.Run names each job with the result of Describe, so apply the --jobs filter to the same text.
-		if strings.Contains(j.Describe(), o.jobs) {
-			c.Jobs = append(c.Jobs, j)
-		}
-	}
-	return c
 }
 
 // run starts the two servers, loads them, and stops them.
@@ -244,9 +230,11 @@ func (p *pair) run(ctx context.Context, o *options) error {
 		defer os.RemoveAll(dir)
 	}
 	c := p.config(o)
+	p.Notes = append(p.Notes, p.describe(c))
 	for i, name := range []string{p.Subject, p.Peer} {
 		s, err := start(ctx, name, &setting{
-			options: o, dir: filepath.Join(dir, name), port: o.port + i, writeBack: p.WriteBack, held: p.Held,
+			options: o, dir: filepath.Join(dir, name), port: o.port + i, size: c.Size,
+			writeBack: p.WriteBack, held: p.Held, uncached: p.Workload == fromDrive,
 		})
 		if err != nil {
 			return fmt.Errorf("%s: %w", name, err)

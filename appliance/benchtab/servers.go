@@ -24,7 +24,9 @@ type setting struct {
 	options   *options
 	dir       string // made by start
 	port      int    // on 127.0.0.1
+	size      int64  // bytes of the disk
 	writeBack bool
+	uncached  bool      // the server has as little cache as possible
 	held      bool      // each node has a CPU budget
 	env       []string  // added to the environment of its programs
 	stdin     io.Reader // of the process that is launched
@@ -191,7 +193,10 @@ func startPetal(ctx context.Context, s *setting, nodes int, flags ...string) (*s
 	dir := filepath.Join(s.dir, "data")
 	// The disk is just large enough for the region.
 	args := append([]string{"demo", "--nodes", strconv.Itoa(nodes), "--dir", dir, "--port", strconv.Itoa(s.port),
-		"--size", strconv.FormatInt(s.options.size, 10) + "B"}, flags...)
+		"--size", strconv.FormatInt(s.size, 10) + "B"}, flags...)
+	if s.uncached {
+		args = append(args, "--set", "cache.size="+strconv.Quote(minCache))
+	}
 	v, err := s.launch(binary, args...)
 	if err != nil {
 		return nil, err
@@ -259,7 +264,7 @@ func (s *setting) file() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return path, errors.Join(f.Truncate(s.options.size), f.Close())
+	return path, errors.Join(f.Truncate(s.size), f.Close())
 }
 
 // portOpen returns nil if a process listens on the setting's port.

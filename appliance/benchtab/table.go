@@ -51,12 +51,9 @@ func firstAfter(path, key string) string {
 }
 
 // writeTables prints all pairs in Markdown.
-func writeTables(w io.Writer, o *options, machine []string, list []*pair) error {
+func writeTables(w io.Writer, machine []string, list []*pair) error {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s.\n", strings.Join(machine, "; "))
-	fmt.Fprintf(&b, "Each job runs for %v on each server, in %d alternating rounds; ratios are medians of the rounds' ratios. "+
-		"The region of %d MiB is written and read once in advance, so both servers read from memory.\n",
-		o.time, o.rounds, o.size>>20)
 	for _, p := range list {
 		fmt.Fprintf(&b, "\n### %s\n\n", p.Name)
 		for _, n := range p.Notes {
@@ -76,7 +73,7 @@ func writeTables(w io.Writer, o *options, machine []string, list []*pair) error 
 }
 
 func (p *pair) table(b *strings.Builder) {
-	fmt.Fprintf(b, "| job | %[1]s IOPS | %[2]s IOPS | ratio | %[1]s p50 / p99 | %[2]s p50 / p99 | %[1]s CPU/IO | %[2]s CPU/IO | ratio |\n", p.Subject, p.Peer)
+	fmt.Fprintf(b, "| job | %[1]s IOPS | %[2]s IOPS | ratio | %[1]s p50 / p99 / max | %[2]s p50 / p99 / max | %[1]s CPU/IO | %[2]s CPU/IO | ratio |\n", p.Subject, p.Peer)
 	b.WriteString("|---|--:|--:|--:|--:|--:|--:|--:|--:|\n")
 	for _, j := range p.Result.Jobs {
 		l, r := j.Disks[0], j.Disks[1]
@@ -85,9 +82,9 @@ func (p *pair) table(b *strings.Builder) {
 	}
 }
 
-// latency formats a job's p50 / p99, separately for reads and writes if it has both.
+// latency formats a job's p50 / p99 / max, separately for reads and writes if it has both.
 func latency(d load.JobOnDisk) string {
-	one := func(l load.Latency) string { return fmt.Sprintf("%.0f / %.0f us", l.P50, l.P99) }
+	one := func(l load.Latency) string { return fmt.Sprintf("%.0f / %.0f / %.0f us", l.P50, l.P99, l.Max) }
 	switch {
 	case d.Write.Max == 0:
 		return one(d.Read)

@@ -42,7 +42,11 @@ func startTGTD(ctx context.Context, s *setting) (*server, error) {
 	if err := v.await(ctx, s, s.portOpen); err != nil {
 		return nil, err
 	}
-	if err := v.configureTGTD(ctx, s, "-b "+file); err != nil {
+	store := "-b " + file
+	if s.uncached {
+		store += " --bsoflags direct"
+	}
+	if err := v.configureTGTD(ctx, s, store); err != nil {
 		v.stop()
 		return nil, err
 	}

@@ -96,6 +96,9 @@ type Config struct {
 	// PIDs are the process IDs of the targets, one for each URL, or 0 for none. Run measures their CPU time,
 	// including that of all their descendants.
 	PIDs []int
+	// KernelThreads adds the CPU time of all kernel threads to that of the target under load. Those threads complete
+	// I/O, commit file system journals and write back the page cache. The machine should be idle otherwise.
+	KernelThreads bool
 	// Progress, if set, receives a status line that is overwritten several times a second.
 	Progress io.Writer
 }

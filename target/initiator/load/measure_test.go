@@ -93,7 +93,7 @@ func TestProcessTimeCountsDescendants(t *testing.T) {
 	out.Read(make([]byte, 1))
 	deadline := time.Now().Add(timeout)
 	for {
-		used, err := processTime(cmd.Process.Pid)
+		used, err := (&cpuMeter{pid: cmd.Process.Pid}).read()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -106,8 +106,28 @@ func TestProcessTimeCountsDescendants(t *testing.T) {
 	}
 }
 
+// TestKernelThreads checks that a kernel worker keeps its share of the time after it has exited, and that the
+// process with kthreadd's number in a container is not mistaken for it.
+func TestKernelThreads(t *testing.T) {
+	for parent, want := range map[int]time.Duration{0: 80 * time.Millisecond, 1: 10 * time.Millisecond} {
+		m := cpuMeter{pid: 9, kernel: true}
+		read := func(workers []int, ticks map[int]uint64) time.Duration {
+			d, err := m.add(processes{map[int][]int{parent: {kthreadd}, kthreadd: workers}, ticks})
+			if err != nil {
+				t.Fatal(err)
+			}
+			return d
+		}
+		began := read([]int{3}, map[int]uint64{3: 100, 9: 1})
+		read([]int{3}, map[int]uint64{3: 102, 9: 1})
+		if got := read([]int{4}, map[int]uint64{4: 5, 9: 2}) - began; got != want {
+			t.Errorf("process 2 has the parent %d: %v, want %v", parent, got, want)
+		}
+	}
+}
+
 func TestProcessTimeOfNoProcess(t *testing.T) {
-	if _, err := processTime(1 << 22); err == nil {
+	if _, err := (&cpuMeter{pid: 1 << 22}).read(); err == nil {
 		t.Error("no error for a process that can't be")
 	}
 }

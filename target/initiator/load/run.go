@@ -121,8 +121,8 @@ type sample struct {
 func (s *subject) sample() (sample, error) {
 	v := sample{}
 	var err error
-	if s.pid != 0 {
-		v.cpu, err = processTime(s.pid)
+	if s.cpu.pid != 0 {
+		v.cpu, err = s.cpu.read()
 	}
 	v.at = time.Now()
 	for _, l := range s.lanes {

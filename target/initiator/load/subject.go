@@ -23,7 +23,7 @@ type subject struct {
 	config      *Config
 	url         initiator.URL
 	portals     []string // in addition to the one in the URL
-	pid         int
+	cpu         cpuMeter // of the target; its pid is 0 if the time is not measured
 	lun         uint64
 	blockLength uint64 // bytes
 	first, size uint64 // the region, in bytes
@@ -49,7 +49,7 @@ func open(ctx context.Context, c *Config, index int) (*subject, error) {
 		s.portals = append(s.portals, c.Portals[index]...)
 	}
 	if index < len(c.PIDs) {
-		s.pid = c.PIDs[index]
+		s.cpu = cpuMeter{pid: c.PIDs[index], kernel: c.KernelThreads}
 	}
 	if err := s.grow(ctx, 1); err != nil {
 		return nil, err
