@@ -18,7 +18,7 @@ The disk is exported as a LUN of the target IQN_BASE:NAME. Every initiator may l
 that target, unless you give --to or later restrict it with "petal target acl" or "petal
 target chap".`,
 	flags: nodeFlags(append([]cli.Flag{
-		&cli.StringFlag{Name: "size", Usage: "`SIZE` such as 10GiB or 10G (2^30 bytes each) or 10GB (10^9 bytes each)"},
+		&cli.StringFlag{Name: "size", Usage: "`SIZE` such as 10GiB, 10G or 10GB (GiB and G mean 2^30 bytes, GB means 10^9)"},
 		&cli.IntFlag{Name: "block-size", Usage: "logical block size in `BYTES`, 512 or 4096", Value: 512},
 		&cli.StringFlag{Name: "scheme", Usage: schemeUsage, DefaultText: schemeDefault},
 	}, exportFlags()...)...),

@@ -108,7 +108,7 @@ func (c *call) size(what, text string) (uint64, error) {
 	n, err := config.ParseSize(text)
 	if err != nil {
 		return 0, c.misuse(fmt.Sprintf("%s: %v", what, err),
-			`write a size such as "10GiB" or "10G" (2^30 bytes each) or "10GB" (10^9 bytes each), less than 16EiB`)
+			`write a size such as "10GiB", "10G" or "10GB" (GiB and G mean 2^30 bytes, GB means 10^9), less than 16EiB`)
 	}
 	return n, nil
 }

@@ -148,7 +148,7 @@ func toggle(name string, field func(*Config) *bool) row {
 
 // size returns a row for a number of bytes between least and most.
 func size(name string, field func(*Config) *int64, least, most int64) row {
-	const form = "write a size such as \"10GiB\" or \"10G\" (2^30 bytes each) or \"10GB\" (10^9 bytes each)"
+	const form = "write a size such as \"10GiB\", \"10G\" or \"10GB\" (GiB and G mean 2^30 bytes, GB means 10^9)"
 	return row{name, func(c *Config, value any) error {
 		var n uint64
 		switch v := value.(type) {

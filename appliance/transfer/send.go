@@ -96,7 +96,7 @@ func unreadable(c *contents, bad *volume.MediumError) error {
 	}
 	return &api.Error{Kind: api.Internal, Message: what + ": they are damaged, and no node that is up has a good copy",
 		Advice: "`petal scrub now --wait` lists all damaged blocks; overwrite them from a host, and repeat the command with the disk or a new snapshot. " +
-			"You can also try again after `petal status` lists the blocks as lost"}
+			"Alternatively, try again after `petal status` lists the blocks as lost: petal then marks them as unreadable and sends the remaining data"}
 }
 
 // batches groups and splits ranges so that each batch fits into one frame.

@@ -33,12 +33,13 @@
 //	R3  order       Accept takes only the next record; resend            questions.go, replicate.go
 //	R4  visibility  MayRead                                              questions.go
 //	R5  lease       leased, StillMayRead, checkLapse                     lease.go
-//	R7  solo        a sole survivor marks, then commits under a lease    open.go
+//	R7  solo        a sole survivor marks its records in doubt for the   open.go
+//	                others, then commits them under a lease
 //	R8  marks       Record.Excluded lists the members that lack it       questions.go
 //	R9  rejoin      bucket by bucket, starting at a sync point           join.go, leave.go
 //	R10 opening     commit the union of all durable records              open.go
 //	R11 index       EffectSendRange makes the shell read the index       open.go
-//	R14 versions    the brick stores a version before it opens           machine.go
+//	R14 versions    the link opens only after the brick has stored ver   machine.go
 //
 // A new member joins in the same way as a member that was out of sync (R9), except that it is blank. A blank
 // member copies everything, regardless of what the head remembers about the previous member in its slot. A

@@ -231,9 +231,9 @@ func (p *Peers) refuseDialer(g *greeting) refusal {
 	return wrongDirection
 }
 
-// waitStarted waits until this node has an incarnation. If a restarting node refused the Hello instead, it would
-// stay disconnected until the peer dialled again. By waiting, it connects as soon as raft assigns the
-// incarnation.
+// waitStarted waits until this node has an incarnation. A Hello can arrive before that, while this node is
+// restarting. If this node refused the Hello, it would stay disconnected until the peer dialled again. By
+// waiting, it connects as soon as raft assigns the incarnation.
 func (p *Peers) waitStarted(ctx context.Context) bool {
 	select {
 	case <-p.started:

@@ -44,7 +44,8 @@
 //
 // The age of a message (R13) is estimated without synchronized clocks. Each side sends pings. The Pong
 // carries the ping's send time t0, on this node's clock, and the time r at which the peer answered, on the
-// peer's clock. The peer answered after t0, so t0 - r is a lower bound on this node's clock minus the peer's.
+// peer's clock. Let the offset be the amount by which this node's clock is ahead of the peer's. When the peer
+// answered, this node's clock showed at least t0, so t0 - r is a lower bound on the offset.
 // The reader uses the highest bound seen, reduced by 2 % of the time since its measurement to allow for
 // drift. This makes Message.Age an upper bound: a message is never considered younger than it is. The usual
 // alternative is to assume that the fastest message seen so far took no time. That method costs the same, but it
