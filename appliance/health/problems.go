@@ -196,7 +196,7 @@ func (c *checker) checkBricks() {
 			}
 			c.add(BrickFailed, subject, fmt.Sprintf("brick %s has failed and serves nothing: %v", b.Path, b.Failed), fixes...)
 		} else if b.Slow {
-			c.add(brickSlow, subject, fmt.Sprintf("the drive of brick %s takes seconds for a write: hosts wait for the data that it still serves", b.Path),
+			c.add(brickSlow, subject, fmt.Sprintf("writes to the drive of brick %s take seconds, which delays I/O to data that the brick still serves", b.Path),
 				fix("check the drive in the kernel's log; if several drives are slow, reduce the load", ""), fasterDrive(c.self.Name, b.Path))
 		}
 		if b.ChecksumErrors > 0 {

@@ -113,7 +113,7 @@ func checkOwner(dir string) error {
 	}
 	if st, ok := info.Sys().(*syscall.Stat_t); ok && int(st.Uid) != os.Geteuid() {
 		return config.WithHint(fmt.Errorf("%s belongs to user %d, but this command runs as user %d", dir, st.Uid, os.Geteuid()),
-			"run it as root, which switches to the owner of the node's directory; that directory must exist and belong to the node's user")
+			"run the command as root; it then switches to the user who owns the node's directory, which must exist and belong to the node's user")
 	}
 	return nil
 }

@@ -38,8 +38,8 @@ type openFile struct {
 	next, prev *openFile // while idle
 }
 
-// By default a brick keeps open 1/openFilesPart of the files that the process may open, within these bounds.
-// The rest is for other bricks, maps and connections.
+// A brick's default limit of open files is the process's limit divided by openFilesPart, but at least openFilesMin and
+// at most openFilesMax. The remaining file descriptors are for other bricks, maps and connections.
 const (
 	openFilesMax  = 1 << 14
 	openFilesPart = 8

@@ -45,7 +45,7 @@
 //	joined                  a member with missing blocks, 1 crash      10,920     28,831   27
 //	source-down             the source is out of sync, 1 crash            820      1,519   24
 //	head-with-tail          a head comes back with a tail, 1 crash      3,620      8,751   32
-//	marked                  a member misses a block it had marked       1,463      3,286   30
+//	marked                  a member lacks a block it once marked       1,463      3,286   30
 //	join-interrupted        a joiner loses its records, 1 crash         6,836     18,166   35
 //	three                   r = 3, 2 reads                                111        328   14
 //	three-crash             r = 3, 1 crash                             33,874    117,130   30

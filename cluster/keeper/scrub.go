@@ -64,7 +64,7 @@ func (w *work) scrub() error {
 	}
 	x := scrub{work: w, result: &metapb.Scrubbed{Gmap: w.ID.GMap, Position: w.ID.Position, Asked: w.state.Scrub().Asked, BeganMs: w.c.Wall().UnixMilli()}}
 	if w.head.ResetLosses() {
-		w.wantScrub() // ResetLosses has cleared the reason for this scrub, which must be repeated if it fails
+		w.wantScrub() // ResetLosses has cleared the flag that made this scrub due; the request ensures a retry if the scrub fails
 	}
 	w.mu.Lock()
 	requests := w.notes.scrubRequests
@@ -279,9 +279,9 @@ func (x *scrub) lookAtCopies(at []placement.Brick, run []wire.Mark) (left findin
 	return left, nil
 }
 
-// outOfSync examines the members that are out of sync but not Blank, and so may have good copies. The result
-// absent is true if such a member is out of service. The result returning is true if such a member is in
-// service, and therefore about to rejoin. The link is scrubbed again when these members are in sync.
+// outOfSync examines the members that are out of sync but not Blank, and so may have good copies. It reports
+// whether any of them is out of service (absent), and whether any is in service and therefore about to rejoin
+// (returning). The link is scrubbed again when these members are in sync.
 func (x *scrub) outOfSync() (absent, returning bool) {
 	l := x.state.Link(x.ID)
 	for m, at := range x.state.LinkBricks(x.ID) {
