@@ -153,11 +153,14 @@ func (t recordType) hides() bool {
 	return t.ordered() && t != typeMove || t == typeMissing || t == typeFillExtent
 }
 
-// commutes reports whether the record has the same result before and after any ordered record other than a move.
-// Marks change no blocks. A fill or a repair has no effect after a write to its blocks, and is overwritten by that
-// write if it comes first.
+// keepsContents reports whether the record leaves the contents of all blocks unchanged, so that it may be destaged ahead of
+// any other record. A repair that overtakes the write of its own data has no effect, and the next read or scrub repeats it.
+func (t recordType) keepsContents() bool { return t == typeMarks || t == typeRepair }
+
+// commutes reports whether the record gives the same contents before and after any ordered record other than a move.
+// A fill has no effect after a write to its blocks, and is overwritten by that write if it comes first.
 func (t recordType) commutes() bool {
-	return t == typeMarks || t == typeRepair || t == typeFill || t == typeFillZero || t == typeFillAbsent || t == typeFillSeal
+	return t.keepsContents() || t == typeFill || t == typeFillZero || t == typeFillAbsent || t == typeFillSeal
 }
 
 // control reports whether the record affects more than one chunk. Each control record is destaged alone,

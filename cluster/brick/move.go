@@ -20,7 +20,8 @@ import (
 // Unlike other records, a move depends on the earlier state of its chunk. These rules preserve that state:
 //
 //   - A read of the parent continues at the child's older records (findMoved).
-//   - A move is destaged after all earlier records of both epochs, and before all later ones (movePlan).
+//   - A move is destaged after all earlier records of both epochs, and before all later ones (movePlan). Only
+//     marks and repairs may overtake a move in doubt (pendingChunk.collect).
 //   - If a move is in the map, recovery replays neither the move nor the earlier records of its chunk
 //     (skipBeforeMoves).
 //   - An epoch is not dropped until its moves are durable in the map (moveGate).

@@ -341,6 +341,63 @@ func TestMoveRelocated(t *testing.T) {
 	}
 }
 
+// TestMoveInDoubtLeavesRoom checks that the marks and repairs which follow a move in doubt do not keep the journal from
+// being trimmed. A link that reopens writes such marks, and needs room in the journal before it can commit the move.
+func TestMoveInDoubtLeavesRoom(t *testing.T) {
+	for _, commit := range []bool{true, false} {
+		g := newMoveRig(t)
+		g.write(parentKey, placement.Full)
+		g.write(childKey, 0x0010)
+		want, merged := g.reads(1), g.reads(2)
+		g.prepareMove(0x0010)
+		repair := &Record{Key: childKey, Mask: 0x0010, Buf: g.o.Pool.Get(placement.BlockSize), Done: func(_ *Record, err error) { g.must(err) }}
+		fill(repair.Buf.Bytes(), merged[4])
+		repair.Sum[0] = checksum(repair.Buf.Bytes())
+		g.must(g.b.AppendRepair(repair))
+		repair.Buf.Release()
+		marks := []Mark{{0, childKey, placement.Full}, {0, parentKey, 0x0010}}
+		g.b.AddMarks(LinkID{}, 1<<2, marks, 1, g.must)
+		for range 300 { // records of 4 KiB, in a journal of 1 MiB
+			durable := false
+			g.b.Touch(func(err error) { durable = err == nil })
+			if g.settle(); !durable {
+				t.Fatal("the journal is full behind a move in doubt")
+			}
+			g.must(g.b.drain())
+		}
+		g.powerCycle()
+		g.parentReads(want)
+		if r := g.recovery.Prepared[0]; commit {
+			g.b.Commit(r)
+			want = merged
+		} else {
+			g.b.Abandon(r, g.must)
+		}
+		g.must(g.audit())
+		g.parentReads(want)
+		if got, err := g.b.Marks(LinkID{}, 2, 0, placement.Key{}, make([]Mark, 0, 4)); err != nil || !slices.Equal(got, marks) {
+			t.Errorf("the marks are %v, %v; want %v", got, err, marks)
+		}
+	}
+}
+
+// TestMoveInDoubtHoldsBackFills checks that a fill of the child is not destaged ahead of a move in doubt. The fill may
+// describe the child after the move, and would then leave the parent's older data visible.
+func TestMoveInDoubtHoldsBackFills(t *testing.T) {
+	g := newMoveRig(t)
+	g.write(parentKey, placement.Full)
+	g.b.AddMissing(LinkID{}, 0, []Mark{{Key: childKey, Mask: 0x0002}}, placement.Stamp{}, g.must)
+	move := g.prepareMove(0x0002)
+	g.must(g.b.AppendFill(&Record{Kind: Absent, Key: childKey, Mask: 0x0002, Done: func(_ *Record, err error) { g.must(err) }}))
+	g.settle()
+	g.must(g.b.drain())
+	g.b.Commit(move)
+	missing, err := g.b.Missing(LinkID{}, Mark{}, make([]Mark, 0, 4))
+	if want := []Mark{{0, parentKey, 0x0002}}; err != nil || !slices.Equal(missing, want) {
+		t.Errorf("the missing blocks are %v, %v; want %v", missing, err, want)
+	}
+}
+
 // TestMoveAfterTheDrop checks that a move which arrives while its child is being dropped leaves the parent unchanged,
 // and does not take over an extent that the drop frees.
 func TestMoveAfterTheDrop(t *testing.T) {

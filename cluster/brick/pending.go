@@ -244,11 +244,13 @@ func (s *pendingShard) get(k placement.Key) *pendingChunk {
 // opening writes marks for its records in doubt. If those marks waited for the commit, they would keep the journal
 // from being trimmed, and a link cannot open once the journal is full (see relocate).
 func (c *pendingChunk) collect(dst []*pendingRecord, before journal.LSN) []*pendingRecord {
-	inDoubt := before // the oldest uncommitted record
+	inDoubt, move := before, before // the oldest uncommitted record, and the oldest uncommitted move
 	for p := c.open; p != nil; p = p.older {
 		switch l := p.origin(); {
 		case l == 0:
-		case p.typ.ordered() && p.twin == nil:
+		case p.twin != nil:
+			inDoubt, move = min(inDoubt, l), min(move, l)
+		case p.typ.ordered():
 			inDoubt = min(inDoubt, l)
 		default:
 			before = min(before, l)
@@ -260,7 +262,7 @@ func (c *pendingChunk) collect(dst []*pendingRecord, before journal.LSN) []*pend
 	slices.Reverse(dst)
 	for i, p := range dst {
 		if p.state.Load()&stateReady != stateReady || p.relocating || p.origin() >= before || p.twin != nil ||
-			p.origin() >= inDoubt && !p.typ.commutes() {
+			p.origin() >= inDoubt && !p.typ.commutes() || p.origin() >= move && !p.typ.keepsContents() {
 			return dst[:i]
 		}
 	}
