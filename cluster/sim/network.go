@@ -144,7 +144,7 @@ func (n *network) detach(p *endpoint, least, most time.Duration) {
 	p.closed = true
 	n.ends = slices.DeleteFunc(n.ends, func(o *endpoint) bool { return o == p })
 	for _, o := range slices.Clone(n.ends) {
-		if c := n.conns[pair(p.self, o.self)]; c != nil {
+		if c := n.conns[pair(p.self, o.self)]; c != nil && slices.Contains(c.ends[:], p) {
 			side := c.side(p)
 			c.closed[side] = true
 			n.closeSide(c, 1-side, between(n.rng, least, most))
@@ -294,7 +294,7 @@ func (p *endpoint) Send(to placement.NodeID, m *wire.Message) bool {
 		return p.sendRaft(to, m)
 	}
 	c := p.n.conns[pair(p.self, to)]
-	if to == p.self || c == nil {
+	if to == p.self || c == nil || !slices.Contains(c.ends[:], p) { // the connection may be that of this node's previous process
 		return false
 	}
 	side := c.side(p)

@@ -63,3 +63,17 @@ func TestLateDial(t *testing.T) {
 		t.Fatalf("1 has a connection with %v, 2 with %v", one.up, two.up)
 	}
 }
+
+// TestSendBeforeConnection checks that a restarted process cannot send on the connection of its predecessor. The
+// message would be lost, and the sender would never be notified.
+func TestSendBeforeConnection(t *testing.T) {
+	s, start := talkers(t)
+	start(1)
+	start(2)
+	s.e.run(s.e.now + time.Second)
+	s.machine(1).end("unnoticed for a while", time.Second, 2*time.Second)
+	start(1)
+	if s.machine(1).ends.Send(2, &wire.Message{Kind: wire.Flush}) {
+		t.Error("the message was accepted")
+	}
+}
