@@ -106,7 +106,7 @@ func (n *Node) serve(incarnation uint64, bricks []*openingBrick) {
 	n.mu.Lock()
 	expelled := n.expelled
 	n.mu.Unlock()
-	if expelled {
+	if expelled || n.ctx.Err() != nil { // a stop ends the wait before the answers have arrived
 		return
 	}
 	if !n.opt.Witness {
