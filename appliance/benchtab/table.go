@@ -73,7 +73,8 @@ func writeTables(w io.Writer, machine []string, list []*pair) error {
 }
 
 func (p *pair) table(b *strings.Builder) {
-	fmt.Fprintf(b, "| job | %[1]s IOPS | %[2]s IOPS | ratio | %[1]s p50 / p99 / max | %[2]s p50 / p99 / max | %[1]s CPU/IO | %[2]s CPU/IO | ratio |\n", p.Subject, p.Peer)
+	fmt.Fprintf(b, "| job | %[1]s IOPS | %[2]s IOPS | ratio | %[1]s p50 / p99 / max | %[2]s p50 / p99 / max | "+
+		"%[1]s CPU/IO | %[2]s CPU/IO | ratio |\n", p.Subject, p.Peer)
 	b.WriteString("|---|--:|--:|--:|--:|--:|--:|--:|--:|\n")
 	for _, j := range p.Result.Jobs {
 		l, r := j.Disks[0], j.Disks[1]
