@@ -1,11 +1,15 @@
 package cluster
 
 import (
+	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"petal/cluster/job"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/snapshot"
 	"petal/cluster/wire"
 	"petal/placement"
 )
@@ -41,6 +45,11 @@ func TestMergeKeepsTheCopyOfAnAbsentNode(t *testing.T) {
 				d.without(2)
 				d.deleteSnapshots("one")
 				<-time.After(10 * time.Second) // virtual time, in which a merge would be complete and destaged
+				if !slices.ContainsFunc(d.nodes[0].Jobs().Status(), func(j job.Status) bool {
+					return j.Name == snapshot.MergeJob && j.State == job.Paused && strings.Contains(j.Items[0].Hint, "up to date")
+				}) {
+					t.Errorf("the merge is not listed as paused: %+v", d.nodes[0].Jobs().Status())
+				}
 				d.rot(0, 3)
 				d.start(2)
 				d.whole(0)

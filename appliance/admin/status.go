@@ -228,7 +228,7 @@ func describeJob(node string, s job.Status) api.Job {
 	if s.LastError != nil {
 		j.LastFailure, j.LastError = &s.LastFailure, api.Excerpt(s.LastError.Error(), maxJobText)
 	}
-	for _, state := range []job.State{job.Failing, job.WaitingForSpace, job.Running} {
+	for _, state := range []job.State{job.Failing, job.WaitingForSpace, job.Running, job.Paused} {
 		for _, it := range s.Items {
 			if it.State != state || len(j.Items) == maxJobItems {
 				continue

@@ -88,7 +88,7 @@ type Jobs struct {
 type Job struct {
 	Name  string    `json:"name"`
 	Node  string    `json:"node"`
-	State string    `json:"state" enum:"failing,waiting-for-space,running,waiting" doc:"the first state in this list that applies to any item of the job"`
+	State string    `json:"state" enum:"failing,waiting-for-space,running,paused,waiting" doc:"the first state in this list that applies to any item of the job"`
 	Done  uint64    `json:"done" doc:"items completed since the job last had no work"`
 	Total uint64    `json:"total" doc:"completed plus remaining items; 0 if the job has no work"`
 	Items []JobItem `json:"items,omitempty" doc:"at most 8 of the items that are failing or running, the failing ones first"`
@@ -101,7 +101,7 @@ type Job struct {
 // JobItem is one thing that a job works on, such as the copy of a disk.
 type JobItem struct {
 	Name    string `json:"name"`
-	State   string `json:"state" enum:"failing,waiting-for-space,running"`
+	State   string `json:"state" enum:"failing,waiting-for-space,running,paused"`
 	Percent int    `json:"percent,omitempty" doc:"progress of the latest attempt; absent if it is 0 or unknown"`
 	Error   string `json:"error,omitempty"`
 	Hint    string `json:"hint,omitempty"`

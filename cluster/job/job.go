@@ -75,6 +75,9 @@ type Item struct {
 
 	// Idle means that the item has no work now. Its failures are forgotten, but a running attempt continues.
 	Idle bool
+	// PausedUntil, if not empty, keeps the item from running, and interrupts a running attempt. A pause is not a
+	// failure. The text completes the sentence "it resumes when".
+	PausedUntil string
 	// Version is a comparable value that summarizes the state on which the item depends. When it changes, a
 	// failed item is tried again without a pause.
 	Version any

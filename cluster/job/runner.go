@@ -203,8 +203,10 @@ func (r *Runner) update(e *entry, listed []Item) {
 		}
 		it.Item, it.listedAt, e.items = x, now, append(e.items, it)
 		switch {
+		case it.cancel != nil && it.PausedUntil != "":
+			it.cancel()
 		case it.cancel != nil:
-		case it.Idle:
+		case it.Idle || it.PausedUntil != "":
 			it.queued = false
 			it.recover()
 		case !it.queued && now >= it.notBefore:
@@ -224,8 +226,10 @@ func (r *Runner) update(e *entry, listed []Item) {
 	}
 }
 
-// pending reports whether the item is running, is waiting for its turn, or will be tried again after a failure.
-func (it *item) pending() bool { return it.cancel != nil || it.queued || it.err != nil }
+// pending reports whether the item is running, is waiting for its turn, is paused, or will be tried again after a failure.
+func (it *item) pending() bool {
+	return it.cancel != nil || it.queued || it.err != nil || it.PausedUntil != ""
+}
 
 // recover forgets the item's failures.
 func (it *item) recover() {

@@ -16,10 +16,11 @@ const (
 	Failing         State = "failing"           // the last attempt has failed; another one follows or is running
 	WaitingForSpace State = "waiting-for-space" // like Failing, but the cause is a lack of space
 	Running         State = "running"
+	Paused          State = "paused"  // see Item.PausedUntil
 	Waiting         State = "waiting" // an item waits for its turn; a job waits for work
 )
 
-var precedence = []State{Failing, WaitingForSpace, Running, Waiting}
+var precedence = []State{Failing, WaitingForSpace, Running, Paused, Waiting}
 
 // Status describes a job on this node.
 type Status struct {
@@ -41,7 +42,7 @@ type ItemStatus struct {
 	State         State
 	Done, Total   uint64 // see Task.Progress; Total is 0 if the progress is unknown
 
-	// These are set in the states Failing and WaitingForSpace.
+	// These are set in the states Failing and WaitingForSpace. Hint is also set in the state Paused.
 	Err          error
 	Hint         string
 	FailingSince time.Time
@@ -63,6 +64,8 @@ func (r *Runner) Status() []Status {
 			x := ItemStatus{Subject: it.Subject, Name: it.Name, State: it.state(), Done: it.done, Total: it.total}
 			if it.err != nil {
 				x.Err, x.Hint, x.FailingSince = it.err, hintOf(it.err), wall.Add(it.failingSince-now)
+			} else if x.State == Paused {
+				x.Hint = "it resumes when " + it.PausedUntil
 			}
 			if slices.Index(precedence, x.State) < slices.Index(precedence, s.State) {
 				s.State = x.State
@@ -83,6 +86,8 @@ func (it *item) state() State {
 		return Failing
 	case it.cancel != nil:
 		return Running
+	case it.PausedUntil != "":
+		return Paused
 	}
 	return Waiting
 }

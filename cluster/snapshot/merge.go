@@ -38,22 +38,26 @@ const (
 	catchUpPause = 50 * time.Millisecond
 )
 
-// mergeItems lists the merges that are due (see meta.Merge) and not paused. They run one at a time. If two nodes run
+// mergeItems lists the merges that are due (see meta.Merge). They run one at a time. If two nodes run
 // the same merge for a moment, they write the same data.
 func (m *Manager) mergeItems() (items []job.Item) {
 	s := m.c.State()
 	for _, f := range s.Families() {
 		merges, name := s.Merges(f), "(deleted)"
-		if len(merges) == 0 || f.MergesPaused(s) {
+		if len(merges) == 0 {
 			continue
 		}
 		if d := f.AnyDisk(s); d != nil {
 			name = d.Name
 		}
 		subject, name := fmt.Sprint(uint32(f.ID)), "the merge of deleted snapshots of disk "+name
+		until := ""
+		if f.MergesPaused(s) {
+			until = "all copies of the disk are up to date again, or a brick is 80% full"
+		}
 		for _, x := range merges {
 			items = append(items, job.Item{
-				Subject: subject, Name: name, Key: x, Lane: MergeJob,
+				Subject: subject, Name: name, Key: x, Lane: MergeJob, PausedUntil: until,
 				Space: func() error {
 					if s := m.c.State(); x.Due(s) && s.MergeAwaitsSpace(x) {
 						return explainMerge(x, syscall.ENOSPC)
