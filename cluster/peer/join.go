@@ -120,7 +120,13 @@ func Join(ctx context.Context, token Token, request *JoinRequest) (*JoinAnswer, 
 		}
 		errs = append(errs, err)
 	}
-	return nil, errors.Join(errs...)
+	// After a removal, the token still has the address of the removed node. That this address is unreachable
+	// must not hide the fact that the token is invalid.
+	all := errors.Join(errs...)
+	if i := slices.IndexFunc(errs, func(e error) bool { return errors.Is(e, ErrOtherCluster) }); i >= 0 && !errors.Is(all, ErrNotReady) {
+		return nil, errs[i]
+	}
+	return nil, all
 }
 
 // answered reports whether err is a definite refusal, which the other addresses would only repeat.

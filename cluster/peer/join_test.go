@@ -136,7 +136,9 @@ func TestJoinErrors(t *testing.T) {
 	} {
 		wrong := token
 		change(&wrong)
-		if _, err := Join(t.Context(), wrong, request); !errors.Is(err, ErrOtherCluster) {
+		wrong.Addrs = append([]string{"127.0.0.1:0"}, token.Addrs...) // nothing can listen on port 0
+		_, err := Join(t.Context(), wrong, request)
+		if _, unreachable := errors.AsType[*net.OpError](err); unreachable || !errors.Is(err, ErrOtherCluster) {
 			t.Errorf("other %s: %v", name, err)
 		}
 	}
