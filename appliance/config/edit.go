@@ -69,12 +69,21 @@ var errByHand = bad("edit it by hand", "petal cannot safely edit this file, beca
 func BrickLines(b Brick) []string {
 	lines := []string{"[[brick]]", fmt.Sprintf("path = %q", b.Path)}
 	if b.Journal != 0 {
-		lines = append(lines, fmt.Sprintf("journal = %d", b.Journal))
+		lines = append(lines, "journal = "+sizeValue(b.Journal))
 	}
 	if b.Capacity != 0 {
-		lines = append(lines, fmt.Sprintf("capacity = %d", b.Capacity))
+		lines = append(lines, "capacity = "+sizeValue(b.Capacity))
 	}
 	return lines
+}
+
+// sizeValue returns a size as a TOML value. The value has a unit if FormatSize can express it exactly.
+func sizeValue(bytes int64) string {
+	text := FormatSize(uint64(bytes))
+	if parsed, err := ParseSize(text); err == nil && parsed == uint64(bytes) {
+		return fmt.Sprintf("%q", text)
+	}
+	return fmt.Sprint(bytes)
 }
 
 // textLines splits text into lines and returns the line ending that it uses.

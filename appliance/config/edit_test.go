@@ -27,8 +27,8 @@ func TestEditBricks(t *testing.T) {
 	if err != nil || got != want {
 		t.Errorf("%v; with a brick more it is\n%s", err, got)
 	}
-	third, err := AddBrick("f", got, Brick{Path: `/c "x"`, Journal: 2 << 30, Capacity: 1 << 40})
-	if err != nil || !strings.Contains(third, "path = \"/b\"\n\n[[brick]]\npath = \"/c \\\"x\\\"\"\njournal = 2147483648\ncapacity = 1099511627776\n# Addr") {
+	third, err := AddBrick("f", got, Brick{Path: `/c "x"`, Journal: 2 << 30, Capacity: 1<<40 + 4096})
+	if err != nil || !strings.Contains(third, "path = \"/b\"\n\n[[brick]]\npath = \"/c \\\"x\\\"\"\njournal = \"2GiB\"\ncapacity = 1099511631872\n# Addr") {
 		t.Errorf("%v; with two bricks more it is\n%s", err, third)
 	}
 	back, err := DropBrick("f", third, `/c "x"`)
