@@ -228,6 +228,10 @@ func TestIOErrorsAreReported(t *testing.T) {
 	if len(r.Verified.Findings) != 0 {
 		t.Errorf("a write that failed with an error is no wrong data: %v", r.Verified.Findings)
 	}
+	var table strings.Builder
+	if err := r.WriteTable(&table); err != nil || !strings.Contains(table.String(), "but some commands failed") {
+		t.Errorf("the verdict does not mention the error: %v\n%s", err, table.String())
+	}
 }
 
 func TestRunEndsWithItsContext(t *testing.T) {

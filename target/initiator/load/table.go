@@ -35,7 +35,7 @@ func (r *Result) WriteTable(w io.Writer) error {
 		}
 	}
 	if r.Verified != nil {
-		r.Verified.write(&b)
+		r.Verified.write(&b, !r.OK())
 	}
 	_, err := io.WriteString(w, b.String())
 	return err
@@ -86,13 +86,16 @@ func micros(us float64) string {
 	return fmt.Sprintf("%.1f ms", us/1000)
 }
 
-func (v *Verified) write(b *strings.Builder) {
+// write appends the verdict and the findings. The argument failed is true if the run as a whole has failed.
+func (v *Verified) write(b *strings.Builder, failed bool) {
 	verdict := "everything is in its place"
 	switch {
 	case len(v.Findings) > 0:
 		verdict = "DATA IS WRONG"
 	case !v.FinalRead:
 		verdict = "not finished: the region was not read to its end"
+	case failed:
+		verdict = "no wrong data was returned, but some commands failed"
 	}
 	fmt.Fprintf(b, "verify: %s; %s: %d sectors judged, %d writes\n", verdict, v.Region, v.SectorsJudged, v.Writes)
 	for _, f := range v.Findings {
