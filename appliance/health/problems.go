@@ -208,7 +208,7 @@ func (c *checker) checkBricks() {
 			c.add(brickFull, subject, fmt.Sprintf("the file system of brick %s is full: data stays in the journal, and writes stop when that fills", b.Path),
 				fix("delete files of other programs from that file system", ""), largerDrive(c.self.Name, b.Path))
 		} else if b.Total > 0 && b.Available < b.Kept+(b.Total-b.Kept)/50 {
-			c.add(brickFull, subject, fmt.Sprintf("brick %s is full: writes that need new space fail, while reads and overwrites continue", b.Path),
+			c.add(brickFull, subject, fmt.Sprintf("brick %s is full: writes that need new space fail, including overwrites of data in snapshots", b.Path),
 				freeSpace(c.self.Name), largerDrive(c.self.Name, b.Path))
 		}
 		if b.StateCopyStale {
