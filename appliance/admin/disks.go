@@ -161,6 +161,9 @@ func (a disks) ChangeDisk(ctx context.Context, name string, c api.DiskChange) (a
 			Why:    "this node cannot reach a majority of the voters, so it accepts no changes",
 			Advice: "see `petal cluster status`; a majority of the voters must be up and reachable"})
 	}
+	if err := checkClearable(a.node.State(), d, c); err != nil {
+		return api.Disk{}, err
+	}
 	if c.Size != nil && *c.Size < d.Size && c.Shrink && !c.Force {
 		if _, err := a.checkDiskUnused(ctx, d, harmOfRemoval); err != nil {
 			return api.Disk{}, err

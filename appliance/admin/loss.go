@@ -7,6 +7,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
+	"petal/cluster/phrase"
 	"petal/placement"
 )
 
@@ -58,4 +59,25 @@ func nodesToGiveUp(s *meta.State, names []string) (ids []placement.NodeID, _ err
 	}
 	slices.Sort(ids)
 	return slices.Compact(ids), nil
+}
+
+// checkClearable refuses a request that only clears a disk's loss, if the disk has lost blocks and the request would have no
+// effect. Blocks that were lost individually, as in a received disk, stay unreadable until a host overwrites them.
+func checkClearable(s *meta.State, d *meta.Disk, c api.DiskChange) error {
+	if c != (api.DiskChange{ClearLoss: true}) || d.Loss != (meta.Loss{}) {
+		return nil
+	}
+	for _, x := range meta.ListLost(s) {
+		if x.Disk.ID != d.ID || x.Snapshot != nil {
+			continue
+		}
+		advice := "on a host, overwrite or discard the ranges that `petal status` lists"
+		if d.Replica {
+			advice = "overwrite the lost ranges of the original disk; the next replication then repairs the replica"
+		}
+		return &api.Error{Kind: api.Invalid, Advice: advice, Message: fmt.Sprintf(
+			"--clear-loss cannot make the lost blocks of disk %q (%s) readable, so nothing was changed",
+			d.Name, phrase.Size(min(d.Size, x.Blocks*placement.BlockSize)))}
+	}
+	return nil
 }

@@ -258,7 +258,7 @@ func setTimeOfDay(x *meta.Schedule, at, zone string) error {
 		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("%q is not a time of day", at), Advice: "write it like 02:00 or 23:30"}
 	}
 	if day := 24 * time.Hour; x.Every > 0 && x.Every%day != 0 && day%x.Every != 0 {
-		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("with an interval of %v, the snapshots would not be created at %s every day", x.Every, at),
+		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("with this interval, the snapshots would not be created at %s every day", at),
 			Advice: "use whole days, or an interval that divides a day evenly, such as 6h"}
 	}
 	x.At = time.Duration(t.Hour())*time.Hour + time.Duration(t.Minute())*time.Minute

@@ -93,7 +93,7 @@ type DiskChange struct {
 	ReadOnly  *bool   `json:"read_only,omitempty"`
 	Scheme    *string `json:"scheme,omitempty" enum:"stripe,mirror,mirror3,parity,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"converted in the background; see copied_to"`
 	Flatten   bool    `json:"flatten,omitempty" doc:"make a clone independent of its origin, in the background"`
-	ClearLoss bool    `json:"clear_loss,omitempty" doc:"stop reporting lost data, because it was restored or is not needed"`
+	ClearLoss bool    `json:"clear_loss,omitempty" doc:"stop reporting lost data; where it was not restored, hosts then read zeros or older data without an error"`
 
 	Limits       *LimitsChange `json:"limits,omitempty"`
 	OffloadByMap *bool         `json:"offload_by_map,omitempty" doc:"offloaded copies become references to a snapshot instead of copying data"`

@@ -53,7 +53,11 @@ func showBricks(w io.Writer, list []listedBrick) {
 		if b.Full > 0 {
 			state += fmt.Sprintf(", more than %d %% full", b.Full)
 		}
-		rows[i] = []string{b.Node, fmt.Sprint(b.Number), orDash(b.Path), state, size(b.Total), fmt.Sprint(b.Links)}
+		total := "-" // a new brick has not reported its size yet
+		if b.Total > 0 {
+			total = size(b.Total)
+		}
+		rows[i] = []string{b.Node, fmt.Sprint(b.Number), orDash(b.Path), state, total, fmt.Sprint(b.Links)}
 	}
 	columns(w, []string{"node", ">number", "path", "state", ">size", ">links"}, rows)
 }

@@ -23,7 +23,7 @@ var diskSetCommand = spec{
 		&cli.StringFlag{Name: "offload",
 			Usage: "how offloaded copies work, `data|map`: data copies the blocks; map shares them through a snapshot, and must be set on both disks"},
 		noWaitFlag,
-		&cli.BoolFlag{Name: "clear-loss", Usage: "stop reporting that the disk has lost data; use it when you have restored the data or do not need it"},
+		&cli.BoolFlag{Name: "clear-loss", Usage: "stop reporting lost data; where it was not restored, hosts then read zeros or older data without an error"},
 	}, limitFlags()...)...),
 	run: runDiskSet,
 }

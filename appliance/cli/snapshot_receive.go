@@ -81,6 +81,9 @@ func (c *call) sendTo(ctx context.Context, name string, from io.Reader, req api.
 		if bad := p.bad.Load(); err != nil && bad != nil { // prefer the local error, because the node knows only that the stream ended early
 			return *bad
 		}
+		if err == nil {
+			p.warnOfLoss()
+		}
 		return err
 	})
 	if err != nil {

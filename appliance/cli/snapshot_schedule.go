@@ -89,8 +89,12 @@ func intervalText(x api.Schedule) string {
 	return formatSeconds(x.Every) + " at " + x.At + " " + cmp.Or(x.Zone, "UTC")
 }
 
-// formatSeconds formats a duration without trailing zero units: 24h instead of 24h0m0s.
+// formatSeconds formats a duration without trailing zero units: 24h instead of 24h0m0s. Several whole days appear as in 7d.
 func formatSeconds(seconds uint64) string {
+	const day = 24 * 60 * 60
+	if seconds > day && seconds%day == 0 {
+		return fmt.Sprint(seconds/day, "d")
+	}
 	text := (time.Duration(seconds) * time.Second).String()
 	for _, zero := range []string{"m0s", "h0m"} {
 		if strings.HasSuffix(text, zero) {

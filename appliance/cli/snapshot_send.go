@@ -25,7 +25,8 @@ receive" creates or updates a disk from it:
 With two snapshots as arguments, the stream contains the changes from A to B.
 
 An existing file is never overwritten. A new file appears only when the stream is
-complete.`,
+complete. If the snapshot has permanently lost blocks, the stream marks them as
+unreadable, and the command prints a warning.`,
 	flags: nodeFlags(
 		&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "write it to `FILE`", Value: "-", DefaultText: "standard output"},
 		&cli.StringFlag{Name: "since", Usage: "send only the changes since this earlier `SNAPSHOT` of the disk"},
@@ -43,6 +44,9 @@ func runSnapshotSend(c *call) error {
 	return c.writeTo(ctx, c.String("output"), func(out *destination) error {
 		return c.receiveFrom(ctx, disk, of, func(p *checkedStream) error {
 			_, err := io.Copy(out, p)
+			if err == nil {
+				p.warnOfLoss()
+			}
 			return err
 		})
 	})

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/config"
 	"petal/appliance/stream"
+	"petal/cluster/phrase"
 )
 
 // checkedStream verifies a stream while it is read, and shows the progress at a terminal.
@@ -25,6 +27,9 @@ type checkedStream struct {
 
 	began, shown time.Time
 	bytes        uint64
+
+	counting sync.Mutex // held while the lost ranges of a frame are added to lost
+	lost     uint64     // bytes that the stream marks as lost
 }
 
 func (c *call) checkStream(r io.Reader) (*checkedStream, error) {
@@ -60,10 +65,38 @@ func (p *checkedStream) Read(b []byte) (int, error) {
 		p.rest = f.Raw
 		p.bytes += uint64(len(f.Raw))
 		p.show(f.Offset)
+		if p.s.Header.Snapshot != "" { // an imported image has no lost ranges
+			p.countLost(f)
+		}
 	}
 	n := copy(b, p.rest)
 	p.rest = p.rest[n:]
 	return n, nil
+}
+
+// countLost adds up the lost ranges of a frame. It decompresses the frame in the background, while the frame is passed on.
+func (p *checkedStream) countLost(f stream.Frame) {
+	p.counting.Lock()
+	go func() {
+		defer p.counting.Unlock()
+		list, _ := f.Extents() // the receiving node reports invalid extents
+		for _, x := range list {
+			if x.Lost {
+				p.lost += x.Length
+			}
+		}
+	}()
+}
+
+// warnOfLoss prints a warning if the frames that Read has returned contain lost ranges.
+func (p *checkedStream) warnOfLoss() {
+	p.counting.Lock()
+	defer p.counting.Unlock()
+	if p.lost > 0 {
+		p.line.clear()
+		p.line.c.say("petal: warning: %s of %s is permanently lost and is not in the stream; "+
+			"hosts get an I/O error when they read those ranges of the received disk", phrase.Size(p.lost), p.s.Header)
+	}
 }
 
 func (p *checkedStream) show(offset uint64) {

@@ -30,6 +30,14 @@ type Disks struct {
 	quorum bool
 	seen   map[uint32]assessment // by gmap
 	lost   func() map[meta.ID]uint64
+	shares map[diskPart]int // results of shareOf, which the clones of a template have in common
+}
+
+// diskPart identifies the blocks that some links hold of any disk with the given family and size.
+type diskPart struct {
+	family placement.Family
+	size   uint64
+	links  placement.Positions
 }
 
 // assessment is the health of a placement (a gmap). The fields of api.Health that depend on the findings stay
@@ -37,17 +45,41 @@ type Disks struct {
 type assessment struct {
 	api.Health
 	findings findings
+	unserved placement.Positions // the links whose data is not fully served
 }
 
 // NewDisks returns a Disks for s. quorum reports whether the node is in contact with a majority.
 func NewDisks(s *meta.State, quorum bool) Disks {
-	return Disks{s, quorum, map[uint32]assessment{}, finalLosses(s)}
+	return Disks{s, quorum, map[uint32]assessment{}, finalLosses(s), map[diskPart]int{}}
 }
 
 // Of returns the health of a disk.
 func (j Disks) Of(d *meta.Disk) api.Health {
-	a := j.placed(j.gmapOf(d.Family)).withLoss(j.s, d).withGaps(j.s, d).withLostBlocks(d, j.lost()[d.ID])
+	lost := j.lost()[d.ID]
+	a := j.fitted(j.placed(j.gmapOf(d.Family)), d).withLoss(j.s, d).withGaps(j.s, d, lost).withLostBlocks(d, lost)
 	return a.health(subjectOf(j.s, meta.AboutDisk(d)), j.quorum)
+}
+
+// fitted converts the unserved shares of a placement to shares of one disk. They differ for a small disk, which uses only
+// some of the buckets. The result agrees with the sizes that `petal cluster accept-loss` shows.
+func (j Disks) fitted(a assessment, d *meta.Disk) assessment {
+	if a.Served == 100 {
+		return a
+	}
+	share := func(links placement.Positions) int {
+		part := diskPart{d.Family, d.Size, links}
+		if j.shares[part] == 0 {
+			j.shares[part] = shareOf(j.s, d, links.Has)
+		}
+		return j.shares[part]
+	}
+	a.Served, a.findings = 100-Percent(share(a.unserved)), slices.Clone(a.findings)
+	for i, f := range a.findings {
+		if f.interrupts() {
+			a.findings[i].buckets = share(f.links)
+		}
+	}
+	return a
 }
 
 // Earlier returns the health of the snapshots that predate a change of the disk's scheme, with one entry per
@@ -83,7 +115,8 @@ func (j Disks) placed(gmap uint32) assessment {
 // assess examines the links of a placement. It does not set Health.Risks.
 func assess(links []linkView) assessment {
 	var since time.Time
-	unserved := 0
+	var unserved placement.Positions
+	buckets := 0
 	for i := range links {
 		l := &links[i]
 		if !l.lacksCopies() && !l.shards.lacks() {
@@ -94,10 +127,11 @@ func assess(links []linkView) assessment {
 			since = Earlier(Earlier(since, m.down), m.failed)
 		}
 		if !l.isServed("") || !l.shards.isServed("") {
-			unserved += l.buckets
+			unserved.Add(l.id.Position)
+			buckets += l.buckets
 		}
 	}
-	a := assessment{api.Health{Served: 100 - Percent(unserved)}, explain(links)}
+	a := assessment{api.Health{Served: 100 - Percent(buckets)}, explain(links), unserved}
 	if !since.IsZero() {
 		a.Since = &since
 	}
@@ -123,7 +157,7 @@ func (a assessment) withLoss(s *meta.State, d *meta.Disk) assessment {
 	}
 	loss := dataLost.of(api.Subject{}, message, api.Fix{Description: "delete the disk, or restore it from a backup and then clear this condition",
 		Command: "petal disk set " + d.Name + " --clear-loss", Needs: api.NeedsBackup})
-	a.findings = append(findings{{loss, shareOf(s, d, d.Lost.Has)}}, a.findings...)
+	a.findings = append(findings{{Condition: loss, buckets: shareOf(s, d, d.Lost.Has)}}, a.findings...)
 	return a
 }
 
@@ -131,14 +165,19 @@ func (a assessment) withLoss(s *meta.State, d *meta.Disk) assessment {
 // placement.Buckets. The result differs from the number of buckets in these links if the disk is too small to use
 // all buckets.
 func shareOf(s *meta.State, d *meta.Disk, selected func(position uint32) bool) int {
-	blocks := meta.BlocksIn(s.GMap(s.Family(d.Family).GMap), d.Family, d.Size, selected)
+	return shareOfBlocks(d, meta.BlocksIn(s.GMap(s.Family(d.Family).GMap), d.Family, d.Size, selected))
+}
+
+// shareOfBlocks converts a number of 4 KiB blocks of a disk to a scale from 1 to placement.Buckets.
+func shareOfBlocks(d *meta.Disk, blocks uint64) int {
+	blocks = min(blocks, meta.BlocksOf(d.Size))
 	return max(1, int(float64(blocks)/float64(meta.BlocksOf(d.Size))*placement.Buckets))
 }
 
 // state returns api.Health.State for a node that has a quorum.
 func (a assessment) state() string {
 	switch {
-	case slices.ContainsFunc(a.findings, func(f finding) bool { return Code(f.Code) == diskUnavailable || Code(f.Code) == diskPartLost }):
+	case slices.ContainsFunc(a.findings, finding.interrupts):
 		return api.DiskUnavailable
 	case len(a.findings) > 0:
 		return api.DiskDegraded
@@ -153,7 +192,8 @@ func (a assessment) health(disk api.Subject, quorum bool) api.Health {
 	h.State = a.state()
 	if !quorum {
 		h.Conditions = append(h.Conditions, healthUnknown.of(wholeCluster,
-			"this node has no quorum, so the present health is unknown; the last known state is "+h.State, fix("ask another node", "")))
+			"this node has no quorum, so the present health is unknown; the last known state is "+h.State,
+			fix("ask a node that has a quorum; if there is none, `petal status` shows how to restore it", "")))
 		h.State, h.Risks = api.DiskUnknown, nil
 	}
 	for _, f := range a.findings {

@@ -6,6 +6,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster/phrase"
+	"petal/placement"
 )
 
 // finding is a condition of a placement, and applies to every disk that uses the placement. If buckets is not
@@ -14,25 +15,36 @@ import (
 type finding struct {
 	api.Condition
 	buckets int
+	links   placement.Positions // the links that hold those buckets; set only by addPart
+}
+
+// interrupts reports whether hosts cannot use the part of the disk that the finding concerns.
+func (f finding) interrupts() bool {
+	return Code(f.Code) == diskUnavailable || Code(f.Code) == diskPartLost
 }
 
 type findings []finding
 
-// add adds a condition, or merges it into an equal one.
-func (all *findings) add(c api.Condition, buckets int) {
+// add adds a condition, or merges it into an equal one. The result is valid until the next call.
+func (all *findings) add(c api.Condition, buckets int) *finding {
 	i := slices.IndexFunc(*all, func(f finding) bool { return f.Code == c.Code && f.Subject == c.Subject && f.Message == c.Message })
 	if i < 0 {
-		*all = append(*all, finding{c, buckets})
-		return
+		*all = append(*all, finding{Condition: c, buckets: buckets})
+		return &(*all)[len(*all)-1]
 	}
 	f := &(*all)[i]
 	f.buckets, f.Fixes = f.buckets+buckets, union(f.Fixes, c.Fixes)
+	return f
 }
 
 // addPart adds a condition that applies to the part of a disk that is stored in link l.
 func (all *findings) addPart(code Code, l *linkView, message string, fixes ...api.Fix) {
 	fixes = slices.DeleteFunc(slices.Clone(fixes), func(f api.Fix) bool { return f == api.Fix{} }) // l.giveUp may be zero
-	all.add(code.of(api.Subject{}, message, fixes...), l.buckets)
+	f := all.add(code.of(api.Subject{}, message, fixes...), l.buckets)
+	f.links.Add(l.id.Position)
+	for _, id := range l.similar {
+		f.links.Add(id.Position)
+	}
 }
 
 // union returns the fixes of a, followed by those of b that a lacks. It does not modify a.
@@ -191,6 +203,11 @@ func (all *findings) explainShards(l *linkView) {
 		return
 	}
 	var fixes []api.Fix
+	rebuild := fix("wait: the missing shards are being rebuilt", "")
+	if !v.survives("") {
+		rebuild = fix("petal rebuilds only the data that has enough shards, and lists the rest in `petal status`; "+
+			"when this condition has ended, restore the listed ranges from a backup", "")
+	}
 	for _, p := range v.places {
 		switch {
 		case p.serves():
@@ -203,7 +220,7 @@ func (all *findings) explainShards(l *linkView) {
 		if l.waits() {
 			fixes = []api.Fix{l.giveUp}
 		} else if p.up() || p.to != "" {
-			fixes = union(fixes, []api.Fix{fix("wait: the missing shards are being rebuilt", "")})
+			fixes = union(fixes, []api.Fix{rebuild})
 		} else if p.gone() && !v.spare {
 			fixes = union(fixes, []api.Fix{l.makeRoom})
 		}
@@ -215,7 +232,7 @@ func (all *findings) explainShards(l *linkView) {
 		all.addPart(diskUnavailable, l, "is partly unavailable: too few shards of its erasure-coded data are on nodes that are up",
 			fix("bring back the nodes and bricks that are out of service", ""), l.giveUp)
 	default:
-		all.addPart(diskPartLost, l, "has too few shards left: hosts get an I/O error when they read data that cannot be rebuilt",
-			fixes...)
+		all.addPart(diskPartLost, l, "has too few shards left, so some or all of that part may be lost: "+
+			"hosts get an I/O error when they read data that cannot be rebuilt", fixes...)
 	}
 }

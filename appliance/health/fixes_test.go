@@ -1,10 +1,12 @@
 package health
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"testing/synctest"
 
+	"petal/appliance/api"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
@@ -41,6 +43,17 @@ func fixesFitTheFailure(t *testing.T) {
 		meta.Command(&metapb.BrickSpace{Node: node, Incarnation: incarnation, Path: "/b"}),
 		meta.Command(&metapb.BrickFailed{Node: node, Incarnation: incarnation}))
 	expect("one", "bring the brick of "+s.NameOf(holder)+" back into service", "bring "+s.NameOf(holder))
+	expect("one", `100% of disk "one" is unavailable`, "33%")
+	if h := NewDisks(s, true).Of(d); h.Served != 0 {
+		t.Errorf("%d%% of the disk is served", h.Served)
+	}
+
+	// The node's refusal of an empty directory suggests a replacement without --accept-loss, which would be refused too.
+	refusal := &meta.Error{Kind: meta.ErrNotFound, Advice: "run `petal brick replace /b --drive DRIVE`"}
+	text := fmt.Sprint(Problems(s, Facts{Self: holder, Cluster: working, Bricks: []Brick{{Path: "/b", Failed: refusal}}}))
+	if strings.Contains(text, "DRIVE`") || !strings.Contains(text, "DRIVE --accept-loss`") || !strings.Contains(text, "mount the drive") {
+		t.Errorf("the fixes for the brick with the only copy: %s", text)
+	}
 	s = agree(meta.Command(meta.AcceptLoss([]placement.Brick{{Server: holder}})))
 	expect("one", `100% of disk "one" was lost`, "systemctl restart")
 	expect("three", "`petal brick replace /b --drive DRIVE`", "add a node")
@@ -63,4 +76,35 @@ func TestRemovedNodeIsOnlyStopped(t *testing.T) {
 			t.Error("no fix stops the node")
 		}
 	})
+}
+
+// TestDrainedNodeCanBeRemoved checks that the status offers to remove a node that is down only if it has been drained.
+func TestDrainedNodeCanBeRemoved(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agree := agreeing(t)
+		offered := func(s *meta.State) bool {
+			return strings.Contains(fmt.Sprint(Members(s, Facts{Self: 1})), "`petal node remove n3`")
+		}
+		agree(start(1), join("n2"), start(2), create("d", 1, "mirror"), join("n3"), start(3))
+		if offered(agree(meta.Command(&metapb.Reconfigure{Down: []uint32{3}}))) {
+			t.Error("the removal is offered before the drain")
+		}
+		if !offered(agree(meta.Command(&metapb.Drain{Name: "n3"}))) {
+			t.Error("the removal is not offered after the drain")
+		}
+		s := agree(meta.Command(&metapb.Drain{Name: "n2"}), meta.Command(&metapb.Reconfigure{Down: []uint32{2}}))
+		if strings.Contains(fmt.Sprint(Members(s, Facts{Self: 1})), "remove n2") {
+			t.Error("the removal of a node that still holds data is offered")
+		}
+	})
+}
+
+// TestRepairFailureBlamesNoDrive checks that a failed repair, which lost shards also cause, advises a new drive only if a brick has errors.
+func TestRepairFailureBlamesNoDrive(t *testing.T) {
+	found := Problems(&meta.State{}, Facts{Cluster: working, Scrub: api.Scrub{Unmended: 4096}})
+	for _, f := range found[0].Fixes {
+		if strings.Contains(f.Description, "replace") && !strings.Contains(f.Description, "checksum errors") {
+			t.Errorf("%s has the fix %q", found[0].Code, f)
+		}
+	}
 }

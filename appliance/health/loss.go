@@ -107,17 +107,23 @@ func overwrite(command string) api.Fix {
 	return api.Fix{Description: text, Command: command, Needs: api.NeedsBackup}
 }
 
-// withGaps adds a finding to the assessment if the disk has lost all data of one or more links.
-func (a assessment) withGaps(s *meta.State, d *meta.Disk) assessment {
+// withGaps adds a finding to the assessment if the disk has lost all data of one or more links. The last argument
+// is the number of all lost blocks of the disk, including those outside its gaps, or 0 if that number is not final.
+func (a assessment) withGaps(s *meta.State, d *meta.Disk, blocks uint64) assessment {
 	if d.Gaps == nil {
 		return a
 	}
-	loss := rangesLost.of(api.Subject{}, "was lost: hosts get an I/O error when they read blocks that have not been overwritten since", overwrite(""),
+	message, share := lostMessage(d, blocks), shareOfBlocks(d, blocks)
+	if blocks == 0 {
+		message = "was lost: hosts get an I/O error when they read blocks that have not been overwritten since"
+		share = shareOf(s, d, func(p uint32) bool { return d.Gaps.In(p) != nil })
+	}
+	loss := rangesLost.of(api.Subject{}, message, overwrite(""),
 		lossyFix("or let hosts read zeros or older data there, without an error", "petal disk set "+d.Name+" --clear-loss"))
 	if d.Replica {
 		loss.Fixes = []api.Fix{lossyFix("if the original disk is intact, delete this replica, and replicate the disk again",
 			"petal disk delete "+d.Name+" --snapshots")}
 	}
-	a.findings = append(findings{{loss, shareOf(s, d, func(p uint32) bool { return d.Gaps.In(p) != nil })}}, a.findings...)
+	a.findings = append(findings{{Condition: loss, buckets: share}}, a.findings...)
 	return a
 }

@@ -30,11 +30,14 @@ func (a assessment) withLostBlocks(d *meta.Disk, blocks uint64) assessment {
 	if blocks == 0 || d.Gaps != nil {
 		return a
 	}
-	loss := rangesLost.of(api.Subject{}, fmt.Sprintf("was lost (%s): hosts get an I/O error when they read these blocks",
-		phrase.Size(min(d.Size, blocks*placement.BlockSize))), overwrite(""))
+	loss := rangesLost.of(api.Subject{}, lostMessage(d, blocks), overwrite(""))
 	if d.Replica {
 		loss.Fixes = []api.Fix{fix("overwrite the lost ranges of the original disk; the next replication then repairs the replica", "")}
 	}
-	a.findings = append(findings{{loss, max(1, int(float64(blocks)/float64(meta.BlocksOf(d.Size))*placement.Buckets))}}, a.findings...)
+	a.findings = append(findings{{Condition: loss, buckets: shareOfBlocks(d, blocks)}}, a.findings...)
 	return a
+}
+
+func lostMessage(d *meta.Disk, blocks uint64) string {
+	return fmt.Sprintf("was lost (%s): hosts get an I/O error when they read these blocks", phrase.Size(min(d.Size, blocks*placement.BlockSize)))
 }

@@ -8,6 +8,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
+	"petal/cluster/phrase"
 	"petal/cluster/times"
 	"petal/placement"
 )
@@ -20,7 +21,12 @@ func Members(s *meta.State, f Facts) (out []api.Condition) {
 		switch {
 		case node.Leaving || node.Incarnation == 0:
 		case !node.Down.IsZero():
-			out = append(out, viewBrick(s, placement.Brick{Server: node.ID}).outage(false, false))
+			c := viewBrick(s, placement.Brick{Server: node.ID}).outage(false, false)
+			if node.Draining && len(s.PartsOf(node.ID)) == 0 {
+				c.Fixes = slices.Insert(c.Fixes, 1, fix(node.Name+" is drained and holds no data; if it will not return, remove it",
+					"petal node remove "+phrase.ShellWord(node.Name)))
+			}
+			out = append(out, c)
 		case slices.Contains(f.Silent, node.ID):
 			out = append(out, NodeSilent.of(subjectOf(s, meta.AboutNode(node.ID)),
 				fmt.Sprintf("%s gets no answer from %s; if the other nodes get none either, "+

@@ -1,6 +1,7 @@
 package health
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -191,7 +192,11 @@ func (c *checker) checkBricks() {
 		subject := subjectOf(c.s, meta.AboutBrick(c.Self, b.Number, b.Path))
 		if b.Failed != nil {
 			fixes := brickFixes(c.s, subject)
-			if hint := meta.HintOf(b.Failed); hint != "" {
+			hint := meta.HintOf(b.Failed)
+			if errors.Is(b.Failed, meta.ErrNotFound) { // the refusal's own hint has a command that omits --accept-loss; brickFixes has the right one
+				hint = "mount the drive that holds the data, or correct the path in the configuration"
+			}
+			if hint != "" {
 				fixes = slices.Insert(fixes, 0, fix(hint, ""))
 			}
 			c.add(BrickFailed, subject, fmt.Sprintf("brick %s has failed and serves nothing: %v", b.Path, b.Failed), fixes...)
@@ -250,8 +255,9 @@ func (c *checker) checkScrub() {
 		"a scrub has found data without a good copy (%s): hosts get an I/O error when they read it", lossFixes(c.Lost, scrub)...)
 	damage(scrubCopiesDiffer, "differing", c.Scrub.Differing, "a scrub has found copies that differ (%s): hosts may read either version",
 		fix("write the correct data from a host"+again, scrub))
-	damage(scrubRepairFailed, "unmended", c.Scrub.Unmended, "a scrub could not repair a damaged copy (%s): hosts read the good copies",
-		fix("make room on the brick or replace its drive"+again, scrub))
+	damage(scrubRepairFailed, "unmended", c.Scrub.Unmended, "a scrub could not repair a damaged copy or a missing shard (%s): hosts can still read that data",
+		fix("let rebuilds finish and make room on full bricks"+again, scrub),
+		fix("if the damage remains and a brick reports checksum errors, replace the drive of that brick", ""))
 	if c.Scrub.Overdue > 0 {
 		share := max(1, 100*c.Scrub.Overdue/c.Scrub.Links)
 		c.add(scrubOverdue, wholeCluster, fmt.Sprintf("the scrub is overdue for about %d%% of the data: damage may go unnoticed", share),

@@ -39,7 +39,7 @@ func healthOfShards(t *testing.T) {
 	wantWords(t, []string{DrainObstacle(s, s.Node(5), HomesWithout(s, s.Node(5), time.Now()))}, "disk d needs 5 nodes for the shards of parity:4+1")
 	is(agree(checked(4)), "degraded", 100, "n1 20 lost; n2 20 lost; n4 20 lost; n5 20 lost",
 		"n3 lacks some", "being rebuilt", "20% of the disk is not sealed because shards are missing")
-	is(agree(checked(12)), "unavailable", 80, "", "too few shards left")
+	is(agree(checked(12)), "unavailable", 80, "", "too few shards left", "rebuilds only the data that has enough shards")
 	s = agree(checked(0), down(2))
 	is(s, "degraded", 100, "n1 100; n3 100; n4 100; n5 100", "n2 is down", "--replace n2", "because n2 is out of service")
 	if l := describeLink(s, viewLinks(s, 1)[0], nil); l.Shards[1] != (api.ShardPlace{Node: "n2", Away: true}) ||

@@ -67,7 +67,8 @@ func join(name string) *metapb.Command {
 }
 
 func create(name string, id byte, scheme string) *metapb.Command {
-	return meta.Command(&metapb.CreateDisk{Id: append(make([]byte, 15), id), Name: name, Size: 1 << 20, BlockSize: 512, Scheme: scheme})
+	return meta.Command(&metapb.CreateDisk{Id: append(make([]byte, 15), id), Name: name,
+		Size: placement.Buckets * placement.ChunkSize, BlockSize: 512, Scheme: scheme})
 }
 
 func healthOfAState(t *testing.T) {

@@ -118,6 +118,10 @@ func TestAcceptLoss(t *testing.T) {
 	if first := r.Lost[1].Ranges[0]; o.status != 0 || !strings.Contains(o.stderr, fmt.Sprintf("%d bytes at offset %d", first.Length, first.Offset)) {
 		t.Errorf("the export has status %d, and does not report the lost range %v: %s", o.status, first, o.stderr)
 	}
+	d.awaitLoss("the status lists the loss of the received disk", func(r lossReport) bool {
+		return slices.ContainsFunc(r.Lost, func(x api.LostData) bool { return x.Disk == "received" && x.Snapshot == "" })
+	})
+	d.refuses(1, 5, []string{"nothing was changed"}, "disk", "set", "received", "--clear-loss")
 	d.well("disk", "delete", "received", "--snapshots", "--force")
 	d.well("snapshot", "delete", "data@lossy")
 
