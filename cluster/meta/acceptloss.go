@@ -3,6 +3,7 @@ package meta
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 
@@ -315,7 +316,8 @@ func ForecastLoss(s *State, bricks []placement.Brick) (out Forecast) {
 		}
 	}
 	add(left[incompleteCopy], "the blocks of %s that the remaining nodes have not copied yet")
-	add(sealed, "the erasure-coded data of %s that cannot be rebuilt from the remaining shards")
+	add(sealed, "the erasure-coded data of %s that cannot be rebuilt from the remaining shards (up to "+
+		phrase.Size(bytesIn(s, sealed))+", not counting snapshots)")
 	add(damaged, phrase.Size(blocks*placement.BlockSize)+" of %s whose remaining copies are damaged")
 	return out
 }
@@ -349,4 +351,16 @@ func forecastGaps(s *State, links []placement.LinkID, why string) (out Forecast)
 		}
 	}
 	return out
+}
+
+// bytesIn returns the total size of the parts of all disks that belong to the given links.
+func bytesIn(s *State, links []placement.LinkID) (bytes uint64) {
+	byGMap := positionsByGMap(links)
+	for _, d := range s.Disks() {
+		g := s.gmaps[s.families.get(d.Family).GMap]
+		if positions, some := byGMap[g.ID]; some {
+			bytes += min(BlocksIn(g, d.Family, d.Size, positions.Has)*placement.BlockSize, d.Size, math.MaxUint64-bytes)
+		}
+	}
+	return bytes
 }

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"petal/cluster/meta/metapb"
+	"petal/cluster/phrase"
 	"petal/placement"
 )
 
@@ -82,5 +83,14 @@ func TestIntactSnapshotHasNoGap(t *testing.T) {
 		if after.Disk("data").Gaps == nil {
 			t.Errorf("without node %d, the disk has no gap", node)
 		}
+	}
+}
+
+// TestForecastBoundsSealedLoss checks that the forecast gives an upper limit for the loss of erasure-coded data.
+func TestForecastBoundsSealedLoss(t *testing.T) {
+	s := sharded(t, 3, "parity:2+1", 8)
+	want := "remaining shards (up to " + phrase.Size(s.Disk("a").Size)
+	if f := ForecastLoss(s, []placement.Brick{{Server: 2}, {Server: 3}}); !strings.Contains(f.String(), want) {
+		t.Errorf("the forecast is %q, want %q", f, want)
 	}
 }
