@@ -31,6 +31,12 @@ const modelledLinks = 8
 // newModelled creates a cluster with a filled disk.
 func newModelled(t *testing.T, nodes int, scheme string, size int, coldAfter time.Duration) *modelled {
 	c := newMemClusterWith(t, nodes, 1, func(_ int, o *Options) { o.ColdAfter = coldAfter })
+	return modelledIn(c, scheme, size)
+}
+
+// modelledIn creates a filled disk in a cluster.
+func modelledIn(c *memCluster, scheme string, size int) *modelled {
+	t := c.t
 	create := &metapb.CreateDisk{Id: []byte{15: 1}, Name: "data", Size: uint64(size), BlockSize: 512, Scheme: scheme, Links: modelledLinks}
 	s, err := c.nodes[0].Propose(t.Context(), meta.Command(create))
 	if err != nil {

@@ -3,7 +3,6 @@ package brick
 import (
 	"errors"
 	"fmt"
-	"math/bits"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -59,7 +58,7 @@ type allocator struct {
 	leastUnclaimed int64 // lowest value of unclaimed() since the last call of giveBack
 	resting        []restingExtent
 	frags          fragTable
-	cursor         int         // file at which the next search starts
+	rows           rowTable
 	dirtyFiles     []*dataFile // files with changes that are not in the map's inventory yet
 
 	usedUnknown atomic.Bool // the map has not been read yet, so it is unknown which extents are used
@@ -75,10 +74,10 @@ type restingExtent struct {
 type dataFile struct {
 	index       int
 	free        int // number of bits in backed &^ used
-	word        int // word at which the next search starts
 	used        [fileWords]uint64
 	backed      [fileWords]uint64
 	mapped      [fileWords]uint64                  // referenced by the map; a subset of used
+	classes     [fileGroups]uint8                  // see rowTable
 	slots       [filePieces]*[pieceExtents]slotUse // slot usage of frag extents; nil if the piece has none
 	dirtyPieces uint32                             // one bit for each piece (see inventory.go) that has changed since the inventory was written
 }
@@ -132,6 +131,7 @@ func (a *allocator) markUsed(extent uint64) bool {
 	d.used[w] |= m
 	d.backed[w] |= m
 	a.used++
+	a.rows.update(d, extent)
 	return true
 }
 
@@ -201,62 +201,23 @@ func (a *allocator) unclaimedLocked() int64 { return a.free + a.deferred.promisa
 // reservation. ok is false if no extent is free; the caller may then flush the map to free the resting
 // extents.
 func (a *allocator) take(reserved bool) (extent uint64, ok bool) {
+	return a.takeFor(placement.Key{}, 0, reserved)
+}
+
+// takeFor is like take, for chunk k of a write that continues with the given number of chunks (Record.Ahead).
+func (a *allocator) takeFor(k placement.Key, ahead int, reserved bool) (extent uint64, ok bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.free == 0 || !reserved && a.slackLocked() < 1 {
 		return 0, false
 	}
-	for range a.files {
-		d := a.files[a.cursor]
-		if d.free > 0 {
-			extent = d.take()
-			a.free--
-			a.used++
-			if reserved {
-				a.reserved--
-			}
-			a.leastUnclaimed = min(a.leastUnclaimed, a.unclaimedLocked())
-			return extent, true
-		}
-		a.cursor = (a.cursor + 1) % len(a.files)
+	extent = a.rows.choose(a.files, k, ahead)
+	a.markUsed(extent)
+	if reserved {
+		a.reserved--
 	}
-	panic("brick: the allocator's count of free extents does not match its bitmaps")
-}
-
-func (d *dataFile) take() uint64 {
-	for {
-		if m := d.backed[d.word] &^ d.used[d.word]; m != 0 {
-			i := bits.TrailingZeros64(m)
-			d.used[d.word] |= 1 << i
-			d.free--
-			return uint64(d.index)*extentsPerFile + uint64(d.word)*64 + uint64(i)
-		}
-		d.word = (d.word + 1) % fileWords
-	}
-}
-
-// takeRow returns n <= RunChunks contiguous free extents, or nil. The caller must reserve n extents before
-// the call and unreserve them afterwards.
-func (a *allocator) takeRow(n int) (row []uint64) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	for _, d := range a.files {
-		for w := 0; d.free >= n && w < fileWords; w++ {
-			begins := d.backed[w] &^ d.used[w]
-			for k := 1; k < n && begins != 0; k++ {
-				begins &= begins >> 1
-			}
-			if begins == 0 {
-				continue
-			}
-			for k := range n {
-				row = append(row, uint64(d.index)*extentsPerFile+uint64(w*64+bits.TrailingZeros64(begins)+k))
-				a.markUsed(row[k])
-			}
-			return row
-		}
-	}
-	return nil
+	a.leastUnclaimed = min(a.leastUnclaimed, a.unclaimedLocked())
+	return extent, true
 }
 
 // rest makes a used extent a resting one, which is not reused until the method release frees it.
@@ -321,6 +282,7 @@ func (a *allocator) markFree(extent uint64, backed bool) {
 	} else {
 		d.backed[w] &^= m
 	}
+	a.rows.update(d, extent)
 }
 
 // punch returns the space of extents to the file system, with one call for each contiguous range. It holds

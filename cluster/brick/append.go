@@ -55,6 +55,10 @@ type Record struct {
 	// MergeRoom).
 	Merge bool
 
+	// Ahead is the number of whole chunks that directly follow this whole chunk in the same command, and are about
+	// to be appended too. They get adjacent extents if possible (rows.go). Ahead is only a hint, and is not stored.
+	Ahead int
+
 	// Done is called once for each record that Append accepted. A nil error means that the record is durable
 	// on this brick; any other means that the brick has failed. Done runs in a different goroutine from
 	// Append (in Step for a Manual brick). It must not block, and may call Commit.
@@ -121,7 +125,7 @@ func (b *Brick) Append(r *Record) error {
 // the journal even if it is a whole chunk.
 func (b *Brick) accept(r *Record, journalled bool) (*pendingRecord, error) {
 	p := b.newPendingRecord(r, journalled)
-	if err := b.reserveSpace(p); err != nil {
+	if err := b.reserveSpace(p, r.Ahead); err != nil {
 		b.recordPool.put(p)
 		return nil, err
 	}
@@ -211,7 +215,7 @@ func (b *Brick) setWatermarks(h *header) {
 
 // reserveSpace reserves space so that the record can always be destaged once it is acknowledged. It also adds
 // the record to its chunk's list of open (uncommitted) records in the pending index.
-func (b *Brick) reserveSpace(p *pendingRecord) error {
+func (b *Brick) reserveSpace(p *pendingRecord, ahead int) error {
 	tight := b.alloc.slack() < scarceExtents
 	if tight {
 		b.kickDestage() // destaging releases unneeded reservations
@@ -220,13 +224,13 @@ func (b *Brick) reserveSpace(p *pendingRecord) error {
 	s.mu.Lock()
 	c := s.get(p.key)
 	c.addOpen(p) // while the record is open, the chunk stays in the index and keeps its reservation
-	if !p.typ.stores() || !tight && b.tryReserveSpace(p, c) {
+	if !p.typ.stores() || !tight && b.tryReserveSpace(p, c, ahead) {
 		s.mu.Unlock()
 		return nil
 	}
 	kept := c.keepsSlots()
 	s.mu.Unlock()
-	reserved, err := b.reserveScarceSpace(p, kept)
+	reserved, err := b.reserveScarceSpace(p, kept, ahead)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
@@ -253,9 +257,9 @@ func (p *pendingRecord) mayBypassJournal() bool {
 }
 
 // tryReserveSpace takes or reserves an extent if that needs no waiting. The caller holds the shard's lock.
-func (b *Brick) tryReserveSpace(p *pendingRecord, c *pendingChunk) bool {
+func (b *Brick) tryReserveSpace(p *pendingRecord, c *pendingChunk, ahead int) bool {
 	if p.mayBypassJournal() {
-		e, ok := b.alloc.take(false)
+		e, ok := b.alloc.takeFor(p.key, ahead, false)
 		if ok {
 			p.typ, p.extent = typeExtent, e
 			c.extentWrites++
@@ -273,7 +277,7 @@ func (b *Brick) tryReserveSpace(p *pendingRecord, c *pendingChunk) bool {
 // extent only if the record cannot overwrite its blocks in place. It asks the file system for more space if
 // necessary. The argument "kept" is true if no pending record frees the chunk's slots. The call may wait for
 // the drive, so the caller must hold no lock.
-func (b *Brick) reserveScarceSpace(p *pendingRecord, kept bool) (reserved bool, err error) {
+func (b *Brick) reserveScarceSpace(p *pendingRecord, kept bool, ahead int) (reserved bool, err error) {
 	var e entry
 	if err := b.pmap.lookup(p.key, &e); err != nil {
 		return false, err
@@ -288,7 +292,7 @@ func (b *Brick) reserveScarceSpace(p *pendingRecord, kept bool) (reserved bool, 
 		return false, err
 	}
 	if p.mayBypassJournal() {
-		if x, ok := b.alloc.take(true); ok {
+		if x, ok := b.alloc.takeFor(p.key, ahead, true); ok {
 			p.typ, p.extent = typeExtent, x
 			return false, nil
 		}

@@ -2,6 +2,7 @@ package brick
 
 import (
 	"errors"
+	"fmt"
 	"math/bits"
 	"testing"
 
@@ -125,7 +126,11 @@ func TestUnreadableSector(t *testing.T) {
 		t.Fatal(err)
 	}
 	g.o.Cache.DropFamily(1)
-	plan, err := vfs.ParsePlan("read data/* at=20480+512 fail EIO")
+	var e entry
+	if err := g.b.pmap.lookup(k, &e); err != nil {
+		t.Fatal(err)
+	}
+	plan, err := vfs.ParsePlan(fmt.Sprintf("read data/* at=%d+512 fail EIO", e.place(5).offset()))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -69,7 +69,7 @@ func (g *rig) audit() error {
 			return errors.New("the map references a free extent")
 		}
 	}
-	return nil
+	return checkRows(a)
 }
 
 // fragExtents returns the frag extents with their used slots.

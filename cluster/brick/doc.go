@@ -18,7 +18,7 @@
 //	lock       held while the brick is open
 //	journal/   see package journal; the headers of its records     header.go
 //	map/       Pebble without a write-ahead log; keys and values   value.go
-//	data/      files of 1 GiB, 16384 extents each                  alloc.go
+//	data/      files of 1 GiB, 16384 extents each                  alloc.go, rows.go
 //	ballast    space for the map when the file system is full      ballast.go
 //	state.0    a copy of the cluster state                         statefiles.go
 //	state.1    the same; the brick alternates between the two      statefiles.go

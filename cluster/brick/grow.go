@@ -26,6 +26,9 @@ const ampleBytes = 8 << 30
 // because using them would take a map flush.
 func (a *allocator) growAhead() error {
 	a.ballast.take()
+	if err := renewRows(a); err != nil {
+		return err
+	}
 	for a.unclaimed() < 2*stepExtents {
 		want := int64(2 * stepExtents)
 		if spare, err := a.spare(); err == nil && spare >= ampleBytes {
@@ -53,10 +56,11 @@ func (a *allocator) giveBack() error {
 	a.mu.Lock()
 	var extents []uint64
 	for i := len(a.files) - 1; i >= 0 && surplus > 0; i-- {
-		extents = a.files[i].takeLast(extents, int(min(surplus, giveBackMax)))
+		extents = a.files[i].lastFree(extents, int(min(surplus, giveBackMax)))
 	}
-	a.free -= int64(len(extents))
-	a.used += int64(len(extents))
+	for _, x := range extents {
+		a.markUsed(x) // until it is punched
+	}
 	a.leastUnclaimed = a.unclaimedLocked()
 	a.mu.Unlock()
 	return a.punch(extents)
@@ -73,14 +77,12 @@ func (a *allocator) surplus() int64 {
 	return 0
 }
 
-// takeLast appends free extents from the end of the file, and marks them as used. The argument "most" limits
-// the length of the result.
-func (d *dataFile) takeLast(extents []uint64, most int) []uint64 {
+// lastFree appends free extents from the end of the file. The argument "most" limits the length of the result.
+func (d *dataFile) lastFree(extents []uint64, most int) []uint64 {
 	for w := fileWords - 1; w >= 0; w-- {
-		for m := d.backed[w] &^ d.used[w]; m != 0 && len(extents) < most; m = d.backed[w] &^ d.used[w] {
+		for m := d.backed[w] &^ d.used[w]; m != 0 && len(extents) < most; {
 			i := bits.Len64(m) - 1
-			d.used[w] |= 1 << i
-			d.free--
+			m &^= 1 << i
 			extents = append(extents, uint64(d.index)*extentsPerFile+uint64(w*64+i))
 		}
 	}
@@ -241,6 +243,17 @@ func (a *allocator) spare() (int64, error) {
 	return int64(avail) - (int64(total/reserveParts) - a.ballast.bytes()), nil
 }
 
+// roomToGrow returns how many more bytes the file system and the brick's limit allow for extents, or 0 if that is unknown.
+func roomToGrow(a *allocator) int64 {
+	spare, err := a.spare()
+	if err != nil {
+		return 0
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return min(spare/extentSize, a.limit-a.used-a.free) * extentSize
+}
+
 // allocateFor allocates space for a journal file from the space that is available for data.
 func (a *allocator) allocateFor(f vfs.File, bytes int64) error {
 	a.growMu.Lock()
@@ -358,6 +371,9 @@ func (a *allocator) markBacked(d *dataFile, from, end int) (got int64) {
 			got++
 		}
 		d.backed[e/64] |= 1 << (e % 64)
+		if (e+1)%groupExtents == 0 || e+1 == end {
+			a.rows.update(d, uint64(d.index)*extentsPerFile+uint64(e))
+		}
 	}
 	d.free += int(got)
 	a.free += got

@@ -286,7 +286,7 @@ func (g *rig) issue() error {
 	r := &modelRecord{r: &Record{Key: k, Bucket: placement.BucketOf(1, k.Chunk)}}
 	switch g.rng.IntN(8) {
 	case 0, 1:
-		r.mask = placement.Full
+		r.mask, r.r.Ahead = placement.Full, int(g.seq%4)
 	case 2:
 		r.mask = placement.Mask(g.rng.Uint32()) | 1<<g.rng.IntN(16)
 	default:
@@ -436,7 +436,11 @@ func (g *rig) act() error {
 	case x < 65:
 		g.b.StepWrite()
 	case x < 85:
-		return g.verify(g.anyEpoch(), placement.Chunk(g.rng.IntN(6)))
+		n := g.anyEpoch()
+		if x%4 == 0 {
+			g.b.Prefetch(Prefetch{Family: 1, Lineage: g.lineage(n), Count: 6, Awaited: x%8 == 0})
+		}
+		return g.verify(n, placement.Chunk(g.rng.IntN(6)))
 	case x < 93:
 		g.b.StepDestage(time.Duration(g.rng.IntN(2)) * time.Second)
 	case x < 96:

@@ -14,8 +14,10 @@ const (
 	destageTick = 100 * time.Millisecond
 
 	// A map flush writes every changed bucket's progress and the recent operations, which Pebble must then
-	// compact. Flushes are therefore at least mapFlushPause apart unless space is short.
+	// compact. Flushes are therefore at least mapFlushPause apart unless space is short, and up to
+	// mapFlushPauseMax apart while the extents that overwrites have freed take little of the free space.
 	mapFlushPause    = time.Second
+	mapFlushPauseMax = 10 * time.Second
 	mapFlushInterval = 30 * time.Second // maximum time between flushes, if there is anything to flush
 
 	giveBackInterval = 30 * time.Second
@@ -124,5 +126,29 @@ func (b *Brick) mapFlushDue() bool {
 	used, capacity := b.journal.Fill()
 	since := b.o.Now().Sub(d.flushAt)
 	return used >= capacity/2 || resting+slots/placement.BlocksPerChunk > 0 && b.alloc.unclaimed() < scarceExtents ||
-		resting > stepExtents && since >= mapFlushPause || since >= mapFlushInterval
+		since >= mapFlushInterval || resting > stepExtents && since >= mapFlushPause && (since >= mapFlushPauseMax || !mayKeepResting(&b.alloc))
+}
+
+// The resting extents may take one of restingParts parts of the room to grow, and at most restingMax extents.
+const (
+	restingParts = 32
+	restingMax   = giveBackMax
+)
+
+// mayKeepResting reports whether space is so ample that the resting extents can wait for a later flush. The space of
+// unmapped data does not wait, because the administrator expects it back in the file system.
+func mayKeepResting(a *allocator) bool {
+	room := roomToGrow(a)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if room < ampleBytes || int64(len(a.resting)) >= min(room/extentSize/restingParts, restingMax) {
+		return false
+	}
+	unmapped := 0
+	for _, r := range a.resting {
+		if r.punch {
+			unmapped++
+		}
+	}
+	return unmapped <= stepExtents
 }

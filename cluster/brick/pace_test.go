@@ -84,6 +84,19 @@ func TestLargeWritesFlushTheMapSeldom(t *testing.T) {
 	}
 }
 
+// TestLargeWritesOnALargeDrive checks that the map is flushed only after mapFlushPauseMax while few extents are resting.
+func TestLargeWritesOnALargeDrive(t *testing.T) {
+	b := newPacedBrick(t, 2*ampleBytes)
+	b.alloc.limit = 1 << 30
+	b.round(64, mapFlushInterval)
+	if flushes, _ := b.round(stepExtents+1, mapFlushPauseMax/2); flushes != 0 {
+		t.Errorf("%d early flushes", flushes)
+	}
+	if flushes, resting := b.round(0, mapFlushPauseMax/2); flushes != 1 || resting != 0 {
+		t.Errorf("after the pause: %d flushes, and %d extents rest", flushes, resting)
+	}
+}
+
 // TestOverwritesLeaveScarceSpaceAlone checks that, when space is scarce, the brick flushes the map as often
 // as necessary instead of allocating more.
 func TestOverwritesLeaveScarceSpaceAlone(t *testing.T) {
@@ -113,7 +126,7 @@ func TestPrefetchLeavesOutWhatIsCached(t *testing.T) {
 	b.put(2, 2, 1)
 	b.put(1, 1, placement.Full)
 	for c, want := range []bool{false, true} {
-		if b.Prefetch(1, []placement.Epoch{1}, placement.Chunk(c)); b.StepRead() != want {
+		if b.Prefetch(Prefetch{Family: 1, Lineage: []placement.Epoch{1}, First: placement.Chunk(c), Count: 1}); b.StepRead() != want {
 			t.Errorf("chunk %d is read: %t", c, !want)
 		}
 	}

@@ -11,7 +11,8 @@ type queue[T any] struct {
 	first   int
 	n       int
 	closed  bool
-	working int // batches returned by popBatch that are not done yet
+	working int     // batches returned by popBatch that are not done yet
+	onPop   func(T) // if not nil, pop calls it with the item before any later item can be removed
 }
 
 func (q *queue[T]) init() { q.wake.L = &q.mu }
@@ -48,7 +49,10 @@ func (q *queue[T]) pop(wait bool) (v T, ok bool) {
 		}
 		q.wake.Wait()
 	}
-	return q.shift(), true
+	if v = q.shift(); q.onPop != nil {
+		q.onPop(v)
+	}
+	return v, true
 }
 
 // batchMax is the maximum number of items in a batch. A full batch of extent-writes holds 2 MiB. The limit

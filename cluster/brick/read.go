@@ -46,6 +46,7 @@ type ReadOp struct {
 	prefetch bool
 	record   *Record  // set by ReadPrepared
 	several  []ReadOp // set by ReadRun
+	row      *rowRead // set by Prefetch
 	place    places
 }
 
@@ -135,28 +136,13 @@ func (b *Brick) Read(op *ReadOp) {
 // again restarts a read that was waiting for another read to fill the same chunk.
 func (op *ReadOp) again(*cache.Waiter) { op.b.Read(op) }
 
-// Prefetch reads a chunk into the cache, unless it is already cached or the readers are busy.
-func (b *Brick) Prefetch(f placement.Family, lineage []placement.Epoch, c placement.Chunk) {
-	if b.o.Cache == nil || b.Failed() != nil || b.reads.len() >= b.o.Readers ||
-		b.o.Cache.Has(placement.Key{Family: f, Node: lineage[0], Chunk: c}) == placement.Full {
-		return
-	}
-	op, _ := b.prefetches.Get().(*ReadOp)
-	if op == nil {
-		op = &ReadOp{prefetch: true}
-		op.Done = func(op *ReadOp) {
-			op.Bufs.Release()
-			op.b.prefetches.Put(op)
-		}
-	}
-	op.b, op.Family, op.Chunk, op.First, op.Count, op.Err = b, f, c, 0, placement.BlocksPerChunk, nil
-	op.Lineage = append(op.Lineage[:0], lineage...)
-	b.reads.push(op)
-}
-
 // runRead does a read on a reader's goroutine.
 func (b *Brick) runRead(op *ReadOp) {
 	var fill *cache.Fill
+	if op.row != nil {
+		op.row.run(b)
+		return
+	}
 	if op.several != nil {
 		b.serveRun(op.several)
 		op.Done(op)
@@ -177,6 +163,11 @@ func (b *Brick) runRead(op *ReadOp) {
 				op.Done(op)
 			}
 			return // op.again is called when the other fill has ended
+		}
+		if want == placement.Full && fill.Get(op.Lineage[0], 0, op.Count, &op.Bufs) { // a prefetch finished while op was queued
+			fill.End()
+			op.Done(op)
+			return
 		}
 	}
 	op.Err = b.serve(op, fill)

@@ -105,6 +105,7 @@ func Open(o Options) (*Brick, *Recovery, error) {
 	b.destager.flushAt = o.Now()
 	b.doneOps.keep = o.DoneFor
 	b.reads.init()
+	b.reads.onPop = beginFills
 	b.writes.init()
 	b.lanes.timeout = laneTimeout
 	b.pending.init()

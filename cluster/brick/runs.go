@@ -19,7 +19,7 @@ func (b *Brick) ReadRun(ops []ReadOp, done func()) {
 	err := b.Failed()
 	for i := range ops {
 		op := &ops[i]
-		op.b, op.Raw, op.First, op.Count, op.Err = b, true, 0, placement.BlocksPerChunk, err
+		op.b, op.Raw, op.First, op.Count, op.Err, op.Bufs = b, true, 0, placement.BlocksPerChunk, err, op.Bufs[:0]
 	}
 	if err != nil || len(ops) == 0 {
 		done()
@@ -30,23 +30,25 @@ func (b *Brick) ReadRun(ops []ReadOp, done func()) {
 
 // serveRun implements ReadRun. It calls serve for any chunk that is not one whole, intact extent.
 func (b *Brick) serveRun(ops []ReadOp) {
-	var row []*ReadOp
+	var whole []*ReadOp
 	for i := range ops {
-		op := &ops[i]
-		err := b.find(op, &op.place)
-		if op.place.release(); err != nil || !op.place.wholeExtent() || b.alloc.file(op.place[0].slot.extent()) == nil {
+		if op := &ops[i]; findWhole(b, op) {
+			whole = append(whole, op)
+		}
+	}
+	readWhole(b, whole)
+	for i := range ops {
+		if op := &ops[i]; len(op.Bufs) == 0 {
 			op.Err = b.serve(op, nil)
-			continue
 		}
-		if x := op.place[0].slot.extent(); len(row) > 0 && (x != row[len(row)-1].place[0].slot.extent()+1 || x%extentsPerFile == 0) {
-			b.readRow(row)
-			row = row[:0]
-		}
-		row = append(row, op)
 	}
-	if len(row) > 0 {
-		b.readRow(row)
-	}
+}
+
+// findWhole locates the blocks of a whole chunk, and reports whether they fill one extent.
+func findWhole(b *Brick, op *ReadOp) bool {
+	err := b.find(op, &op.place)
+	op.place.release()
+	return err == nil && op.place.wholeExtent() && b.alloc.file(op.place[0].slot.extent()) != nil
 }
 
 // wholeExtent reports whether all blocks are in one extent, in order.
@@ -59,32 +61,49 @@ func (at *places) wholeExtent() bool {
 	return at[0].kind == placeExtent
 }
 
-// readRow reads chunks whose extents are contiguous in one file.
-func (b *Brick) readRow(row []*ReadOp) {
-	bufs, vec := make([]*slab.Buf, len(row)), make([][]byte, len(row))
-	for i := range row {
+// readWhole reads the chunks for which findWhole has returned true. Chunks in adjacent extents share one request, and the
+// requests run concurrently. Each intact chunk is added to its op's Bufs. readWhole reports no errors. It leaves Bufs
+// empty if the chunk fails its checksums or if any request fails, and the chunk must then be read by itself.
+func readWhole(b *Brick, ops []*ReadOp) {
+	bufs, vec := make([]*slab.Buf, len(ops)), make([][]byte, len(ops))
+	for i := range ops {
 		bufs[i] = b.o.Pool.Get(extentSize)
 		vec[i] = bufs[i].Bytes()
 	}
-	first := row[0].place[0].slot
-	f, err := b.awaitFile(int(first.extent()/extentsPerFile), vfs.Direct)
-	if err == nil {
-		b.stats.reads.Add(1)
-		_, err = f.ReadVec(vec, int64(first.offset()%fileBytes))
-		b.alloc.open.put(f)
-	}
-	for i, op := range row {
+	err := readRows(b, ops, vec)
+	for i, op := range ops {
 		intact := err == nil
 		for k := range op.place {
 			intact = intact && blockSum(block(vec[i], k)) == op.place[k].sum
 		}
 		if intact {
 			op.Bufs.Add(bufs[i], 0, extentSize)
-		} else {
-			op.Err = b.serve(op, nil)
 		}
 		bufs[i].Release()
 	}
+}
+
+// readRows reads the extent of ops[i] into vec[i]. It fails instead of waiting if too many files are open.
+func readRows(b *Brick, ops []*ReadOp, vec [][]byte) error {
+	var requests []vfs.Request
+	for len(ops) > 0 {
+		first, n := ops[0].place[0].slot.extent(), uint64(1)
+		for n < uint64(len(ops)) && ops[n].place[0].slot.extent() == first+n && (first+n)%extentsPerFile != 0 {
+			n++
+		}
+		f, err := b.alloc.open.get(int(first/extentsPerFile), vfs.Direct)
+		if err != nil {
+			return err
+		}
+		defer b.alloc.open.put(f)
+		requests = append(requests, vfs.Request{File: f.File, Vec: vec[:n], Off: int64(first%extentsPerFile) * extentSize})
+		ops, vec = ops[n:], vec[n:]
+	}
+	if len(requests) == 0 {
+		return nil
+	}
+	b.stats.reads.Add(uint64(len(requests)))
+	return vfs.ReadMany(requests)
 }
 
 // Sums returns the Sums of a chunk after a Raw read of all of it. Unreadable blocks are reported as valid.
@@ -146,10 +165,10 @@ func (b *Brick) takeRow(records []*Record) []uint64 {
 	if n < 2 || n > RunChunks || b.Failed() != nil || b.alloc.reserve(int64(n)) != nil {
 		return nil
 	}
-	row := b.alloc.takeRow(n)
+	row := takeRun(&b.alloc, n)
 	if row == nil {
 		if grew, _ := b.alloc.grow(b.alloc.slack()+RunChunks, true); grew { // the next write that needs space reports any error
-			row = b.alloc.takeRow(n)
+			row = takeRun(&b.alloc, n)
 		}
 	}
 	b.alloc.unreserve(int64(n))

@@ -130,6 +130,9 @@ func (s *Server) route(t *task) {
 		return
 	}
 	if op.Kind == Read {
+		if op.Ahead > 0 && t.l.readGate.Load() != nil {
+			t.d.prefetch(op.Key, 1+op.Ahead, true)
+		}
 		t.reader.start(op.first(), op.count(), (*task).replyRead)
 		return
 	}

@@ -13,7 +13,7 @@ import (
 // wire.Progress elements. A value that has no field of its own in wire.Message is stored in a field that this
 // kind of message does not otherwise use.
 //
-//	Replicate            Replicate, with the record's data; for a move, VVer holds the child epoch
+//	Replicate            Replicate, with the record's data; for a move, VVer holds the child epoch; Code holds Op.Ahead
 //	Recover              Replicate with FlagRecovery; Committed holds Prev
 //	SyncPoint            Missing, with the marks; Index holds Session, Committed holds Prev
 //	Want                 Want; Committed holds Prev
@@ -52,6 +52,7 @@ func (l *linkMember) send(e *link.Effect) {
 	if e.Msg.Kind == link.MsgReplicate {
 		t := l.tasks[e.Rec.Ref-1]
 		p := payload{key: t.rec.Key, mask: t.rec.Mask, sum: &t.rec.Sum, buf: t.buf, seals: t.rec.Seals, child: t.rec.Child, flags: flagsOf(t.rec)}
+		p.ahead = t.rec.Ahead
 		l.sendRecord(e.Member, &e.Msg, t.rec.Op, &p)
 		return
 	}
@@ -114,6 +115,7 @@ type payload struct {
 	child placement.Epoch // the epoch that a move empties; 0 for other records
 	refs  cache.Refs
 	flags wire.Flags
+	ahead int // brick.Record.Ahead
 }
 
 // flagsOf returns the message flags for a record that belongs to a merge.
@@ -137,7 +139,7 @@ func (l *linkMember) sendRecord(to placement.Member, msg *link.Msg, op placement
 		m.Flags |= wire.FlagRecovery
 	}
 	m.Op, m.Key, m.Mask, m.Seals, m.Flags = op, p.key, p.mask, p.seals, m.Flags|p.flags
-	m.VVer = uint64(p.child)
+	m.VVer, m.Code = uint64(p.child), m.Code|AheadCode(p.ahead)
 	switch {
 	case p.buf != nil:
 		m.Sum = *p.sum

@@ -59,6 +59,10 @@ type Op struct {
 	Key placement.Key
 	// From and To are byte offsets in the chunk. They are multiples of 512, and From < To.
 	From, To uint32
+	// Ahead is the number of whole chunks, below RunChunks, that directly follow this whole chunk in the same command
+	// and are sent to the same node. It is only a hint. A Write with Ahead places these chunks next to its own. A
+	// Read with Ahead prefetches them, so only the first Read of a run sets it.
+	Ahead int
 	// VVer is the version of the disk that the coordinator saw when it created the op (R1).
 	VVer uint64
 	// Ver is the link's version as the coordinator knows it, or 0. If it is lower than this node's, the

@@ -234,7 +234,7 @@ func (l *linkMember) appendRecord(from placement.Member, m *wire.Message, msg *l
 			hideIfMerged(l, r)
 		}
 	}
-	r.Merge = m.Flags&wire.FlagMerge != 0
+	r.Merge, r.Ahead = m.Flags&wire.FlagMerge != 0, aheadOf(m.Code)
 	s.view.Load().noteEpoch(r.Key)
 	t.users.Store(2)
 	if err := l.store.Append(r); err != nil {

@@ -22,7 +22,7 @@ type Store interface {
 	Read(*brick.ReadOp)
 	ReadPrepared(*brick.Record, *brick.ReadOp)
 	Conflict(placement.Family, []placement.Epoch, placement.Chunk, placement.Mask) bool
-	Prefetch(placement.Family, []placement.Epoch, placement.Chunk)
+	Prefetch(brick.Prefetch)
 	Provisioned(f placement.Family, lineage []placement.Epoch, c placement.Chunk, zeros bool) (placement.Mask, error)
 	Mapped(f placement.Family, from, last placement.Chunk, epochs []placement.Epoch) iter.Seq2[placement.Chunk, error]
 	Covered(from placement.Key, over []brick.Over, last placement.Chunk, others bool, f func(placement.Chunk, placement.Mask) bool) error

@@ -6,7 +6,6 @@ import (
 
 	"petal/cluster/link"
 	"petal/cluster/wire"
-	"petal/placement"
 )
 
 // Status returns the state of each link on this node, sorted by LinkID.
@@ -92,19 +91,5 @@ func (l *linkMember) close() {
 	l.readGate.Store(nil)
 	if l.tick != nil {
 		l.tick.Stop()
-	}
-}
-
-// Prefetch reads a chunk into the cache, if the drive is not busy.
-func (s *Server) Prefetch(key placement.Key) {
-	d := s.view.Load().disk(key)
-	if d == nil {
-		return
-	}
-	if r, _ := d.referenceAt(key.Chunk); r != nil {
-		return // the cache does not support references
-	}
-	if l := d.member(placement.BucketOf(key.Family, key.Chunk)); l != nil {
-		l.store.Prefetch(key.Family, d.lineage, key.Chunk)
 	}
 }

@@ -76,7 +76,7 @@ func (t *task) recycle() {
 	if t.buf != nil {
 		t.buf.Release()
 	}
-	t.ownRec.Merge, t.ownRec.Child = false, 0
+	t.ownRec.Merge, t.ownRec.Child, t.ownRec.Ahead = false, 0, 0
 	t.s, t.l, t.d, t.op, t.buf, t.ownRec.Buf, t.rec = nil, nil, nil, nil, nil, nil, &t.ownRec
 	t.next, t.retry, t.cancels, t.ownRec.Seals = nil, nil, nil, nil
 	t.result, t.arrived, t.parkedSince, t.ref, t.vver, t.held, t.ackedEarly, t.mapped = wire.OK, 0, 0, 0, 0, false, false, false
@@ -183,6 +183,7 @@ func (t *task) submit(kind brick.Kind, buf *slab.Buf) {
 	t.buf = buf
 	r.Kind, r.Buf, r.Key, r.Mask, r.Link, r.Bucket, r.Op = kind, buf, op.Key, op.mask(), t.l.id, t.bucket, op.ID
 	r.Key.Node, r.Merge = t.d.target(), t.d.merges && meta.MovingMerges.In(t.s.view.Load().release)
+	r.Ahead = aheadOnBrick(t)
 	if kind == brick.Write && t.d.lowPriority && t.l.nearlyFull() && !t.hasSpace() {
 		t.reply(wire.NoSpace)
 		return

@@ -19,7 +19,7 @@ type Replica interface {
 	Cancel(id placement.OpID, key placement.Key, done func(status wire.Status, head placement.NodeID))
 	Mapped(links *placement.Positions, key placement.Key, since placement.Epoch, last placement.Chunk, most int, done mappedFunc)
 	Flush(done func(error))
-	Prefetch(placement.Key)
+	Prefetch(first placement.Key, chunks int)
 }
 
 // Brick is the coordinator's interface to this node's bricks.
@@ -193,6 +193,9 @@ func (c *Coordinator) send(p *chunkOp) {
 		c.wait(p)
 		return
 	}
+	if !p.writes() && p.node != 0 { // a repeated read goes its own way, without the rest of its run
+		p.Ahead = 0
+	}
 	r := p.route()
 	to := r.head()
 	switch {
@@ -278,8 +281,8 @@ func (c *Coordinator) sendRemote(p *chunkOp, r *route, to placement.NodeID) {
 	m := c.messages.Get().(*wire.Message)
 	m.Kind, m.Op, m.Ver, m.VVer, m.Link, m.Key = kindOf[p.Kind], p.ID, r.Ver, p.VVer, r.link, p.Key
 	m.From, m.To = p.From, p.To
-	if p.Again {
-		m.Code = replica.CodeAgain
+	if m.Code = replica.AheadCode(p.Ahead); p.Again {
+		m.Code |= replica.CodeAgain
 	}
 	switch p.Kind {
 	case replica.Read:

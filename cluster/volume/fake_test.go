@@ -287,10 +287,12 @@ func (f *fakeMember) Cancel(id placement.OpID, _ placement.Key, done func(wire.S
 	done(wire.Canceled, 0)
 }
 
-func (f *fakeMember) Prefetch(k placement.Key) {
+func (f *fakeMember) Prefetch(k placement.Key, n int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.prefetched = append(f.prefetched, k.Chunk)
+	for i := range placement.Chunk(n) {
+		f.prefetched = append(f.prefetched, k.Chunk+i)
+	}
 }
 
 func (f *fakeMember) Mapped(_ *placement.Positions, key placement.Key, _ placement.Epoch, last placement.Chunk, most int, done mappedFunc) {

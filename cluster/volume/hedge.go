@@ -116,7 +116,7 @@ func (c *Coordinator) secondOp(p *chunkOp, now time.Duration) *chunkOp {
 
 // payHedge deducts one hedge from the budget, and reports whether the budget allowed it.
 func (t *copyTable) payHedge() bool {
-	reads := t.reads.Load()
+	reads := t.reads.Load() + t.followers.Load()
 	for {
 		paid := t.paid.Load()
 		from := paid

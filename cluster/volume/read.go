@@ -62,8 +62,10 @@ func (op *readOp) start(st *volumeState) {
 		op.errs = append(op.errs, nil)
 	}
 	op.left.Store(int32(len(op.ops)) + 1)
-	for _, p := range op.ops {
-		p.startUnlocked(st, false)
+	for rest := op.ops; len(rest) > 0; {
+		n := runLength(st, rest)
+		startReadRun(st, rest[:n])
+		rest = rest[n:]
 	}
 }
 
@@ -75,8 +77,12 @@ func (v *Volume) prefetch(st *volumeState, off uint64, n int) {
 		return
 	}
 	for c := from; c < to; c++ {
-		if st.linkOf(c).inSyncAt(v.c.self) {
-			h.Prefetch(st.key(c))
+		first := c
+		for c < to && st.linkOf(c).inSyncAt(v.c.self) {
+			c++
+		}
+		if c > first {
+			h.Prefetch(st.key(first), int(c-first))
 		}
 	}
 }

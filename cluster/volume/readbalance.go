@@ -26,9 +26,10 @@ const (
 
 // copyTable tracks the reachability and read latency of the nodes that hold copies.
 type copyTable struct {
-	nodes atomic.Pointer[[]*copyState] // indexed by NodeID
-	reads atomic.Uint64                // reads that had a choice of copies
-	paid  atomic.Uint64                // number of those reads that have been used up to pay for hedges
+	nodes     atomic.Pointer[[]*copyState] // indexed by NodeID
+	reads     atomic.Uint64                // reads that had a choice of copies
+	followers atomic.Uint64                // reads that went to the copy that was chosen for the first read of their run
+	paid      atomic.Uint64                // number of those reads that have been used up to pay for hedges
 }
 
 // copyState is the copyTable entry of one node. Times are in nanoseconds.

@@ -37,7 +37,7 @@ func (s *steadyMember) Do(op *replica.Op) {
 	op.Done(op)
 }
 
-func (s *steadyMember) Prefetch(placement.Key) {}
+func (s *steadyMember) Prefetch(placement.Key, int) {}
 
 func BenchmarkVolume(b *testing.B) {
 	for _, x := range []struct {

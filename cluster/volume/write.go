@@ -101,6 +101,7 @@ func (v *Volume) Write(loan any, fua bool, done func(error)) {
 	for _, p := range op.ops {
 		p.checksum()
 	}
+	markWriteRuns(st, op.ops)
 	op.start(st, st.writeBack && !fua)
 }
 

@@ -1,0 +1,124 @@
+package brick
+
+import (
+	"sync"
+
+	"petal/cluster/cache"
+	"petal/placement"
+)
+
+// Prefetch describes consecutive chunks to be read into the cache.
+type Prefetch struct {
+	Family  placement.Family
+	Lineage []placement.Epoch // as in ReadOp
+	First   placement.Chunk
+	Count   int // 1 .. RunChunks
+
+	// Awaited is set if a Read of each chunk follows immediately. The prefetch then only saves requests, so it is
+	// not skipped when the readers are busy, and it leaves the chunks that are not in one extent to those reads.
+	Awaited bool
+}
+
+// Prefetch reads chunks into the cache, unless they are already cached or the readers are busy. Chunks in adjacent
+// extents share one request. A later Read of one of the chunks waits for that request instead of issuing its own.
+// A chunk that cannot be read is not cached, and its Read reports the error.
+func (b *Brick) Prefetch(p Prefetch) {
+	if b.o.Cache == nil || b.Failed() != nil || !p.Awaited && b.reads.len() >= b.o.Readers {
+		return
+	}
+	for p.Count > 0 && b.o.Cache.Has(placement.Key{Family: p.Family, Node: p.Lineage[0], Chunk: p.First}) == placement.Full {
+		p.First, p.Count = p.First+1, p.Count-1
+	}
+	switch {
+	case p.Count > 1:
+		r := rowReads.Get().(*rowRead)
+		r.entry.b, r.entry.row, r.count, r.awaited = b, r, p.Count, p.Awaited
+		r.lineage = append(r.lineage[:0], p.Lineage...)
+		for i := range r.count {
+			op := &r.chunks[i]
+			op.Family, op.Lineage, op.Chunk, op.Count = p.Family, r.lineage, p.First+placement.Chunk(i), placement.BlocksPerChunk
+		}
+		b.reads.push(&r.entry)
+	case p.Count == 1 && !p.Awaited:
+		prefetchChunk(b, p.Family, p.Lineage, p.First)
+	}
+}
+
+// prefetchChunk queues an ordinary read whose only effect is to fill the cache.
+func prefetchChunk(b *Brick, f placement.Family, lineage []placement.Epoch, c placement.Chunk) {
+	op, _ := b.prefetches.Get().(*ReadOp)
+	if op == nil {
+		op = &ReadOp{prefetch: true}
+		op.Done = func(op *ReadOp) {
+			op.Bufs.Release()
+			op.b.prefetches.Put(op)
+		}
+	}
+	op.b, op.Family, op.Chunk, op.First, op.Count, op.Err = b, f, c, 0, placement.BlocksPerChunk, nil
+	op.Lineage = append(op.Lineage[:0], lineage...)
+	b.reads.push(op)
+}
+
+// rowRead is a prefetch of several chunks by one reader.
+type rowRead struct {
+	entry   ReadOp // represents the prefetch in the readers' queue
+	lineage []placement.Epoch
+	count   int
+	awaited bool
+	chunks  [RunChunks]ReadOp
+	fills   [RunChunks]*cache.Fill // nil for a chunk that is cached, is being read by another reader, or is finished
+}
+
+var rowReads = sync.Pool{New: func() any { return new(rowRead) }}
+
+// beginFills announces the chunks of a prefetch to the cache. It runs under the queue's lock when a reader takes op, so
+// the reads that were queued after the prefetch always find its fills. A prefetch that is still queued has no fills,
+// because they would block reads forever if the brick were closed first.
+func beginFills(op *ReadOp) {
+	r := op.row
+	if r == nil {
+		return
+	}
+	c := op.b.o.Cache
+	for i := range r.count {
+		if k := r.chunks[i].key(); c.Has(k) != placement.Full {
+			r.fills[i] = c.BeginFill(k, 0, nil)
+		}
+	}
+}
+
+// run reads and caches the chunks that lie in one extent each. It releases the other chunks before it waits for the
+// drive, so that other readers can read them concurrently.
+func (r *rowRead) run(b *Brick) {
+	whole := make([]*ReadOp, 0, RunChunks)
+	for i, fill := range r.fills[:r.count] {
+		switch op := &r.chunks[i]; {
+		case fill == nil:
+		case b.Failed() == nil && findWhole(b, op) && !op.cachedAtAncestor(b.o.Cache):
+			whole = append(whole, op)
+		default:
+			r.fills[i] = nil
+			if fill.End(); !r.awaited {
+				prefetchChunk(b, op.Family, op.Lineage, op.Chunk)
+			}
+		}
+	}
+	readWhole(b, whole)
+	for i, fill := range r.fills[:r.count] {
+		if op := &r.chunks[i]; fill != nil {
+			op.fill(fill)
+			op.Bufs.Release()
+			r.fills[i] = nil
+			fill.End()
+		}
+	}
+	r.entry.b = nil
+	rowReads.Put(r)
+}
+
+// cachedAtAncestor reports whether the chunk was found in an older epoch and is cached there (see borrow).
+func (op *ReadOp) cachedAtAncestor(c *cache.Cache) bool {
+	k := op.key()
+	k.Node = op.place[0].epoch
+	return k.Node != op.Lineage[0] && c.Has(k) == placement.Full
+}

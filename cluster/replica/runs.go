@@ -1,0 +1,62 @@
+package replica
+
+import (
+	"petal/cluster/brick"
+	"petal/placement"
+)
+
+// RunChunks is the maximum number of chunks that Op.Ahead announces, including the op's own.
+const RunChunks = brick.RunChunks
+
+// aheadShift is the position of Op.Ahead in the Code of a Read, Write or Replicate message. Older versions of petal
+// ignore these bits and send zeros.
+const aheadShift = 4
+
+// AheadCode returns the bits of a message's Code that stand for Op.Ahead.
+func AheadCode(ahead int) uint8 { return uint8(ahead) << aheadShift }
+
+func aheadOf(code uint8) int { return int(code >> aheadShift) }
+
+// storeOf returns the brick that stores a chunk on this node, or nil.
+func (d *diskView) storeOf(f placement.Family, c placement.Chunk) *store {
+	if l := d.member(placement.BucketOf(f, c)); l != nil {
+		return l.store
+	}
+	return nil
+}
+
+// aheadOnBrick returns how many of the chunks that the task's op announces go to the task's brick.
+func aheadOnBrick(t *task) (n int) {
+	for k := t.op.Key; n < t.op.Ahead && t.d.storeOf(k.Family, k.Chunk+placement.Chunk(n+1)) == t.l.store; {
+		n++
+	}
+	return n
+}
+
+// Prefetch reads n consecutive chunks into the cache, if their drives are not busy.
+func (s *Server) Prefetch(key placement.Key, n int) {
+	if d := s.view.Load().disk(key); d != nil {
+		d.prefetch(key, n, false)
+	}
+}
+
+// prefetch asks each brick to prefetch its part of n chunks. It omits the chunks with a reference or in a gap, which are
+// not read through the cache.
+func (d *diskView) prefetch(key placement.Key, n int, awaited bool) {
+	storeOf := func(c placement.Chunk) *store {
+		reference, _ := d.referenceAt(c)
+		if _, inGap := d.gapAt(key.Family, c); inGap || reference != nil {
+			return nil
+		}
+		return d.storeOf(key.Family, c)
+	}
+	for c, end := key.Chunk, min(key.Chunk+placement.Chunk(n), maxChunk+1); c < end; {
+		to, first := storeOf(c), c
+		for c++; c < end && c-first < RunChunks && storeOf(c) == to; {
+			c++
+		}
+		if to != nil && !to.withheld.Load() {
+			to.Prefetch(brick.Prefetch{Family: key.Family, Lineage: d.lineage, First: first, Count: int(c - first), Awaited: awaited})
+		}
+	}
+}
