@@ -24,6 +24,8 @@ type DiskSpec struct {
 	ACL       []string // as for SetACL; if set, Target must be new and is deleted with the disk
 	Scheme    string   // stripe, mirror, mirror3 or parity:K+M; empty selects mirror if there are enough nodes
 
+	Home placement.NodeID // the node that heads all links of the disk; 0 spreads the disk; ignored for a clone
+
 	// FromDisk and FromSnapshot name the snapshot to clone, which then determines Size, BlockSize and Scheme.
 	FromDisk, FromSnapshot string
 
@@ -51,7 +53,7 @@ func (n *Node) CreateDisk(ctx context.Context, spec DiskSpec) (*meta.Disk, error
 	id := n.env.newID()
 	cmd := &metapb.CreateDisk{Id: id[:], Name: spec.Name, Size: spec.Size, BlockSize: uint32(spec.BlockSize), WriteBack: spec.WriteBack,
 		ReadOnly: spec.ReadOnly, CreatedUnix: n.env.Wall().Unix(), Target: spec.Target, AutoLun: spec.LUN == nil,
-		Scheme: spec.Scheme, Links: n.State().NewLinks(),
+		Scheme: spec.Scheme, Links: n.State().NewLinks(), Home: uint32(spec.Home),
 		FromDisk: spec.FromDisk, FromSnapshot: spec.FromSnapshot, Acl: spec.ACL, Replica: spec.Replica, Copy: spec.Copy, Replaces: spec.Replaces}
 	cmd.WithSnapshots = spec.Replaces && n.State().Supports(meta.Conversions)
 	if spec.LUN != nil {

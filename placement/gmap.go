@@ -60,6 +60,7 @@ type GMap struct {
 	NumLinks int             // links are numbered from 0; the number is LinkID.Position
 	Table    [Buckets]uint16 // link of each bucket
 	Uniform  bool            // the other fields follow from Ring and NumLinks, so Table need not be stored
+	Home     NodeID          // the node that should head all links (see NewAtHome); 0 if the heads are spread
 
 	members [][]NodeID // initial nodes of each link; slices of one array that holds Ring and then repeats Ring's first Copies-1 nodes
 }

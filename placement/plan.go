@@ -36,6 +36,7 @@ type Holding struct {
 	Copies int // number of copies wanted; the same for all links of a gmap
 	Have   []Copy
 	Head   Brick
+	Home   NodeID // GMap.Home
 }
 
 // Plan returns the bricks that should hold the copies of each link, with the head first. It returns fewer
@@ -60,12 +61,34 @@ type Holding struct {
 // Calling Plan again while an earlier plan is being carried out adds no work. Unless a room is full, the new plan
 // makes at most as many copies as the earlier plan had left to make. The result does not depend on the order of the
 // arguments. If a brick holds copies but is not among the rooms, the plan moves all its copies elsewhere.
+//
+// Links with a home are planned separately, and do not count towards the shares. All links of such a gmap are on
+// the same nodes, as far as these have space, and are headed by the home if it has a complete copy.
 func Plan(rooms []Room, links []Holding) [][]Brick { return plan(rooms, links, false) }
 
 // PlanEven is like Plan, but shares are always kept to within one link.
 func PlanEven(rooms []Room, links []Holding) [][]Brick { return plan(rooms, links, true) }
 
 func plan(rooms []Room, links []Holding, even bool) [][]Brick {
+	hasHome := func(l Holding) bool { return l.Home != 0 }
+	spread := planSpread(rooms, slices.DeleteFunc(slices.Clone(links), hasHome), even)
+	if len(spread) == len(links) {
+		return spread
+	}
+	homes := planHomes(rooms, slices.DeleteFunc(slices.Clone(links), func(l Holding) bool { return !hasHome(l) }), even)
+	out := make([][]Brick, len(links))
+	for i, l := range links {
+		if hasHome(l) {
+			out[i], homes = homes[0], homes[1:]
+		} else {
+			out[i], spread = spread[0], spread[1:]
+		}
+	}
+	return out
+}
+
+// planSpread is the part of Plan that handles links without a home.
+func planSpread(rooms []Room, links []Holding, even bool) [][]Brick {
 	p := newPlanner(rooms, links)
 	copies := p.choose(even)
 	heads := p.lead(copies)

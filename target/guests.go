@@ -26,9 +26,15 @@ type question struct {
 	// logged in. If the guest's login is overdue, the answer is no. While the login is still expected, or the guest
 	// is closing, the node does not answer. Older versions ignore this field.
 	Arrived bool `json:",omitempty"`
+
+	// Home is set if the reason for the move is the home of the target's units (see home.go). Origin names the
+	// session's origin if another node sends the question.
+	Home   bool   `json:",omitempty"`
+	Origin uint32 `json:",omitempty"`
 }
 
-// These are the kinds of question. The origin of a session sends all of them except askEnded.
+// These are the kinds of question. The origin of a session sends all of them except askEnded. A home also sends
+// askWelcome.
 const (
 	askWelcome = "welcome" // Would you accept the session? Answers: yes, no, or the host already has a path through this node.
 	askExpect  = "expect"  // The host is about to log in at your portal. Answers: yes, or no to refuse it.
@@ -103,7 +109,7 @@ func (s *Server) Answer(from uint32, text []byte) []byte {
 	a := noAnswer
 	switch q.Kind {
 	case askWelcome:
-		a = s.answerWelcome(q)
+		a = s.answerWelcome(from, q)
 	case askExpect:
 		a = s.answerExpect(from, q)
 	case askRecall, askThere:
@@ -127,16 +133,11 @@ func (s *Server) acceptsGuests(target string, match func(*portal) bool) bool {
 		slices.ContainsFunc(s.portals, func(p *portal) bool { return p.listener != nil && match(p) })
 }
 
-func (s *Server) answerWelcome(q question) answer {
+func (s *Server) answerWelcome(from uint32, q question) answer {
 	if !s.acceptsGuests(q.Nexus.Target, func(*portal) bool { return true }) {
 		return answerNo
 	}
-	// Only a session whose origin is this node counts as another path of the host. A guest with the same
-	// initiator name may belong to a different program, because several single-path programs may share one
-	// name.
-	if len(s.sessions.all(func(e *entry) bool {
-		return e.guest == nil && e.initiator == q.Nexus.Initiator && e.target == q.Nexus.Target
-	})) > 0 {
+	if hasOtherPath(s, from, q) {
 		return answerHasPath
 	}
 	return answerYes

@@ -228,10 +228,9 @@ func (s *Server) route(e *entry) (portal string, err error) {
 		mayMove = came && othersCame
 	}
 	// A redirection has to wait until the commands that this node has abandoned can no longer take effect. A
-	// stopping node accepts that wait. A node that is only stepping back keeps the session instead.
-	mode := s.moves.currentMode()
-	if mayMove && (mode == stopping || mode == steppingBack && time.Now().After(s.moves.settledAt())) {
-		if portal, err = s.place(e); !errors.Is(err, errNoDestination) {
+	// stopping node accepts that wait. Any other node keeps the session instead.
+	if mode := s.moves.currentMode(); mayMove && (mode == stopping || time.Now().After(s.moves.settledAt())) {
+		if portal, err = s.place(e, mode == accepting); !errors.Is(err, errNoDestination) {
 			return portal, err
 		}
 	}
@@ -274,9 +273,14 @@ func (s *Server) askUntilSafe(back time.Time, ask func(context.Context) bool) er
 	return nil
 }
 
-// place announces the session to another node, stores the redirection, and returns that node's portal.
-func (s *Server) place(e *entry) (portal string, err error) {
-	dests := s.destinations(e)
+// place announces the session to another node, stores the redirection, and returns that node's portal. If home is
+// true, only the home of the session's units is considered.
+func (s *Server) place(e *entry, home bool) (portal string, err error) {
+	find := (*Server).destinations
+	if home {
+		find = homePortals
+	}
+	dests := find(s, e)
 	if len(dests) == 0 {
 		return "", errNoDestination
 	}
@@ -286,7 +290,7 @@ func (s *Server) place(e *entry) (portal string, err error) {
 		}
 	}
 	for _, to := range dests {
-		q := question{Kind: askExpect, Nexus: e.nexus.Nexus, Ticket: rand.Uint64(), TPGT: e.portal.TPGT, Port: e.portal.Port, Via: to.Group}
+		q := question{Kind: askExpect, Nexus: e.nexus.Nexus, Ticket: rand.Uint64(), TPGT: e.portal.TPGT, Port: e.portal.Port, Via: to.Group, Home: home}
 		ctx, cancel := s.askLimit()
 		got := s.ask(ctx, to.node, q)
 		cancel()
@@ -310,6 +314,9 @@ type destination struct {
 	node uint32
 	rank int // the lowest is tried first
 }
+
+// rankOtherNetwork is added to the rank of a destination outside the network that the host uses.
+const rankOtherNetwork = 2
 
 // destinations asks all nodes that are up, and returns the portals that would accept the session, best first.
 // It returns none if the host already has another path through a node that is not stopping.
@@ -354,7 +361,7 @@ func (s *Server) candidates(e *entry) (peers []uint32, dests []destination) {
 			if err == nil && mayHangWithoutRoute(e, network) {
 				continue
 			}
-			t.rank += 2
+			t.rank += rankOtherNetwork
 		}
 		if s.peers[i].Far {
 			t.rank++

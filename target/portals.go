@@ -40,11 +40,18 @@ const maxAddresses = 4
 // addresses returns the portals of a target that are reported to an initiator, starting with the portal that
 // the initiator has connected to. Every node contributes one portal before any node contributes a second. The
 // choice of nodes depends on the initiator's name, so that different initiators spread over all nodes, while
-// the same initiator always gets the same nodes. The caller holds mu.
+// the same initiator always gets the same nodes. The home of the target's units is always among them. The caller holds mu.
 func (a *authority) addresses(initiator, target string) []login.Portal {
 	network := a.server.networkOf(a.local.Addr().Unmap())
 	nodes := [][]login.Portal{a.reachable(a.offering(target, a.ownFirst()), netip.Prefix{})}
 	peers := slices.Clone(a.server.peers)
+	home, _ := homeOf(a.server, target, initiator)
+	order := func(p Peer) uint64 {
+		if p.Node == home {
+			return 0
+		}
+		return weight(initiator, target, p.Node)
+	}
 	slices.SortFunc(peers, func(x, y Peer) int {
 		if x.Down != y.Down {
 			if x.Down {
@@ -52,7 +59,7 @@ func (a *authority) addresses(initiator, target string) []login.Portal {
 			}
 			return -1
 		}
-		return cmp.Or(cmp.Compare(weight(initiator, target, x.Node), weight(initiator, target, y.Node)), cmp.Compare(x.Node, y.Node))
+		return cmp.Or(cmp.Compare(order(x), order(y)), cmp.Compare(x.Node, y.Node))
 	})
 	for _, p := range peers {
 		var all []*portal

@@ -25,7 +25,7 @@ func (s *Server) reconcileLoop(ctx context.Context) {
 	}
 }
 
-// reconcile repeats unanswered recalls and deletes the records of finished moves.
+// reconcile repeats unanswered recalls, deletes the records of finished moves, and checks the guests of this home.
 func (s *Server) reconcile(ctx context.Context, now time.Time) {
 	s.moves.mu.Lock()
 	maps.DeleteFunc(s.moves.guests, func(_ login.Nexus, g *guest) bool { return g.entry == nil && now.After(g.forget) })
@@ -50,6 +50,7 @@ func (s *Server) reconcile(ctx context.Context, now time.Time) {
 	if err := rs.flush(); err != nil {
 		s.log.Debug("cannot remove finished moves from the saved list of moved sessions", "err", err)
 	}
+	checkHomeGuests(ctx, s)
 }
 
 // askAbout sends one question about a redirected session. If the host has logged in here again, it recalls

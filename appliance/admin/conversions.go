@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"petal/appliance/api"
 	"petal/appliance/health"
@@ -13,36 +14,47 @@ import (
 	"petal/placement"
 )
 
-// rewrite flattens a clone or changes the scheme of a disk, if c asks for that. It starts a copy of the disk
+// rewrite flattens a clone or changes the scheme or the home of a disk, if c asks for that. It starts a copy of the disk
 // and its snapshots. When the copy is complete, it replaces their data. Asking for the scheme that the disk
 // already has normally does nothing. But if an earlier change left some snapshots in an old scheme, rewrite
 // starts a copy that converts them.
-func (a disks) rewrite(ctx context.Context, d *meta.Disk, c api.DiskChange) error {
+func (a disks) rewrite(ctx context.Context, d *meta.Disk, c api.DiskChange) (err error) {
 	s := a.node.State()
 	_, clone := originOf(s, d)
-	scheme := gmapOf(s, d).Scheme.String()
+	g := gmapOf(s, d)
+	scheme, home := g.Scheme.String(), g.Home
 	if c.Scheme != nil {
-		c.Scheme = new(a.scheme(ctx, *c.Scheme))
+		scheme = a.scheme(ctx, *c.Scheme)
+	}
+	if c.Home != nil {
+		if home, err = resolveHome(s, d, *c.Home); err != nil {
+			return err
+		}
 	}
 	moving := slices.DeleteFunc(s.Snapshots(d.ID), func(x *meta.Snapshot) bool { return !x.Convertible() || !s.Supports(meta.Conversions) })
 	switch {
 	case c.Flatten && !clone:
 		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("disk %q is not a clone, so there is nothing to flatten", d.Name),
 			Advice: "`petal disk list` shows the origin of each clone"}
-	case c.Scheme != nil && *c.Scheme != scheme:
-		scheme = *c.Scheme
-	case c.Scheme != nil && !d.Replica && s.CopyOf(d.ID) == nil && len(moving) > 0 && moving[0].Family != d.Family:
+	case scheme != g.Scheme.String() || home != g.Home:
+	case (c.Scheme != nil || c.Home != nil) && !d.Replica && s.CopyOf(d.ID) == nil && len(moving) > 0 && moving[0].Family != d.Family:
 	case !c.Flatten:
 		return nil
 	}
-	if err := a.checkSnapshotsMove(ctx, s, d, moving, scheme); err != nil {
+	if c.Home == nil && home != 0 && !slices.Contains(s.Homes(time.Now()), s.Node(home)) {
+		if home, err = resolveHome(s, d, api.AutoHome); err != nil {
+			return err
+		}
+		api.Warn(ctx, fmt.Sprintf("the home of disk %s will be %s, because %s accepts no data", d.Name, s.NameOf(home), s.NameOf(g.Home)))
+	}
+	if err := a.checkSnapshotsMove(ctx, s, d, moving, scheme, home); err != nil {
 		return err
 	}
-	if err := a.checkCopySpace(ctx, d.Name, scheme); err != nil {
+	if err := a.checkCopySpace(ctx, d.Name, scheme, home); err != nil {
 		return err
 	}
-	_, err := a.node.CreateDisk(ctx, cluster.DiskSpec{Name: fmt.Sprintf("%s.copy-%x", d.Name[:min(len(d.Name), 50)], d.ID[:3]),
-		FromDisk: d.Name, Copy: true, Replaces: true, Scheme: scheme})
+	_, err = a.node.CreateDisk(ctx, cluster.DiskSpec{Name: fmt.Sprintf("%s.copy-%x", d.Name[:min(len(d.Name), 50)], d.ID[:3]),
+		FromDisk: d.Name, Copy: true, Replaces: true, Scheme: scheme, Home: home})
 	if err := a.commit(ctx, err, "disk rewrite started", "disk", d.Name, "scheme", scheme); err != nil {
 		return err
 	}
@@ -52,7 +64,7 @@ func (a disks) rewrite(ctx context.Context, d *meta.Disk, c api.DiskChange) erro
 
 // checkSnapshotsMove returns an error if the snapshots of a disk cannot be copied to a scheme, because a
 // snapshot is unreadable or there is not enough space.
-func (a disks) checkSnapshotsMove(ctx context.Context, s *meta.State, d *meta.Disk, moving []*meta.Snapshot, scheme string) error {
+func (a disks) checkSnapshotsMove(ctx context.Context, s *meta.State, d *meta.Disk, moving []*meta.Snapshot, scheme string, home placement.NodeID) error {
 	kind, err := placement.ParseScheme(scheme)
 	if err != nil || len(moving) == 0 {
 		return nil // the cluster refuses an invalid scheme
@@ -65,12 +77,13 @@ func (a disks) checkSnapshotsMove(ctx context.Context, s *meta.State, d *meta.Di
 				Advice: "`petal cluster status` shows how to restore or delete the snapshot"}
 		}
 	}
-	if free := a.freeSpace(ctx, s); stored*uint64(kind.Copies()) > free {
+	free, err := a.freeSpace(ctx, s, kind, home)
+	if err == nil && stored*uint64(kind.Copies()) > free {
 		return &api.Error{Kind: api.NoSpace,
 			Message: fmt.Sprintf("there is not enough space for a copy of %s and its snapshots: the nodes have only %s left", d.Name, phrase.Size(free)),
 			Advice:  "add a node, add a drive (`petal brick add`), or delete unneeded snapshots or other data"}
 	}
-	return nil
+	return err
 }
 
 // warnLeftBehind warns about the snapshots and clones that keep their scheme when a disk is rewritten.

@@ -53,6 +53,7 @@ func (a disks) describeDisk(state *meta.State, d *meta.Disk, sessions map[string
 		Snapshots: len(snapshots), SnapshotsLeft: state.SnapshotsLeft(d), Replica: d.Replica,
 		Part: meta.IsPart(d.Name), Copy: describeCopy(state, d), CopiedTo: copiedTo(state, d)}
 	out.From, out.Clone = originOf(state, d)
+	out.Home, out.ActingHome = describeHome(state, d)
 	out.Limits, out.OffloadByMap, out.StoredAccess = describeLimits(d.Limits), d.ByMap, storedRules(a.node, state, d)
 	for _, x := range state.Exports(d.ID) {
 		out.Exports = append(out.Exports, api.Export{Target: x.Target, LUN: x.LUN})
@@ -79,8 +80,11 @@ func (a disks) CreateDisk(ctx context.Context, d api.NewDisk) (api.Disk, error) 
 	d.Scheme = a.scheme(ctx, d.Scheme)
 	spec := cluster.DiskSpec{Name: d.Name, Size: d.Size, BlockSize: d.BlockSize, WriteBack: d.WriteBack, ReadOnly: d.ReadOnly,
 		Scheme: d.Scheme, Target: targetName(d.Target), LUN: d.LUN}
-	err := a.setSource(ctx, &spec, d)
-	if err != nil {
+	var err error
+	if spec.Home, err = resolveHome(a.node.State(), nil, d.Home); err != nil {
+		return api.Disk{}, err
+	}
+	if err := a.setSource(ctx, &spec, d); err != nil {
 		return api.Disk{}, err
 	}
 	if spec.Target == "" && !d.NoExport {
@@ -110,16 +114,16 @@ func (a disks) setSource(ctx context.Context, spec *cluster.DiskSpec, d api.NewD
 		spec.BlockSize = cmp.Or(spec.BlockSize, 512)
 		return nil
 	}
-	if d.Size != 0 || d.BlockSize != 0 || d.Scheme != "" && !d.Copy {
+	if d.Size != 0 || d.BlockSize != 0 || (d.Scheme != "" || d.Home != "") && !d.Copy {
 		return &api.Error{Kind: api.Invalid,
 			Message: fmt.Sprintf("disk %q: you cannot choose the size or block size of a clone or a copy, "+
-				"or the scheme of a clone; they are inherited from the source", d.Name),
+				"or the scheme or home of a clone; they are inherited from the source", d.Name),
 			Advice: "omit those options; `petal disk resize` can change the size afterwards"}
 	}
 	if d.Copy {
 		spec.Copy = true
 		spec.FromDisk, spec.FromSnapshot, _ = strings.Cut(d.From, "@")
-		return a.checkCopySpace(ctx, d.From, d.Scheme)
+		return a.checkCopySpace(ctx, d.From, d.Scheme, spec.Home)
 	}
 	spec.FromDisk, spec.FromSnapshot, err = api.ParseSnapshot(d.From)
 	return err
@@ -286,7 +290,7 @@ func copiedTo(s *meta.State, d *meta.Disk) string {
 }
 
 // checkCopySpace returns an error if the nodes have no space for a copy of a disk or snapshot.
-func (a disks) checkCopySpace(ctx context.Context, from, scheme string) error {
+func (a disks) checkCopySpace(ctx context.Context, from, scheme string, home placement.NodeID) error {
 	disk, snapshot, _ := strings.Cut(from, "@")
 	s := a.node.State()
 	d := s.Disk(disk)
@@ -296,15 +300,15 @@ func (a disks) checkCopySpace(ctx context.Context, from, scheme string) error {
 	if snapshot != "" && s.Snapshot(d.ID, snapshot) == nil {
 		return apierr.NoSnapshot(disk, snapshot)
 	}
-	copies := gmapOf(s, d).Copies
-	if scheme != "" {
-		kind, err := placement.ParseScheme(scheme)
-		if err != nil {
-			return nil // the cluster refuses an invalid scheme
-		}
-		copies = kind.Copies()
+	kind, err := placement.ParseScheme(cmp.Or(scheme, gmapOf(s, d).Scheme.String()))
+	if err != nil {
+		return nil // the cluster refuses an invalid scheme
 	}
-	free := a.freeSpace(ctx, s)
+	copies := kind.Copies()
+	free, err := a.freeSpace(ctx, s, kind, home)
+	if err != nil {
+		return err
+	}
 	if a.usage(d)*uint64(copies) <= free { // usage is an upper bound, because it includes snapshots and clones
 		return nil
 	}
@@ -317,13 +321,22 @@ func (a disks) checkCopySpace(ctx context.Context, from, scheme string) error {
 }
 
 // freeSpace returns how many bytes are available for copying a disk, summed over the nodes that accept new
-// data.
-func (a disks) freeSpace(ctx context.Context, s *meta.State) (free uint64) {
+// data. If the copy has a home, the space is limited by the fullest of the nodes that would hold it.
+func (a disks) freeSpace(ctx context.Context, s *meta.State, kind placement.Scheme, home placement.NodeID) (free uint64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, copyingTimeout)
 	defer cancel()
 	space := a.node.Copying(ctx)
 	for _, v := range s.Homes(time.Now()) {
 		free += usableSpace(space[v.ID])
 	}
-	return free
+	if home == 0 {
+		return free, nil
+	}
+	holders, err := meta.HomeHolders(s, kind.String(), home, time.Now())
+	for _, id := range holders {
+		if answer, ok := space[id]; ok {
+			free = min(free, usableSpace(answer)*uint64(kind.Copies()))
+		}
+	}
+	return free, apierr.From(err)
 }

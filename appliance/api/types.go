@@ -26,6 +26,9 @@ type Disk struct {
 	Snapshots     int    `json:"snapshots" doc:"number of snapshots, excluding the internal ones of a copy"`
 	SnapshotsLeft int    `json:"snapshots_left" doc:"how many more snapshots the disk can have"`
 
+	Home       string `json:"home,omitempty" doc:"the node that coordinates all writes of the disk; absent if the disk is spread over all nodes"`
+	ActingHome string `json:"acting_home,omitempty" doc:"the node that does so at present, and that hosts prefer: the home, or the node that has taken over"`
+
 	Earlier []Health `json:"earlier,omitempty" doc:"health of the snapshots that kept an old scheme of the disk, one entry for each scheme"`
 
 	Replica bool `json:"replica,omitempty" doc:"the disk is a replica of one in another cluster"`
@@ -69,6 +72,7 @@ type NewDisk struct {
 	WriteBack bool    `json:"write_back,omitempty"`
 	ReadOnly  bool    `json:"read_only,omitempty"`
 	Scheme    string  `json:"scheme,omitempty" enum:"stripe,mirror,mirror3,parity,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"default: the source's, mirror or stripe"`
+	Home      string  `json:"home,omitempty" doc:"the name of a node, auto, or none (default); a clone has the home of its source"`
 	Target    string  `json:"target,omitempty" doc:"target for the disk, created if necessary; default: IQN_BASE:NAME"`
 	LUN       *uint16 `json:"lun,omitempty" doc:"0 to 255; default: the lowest free number, preferring one that no other disk has had"`
 	NoExport  bool    `json:"no_export,omitempty" doc:"do not map it to any target"`
@@ -76,6 +80,12 @@ type NewDisk struct {
 	Initiators []string `json:"initiators,omitempty" doc:"initiators and groups for the target, which must be new and is deleted with the disk; default: the source's rules, else all"`
 	Open       bool     `json:"open,omitempty" doc:"a clone or copy does not inherit the access rules of its source"`
 }
+
+// These values can be given in place of a node's name as the home of a disk.
+const (
+	AutoHome = "auto" // the node that is the home of the fewest disks
+	NoHome   = "none" // the disk is spread over all nodes
+)
 
 // DeleteDisk holds the options for deleting a disk.
 type DeleteDisk struct {
@@ -92,6 +102,7 @@ type DiskChange struct {
 	WriteBack *bool   `json:"write_back,omitempty"`
 	ReadOnly  *bool   `json:"read_only,omitempty"`
 	Scheme    *string `json:"scheme,omitempty" enum:"stripe,mirror,mirror3,parity,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"converted in the background; see copied_to"`
+	Home      *string `json:"home,omitempty" doc:"the name of a node, auto or none; converted in the background; see copied_to"`
 	Flatten   bool    `json:"flatten,omitempty" doc:"make a clone independent of its origin, in the background"`
 	ClearLoss bool    `json:"clear_loss,omitempty" doc:"stop reporting lost data; where it was not restored, hosts then read zeros or older data without an error"`
 

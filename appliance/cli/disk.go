@@ -31,6 +31,9 @@ func showDisk(w io.Writer, d api.Disk) {
 		"exports", exportsOf(d),
 		"sessions", fmt.Sprintf("%d at this node", d.Sessions),
 	}
+	if d.Home != "" {
+		lines = append(lines, "home", homeText(d))
+	}
 	if d.StoredAccess != "" {
 		lines = append(lines, "access", d.StoredAccess)
 	}
@@ -73,6 +76,14 @@ func showDisk(w io.Writer, d api.Disk) {
 	facts(w, lines...)
 }
 
+// homeText returns the home of a disk, and the node that has taken over from it, if any.
+func homeText(d api.Disk) string {
+	if d.ActingHome != d.Home {
+		return fmt.Sprintf("%s (%s has taken over)", d.Home, d.ActingHome)
+	}
+	return d.Home
+}
+
 var diskListCommand = spec{name: "list", usage: "list all disks", flags: nodeFlags(), run: listing((*api.Client).Disks, showDisks)}
 
 // exportsOf returns the exports of a disk, or the reason why it has none.
@@ -88,6 +99,10 @@ func exportsOf(d api.Disk) string {
 
 func showDisks(w io.Writer, disks []api.Disk) {
 	headers := []string{"name", ">size", ">used", "scheme", "write", "health", "exports"}
+	withHomes := slices.ContainsFunc(disks, func(d api.Disk) bool { return d.Home != "" })
+	if withHomes {
+		headers = append(headers, "home")
+	}
 	withSnapshots := slices.ContainsFunc(disks, func(d api.Disk) bool { return d.Snapshots > 0 || d.From != "" })
 	if withSnapshots {
 		headers = append(headers, ">snapshots", "from")
@@ -103,6 +118,9 @@ func showDisks(w io.Writer, disks []api.Disk) {
 			cache = "back"
 		}
 		rows[i] = []string{d.Name, size(d.Size), size(d.Used), d.Scheme, cache, diskWord(d), exportsOf(d)}
+		if withHomes {
+			rows[i] = append(rows[i], orDash(homeText(d)))
+		}
 		if withSnapshots {
 			rows[i] = append(rows[i], fmt.Sprint(d.Snapshots), orDash(d.From))
 		}

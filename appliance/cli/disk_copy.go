@@ -22,13 +22,14 @@ The copy continues if this command is interrupted, and "petal disk list" shows i
 progress. To cancel it, delete NEW.`,
 	flags: nodeFlags(append([]cli.Flag{
 		&cli.StringFlag{Name: "scheme", Usage: schemeUsage, DefaultText: "the scheme of DISK"},
+		&cli.StringFlag{Name: "home", Usage: homeUsage, DefaultText: api.NoHome},
 		noWaitFlag,
 	}, exportFlags()...)...),
 	run: func(c *call) error {
 		if err := checkScheme(c); err != nil {
 			return err
 		}
-		return c.createDisk(api.NewDisk{Name: c.arg(1), From: c.arg(0), Copy: true, Scheme: c.String("scheme")})
+		return c.createDisk(api.NewDisk{Name: c.arg(1), From: c.arg(0), Copy: true, Scheme: c.String("scheme"), Home: c.String("home")})
 	},
 }
 

@@ -21,6 +21,7 @@ target chap".`,
 		&cli.StringFlag{Name: "size", Usage: "`SIZE` such as 10GiB, 10G or 10GB (GiB and G mean 2^30 bytes, GB means 10^9)"},
 		&cli.IntFlag{Name: "block-size", Usage: "logical block size in `BYTES`, 512 or 4096", Value: 512},
 		&cli.StringFlag{Name: "scheme", Usage: schemeUsage, DefaultText: schemeDefault},
+		&cli.StringFlag{Name: "home", Usage: homeUsage, DefaultText: api.NoHome},
 	}, exportFlags()...)...),
 	run: runDiskCreate,
 }
@@ -67,6 +68,8 @@ const schemeDefault = "mirror if there are at least two nodes"
 const schemeUsage = "`SCHEME`: stripe (one copy), mirror (two), mirror3 (three), " +
 	"parity:K+M (K = 2, 4 or 8 data shards and M = 1 or 2 parity shards, on K+M nodes), or parity (chosen by the number of nodes)"
 
+const homeUsage = "`NODE` that coordinates all writes and holds a whole copy, which is faster; auto chooses one, and none spreads the disk over all nodes"
+
 func runDiskCreate(c *call) error {
 	if !c.IsSet("size") {
 		return c.misuse("--size is missing", `a disk takes space only as it is written, so be generous: "--size 10GiB"`)
@@ -79,7 +82,7 @@ func runDiskCreate(c *call) error {
 	if err := checkScheme(c); err != nil {
 		return err
 	}
-	return c.createDisk(api.NewDisk{Name: c.arg(0), Size: bytes, BlockSize: c.Int("block-size"), Scheme: c.String("scheme")})
+	return c.createDisk(api.NewDisk{Name: c.arg(0), Size: bytes, BlockSize: c.Int("block-size"), Scheme: c.String("scheme"), Home: c.String("home")})
 }
 
 func checkScheme(c *call) error { return c.oneOf("scheme", schemes) }

@@ -20,6 +20,7 @@ var diskSetCommand = spec{
 		&cli.StringFlag{Name: "write", Usage: "write `MODE`: through (acknowledge writes when they are durable) or back (acknowledge them earlier)"},
 		&cli.StringFlag{Name: "read-only", Usage: "refuse writes (`yes|no`)"},
 		&cli.StringFlag{Name: "scheme", Usage: schemeUsage + "; the data and the snapshots are converted while hosts use the disk"},
+		&cli.StringFlag{Name: "home", Usage: homeUsage + "; the disk is converted as with --scheme"},
 		&cli.StringFlag{Name: "offload",
 			Usage: "how offloaded copies work, `data|map`: data copies the blocks; map shares them through a snapshot, and must be set on both disks"},
 		noWaitFlag,
@@ -40,14 +41,19 @@ func runDiskSet(c *call) error {
 	if c.IsSet("scheme") {
 		change.Scheme = new(c.String("scheme"))
 	}
+	if c.IsSet("home") {
+		if change.Home = new(c.String("home")); *change.Home == "" { // an unset variable in a script must not start a conversion
+			return c.misuse("--home is empty", "give the name of a node, auto or none")
+		}
+	}
 	if change == (api.DiskChange{}) {
-		return c.misuse("nothing to set", "give --write, --read-only, --scheme, --offload, --iops, --bandwidth, --burst or --clear-loss")
+		return c.misuse("nothing to set", "give --write, --read-only, --scheme, --home, --offload, --iops, --bandwidth, --burst or --clear-loss")
 	}
 	d, err := c.node().ChangeDisk(c.ctx(), c.arg(0), change)
 	if err == nil {
 		d, err = c.awaitReplacement(d)
 	}
-	if err == nil && change.Scheme != nil && d.CopiedTo == "" && !hasScheme(d, *change.Scheme) {
+	if err == nil && d.CopiedTo == "" && (change.Scheme != nil && !hasScheme(d, *change.Scheme) || change.Home != nil && !hasHome(d, *change.Home)) {
 		return copyCancelled(d)
 	}
 	return show(c, d, err, showDisk)
@@ -55,6 +61,11 @@ func runDiskSet(c *call) error {
 
 // hasScheme reports whether a disk has the requested scheme. "parity" matches every parity scheme.
 func hasScheme(d api.Disk, asked string) bool { return strings.HasPrefix(d.Scheme+":", asked+":") }
+
+// hasHome reports whether a disk has the requested home. "auto" matches every home.
+func hasHome(d api.Disk, asked string) bool {
+	return asked == cmp.Or(d.Home, api.NoHome) || asked == api.AutoHome && d.Home != ""
+}
 
 // choice returns the value of a flag that has two possible values, which the last two arguments specify. The
 // result is false for the first of these values, true for the second, and nil if the flag was not given.

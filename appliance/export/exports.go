@@ -53,7 +53,8 @@ type Exporter struct {
 
 	mu       sync.Mutex
 	leased   bool
-	groups   *lun.Ports  // the target port groups of all nodes
+	groups   *lun.Ports // the target port groups of all nodes
+	homes    actingHomes
 	state    *meta.State // the state that was applied last
 	units    map[meta.ID]*unit
 	targets  map[string]*exportedTarget
@@ -137,6 +138,7 @@ func (e *Exporter) Apply(state *meta.State) {
 	}
 	e.setGroups(groups)
 	e.applyChanges(state, old)
+	followHomes(e, old)
 	e.retryProblems(state, again)
 	e.applyDiscovery(state)
 }
@@ -212,7 +214,7 @@ func (e *Exporter) setGroups(groups []lun.Group) {
 	}
 	e.groups = ports
 	for _, x := range e.targets {
-		x.device.SetPorts(x.offered(e.groups))
+		updatePorts(e, x)
 	}
 	for _, u := range e.units { // each unit releases its reservation if the holder was logged in at a node that is now lost
 		u.PortsChanged()
@@ -307,7 +309,7 @@ func (e *Exporter) applyTarget(t *meta.Target) {
 		e.targets[t.Name] = x
 	}
 	x.target = t
-	x.device.SetPorts(x.offered(e.groups)) // before any session is attached
+	updatePorts(e, x) // before any session is attached
 	rights, err := e.rights(x)
 	if err == nil {
 		err = e.server.ChangeTarget(t.Name, rights, func() { e.applyLUNs(x, t) })

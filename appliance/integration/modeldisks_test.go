@@ -17,12 +17,21 @@ var modelGuard = []string{"--to", initiator.DefaultName}
 func (m *modelRun) createDisk(site *modelSite, scheme string) *shadowDisk {
 	block := m.pickBlockSize()
 	d := m.addDisk(site, m.newName("d"), scheme, block, make([]byte, m.between(modelMinSize, modelMaxSize, block)))
-	args := []string{"disk", "create", d.name, "--size", fmt.Sprint(len(d.data), "B"), "--block-size", fmt.Sprint(block), "--scheme", scheme}
+	args := []string{"disk", "create", d.name, "--size", fmt.Sprint(len(d.data), "B"), "--block-size", fmt.Sprint(block), "--scheme", scheme,
+		"--home", m.pickHome(scheme)}
 	if d.guarded = m.oneIn(2); d.guarded {
 		args = append(args, modelGuard...)
 	}
 	m.do(site, args...)
 	return d
+}
+
+// pickHome returns the value of --home for a new disk or a conversion. About half of the mirrors get a home.
+func (m *modelRun) pickHome(scheme string) string {
+	if strings.HasPrefix(scheme, "mirror") && len(m.disks)%2 == 0 {
+		return api.AutoHome
+	}
+	return api.NoHome
 }
 
 // opCreateDisk also writes half of the disk, so that later operations have data to lose.
@@ -207,7 +216,7 @@ func opSetScheme(m *modelRun) bool {
 		return false
 	}
 	scheme := m.pickScheme(d.site, d.scheme)
-	return m.renew(d, scheme, "disk", "set", d.name, "--scheme", scheme)
+	return m.renew(d, scheme, "disk", "set", d.name, "--scheme", scheme, "--home", m.pickHome(scheme))
 }
 
 func (d *shadowDisk) hasParity() bool {

@@ -40,7 +40,7 @@ func (n *State) createDisk(c *metapb.CreateDisk) error {
 		d, err = n.cloneDisk(c)
 		origin = " as a clone of " + c.FromDisk + "@" + c.FromSnapshot
 	default:
-		d, err = n.blankDisk(c.Size, int(c.BlockSize), c.Scheme, c.Links)
+		d, err = n.blankDisk(c.Size, int(c.BlockSize), c.Scheme, c)
 	}
 	if err != nil {
 		return err
@@ -65,12 +65,17 @@ func (n *State) createDisk(c *metapb.CreateDisk) error {
 		Make: !c.TargetExists, Acl: c.Acl, Mask: c.Mask, Guard: c.Guard})
 }
 
-// blankDisk creates a new family, and returns an empty disk in it.
-func (n *State) blankDisk(size uint64, blockSize int, scheme string, links uint32) (*Disk, error) {
-	if !n.Supports(DataMoves) { // petal 0.1 ignores this field of the command, and all nodes must reach the same state
-		links = 0
+// blankDisk creates a new family, and returns an empty disk in it. It takes the home and the number of links from c.
+func (n *State) blankDisk(size uint64, blockSize int, scheme string, c *metapb.CreateDisk) (_ *Disk, err error) {
+	var g *placement.GMap
+	switch {
+	case c.Home != 0:
+		g, err = placementAtHome(n, scheme, placement.NodeID(c.Home))
+	case n.Supports(DataMoves):
+		g, err = n.placementFor(scheme, int(c.Links))
+	default: // petal 0.1 ignores the number of links, and all nodes must reach the same state
+		g, err = n.placementFor(scheme, 0)
 	}
-	g, err := n.placementFor(scheme, int(links))
 	if err != nil {
 		return nil, err
 	}

@@ -312,6 +312,7 @@ func (n *State) dropRemovedNodes() {
 			// A dropped family stays in the state until the nodes have freed its data. This node may have been the
 			// last one that had not done so.
 			n.dropAllFreed()
+			passOnHomes(n)
 		}
 	}
 }

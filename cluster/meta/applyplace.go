@@ -28,26 +28,22 @@ func (s *State) NewLinks() uint32 {
 // must not silently get a single copy because a node was down when the disk was created.
 func (n *State) placementFor(scheme string, links int) (*placement.GMap, error) {
 	nodes := n.homes(n.now)
-	if scheme == "" {
-		scheme = DefaultScheme(n)
-	}
-	kind, err := placement.ParseScheme(scheme)
+	kind, err := parseScheme(n, scheme)
 	if err != nil {
-		return nil, refuse(ErrInvalid, fmt.Sprintf("scheme %q", scheme), "",
-			"use stripe, mirror or mirror3, or parity:K+M, where K is 2, 4 or 8 and M is 1 or 2")
+		return nil, err
 	}
 	if kind.Seals() && len(nodes) < kind.Width() { // even if a placement with that scheme exists
 		return nil, n.tooFewNodes(kind, nodes)
 	}
 	for _, g := range slices.Backward(n.GMaps()) {
-		if g.Scheme == kind && n.fits(g, nodes, links) {
+		if g.Scheme == kind && g.Home == 0 && n.fits(g, nodes, links) {
 			return g, nil
 		}
 	}
 	if g, err := n.existingPlacement(kind, links); g != nil || err != nil {
 		return g, err
 	}
-	places := mapAll(nodes, func(v *Node) placement.Place { return placement.Place{Server: v.ID, Site: v.Site} })
+	places := placesOf(nodes)
 	var g *placement.GMap
 	if links == 0 {
 		g, err = placement.New(n.nextGMap, kind, places)
@@ -58,14 +54,33 @@ func (n *State) placementFor(scheme string, links int) (*placement.GMap, error) 
 	case errors.Is(err, placement.ErrTooFewServers):
 		return nil, n.tooFewNodes(kind, nodes)
 	case err != nil:
-		return nil, refuse(ErrInvalid, "scheme "+scheme, err.Error(), "")
+		return nil, refuse(ErrInvalid, "scheme "+kind.String(), err.Error(), "")
 	}
+	addGMap(n, g)
+	return g, nil
+}
+
+// parseScheme returns the scheme with the given name, or the default scheme if the name is empty.
+func parseScheme(s *State, name string) (placement.Scheme, error) {
+	kind, err := placement.ParseScheme(cmp.Or(name, DefaultScheme(s)))
+	if err != nil {
+		return 0, refuse(ErrInvalid, fmt.Sprintf("scheme %q", name), "",
+			"use stripe, mirror or mirror3, or parity:K+M, where K is 2, 4 or 8 and M is 1 or 2")
+	}
+	return kind, nil
+}
+
+func placesOf(nodes []*Node) []placement.Place {
+	return mapAll(nodes, func(v *Node) placement.Place { return placement.Place{Server: v.ID, Site: v.Site} })
+}
+
+// addGMap adds a new placement, which must have the next number.
+func addGMap(n *State, g *placement.GMap) {
 	n.gmaps[g.ID] = g
 	n.nextGMap++
 	n.assignLinksToBricks(g.ID)
 	n.placeShards(g)
 	n.beginScrubs(g)
-	return g, nil
 }
 
 // fits reports whether a new disk on these nodes can use the placement g. A uniform placement (one with many
@@ -107,11 +122,11 @@ func (n *State) existingPlacement(kind placement.Scheme, links int) (*placement.
 		return !slices.ContainsFunc(n.DataNodes(), func(v *Node) bool { return v.Down.IsZero() && l.whole()&l.On(v.ID) != 0 })
 	}
 	for _, g := range slices.Backward(n.GMaps()) {
-		if g.Scheme == kind && g.Uniform && !slices.ContainsFunc(n.LinksIn(g.ID), lost) {
+		if g.Scheme == kind && g.Uniform && g.Home == 0 && !slices.ContainsFunc(n.LinksIn(g.ID), lost) {
 			return g, nil
 		}
 	}
-	if all > maxLinks && !slices.ContainsFunc(n.GMaps(), func(g *placement.GMap) bool { return g.Scheme == kind }) {
+	if all > maxLinks && !slices.ContainsFunc(n.GMaps(), func(g *placement.GMap) bool { return g.Scheme == kind && g.Home == 0 }) {
 		return nil, refuse(ErrInUse, "scheme "+kind.String(),
 			fmt.Sprintf("the cluster has no room for another scheme (%d links are in use)", all-links),
 			"choose a scheme that other disks already have; `petal disk list` shows them")

@@ -105,7 +105,7 @@ func releaseOfFields(msg proto.Message) uint32 {
 	switch c := msg.(type) {
 	case *metapb.CreateDisk:
 		in3 = len(c.Acl) > 0 || c.Copy || strings.HasPrefix(c.Scheme, "parity")
-		in4 = c.Guard != nil || len(c.Mask) > 0 || c.TargetExists || c.WithSnapshots
+		in4 = c.Guard != nil || len(c.Mask) > 0 || c.TargetExists || c.WithSnapshots || c.Home != 0
 	case *metapb.MapLun:
 		in3, in4 = c.Make || len(c.Mask) > 0, c.Guard != nil
 	case *metapb.UpdateDisk:

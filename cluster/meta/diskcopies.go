@@ -145,7 +145,7 @@ func (n *State) copyDisk(c *metapb.CreateDisk) (*Disk, error) {
 	if scheme == "" {
 		scheme = n.gmaps[n.families.get(from.Family).GMap].Scheme.String()
 	}
-	d, err := n.blankDisk(size, from.BlockSize, scheme, c.Links)
+	d, err := n.blankDisk(size, from.BlockSize, scheme, c)
 	if err != nil {
 		return nil, err
 	}
@@ -376,7 +376,11 @@ func (n *State) switchDisk(d *Disk, other []byte, h Hold) error {
 	n.forgetDisk(to)
 	d.Slowed, d.Gaps = 0, to.Gaps // the gaps of d can be dropped, because the copy marks their blocks with lost seals
 	n.disks.set(d.ID, d)
-	n.event("disk.converted", AboutDisk(d), "converted disk %s to the scheme %s", d.Name, n.gmaps[n.families.get(d.Family).GMap].Scheme)
+	g, home := n.gmaps[n.families.get(d.Family).GMap], ""
+	if g.Home != 0 {
+		home = " with the home " + n.NameOf(g.Home)
+	}
+	n.event("disk.converted", AboutDisk(d), "converted disk %s to the scheme %s%s", d.Name, g.Scheme, home)
 	return nil
 }
 

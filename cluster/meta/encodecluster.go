@@ -34,7 +34,7 @@ func (s *State) encodeCluster(p *metapb.State) {
 		p.Nodes = append(p.Nodes, node)
 	}
 	for _, g := range s.GMaps() {
-		m := &metapb.GMap{Id: g.ID, Scheme: g.Scheme.String(), Copies: uint32(g.Copies), Ring: encodeNodes(g.Ring)}
+		m := &metapb.GMap{Id: g.ID, Scheme: g.Scheme.String(), Copies: uint32(g.Copies), Ring: encodeNodes(g.Ring), Home: uint32(g.Home)}
 		if g.Uniform {
 			m.Links = uint32(g.NumLinks)
 		} else {
@@ -158,9 +158,12 @@ func (s *State) decodeGMap(g *metapb.GMap) error {
 		return err
 	}
 	var m *placement.GMap
-	if g.Links == 0 {
+	switch {
+	case g.Home != 0:
+		m, err = placement.RestoreAtHome(g.Id, scheme, decodeNodes(g.Ring), int(g.Links), placement.NodeID(g.Home))
+	case g.Links == 0:
 		m, err = placement.Restore(g.Id, scheme, decodeNodes(g.Ring), table)
-	} else {
+	default:
 		m, err = placement.RestoreUniform(g.Id, scheme, decodeNodes(g.Ring), int(g.Links))
 	}
 	if err != nil {

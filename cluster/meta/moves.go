@@ -94,7 +94,7 @@ func (s *State) plan(rooms []placement.Room) []want {
 	for _, id := range s.Links() {
 		l := s.LinkInfo(id)
 		at := s.LinkBricks(id)
-		h := placement.Holding{Link: id, Copies: s.copies(id), Head: at[l.Head]}
+		h := placement.Holding{Link: id, Copies: s.copies(id), Head: at[l.Head], Home: s.gmaps[id.GMap].Home}
 		for m := range l.Members() {
 			h.Have = append(h.Have, placement.Copy{Brick: at[m], Whole: l.whole().Has(m)})
 		}
@@ -126,7 +126,7 @@ func (s *State) plan(rooms []placement.Room) []want {
 // stays in use for ten times as long as it took to compute.
 func (c *Controller) wants(s *State, unixMs int64) []want {
 	p := &c.plan
-	rooms, gmaps := s.rooms(unixMs), [2]uint32{s.nextGMap, uint32(len(s.gmaps))}
+	rooms, gmaps := s.rooms(unixMs), [3]uint32{s.nextGMap, uint32(len(s.gmaps)), uint32(len(s.nodes))}
 	began := c.Clock()
 	stepped := p.links != s.links.root || p.shards != s.shards.root
 	if p.wants == nil || stepped && began >= p.again || p.gmaps != gmaps || p.even != s.rebalancing || !slices.Equal(p.rooms, rooms) {
@@ -141,7 +141,7 @@ func (c *Controller) wants(s *State, unixMs int64) []want {
 type cachedPlan struct {
 	links  *treeNode[placement.LinkID, *Link]
 	shards *treeNode[placement.LinkID, *Shards]
-	gmaps  [2]uint32 // the next placement number, and the number of placements
+	gmaps  [3]uint32 // the next placement number, the number of placements, and the number of nodes, on which homes depend
 	even   bool
 	rooms  []placement.Room
 	wants  []want

@@ -153,7 +153,12 @@ func TestDataFollows(t *testing.T) {
 			w.apply(join(fmt.Sprintf("n%d", i), nil))
 			w.apply(start(i))
 		}
-		for i, scheme := range []string{[]string{"mirror", "parity:2+1"}[d.n(0, 1, "parity")], "mirror3", "stripe"} {
+		schemes := []string{[]string{"mirror", "parity:2+1"}[d.n(0, 1, "parity")], "mirror3", "stripe"}
+		if d.n(0, 3, "home") == 3 {
+			w.apply(diskAt("home", 4, []string{"mirror", "mirror3", "stripe"}[d.n(0, 2, "scheme")], placement.NodeID(d.n(1, servers, "server"))))
+			w.s, schemes = reread(t, w.s), nil // a home has as many links as the other disks together
+		}
+		for i, scheme := range schemes {
 			c := diskOf(fmt.Sprint("d", i), byte(i+1), scheme)
 			c.GetCreateDisk().Links = uint32([]int{0, 8, 16}[d.n(0, 2, "links")])
 			w.apply(c)
@@ -198,6 +203,7 @@ func TestDataFollows(t *testing.T) {
 		w.settle()
 		w.ended()
 		w.shardsEnded()
+		w.homesEnded()
 	})
 }
 

@@ -87,6 +87,7 @@ const (
 	Checkups           Feature = 4 // a node examines its machine on request, and accepts probes of the network
 	EqualBricks        Feature = 4 // a node starts without its first brick, and any brick can be removed or replaced
 	SlowDrives         Feature = 4 // a node sets a slow drive aside, and answers whether its drives lag
+	DiskHomes          Feature = 4 // one node can head all links of a disk
 	JobLists           Feature = 4 // a node answers which background jobs it runs
 )
 

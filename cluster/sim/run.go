@@ -27,7 +27,7 @@ const (
 // Run runs one simulation.
 func Run(cfg Config) *Report {
 	s := newSim(cfg)
-	return s.run(s.form, s.runWorkload, s.quiet, s.heal, s.finishCopy, s.finishSchedule, s.readAll, s.readSnapshots,
+	return s.run(s.form, s.runWorkload, s.quiet, s.heal, s.finishCopy, func() { homeReturns(s) }, s.finishSchedule, s.readAll, s.readSnapshots,
 		s.endReferences, s.deleteSnapshots, s.readAreas, s.upkeep.rest, s.upkeep.scrubAll, s.jobsRecover, s.upkeep.rest, s.audit, s.judge)
 }
 
@@ -44,6 +44,9 @@ func (s *Sim) run(phases ...func()) (r *Report) {
 		s.close()
 	}()
 	s.tracef("seed %d: %d machines, %v, times %v, faults %v", cfg.Seed, len(s.machines), s.scheme, s.cfg.Scale, s.cfg.Faults)
+	if s.home != 0 {
+		s.tracef("the home of the disks is %d", s.home)
+	}
 	for _, phase := range phases {
 		if phase(); s.failed() {
 			break
@@ -82,6 +85,7 @@ func newSim(cfg Config) *Sim {
 	s.chooseFaults(rng, cfg.Machines == 0)
 	s.upkeep = newUpkeep(s)
 	s.upkeep.choose(cfg)
+	s.home = chooseHome(s)
 	if s.cfg.Faults&Lost != 0 && cfg.Faulty == 0 {
 		s.cfg.Faulty = s.scaled(replaceAfter + 2*lostMore)
 	}
@@ -268,6 +272,7 @@ func (s *Sim) form() {
 	id := [16]byte{1}
 	s.propose(first, meta.Command(&metapb.CreateDisk{
 		Id: id[:], Name: diskName, Size: diskChunks * placement.ChunkSize, BlockSize: uint32(s.work.unit), Scheme: s.scheme.String(), Links: s.links(),
+		Home: s.home,
 	}))
 	if !s.until(formWithin, s.allServe) {
 		s.failf("the links do not open within %v:\n%s", formWithin, s.status())

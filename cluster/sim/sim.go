@@ -96,6 +96,7 @@ type Sim struct {
 	late       *machine    // see delayAnswers
 
 	scheme    placement.Scheme
+	home      uint32 // of the disks that the run creates; 0 if it has no homes
 	times     times.Times
 	clusterID [16]byte
 }

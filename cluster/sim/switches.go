@@ -21,9 +21,9 @@ func (s *Sim) switchDisk(m *machine, rng *rand.Rand) {
 		}
 		return
 	}
-	links, scheme := s.links(), s.scheme
+	links, scheme, home := s.links(), s.scheme, s.home
 	if s.cfg.Faults&harmful == 0 { // keep the placement in a run with a victim, because only its present neighbours are spared from faults
-		links = []uint32{0, 16, 32}[rng.IntN(3)]
+		links, home = []uint32{0, 16, 32}[rng.IntN(3)], nextHome(s, rng)
 		if scheme = s.upkeep.nextScheme(); scheme.Seals() {
 			links = max(links, 16)
 		}
@@ -34,7 +34,7 @@ func (s *Sim) switchDisk(m *machine, rng *rand.Rand) {
 	}
 	s.tracef("copy: through %d, %v, %d links", m.id, scheme, links)
 	s.command(m, meta.Command(&metapb.CreateDisk{
-		Id: id[:], Name: copyName, FromDisk: diskName, Copy: true, Replaces: true, Scheme: scheme.String(), Links: links,
+		Id: id[:], Name: copyName, FromDisk: diskName, Copy: true, Replaces: true, Scheme: scheme.String(), Links: links, Home: home,
 		WithSnapshots: id[1]%2 == 0 && m.proc.state().Supports(meta.Conversions),
 	}))
 }

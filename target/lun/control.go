@@ -171,7 +171,7 @@ func beginReportTPG(c *Command) {
 		c.badField(1, 7)
 		return
 	}
-	_, groups := c.nexus.portGroups()
+	_, groups := c.path.portGroups()
 	data := scsi.AppendPortGroups(nil, format == 1, c.nexus.device.ports.Load().transitionSeconds(), groups)
 	c.answer(data, binary.BigEndian.Uint32(c.CDB[6:]))
 }
@@ -187,7 +187,7 @@ func runSetTPG(c *Command) {
 	if !c.gotAll() {
 		return
 	}
-	_, groups := c.nexus.portGroups()
+	_, groups := c.path.portGroups()
 	for at := 4; at < len(c.param); at += 4 {
 		if at+4 > len(c.param) {
 			c.illegal(scsi.CodeParameterListLength)

@@ -71,9 +71,10 @@ func (d *Device) Attach(cfg NexusConfig) *Nexus {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	first, moved := attentionPowerOn, false
-	if then, ok := d.lost[n.id]; ok {
-		first, moved = attentionNexusLoss, d.ports.Load().differ(then, &cfg)
+	first, now := attentionPowerOn, d.ports.Load()
+	then, returns := d.lost[n.id]
+	if returns {
+		first = attentionNexusLoss
 		delete(d.lost, n.id)
 	}
 	paths := map[uint16]*path{}
@@ -84,9 +85,10 @@ func (d *Device) Attach(cfg NexusConfig) *Nexus {
 			n.setUnit(lun, u)
 		}
 	}
-	for _, p := range *n.paths.Load() {
+	for lun, p := range *n.paths.Load() {
 		p.attention.establish(first)
-		if moved {
+		// If the LUN has a home, the nexus may have been a guest there, and seen its group as active/optimized.
+		if returns && (now.differ(then, &cfg, lun) || now.home(lun) != 0) {
 			p.attention.establish(attentionALUAChanged)
 		}
 	}

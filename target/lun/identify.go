@@ -74,7 +74,7 @@ func (c *Command) vpd(page uint8) []byte {
 	case scsi.VPDSerial:
 		return scsi.AppendVPDSerial(nil, u.serial)
 	case scsi.VPDIdentification:
-		group, _ := c.nexus.portGroups()
+		group, _ := c.path.portGroups()
 		return scsi.Identity{
 			NAA: u.naa, Vendor: Vendor, Serial: u.serial,
 			TargetPort: c.nexus.cfg.TargetPort,

@@ -49,9 +49,11 @@ func (d *Device) setMasks(masks Masks) (lost []*path) {
 }
 
 // shows reports whether the masks let a nexus see a LUN. The caller holds mu.
-func (d *Device) shows(n *Nexus, lun uint16) bool {
-	mask, masked := d.masks[lun]
-	return !masked || slices.Contains(mask, n.cfg.Initiator)
+func (d *Device) shows(n *Nexus, lun uint16) bool { return d.masks.show(n.cfg.Initiator, lun) }
+
+func (m Masks) show(initiator string, lun uint16) bool {
+	mask, masked := m[lun]
+	return !masked || slices.Contains(mask, initiator)
 }
 
 // hidesFrom reports whether the device has a unit that the nexus does not see.

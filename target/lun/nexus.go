@@ -84,6 +84,7 @@ type Nexus struct {
 type path struct {
 	nexus     *Nexus
 	unit      *Unit
+	number    uint16
 	lun       uint64 // the 8-byte LUN field
 	attention attentions
 	access    atomic.Pointer[access]

@@ -39,7 +39,7 @@ func TestAccessStates(t *testing.T) {
 		{"a! a!", "iqn.a", "33"},
 	} {
 		for local := range uint16(len(c.want)) {
-			if got := states(portsOf(local+1, c.nodes).seenBy(&NexusConfig{Initiator: c.host})); got != c.want {
+			if got := states(portsOf(local+1, c.nodes).seenBy(&NexusConfig{Initiator: c.host}, 0)); got != c.want {
 				t.Errorf("%s at node %d of %q: %s, want %s", c.host, local+1, c.nodes, got, c.want)
 			}
 		}
@@ -68,12 +68,12 @@ func TestPortOfAnotherNode(t *testing.T) {
 		t.Errorf("page 83h does not name the group 1: % x", id)
 	}
 	for n, want := range map[*Nexus]string{guest: "00", other: "30"} {
-		if _, groups := n.portGroups(); states(groups) != want {
+		if _, groups := (*n.paths.Load())[0].portGroups(); states(groups) != want {
 			t.Errorf("%v sees %s, want %s", n.ID(), states(groups), want)
 		}
 	}
 	removed := &Ports{Local: 2, Groups: portsOf(2, "a a").Groups[1:]}
-	if got := removed.seenBy(&guest.cfg); states(got) != "00" || got[0].Group != 1 {
+	if got := removed.seenBy(&guest.cfg, 0); states(got) != "00" || got[0].Group != 1 {
 		t.Errorf("after node 1 has left: %+v", got)
 	}
 
@@ -85,4 +85,34 @@ func TestPortOfAnotherNode(t *testing.T) {
 	}
 	guest.Detach(true)
 	r.good(other, reserve, nil)
+}
+
+// TestHomes checks the access states of LUNs with homes, and which home a login is sent to.
+func TestHomes(t *testing.T) {
+	for nodes, want := range map[string]string{"a a b": "110", "a a b-": "001", "a a b!": "003", "a a": "00"} {
+		p, host := portsOf(1, nodes), &NexusConfig{Initiator: "iqn.a"}
+		p.Homes = map[uint16]uint16{7: 3}
+		if got, other := states(p.seenBy(host, 7)), states(p.seenBy(host, 0)); got != want || other[:2] != "00" {
+			t.Errorf("%q: the LUN with a home has %s, want %s; another LUN has %s", nodes, got, want, other)
+		}
+	}
+
+	r := newRig(t, 512)
+	setHomes := func(homes map[uint16]uint16) {
+		p := portsOf(1, "a a a")
+		p.Homes = homes
+		r.device.SetPorts(p)
+	}
+	setHomes(nil)
+	n := r.attach("iqn.a", 1)
+	setHomes(map[uint16]uint16{1: 3})
+	r.good(n, testUnitReady, nil)
+	setHomes(map[uint16]uint16{0: 2, 1: 3})
+	r.check(n, testUnitReady, nil, scsi.KeyUnitAttention, scsi.CodeALUAStateChanged)
+	r.device.SetMasks(Masks{1: {"iqn.b"}})
+	for host, want := range map[string]uint16{"iqn.a": 2, "iqn.b": 0} {
+		if got, local := r.device.Home(host); got != want || local {
+			t.Errorf("the home for %s is %d, want %d; local: %v", host, got, want, local)
+		}
+	}
 }

@@ -164,7 +164,7 @@ func (u *Unit) attend(k attention) {
 }
 
 func newPath(n *Nexus, u *Unit, lun uint16) *path {
-	return &path{nexus: n, unit: u, lun: scsi.EncodeLUN(lun)}
+	return &path{nexus: n, unit: u, number: lun, lun: scsi.EncodeLUN(lun)}
 }
 
 func (u *Unit) remember(p *path) {

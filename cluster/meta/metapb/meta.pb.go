@@ -2873,6 +2873,7 @@ type GMap struct {
 	Ring          []uint32               `protobuf:"varint,4,rep,packed,name=ring,proto3" json:"ring,omitempty"`
 	Table         []byte                 `protobuf:"bytes,5,opt,name=table,proto3" json:"table,omitempty"`  // 4096 little-endian u16, or empty: all buckets at ring position 0
 	Links         uint32                 `protobuf:"varint,6,opt,name=links,proto3" json:"links,omitempty"` // number of links of a uniform placement, which has no table; otherwise 0
+	Home          uint32                 `protobuf:"varint,405,opt,name=home,proto3" json:"home,omitempty"` // the node that should head all links, which all begin with the members in ring; 0 means none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2945,6 +2946,13 @@ func (x *GMap) GetTable() []byte {
 func (x *GMap) GetLinks() uint32 {
 	if x != nil {
 		return x.Links
+	}
+	return 0
+}
+
+func (x *GMap) GetHome() uint32 {
+	if x != nil {
+		return x.Home
 	}
 	return 0
 }
@@ -10428,6 +10436,7 @@ type CreateDisk struct {
 	Guard         *Guard                 `protobuf:"bytes,260,opt,name=guard,proto3" json:"guard,omitempty"`                                       // see MapLun; without a target it is stored for the disk
 	Mask          []string               `protobuf:"bytes,261,rep,name=mask,proto3" json:"mask,omitempty"`                                         // of the LUN
 	TargetExists  bool                   `protobuf:"varint,262,opt,name=target_exists,json=targetExists,proto3" json:"target_exists,omitempty"`    // the target is not created if it is missing
+	Home          uint32                 `protobuf:"varint,405,opt,name=home,proto3" json:"home,omitempty"`                                        // the node that heads all links of a blank disk or a copy; 0 spreads the disk over all nodes
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10621,6 +10630,13 @@ func (x *CreateDisk) GetTargetExists() bool {
 		return x.TargetExists
 	}
 	return false
+}
+
+func (x *CreateDisk) GetHome() uint32 {
+	if x != nil {
+		return x.Home
+	}
+	return 0
 }
 
 // StepCopy records the start, the progress or the completion of a copy.
@@ -13265,14 +13281,15 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05About\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
-	"\x04name\x18\x03 \x01(\tR\x04name\"\x86\x01\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\"\x9b\x01\n" +
 	"\x04GMap\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x16\n" +
 	"\x06scheme\x18\x02 \x01(\tR\x06scheme\x12\x16\n" +
 	"\x06copies\x18\x03 \x01(\rR\x06copies\x12\x12\n" +
 	"\x04ring\x18\x04 \x03(\rR\x04ring\x12\x14\n" +
 	"\x05table\x18\x05 \x01(\fR\x05table\x12\x14\n" +
-	"\x05links\x18\x06 \x01(\rR\x05links\"\xb3\x02\n" +
+	"\x05links\x18\x06 \x01(\rR\x05links\x12\x13\n" +
+	"\x04home\x18\x95\x03 \x01(\rR\x04home\"\xb3\x02\n" +
 	"\x06Family\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04gmap\x18\x02 \x01(\rR\x04gmap\x12\x1d\n" +
@@ -13913,7 +13930,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04text\x18\x03 \x01(\tR\x04text\x12(\n" +
 	"\x04lost\x18\x04 \x03(\v2\x14.petal.meta.SeenLinkR\x04lost\x12\x12\n" +
 	"\x04code\x18\x05 \x01(\tR\x04code\x12'\n" +
-	"\x05about\x18\x06 \x01(\v2\x11.petal.meta.AboutR\x05about\"\x91\x05\n" +
+	"\x05about\x18\x06 \x01(\v2\x11.petal.meta.AboutR\x05about\"\xa6\x05\n" +
 	"\n" +
 	"CreateDisk\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
@@ -13941,7 +13958,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x0ewith_snapshots\x18\xd4\x02 \x01(\bR\rwithSnapshots\x12(\n" +
 	"\x05guard\x18\x84\x02 \x01(\v2\x11.petal.meta.GuardR\x05guard\x12\x13\n" +
 	"\x04mask\x18\x85\x02 \x03(\tR\x04mask\x12$\n" +
-	"\rtarget_exists\x18\x86\x02 \x01(\bR\ftargetExists\"\xb3\x01\n" +
+	"\rtarget_exists\x18\x86\x02 \x01(\bR\ftargetExists\x12\x13\n" +
+	"\x04home\x18\x95\x03 \x01(\rR\x04home\"\xb3\x01\n" +
 	"\bStepCopy\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x10\n" +
 	"\x03run\x18\x02 \x01(\x04R\x03run\x12\x14\n" +

@@ -1,0 +1,142 @@
+package meta
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"petal/placement"
+)
+
+// A disk may have a home: one node that heads all its links. The home is a property of the disk's placement
+// (placement.GMap.Home), so the disk shares it with its snapshots and clones, and changes it by a conversion. The
+// controller needs no rule for it, because it follows the planner. See "Homes" in docs/internals/protocol.md.
+
+// HomeOf returns the home of a disk, or 0 if the disk is spread over all nodes.
+func HomeOf(s *State, d *Disk) placement.NodeID { return s.gmaps[s.families.get(d.Family).GMap].Home }
+
+// ActingHome returns the node that heads the most links of a placement with a home. That is the home, or the node
+// that has taken over from it. The result is 0 if the placement has no home.
+func ActingHome(s *State, g *placement.GMap) (acting placement.NodeID) {
+	if g.Home == 0 {
+		return 0
+	}
+	heads := map[placement.NodeID]int{}
+	for _, id := range s.LinksIn(g.ID) {
+		l := s.LinkInfo(id)
+		head := l.Nodes[l.Head]
+		if heads[head]++; heads[head] > heads[acting] {
+			acting = head
+		}
+	}
+	return acting
+}
+
+// AutoHome returns the best home for a disk, or 0 if no node accepts data. It prefers nodes that are in service and
+// have space, then the node that is the home of the fewest other disks, and then the one whose disks are smallest.
+// If the disk exists, d is that disk, and its present home is kept unless another node has fewer disks.
+func AutoHome(s *State, d *Disk, now time.Time) placement.NodeID {
+	disks, bytes, present := map[placement.NodeID]int{}, map[placement.NodeID]float64{}, placement.NodeID(0)
+	for id, other := range s.disks.all() {
+		home := HomeOf(s, other)
+		if d != nil && id == d.ID {
+			present = home
+		} else if s.replacement(id) == nil { // otherwise its copy is counted
+			disks[home], bytes[home] = disks[home]+1, bytes[home]+float64(other.Size)
+		}
+	}
+	bytes[present] = -1
+	nodes := s.Homes(now)
+	if len(nodes) == 0 {
+		return 0
+	}
+	return slices.MinFunc(nodes, func(a, b *Node) int {
+		return cmp.Or(cmp.Compare(unfitness(a), unfitness(b)), cmp.Compare(disks[a.ID], disks[b.ID]), cmp.Compare(bytes[a.ID], bytes[b.ID]))
+	}).ID
+}
+
+// unfitness is 0 if a node is in service and has a brick that accepts data, and otherwise 1.
+func unfitness(v *Node) int {
+	if v.Down.IsZero() && !v.Maintenance && slices.ContainsFunc(v.AllBricks(), func(b Brick) bool { return v.Takes(&b) }) {
+		return 0
+	}
+	return 1
+}
+
+// HomeHolders returns the nodes that would hold a new disk with the given scheme and home. It returns the error with
+// which the cluster would refuse the disk.
+func HomeHolders(s *State, scheme string, home placement.NodeID, now time.Time) ([]placement.NodeID, error) {
+	if err := s.checkRelease(uint32(DiskHomes), ""); err != nil {
+		return nil, err
+	}
+	n := s.clone()
+	n.now = now.UnixMilli()
+	g, err := placementAtHome(n, scheme, home)
+	if err != nil {
+		return nil, err
+	}
+	return n.Holders(g.ID), nil
+}
+
+// placementAtHome is like State.placementFor, but returns a placement with a home. Disks with the same home and
+// scheme share a placement, unless it has members on nodes that accept no data.
+func placementAtHome(n *State, scheme string, home placement.NodeID) (*placement.GMap, error) {
+	nodes := n.homes(n.now)
+	accepts := func(id placement.NodeID) bool {
+		return slices.ContainsFunc(nodes, func(v *Node) bool { return v.ID == id })
+	}
+	kind, err := parseScheme(n, scheme)
+	switch {
+	case err != nil:
+		return nil, err
+	case kind.Seals():
+		return nil, refuse(ErrInvalid, "scheme "+kind.String(), "a disk with parity cannot have a home, because its shards are spread over many nodes",
+			"choose --scheme mirror or mirror3, or --home none")
+	case !accepts(home):
+		return nil, refuse(ErrInvalid, namedNodeThing(n.NameOf(home)),
+			"it cannot be a home, because it is a witness, is being drained or removed, or has been down for a long time",
+			"choose another node with --home NODE or --home auto, or use --home none")
+	}
+	links := placement.HomeLinks
+	for _, g := range slices.Backward(n.GMaps()) {
+		if g.Home == home && g.Scheme == kind && !slices.ContainsFunc(n.Holders(g.ID), func(id placement.NodeID) bool { return !accepts(id) }) {
+			return g, nil
+		}
+		links += g.NumLinks
+	}
+	if links > enoughLinks {
+		return nil, refuse(ErrInUse, namedNodeThing(n.NameOf(home)),
+			fmt.Sprintf("the cluster has no room for another home (%d links are in use)", links-placement.HomeLinks),
+			"choose a home and a scheme that another disk already has (see `petal disk list`), or use --home none")
+	}
+	if fit := slices.DeleteFunc(slices.Clone(nodes), func(v *Node) bool { return v.ID != home && unfitness(v) > 0 }); len(fit) >= kind.Copies() {
+		nodes = fit
+	}
+	g, err := placement.NewAtHome(n.nextGMap, kind, placesOf(nodes), home)
+	if errors.Is(err, placement.ErrTooFewServers) {
+		return nil, n.tooFewNodes(kind, nodes)
+	} else if err != nil {
+		return nil, refuse(ErrInvalid, "scheme "+kind.String(), err.Error(), "")
+	}
+	addGMap(n, g)
+	return g, nil
+}
+
+// passOnHomes gives a new home to each placement whose home has left the cluster. The new home is the node that has
+// taken over. If there is none, it is another member of the links or, failing that, any node with bricks.
+func passOnHomes(n *State) {
+	for _, g := range n.GMaps() {
+		if g.Home == 0 || n.nodes[g.Home] != nil {
+			continue
+		}
+		heirs := slices.Concat([]placement.NodeID{ActingHome(n, g)}, n.Holders(g.ID), mapAll(n.DataNodes(), func(v *Node) placement.NodeID { return v.ID }))
+		if at := slices.IndexFunc(heirs, func(id placement.NodeID) bool { return n.nodes[id] != nil }); at >= 0 {
+			passed := new(*g)
+			passed.Home = heirs[at]
+			n.gmaps[g.ID] = passed
+			n.event("disk.home-passed", AboutNode(passed.Home), "node %s is the new home of the disks whose home has left the cluster", n.NameOf(passed.Home))
+		}
+	}
+}
