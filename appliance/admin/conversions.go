@@ -41,7 +41,7 @@ func (a disks) rewrite(ctx context.Context, d *meta.Disk, c api.DiskChange) (err
 	case !c.Flatten:
 		return nil
 	}
-	if c.Home == nil && home != 0 && !slices.Contains(s.Homes(time.Now()), s.Node(home)) {
+	if c.Home == nil && home != 0 && !slices.Contains(s.Destinations(time.Now()), s.Node(home)) {
 		if home, err = resolveHome(s, d, api.AutoHome); err != nil {
 			return err
 		}

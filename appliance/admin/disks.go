@@ -326,7 +326,7 @@ func (a disks) freeSpace(ctx context.Context, s *meta.State, kind placement.Sche
 	ctx, cancel := context.WithTimeout(ctx, copyingTimeout)
 	defer cancel()
 	space := a.node.Copying(ctx)
-	for _, v := range s.Homes(time.Now()) {
+	for _, v := range s.Destinations(time.Now()) {
 		free += usableSpace(space[v.ID])
 	}
 	if home == 0 {

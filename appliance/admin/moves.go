@@ -134,8 +134,8 @@ func (a moves) RebalanceNow(ctx context.Context) error {
 
 // checkDrain returns an error if the other nodes are too few or too small to take a node's data.
 func (a moves) checkDrain(ctx context.Context, s *meta.State, member *meta.Node) error {
-	homes := health.HomesWithout(s, member, time.Now())
-	if why := health.DrainObstacle(s, member, homes); why != "" {
+	destinations := health.DestinationsWithout(s, member, time.Now())
+	if why := health.DrainObstacle(s, member, destinations); why != "" {
 		advice := "add a node (`petal cluster token`), start a node that is down, " +
 			"or give these disks a scheme that needs fewer nodes (`petal disk set NAME --scheme`)"
 		if !member.Down.IsZero() {
@@ -145,7 +145,7 @@ func (a moves) checkDrain(ctx context.Context, s *meta.State, member *meta.Node)
 	}
 	ctx, cancel := context.WithTimeout(ctx, copyingTimeout)
 	defer cancel()
-	if why := spaceObstacle(member, homes, a.node.Copying(ctx)); why != "" {
+	if why := spaceObstacle(member, destinations, a.node.Copying(ctx)); why != "" {
 		return &api.Error{Kind: api.NoSpace, Message: fmt.Sprintf("node %q cannot be drained: %s", member.Name, why),
 			Advice: "add space to the other nodes, add a node (`petal cluster token`), or delete or discard unneeded data"}
 	}
@@ -154,11 +154,11 @@ func (a moves) checkDrain(ctx context.Context, s *meta.State, member *meta.Node)
 
 // spaceObstacle returns a message if the other nodes lack the space for a node's data. It returns "" if they
 // have enough, or if some node has not reported its space.
-func spaceObstacle(member *meta.Node, homes []*meta.Node, space map[placement.NodeID]query.CopyProgress) string {
+func spaceObstacle(member *meta.Node, destinations []*meta.Node, space map[placement.NodeID]query.CopyProgress) string {
 	own, known := space[member.ID]
 	var free uint64
 	var names []string
-	for _, h := range homes {
+	for _, h := range destinations {
 		names = append(names, h.Name)
 		c, ok := space[h.ID]
 		known = known && ok

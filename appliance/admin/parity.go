@@ -113,7 +113,7 @@ func (a parity) Space(ctx context.Context) (out api.Space, _ error) {
 	defer cancel()
 	s := a.node.State()
 	var wg sync.WaitGroup
-	wg.Go(func() { out.Capacity = capacities(s.Homes(time.Now()), a.node.Copying(ctx)) })
+	wg.Go(func() { out.Capacity = capacities(s.Destinations(time.Now()), a.node.Copying(ctx)) })
 	if slices.ContainsFunc(s.GMaps(), func(g *placement.GMap) bool { return g.Scheme.Seals() }) {
 		out.Parity = &api.Parity{}
 		for _, x := range a.node.ParitySpace(ctx, 0) {
@@ -125,9 +125,9 @@ func (a parity) Space(ctx context.Context) (out api.Space, _ error) {
 }
 
 // capacities returns the usable space under each scheme. It ignores nodes that have not reported their space.
-func capacities(homes []*meta.Node, space map[placement.NodeID]query.CopyProgress) []api.Capacity {
+func capacities(destinations []*meta.Node, space map[placement.NodeID]query.CopyProgress) []api.Capacity {
 	var available, total []uint64
-	for _, v := range homes {
+	for _, v := range destinations {
 		if c, ok := space[v.ID]; ok {
 			available, total = append(available, c.Available), append(total, c.Total)
 		}
@@ -166,7 +166,7 @@ func parityFor(nodes int) placement.Scheme {
 // if the cluster is too small for all guarantees of the scheme. It does not check whether the scheme is
 // possible; the cluster refuses one that is not.
 func chooseScheme(s *meta.State, asked string, now time.Time) (name string, notes []string) {
-	nodes := len(s.Homes(now))
+	nodes := len(s.Destinations(now))
 	kind, _ := placement.ParseScheme(asked)
 	if asked == api.AnyParity {
 		kind = parityFor(nodes)

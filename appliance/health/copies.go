@@ -62,9 +62,9 @@ func (l *linkView) outages(nodes ...string) []string {
 	return out
 }
 
-// homesOf returns the nodes that could take over a copy or a place, and the fix that provides another such node.
+// destinationsOf returns the nodes that could take over a copy or a place, and the fix that provides another such node.
 // If a node is down or all its bricks have failed, the fix repairs that node. Otherwise the fix adds a new node.
-func homesOf(s *meta.State) (homes []*meta.Node, more api.Fix) {
+func destinationsOf(s *meta.State) (destinations []*meta.Node, more api.Fix) {
 	more = newNode("add a node, because no other node can store the missing copies or shards")
 	for _, v := range slices.Backward(s.DataNodes()) {
 		bricks := v.AllBricks()
@@ -76,10 +76,10 @@ func homesOf(s *meta.State) (homes []*meta.Node, more api.Fix) {
 			fixes := brickFixes(s, brickSubject(s, v, bricks[0].Number))
 			more = fixes[len(fixes)-1]
 		case v.Fullest() <= 80:
-			homes = append(homes, v)
+			destinations = append(destinations, v)
 		}
 	}
-	return homes, more
+	return destinations, more
 }
 
 // merged combines links that have the same members, because the same conditions apply to all of them. A disk
@@ -151,7 +151,7 @@ func viewLinks(s *meta.State, gmap uint32) []linkView {
 	if g == nil {
 		return nil
 	}
-	homes, makeRoom := homesOf(s)
+	destinations, makeRoom := destinationsOf(s)
 	views := make([]linkView, g.NumLinks)
 	for b := range g.Table {
 		views[g.Table[b]].buckets++
@@ -160,7 +160,7 @@ func viewLinks(s *meta.State, gmap uint32) []linkView {
 		v := &views[p]
 		v.id = placement.LinkID{GMap: g.ID, Position: uint32(p)}
 		l := s.LinkInfo(v.id)
-		v.degraded, v.copies, v.shards, v.makeRoom = l.Degraded, g.Copies, viewShards(s, v.id, homes), makeRoom
+		v.degraded, v.copies, v.shards, v.makeRoom = l.Degraded, g.Copies, viewShards(s, v.id, destinations), makeRoom
 		for m, id := range l.Members() {
 			view := viewBrick(s, placement.Brick{Server: id, Number: l.Bricks[m]})
 			view.inSync, view.filling, view.blank, view.coming = l.InSync.Has(m), l.Filling.Has(m), l.Blank.Has(m), l.Coming.Has(m)
@@ -169,7 +169,7 @@ func viewLinks(s *meta.State, gmap uint32) []linkView {
 		if awaited := meta.AwaitedBy(s, v.id); len(awaited) > 0 && s.Supports(meta.ExactLoss) {
 			v.giveUp = acceptLoss(s, awaited)
 		}
-		v.spare = slices.ContainsFunc(homes, func(h *meta.Node) bool { return !slices.Contains(l.Nodes, h.ID) })
+		v.spare = slices.ContainsFunc(destinations, func(h *meta.Node) bool { return !slices.Contains(l.Nodes, h.ID) })
 	}
 	return slices.DeleteFunc(views, func(v linkView) bool { return v.buckets == 0 })
 }

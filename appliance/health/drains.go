@@ -28,7 +28,7 @@ func (c *checker) checkDrains() {
 		if !node.Draining || len(c.s.PartsOf(node.ID)) == 0 {
 			continue
 		}
-		if why := DrainObstacle(c.s, node, HomesWithout(c.s, node, c.Now)); why != "" {
+		if why := DrainObstacle(c.s, node, DestinationsWithout(c.s, node, c.Now)); why != "" {
 			c.add(drainBlocked, subjectOf(c.s, meta.AboutNode(node.ID)), fmt.Sprintf("the drain of %s cannot finish: %s", node.Name, why),
 				roomFor(c.s, node, addNode), fix("or stop the drain", "petal node drain "+node.Name+" --off"))
 		}
@@ -49,17 +49,17 @@ func BrickDrainObstacle(s *meta.State, node *meta.Node, brick uint32, now time.T
 	if slices.ContainsFunc(node.AllBricks(), func(b meta.Brick) bool { return b.Number != brick && node.Takes(&b) }) {
 		return ""
 	}
-	return DrainObstacle(s, node, HomesWithout(s, node, now))
+	return DrainObstacle(s, node, DestinationsWithout(s, node, now))
 }
 
-// HomesWithout returns the nodes, other than the given one, that can accept new data.
-func HomesWithout(s *meta.State, but *meta.Node, now time.Time) []*meta.Node {
-	return slices.DeleteFunc(s.Homes(now), func(v *meta.Node) bool { return v.ID == but.ID })
+// DestinationsWithout returns the nodes, other than the given one, that can accept new data.
+func DestinationsWithout(s *meta.State, but *meta.Node, now time.Time) []*meta.Node {
+	return slices.DeleteFunc(s.Destinations(now), func(v *meta.Node) bool { return v.ID == but.ID })
 }
 
-// DrainObstacle returns why the nodes in homes are too few to take a node's data, or "" if there are enough.
-func DrainObstacle(s *meta.State, node *meta.Node, homes []*meta.Node) string {
-	if len(homes) == 0 {
+// DrainObstacle returns why the given destinations are too few to take a node's data, or "" if there are enough.
+func DrainObstacle(s *meta.State, node *meta.Node, destinations []*meta.Node) string {
+	if len(destinations) == 0 {
 		return "no other node could take its data"
 	}
 	held := map[uint32]bool{}
@@ -70,7 +70,7 @@ func DrainObstacle(s *meta.State, node *meta.Node, homes []*meta.Node) string {
 	var disks []string
 	needsMore := func(name string, f placement.Family) {
 		g := s.GMap(s.Family(f).GMap)
-		if !held[g.ID] || g.Scheme.Width() <= len(homes) {
+		if !held[g.ID] || g.Scheme.Width() <= len(destinations) {
 			return
 		}
 		if disks = append(disks, name); g.Scheme.Width() > widest.Width() {
@@ -93,7 +93,7 @@ func DrainObstacle(s *meta.State, node *meta.Node, homes []*meta.Node) string {
 		parts = "shards of " + widest.String()
 	}
 	var left []string
-	for _, h := range homes {
+	for _, h := range destinations {
 		left = append(left, h.Name)
 	}
 	return fmt.Sprintf("%s %s %s for the %s, but without %s, only %s %s left", phrase.Named("disk", disks), phrase.Pick(len(disks), "needs", "need"),

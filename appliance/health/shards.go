@@ -23,8 +23,8 @@ type placeView struct {
 	to string // the node to which the place's shards are moving, if any
 }
 
-// viewShards describes the places of a link. homes lists the nodes that could take over a place.
-func viewShards(s *meta.State, id placement.LinkID, homes []*meta.Node) (v shardsView) {
+// viewShards describes the places of a link. The last argument lists the nodes that could take over a place.
+func viewShards(s *meta.State, id placement.LinkID, destinations []*meta.Node) (v shardsView) {
 	x := s.Shards(id)
 	if x == nil {
 		return v
@@ -41,7 +41,7 @@ func viewShards(s *meta.State, id placement.LinkID, homes []*meta.Node) (v shard
 		}
 		v.places = append(v.places, view)
 	}
-	v.spare = slices.ContainsFunc(homes, func(h *meta.Node) bool {
+	v.spare = slices.ContainsFunc(destinations, func(h *meta.Node) bool {
 		return !slices.ContainsFunc(x.Places, func(p meta.ShardPlace) bool { return p.At.Server == h.ID || p.To.Server == h.ID })
 	})
 	return v

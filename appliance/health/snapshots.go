@@ -158,7 +158,7 @@ func (all snapshotSet) obstacle(j Disks, node *meta.Node, now time.Time) (why st
 	if len(all) == 0 {
 		return "", nil
 	}
-	parts, homes := j.s.PartsOf(node.ID), len(HomesWithout(j.s, node, now))
+	parts, destinations := j.s.PartsOf(node.ID), len(DestinationsWithout(j.s, node, now))
 	held, unserved := map[uint32]bool{}, map[uint32]bool{}
 	for _, id := range parts {
 		if !held[id.GMap] {
@@ -171,7 +171,7 @@ func (all snapshotSet) obstacle(j Disks, node *meta.Node, now time.Time) (why st
 		case !held[gmap] || gmap == j.gmapOf(j.s.DiskByID(x.Disk).Family):
 		case unserved[gmap]:
 			unreadable = append(unreadable, x)
-		case j.s.GMap(gmap).Scheme.Width() > homes:
+		case j.s.GMap(gmap).Scheme.Width() > destinations:
 			tooWide = append(tooWide, x)
 		}
 	}

@@ -191,7 +191,7 @@ func giveUp(n *State, bricks []placement.Brick, replaced bool) error {
 			if held[id.GMap] == nil {
 				held[id.GMap] = n.linksPerBrick(id.GMap)
 			}
-			to, ok := homeFor(n, bricks, held[id.GMap])
+			to, ok := brickFor(n, bricks, held[id.GMap])
 			if !ok {
 				return refuse(ErrInUse, "the cluster", "no other brick is in service, so hosts could not write to the disks",
 					"add a drive or a node first, or replace the drive or node that has failed")
@@ -231,10 +231,10 @@ func servingMembers(s *State, l *Link, some placement.Members) (out placement.Me
 	return out
 }
 
-// homeFor chooses a new brick for a link that has lost all its copies. It never chooses a brick that is listed in the
+// brickFor chooses a new brick for a link that has lost all its copies. It never chooses a brick that is listed in the
 // argument "but". It prefers a brick that accepts new data, and then the brick with the fewest links. The argument
-// "held" has the number of links on each brick, and homeFor increments the number for the chosen brick.
-func homeFor(s *State, but []placement.Brick, held map[placement.Brick]int) (best placement.Brick, ok bool) {
+// "held" has the number of links on each brick, and brickFor increments the number for the chosen brick.
+func brickFor(s *State, but []placement.Brick, held map[placement.Brick]int) (best placement.Brick, ok bool) {
 	bestTakes := false
 	for _, v := range s.DataNodes() {
 		for _, b := range v.AllBricks() {

@@ -222,7 +222,7 @@ func (n *State) maintain(c *metapb.Maintain) error {
 // abandoned reports whether a node's copies should be rebuilt elsewhere.
 func (n *State) abandoned(v *Node, now int64) bool { return n.downForLong(v, now) && !v.Maintenance }
 
-// copyNodes returns the nodes that may hold copies. These are the result of State.homes, plus the nodes that
+// copyNodes returns the nodes that may hold copies. These are the result of State.destinations, plus the nodes that
 // are down for maintenance.
 func (n *State) copyNodes(now int64) []*Node {
 	return slices.DeleteFunc(n.DataNodes(), func(v *Node) bool { return v.Draining || n.abandoned(v, now) })

@@ -27,7 +27,7 @@ func (s *State) NewLinks() uint32 {
 // The default scheme is mirror if the cluster has more than one data node, whether or not they are up. A disk
 // must not silently get a single copy because a node was down when the disk was created.
 func (n *State) placementFor(scheme string, links int) (*placement.GMap, error) {
-	nodes := n.homes(n.now)
+	nodes := n.destinations(n.now)
 	kind, err := parseScheme(n, scheme)
 	if err != nil {
 		return nil, err
@@ -200,9 +200,9 @@ func (n *State) downForLong(v *Node, now int64) bool {
 	return !v.Down.IsZero() && now-v.Down.UnixMilli() >= n.goneAfter().Milliseconds()
 }
 
-// homes returns the nodes that should hold data. New disks are placed on them, and data moves to them from
+// destinations returns the nodes that should hold data. New disks are placed on them, and data moves to them from
 // other nodes.
-func (n *State) homes(now int64) []*Node {
+func (n *State) destinations(now int64) []*Node {
 	return slices.DeleteFunc(n.DataNodes(), func(v *Node) bool { return v.Draining || n.downForLong(v, now) })
 }
 

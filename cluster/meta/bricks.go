@@ -302,12 +302,12 @@ func (v *Node) brickForNextLink(held map[placement.Brick]int) uint32 {
 		}
 		return int(b.Capacity>>30) + 1
 	}
-	home := func(b Brick) placement.Brick { return placement.Brick{Server: v.ID, Number: b.Number} }
+	where := func(b Brick) placement.Brick { return placement.Brick{Server: v.ID, Number: b.Number} }
 	best := slices.MinFunc(bricks, func(a, b Brick) int {
-		x, y := held[home(a)]+1, held[home(b)]+1
+		x, y := held[where(a)]+1, held[where(b)]+1
 		return cmp.Or(cmp.Compare(v.unsuitability(a), v.unsuitability(b)), cmp.Compare(x*size(b), y*size(a)), cmp.Compare(a.Number, b.Number))
 	})
-	held[home(best)]++
+	held[where(best)]++
 	return best.Number
 }
 

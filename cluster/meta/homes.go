@@ -48,7 +48,7 @@ func AutoHome(s *State, d *Disk, now time.Time) placement.NodeID {
 		}
 	}
 	bytes[present] = -1
-	nodes := s.Homes(now)
+	nodes := s.Destinations(now)
 	if len(nodes) == 0 {
 		return 0
 	}
@@ -83,7 +83,7 @@ func HomeHolders(s *State, scheme string, home placement.NodeID, now time.Time) 
 // placementAtHome is like State.placementFor, but returns a placement with a home. Disks with the same home and
 // scheme share a placement, unless it has members on nodes that accept no data.
 func placementAtHome(n *State, scheme string, home placement.NodeID) (*placement.GMap, error) {
-	nodes := n.homes(n.now)
+	nodes := n.destinations(n.now)
 	accepts := func(id placement.NodeID) bool {
 		return slices.ContainsFunc(nodes, func(v *Node) bool { return v.ID == id })
 	}

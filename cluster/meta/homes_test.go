@@ -21,11 +21,11 @@ func diskAt(name string, id byte, scheme string, home placement.NodeID) *metapb.
 func (w *movers) homesEnded() {
 	for _, g := range w.s.GMaps() {
 		holders := w.s.Holders(g.ID)
-		if g.Home == 0 || len(w.s.homes(w.ms)) < g.Copies || slices.ContainsFunc(holders, func(id placement.NodeID) bool { return w.down[id] }) {
+		if g.Home == 0 || len(w.s.destinations(w.ms)) < g.Copies || slices.ContainsFunc(holders, func(id placement.NodeID) bool { return w.down[id] }) {
 			continue
 		}
 		head := ActingHome(w.s, g)
-		if slices.Contains(w.s.homes(w.ms), w.s.Node(g.Home)) {
+		if slices.Contains(w.s.destinations(w.ms), w.s.Node(g.Home)) {
 			head = g.Home
 		}
 		for _, id := range w.s.LinksIn(g.ID) {

@@ -41,7 +41,7 @@ func TestMaintenance(t *testing.T) {
 	if got, left := words(at(s, 1, 3, 4).move()), s.moves(ms); got != "nothing" || len(left) > 0 {
 		t.Errorf("off for maintenance: %s; still to move: %v", got, left)
 	}
-	if homes := s.homes(ms); len(homes) != 3 {
+	if homes := s.destinations(ms); len(homes) != 3 {
 		t.Errorf("a new disk would lie on %d servers", len(homes))
 	}
 

@@ -22,9 +22,9 @@ type want struct {
 	places []placement.Brick // of its shards, if it has parity
 }
 
-// Homes returns the nodes that should hold data: all data nodes except those that are draining or have been
+// Destinations returns the nodes that should hold data: all data nodes except those that are draining or have been
 // down for at least goneAfter.
-func (s *State) Homes(now time.Time) []*Node { return s.homes(now.UnixMilli()) }
+func (s *State) Destinations(now time.Time) []*Node { return s.destinations(now.UnixMilli()) }
 
 // Move is a copy that is planned or in progress.
 type Move struct {

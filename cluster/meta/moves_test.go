@@ -178,7 +178,7 @@ func TestDataFollows(t *testing.T) {
 					}
 				}
 			case 1:
-				if len(w.s.homes(w.ms)) > 3 || w.s.Node(node).Draining {
+				if len(w.s.destinations(w.ms)) > 3 || w.s.Node(node).Draining {
 					w.apply(Command(&metapb.Drain{Name: w.s.NameOf(node), Off: w.s.Node(node).Draining}))
 				}
 			case 2:
@@ -230,7 +230,7 @@ func (w *movers) settle() {
 }
 
 func (w *movers) ended() {
-	homes := w.s.homes(w.ms)
+	homes := w.s.destinations(w.ms)
 	for _, id := range w.s.Links() {
 		l := w.s.LinkInfo(id)
 		copies := w.s.copies(id)

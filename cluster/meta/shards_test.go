@@ -273,7 +273,7 @@ func (w *movers) serveShards() bool {
 func (w *movers) shardsEnded() {
 	for id, x := range w.s.shards.all() {
 		l := w.s.LinkInfo(id)
-		waits := len(w.s.homes(w.ms)) < len(x.Places) || !(&Situation{Live: func(id placement.NodeID) bool { return !w.down[id] }}).copied(&l)
+		waits := len(w.s.destinations(w.ms)) < len(x.Places) || !(&Situation{Live: func(id placement.NodeID) bool { return !w.down[id] }}).copied(&l)
 		for _, p := range x.Places {
 			if p.To.Server != 0 || !waits && (w.down[p.At.Server] || w.s.drained(p.At.Server, p.At.Number)) {
 				w.t.Fatalf("%v ends with %+v", id, x)
