@@ -149,9 +149,10 @@ func (n *nemesis) protect() {
 	n.spared[ring[(v+len(ring)-1)%len(ring)]] = true
 }
 
-// moves reports whether links change their members in this run.
+// moves reports whether links change their members in this run. They also do if a node gains or loses a brick, because
+// that changes its share of the data.
 func (n *nemesis) moves() bool {
-	return slices.ContainsFunc(n.kinds, func(k Faults) bool { return k&moving != 0 })
+	return slices.ContainsFunc(n.kinds, func(k Faults) bool { return k&(moving|Bricks) != 0 })
 }
 
 // run injects faults up to the time until.
