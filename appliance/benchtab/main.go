@@ -12,6 +12,7 @@
 //
 //	cluster        / petal   the cost of the second copy and the network
 //	cluster-plain  / petal   the same without TLS between the nodes
+//	cluster-home   / cluster the disk has a home, which is the node that the host uses
 //	cluster        / tgtd
 //	cluster        / ceph    an RBD image with two copies on four OSDs, behind tgtd; skipped if Ceph is not installed
 //	cluster-dead   / cluster one node is dead, and sessions are spread evenly over the others. Every node is limited
@@ -138,6 +139,7 @@ func pairs(o *options) []*pair {
 		all = []*pair{
 			{Name: "write-through: cluster / petal", Subject: "cluster", Peer: "petal"},
 			{Name: "write-through: cluster-plain / petal", Subject: "cluster-plain", Peer: "petal"},
+			{Name: "write-through: cluster-home / cluster", Subject: "cluster-home", Peer: "cluster"},
 			{Name: "write-through: cluster / tgtd", Subject: "cluster", Peer: "tgtd"},
 			{Name: "write-through: cluster / ceph", Subject: "cluster", Peer: "ceph"},
 			{Name: "write-through: cluster-dead / cluster", Subject: "cluster-dead", Peer: "cluster", Held: true},
@@ -146,6 +148,9 @@ func pairs(o *options) []*pair {
 	if o.before != "" {
 		subject := all[0].Subject
 		all = []*pair{{Name: "write-through: " + subject + " / " + subject + earlier, Subject: subject, Peer: subject + earlier}}
+		if o.nodes > 1 {
+			all = append(all, &pair{Name: "write-through: cluster-home / cluster" + earlier, Subject: "cluster-home", Peer: "cluster" + earlier})
+		}
 	}
 	for _, w := range []workload{fromDrive, sustained} {
 		first := all[0]

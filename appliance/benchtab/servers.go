@@ -27,6 +27,7 @@ type setting struct {
 	size      int64  // bytes of the disk
 	writeBack bool
 	uncached  bool      // the server has as little cache as possible
+	home      string    // the node that is the home of the disk, if any
 	held      bool      // each node has a CPU budget
 	env       []string  // added to the environment of its programs
 	stdin     io.Reader // of the process that is launched
@@ -72,6 +73,9 @@ func start(ctx context.Context, name string, s *setting) (*server, error) {
 		return startCluster(ctx, s, false)
 	case "cluster-plain":
 		return startCluster(ctx, s, false, "--plain")
+	case "cluster-home":
+		s.home = "n1"
+		return startCluster(ctx, s, false)
 	case "cluster-dead":
 		return startCluster(ctx, s, true)
 	case "tgtd":
@@ -218,10 +222,16 @@ func startPetal(ctx context.Context, s *setting, nodes int, flags ...string) (*s
 		return nil, err
 	}
 	mode := map[bool]string{false: "through", true: "back"}[s.writeBack]
-	set := exec.CommandContext(ctx, binary, "disk", "set", "--write", mode, "demo")
-	set.Env = append(os.Environ(), "PETAL_ADMIN="+filepath.Join(dir, "n1", "admin.sock"))
-	if out, err := set.CombinedOutput(); err != nil {
-		return fail(fmt.Errorf("disk set: %w: %s", err, out))
+	changes := [][]string{{"--write", mode}}
+	if s.home != "" {
+		changes = append(changes, []string{"--home", s.home})
+	}
+	for _, change := range changes {
+		set := exec.CommandContext(ctx, binary, append([]string{"disk", "set", "demo"}, change...)...)
+		set.Env = append(os.Environ(), "PETAL_ADMIN="+filepath.Join(dir, "n1", "admin.sock"))
+		if out, err := set.CombinedOutput(); err != nil {
+			return fail(fmt.Errorf("disk set %s: %w: %s", change[0], err, out))
+		}
 	}
 	return v, nil
 }
