@@ -144,7 +144,10 @@ func (g gauged) wantQuickCommands() {
 	g.wantWithin(limit, "delete a snapshot", n, func(i int) { must(nil, c.DeleteSnapshot(ctx, manyName(i), "extra")) })
 	g.wantWithin(limit, "delete a clone", n-1, func(i int) { must(nil, c.DeleteDisk(ctx, fmt.Sprint("extra", i+1), api.DeleteDisk{})) })
 
-	load := startLoad(g.t, g.urlOf("extra0"), "--size", "32MiB")
+	// In a cluster that is kept between runs, the new disk does not get the LUN of its deleted namesake.
+	extra, err := c.Disk(ctx, "extra0")
+	must(nil, err)
+	load := startLoad(g.t, extra.URLs[0], "--size", "32MiB")
 	for i := range 6 {
 		g.snapshot(fmt.Sprint("s", i), "extra0")
 		if load.flows(); i%2 == 1 {
@@ -157,18 +160,19 @@ func (g gauged) wantQuickCommands() {
 
 // wantFastReads compares the plain disk with a clone, in alternating rounds.
 func (g gauged) wantFastReads() {
+	const rounds = 21 // single rounds differ by a factor of two on a shared drive
 	for _, job := range []string{"--block 4KiB --depth 1", "--block 4KiB --depth 32", "--block 1MiB --depth 4 --sequential"} {
-		args := strings.Fields(job + " --read 100 --time 600ms --warmup 100ms")
+		args := strings.Fields(job + " --read 100 --time 400ms --warmup 100ms")
 		var ratios []float64
 		var plain, clone float64
-		for range 7 {
+		for range rounds {
 			plain, clone = g.iops(g.urlOf("plain"), args...), g.iops(g.urlOf(manyName(1000)), args...)
 			ratios = append(ratios, plain/clone)
 		}
 		slices.Sort(ratios)
 		g.t.Logf("reads with %s: a clone takes %.2f times as long as a plain disk (%.2f to %.2f; last round %.0f and %.0f IOPS)",
-			job, ratios[3], ratios[0], ratios[6], clone, plain)
-		if ratios[3] > 1.2 {
+			job, ratios[rounds/2], ratios[0], ratios[rounds-1], clone, plain)
+		if ratios[rounds/2] > 1.2 {
 			g.t.Errorf("reads with %s are too slow", job)
 		}
 	}
