@@ -15,7 +15,7 @@ type Prefetch struct {
 	Count   int // 1 .. RunChunks
 
 	// Awaited is set if a Read of each chunk follows immediately. The prefetch then only saves requests, so it is
-	// not skipped when the readers are busy, and it leaves the chunks that are not in one extent to those reads.
+	// not skipped when the readers are busy, and it leaves the chunks that are not entirely in the data files to those reads.
 	Awaited bool
 }
 
@@ -87,7 +87,7 @@ func beginFills(op *ReadOp) {
 	}
 }
 
-// run reads and caches the chunks that lie in one extent each. It releases the other chunks before it waits for the
+// run reads and caches the chunks that lie entirely in the data files. It releases the other chunks before it waits for the
 // drive, so that other readers can read them concurrently.
 func (r *rowRead) run(b *Brick) {
 	whole := make([]*ReadOp, 0, RunChunks)
@@ -116,9 +116,12 @@ func (r *rowRead) run(b *Brick) {
 	rowReads.Put(r)
 }
 
-// cachedAtAncestor reports whether the chunk was found in an older epoch and is cached there (see borrow).
+// cachedAtAncestor reports whether the oldest blocks of the chunk were found in an older epoch, and are cached there
+// (see borrow).
 func (op *ReadOp) cachedAtAncestor(c *cache.Cache) bool {
 	k := op.key()
-	k.Node = op.place[0].epoch
-	return k.Node != op.Lineage[0] && c.Has(k) == placement.Full
+	for i := range op.place {
+		k.Node = min(k.Node, op.place[i].epoch)
+	}
+	return k.Node != op.Lineage[0] && op.place.atEpoch(k.Node)&^c.Has(k) == 0
 }

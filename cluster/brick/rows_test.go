@@ -263,3 +263,54 @@ func TestReadOfARow(t *testing.T) {
 		t.Errorf("a row with a damaged chunk takes %d requests", n)
 	}
 }
+
+// TestRowUnderOverwrites checks that small writes after a snapshot do not split the request that reads the snapshot's row.
+func TestRowUnderOverwrites(t *testing.T) {
+	g := newRig(7, func(o *Options) { o.Cache = cache.New(o.Pool, 32<<20) })
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	must(g.start())
+	key := func(epoch placement.Epoch, i int) placement.Key {
+		return placement.Key{Family: 1, Node: epoch, Chunk: placement.Chunk(i)}
+	}
+	for i := range RunChunks {
+		must(g.append(&modelRecord{r: &Record{Key: key(1, i), Ahead: RunChunks - 1 - i}, mask: placement.Full}))
+	}
+	overwritten := map[int]placement.Mask{2: 1 << 7, 3: 1<<1 | 1<<15, 4: 1, 9: placement.Span(5, maxGap)}
+	for i := range RunChunks {
+		if m := overwritten[i]; m != 0 {
+			must(g.append(&modelRecord{r: &Record{Key: key(2, i)}, mask: m}))
+		}
+	}
+	must(g.destageAll())
+	g.o.Cache.DropFamily(1)
+	before, lineage := g.b.Stats().Reads, []placement.Epoch{2, 1}
+	g.b.Prefetch(Prefetch{Family: 1, Lineage: lineage, Count: RunChunks, Awaited: true})
+	for g.b.Step() {
+	}
+	if n := g.b.Stats().Reads - before; n > 2 {
+		t.Errorf("the row and the adjacent slots take %d requests", n)
+	}
+	for i := range RunChunks {
+		cached := false
+		op := ReadOp{Family: 1, Lineage: lineage, Chunk: placement.Chunk(i), Count: placement.BlocksPerChunk, Done: func(*ReadOp) { cached = true }}
+		if g.b.Read(&op); !cached {
+			t.Fatalf("chunk %d was not prefetched", i)
+		}
+		var data []byte
+		for _, r := range op.Bufs {
+			data = append(data, r.Bytes()...)
+		}
+		for k := range placement.BlocksPerChunk {
+			epoch := 1 + placement.Epoch(overwritten[i]>>k&1)
+			if id, _ := identify(block(data, k)); id != g.model.chunk(key(epoch, i)).committed()[k] {
+				t.Errorf("block %d of chunk %d holds write %d", k, i, id)
+			}
+		}
+		op.Bufs.Release()
+	}
+}

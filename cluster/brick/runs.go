@@ -4,8 +4,6 @@ import (
 	"errors"
 	"syscall"
 
-	"petal/cluster/slab"
-	"petal/journal/vfs"
 	"petal/placement"
 )
 
@@ -28,7 +26,7 @@ func (b *Brick) ReadRun(ops []ReadOp, done func()) {
 	b.reads.push(&ReadOp{several: ops, Done: func(*ReadOp) { done() }})
 }
 
-// serveRun implements ReadRun. It calls serve for any chunk that is not one whole, intact extent.
+// serveRun implements ReadRun. It calls serve for any chunk that readWhole cannot read.
 func (b *Brick) serveRun(ops []ReadOp) {
 	var whole []*ReadOp
 	for i := range ops {
@@ -42,68 +40,6 @@ func (b *Brick) serveRun(ops []ReadOp) {
 			op.Err = b.serve(op, nil)
 		}
 	}
-}
-
-// findWhole locates the blocks of a whole chunk, and reports whether they fill one extent.
-func findWhole(b *Brick, op *ReadOp) bool {
-	err := b.find(op, &op.place)
-	op.place.release()
-	return err == nil && op.place.wholeExtent() && b.alloc.file(op.place[0].slot.extent()) != nil
-}
-
-// wholeExtent reports whether all blocks are in one extent, in order.
-func (at *places) wholeExtent() bool {
-	for i := 1; i < len(at); i++ {
-		if !at[i].follows(&at[i-1]) {
-			return false
-		}
-	}
-	return at[0].kind == placeExtent
-}
-
-// readWhole reads the chunks for which findWhole has returned true. Chunks in adjacent extents share one request, and the
-// requests run concurrently. Each intact chunk is added to its op's Bufs. readWhole reports no errors. It leaves Bufs
-// empty if the chunk fails its checksums or if any request fails, and the chunk must then be read by itself.
-func readWhole(b *Brick, ops []*ReadOp) {
-	bufs, vec := make([]*slab.Buf, len(ops)), make([][]byte, len(ops))
-	for i := range ops {
-		bufs[i] = b.o.Pool.Get(extentSize)
-		vec[i] = bufs[i].Bytes()
-	}
-	err := readRows(b, ops, vec)
-	for i, op := range ops {
-		intact := err == nil
-		for k := range op.place {
-			intact = intact && blockSum(block(vec[i], k)) == op.place[k].sum
-		}
-		if intact {
-			op.Bufs.Add(bufs[i], 0, extentSize)
-		}
-		bufs[i].Release()
-	}
-}
-
-// readRows reads the extent of ops[i] into vec[i]. It fails instead of waiting if too many files are open.
-func readRows(b *Brick, ops []*ReadOp, vec [][]byte) error {
-	var requests []vfs.Request
-	for len(ops) > 0 {
-		first, n := ops[0].place[0].slot.extent(), uint64(1)
-		for n < uint64(len(ops)) && ops[n].place[0].slot.extent() == first+n && (first+n)%extentsPerFile != 0 {
-			n++
-		}
-		f, err := b.alloc.open.get(int(first/extentsPerFile), vfs.Direct)
-		if err != nil {
-			return err
-		}
-		defer b.alloc.open.put(f)
-		requests = append(requests, vfs.Request{File: f.File, Vec: vec[:n], Off: int64(first%extentsPerFile) * extentSize})
-		ops, vec = ops[n:], vec[n:]
-	}
-	if len(requests) == 0 {
-		return nil
-	}
-	b.stats.reads.Add(uint64(len(requests)))
-	return vfs.ReadMany(requests)
 }
 
 // Sums returns the Sums of a chunk after a Raw read of all of it. Unreadable blocks are reported as valid.
