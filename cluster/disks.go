@@ -139,7 +139,8 @@ func (n *Node) SnapshotVolume(x *meta.Snapshot) (*volume.Volume, error) {
 	return n.coord.Snapshot(n.State(), x)
 }
 
-// Stored estimates how many bytes were written to an epoch and are still kept, not counting redundancy.
+// Stored estimates how many bytes were written to an epoch and are still kept, not counting redundancy. The epoch 0
+// stands for the whole family. The estimate uses only this node's bricks; see also StoredAnywhere.
 func (n *Node) Stored(f placement.Family, at placement.Epoch) uint64 { return n.coord.Stored(f, at) }
 
 // resumeTrims frees any data beyond the end of each disk. Such data remains if a crash has interrupted the

@@ -19,7 +19,7 @@ func TestParitySpace(t *testing.T) {
 			if got := spaceAt(t, n, d.family); got.Used != size {
 				t.Errorf("hosts see %+v", got)
 			}
-			if used := d.volume(0, "data").Used(); used != size || n.Stored(d.family, 1) != size {
+			if used := n.Stored(d.family, 0); used != size || n.Stored(d.family, 1) != size {
 				t.Errorf("the disk uses %d bytes, and %d in its epoch", used, n.Stored(d.family, 1))
 			}
 		}

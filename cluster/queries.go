@@ -27,6 +27,7 @@ func (n *Node) openQueries() {
 	query.Served.Handle(q, n.Sessions.served.answer)
 	query.Copying.Answer(q, func(query.None) query.CopyProgress { return n.copyProgress() })
 	query.ParitySpace.Answer(q, n.parityUsage)
+	query.HomeUsage.Answer(q, func(only placement.Family) []query.EpochUsage { return homeUsage(n, only) })
 	query.Sealed.Answer(q, func(f query.Freeze) uint32 { return uint32(n.SealedLinks(f.Family, time.UnixMilli(f.UnixMilli))) })
 	query.Space.Answer(q, n.ownSpace)
 	query.Budget.Answer(q, func(c query.Charge) time.Duration { return n.Pacers.Of(c.Disk).Take(c.Amount) })

@@ -69,9 +69,10 @@ func (a disks) checkSnapshotsMove(ctx context.Context, s *meta.State, d *meta.Di
 	if err != nil || len(moving) == 0 {
 		return nil // the cluster refuses an invalid scheme
 	}
-	states, stored := health.NewDisks(s, true), a.node.Stored(d.Family, d.Epoch)
+	sizeOf := a.stored(ctx, 0)
+	states, stored := health.NewDisks(s, true), sizeOf(d.Family, d.Epoch)
 	for _, x := range moving {
-		stored += a.node.Stored(x.Family, x.Epoch)
+		stored += sizeOf(x.Family, x.Epoch)
 		if state := states.OfSnapshot(x); x.Family != d.Family && (state == api.DiskUnavailable || state == api.SnapshotLost) {
 			return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("disk %q cannot be converted: its snapshot %s is %s", d.Name, x.Name, state),
 				Advice: "`petal cluster status` shows how to restore or delete the snapshot"}
@@ -112,8 +113,12 @@ func warnLeftBehind(ctx context.Context, s *meta.State, d *meta.Disk, moving []*
 		api.Warn(ctx, fmt.Sprintf("%s of disk %s will keep the old scheme and %s space, %s; the disk cannot be rolled back to %s",
 			phrase.Named("snapshot", left), d.Name, phrase.Pick(len(left), "its", "their"), why, phrase.Pick(len(left), "it", "them")))
 	}
+	kept := "scheme"
+	if g := gmapOf(s, d); g.Home != 0 {
+		kept += " and the home " + s.NameOf(g.Home)
+	}
 	if len(cloned) > 0 {
-		api.Warn(ctx, fmt.Sprintf("%s of disk %s will keep the old scheme, "+
-			"so the data shared with the disk will be stored twice", phrase.Named("clone", cloned), d.Name))
+		api.Warn(ctx, fmt.Sprintf("%s of disk %s will keep the old %s, "+
+			"so the data shared with the disk will be stored twice", phrase.Named("clone", cloned), d.Name, kept))
 	}
 }

@@ -27,9 +27,9 @@ type disks struct{ *core }
 func (a disks) Disks(ctx context.Context) ([]api.Disk, error) {
 	state, sessions := a.node.State(), a.exports.SessionCounts()
 	disks, withParity := health.NewDisks(state, a.hasQuorum()), a.parities(ctx, state, 0)
-	out := []api.Disk{}
+	out, stored := []api.Disk{}, a.stored(ctx, 0)
 	for _, d := range state.Disks() {
-		out = append(out, withParity(d, a.describeDisk(state, d, sessions, disks)))
+		out = append(out, withParity(d, a.describeDisk(state, d, sessions, disks, stored)))
 	}
 	return out, nil
 }
@@ -41,13 +41,13 @@ func (a disks) Disk(ctx context.Context, name string) (api.Disk, error) {
 		return api.Disk{}, apierr.NoDisk(name)
 	}
 	withParity := a.parities(ctx, state, d.Family)
-	return withParity(d, a.describeDisk(state, d, a.exports.SessionCounts(), health.NewDisks(state, a.hasQuorum()))), nil
+	return withParity(d, a.describeDisk(state, d, a.exports.SessionCounts(), health.NewDisks(state, a.hasQuorum()), a.stored(ctx, d.Family))), nil
 }
 
-func (a disks) describeDisk(state *meta.State, d *meta.Disk, sessions map[string]int, disks health.Disks) api.Disk {
+func (a disks) describeDisk(state *meta.State, d *meta.Disk, sessions map[string]int, disks health.Disks, stored epochSizes) api.Disk {
 	snapshots := slices.DeleteFunc(state.Snapshots(d.ID), (*meta.Snapshot).ForCopy)
-	out := api.Disk{ID: meta.UUID(d.ID), Name: d.Name, WWID: fmt.Sprintf("%x", lun.NAA(d.ID)), Size: d.Size, Used: a.usage(d),
-		Own: a.node.Stored(d.Family, d.Epoch), BlockSize: d.BlockSize,
+	out := api.Disk{ID: meta.UUID(d.ID), Name: d.Name, WWID: fmt.Sprintf("%x", lun.NAA(d.ID)), Size: d.Size, Used: stored(d.Family, 0),
+		Own: stored(d.Family, d.Epoch), BlockSize: d.BlockSize,
 		WriteBack: d.WriteBack, ReadOnly: d.ReadOnly, Created: d.Created, Scheme: gmapOf(state, d).Scheme.String(),
 		Health: disks.Of(d), Earlier: disks.Earlier(d, snapshots), Exports: []api.Export{}, URLs: []string{},
 		Snapshots: len(snapshots), SnapshotsLeft: state.SnapshotsLeft(d), Replica: d.Replica,
@@ -240,12 +240,12 @@ func limitsChange(c *api.LimitsChange) *cluster.LimitsChange {
 	return change
 }
 
-// usage returns the space that a disk occupies, in bytes.
-func (a *core) usage(d *meta.Disk) (used uint64) {
-	if v, err := a.node.Volume(d.ID); err == nil {
-		used = v.Used()
-	}
-	return used
+// epochSizes returns the bytes that one copy of an epoch occupies. The epoch 0 stands for the whole family.
+type epochSizes = func(placement.Family, placement.Epoch) uint64
+
+// stored returns the sizes of the epochs of one family, or of all families if the last argument is 0.
+func (a *core) stored(ctx context.Context, only placement.Family) epochSizes {
+	return cluster.StoredAnywhere(a.node, only, func() (context.Context, context.CancelFunc) { return a.queryTimeout(ctx) })
 }
 
 // describeCopy returns the progress of a disk that is being copied from another one, or nil.
@@ -309,7 +309,7 @@ func (a disks) checkCopySpace(ctx context.Context, from, scheme string, home pla
 	if err != nil {
 		return err
 	}
-	if a.usage(d)*uint64(copies) <= free { // usage is an upper bound, because it includes snapshots and clones
+	if a.stored(ctx, d.Family)(d.Family, 0)*uint64(copies) <= free { // the size is an upper bound, because it includes snapshots and clones
 		return nil
 	}
 	if tooLarge, err := transfer.Exceeds(ctx, a.node, disk, snapshot, free/uint64(copies)); !tooLarge {

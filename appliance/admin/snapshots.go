@@ -16,25 +16,26 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/phrase"
+	"petal/placement"
 	"petal/cluster/snapshot"
 )
 
 // snapshots creates, deletes and describes snapshots, and rolls disks back.
 type snapshots struct{ *core }
 
-func (a snapshots) Snapshots(_ context.Context, disk string) ([]api.Snapshot, error) {
+func (a snapshots) Snapshots(ctx context.Context, disk string) ([]api.Snapshot, error) {
 	state := a.node.State()
 	if disk == "" {
-		return a.listSnapshots(state, func(d *meta.Disk) []*meta.Snapshot { return state.Snapshots(d.ID) })
+		return a.listSnapshots(ctx, state, func(d *meta.Disk) []*meta.Snapshot { return state.Snapshots(d.ID) })
 	}
 	d := state.Disk(disk)
 	if d == nil {
 		return nil, apierr.NoDisk(disk)
 	}
-	return a.describeSnapshots(state, state.Snapshots(d.ID)...), nil
+	return a.describeSnapshots(ctx, state, state.Snapshots(d.ID)...), nil
 }
 
-func (a snapshots) FindSnapshots(_ context.Context, q api.SnapshotSearch) ([]api.Snapshot, error) {
+func (a snapshots) FindSnapshots(ctx context.Context, q api.SnapshotSearch) ([]api.Snapshot, error) {
 	state := a.node.State()
 	if q == (api.SnapshotSearch{}) {
 		return nil, &api.Error{Kind: api.Invalid, Message: "the request has neither the parameter `name` nor the parameter `cut`",
@@ -46,7 +47,7 @@ func (a snapshots) FindSnapshots(_ context.Context, q api.SnapshotSearch) ([]api
 		return nil, &api.Error{Kind: api.Invalid, Message: "the parameter `cut` is not a UUID", Advice: "use the value of the field `cut` of a snapshot"}
 	}
 	copy(cut[:], id)
-	return a.listSnapshots(state, func(d *meta.Disk) []*meta.Snapshot {
+	return a.listSnapshots(ctx, state, func(d *meta.Disk) []*meta.Snapshot {
 		found := []*meta.Snapshot{state.Snapshot(d.ID, q.Name)}
 		if q.Name == "" {
 			found = state.Snapshots(d.ID)
@@ -60,7 +61,7 @@ func (a snapshots) FindSnapshots(_ context.Context, q api.SnapshotSearch) ([]api
 var maxListed = 150_000
 
 // listSnapshots describes the snapshots that pick returns for each disk, in the order of the disks' names.
-func (a snapshots) listSnapshots(state *meta.State, pick func(*meta.Disk) []*meta.Snapshot) ([]api.Snapshot, error) {
+func (a snapshots) listSnapshots(ctx context.Context, state *meta.State, pick func(*meta.Disk) []*meta.Snapshot) ([]api.Snapshot, error) {
 	var all []*meta.Snapshot
 	for _, d := range state.Disks() {
 		if all = append(all, pick(d)...); len(all) > maxListed {
@@ -68,21 +69,25 @@ func (a snapshots) listSnapshots(state *meta.State, pick func(*meta.Disk) []*met
 				Message: fmt.Sprintf("the cluster has %d snapshots, and one list can hold at most %d", state.SnapshotCount(), maxListed)}
 		}
 	}
-	return a.describeSnapshots(state, all...), nil
+	return a.describeSnapshots(ctx, state, all...), nil
 }
 
-func (a snapshots) Snapshot(_ context.Context, disk, name string) (api.Snapshot, error) {
+func (a snapshots) Snapshot(ctx context.Context, disk, name string) (api.Snapshot, error) {
 	state := a.node.State()
 	if d := state.Disk(disk); d != nil {
 		if s := state.Snapshot(d.ID, name); s != nil {
-			return a.describeSnapshots(state, s)[0], nil
+			return a.describeSnapshots(ctx, state, s)[0], nil
 		}
 	}
 	return api.Snapshot{}, apierr.NoSnapshot(disk, name)
 }
 
-func (a snapshots) describeSnapshots(state *meta.State, list ...*meta.Snapshot) []api.Snapshot {
-	out, tree := make([]api.Snapshot, len(list)), newTree(state, a.node.Stored, len(list))
+func (a snapshots) describeSnapshots(ctx context.Context, state *meta.State, list ...*meta.Snapshot) []api.Snapshot {
+	var only placement.Family
+	if len(list) > 0 && !slices.ContainsFunc(list, func(s *meta.Snapshot) bool { return s.Family != list[0].Family }) {
+		only = list[0].Family
+	}
+	out, tree := make([]api.Snapshot, len(list)), newTree(state, a.stored(ctx, only), len(list))
 	states := health.NewDisks(state, a.hasQuorum())
 	for i, s := range list {
 		out[i] = a.describeSnapshot(tree, state.DiskByID(s.Disk), s)
@@ -92,7 +97,7 @@ func (a snapshots) describeSnapshots(state *meta.State, list ...*meta.Snapshot) 
 }
 
 func (a snapshots) describeSnapshot(t tree, d *meta.Disk, s *meta.Snapshot) api.Snapshot {
-	out := api.Snapshot{Disk: d.Name, Name: s.Name, Size: s.Size, Own: a.node.Stored(s.Family, s.Epoch), Created: s.Created,
+	out := api.Snapshot{Disk: d.Name, Name: s.Name, Size: s.Size, Own: t.stored(s.Family, s.Epoch), Created: s.Created,
 		Labels: map[string]string{}, Cut: meta.UUID(s.Cut), Clones: clonesOf(t.state, s), Contents: transfer.ContentsID(s)}
 	f := t.state.Family(s.Family)
 	on := t.including(f, f.Epoch(s.Epoch).Parent)
@@ -139,7 +144,7 @@ func (a snapshots) CreateSnapshots(ctx context.Context, n api.NewSnapshots) ([]a
 			api.Warn(ctx, fmt.Sprintf("disk %s has room for only %s: delete old snapshots", d.Name, phrase.Count(left, "more snapshot")))
 		}
 	}
-	return a.describeSnapshots(state, made...), nil
+	return a.describeSnapshots(ctx, state, made...), nil
 }
 
 // fewSnapshots is the threshold for a warning: the administrator is warned when a disk has room for fewer

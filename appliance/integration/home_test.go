@@ -53,3 +53,19 @@ func TestHome(t *testing.T) {
 	d.well("disk", "set", "demo", "--home", "none")
 	prefers("0000", "/0")
 }
+
+// TestHomeUsage checks that a node which holds no part of a disk with a home reports the space of the disk and its snapshot.
+func TestHomeUsage(t *testing.T) {
+	if os.Getenv("PETAL_SOAK") == "" {
+		t.Skip("waits for the journal to be destaged: make soak")
+	}
+	d := startCluster(t, t.TempDir(), "--size", "16MiB")
+	d.awaitHealthy()
+	d.well("disk", "create", "data", "--size", "16MiB", "--home", "n2")
+	d.well("bench", strings.Replace(d.urlAt(1), ":demo/", ":data/", 1), "--fill", "--read", "100", "--time", "10ms")
+	d.well("snapshot", "create", "data")
+	eventually(t, healLimit, "n1 reports the space of the disk and the snapshot", func() bool {
+		return strings.Contains(d.well("disk", "show", "data", "--json"), `"used": 16777216`) &&
+			strings.Contains(d.well("snapshot", "list", "data", "--json"), `"own": 16777216`)
+	})
+}

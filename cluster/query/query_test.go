@@ -71,6 +71,7 @@ func TestEncodings(t *testing.T) {
 	checkEncoding(t, &ParitySpace, 7, "ask 4 07000000",
 		[]FamilyUsage{{1, 2, 3, 4}}, "answer 4 01000000020000000000000003000000000000000400000000000000")
 	checkEncoding(t, &ParitySpace, 7, "ask 4 07000000", []FamilyUsage{}, "answer 4")
+	checkEncoding(t, &HomeUsage, 7, "ask 151 07000000", []EpochUsage{{FamilyEpoch{1, 2}, 3}}, "answer 151 01000000020000000300000000000000")
 	checkEncoding(t, &Sealed, Freeze{7, 258}, "ask 5 070000000201000000000000", 3, "answer 5 03000000")
 	checkEncoding(t, &Space, 7, "ask 9 07000000", NodeSpace{1, []BrickSpace{{2, 3, 4}, {5, 6, 7}}},
 		"answer 9 010000000000000002000000030000000000000004000000000000000500000006000000000000000700000000000000")

@@ -43,6 +43,11 @@ var (
 	ParitySpace = Question[placement.Family, []FamilyUsage]{kind: wire.Ask, code: 4, feature: meta.Questions, timeout: twoLeases,
 		argument: fixed[placement.Family](), answer: list[FamilyUsage]()}
 
+	// HomeUsage asks a node for the size of a family of which it is the acting home, and for the sizes of the family's
+	// epochs. The argument 0 asks about all such families.
+	HomeUsage = Question[placement.Family, []EpochUsage]{kind: wire.Ask, code: 151, feature: meta.DiskHomes, inContact: true, timeout: twoLeases,
+		argument: fixed[placement.Family](), answer: list[EpochUsage]()}
+
 	// Sealed asks a node for the number of links in which it has sealed a family since a freeze.
 	Sealed = Question[Freeze, uint32]{kind: wire.Ask, code: 5, feature: meta.Questions, timeout: twoLeases,
 		argument: fixed[Freeze](), answer: extensible[uint32]()}
@@ -121,6 +126,18 @@ type FamilyUsage struct {
 	Copies uint64
 	Named  uint64 // sealed blocks, counted once for each copy that holds their seal
 	Shards uint64
+}
+
+// FamilyEpoch identifies an epoch, or a whole family if Epoch is 0.
+type FamilyEpoch struct {
+	Family placement.Family
+	Epoch  placement.Epoch
+}
+
+// EpochUsage is the number of bytes that one copy of an epoch or a family occupies.
+type EpochUsage struct {
+	FamilyEpoch
+	Bytes uint64
 }
 
 // Freeze identifies a request to seal a family.

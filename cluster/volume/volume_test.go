@@ -523,7 +523,7 @@ func TestUsage(t *testing.T) {
 	f := newFake(t)
 	v := testVolume(f, 1<<20, 512, false)
 	<-volumetest.Write(v, 0, volumetest.Pattern(1, 8192), false)
-	if used := v.Used(); used != 8192 {
+	if used := v.c.Stored(v.state.Load().location.family, 0); used != 8192 {
 		t.Errorf("it uses %d bytes", used)
 	}
 	// This node has one of four links, so the estimate is four times the local usage.
@@ -532,7 +532,7 @@ func TestUsage(t *testing.T) {
 		{nodes: []placement.NodeID{2, 1}}, {nodes: []placement.NodeID{2, 3}}, {nodes: []placement.NodeID{3, 2}}, {nodes: []placement.NodeID{2, 3}},
 	})
 	v.state.Store(&st)
-	if used := v.Used(); used != 4*8192 {
+	if used := v.c.Stored(v.state.Load().location.family, 0); used != 4*8192 {
 		t.Errorf("with one link of four: %d", used)
 	}
 }
