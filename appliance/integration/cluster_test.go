@@ -56,8 +56,10 @@ func (d *demo) play(what string, nodes ...int) {
 // portal is the address of a node's portal.
 func (d *demo) portal(node int) string { return fmt.Sprintf("127.0.0.%d:%d", node, d.port) }
 
-func (d *demo) urlAt(node int) string {
-	return "iscsi://" + d.portal(node) + "/iqn.2026-11.petal:demo/0"
+func (d *demo) urlAt(node int) string { return d.urlOf("demo", node) }
+
+func (d *demo) urlOf(disk string, node int) string {
+	return "iscsi://" + d.portal(node) + "/iqn.2026-11.petal:" + disk + "/0"
 }
 
 func (d *demo) health(node int) api.Health {

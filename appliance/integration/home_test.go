@@ -1,10 +1,14 @@
 package integration
 
 import (
+	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
+	"petal/appliance/api"
 	"petal/target/initiator"
 )
 
@@ -54,6 +58,54 @@ func TestHome(t *testing.T) {
 	prefers("0000", "/0")
 }
 
+// TestKernelHome checks that Linux with dm-multipath writes only over the path to the home. The host must follow a
+// takeover, the return of the home, maintenance and a change of the home, and must see no error.
+func TestKernelHome(t *testing.T) {
+	if os.Getenv("PETAL_SOAK") == "" {
+		t.Skip("takes two minutes: make soak")
+	}
+	root := needGuests(t)
+	d := startCluster(t, t.TempDir(), "--size", "64MiB", "--scale", "2")
+	d.awaitHealthy()
+	d.well("disk", "set", "demo", "--home", "n2")
+	g := startGuest(t, root, 1)
+	writeOverAllPaths(t, d, g)
+	g.must(t, `
+		counts() { # the writes that each path has completed
+			local path n
+			for path in /dev/disk/by-path/*-lun-0; do
+				read -r _ _ _ _ n _ </sys/block/$(basename $(readlink $path))/stat && echo ${path#*/ip-} $n
+			done
+		}
+		only() { # PORTAL has the one path that carries writes
+			counts >/tmp/before && more 2 && counts | grep -vxFf /tmp/before >/tmp/used
+			cat /tmp/used
+			[ "$(</tmp/written)" = failed ] || [ "$(sed 's/-iscsi.*//' /tmp/used)" = "$1" ]
+		}`)
+	uses := func(node int, after string) {
+		t.Helper()
+		began := time.Now()
+		g.must(t, fmt.Sprintf(`await only %s && [ "$(</tmp/written)" != failed ]`, d.portal(node)))
+		t.Logf("%v after %s, the host uses only n%d", time.Since(began).Round(time.Second), after, node)
+	}
+	uses(2, "the login")
+	for node := 1; node <= 4; node++ { // the first login may have been redirected
+		d.awaitAt(g.name, node)
+	}
+	d.play("kill", 2)
+	uses(3, "the death of the home")
+	d.play("start", 2)
+	uses(2, "the start of the home")
+	d.awaitHealthy()
+	d.well("node", "maintenance", "n2", "on")
+	uses(3, "the beginning of maintenance")
+	d.well("node", "maintenance", "n2", "off")
+	uses(2, "the end of maintenance")
+	d.well("disk", "set", "demo", "--home", "n4")
+	uses(4, "the change of the home")
+	checkWritten(t, g)
+}
+
 // TestHomeUsage checks that a node which holds no part of a disk with a home reports the space of the disk and its snapshot.
 func TestHomeUsage(t *testing.T) {
 	if os.Getenv("PETAL_SOAK") == "" {
@@ -62,10 +114,35 @@ func TestHomeUsage(t *testing.T) {
 	d := startCluster(t, t.TempDir(), "--size", "16MiB")
 	d.awaitHealthy()
 	d.well("disk", "create", "data", "--size", "16MiB", "--home", "n2")
-	d.well("bench", strings.Replace(d.urlAt(1), ":demo/", ":data/", 1), "--fill", "--read", "100", "--time", "10ms")
+	d.well("bench", d.urlOf("data", 1), "--fill", "--read", "100", "--time", "10ms")
 	d.well("snapshot", "create", "data")
 	eventually(t, healLimit, "n1 reports the space of the disk and the snapshot", func() bool {
 		return strings.Contains(d.well("disk", "show", "data", "--json"), `"used": 16777216`) &&
 			strings.Contains(d.well("snapshot", "list", "data", "--json"), `"own": 16777216`)
 	})
+}
+
+// TestHomeIsDownDuringConversion checks a conversion to a home that is down. The command warns, can be repeated, and
+// refuses another home. The conversion completes when the home returns.
+func TestHomeIsDownDuringConversion(t *testing.T) {
+	if os.Getenv("PETAL_SOAK") == "" {
+		t.Skip("waits for a copy to be retried: make soak")
+	}
+	d := startCluster(t, t.TempDir(), "--size", "16MiB")
+	d.awaitHealthy()
+	state := filepath.Join(t.TempDir(), "state")
+	startLoad(t, d.url, "--state", state, "--new").finish()
+	d.play("kill", 3)
+	d.awaitHealth(1, "degraded", func(h api.Health) bool { return h.State == api.DiskDegraded })
+	convert := []string{"disk", "set", "demo", "--scheme", "stripe", "--home", "n3"}
+	if o := d.petal(append(convert, "--no-wait")...); o.status != 0 || !strings.Contains(o.stderr, "the home n3 is down") {
+		t.Fatalf("a conversion to a home that is down: status %d\n%s", o.status, o.stderr)
+	}
+	d.well(append(convert, "--no-wait")...)
+	for _, other := range []string{"--home=n2", "--home=none", "--scheme=mirror"} {
+		d.refuses(1, 5, []string{"to the scheme stripe and the home n3", "petal disk delete demo.copy-"}, "disk", "set", "demo", other, "--no-wait")
+	}
+	d.play("start", 3)
+	d.want(1, `"acting_home": "n3"`, append(convert, "--json")...)
+	d.well("bench", d.url, "--state", state, "--check", "--quiet")
 }

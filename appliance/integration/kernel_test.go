@@ -234,6 +234,17 @@ func kernelReservations(t *testing.T, d *demo, a, b *guest) {
 // kernelMultipath kills a node while a host writes over paths to all nodes. The host must see no error and
 // read back what it wrote.
 func kernelMultipath(t *testing.T, d *demo, g *guest) {
+	writeOverAllPaths(t, d, g)
+	d.play("kill", 2)
+	g.must(t, "await paths 3 && more 8")
+	d.play("start", 2)
+	g.must(t, "await paths 4 && more 2")
+	checkWritten(t, g)
+}
+
+// writeOverAllPaths logs a host in at four nodes, and starts to write to the multipath device. It defines the
+// shell functions "paths N", which tests for N active paths, and "more N", which waits for N further writes.
+func writeOverAllPaths(t *testing.T, d *demo, g *guest) {
 	g.startMultipath(t)
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -264,9 +275,10 @@ func kernelMultipath(t *testing.T, d *demo, g *guest) {
 		echo 0 >/tmp/written
 		writer >/tmp/writer 2>&1 &
 		more 2`)
-	d.play("kill", 2)
-	g.must(t, "await paths 3 && more 8")
-	d.play("start", 2)
-	g.must(t, "await paths 4 && more 2; touch /tmp/enough; wait $!")
+}
+
+// checkWritten ends the writes of writeOverAllPaths, and checks that none has failed and that the disk has the data.
+func checkWritten(t *testing.T, g *guest) {
+	g.must(t, "touch /tmp/enough; wait $!")
 	g.must(t, "echo 3 >/proc/sys/vm/drop_caches; for n in {0..7}; do dd if=$disk bs=1M count=8 skip=$(part $n) iflag=direct | cmp - /tmp/data || return; done")
 }

@@ -14,6 +14,9 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"petal/appliance/api"
+	"petal/target/initiator"
 )
 
 // A mishap is a fault that is applied to one node while the load runs through two others.
@@ -83,13 +86,14 @@ func stopped(d *demo, node int) {
 var (
 	soakSeed  = flag.Uint64("seed", 0, "of TestKills and TestModel: selects the faults and their nodes (0: random with PETAL_SOAK)")
 	soakKills = flag.Int("kills", 100, "TestKills with PETAL_SOAK ends after so many, if its time is over")
+	soakRoles = flag.String("roles", "spread,home,partner", "TestKills with PETAL_SOAK: what the failing node is to the disk under load")
 	soakOnly  = flag.String("only", "", "TestKills with PETAL_SOAK: only mishaps with it in their names")
 )
 
 // TestKills applies random faults to nodes under a verified load through two other nodes: three faults, or
 // with PETAL_SOAK=1h for that long and at least -kills times. No command may fail, or exceed the fault's
 // limit by more than the machine's own write latency at the time. At the end the disk must hold every
-// acknowledged write.
+// acknowledged write. With PETAL_SOAK, the faults also hit the home or the partner of a disk with a home.
 func TestKills(t *testing.T) {
 	d := startCluster(t, t.TempDir(), "--size", "256MiB", "--unsupervised")
 	seed, long := *soakSeed, os.Getenv("PETAL_SOAK")
@@ -107,7 +111,10 @@ func TestKills(t *testing.T) {
 		kills, until = *soakKills, time.Now().Add(length)
 	}
 	t.Logf("seed %d", seed)
-	s := soak{d: d, rng: rng, state: filepath.Join(t.TempDir(), "state"), stalls: map[string][]time.Duration{}, probe: startProbe(t)}
+	s := soak{d: d, rng: rng, roles: []string{"spread"}, states: map[string]string{}, stalls: map[trial][]time.Duration{}, probe: startProbe(t)}
+	if long != "" {
+		s.roles = strings.Split(*soakRoles, ",")
+	}
 	for i := 0; (kills > 0 || time.Now().Before(until)) && !s.lost; i++ {
 		m := draw()
 		if m.kills || *soakOnly != "" {
@@ -116,8 +123,10 @@ func TestKills(t *testing.T) {
 		s.suffer(i, m)
 	}
 	s.report()
-	if o := d.petal("bench", d.url, "--state", s.state, "--check", "--quiet"); o.status != 0 {
-		t.Errorf("at the end: status %d\n%s%s", o.status, o.stdout, o.stderr)
+	for disk, state := range s.states {
+		if o := d.petal("bench", d.urlOf(disk, 1), "--state", state, "--check", "--quiet"); o.status != 0 {
+			t.Errorf("disk %s at the end: status %d\n%s%s", disk, o.status, o.stdout, o.stderr)
+		}
 	}
 }
 
@@ -138,10 +147,33 @@ func drawOf(rng *rand.Rand, wanted func(mishap) bool) func() mishap {
 type soak struct {
 	d      *demo
 	rng    *rand.Rand
-	state  string // file of what was acknowledged
-	stalls map[string][]time.Duration
+	roles  []string          // the mishaps take turns with these
+	states map[string]string // by disk: the file that records the acknowledged writes
+	stalls map[trial][]time.Duration
 	lost   bool // data was lost, or an I/O error occurred
 	probe  *probe
+}
+
+// A trial is a mishap, and the role that the failing node has for the disk.
+type trial struct{ mishap, role string }
+
+// diskFor returns a disk for which a node has a role, and the arguments that make petal bench record the writes to
+// that disk. It creates the disk if necessary.
+func (s *soak) diskFor(role string, node int) (disk string, args []string) {
+	switch disk = "demo"; role {
+	case "partner": // the partner is the node after the home
+		node = (node+2)%4 + 1
+		fallthrough
+	case "home":
+		disk = fmt.Sprint("n", node)
+	}
+	if s.states[disk] == "" {
+		s.states[disk], args = filepath.Join(s.d.t.TempDir(), "state"), []string{"--new"}
+		if disk != "demo" {
+			s.d.well("disk", "create", disk, "--size", "256MiB", "--home", disk)
+		}
+	}
+	return disk, append(args, "--state", s.states[disk])
 }
 
 // suffer applies one mishap.
@@ -155,11 +187,12 @@ func (s *soak) suffer(i int, m mishap) {
 	seen := others(3, node)
 	s.rng.Shuffle(len(seen), func(i, j int) { seen[i], seen[j] = seen[j], seen[i] })
 	block := []string{"4KiB", "64KiB"}[s.rng.IntN(2)]
-	args := []string{"--state", s.state, "--block", block}
-	if i == 0 {
-		args = append(args, "--new")
-	}
-	l := d.loadOn(seen[0], seen[1], args...)
+	role := s.roles[i%len(s.roles)]
+	disk, args := s.diskFor(role, node)
+	awaitLogin(t, d.urlOf(disk, seen[1]))
+	l := startLoad(t, d.urlOf(disk, seen[0]), append(args, "--block", block, "--portals", d.portal(seen[1]), "--sessions", "2", "--size", "64MiB")...)
+	d.awaitAt(initiator.DefaultName, seen[0]) // the first login may have been redirected to the home
+	d.awaitAt(initiator.DefaultName, seen[1])
 	s.probe.longest.Store(0)
 	began := time.Now()
 	m.begin(d, node)
@@ -169,17 +202,20 @@ func (s *soak) suffer(i int, m mishap) {
 	failed := t.Failed()
 	r := l.finish()
 	s.lost = t.Failed() && !failed
-	s.stalls[m.name] = append(s.stalls[m.name], stall(r))
+	s.stalls[trial{m.name, role}] = append(s.stalls[trial{m.name, role}], stall(r))
 	slowest := r.Disks[0].Stall
-	t.Logf("%3d %s %-22s n%d, %5s through n%d n%d: longest stall %5d ms from %+.2f s, %s, chunk %d, %d reconnects, "+
+	t.Logf("%3d %s %-22s n%d (%s), %5s through n%d n%d: longest stall %5d ms from %+.2f s, %s, chunk %d, %d reconnects, "+
 		"a write of the machine %v at most, waiting for a processor %s", i, began.Format("15:04:05.000"), m.name, node,
-		block, seen[0], seen[1], stall(r).Milliseconds(), slowest.Began.Sub(began).Seconds(), slowest.Command, slowest.LBA/128, r.Disks[0].Reconnects,
+		role, block, seen[0], seen[1], stall(r).Milliseconds(), slowest.Began.Sub(began).Seconds(), slowest.Command, slowest.LBA/128, r.Disks[0].Reconnects,
 		time.Duration(s.probe.longest.Load()).Round(time.Millisecond), pressure())
 	if machine := time.Duration(s.probe.longest.Load()); stall(r) > within(m.limit)+machine {
 		t.Errorf("%s of n%d: longest stall %v, want %v at most, and %v for the machine", m.name, node, stall(r), within(m.limit), machine)
 		s.explain(seen[0], began)
 	}
-	d.awaitHealthyAt(seen[0])
+	eventually(t, healLimit, "all disks are healthy, and led by their homes", func() bool {
+		disks, err := d.clientOf(seen[0]).Disks(context.Background())
+		return err == nil && !slices.ContainsFunc(disks, func(x api.Disk) bool { return x.Health.State != api.DiskHealthy || x.ActingHome != x.Home })
+	})
 }
 
 // explain logs what the cluster reports about the period since the given time.
@@ -206,10 +242,12 @@ func (s *soak) explain(node int, since time.Time) {
 // report summarizes the stalls.
 func (s *soak) report() {
 	for _, m := range mishaps {
-		if list := s.stalls[m.name]; len(list) > 0 {
-			slices.Sort(list)
-			s.d.t.Logf("%-22s %3d times: longest stall: median %v, most %v", m.name, len(list),
-				list[len(list)/2].Round(time.Millisecond), list[len(list)-1].Round(time.Millisecond))
+		for _, role := range s.roles {
+			if list := s.stalls[trial{m.name, role}]; len(list) > 0 {
+				slices.Sort(list)
+				s.d.t.Logf("%-22s %-7s %3d times: longest stall: median %v, most %v", m.name, role, len(list),
+					list[len(list)/2].Round(time.Millisecond), list[len(list)-1].Round(time.Millisecond))
+			}
 		}
 	}
 }

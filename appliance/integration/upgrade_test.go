@@ -41,6 +41,7 @@ func releasedBinary(t *testing.T, commit string) string {
 // TestUpgrade upgrades a cluster of an earlier release node by node, as docs/upgrade.md says, while
 // a host uses a disk through all portals. The host sees no error and no long pause, and loses
 // nothing. While the cluster is half upgraded, the commands of the earlier release work at every node.
+// After the upgrade, the disk gets a home while the host still uses it, and that home is drained.
 func TestUpgrade(t *testing.T) {
 	t.Run("stopped, the leader first", func(t *testing.T) { upgradeAll(t, release3, stopped, true) })
 	t.Run("killed, the leader last", func(t *testing.T) { upgradeAll(t, release3, killed, false) })
@@ -91,6 +92,9 @@ func upgradeAll(t *testing.T, from string, end func(*demo, int), leaderFirst boo
 		}
 	}
 	l.flows()
+	d.want(1, "", "disk", "set", "locked", "--home", "n4")
+	d.want(1, `"acting_home": "n4"`, "disk", "show", "locked", "--json")
+	l.flows()
 	r := l.finish()
 	t.Logf("longest stall %v, %d reconnects", stall(r), r.Disks[0].Reconnects)
 	if stall(r) > within(killStall) {
@@ -105,6 +109,7 @@ func upgradeAll(t *testing.T, from string, end func(*demo, int), leaderFirst boo
 	}
 	d.want(1, "is in use", "brick", "add", filepath.Join(d.dir, "n1", "second"), "--force")
 	d.want(1, "", "node", "drain", "n4", "--wait")
+	d.want(1, "has taken over", "disk", "show", "locked")
 	if o := run(t, runLimit, binary, append([]string{"bench", url, "--state", state, "--check", "--quiet"}, access...)...); o.status != 0 {
 		t.Errorf("at the end: status %d\n%s%s", o.status, o.stdout, o.stderr)
 	}
@@ -145,6 +150,8 @@ func (d *demo) halfUpgradedSnapshots(upgraded, older int) {
 		d.want(n.there, "", "disk", "delete", name)
 		d.want(n.there, "", "snapshot", "delete", "locked@"+name)
 	}
+	d.refuses(upgraded, 5, []string{"upgrade"}, "disk", "set", "locked", "--home", "n4")
+	d.refuses(upgraded, 5, []string{"upgrade"}, "disk", "create", "early", "--size", "1MiB", "--home", "auto")
 	// A clone inherits an access list. One that would need CHAP is refused, and not left open.
 	const host = "iqn.2026-11.petal.test:one"
 	d.want(upgraded, "", "disk", "create", "listed", "--size", "1MiB", "--to", host)

@@ -35,7 +35,7 @@ func TestCrashAwaitsTheMarker(t *testing.T) {
 			return w.start(m)
 		})
 	}
-	if r := simulate(t, Plan{Seed: 1, Nodes: 1, Bricks: 1, Disks: []Disk{{"a", "stripe"}}, Scenario: steps}, nil); r.Error != "" {
+	if r := simulate(t, Plan{Seed: 1, Nodes: 1, Bricks: 1, Disks: []Disk{{Name: "a", Scheme: "stripe"}}, Scenario: steps}, nil); r.Error != "" {
 		t.Errorf("%s\n%s", strings.Join(r.Log, "\n"), r.Error)
 	}
 }

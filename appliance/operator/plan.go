@@ -43,7 +43,10 @@ type Failure struct {
 }
 
 // Disk is a disk of a plan.
-type Disk struct{ Name, Scheme string }
+type Disk struct {
+	Name, Scheme string
+	Home         string // the name of a node, or "" for a spread disk
+}
 
 // tolerance gives the number of nodes that a disk of each scheme can lose.
 var tolerance = map[string]int{"stripe": 0, "mirror": 1, "mirror3": 2, "parity:2+1": 1, "parity:2+2": 2, "parity:4+1": 1}
@@ -68,7 +71,7 @@ func NewPlan(seed uint64, kinds []Kind) Plan {
 	rng := rand.New(rand.NewPCG(seed, 25))
 	p := Plan{Seed: seed, Nodes: pick(rng, 2, 3, 3, 3, 3, 4, 4, 5), Bricks: pick(rng, 1, 1, 2)}
 	schemes := []string{"mirror", "stripe", "mirror3", "parity:2+1", "parity:2+1", "parity:2+2", "parity:4+1"}
-	p.Disks = []Disk{{"a", "mirror"}, {"b", pick(rng, schemes[:[]int{2: 2, 3: 5, 4: 6, 5: 7}[p.Nodes]]...)}}
+	p.Disks = []Disk{{Name: "a", Scheme: "mirror"}, {Name: "b", Scheme: pick(rng, schemes[:[]int{2: 2, 3: 5, 4: 6, 5: 7}[p.Nodes]]...)}}
 	node := func() string { return NodeName(rng.IntN(p.Nodes)) }
 	for _, work := range []struct {
 		possible bool
@@ -106,7 +109,26 @@ func NewPlan(seed uint64, kinds []Kind) Plan {
 	if rng.IntN(20) == 0 {
 		p.Failures[1].After = rebuildAfter + time.Duration(rng.Int64N(int64(10*time.Second)))
 	}
+	if seed%1000 >= HomesFrom {
+		addHomes(&p, rng)
+	}
 	return p
+}
+
+// HomesFrom is the first seed, in every thousand, whose disks have homes.
+const HomesFrom = 750
+
+// addHomes gives a home to the first disk, and perhaps to the second. In some plans, the home of the first disk is
+// being changed when the failures begin.
+func addHomes(p *Plan, rng *rand.Rand) {
+	node := func() string { return NodeName(rng.IntN(p.Nodes)) }
+	p.Disks[0].Home = node()
+	if b := &p.Disks[1]; !strings.HasPrefix(b.Scheme, "parity") && rng.IntN(2) == 0 {
+		b.Home = node()
+	}
+	if rng.IntN(3) == 0 {
+		p.Work = slices.Insert(p.Work, 0, "disk set a --no-wait --home "+node())
+	}
 }
 
 // rebuildAfter is how long a node is down before the other nodes rebuild its copies.

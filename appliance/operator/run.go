@@ -2,6 +2,7 @@ package operator
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -131,7 +132,8 @@ func (r *run) build() error {
 	})
 	for _, d := range r.plan.Disks {
 		if err == nil {
-			_, err = r.petal(fmt.Sprintf("disk create %s --size %dKiB --block-size %d --scheme %s", d.Name, diskBlocks*BlockSize>>10, BlockSize, d.Scheme))
+			_, err = r.petal(fmt.Sprintf("disk create %s --size %dKiB --block-size %d --scheme %s --home %s",
+				d.Name, diskBlocks*BlockSize>>10, BlockSize, d.Scheme, cmp.Or(d.Home, api.NoHome)))
 		}
 		r.load.disks = append(r.load.disks, &image{name: d.Name, scheme: d.Scheme})
 	}

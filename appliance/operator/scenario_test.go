@@ -28,7 +28,7 @@ type scenario struct {
 }
 
 func (c scenario) plan() Plan {
-	return Plan{Seed: 1, Nodes: c.nodes, Bricks: 1, Disks: []Disk{{"a", "mirror"}, {"b", c.scheme}}, Failures: c.failures,
+	return Plan{Seed: 1, Nodes: c.nodes, Bricks: 1, Disks: []Disk{{Name: "a", Scheme: "mirror"}, {Name: "b", Scheme: c.scheme}}, Failures: c.failures,
 		Scenario: func(s *Script, w World) { c.steps(s, w.(*simWorld)) }}
 }
 

@@ -75,7 +75,7 @@ func wait[T any](w *simWorld, begin func(done func(T, error))) (result T, err er
 	return result, err
 }
 
-// createDisk creates a disk of a plan. It has 16 links instead of 128, which makes a run several times cheaper.
+// createDisk creates a disk of a plan. Without a home, it has 16 links instead of 128, which makes a run several times cheaper.
 func (w *simWorld) createDisk(m *simMachine, line Line) error {
 	name := line[3]
 	id := meta.ID{name[0]}
@@ -83,8 +83,12 @@ func (w *simWorld) createDisk(m *simMachine, line Line) error {
 	if err != nil {
 		return err
 	}
+	var home uint32
+	if node := m.Node().State().NodeByName(line.Flag("--home")); node != nil {
+		home = uint32(node.ID)
+	}
 	cmd := meta.Command(&metapb.CreateDisk{Id: id[:], Name: name, Size: size, BlockSize: BlockSize, Scheme: line.Flag("--scheme"),
-		Links: 16, AutoLun: true, Target: "iqn.2026-11.petal:" + name})
+		Links: 16, Home: home, AutoLun: true, Target: "iqn.2026-11.petal:" + name})
 	_, err = wait(w, func(done func(*meta.State, error)) { m.Node().ProposeAsync(cmd, done) })
 	return err
 }
