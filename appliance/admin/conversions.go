@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -21,10 +22,17 @@ import (
 func (a disks) rewrite(ctx context.Context, d *meta.Disk, c api.DiskChange) (err error) {
 	s := a.node.State()
 	_, clone := originOf(s, d)
+	if c.Flatten && !clone {
+		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("disk %q is not a clone, so there is nothing to flatten", d.Name),
+			Advice: "`petal disk list` shows the origin of each clone"}
+	}
 	g := gmapOf(s, d)
 	scheme, home := g.Scheme.String(), g.Home
 	if c.Scheme != nil {
 		scheme = a.scheme(ctx, *c.Scheme)
+	}
+	if running := s.CopyOf(d.ID); running != nil && running.Copy.Replaces {
+		return checkSameConversion(s, d, running, c, scheme)
 	}
 	if c.Home != nil {
 		if home, err = resolveHome(s, d, *c.Home); err != nil {
@@ -33,9 +41,6 @@ func (a disks) rewrite(ctx context.Context, d *meta.Disk, c api.DiskChange) (err
 	}
 	moving := slices.DeleteFunc(s.Snapshots(d.ID), func(x *meta.Snapshot) bool { return !x.Convertible() || !s.Supports(meta.Conversions) })
 	switch {
-	case c.Flatten && !clone:
-		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("disk %q is not a clone, so there is nothing to flatten", d.Name),
-			Advice: "`petal disk list` shows the origin of each clone"}
 	case scheme != g.Scheme.String() || home != g.Home:
 	case (c.Scheme != nil || c.Home != nil) && !d.Replica && s.CopyOf(d.ID) == nil && len(moving) > 0 && moving[0].Family != d.Family:
 	case !c.Flatten:
@@ -58,8 +63,24 @@ func (a disks) rewrite(ctx context.Context, d *meta.Disk, c api.DiskChange) (err
 	if err := a.commit(ctx, err, "disk rewrite started", "disk", d.Name, "scheme", scheme); err != nil {
 		return err
 	}
+	warnUnfitHome(ctx, s, home)
 	warnLeftBehind(ctx, s, d, moving)
 	return nil
+}
+
+// checkSameConversion returns an error unless the running copy, which will replace the data of d, has the scheme and the
+// home that c asks for. A command that was interrupted can therefore be repeated. scheme is the resolved c.Scheme.
+func checkSameConversion(s *meta.State, d, running *meta.Disk, c api.DiskChange, scheme string) error {
+	g, home := gmapOf(s, running), api.NoHome
+	if g.Home != 0 {
+		home = s.NameOf(g.Home)
+	}
+	sameHome := c.Home == nil || cmp.Or(*c.Home, api.NoHome) == home || *c.Home == api.AutoHome && g.Home != 0
+	if sameHome && (c.Scheme == nil || scheme == g.Scheme.String()) {
+		return nil
+	}
+	return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("disk %q is already being converted, to the scheme %s and the home %s", d.Name, g.Scheme, home),
+		Advice: "wait for that conversion, or cancel it: `petal disk delete " + running.Name + "`"}
 }
 
 // checkSnapshotsMove returns an error if the snapshots of a disk cannot be copied to a scheme, because a
@@ -80,11 +101,20 @@ func (a disks) checkSnapshotsMove(ctx context.Context, s *meta.State, d *meta.Di
 	}
 	free, err := a.freeSpace(ctx, s, kind, home)
 	if err == nil && stored*uint64(kind.Copies()) > free {
-		return &api.Error{Kind: api.NoSpace,
-			Message: fmt.Sprintf("there is not enough space for a copy of %s and its snapshots: the nodes have only %s left", d.Name, phrase.Size(free)),
-			Advice:  "add a node, add a drive (`petal brick add`), or delete unneeded snapshots or other data"}
+		return noSpaceForCopy(s, d.Name+" and its snapshots", home, free)
 	}
 	return err
+}
+
+// noSpaceForCopy returns the error for a copy that does not fit. free is the result of freeSpace.
+func noSpaceForCopy(s *meta.State, source string, home placement.NodeID, free uint64) error {
+	nodes, advice := "the nodes", "add a node, add a drive"
+	if home != 0 {
+		nodes, advice = "the home "+s.NameOf(home)+" and its partners", "choose another home, add a drive to the fullest of these nodes"
+	}
+	return &api.Error{Kind: api.NoSpace,
+		Message: fmt.Sprintf("there is not enough space for a copy of %s: %s have only %s left", source, nodes, phrase.Size(free)),
+		Advice:  advice + " (`petal brick add`), or delete unneeded snapshots or other data"}
 }
 
 // warnLeftBehind warns about the snapshots and clones that keep their scheme when a disk is rewritten.

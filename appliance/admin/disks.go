@@ -16,7 +16,6 @@ import (
 	"petal/appliance/transfer"
 	"petal/cluster"
 	"petal/cluster/meta"
-	"petal/cluster/phrase"
 	"petal/placement"
 	"petal/target/lun"
 )
@@ -104,6 +103,7 @@ func (a disks) CreateDisk(ctx context.Context, d api.NewDisk) (api.Disk, error) 
 	if !d.NoExport || spec.Target != "" {
 		warnInherited(ctx, d.Name, spec.Guard)
 	}
+	warnUnfitHome(ctx, a.node.State(), spec.Home)
 	a.warnAboutExport(ctx, spec.Target, d.Name)
 	return a.Disk(ctx, d.Name)
 }
@@ -315,9 +315,7 @@ func (a disks) checkCopySpace(ctx context.Context, from, scheme string, home pla
 	if tooLarge, err := transfer.Exceeds(ctx, a.node, disk, snapshot, free/uint64(copies)); !tooLarge {
 		return err
 	}
-	return &api.Error{Kind: api.NoSpace,
-		Message: fmt.Sprintf("there is not enough space for a copy of %s: the nodes have only %s left", from, phrase.Size(free)),
-		Advice:  "add a node, add a drive (`petal brick add`), or delete unneeded data"}
+	return noSpaceForCopy(s, from, home, free)
 }
 
 // freeSpace returns how many bytes are available for copying a disk, summed over the nodes that accept new

@@ -1,11 +1,15 @@
 package admin
 
 import (
+	"context"
 	"fmt"
+	"math"
+	"slices"
 	"time"
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
+	"petal/cluster/query"
 	"petal/placement"
 )
 
@@ -27,6 +31,17 @@ func resolveHome(s *meta.State, d *meta.Disk, name string) (placement.NodeID, er
 		Advice: "give a name from `petal node list`, or auto, or none"}
 }
 
+// warnUnfitHome warns if the node that a request has made a home is down or nearly full. home may be 0.
+func warnUnfitHome(ctx context.Context, s *meta.State, home placement.NodeID) {
+	switch v := s.Node(home); {
+	case v == nil:
+	case !v.Down.IsZero():
+		api.Warn(ctx, fmt.Sprintf("the home %s is down: the disk lacks a copy until that node returns, and a stripe cannot be used at all", v.Name))
+	case v.Fullest() >= meta.FullPercent:
+		api.Warn(ctx, fmt.Sprintf("a brick of the home %s is nearly full, so writes to the disk may soon fail", v.Name))
+	}
+}
+
 // describeHome returns the values of api.Disk.Home and api.Disk.ActingHome.
 func describeHome(s *meta.State, d *meta.Disk) (home, acting string) {
 	g := gmapOf(s, d)
@@ -34,4 +49,33 @@ func describeHome(s *meta.State, d *meta.Disk) (home, acting string) {
 		return "", ""
 	}
 	return s.NameOf(g.Home), s.NameOf(meta.ActingHome(s, g))
+}
+
+// homeHolders returns the nodes that accept data and hold a copy of a disk with a home. A node may appear repeatedly.
+func homeHolders(s *meta.State) (nodes []placement.NodeID) {
+	for _, g := range s.GMaps() {
+		if g.Home != 0 {
+			nodes = append(nodes, s.Holders(g.ID)...)
+		}
+	}
+	destinations := s.Destinations(time.Now())
+	return slices.DeleteFunc(nodes, func(id placement.NodeID) bool { return !slices.Contains(destinations, s.Node(id)) })
+}
+
+// limitByHomes returns the space of each node, without the free space that spread disks cannot use. Spread disks fill
+// all nodes in proportion to their sizes, and do not make room for disks with a home. Their writes therefore fail when
+// the fullest of the holders is full.
+func limitByHomes(holders []placement.NodeID, space map[placement.NodeID]query.CopyProgress) map[placement.NodeID]query.CopyProgress {
+	share := 1.0 // of the fullest holder that is free
+	for _, id := range holders {
+		if c := space[id]; c.Total > 0 {
+			share = min(share, float64(c.Available)/float64(c.Total))
+		}
+	}
+	limited := make(map[placement.NodeID]query.CopyProgress, len(space))
+	for id, c := range space {
+		c.Available = min(c.Available, uint64(math.Round(share*float64(c.Total))))
+		limited[id] = c
+	}
+	return limited
 }

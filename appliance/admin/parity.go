@@ -113,7 +113,9 @@ func (a parity) Space(ctx context.Context) (out api.Space, _ error) {
 	defer cancel()
 	s := a.node.State()
 	var wg sync.WaitGroup
-	wg.Go(func() { out.Capacity = capacities(s.Destinations(time.Now()), a.node.Copying(ctx)) })
+	wg.Go(func() {
+		out.Capacity = capacities(s.Destinations(time.Now()), limitByHomes(homeHolders(s), a.node.Copying(ctx)))
+	})
 	if slices.ContainsFunc(s.GMaps(), func(g *placement.GMap) bool { return g.Scheme.Seals() }) {
 		out.Parity = &api.Parity{}
 		for _, x := range a.node.ParitySpace(ctx, 0) {

@@ -100,7 +100,7 @@ func New(c Config) *Service {
 		parity{k}, replications{k}, schedules{k}, scrubs{k}, sessions{k, c.Monitor}, shares{k}, snapshots{k},
 		status{k}, targets{k}, tokens{k}, transfers{k}, k.notifier}
 	k.receiver = &transfer.Receiver{Node: c.Node, Log: c.Log, Publish: k.publish, Cut: k.cutDisks,
-		WithSnapshot: k.withSnapshot, Scheme: k.scheme, DeleteDisk: k.api.DeleteDisk,
+		WithSnapshot: k.withSnapshot, Scheme: k.scheme, Home: resolveHome, DeleteDisk: k.api.DeleteDisk,
 		CheckUnused: func(ctx context.Context, d *meta.Disk) (bool, error) { return k.checkDiskUnused(ctx, d, harmOfRemoval) }}
 	query.Jobs.Answer(c.Node.Queries(), status{k}.answerJobs)
 	query.Conditions.Answer(c.Node.Queries(), status{k}.answerConditions)

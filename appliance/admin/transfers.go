@@ -56,6 +56,9 @@ func (a transfers) Receive(ctx context.Context, name string, ask api.Receive, fr
 	if err != nil {
 		return api.Disk{}, err
 	}
+	if _, err := resolveHome(a.node.State(), nil, ask.Home); err != nil { // before the data of an earlier attempt is deleted
+		return api.Disk{}, err
+	}
 	g, err := guardOfStream(a.node, s.Header)
 	if err != nil {
 		return api.Disk{}, err

@@ -36,6 +36,7 @@ type ContentsService interface {
 // Receive holds the options for receiving a stream.
 type Receive struct {
 	Scheme string `query:"scheme" doc:"scheme of a new disk: stripe, mirror, mirror3, parity or parity:K+M; default: as for any new disk"`
+	Home   string `query:"home" doc:"home of a new disk: the name of a node, auto, or none (default)"`
 	Export bool   `query:"export" doc:"export a new disk"`
 	Target string `query:"target" doc:"target for a new disk, created if necessary; default: a new target for the disk"`
 	Force  bool   `query:"force" doc:"change a disk even if initiators use it"`
@@ -88,6 +89,9 @@ func (c *Client) Receive(ctx context.Context, disk string, r Receive, from io.Re
 		"lun":     {r.LUN}, "initiators": r.Initiators, "write_back": {strconv.FormatBool(r.WriteBack)}, "read_only": {strconv.FormatBool(r.ReadOnly)}}
 	if r.Open {
 		query.Set("open", "true")
+	}
+	if r.Home != "" {
+		query.Set("home", r.Home)
 	}
 	return get[Disk](ctx, c, "POST", diskPath(disk)+protocol.ContentsPath+"?"+query.Encode(), from)
 }

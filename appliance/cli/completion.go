@@ -199,6 +199,8 @@ func valuesOf(path, name string, node endpoint) []string {
 	switch {
 	case name == "scheme":
 		return schemes
+	case name == "home":
+		return append(namesOf(node, (*api.Client).Nodes, func(n api.Node) string { return n.Name }), api.AutoHome, api.NoHome)
 	case name == "IQN":
 		return namesOf(node, (*api.Client).Targets, func(t api.Target) string { return t.Name })
 	case name == "DISK@NAME":

@@ -43,6 +43,7 @@ imported.`,
 			DefaultText: "the block size of the source, if known; otherwise 512"},
 		&cli.StringFlag{Name: "size", Usage: "fail unless the source has exactly `SIZE`; this detects a pipe that ends early"},
 		&cli.StringFlag{Name: "scheme", Usage: schemeUsage, DefaultText: schemeDefault},
+		&cli.StringFlag{Name: "home", Usage: homeUsage, DefaultText: api.NoHome},
 	}, exportFlags()...)...),
 	run: runDiskImport,
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"petal/appliance/api"
+	"petal/cluster/phrase"
 )
 
 var snapshotReceiveCommand = spec{
@@ -25,6 +26,7 @@ stored in a disk named NAME.part-.... If the command is interrupted, run it agai
 the same snapshot to resume. To cancel, delete that disk.`,
 	flags: nodeFlags(append([]cli.Flag{
 		&cli.StringFlag{Name: "scheme", Usage: "for a new disk, " + schemeUsage, DefaultText: schemeDefault},
+		&cli.StringFlag{Name: "home", Usage: "for a new disk, " + homeUsage, DefaultText: api.NoHome},
 		&cli.BoolFlag{Name: "export", Usage: "also export the disk if it is new (implied by --to, --open, --target and --lun)"},
 		&cli.BoolFlag{Name: "force", Usage: "change the disk even while hosts are logged in to it"},
 	}, newDiskFlags()...)...),
@@ -60,7 +62,7 @@ func (c *call) newReceive() (api.Receive, error) {
 	}
 	var d api.NewDisk
 	err := c.applyExportFlags(&d)
-	req := api.Receive{Scheme: c.String("scheme"), Export: !d.NoExport, Target: d.Target,
+	req := api.Receive{Scheme: c.String("scheme"), Home: c.String("home"), Export: !d.NoExport, Target: d.Target,
 		Initiators: d.Initiators, Open: d.Open, WriteBack: d.WriteBack, ReadOnly: d.ReadOnly}
 	if d.LUN != nil {
 		req.LUN = fmt.Sprint(*d.LUN)
@@ -88,6 +90,10 @@ func (c *call) sendTo(ctx context.Context, name string, from io.Reader, req api.
 	})
 	if err != nil {
 		return err // do not read d: after an interrupt, the goroutine of the upload may still write to d
+	}
+	// An existing disk and a resumed stream keep their home, and a node of petal 0.2 ignores the request for one.
+	if req.Home != "" && !hasHome(d, req.Home) {
+		c.say("petal: warning: --home had no effect on disk %s; run `petal disk set %[1]s --home %s`", d.Name, phrase.ShellWord(req.Home))
 	}
 	return show(c, d, nil, showNewDisk)
 }

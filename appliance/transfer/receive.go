@@ -16,6 +16,7 @@ import (
 	"petal/appliance/stream"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/placement"
 )
 
 // Receiver creates and updates disks from streams. It is safe for concurrent use. Its function fields are
@@ -33,7 +34,9 @@ type Receiver struct {
 	// CheckUnused fails if a host is logged in to the disk.
 	CheckUnused func(context.Context, *meta.Disk) (lostHosts bool, err error)
 	// Scheme returns the scheme of a new disk, given the requested one.
-	Scheme     func(ctx context.Context, requested string) string
+	Scheme func(ctx context.Context, requested string) string
+	// Home returns the home that a request selects for the disk d, which is nil if the disk is new.
+	Home       func(s *meta.State, d *meta.Disk, requested string) (placement.NodeID, error)
 	DeleteDisk func(ctx context.Context, name string, o api.DeleteDisk) error
 }
 

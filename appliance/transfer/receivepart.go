@@ -300,12 +300,16 @@ func (in *receiving) openPart(ctx context.Context) (part *meta.Disk, resumed boo
 			return nil, false, err
 		}
 	}
-	part, err = in.Node.CreateDisk(ctx, cluster.DiskSpec{Name: in.part, Size: in.h.Size, BlockSize: in.h.BlockSize, Scheme: scheme})
+	home, err := in.Home(in.Node.State(), nil, in.ask.Home)
+	if err != nil {
+		return nil, false, err
+	}
+	part, err = in.Node.CreateDisk(ctx, cluster.DiskSpec{Name: in.part, Size: in.h.Size, BlockSize: in.h.BlockSize, Scheme: scheme, Home: home})
 	return part, false, err
 }
 
 // cloneEarlierPart creates the part as a clone of an earlier attempt's part, which must have the same size,
-// block size and scheme. It returns nil if there is no such part or cloning fails; the import then starts
+// block size, scheme and home. It returns nil if there is no such part or cloning fails; the import then starts
 // from the beginning.
 func (in *receiving) cloneEarlierPart(ctx context.Context, scheme string) (part *meta.Disk) {
 	s := in.Node.State()
@@ -315,6 +319,9 @@ func (in *receiving) cloneEarlierPart(ctx context.Context, scheme string) (part 
 			continue
 		}
 		if d.Size != in.h.Size || d.BlockSize != in.h.BlockSize || s.GMap(s.Family(d.Family).GMap).Scheme.String() != scheme || d.Loss != (meta.Loss{}) {
+			continue
+		}
+		if home, err := in.Home(s, d, in.ask.Home); err != nil || home != meta.HomeOf(s, d) {
 			continue
 		}
 		err := in.WithSnapshot(ctx, d.Name, "resume", func(snapshot string) (err error) {

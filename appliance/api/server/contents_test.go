@@ -56,7 +56,8 @@ func TestStreams(t *testing.T) {
 	if err := c.Send(ctx, odd, api.Contents{Snapshot: "a"}, &got); err != nil || got.Len() != 5_000_000 {
 		t.Errorf("%d bytes, %v", got.Len(), err)
 	}
-	ask := api.Receive{Scheme: "mirror", Export: true, Target: odd, Force: true, LUN: "7", Initiators: []string{odd, "a,b"}, WriteBack: true, ReadOnly: true}
+	ask := api.Receive{Scheme: "mirror", Home: odd, Export: true, Target: odd, Force: true, LUN: "7",
+		Initiators: []string{odd, "a,b"}, WriteBack: true, ReadOnly: true}
 	d, err := c.Receive(ctx, odd, ask, io.LimitReader(&got, 1<<40))
 	if err != nil || d.Name != odd || d.Size != 5_000_000 {
 		t.Errorf("%+v, %v", d, err)
