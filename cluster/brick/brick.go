@@ -35,6 +35,10 @@ type Options struct {
 	Readers       int   // concurrent reads, default 32; use 64 for NVMe and 8 for a hard drive
 	Writers       int   // concurrent batches of extent-writes, default 3
 
+	// DestageWorkers is the number of goroutines that share a destage batch. The default is half of GOMAXPROCS, from 1
+	// to 8. A Manual brick always has one.
+	DestageWorkers int
+
 	DoneFor    func() time.Duration // how long completed operations are remembered (R12); default and minimum 10 s
 	DestageAge time.Duration        // how long a committed record may wait for its destage, default 2 s
 
@@ -89,6 +93,11 @@ func (o *Options) setDefaults() {
 	}
 	if o.Writers == 0 {
 		o.Writers = 3
+	}
+	if o.Manual {
+		o.DestageWorkers = 1
+	} else if o.DestageWorkers == 0 {
+		o.DestageWorkers = destageWorkersDefault()
 	}
 	if o.DestageAge == 0 {
 		o.DestageAge = 2 * time.Second

@@ -24,6 +24,8 @@ import (
 //  5. Commit one Pebble batch with the entries and the applied mark (the LSN up to which the map is complete).
 //  6. Remove the records from the pending index, and mark freed extents as resting (see allocator).
 //
+// Several workers share the lookups of step 2 and the writes of step 3 (workers.go).
+//
 // The destager periodically flushes the map, and then releases the resting extents and trims the journal. A
 // crash leaves one of these states:
 //
@@ -45,6 +47,7 @@ type destager struct {
 	runs    []vfs.Request
 	parts   [][]byte    // memory of the runs
 	dirty   []*openFile // the files that the runs are written to
+	writers int         // number of workers that write the next runs
 	marked  journal.LSN // the applied mark in the map
 	flushed journal.LSN // the applied mark at the last map flush
 	flushAt time.Time
@@ -256,14 +259,6 @@ func (b *Brick) writeBlocks() error {
 		}
 	}
 	return nil
-}
-
-// writeRuns makes the runs durable.
-func (b *Brick) writeRuns() error {
-	if err := b.writeMany(b.destager.runs); err != nil {
-		return err
-	}
-	return syncAll(b.destager.dirty)
 }
 
 // writeMany writes to extents. Even an overwrite can hit a full file system or quota, because the file system

@@ -54,10 +54,10 @@ type movePlan struct {
 // plan computes the entries of both epochs after a move, and queues the blocks that must be copied.
 func (m movePlan) plan() error {
 	child, e := &m.child.before, &m.after
-	if err := m.b.pmap.lookup(m.key, &m.before); err != nil {
+	if err := m.lookUp(m.b.pmap); err != nil {
 		return err
 	}
-	if err := m.b.pmap.lookup(m.child.key, child); err != nil {
+	if err := m.child.lookUp(m.b.pmap); err != nil {
 		return err
 	}
 	// The move is planned as usual even if its family was dropped, because destaging the drop erases the entries.

@@ -12,6 +12,7 @@ type chunkPlan struct {
 	key           placement.Key
 	records       []*pendingRecord // oldest first
 	before, after entry
+	lookedUp      bool // before has been read from the map
 	src           [placement.BlocksPerChunk]source
 	bufs          []*slab.Buf // references to the buffers of records, nil where a record has none
 	freed         []restingExtent
@@ -57,6 +58,16 @@ func (p *chunkPlan) release() {
 	}
 }
 
+// lookUp reads the chunk's present entry, unless a worker has already done so.
+func (p *chunkPlan) lookUp(m *pmap) error {
+	if p.lookedUp {
+		return nil
+	}
+	err := m.lookup(p.key, &p.before)
+	p.lookedUp = err == nil
+	return err
+}
+
 // plan computes the chunk's new entry and queues the writes of its blocks.
 func (b *Brick) plan(p *chunkPlan) error {
 	switch {
@@ -65,7 +76,7 @@ func (b *Brick) plan(p *chunkPlan) error {
 	case p.records[0].isTwin():
 		return nil // it was planned with the parent
 	}
-	if err := b.pmap.lookup(p.key, &p.before); err != nil {
+	if err := p.lookUp(b.pmap); err != nil {
 		return err
 	}
 	p.after = p.before

@@ -25,6 +25,9 @@ func (s *starvation) waits() bool { return s.postponed.Load() || s.waiters.Load(
 
 // planBatch plans the chunks of the batch, and removes those from it that must wait for space.
 func (d *destager) planBatch(b *Brick) error {
+	if err := d.lookUpBatch(b); err != nil {
+		return err
+	}
 	d.starved.inBatch = false
 	kept := 0
 	for i, p := range d.batch {

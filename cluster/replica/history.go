@@ -67,8 +67,9 @@ const (
 	historyPage = 1 << 12
 	historyMax  = 1 << 18
 	// historyLimit is the hard limit on entries. The history grows beyond historyMax if that is necessary to
-	// remember operations for keepOpsFor. The limit suffices for 100,000 records per second.
-	historyLimit = 1 << 20
+	// remember operations for keepOpsFor. At 400,000 records per second, which is more than a brick can destage,
+	// the limit still covers the 5 s within which an operation can arrive again (R13).
+	historyLimit = 1 << 21
 
 	// keepOpsFor is the minimum time for which operations are remembered, unless the history reaches
 	// historyLimit. If the cluster's time scale is raised, history.keep may return a longer time. No coordinator

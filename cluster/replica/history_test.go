@@ -183,6 +183,9 @@ func TestHistoryKeepsRecentOps(t *testing.T) {
 	if h := fill(historyMax+1000, keepOpsFor/(historyMax+2000)); !h.tookEffect(id(0)) || !h.tookEffect(id(historyMax)) {
 		t.Error("an operation of the last 10 s is forgotten")
 	}
+	if h := fill(5*300_000, time.Second/300_000); h.first != 0 {
+		t.Error("at the highest rate of destage, an operation that may come again is forgotten")
+	}
 	if h := fill(historyMax-1, time.Second); !h.tookEffect(id(0)) {
 		t.Error("an operation is forgotten for which there was room")
 	}
