@@ -131,7 +131,7 @@ func (p *Peers) refuseRemoved(t *tls.Conn) error {
 	}
 	answer := p.greeting(g.From, g.Class)
 	answer.Session, answer.Refusal, answer.Incarnation, answer.Addr = g.Session, unknownNode, 0, ""
-	if err := writeHandshake(t, &wire.Message{Kind: wire.Welcome, Sent: p.opt.Clock.Now(), At: m.Sent, Body: answer.append(nil)}); err != nil {
+	if err := writeHandshake(t, answer.message(wire.Welcome, p.opt.Clock.Now(), m.Sent)); err != nil {
 		return err
 	}
 	return fmt.Errorf("node %d was removed, and its certificate is no longer valid", g.From)
@@ -150,7 +150,7 @@ func (p *Peers) welcome(ctx context.Context, s *unauthenticatedConn, c *conn, r 
 	answer := p.greeting(g.From, g.Class)
 	answer.Session, answer.Refusal = g.Session, why
 	sent := p.opt.Clock.Now()
-	if err := writeHandshake(c.net, &wire.Message{Kind: wire.Welcome, Sent: sent, At: hello, Body: answer.append(nil)}); err != nil {
+	if err := writeHandshake(c.net, answer.message(wire.Welcome, sent, hello)); err != nil {
 		return err
 	}
 	if why != welcome {
@@ -160,12 +160,12 @@ func (p *Peers) welcome(ctx context.Context, s *unauthenticatedConn, c *conn, r 
 		return err
 	}
 	c.offsets.sample(m.At, m.Sent, p.opt.Clock.Now())
-	c.bundle, c.class, c.window = b, g.Class, windows[g.Class]
+	c.bundle, c.class, c.index, c.window = b, g.Class, int(g.Index), windows[g.Class]
 	c.incarnation, c.release, c.announced, c.queue = g.Incarnation, g.Release, g.Addr, newQueue(int64(g.Window))
 	if err := s.Conn.SetDeadline(time.Time{}); err != nil {
 		return err
 	}
-	b.install(g.Session, c)
+	b.install(p.opt.sessionOf(&g), c)
 	return nil
 }
 
@@ -180,6 +180,10 @@ func (p *Peers) hello(ctx context.Context, g *greeting, node placement.NodeID) (
 	if g.From <= p.opt.Self {
 		return nil, p.refuseDialer(g)
 	}
+	s := p.opt.sessionOf(g)
+	if int(g.Index) >= s.connections(g.Class) { // the sender has the width from an earlier process of this node
+		return nil, oldSession
+	}
 	peer, why := p.lookup(g.From, g.Class)
 	if peer == nil {
 		return nil, why
@@ -188,7 +192,12 @@ func (p *Peers) hello(ctx context.Context, g *greeting, node placement.NodeID) (
 	if b.which == bundleData && !p.waitStarted(ctx) {
 		return nil, notStarted
 	}
-	return b, b.acceptSession(ctx, session{g.Session, g.Incarnation}, g.Class)
+	return b, b.acceptSession(ctx, s, g.Class, int(g.Index))
+}
+
+// sessionOf returns the session that a peer's greeting describes.
+func (o *Options) sessionOf(g *greeting) session {
+	return session{g.Session, g.Incarnation, o.agreedWidth(g)}
 }
 
 // refuseDialer returns the refusal for a Hello from a node with a lower ID. This node should be dialling that
@@ -274,7 +283,7 @@ func (p *Peers) greeting(to placement.NodeID, class wire.Class) greeting {
 	return greeting{
 		Cluster: p.opt.Cluster, From: p.opt.Self, To: to, Incarnation: p.incarnation.Load(), Class: class,
 		Least: wire.Version, Most: wire.Version, Window: uint32(windows[class]), Release: p.opt.Release, Addr: p.opt.Advertise,
-		Generation: p.opt.Generation,
+		Generation: p.opt.Generation, Extra: uint8(p.opt.Width - 1),
 	}
 }
 
@@ -317,5 +326,5 @@ func readHandshake(r io.Reader, m *wire.Message, want wire.Kind) (g greeting, er
 	if err := m.DecodeBody(b[:head], b[head:head+payload]); err != nil {
 		return g, err
 	}
-	return parseGreeting(m.Body)
+	return greetingOf(m)
 }

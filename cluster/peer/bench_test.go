@@ -3,6 +3,7 @@ package peer
 import (
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -83,4 +84,58 @@ func benchmarkWrite(b *testing.B, plain bool, size, depth int) {
 		<-e1.slots
 	}
 	b.ReportMetric(float64(cpu()-before)/float64(b.N), "cpu-ns/op")
+}
+
+// modelledReader is a handler that models a separate core for each connection's reader. It sleeps for as long as such a
+// core would take to decrypt and handle the records, so the model needs no CPU.
+type modelledReader struct {
+	width int
+	count [widthMax]atomic.Int64
+	up    chan struct{}
+	slots chan struct{}
+}
+
+// A reader takes modelledPause for every modelledRecords records of 64 KiB, which is 0.7 GiB/s.
+const modelledRecords, modelledPause = 64, 5580 * time.Microsecond
+
+func (r *modelledReader) Receive(_ placement.NodeID, _ uint64, m *wire.Message) {
+	if r.count[m.Connection(r.width)].Add(1)%modelledRecords == 0 {
+		pass(modelledPause)
+	}
+	r.slots <- struct{}{}
+}
+func (r *modelledReader) Up(placement.NodeID, uint64) { close(r.up) }
+func (r *modelledReader) Down(placement.NodeID)       {}
+
+// BenchmarkWidth sends records of 128 links from one node to another, over loopback. To need little CPU, each message
+// carries no data, but counts as 64 KiB, both for the modelledReader and in the result.
+func BenchmarkWidth(b *testing.B) {
+	for _, width := range []int{1, 2, 4} {
+		b.Run(fmt.Sprint(width), func(b *testing.B) {
+			const depth = 1024
+			f := newFleet(b, false)
+			f.width = width
+			sender := &echo{up: make(chan struct{})}
+			reader := &modelledReader{width: width, up: make(chan struct{}), slots: make(chan struct{}, depth)}
+			from, to := f.start(f.options(1, 1, sender)), f.start(f.options(2, 1, reader))
+			from.SetPeers(f.members)
+			to.SetPeers(f.members)
+			<-sender.up
+			<-reader.up
+			m := &wire.Message{Kind: wire.Replicate, Flags: wire.FlagZero, Key: placement.Key{Family: 1, Node: 1}, Mask: placement.Full}
+			b.SetBytes(placement.ChunkSize)
+			b.ResetTimer()
+			for i := range b.N {
+				if i >= depth {
+					<-reader.slots
+				}
+				if m.Link = (placement.LinkID{GMap: 1, Position: uint32(i % 128)}); !from.Send(2, m) {
+					b.Fatal("not sent")
+				}
+			}
+			for range min(b.N, depth) {
+				<-reader.slots
+			}
+		})
+	}
 }

@@ -54,6 +54,7 @@ const (
 type session struct {
 	number      uint64 // chosen by the dialling node; zero means no session
 	incarnation uint64 // incarnation of the peer
+	width       int    // see width.go; the dialling node learns it with the incarnation
 }
 
 // bundle is a set of connections that are either all up or all down.
@@ -68,9 +69,9 @@ type bundle struct {
 	dialNow chan struct{} // sending on this channel interrupts the pause between two dials; capacity 1
 
 	// ready holds the connections that Send uses; nil unless the bundle is up.
-	ready [wire.Classes]atomic.Pointer[conn]
+	ready [wire.Classes]atomic.Pointer[[]*conn]
 
-	counters [wire.Classes]counters
+	counters [wire.Classes][widthMax]counters
 
 	mu        sync.Mutex
 	state     state
@@ -109,7 +110,7 @@ var errLater = errors.New("a newer connection has replaced this one")
 
 // acceptSession reserves a place for an incoming connection of session s. If s supersedes the current
 // session, acceptSession closes that session and waits until all its messages have been handled (R13).
-func (b *bundle) acceptSession(ctx context.Context, s session, class wire.Class) refusal {
+func (b *bundle) acceptSession(ctx context.Context, s session, class wire.Class, index int) refusal {
 	for {
 		b.mu.Lock()
 		switch {
@@ -123,7 +124,7 @@ func (b *bundle) acceptSession(ctx context.Context, s session, class wire.Class)
 			b.begin(s)
 			b.mu.Unlock()
 			return welcome
-		case b.session == s && b.state == forming && !b.has(class):
+		case b.session == s && b.state == forming && !b.has(class, index):
 			b.mu.Unlock()
 			return welcome
 		case !b.later(s, b.session):
@@ -152,14 +153,15 @@ func (b *bundle) begin(s session) {
 	b.timer = b.opt().Clock.AfterFunc(b.opt().handshake(), func() { b.fail(s, errors.New("timed out waiting for all connections")) })
 }
 
-func (b *bundle) has(class wire.Class) bool {
-	return slices.ContainsFunc(b.conns, func(c *conn) bool { return c.class == class })
+func (b *bundle) has(class wire.Class, index int) bool {
+	return slices.ContainsFunc(b.conns, func(c *conn) bool { return c.class == class && c.index == index })
 }
 
-// setIncarnation records the incarnation of the peer that answered a session dialled by this node. It returns an
-// error if another incarnation has answered an earlier connection of the session. For the data bundle, it also
-// returns an error if a newer incarnation of the peer has already been seen.
-func (b *bundle) setIncarnation(number, incarnation uint64) error {
+// setAnswer records the incarnation and the width with which the peer answered a session dialled by this node. It
+// returns an error if another incarnation has answered an earlier connection of the session. For the data bundle, it
+// also returns an error if a newer incarnation of the peer has already been seen.
+func (b *bundle) setAnswer(s session) error {
+	number, incarnation := s.number, s.incarnation
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	switch {
@@ -167,36 +169,37 @@ func (b *bundle) setIncarnation(number, incarnation uint64) error {
 		return errLater
 	case b.which == bundleData && incarnation < b.highest:
 		return fmt.Errorf("an old process of the other node answered (start number %d, but the latest is %d)", incarnation, b.highest)
-	case b.session.incarnation != 0 && b.session.incarnation != incarnation:
+	case b.session.incarnation != 0 && b.session != s:
 		return fmt.Errorf("two processes of the other node answered (start numbers %d and %d)", b.session.incarnation, incarnation)
 	}
-	b.session.incarnation, b.highest = incarnation, max(b.highest, incarnation)
+	b.session, b.highest = s, max(b.highest, incarnation)
 	return nil
 }
 
 // install adds a connection to the session that is forming. The last connection brings the
 // bundle up. If the session has ended, install closes the connection.
-func (b *bundle) install(number uint64, c *conn) {
+func (b *bundle) install(s session, c *conn) {
 	b.mu.Lock()
-	if b.stopped || b.state != forming || b.session.number != number || b.session.incarnation != c.incarnation || b.has(c.class) {
+	if b.stopped || b.state != forming || b.session != s || b.has(c.class, c.index) {
 		b.mu.Unlock()
 		c.raw.Close()
 		return
 	}
-	c.counters = &b.counters[c.class]
+	c.counters = &b.counters[c.class][c.index]
 	b.conns = append(b.conns, c)
-	if len(b.conns) < len(b.classes) {
+	table, complete := connsByClass(s, b.classes, b.conns)
+	if !complete {
 		b.mu.Unlock()
 		return
 	}
 	b.timer.Stop()
 	b.state, b.reason, b.since, b.release, b.announced = up, nil, b.opt().Clock.Now(), c.release, c.announced
-	s, conns := b.session, slices.Clone(b.conns)
+	conns := slices.Clone(b.conns)
 	b.alive = 2 * len(conns)
 	for _, c := range conns {
 		c.lastReceive, c.lastBytes = b.since, c.counters.recvBytes.Load()
 		c.bytesBefore = [2]uint64{c.counters.sentBytes.Load(), c.lastBytes}
-		b.ready[c.class].Store(c)
+		b.ready[c.class].Store(&table[c.class])
 	}
 	b.mu.Unlock()
 	b.startSession(s, conns)
@@ -205,7 +208,7 @@ func (b *bundle) install(number uint64, c *conn) {
 // startSession reports that the bundle is up and starts its goroutines. No message is received before
 // Handler.Up returns.
 func (b *bundle) startSession(s session, conns []*conn) {
-	b.opt().Log.Info("connected", "peer", b.peer.id, "bundle", b.name(), "incarnation", s.incarnation)
+	b.opt().Log.Info("connected", "peer", b.peer.id, "bundle", b.name(), "incarnation", s.incarnation, "connections", len(conns))
 	for _, c := range conns {
 		go b.run(s, c.write)
 	}
@@ -324,10 +327,11 @@ func (b *bundle) recheck() {
 }
 
 func (b *bundle) send(class wire.Class, m *wire.Message) bool {
-	c := b.ready[class].Load()
-	if c == nil {
+	conns := b.ready[class].Load()
+	if conns == nil {
 		return false
 	}
+	c := (*conns)[m.Connection(len(*conns))]
 	switch c.queue.push(m) {
 	case queued:
 		return true

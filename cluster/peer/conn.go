@@ -15,6 +15,7 @@ import (
 type conn struct {
 	bundle *bundle
 	class  wire.Class
+	index  int      // among the connections of the class
 	raw    net.Conn // the socket, for closing it at any time
 	net    net.Conn // raw, or TLS over it
 	gather *gather  // batches TLS records; nil without TLS
@@ -28,12 +29,12 @@ type conn struct {
 
 	lastReceive time.Duration // local time at which tick last saw new bytes; guarded by bundle.mu
 	lastBytes   uint64        // bytes received at that time
-	bytesBefore [2]uint64     // bytes that the class had sent and received before this connection
+	bytesBefore [2]uint64     // bytes in counters when this connection opened: sent, received
 	arrived     int64         // bytes of messages received; used by the reader only
 	handled     atomic.Int64  // bytes of messages handled
 	credited    atomic.Int64  // the value of the field "handled" that was last reported to the peer
 
-	counters *counters   // shared by the bundle's connections of this class
+	counters *counters   // shared with earlier connections of this class and index
 	busy     atomic.Bool // the handler is processing a message, so nothing is being read
 }
 

@@ -118,11 +118,19 @@ func (b *bundle) dial(s session, attempt int) error {
 	}
 	addr := addrs[attempt%len(addrs)]
 	var wg sync.WaitGroup
-	errs := make([]error, len(b.classes))
+	errs := make([]error, len(b.classes)*widthMax)
 	for i, class := range b.classes {
-		wg.Go(func() {
-			if errs[i] = b.dialOne(ctx, s, class, addr); errs[i] != nil {
+		open := func(index int) (answered session) {
+			err := &errs[i*widthMax+index]
+			if answered, *err = b.dialOne(ctx, s, class, index, addr); *err != nil {
 				cancel() // the other connections are useless without this one
+			}
+			return answered
+		}
+		wg.Go(func() {
+			answered := open(0)
+			for index := 1; index < answered.connections(class); index++ {
+				wg.Go(func() { open(index) })
 			}
 		})
 	}
@@ -135,28 +143,29 @@ func (b *bundle) dial(s session, attempt int) error {
 	return errors.Join(errs...)
 }
 
-func (b *bundle) dialOne(ctx context.Context, s session, class wire.Class, addr string) error {
+// dialOne opens and installs one connection. It returns the session as the peer has answered it, or else the zero session.
+func (b *bundle) dialOne(ctx context.Context, s session, class wire.Class, index int, addr string) (session, error) {
 	raw, err := b.opt().Dial(ctx, addr)
 	if err != nil {
-		return err
+		return session{}, err
 	}
 	stop := context.AfterFunc(ctx, func() { raw.Close() })
-	c, err := b.greet(ctx, raw, s, class)
+	c, err := b.greet(ctx, raw, &s, class, index)
 	if !stop() { // ctx was cancelled and has closed the connection
 		err = context.Cause(ctx)
 	}
 	if err != nil {
 		raw.Close()
-		return fmt.Errorf("%s: %w", addr, err)
+		return session{}, fmt.Errorf("%s: %w", addr, err)
 	}
-	b.install(s.number, c)
-	return nil
+	b.install(s, c)
+	return s, nil
 }
 
-// greet sends a Hello and reads the answer.
-func (b *bundle) greet(ctx context.Context, raw net.Conn, s session, class wire.Class) (*conn, error) {
+// greet sends a Hello and reads the answer, from which it completes s.
+func (b *bundle) greet(ctx context.Context, raw net.Conn, s *session, class wire.Class, index int) (*conn, error) {
 	opt := b.opt()
-	c := &conn{bundle: b, class: class, raw: raw, net: raw, window: windows[class]}
+	c := &conn{bundle: b, class: class, index: index, raw: raw, net: raw, window: windows[class]}
 	if !opt.Plain {
 		c.gather = &gather{Conn: raw}
 		t := tls.Client(c.gather, opt.TLS.ClientConfig(protocolPeer, pki.Name{Cluster: opt.Cluster, Node: b.peer.id}))
@@ -167,8 +176,8 @@ func (b *bundle) greet(ctx context.Context, raw net.Conn, s session, class wire.
 	}
 	t0 := opt.Clock.Now()
 	hello := b.peer.all.greeting(b.peer.id, class)
-	hello.Session = s.number
-	if err := writeHandshake(c.net, &wire.Message{Kind: wire.Hello, Sent: t0, Body: hello.append(nil)}); err != nil {
+	hello.Session, hello.Index = s.number, uint8(index)
+	if err := writeHandshake(c.net, hello.message(wire.Hello, t0, 0)); err != nil {
 		return nil, err
 	}
 	var m wire.Message
@@ -184,7 +193,8 @@ func (b *bundle) greet(ctx context.Context, raw net.Conn, s session, class wire.
 	if why := b.peer.all.acceptable(&g, b.peer.id, class); why != welcome {
 		return nil, fmt.Errorf("node %d %v", b.peer.id, why)
 	}
-	if err := b.setIncarnation(s.number, g.Incarnation); err != nil {
+	s.incarnation, s.width = g.Incarnation, opt.agreedWidth(&g)
+	if err := b.setAnswer(*s); err != nil {
 		return nil, err
 	}
 	c.incarnation, c.release, c.announced, c.queue = g.Incarnation, g.Release, g.Addr, newQueue(int64(g.Window))

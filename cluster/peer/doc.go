@@ -1,4 +1,4 @@
-// Package peer connects the nodes of a cluster. It provides four TCP connections for each pair of nodes,
+// Package peer connects the nodes of a cluster. It provides four to ten TCP connections for each pair of nodes,
 // mutual TLS, framing, credit-based flow control, and notification of connection changes. It owns goroutines,
 // sockets and timers, and knows nothing about links, bricks or raft. The Handler interprets the messages.
 //
@@ -20,10 +20,10 @@
 //
 // Raft and lease traffic has a separate bundle because it must continue when data traffic is stalled. A
 // broken or congested data connection may cause a member to be excluded from a link, but must not cause a
-// node to lose its lease. The three data connections fail together, so that all messages in flight between
+// node to lose its lease. The data connections fail together, so that all messages in flight between
 // two nodes are lost at the same moment, and both nodes are notified of it.
 //
-//	        Hello (higher session)               all three Ready
+//	        Hello (higher session)               all are Ready
 //	idle ------------------------> forming ------------------------> up
 //	  ^                               | timeout, any loss             | any loss
 //	  |      goroutines have exited;  v                               v
@@ -34,7 +34,10 @@
 // therefore handled after its new incarnation has connected (R13). A Hello names the cluster, both nodes, the
 // incarnation and the session (R1). With TLS, the certificate must name the same cluster and node.
 //
-// Messages within a class stay in order while the bundle is up. Nothing is lost silently: if Send accepts a
+// Between large machines, the classes replicate and request each have several connections (width.go). All
+// messages of a link use the same connection of their class (R3).
+//
+// The messages of a connection stay in order while the bundle is up. Nothing is lost silently: if Send accepts a
 // message, either it is delivered or Down is called. A peer that reads so slowly that its queue fills up is
 // disconnected.
 //

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"petal/cluster/wire"
@@ -27,6 +28,11 @@ import (
 //	    1  length of the address
 //	    n  address at which to dial the sender, host:port; empty: unknown
 //	    8  generation of the sender's machine; omitted if 0, because petal 0.2 rejects it
+//
+// Two more fields are in the Code of the message, which petal 0.1 and 0.2 ignore and send as zero:
+//
+//	bits 0-3  extra: the width that the sender offers, minus one
+//	bits 4-7  index of the connection within its class; 0 in a Welcome
 type greeting struct {
 	Cluster     [16]byte
 	From, To    placement.NodeID
@@ -39,6 +45,8 @@ type greeting struct {
 	Release     string
 	Addr        string
 	Generation  uint64
+	Extra       uint8
+	Index       uint8
 }
 
 const (
@@ -88,6 +96,18 @@ func (r refusal) String() string {
 }
 
 func (r refusal) Error() string { return r.String() }
+
+// message returns the Hello or Welcome that carries the greeting.
+func (g *greeting) message(kind wire.Kind, sent, at time.Duration) *wire.Message {
+	return &wire.Message{Kind: kind, Code: g.Index<<4 | g.Extra, Sent: sent, At: at, Body: g.append(nil)}
+}
+
+// greetingOf returns the greeting in a Hello or Welcome.
+func greetingOf(m *wire.Message) (greeting, error) {
+	g, err := parseGreeting(m.Body)
+	g.Index, g.Extra = m.Code>>4, m.Code&15
+	return g, err
+}
 
 func (g *greeting) append(b []byte) []byte {
 	le := binary.LittleEndian

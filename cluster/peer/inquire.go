@@ -51,7 +51,7 @@ func (b *bundle) inquire(addr string) {
 	}
 	defer raw.Close()
 	defer context.AfterFunc(ctx, func() { raw.Close() })()
-	_, err = b.greet(ctx, raw, session{number: b.peer.all.sessions.Add(1)}, wire.ClassRaft)
+	_, err = b.greet(ctx, raw, &session{number: b.peer.all.sessions.Add(1)}, wire.ClassRaft, 0)
 	why, refused := errors.AsType[refusal](err)
 	if !refused {
 		return

@@ -45,12 +45,15 @@ func TestOneLifeAnswersAll(t *testing.T) {
 		{4, 10, false},
 		{5, 9, false},
 	} {
-		if err := b.setIncarnation(c.number, c.incarnation); (err == nil) != c.ok {
+		if err := b.setAnswer(session{c.number, c.incarnation, 1}); (err == nil) != c.ok {
 			t.Errorf("session %d answered by incarnation %d: %v", c.number, c.incarnation, err)
 		}
 	}
+	if b.setAnswer(session{5, 10, 2}) == nil {
+		t.Error("the width has changed within a session")
+	}
 	b.session = session{number: 6} // the next session accepts the same incarnation, but not an older one
-	if b.setIncarnation(6, 9) == nil || b.setIncarnation(6, 11) != nil {
+	if b.setAnswer(session{6, 9, 1}) == nil || b.setAnswer(session{6, 11, 1}) != nil {
 		t.Error("an earlier life counts, or a later one does not")
 	}
 }

@@ -85,7 +85,7 @@ func Identify(ctx context.Context, p *Peers, addr string) placement.NodeID {
 		c = tls.Client(raw, p.opt.TLS.ClientConfig(protocolPeer, pki.Name{}))
 	}
 	hello := p.greeting(p.opt.Self, wire.ClassRaft)
-	if writeHandshake(c, &wire.Message{Kind: wire.Hello, Sent: p.opt.Clock.Now(), Body: hello.append(nil)}) != nil {
+	if writeHandshake(c, hello.message(wire.Hello, p.opt.Clock.Now(), 0)) != nil {
 		return 0
 	}
 	g, err := readHandshake(c, new(wire.Message), wire.Welcome)

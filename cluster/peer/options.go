@@ -17,8 +17,8 @@ import (
 
 // Handler receives messages and connection changes. Its methods are called from many goroutines. For the data
 // classes of one peer, the order is: Up, any number of Receive calls, Down once every Receive has returned,
-// then the next Up. Each connection calls Receive from one goroutine, so the messages of a class arrive in
-// order, and a Receive that blocks delays its class.
+// then the next Up. Each connection calls Receive from one goroutine, so messages arrive in the order
+// that wire.Class describes, and a Receive that blocks delays its connection.
 type Handler interface {
 	// Receive handles a message. incarnation is the sender's (R1); it is 0 in the raft class if the sender
 	// has none yet. The handler owns the message until Receive returns (see wire.Message). The data checksums
@@ -60,6 +60,10 @@ type Options struct {
 	// networks that nobody else can access.
 	Plain bool
 
+	// Width is the number of connections that this node offers for replication, and also for requests. The default is a
+	// quarter of GOMAXPROCS. At most 4 are used.
+	Width int
+
 	Pool    *slab.Pool
 	Handler Handler
 	Joiner  Joiner // nil: no node can join through this one
@@ -95,7 +99,7 @@ const (
 	// at 2^24.5 full records, or 388 GB.
 	keyBytesMax = 256 << 30
 
-	// A window is the maximum number of unhandled bytes that a receiver accepts in one class.
+	// A window is the maximum number of unhandled bytes that a receiver accepts on one connection.
 	windowForeground = 32 << 20
 	windowBackground = 4 << 20
 
@@ -123,6 +127,10 @@ func (o *Options) defaults() error {
 		return errors.New("peer: a certificate is needed, unless encryption is explicitly disabled")
 	}
 	o.keyBytes = cmp.Or(o.keyBytes, keyBytesMax)
+	if o.Width <= 0 {
+		o.Width = widthDefault()
+	}
+	o.Width = min(o.Width, widthMax)
 	if o.Clock == nil {
 		o.Clock = times.Real{}
 	}

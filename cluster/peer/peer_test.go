@@ -112,6 +112,7 @@ type fleet struct {
 	t         testing.TB
 	authority *pki.Authority
 	plain     bool
+	width     int // of the nodes that are started next; 0 means 1
 	pool      *slab.Pool
 	members   []Peer
 	pipes     *pipes      // in a bubble; else nil: TCP
@@ -146,6 +147,7 @@ func (f *fleet) options(id placement.NodeID, incarnation uint64, h Handler) Opti
 		f.t.Fatal(err)
 	}
 	opt := Options{Cluster: clusterID, Self: id, Incarnation: incarnation, TLS: identity, Plain: f.plain, Pool: f.pool, Handler: h, Times: slowTimes()}
+	opt.Width = max(f.width, 1)
 	if f.pipes != nil {
 		own := pipeOf(id)
 		opt.Listeners, opt.Dial = []net.Listener{f.pipes.listen(own)}, f.pipes.dialFrom(own)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -126,6 +127,7 @@ type pipeConn struct {
 	net.Conn
 	net  *pipes
 	peer pipeAddr
+	lose atomic.Bool // writes succeed, but nothing arrives
 	done chan struct{}
 	once sync.Once
 }
@@ -135,6 +137,9 @@ func (c *pipeConn) RemoteAddr() net.Addr { return c.peer }
 func (c *pipeConn) Write(b []byte) (int, error) {
 	if err := c.net.wait(c.done); err != nil {
 		return 0, err
+	}
+	if c.lose.Load() {
+		return len(b), nil
 	}
 	return c.Conn.Write(b)
 }

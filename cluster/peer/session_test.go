@@ -12,9 +12,20 @@ import (
 	"petal/placement"
 )
 
-// connOf is a connection that is up, or nil.
+// connOf returns the first connection of a class that is up, or nil.
 func connOf(p *Peers, to placement.NodeID, class wire.Class) *conn {
-	return (*p.table.Load())[to].bundle[bundleOf[class]].ready[class].Load()
+	if conns := connsOf(p, to, class); conns != nil {
+		return conns[0]
+	}
+	return nil
+}
+
+// connsOf returns all connections of a class that is up, or nil.
+func connsOf(p *Peers, to placement.NodeID, class wire.Class) []*conn {
+	if conns := (*p.table.Load())[to].bundle[bundleOf[class]].ready[class].Load(); conns != nil {
+		return *conns
+	}
+	return nil
 }
 
 // kill closes the socket under a class, once it is up, and waits until that has

@@ -11,7 +11,7 @@ import (
 	"petal/placement"
 )
 
-// counters holds the totals for one class of a peer, across all its connections.
+// counters holds the totals for one connection to a peer, across all sessions.
 type counters struct {
 	sentBytes, sentMessages, recvBytes, recvMessages, writes atomic.Uint64
 }
@@ -23,6 +23,14 @@ type ClassStats struct {
 	Writes                  uint64 // socket writes; with TLS, each carries a batch of records
 	QueuedBytes             int64  // not yet written
 	QueuedMessages          int
+}
+
+func (x *ClassStats) add(c *counters) {
+	x.SentBytes += c.sentBytes.Load()
+	x.SentMessages += c.sentMessages.Load()
+	x.RecvBytes += c.recvBytes.Load()
+	x.RecvMessages += c.recvMessages.Load()
+	x.Writes += c.writes.Load()
 }
 
 // Status describes a peer as this node sees it.
@@ -65,12 +73,15 @@ func (p *peer) status(s *Status) {
 		s.Superseded = s.Superseded || b.state != up && (errors.Is(b.reason, oldIncarnation) || errors.Is(b.reason, duplicateProcess))
 		s.Release = cmp.Or(s.Release, b.release)
 		for _, class := range b.classes {
-			c := &b.counters[class]
-			x := &s.Class[class]
-			x.SentBytes, x.SentMessages = c.sentBytes.Load(), c.sentMessages.Load()
-			x.RecvBytes, x.RecvMessages, x.Writes = c.recvBytes.Load(), c.recvMessages.Load(), c.writes.Load()
-			if conn := b.ready[class].Load(); conn != nil {
-				x.QueuedBytes, x.QueuedMessages = conn.queue.depth()
+			for i := range b.counters[class] {
+				s.Class[class].add(&b.counters[class][i])
+			}
+			if conns := b.ready[class].Load(); conns != nil {
+				for _, c := range *conns {
+					bytes, messages := c.queue.depth()
+					s.Class[class].QueuedBytes += bytes
+					s.Class[class].QueuedMessages += messages
+				}
 			}
 		}
 		b.mu.Unlock()

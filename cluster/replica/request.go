@@ -84,6 +84,7 @@ func (r *request) answer() {
 	*m = wire.Message{
 		Kind: wire.Reply, Status: r.Status, Op: r.ID, Ver: r.VerHere, VVer: r.VVerHere, From: r.From, To: r.To, Bad: r.Bad,
 		Code: uint8(r.Cause), Load: r.Load, Head: r.Head, Data: m.Data[:0],
+		Link: r.link, // keeps the reply in order with a CancelReply for the same operation
 	}
 	if r.Status == wire.Miscompare {
 		m.From = r.At

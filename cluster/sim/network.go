@@ -13,7 +13,7 @@ import (
 
 // network carries messages between processes as package peer does. Each pair of processes has a data
 // connection and a best-effort channel for raft messages. The data connection carries three classes of
-// messages, each in order, and is up or down for all of them together.
+// messages, each in the order that wire.Class promises, and is up or down for all of them together.
 //
 //	         dial              both greeted                  partition, death, timeout
 //	closed --------> dialling --------------> up at both ----------------------> closed, at different times at each end
@@ -32,6 +32,7 @@ type network struct {
 
 	see func(to *machine, m *wire.Message) // if set, called for each message that arrives
 
+	width int     // number of separately ordered connections in each class that is divided by link
 	scale float64 // factor applied to timeouts
 	stats struct{ sent, delivered, lost, downs uint64 }
 }
@@ -55,11 +56,12 @@ type conn struct {
 
 // way is one direction of a connection.
 type way struct {
-	last [wire.Classes]time.Duration // when the latest message of a class arrives
-	held []func()                    // messages held by a partition
+	last [wire.Classes][widthMax]time.Duration // when the latest message of a connection arrives
+	held []func()                              // messages held by a partition
 }
 
 const (
+	widthMax    = 4
 	queueBytes  = 8 << 20
 	dialEvery   = 20 * time.Millisecond
 	noticeLeast = 150 * time.Millisecond // minimum timeout of a silent connection; noticeMost is the maximum
@@ -67,7 +69,10 @@ const (
 )
 
 func newNetwork(e *engine, scale float64) *network {
-	return &network{e: e, scale: scale, rng: e.rng("network"), edges: map[[2]placement.NodeID]*edge{}, conns: map[[2]placement.NodeID]*conn{}}
+	return &network{
+		e: e, scale: scale, width: 1 + e.rng("connections").IntN(widthMax), rng: e.rng("network"),
+		edges: map[[2]placement.NodeID]*edge{}, conns: map[[2]placement.NodeID]*conn{},
+	}
 }
 
 // scaled picks a random timeout at the run's time scale.
@@ -303,7 +308,7 @@ func (p *endpoint) Send(to placement.NodeID, m *wire.Message) bool {
 	}
 	frame, sent := p.encode(to, m), p.n.e.now
 	p.queued[to] += int64(len(frame))
-	p.n.carry(c, side, m.Kind.Class(), frame, sent)
+	p.n.carry(c, side, m, frame, sent)
 	return true
 }
 
@@ -333,12 +338,16 @@ func (n *network) delay(from, to placement.NodeID) time.Duration {
 	return d
 }
 
-// carry sends a frame to the other side, behind the earlier frames of its class.
-func (n *network) carry(c *conn, side int, class wire.Class, frame []byte, sent time.Duration) {
+// carry sends a frame to the other side, behind the earlier frames of its connection.
+func (n *network) carry(c *conn, side int, m *wire.Message, frame []byte, sent time.Duration) {
 	from, to := c.ends[side], c.ends[1-side]
-	w := &c.ways[side]
-	at := max(w.last[class], n.e.now+n.delay(from.self, to.self))
-	w.last[class] = at
+	class, index := m.Kind.Class(), 0
+	if class.ByLink() {
+		index = m.Connection(n.width)
+	}
+	last := &c.ways[side].last[class][index]
+	at := max(*last, n.e.now+n.delay(from.self, to.self))
+	*last = at
 	n.e.after(at-n.e.now, to.m, nil, func() { n.arrive(c, side, frame, sent) })
 }
 

@@ -5,8 +5,9 @@ import "fmt"
 // Version is the current version of the format. There has been no other.
 const Version = 1
 
-// Class selects the connection on which a message travels between two nodes. Messages of one class arrive in
-// the order in which they were sent. There is no order between classes.
+// Class selects the connections on which a message travels between two nodes. Messages of one class arrive in
+// the order in which they were sent. In a class that is divided by link, this holds only for messages with the same
+// Link. There is no order between classes.
 type Class uint8
 
 const (
@@ -22,6 +23,10 @@ const (
 )
 
 var classNames = [Classes]string{ClassReplicate: "replicate", ClassRequest: "request", ClassBackground: "background", ClassRaft: "raft"}
+
+// ByLink reports whether the class may have several connections, among which its messages are divided by link. The
+// other classes need one order for all messages: for example, Got and CallDone name no link.
+func (c Class) ByLink() bool { return c == ClassReplicate || c == ClassRequest }
 
 func (c Class) String() string {
 	if c < Classes {

@@ -111,6 +111,15 @@ func (r Room) Return() {
 	}
 }
 
+// Connection returns which of the n connections of its class carries the message. The result depends only on Link,
+// which the sender of a Reply must therefore set although it is not sent. It is a hash, because the links that two nodes
+// share have regularly spaced positions.
+func (m *Message) Connection(n int) int {
+	h := (m.Link.GMap<<16 + m.Link.Position) * 0x9e3779b1
+	h = (h ^ h>>15) * 0x85ebca6b
+	return int(uint64(h) * uint64(n) >> 32)
+}
+
 func (m *Message) String() string {
 	return fmt.Sprintf("%v op %d.%d.%d link %v ver %d %v", m.Kind, m.Op.Coordinator, m.Op.Incarnation, m.Op.Number, m.Link, m.Ver, m.Status)
 }
