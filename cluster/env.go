@@ -3,6 +3,7 @@ package cluster
 import (
 	"encoding/binary"
 	"math/rand/v2"
+	"runtime"
 	"time"
 
 	pebblefs "github.com/cockroachdb/pebble/v2/vfs"
@@ -67,7 +68,8 @@ type Transport interface {
 	Close() error
 }
 
-// Handler receives what a Transport reports. The calls for one peer do not overlap.
+// Handler receives what a Transport reports. Up and Down overlap no other call about the data connections of the
+// same peer. Calls of Receive may be concurrent, unless wire.Class promises an order for their messages.
 type Handler interface {
 	// Receive processes a message. The message's data is valid only until Receive returns, unless the handler
 	// retains a reference to it. incarnation is the sender's incarnation. It is 0 for a raft message from a
@@ -77,6 +79,15 @@ type Handler interface {
 	// messages in flight.
 	Up(peer placement.NodeID, incarnation uint64)
 	Down(peer placement.NodeID)
+}
+
+// cores returns the number of cores that the node may use. It is fixed for a Manual node, whose runs must not depend on
+// the machine.
+func (e *Env) cores() int {
+	if e.Manual {
+		return 2
+	}
+	return runtime.GOMAXPROCS(0)
 }
 
 // random returns a generator for numbers that need not be secret.

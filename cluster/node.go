@@ -179,7 +179,7 @@ func (n *Node) makeParts(ring *keyring) {
 	n.Trust = &Trust{base: b, ring: ring}
 	n.Sessions = &Sessions{base: b, refusals: refusalLog{base: b, recent: refusals{}}}
 	n.Targets = &Targets{base: b, ring: ring, sessions: n.Sessions}
-	n.Pacers = &Pacers{base: b, shares: qos.NewNode(n.env.Clock), byDisk: map[meta.ID]*qos.Pacer{}}
+	n.Pacers = &Pacers{base: b, shares: qos.NewNode(n.env.Clock, n.env.cores()), byDisk: map[meta.ID]*qos.Pacer{}}
 	n.bricks = newBrickList(b)
 	n.reclaimer = &reclaimer{base: b, freeing: map[placement.Key]bool{}}
 	n.linkChanges = &linkChanges{base: b, next: map[replica.ProposalKind][]replica.Proposal{}}

@@ -15,7 +15,8 @@
 //
 // Room is the additional load that a disk may put on a node. A node is saturated when the commands in flight
 // of all its disks add up to nodeLoad. A disk with more than an equal share of that load then gets each
-// answer only when another of its commands completes.
+// answer only when another of its commands completes. On a node with more than two cores, a
+// disk may exceed that share for as long as its commands complete quickly (see speed).
 //
 // The package has no goroutines, uses only the clock that it is given, and does not use the network.
 package qos

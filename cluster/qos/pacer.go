@@ -13,7 +13,7 @@ import (
 // The load of a command is 1, plus 1 for each loadBytes that it transfers.
 const (
 	loadBytes = 256 << 10
-	nodeLoad  = 64 // load that saturates a node; beyond it, latency rises but throughput does not
+	nodeLoad  = 64 // load that saturates a small or slow node; beyond it, latency rises but throughput does not
 	shareMin  = 8  // load that a disk may always have, however many disks are busy
 
 	shareHoldMax = time.Second      // longest delay of an answer for fair sharing; needed because the disk's other commands may be stalled
@@ -25,11 +25,15 @@ func loadOf(bytes int) int64 { return 1 + int64(bytes/loadBytes) }
 // Node is the state shared by the disks on one node.
 type Node struct {
 	clock times.Clock
+	most  int64        // load that saturates the node's cores, however fast its drives are; at least nodeLoad
 	load  atomic.Int64 // of all commands in flight
 	busy  atomic.Int64 // disks with commands in flight
 }
 
-func NewNode(clock times.Clock) *Node { return &Node{clock: clock} }
+// NewNode returns the shared state of a node with the given number of cores.
+func NewNode(clock times.Clock, cores int) *Node {
+	return &Node{clock: clock, most: max(nodeLoad, int64(cores)*coreLoad)}
+}
 
 // Pacer decides when one node sends the answers for one disk. It is safe for concurrent use, and no method
 // blocks. If the disk has no limits and the node is not saturated, the Pacer takes no lock.
@@ -39,6 +43,7 @@ type Pacer struct {
 	limits  atomic.Pointer[Limits] // nil: no limits; written under mu
 	load    atomic.Int64           // of the disk's commands in flight
 	waiting atomic.Int64           // len(held) - first
+	speed   speed
 
 	mu        sync.Mutex
 	held      []heldAnswer // the delayed answers are held[first:], oldest first
@@ -97,6 +102,7 @@ func (p *Pacer) Begin(bytes int) {
 // End records the completion of a command, successful or not.
 func (p *Pacer) End(bytes int) {
 	n := loadOf(bytes)
+	p.speed.count(n)
 	p.node.load.Add(-n)
 	if p.load.Add(-n) == 0 {
 		p.node.busy.Add(-1)
@@ -161,7 +167,9 @@ func (p *Pacer) room() int64 {
 	if others <= 0 {
 		return max(nodeLoad-own, 2)
 	}
-	return max(nodeLoad-others, nodeLoad/max(p.node.busy.Load(), 2), shareMin) - own
+	busy := max(p.node.busy.Load(), 2)
+	share := func(total int64) int64 { return max(total-others, total/busy, shareMin) }
+	return max(share(nodeLoad), min(p.speed.load.Load(), share(p.node.most))) - own
 }
 
 // release sends the answers that are due, and schedules the rest. It is called with mu held, and unlocks it.
@@ -196,6 +204,7 @@ func (p *Pacer) next(room *int64) (answer func()) {
 		p.wake(h.since + HoldMax)
 		return nil
 	case *room <= 0 && now < h.since+shareHoldMax:
+		p.speed.measure(p.node)
 		p.wake(now + shareTick)
 		return nil
 	}

@@ -24,7 +24,7 @@ func (clock) AfterFunc(d time.Duration, f func()) times.Timer { return time.Afte
 func pacers(nodes int, l Limits) (all []*Pacer) {
 	c := newClock()
 	for range nodes {
-		p := NewNode(c).NewPacer(func(amount Cost, done func(time.Duration)) {
+		p := NewNode(c, 2).NewPacer(func(amount Cost, done func(time.Duration)) {
 			c.AfterFunc(time.Millisecond, func() { done(all[0].Take(amount)) })
 		})
 		p.SetLimits(l)
@@ -151,10 +151,15 @@ func TestNoAnswerWaitsInVain(t *testing.T) {
 }
 
 // TestShares checks that a heavily loaded disk does not starve another disk, but can use all the capacity
-// that the other leaves.
+// that the other leaves. Many cores must not change that if the drive is slow.
 func TestShares(t *testing.T) {
+	testShares(t, 2)
+	testShares(t, 64)
+}
+
+func testShares(t *testing.T, cores int) {
 	synctest.Test(t, func(t *testing.T) {
-		node, queue := NewNode(newClock()), make(chan struct{}, 4)
+		node, queue := NewNode(newClock(), cores), make(chan struct{}, 4)
 		disk := func() { // 4,000 per second, in arrival order
 			queue <- struct{}{}
 			pass(time.Millisecond)
@@ -170,7 +175,7 @@ func TestShares(t *testing.T) {
 			all := a.ended.Load() + b.ended.Load()
 			about(t, "both", all, 40000)
 			if part := float64(b.ended.Load()) / float64(all); part < c.least || part > 0.55 {
-				t.Errorf("at depth %d beside 512 a disk gets %.3f of all", c.depth, part)
+				t.Errorf("%d cores: at depth %d beside 512 a disk gets %.3f of all", cores, c.depth, part)
 			}
 		}
 	})
@@ -179,7 +184,7 @@ func TestShares(t *testing.T) {
 // TestLargeCommandsFillANode checks that a few large commands use up a disk's share when another disk is
 // busy.
 func TestLargeCommandsFillANode(t *testing.T) {
-	node := NewNode(newClock())
+	node := NewNode(newClock(), 2)
 	large, other := node.NewPacer(nil), node.NewPacer(nil)
 	other.Begin(4096)
 	for range 4 {
@@ -191,7 +196,7 @@ func TestLargeCommandsFillANode(t *testing.T) {
 }
 
 func TestNoAllocation(t *testing.T) {
-	p, aborted := NewNode(newClock()).NewPacer(nil), new(atomic.Bool)
+	p, aborted := NewNode(newClock(), 2).NewPacer(nil), new(atomic.Bool)
 	answers := 0
 	answer := func() { answers++ }
 	for _, l := range []Limits{{}, {IOPS: 10_000_000}} {
