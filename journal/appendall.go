@@ -53,7 +53,7 @@ func (j *Journal) AppendAll(rs []*Record) {
 	}
 	j.mu.Unlock()
 	if wake {
-		signal(j.wake)
+		j.task.Wake()
 	}
 }
 

@@ -8,7 +8,7 @@ import (
 	"petal/journal/vfs"
 )
 
-// committer is the private state of the goroutine that calls commitOne. Normally that is the goroutine
+// committer is the private state of the task that calls commitOne. Normally that is
 // Journal.run. With Options.Manual it is the caller of Commit.
 type committer struct {
 	head, tail *Record  // taken from the queue, in order
@@ -16,6 +16,11 @@ type committer struct {
 	builder    record.Builder
 	header     []byte   // buffer for header blocks
 	vec        [][]byte // I/O vector of the current write
+
+	writer groupWriter
+	start  func() // calls startGroup and stores its results below; it is created once to avoid an allocation per group
+	group  written
+	err    error
 }
 
 // groupBlocks limits the data in one group, so that the first record of a full queue does not wait for a long
@@ -35,7 +40,7 @@ const (
 	starved                // records are waiting for a segment
 )
 
-// run is the committer's goroutine. It returns after Close, once it has written everything that it can.
+// run is the committer's task. It returns after Close, once it has written everything that it can.
 func (j *Journal) run() {
 	for {
 		did := j.commitOne(false)
@@ -53,7 +58,7 @@ func (j *Journal) run() {
 		}
 		j.idle = true
 		j.mu.Unlock()
-		<-j.wake
+		j.task.Wait()
 	}
 }
 
@@ -69,7 +74,7 @@ func (j *Journal) Commit() bool {
 // commitOne takes the queued records and writes one group. If the queue holds only Lazy records that may
 // still wait, it writes them only if the argument "all" is true.
 //
-// This is the journal's commit point: once WriteVec succeeds, the group is durable and needs no further I/O.
+// This is the journal's commit point: once the write succeeds, the group is durable and needs no further I/O.
 func (j *Journal) commitOne(all bool) outcome {
 	if failed := j.take(all); failed != nil {
 		return j.failWaiting(failed)
@@ -78,28 +83,44 @@ func (j *Journal) commitOne(all bool) outcome {
 	if c.head == nil {
 		return idle
 	}
+	if c.start == nil {
+		c.start = func() { c.group, c.err = startGroup(j) }
+	}
+	if j.task.Block(c.start); c.err == nil {
+		if c.group.first == nil {
+			return starved
+		}
+		c.err = c.writer.finish(j.task)
+	}
+	if c.err != nil {
+		j.fail(c.err)
+		return j.failWaiting(j.Err())
+	}
+	j.groupDone(c.group)
+	return wrote
+}
+
+// startGroup starts to write the next group. It may wait for the drive. The group is empty if there is no segment for it.
+func startGroup(j *Journal) (written, error) {
+	c := &j.commit
+	if err := j.take(true); err != nil { // other tasks may have appended records since Block was called
+		return written{}, err
+	}
 	if before := j.opts.BeforeWrite; before != nil {
 		if err := before(); err != nil {
-			j.fail(err)
-			return j.failWaiting(j.Err())
+			return written{}, err
 		}
 	}
 	n := j.fitting()
 	if n == 0 {
 		if !j.roll() {
-			return starved
+			return written{}, nil
 		}
 		n = j.fitting()
 	}
 	g := j.gather(n)
-	_, err := c.active.file.WriteVec(c.vec, c.active.end)
-	clear(c.vec)
-	if err != nil {
-		j.fail(err)
-		return j.failWaiting(j.Err())
-	}
-	j.groupDone(g)
-	return wrote
+	c.writer.start(c.active.file, c.vec, c.active.end)
+	return g, nil
 }
 
 // take moves the queue to the committer's private list. It returns the journal's error, if any.
@@ -254,7 +275,7 @@ func (j *Journal) fail(cause error) {
 		j.failed = fmt.Errorf("%w: %w", ErrFailed, cause)
 	}
 	j.mu.Unlock()
-	signal(j.wake)
+	j.task.Wake()
 	signal(j.need)
 }
 

@@ -147,6 +147,8 @@ type Options struct {
 	// BeforeWrite, if set, is called by the committer between taking records and writing them, so that the
 	// owner can make durable any data that the records depend on. An error fails the journal.
 	BeforeWrite func() error
+	// Task, if set, runs the committer, and so calls Record.Done. It is ignored with Manual.
+	Task Task
 	// Manual disables all goroutines and timers, for simulation. The owner calls Commit instead.
 	Manual bool
 }
@@ -205,7 +207,7 @@ type Journal struct {
 	files atomic.Int64 // number of segment files
 
 	commit committer
-	wake   chan struct{} // wakes the committer
+	task   Task          // runs the committer
 	need   chan struct{} // wakes the preparer
 	stop   chan struct{} // closed by Close
 
@@ -239,7 +241,7 @@ func (j *Journal) Append(r *Record) {
 	wake := j.schedule(r, size)
 	j.mu.Unlock()
 	if wake {
-		signal(j.wake)
+		j.task.Wake()
 	}
 }
 
@@ -290,7 +292,7 @@ func (j *Journal) lazyExpired() {
 	wake := j.wantAll()
 	j.mu.Unlock()
 	if wake {
-		signal(j.wake)
+		j.task.Wake()
 	}
 }
 
@@ -326,7 +328,7 @@ func (j *Journal) Flush(done func(error)) {
 	wake := j.wantAll()
 	j.mu.Unlock()
 	if wake {
-		signal(j.wake)
+		j.task.Wake()
 	}
 }
 

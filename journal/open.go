@@ -85,7 +85,7 @@ func Open(opts Options) (*Journal, *Recovery, error) {
 	}
 	j := &Journal{
 		opts: opts, opening: 1, base: 1, next: 1, trim: 1,
-		wake: make(chan struct{}, 1), need: make(chan struct{}, 1), stop: make(chan struct{}),
+		task: make(goroutineTask, 1), need: make(chan struct{}, 1), stop: make(chan struct{}),
 	}
 	found, err := j.list()
 	if err != nil {
@@ -102,7 +102,15 @@ func Open(opts Options) (*Journal, *Recovery, error) {
 		return nil, nil, err
 	}
 	if !opts.Manual {
-		j.committing.Go(j.run)
+		if opts.Task != nil {
+			j.task = opts.Task
+		}
+		j.committing.Go(func() {
+			if opts.Task != nil {
+				defer j.commit.writer.open(j.task)()
+			}
+			j.task.Run(j.run)
+		})
 		j.preparers.Go(j.prepare)
 	}
 	return j, rec, nil
@@ -297,7 +305,7 @@ func (j *Journal) Close() error {
 		for j.commitOne(true) == wrote {
 		}
 	} else {
-		signal(j.wake)
+		j.task.Wake()
 		j.committing.Wait() // the committer stops first, because it may need the preparer
 		close(j.stop)
 		j.preparers.Wait()

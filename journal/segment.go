@@ -98,7 +98,7 @@ func (j *Journal) prepareOne() bool {
 		return false
 	}
 	j.mu.Unlock()
-	signal(j.wake)
+	j.task.Wake()
 	return err == nil
 }
 

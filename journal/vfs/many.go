@@ -131,22 +131,27 @@ type slot struct {
 
 // iocb is struct iocb of linux/aio_abi.h.
 type iocb struct {
-	data       uint64
-	key, flags uint32 // the order of these two fields depends on the byte order, but both are always zero
-	opcode     uint16
-	priority   int16
-	fd         uint32
-	buf        uint64
-	nbytes     uint64
-	offset     int64
-	_          uint64
-	_, _       uint32
+	data     uint64
+	keyAndRW uint64 // aio_key in the low half, and aio_rw_flags in the high half, in either byte order
+	opcode   uint16
+	priority int16
+	fd       uint32
+	buf      uint64
+	nbytes   uint64
+	offset   int64
+	_        uint64
+	flags    uint32
+	eventFD  uint32
 }
+
+func (c *iocb) setRWFlags(flags uint32) { c.keyAndRW = uint64(flags) << 32 }
 
 const (
 	opFdsync  = 3 // IOCB_CMD_FDSYNC
 	opPreadv  = 7 // IOCB_CMD_PREADV
 	opPwritev = 8 // IOCB_CMD_PWRITEV
+
+	flagEventFD = 1 // IOCB_FLAG_RESFD
 )
 
 // ioEvent is struct io_event.

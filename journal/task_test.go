@@ -1,0 +1,81 @@
+package journal
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"petal/cluster/loop"
+	"petal/journal/vfs"
+)
+
+// TestOnLoop checks, with and without AIO, that a journal on an event loop stores its records across segments, and that
+// it fails instead of acknowledging a record which the kernel did not write.
+func TestOnLoop(t *testing.T) {
+	for _, async := range []string{"on", "off"} {
+		t.Setenv("PETAL_ASYNC_IO", async)
+		l, err := loop.New()
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer l.Close()
+		dir := t.TempDir()
+		fsys, err := vfs.NewOS(dir)
+		if err != nil {
+			t.Fatal(err)
+		}
+		opts := Options{FS: fsys, Dir: "j", Segment: 64 << 10, Capacity: 512 << 10, Create: true, Task: l.NewTask(loop.Store)}
+		j, _, err := Open(opts)
+		if err != nil {
+			t.Fatal(err)
+		}
+		store := func() error {
+			done := make(chan error, 1)
+			j.Append(&Record{Head: []byte("record"), Done: func(_ *Record, err error) { done <- err }})
+			return <-done
+		}
+		const records = 20 // more than one segment holds
+		for range records {
+			if err := store(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		makeReadOnly(t, dir)
+		if err := store(); !errors.Is(err, ErrFailed) {
+			t.Errorf("AIO %s: a write to a read-only descriptor ends with %v", async, err)
+		}
+		j.Close()
+		opts.Create, opts.Task = false, nil
+		if j, _, err = Open(opts); err != nil {
+			t.Fatal(err)
+		}
+		if j.Durable() != records {
+			t.Errorf("AIO %s: %d records were recovered, want %d", async, j.Durable(), records)
+		}
+		j.Close()
+	}
+}
+
+// makeReadOnly replaces this process's descriptors of the segments under dir with read-only ones.
+func makeReadOnly(t *testing.T, dir string) {
+	links, _ := filepath.Glob("/proc/self/fd/*")
+	for _, link := range links {
+		path, _ := os.Readlink(link)
+		if !strings.HasPrefix(path, dir) || !strings.HasSuffix(path, ".seg") {
+			continue
+		}
+		f, err := os.Open(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		fd, _ := strconv.Atoi(filepath.Base(link))
+		if err := errors.Join(unix.Dup3(int(f.Fd()), fd, unix.O_CLOEXEC), f.Close()); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
