@@ -26,6 +26,8 @@ type connection struct {
 	out       iscsi.Writer
 	auth      *authority
 	loginAuth guestAuthority // wraps auth during the login
+
+	reader, pump session.Runner // nil unless the connection has moved to an event loop
 }
 
 // serve runs a connection until it is closed. Each connection has its own goroutine.
@@ -49,6 +51,12 @@ func (s *Server) serve(c net.Conn, p *portal) {
 	s.halfOpen.leave(t)
 	if result == nil {
 		return
+	}
+	if adopt := s.cfg.Adopt; adopt != nil && !result.Discovery {
+		x.conn, x.reader, x.pump = adopt(c)
+		defer x.conn.Close()
+		x.in.SetSource(source(x.conn))
+		x.limitStage()
 	}
 	x.session(result, last)
 }
@@ -285,7 +293,7 @@ func (x *connection) entry(r *login.Result) *entry {
 	e.session = session.New(session.Config{
 		Conn: x.conn, In: x.in, Params: r.Params, CID: r.CID, ExpCmdSN: r.CmdSN, StatSN: r.StatSN,
 		Text: login.NewText(x.auth, r), Log: s.log, Depth: s.cfg.Depth, Budget: s.cfg.Budget, Shared: s.shared,
-		Ping: s.cfg.NopInterval, PingTimeout: s.cfg.NopTimeout,
+		Ping: s.cfg.NopInterval, PingTimeout: s.cfg.NopTimeout, Reader: x.reader, Pump: x.pump,
 		Reset: func() {
 			s.endSessions(func(o *entry) bool { return o.target == r.Target }, errTargetReset)
 		},

@@ -50,6 +50,7 @@ func newServer(t testing.TB, cfg Config) *bench {
 	if cfg.NopInterval == 0 {
 		cfg.NopInterval = -1
 	}
+	cfg.Adopt = adopter(t)
 	b := &bench{t: t, server: New(cfg), device: lun.NewDevice(testTarget)}
 	b.useDisk(lun.NewMemoryDisk(64<<20, 512))
 	t.Cleanup(b.server.Close)

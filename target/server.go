@@ -45,6 +45,10 @@ type Config struct {
 	Observe func(target, initiator string) SessionObserver
 	// Moving lets the server move sessions to other nodes before it stops.
 	Moving Moving
+	// Adopt lets sessions run on an event loop. The server calls it after each successful login. It returns the
+	// connection that replaces c, and the session's runners (see session.Config). To decline, it returns c and no
+	// runners. A replacement should implement iscsi.VectorReader and syscall.Conn. Adopt may be nil.
+	Adopt func(c net.Conn) (replacement net.Conn, reader, pump session.Runner)
 }
 
 // SessionObserver observes one session. Command is called when the response to a command has been

@@ -58,6 +58,9 @@ func NewReader(src io.Reader, size int) *Reader {
 	return &Reader{MaxData: DefaultRecvDataSegment, src: src, buf: make([]byte, max(size, afterBulk))}
 }
 
+// SetSource makes r continue with another source of the same stream. It keeps the buffered data.
+func (r *Reader) SetSource(src io.Reader) { r.src = src }
+
 // Grow makes the buffer at least size bytes long. It keeps the buffered data.
 func (r *Reader) Grow(size int) {
 	if size <= len(r.buf) {

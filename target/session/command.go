@@ -265,7 +265,7 @@ func (s *Session) forget(t *task) {
 		}
 	}
 	if s.dead {
-		s.progress.Broadcast()
+		reportProgress(s)
 	}
 }
 

@@ -3,7 +3,8 @@
 // ordering and task management (SAM-5), text requests, NOP and logout. It does not listen or log in, and it
 // does not execute SCSI commands. It transfers their data and passes them to package lun, the device server.
 //
-// Three kinds of goroutine work on a session. Only the one that holds the session lock changes its state:
+// Three activities work on a session. The reader and the pump are goroutines, or tasks of an event loop (see
+// Runner). Only the activity that holds the session lock changes the session's state:
 //
 //	reader   One per session. It handles all PDUs that one recv returned, starts
 //	         each command immediately, and sends all responses with one writev

@@ -135,7 +135,7 @@ func (o *output) sent(b *batch, err error) {
 	}
 	o.recycle(b)
 	o.spare, o.sending = b, false
-	o.s.progress.Broadcast()
+	reportProgress(o.s)
 }
 
 // recycle releases the memory that the batch referred to.

@@ -36,10 +36,10 @@ func (s *Session) recoverSession(reader bool) {
 		if s.err == nil {
 			s.err = errBug
 		}
-		s.progress.Broadcast()
+		reportProgress(s)
 		s.sessionLock.Unlock()
 	}
 	if reader {
-		s.endOnce.Do(func() { close(s.ended) })
+		markEnded(s)
 	}
 }

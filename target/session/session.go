@@ -54,6 +54,10 @@ type Config struct {
 	// target must then be dropped.
 	Reset func()
 
+	// Reader and Pump run the two activities of the session (see the package comment). If they are nil, each is a
+	// goroutine. A Read of Conn that has to wait must do so as the Reader.
+	Reader, Pump Runner
+
 	Observer Observer
 	Log      *slog.Logger
 
@@ -81,14 +85,15 @@ type Session struct {
 	log   *slog.Logger
 	epoch time.Time // times are nanoseconds since epoch
 
+	reader, pump Runner
+
 	completed completions
 	calls     calls
 	// busy is set while the holder of the session lock is certain to check the two queues above, s.completed and
 	// s.calls, before it unlocks. A goroutine that adds to these queues then need not wake the pump.
 	busy     atomic.Bool
 	inFlight atomic.Int32
-	woken    atomic.Bool
-	wake     chan struct{}
+	woken    atomic.Bool // the pump has been woken, and has not run yet
 	commands atomic.Uint64
 	bytesIn  atomic.Uint64
 	bytesOut atomic.Uint64
@@ -101,8 +106,8 @@ type Session struct {
 	endOnce  sync.Once
 
 	sessionLock sync.Mutex
-	progress    *sync.Cond // signals that a batch was sent or a task has ended
 	// The fields below belong to the holder of the session lock.
+	awaiting  bool // the reader is in await
 	window    window
 	statSN    serial.StatSN
 	tasks     taskTable
@@ -156,10 +161,9 @@ func New(cfg Config) *Session {
 	}
 	s := &Session{
 		cfg: cfg, par: cfg.Params, nexus: cfg.Nexus, conn: cfg.Conn, in: cfg.In, log: cfg.Log,
-		epoch: time.Now(), wake: make(chan struct{}, 1), ended: make(chan struct{}),
+		epoch: time.Now(), ended: make(chan struct{}), reader: orGoroutine(cfg.Reader), pump: orGoroutine(cfg.Pump),
 		statSN: cfg.StatSN, lost: true,
 	}
-	s.progress = sync.NewCond(&s.sessionLock)
 	s.share.of = cfg.Shared
 	last := cfg.ExpCmdSN + serial.CmdSN(cfg.Depth) - 1
 	s.window = window{CmdWindow: serial.CmdWindow{First: cfg.ExpCmdSN, Last: last}, depth: cfg.Depth, announced: last}
@@ -185,11 +189,12 @@ func (s *Session) Serve() (err error) {
 		}
 	}()
 	defer s.recoverSession(true)
-	go s.pump()
+	go s.pump.Run(s.runPump)
 	s.lock()
 	s.keepalive.start(s)
 	s.unlock()
-	s.finish(s.read())
+	s.reader.Run(func() { err = s.read() })
+	s.finish(err) // not on the loop, because detaching from the device server may block
 	return s.err
 }
 
@@ -273,7 +278,7 @@ func (s *Session) post(f func()) bool {
 // anyway.
 func (s *Session) poke() {
 	if !s.busy.Load() && s.woken.CompareAndSwap(false, true) {
-		s.wake <- struct{}{} // never blocks: woken was false, so the channel is empty
+		s.pump.Wake()
 	}
 }
 
@@ -338,19 +343,26 @@ func (s *Session) run() {
 
 func (s *Session) clock() int64 { return int64(time.Since(s.epoch)) }
 
-// pump is the session's second goroutine. The package comment describes it.
-func (s *Session) pump() {
+// runPump is the session's second activity. The package comment describes it.
+func (s *Session) runPump() {
 	defer s.recoverSession(false)
 	for {
+		s.pump.Wait()
 		select {
-		case <-s.wake:
-			s.woken.Store(false)
-			s.lock()
-			s.unlock()
 		case <-s.ended:
 			return
+		default:
 		}
+		s.woken.Store(false)
+		s.lock()
+		s.unlock()
 	}
+}
+
+// markEnded closes the channel of Done, and stops the pump.
+func markEnded(s *Session) {
+	s.endOnce.Do(func() { close(s.ended) })
+	s.pump.Wake()
 }
 
 // fail drops the connection. The reader then ends the session.
@@ -361,7 +373,7 @@ func (s *Session) fail(why error) {
 	s.dead, s.err = true, why
 	s.closing.Store(true)
 	s.conn.Close()
-	s.progress.Broadcast()
+	reportProgress(s)
 }
 
 // finish ends the session after the reader has stopped. It aborts all tasks and waits for them.
@@ -386,13 +398,14 @@ func (s *Session) finish(err error) {
 	if !s.lost { // after a logout it is no error if the host closed the connection first
 		s.err = nil
 	}
-	s.endOnce.Do(func() { close(s.ended) })
+	markEnded(s)
 	if s.reset && s.cfg.Reset != nil {
 		s.cfg.Reset()
 	}
 }
 
-// await releases the session lock until a batch has been sent or a task has ended.
+// await releases the session lock until a batch has been sent or a task has ended. It may return earlier. Only
+// the reader calls it.
 func (s *Session) await() {
 	s.busy.Store(false)
 	if !s.completed.empty() || s.calls.any.Load() {
@@ -400,7 +413,17 @@ func (s *Session) await() {
 		s.run()
 		return
 	}
-	s.progress.Wait()
-	s.busy.Store(true)
+	s.awaiting = true
+	s.sessionLock.Unlock()
+	s.reader.Wait()
+	s.lock()
+	s.awaiting = false
 	s.run()
+}
+
+// reportProgress ends await. The caller holds the session lock.
+func reportProgress(s *Session) {
+	if s.awaiting {
+		s.reader.Wake()
+	}
 }
