@@ -197,6 +197,7 @@ func (b *bundle) install(s session, c *conn) {
 	conns := slices.Clone(b.conns)
 	b.alive = 2 * len(conns)
 	for _, c := range conns {
+		c.moveToLoop()
 		c.lastReceive, c.lastBytes = b.since, c.counters.recvBytes.Load()
 		c.bytesBefore = [2]uint64{c.counters.sentBytes.Load(), c.lastBytes}
 		b.ready[c.class].Store(&table[c.class])

@@ -8,6 +8,7 @@ import (
 	"net"
 	"time"
 
+	"petal/cluster/loop"
 	"petal/cluster/peer/pki"
 	"petal/cluster/slab"
 	"petal/cluster/times"
@@ -84,6 +85,7 @@ type Options struct {
 	// node. It is called from any goroutine and must not block.
 	Refused func(text string)
 
+	Loops *loop.Group  // nil: each reader and writer is a goroutine
 	Clock times.Clock  // nil: the clock of the machine
 	Times times.Source // nil: the default times
 	Log   *slog.Logger

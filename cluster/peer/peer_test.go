@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petal/cluster/cache"
+	"petal/cluster/loop"
 	"petal/cluster/peer/pki"
 	"petal/cluster/slab"
 	"petal/cluster/times"
@@ -159,6 +160,10 @@ func (f *fleet) options(id placement.NodeID, incarnation uint64, h Handler) Opti
 		f.t.Fatal(err)
 	}
 	opt.Listeners = []net.Listener{l}
+	if opt.Loops, err = loop.NewGroup(1); err != nil {
+		f.t.Fatal(err)
+	}
+	f.t.Cleanup(opt.Loops.Close)
 	return opt
 }
 

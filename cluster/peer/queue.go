@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"petal/cluster/cache"
+	"petal/cluster/loop"
 	"petal/cluster/wire"
 )
 
@@ -15,8 +16,8 @@ import (
 // the messages that have been pushed but not yet written.
 type queue struct {
 	mu      sync.Mutex
-	wake    sync.Cond
-	waiting bool // the writer is sleeping and must be woken
+	writer  *loop.Task // the task that calls take
+	waiting bool       // the writer is sleeping and must be woken
 	closed  bool
 
 	pending  sendBatch
@@ -83,9 +84,8 @@ type control struct {
 const keepBytes = 256 << 10
 
 func newQueue(allowed int64) *queue {
-	q := &queue{allowed: allowed}
-	q.wake.L = &q.mu
-	return q
+	var none *loop.Loop
+	return &queue{allowed: allowed, writer: none.NewTask(loop.Send)}
 }
 
 type outcome uint8
@@ -127,7 +127,7 @@ func (q *queue) push(m *wire.Message) outcome {
 func (q *queue) signal() {
 	if q.waiting {
 		q.waiting = false
-		q.wake.Signal()
+		q.writer.Wake()
 	}
 }
 
@@ -173,7 +173,9 @@ func (q *queue) take(current *sendBatch, bytes int64, messages int) (n int, c co
 			return n, c, true
 		}
 		q.waiting = true
-		q.wake.Wait()
+		q.mu.Unlock()
+		q.writer.Wait()
+		q.mu.Lock()
 	}
 	return 0, c, false
 }
@@ -207,7 +209,7 @@ func (q *queue) close() {
 	q.closed = true
 	q.pending.done(len(q.pending.items))
 	q.pending = sendBatch{}
-	q.wake.Broadcast()
+	q.signal()
 }
 
 func (q *queue) depth() (bytes int64, messages int) {

@@ -27,8 +27,8 @@ type reader struct {
 	bulk       bool // the last payload was large, so read ahead less
 }
 
-// read passes received messages to the handler until the connection closes.
-func (c *conn) read() error {
+// readMessages is the connection's reader.
+func (c *conn) readMessages() error {
 	r := reader{c: c, buf: make([]byte, readAhead)}
 	for {
 		if err := r.next(); err != nil {

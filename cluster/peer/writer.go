@@ -8,8 +8,8 @@ import (
 	"petal/cluster/wire"
 )
 
-// write sends queued messages until the connection closes.
-func (c *conn) write() error {
+// writeMessages is the connection's writer.
+func (c *conn) writeMessages() error {
 	var (
 		w        = writer{c: c}
 		bytes    int64
@@ -99,7 +99,7 @@ func (w *writer) sendVector(n int) error {
 		return nil
 	}
 	w.vector, w.out = v, v
-	sent, err := w.out.WriteTo(w.c.net)
+	sent, err := writeVector(w.c.net, &w.out)
 	clear(w.vector)
 	w.count(sent)
 	return err
@@ -113,7 +113,6 @@ const (
 // sendRecords encrypts the messages into as few records as possible, and writes them in batches.
 func (w *writer) sendRecords(n int) error {
 	p := &w.current
-	w.c.gather.hold()
 	w.joined = append(w.joined[:0], w.control...)
 	head, ref := p.doneHeads, p.doneRefs
 	for _, it := range p.rest()[:n] {
@@ -146,7 +145,6 @@ func (w *writer) add(b []byte) error {
 	w.joined = append(w.joined[:0], b[whole:]...)
 	if err == nil && w.gathered >= gatherMax {
 		err = w.flush()
-		w.c.gather.hold()
 	}
 	return err
 }
@@ -182,20 +180,24 @@ type gather struct {
 	buf  []byte
 }
 
-// hold buffers all writes until flush is called.
+// hold ends the handshake. From then on only flush writes to the connection, so the reader never waits for it.
 func (g *gather) hold() {
 	g.mu.Lock()
 	g.held = true
 	g.mu.Unlock()
 }
 
+// flush writes the buffered output. It does not hold mu while it waits for the connection.
 func (g *gather) flush() error {
 	g.mu.Lock()
+	out := g.buf
+	g.buf = nil
+	g.mu.Unlock()
+	_, err := g.Conn.Write(out)
+	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.held = false
-	_, err := g.Conn.Write(g.buf)
-	if g.buf = g.buf[:0]; cap(g.buf) > keepBytes {
-		g.buf = nil
+	if g.buf == nil && cap(out) <= keepBytes {
+		g.buf = out[:0]
 	}
 	return err
 }

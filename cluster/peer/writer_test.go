@@ -33,7 +33,7 @@ func TestRecordsLeaveTogether(t *testing.T) {
 		{[]int{64 << 10, 64 << 10, 64 << 10, 64 << 10, 64 << 10}, 2},
 	} {
 		socket := new(calls)
-		g := &gather{Conn: socket}
+		g := &gather{Conn: socket, held: true}
 		w := writer{c: &conn{net: g, gather: g, queue: newQueue(1 << 30), counters: new(counters)}}
 		var want []byte
 		for i, n := range tc.sizes {
