@@ -12,6 +12,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"petal/cluster/cache"
+	"petal/cluster/loop"
 	"petal/cluster/slab"
 	"petal/journal"
 	"petal/journal/vfs"
@@ -25,6 +26,7 @@ type Options struct {
 	Path  string      // the brick's directory within MapFS; the map is in Path/map
 	Pool  *slab.Pool
 	Cache *cache.Cache // optional
+	Loop  *loop.Loop   // optional; runs the journal's committer, and completes reads
 
 	JournalBytes  int64 // default 1 GiB
 	SegmentBytes  int64 // default 64 MiB
@@ -32,7 +34,7 @@ type Options struct {
 	MapCacheBytes int64 // size of the map's cache, default 64 MiB; a thousandth of the data's size is enough for the whole map
 	PendingBytes  int64 // memory for data awaiting destage, default 64 MiB; data beyond that is read back from the journal
 	OpenFiles     int   // data files (1 GiB each) to keep open; default 1/8 of the process's limit, at most 16384
-	Readers       int   // concurrent reads, default 32; use 64 for NVMe and 8 for a hard drive
+	Readers       int   // maximum number of goroutines that wait for reads, default 256; they start on demand
 	Writers       int   // concurrent batches of extent-writes, default 3
 
 	// DestageWorkers is the number of goroutines that share a destage batch. The default is half of GOMAXPROCS, from 1
@@ -89,7 +91,7 @@ func (o *Options) setDefaults() {
 		o.OpenFiles = openFilesDefault()
 	}
 	if o.Readers == 0 {
-		o.Readers = 32
+		o.Readers = asyncDepth
 	}
 	if o.Writers == 0 {
 		o.Writers = 3
@@ -137,7 +139,7 @@ type Brick struct {
 	stateCopy atomic.Pointer[stateCopy] // nil before KeepState
 
 	reads      queue[*ReadOp]
-	lanes      readLanes
+	async      asyncReads
 	writes     queue[*Record]
 	writer     extentWriter // used only by a Manual brick
 	prefetches sync.Pool
@@ -174,6 +176,9 @@ func (o *Options) mapDir() string { return o.MapFS.PathJoin(o.Path, "map") }
 func (b *Brick) journalOptions() journal.Options {
 	o := b.o.journalOptions(b.id.Brick)
 	o.Allocate, o.BeforeWrite = b.alloc.allocateFor, b.updateStateCopy
+	if b.o.Loop != nil {
+		o.Task = b.o.Loop.NewTask(loop.Store)
+	}
 	o.Pressure = func(used, capacity int64) {
 		if used >= capacity/2 {
 			b.kickDestage()
@@ -198,11 +203,8 @@ func (b *Brick) start() {
 			go func() { defer b.wg.Done(); f() }()
 		}
 	}
-	run(b.o.Readers, func() {
-		for op, ok := b.reads.pop(true); ok; op, ok = b.reads.pop(true) {
-			b.runRead(op)
-		}
-	})
+	b.async.open(&b.o)
+	b.reads.serve(b.o.Readers, &b.wg, b.runRead)
 	run(b.o.Writers, func() { new(extentWriter).run(b) })
 	run(1, b.spare.prepare(&b.alloc, b.stop))
 	run(1, b.destageLoop)
@@ -246,6 +248,7 @@ func (b *Brick) Close() error {
 		return ErrClosed
 	}
 	close(b.stop)
+	b.async.close() // first, because it may pass reads to the readers
 	b.reads.close()
 	b.writes.close()
 	b.wg.Wait()

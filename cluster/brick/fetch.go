@@ -88,17 +88,53 @@ func (b *Brick) readExtents(at slot, dst []byte) error {
 		return err
 	}
 	defer b.alloc.open.put(f)
-	return b.lanes.read(f.File, dst, int64(at.offset()%fileBytes))
+	_, err = f.ReadAt(dst, int64(at.offset()%fileBytes))
+	return err
 }
 
-// gather is the scratch space of readTogether.
+// gather collects the requests with which the runs of one chunk are read concurrently.
 type gather struct {
+	n        int // number of requests
 	requests [placement.BlocksPerChunk]vfs.Request
 	parts    [placement.BlocksPerChunk][1][]byte
 	files    [placement.BlocksPerChunk]*openFile
 }
 
 var gathers = sync.Pool{New: func() any { return new(gather) }}
+
+// add adds the request for a run. It returns false if the run is not in an extent, or if its file cannot be opened
+// immediately. With noWait, the file must be open already.
+func (g *gather) add(b *Brick, at *places, run placement.Mask, to *target, noWait bool) bool {
+	i := bits.TrailingZeros16(uint16(run))
+	p := &at[i]
+	if p.kind != placeExtent {
+		return false
+	}
+	index := int(p.slot.extent() / extentsPerFile)
+	f := b.alloc.open.getOpen(index, vfs.Direct)
+	if f == nil && !noWait && b.alloc.file(p.slot.extent()) != nil {
+		f, _ = b.alloc.open.get(index, vfs.Direct) // readRun reports the error
+	}
+	if f == nil {
+		return false
+	}
+	g.files[g.n] = f
+	g.parts[g.n][0] = to[i][:blocks(run)*placement.BlockSize]
+	g.requests[g.n] = vfs.Request{File: f.File, Vec: g.parts[g.n][:], Off: int64(p.slot.offset() % fileBytes)}
+	g.n++
+	return true
+}
+
+// release gives back the files, and empties g.
+func (g *gather) release(b *Brick) {
+	for _, f := range g.files[:g.n] {
+		b.alloc.open.put(f)
+	}
+	clear(g.files[:g.n])
+	clear(g.requests[:g.n])
+	clear(g.parts[:g.n])
+	g.n = 0
+}
 
 // readTogether reads several runs from extents concurrently, and returns the blocks that it read. It reads
 // nothing if there is only one run. The result omits a run whose file cannot be opened immediately, and is
@@ -108,38 +144,18 @@ func (b *Brick) readTogether(at *places, want placement.Mask, to *target) (done 
 		return 0
 	}
 	g := gathers.Get().(*gather)
-	n := 0
-	defer func() {
-		for _, f := range g.files[:n] {
-			b.alloc.open.put(f)
-		}
-		clear(g.files[:n])
-		clear(g.requests[:n])
-		clear(g.parts[:n])
-		gathers.Put(g)
-	}()
+	defer gathers.Put(g)
+	defer g.release(b)
 	for want != 0 {
 		run := at.firstRun(want, to)
-		want &^= run
-		i := bits.TrailingZeros16(uint16(run))
-		p := &at[i]
-		if p.kind != placeExtent || b.alloc.file(p.slot.extent()) == nil {
-			continue
+		if want &^= run; g.add(b, at, run, to, false) {
+			done |= run
 		}
-		f, err := b.alloc.open.get(int(p.slot.extent()/extentsPerFile), vfs.Direct)
-		if err != nil {
-			continue
-		}
-		done |= run
-		g.files[n] = f
-		g.parts[n][0] = to[i][:blocks(run)*placement.BlockSize]
-		g.requests[n] = vfs.Request{File: f.File, Vec: g.parts[n][:], Off: int64(p.slot.offset() % fileBytes)}
-		n++
 	}
-	if n < 2 || vfs.ReadMany(g.requests[:n]) != nil {
+	if g.n < 2 || vfs.ReadMany(g.requests[:g.n]) != nil {
 		return 0
 	}
-	b.stats.reads.Add(uint64(n))
+	b.stats.reads.Add(uint64(g.n))
 	return done
 }
 

@@ -282,7 +282,7 @@ func TestDestageDuringFill(t *testing.T) {
 	for b.Step() {
 	}
 	var at places
-	if _, err := b.findAt(k, placement.Full, &at); err != nil || at[5].sum != w.Sum[0] || at[4].sum != f.Sum[4] {
+	if _, err := b.findAt(k, placement.Full, &at, false); err != nil || at[5].sum != w.Sum[0] || at[4].sum != f.Sum[4] {
 		t.Errorf("the written or the filled data is lost: %v", err)
 	}
 	at.release()

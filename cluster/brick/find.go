@@ -46,7 +46,7 @@ func (b *Brick) findOnce(op *ReadOp, at *places) (err error) {
 	}
 	for want != 0 && busy > 0 {
 		key.Node, rest = rest[0], rest[1:]
-		left, err := b.findAt(key, want, at)
+		left, err := b.findAt(key, want, at, op.noWait)
 		if err != nil {
 			at.release()
 			return err
@@ -118,14 +118,18 @@ func (at *places) ofKind(k placeKind) (m placement.Mask) {
 	return m
 }
 
-// findAt searches one epoch, and returns the blocks that must be looked up at older epochs.
-func (b *Brick) findAt(key placement.Key, want placement.Mask, at *places) (placement.Mask, error) {
+// findAt searches one epoch, and returns the blocks that must be looked up at older epochs. With noWait, it returns
+// errNotInMemory instead of reading the map.
+func (b *Brick) findAt(key placement.Key, want placement.Mask, at *places, noWait bool) (placement.Mask, error) {
 	s := b.pending.shard(key)
 	for {
 		search := pendingSearch{left: want}
 		s.mu.Lock()
 		move, destages := search.from(s.newest(key), at), s.destages
 		s.mu.Unlock()
+		if move != nil && noWait {
+			return 0, errNotInMemory
+		}
 		if move != nil {
 			at.forget(want)
 			return s.findMoved(b.pmap, key, want, at)
@@ -134,7 +138,11 @@ func (b *Brick) findAt(key placement.Key, want placement.Mask, at *places) (plac
 			return search.gone, nil
 		}
 		var e entry
-		if err := b.pmap.lookup(key, &e); err != nil {
+		if noWait {
+			if _, ok := b.pmap.hot.get(key, &e); !ok {
+				return 0, errNotInMemory
+			}
+		} else if err := b.pmap.lookup(key, &e); err != nil {
 			return 0, err
 		}
 		s.mu.Lock()

@@ -19,7 +19,7 @@ type Sums struct {
 // Sums sets dst to the committed state of a chunk in one epoch. It reads no data, but may wait for the drive.
 func (b *Brick) Sums(k placement.Key, dst *Sums) error {
 	var at places
-	absent, err := b.findAt(k, placement.Full, &at)
+	absent, err := b.findAt(k, placement.Full, &at, false)
 	defer at.release()
 	if err != nil {
 		return err

@@ -53,7 +53,7 @@ func TestTornBeforeALazyWrite(t *testing.T) {
 	}
 	var op ReadOp
 	op.Family, op.Lineage, op.Chunk, op.Count = 1, []placement.Epoch{1}, other, 16
-	if _, err := g.b.findAt(placement.Key{Family: 1, Node: 1, Chunk: other}, placement.Full, &op.place); err != nil {
+	if _, err := g.b.findAt(placement.Key{Family: 1, Node: 1, Chunk: other}, placement.Full, &op.place, false); err != nil {
 		t.Fatal(err)
 	}
 	if bad, _ := g.b.collect(&op, placement.Full); bad != 0 {

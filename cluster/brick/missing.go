@@ -156,7 +156,7 @@ func (b *Brick) missingIn(link LinkID, bucket placement.Bucket, after placement.
 // missingAt returns the missing blocks of a chunk in one epoch.
 func (b *Brick) missingAt(k placement.Key) (placement.Mask, error) {
 	var at places
-	if _, err := b.findAt(k, placement.Full, &at); err != nil {
+	if _, err := b.findAt(k, placement.Full, &at, false); err != nil {
 		at.release()
 		return 0, err
 	}

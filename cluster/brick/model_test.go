@@ -521,7 +521,7 @@ func (g *rig) reopen(change func(*Options)) error {
 // identifyState finds out which of the possible states a chunk is in.
 func (g *rig) identifyState(k placement.Key, m *modelChunk, possible []state) error {
 	var at places
-	if _, err := g.b.findAt(k, placement.Full, &at); err != nil {
+	if _, err := g.b.findAt(k, placement.Full, &at, false); err != nil {
 		return err
 	}
 	at.release()
@@ -553,7 +553,7 @@ func (g *rig) identifyState(k placement.Key, m *modelChunk, possible []state) er
 func (g *rig) entryAt(k placement.Key) (s state, mask placement.Mask, err error) {
 	var op ReadOp
 	op.Family, op.Lineage, op.Chunk, op.Count = k.Family, []placement.Epoch{k.Node}, k.Chunk, placement.BlocksPerChunk
-	left, err := g.b.findAt(k, placement.Full, &op.place)
+	left, err := g.b.findAt(k, placement.Full, &op.place, false)
 	if err != nil {
 		return s, 0, err
 	}

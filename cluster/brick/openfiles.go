@@ -87,6 +87,16 @@ func (x *openFiles) get(index int, how vfs.Mode) (*openFile, error) {
 	return f, nil
 }
 
+// getOpen is like get, but returns nil instead of opening the file.
+func (x *openFiles) getOpen(index int, how vfs.Mode) *openFile {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if f := x.open[fileID{index, how}]; f != nil {
+		return f.take()
+	}
+	return nil
+}
+
 // take adds a user to the file. The caller holds openFiles.mu.
 func (f *openFile) take() *openFile {
 	if f.users == 0 {

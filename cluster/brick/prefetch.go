@@ -7,6 +7,9 @@ import (
 	"petal/placement"
 )
 
+// busyReads is a number of concurrent reads that keeps most drives busy. Work that no host waits for is limited by it.
+const busyReads = 32
+
 // Prefetch describes consecutive chunks to be read into the cache.
 type Prefetch struct {
 	Family  placement.Family
@@ -23,7 +26,7 @@ type Prefetch struct {
 // extents share one request. A later Read of one of the chunks waits for that request instead of issuing its own.
 // A chunk that cannot be read is not cached, and its Read reports the error.
 func (b *Brick) Prefetch(p Prefetch) {
-	if b.o.Cache == nil || b.Failed() != nil || !p.Awaited && b.reads.len() >= b.o.Readers {
+	if b.o.Cache == nil || b.Failed() != nil || !p.Awaited && b.reads.load()+int(b.async.inFlight.Load()) >= 2*min(b.o.Readers, busyReads) {
 		return
 	}
 	for p.Count > 0 && b.o.Cache.Has(placement.Key{Family: p.Family, Node: p.Lineage[0], Chunk: p.First}) == placement.Full {
@@ -55,6 +58,7 @@ func prefetchChunk(b *Brick, f placement.Family, lineage []placement.Epoch, c pl
 		}
 	}
 	op.b, op.Family, op.Chunk, op.First, op.Count, op.Err = b, f, c, 0, placement.BlocksPerChunk, nil
+	op.retried = false
 	op.Lineage = append(op.Lineage[:0], lineage...)
 	b.reads.push(op)
 }

@@ -13,6 +13,11 @@ type queue[T any] struct {
 	closed  bool
 	working int     // batches returned by popBatch that are not done yet
 	onPop   func(T) // if not nil, pop calls it with the item before any later item can be removed
+
+	// The workers of serve.
+	workers, maxWorkers int
+	idle                int // workers that are waiting for an item, or are about to take one
+	startWorker         func()
 }
 
 func (q *queue[T]) init() { q.wake.L = &q.mu }
@@ -31,6 +36,7 @@ func (q *queue[T]) push(items ...T) {
 		q.items[(q.first+q.n)%len(q.items)] = v
 		q.n++
 	}
+	q.addWorker()
 	due := q.batchDue()
 	q.mu.Unlock()
 	if due {
@@ -38,16 +44,59 @@ func (q *queue[T]) push(items ...T) {
 	}
 }
 
-// pop removes the oldest item. If wait is true, it blocks until there is one. After close it returns the
-// remaining items and then false.
-func (q *queue[T]) pop(wait bool) (v T, ok bool) {
+// serve calls f for each item, in up to limit goroutines of wg. A goroutine starts when an item finds none idle. All
+// of them end when the queue is closed and empty.
+func (q *queue[T]) serve(limit int, wg *sync.WaitGroup, f func(T)) {
+	work := func() {
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		for q.n > 0 || !q.closed {
+			v, ok := q.take()
+			if !ok {
+				q.wake.Wait()
+				continue
+			}
+			q.idle--
+			q.mu.Unlock()
+			func() {
+				defer q.mu.Lock()
+				f(v)
+			}()
+			q.idle++
+		}
+	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for q.n == 0 {
-		if !wait || q.closed {
-			return v, false
-		}
-		q.wake.Wait()
+	q.maxWorkers, q.startWorker = limit, func() { wg.Go(work) }
+	q.addWorker()
+}
+
+// addWorker starts workers for the items that no idle worker will take. The caller holds q.mu.
+func (q *queue[T]) addWorker() {
+	for q.n > q.idle && q.workers < q.maxWorkers && !q.closed {
+		q.workers, q.idle = q.workers+1, q.idle+1
+		q.startWorker()
+	}
+}
+
+// load returns the number of items that are queued or being served.
+func (q *queue[T]) load() int {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.n + q.workers - q.idle
+}
+
+// pop removes the oldest item, if there is one.
+func (q *queue[T]) pop() (v T, ok bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.take()
+}
+
+// take is pop for a caller that holds q.mu.
+func (q *queue[T]) take() (v T, ok bool) {
+	if q.n == 0 {
+		return v, false
 	}
 	if v = q.shift(); q.onPop != nil {
 		q.onPop(v)

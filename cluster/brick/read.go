@@ -19,8 +19,8 @@ type ReadOp struct {
 	Chunk   placement.Chunk
 	First   int // first block
 	Count   int // 1 .. 16 - First
-	// Done is called once: before Read returns on a cache hit, and otherwise from a reader goroutine. It must
-	// not block for long.
+	// Done is called once: before Read returns on a cache hit, and otherwise from the brick's loop or a
+	// reader goroutine. It must not block.
 	Done func(*ReadOp)
 	// Owner is for the caller's use.
 	Owner any
@@ -44,6 +44,8 @@ type ReadOp struct {
 
 	b        *Brick
 	prefetch bool
+	noWait   bool     // find must not wait for the drive
+	retried  bool     // an asynchronous attempt has failed, so a reader must do the work
 	record   *Record  // set by ReadPrepared
 	several  []ReadOp // set by ReadRun
 	row      *rowRead // set by Prefetch
@@ -112,13 +114,13 @@ func (op *ReadOp) key() placement.Key {
 	return placement.Key{Family: op.Family, Node: op.Lineage[0], Chunk: op.Chunk}
 }
 
-// Read reads committed data. If all of it is cached, Done is called before Read returns; otherwise a reader
-// goroutine does the work. Every block's checksum is verified, and blocks that were never written read as
+// Read reads committed data. If all of it is cached, Done is called before Read returns. Read never waits for
+// the drive. Every block's checksum is verified, and blocks that were never written read as
 // zeros. A read sees every record that was committed before it began, and sees each record entirely or not at
 // all.
 func (b *Brick) Read(op *ReadOp) {
 	op.b, op.Err, op.Bufs, op.record = b, b.Failed(), op.Bufs[:0], nil
-	op.Missing, op.Zero, op.Absent, op.Seals.Mask = 0, 0, 0, 0
+	op.Missing, op.Zero, op.Absent, op.Seals.Mask, op.retried = 0, 0, 0, 0, false
 	if op.Err != nil {
 		op.Done(op)
 		return
@@ -130,6 +132,11 @@ func (b *Brick) Read(op *ReadOp) {
 	if op.Ready == nil {
 		op.Ready = op.again
 	}
+	// Older epochs are always looked up in the map. A whole chunk must not overtake a queued prefetch of its row.
+	if b.async.suits(op) && len(op.Lineage) == 1 && (op.Count < placement.BlocksPerChunk || b.reads.len() == 0) {
+		op.begin(true)
+		return
+	}
 	b.reads.push(op)
 }
 
@@ -138,7 +145,6 @@ func (op *ReadOp) again(*cache.Waiter) { op.b.Read(op) }
 
 // runRead does a read on a reader's goroutine.
 func (b *Brick) runRead(op *ReadOp) {
-	var fill *cache.Fill
 	if op.row != nil {
 		op.row.run(b)
 		return
@@ -153,6 +159,14 @@ func (b *Brick) runRead(op *ReadOp) {
 		op.Done(op)
 		return
 	}
+	op.begin(false)
+}
+
+// begin begins a fill of the cache, and then reads the blocks or arranges for that. With noWait it does not wait for the
+// drive, and op must have only one epoch.
+func (op *ReadOp) begin(noWait bool) {
+	b := op.b
+	var fill *cache.Fill
 	if c := b.o.Cache; c != nil && !op.Raw {
 		want, w := placement.Span(op.First, op.Count), &op.Waiter
 		if op.prefetch {
@@ -170,11 +184,50 @@ func (b *Brick) runRead(op *ReadOp) {
 			return
 		}
 	}
-	op.Err = b.serve(op, fill)
+	switch {
+	case b.async.suits(op) && b.async.start(op, fill, noWait):
+	case noWait:
+		op.handOver(fill)
+	default:
+		op.end(fill, b.serve(op, fill))
+	}
+}
+
+// handOver ends the fill, which may be nil, and queues op for a reader, which starts over.
+func (op *ReadOp) handOver(fill *cache.Fill) {
 	if fill != nil {
 		fill.End()
 	}
+	op.b.reads.push(op)
+}
+
+// end ends the fill, which may be nil, and completes op.
+func (op *ReadOp) end(fill *cache.Fill, err error) {
+	if op.Err = err; fill != nil {
+		fill.End()
+	}
 	op.Done(op)
+}
+
+// locate sets op.place. See find.
+func (op *ReadOp) locate(fill *cache.Fill) error {
+	err := op.b.find(op, &op.place)
+	if err == nil && fill != nil && len(op.Lineage) > 1 {
+		op.borrow(fill)
+	}
+	return err
+}
+
+// accept caches the blocks after they have been verified, and returns the result of the read.
+func (op *ReadOp) accept(fill *cache.Fill) error {
+	op.fill(fill)
+	switch {
+	case op.Missing != 0:
+		return ErrBlocksMissing
+	case op.Seals.Mask != 0:
+		return ErrBlocksSealed
+	}
+	return nil
 }
 
 // serve locates, reads and verifies the blocks of op. A block that fails its checksum may have been
@@ -186,22 +239,12 @@ func (b *Brick) serve(op *ReadOp, fill *cache.Fill) error {
 		if err := b.Failed(); err != nil {
 			return err
 		}
-		if err := b.find(op, &op.place); err != nil {
+		if err := op.locate(fill); err != nil {
 			return err
-		}
-		if fill != nil && len(op.Lineage) > 1 {
-			op.borrow(fill)
 		}
 		bad, cause := b.collect(op, placement.Span(op.First, op.Count))
 		if bad == 0 {
-			op.fill(fill)
-			if op.Missing != 0 {
-				return ErrBlocksMissing
-			}
-			if op.Seals.Mask != 0 {
-				return ErrBlocksSealed
-			}
-			return nil
+			return op.accept(fill)
 		}
 		var now places
 		if err := b.find(op, &now); err != nil {
@@ -230,8 +273,21 @@ func (b *Brick) serve(op *ReadOp, fill *cache.Fill) error {
 // collect reads blocks from the op's places into Bufs, and releases the places. It returns the blocks that
 // are unreadable or fail their checksums, which are zeros in Bufs.
 func (b *Brick) collect(op *ReadOp, want placement.Mask) (bad placement.Mask, cause error) {
-	var stored placement.Mask
 	var to target
+	if stored := op.assignBuffers(want, &to); stored != 0 {
+		bad, cause = b.fetch(&op.place, stored, &to)
+	}
+	for m := bad; m != 0; m &= m - 1 {
+		clear(to.block(bits.TrailingZeros16(uint16(m))))
+	}
+	op.place.release()
+	return bad, cause
+}
+
+// assignBuffers adds memory for the blocks to Bufs. It returns the blocks that must still be read from the drive, and
+// records their memory in "to".
+func (op *ReadOp) assignBuffers(want placement.Mask, to *target) (stored placement.Mask) {
+	b := op.b
 	for want != 0 {
 		i := bits.TrailingZeros16(uint16(want))
 		n := op.run(i, i+bits.TrailingZeros16(^(uint16(want)>>i)))
@@ -246,14 +302,7 @@ func (b *Brick) collect(op *ReadOp, want placement.Mask) (bad placement.Mask, ca
 		op.Bufs.Add(buf, 0, n*placement.BlockSize)
 		buf.Release()
 	}
-	if stored != 0 {
-		bad, cause = b.fetch(&op.place, stored, &to)
-	}
-	for m := bad; m != 0; m &= m - 1 {
-		clear(to.block(bits.TrailingZeros16(uint16(m))))
-	}
-	op.place.release()
-	return bad, cause
+	return stored
 }
 
 // collectRun adds n blocks, starting at block i, to op.Bufs. They are all in memory or all zeros.

@@ -107,7 +107,6 @@ func Open(o Options) (*Brick, *Recovery, error) {
 	b.reads.init()
 	b.reads.onPop = beginFills
 	b.writes.init()
-	b.lanes.timeout = laneTimeout
 	b.pending.init()
 	b.progress.init()
 	b.discards.active = map[LinkID]int{}

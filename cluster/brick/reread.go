@@ -74,7 +74,7 @@ func (b *Brick) queueRereads() error {
 		read()
 	} else {
 		var readers sync.WaitGroup
-		for range min(b.o.Readers, len(d.rereads)) {
+		for range min(b.o.Readers, busyReads, len(d.rereads)) {
 			readers.Go(read)
 		}
 		readers.Wait()

@@ -22,7 +22,7 @@ func (b *Brick) StepWrite() bool {
 
 // StepRead serves one read.
 func (b *Brick) StepRead() bool {
-	op, ok := b.reads.pop(false)
+	op, ok := b.reads.pop()
 	if ok {
 		b.runRead(op)
 	}

@@ -1,0 +1,181 @@
+package brick
+
+import (
+	"errors"
+	"math/bits"
+	"sync"
+	"sync/atomic"
+
+	"petal/cluster/cache"
+	"petal/cluster/loop"
+	"petal/journal/vfs"
+	"petal/placement"
+)
+
+// asyncReads reads extents with kernel AIO, and completes the reads on the brick's loop. It handles only the common
+// case, in which the blocks are in extents or in memory, and are intact. It leaves all other reads to the reader
+// goroutines, which may block, and which alone decide that a block is bad.
+//
+//	Read --> locations in memory? -- yes ----------------> AIO --> verified on the loop --> Done
+//	              | no                                      ^           | error or mismatch
+//	              '--> reader: look up the map -------------'           '--> reader: serve --> Done
+type asyncReads struct {
+	queue *vfs.Queue // nil if the brick has no loop or no AIO
+	task  *loop.Task
+	ended chan struct{} // closed when the task has released the queue
+
+	inFlight atomic.Int64 // reads that have entered and not left
+	closing  atomic.Bool
+	off      atomic.Bool // the queue has refused a data file
+}
+
+// asyncDepth is the number of requests that asyncReads keeps in flight. Further requests wait in its queue.
+const asyncDepth = 256
+
+// errNotInMemory means that a lookup which must not wait would have to consult the map.
+var errNotInMemory = errors.New("brick: the location of the blocks is not in memory")
+
+// open starts the task, if the brick has a loop and can use AIO.
+func (a *asyncReads) open(o *Options) {
+	if o.Loop == nil || !o.FS.Direct() {
+		return
+	}
+	const notice = "reads of this drive use more CPU time, because asynchronous I/O is unavailable"
+	queue, err := vfs.NewQueue(asyncDepth)
+	if err != nil {
+		o.Log.Warn(notice, "error", err, "hint", "check the sysctl fs.aio-max-nr")
+		return
+	}
+	task := o.Loop.NewTask(loop.Read)
+	stop, err := task.Watch(queue.Event())
+	if err != nil {
+		o.Log.Warn(notice, "error", errors.Join(err, queue.Close()))
+		return
+	}
+	a.queue, a.task, a.ended = queue, task, make(chan struct{})
+	go func() {
+		defer close(a.ended)
+		task.Run(func() {
+			for !a.closing.Load() || a.inFlight.Load() > 0 {
+				task.Wait()
+				queue.Poll()
+			}
+		})
+		stop()
+		queue.Close() // an error leaves nothing to do
+	}()
+}
+
+// close refuses further reads, and waits for those in flight.
+func (a *asyncReads) close() {
+	if a.queue != nil {
+		a.closing.Store(true)
+		a.task.Wake()
+		<-a.ended
+	}
+}
+
+// suits reports whether op may be started asynchronously.
+func (a *asyncReads) suits(op *ReadOp) bool {
+	return a.queue != nil && !op.Raw && !op.retried && !a.off.Load()
+}
+
+// start locates the blocks of op and submits their reads. If it returns true, it has taken over the fill, which may be nil.
+// Otherwise it has had no effect. It does not wait for the drive if noWait is set.
+func (a *asyncReads) start(op *ReadOp, fill *cache.Fill, noWait bool) (started bool) {
+	b := op.b
+	a.inFlight.Add(1)
+	defer func() {
+		if !started {
+			a.leave()
+		}
+	}()
+	if a.closing.Load() || b.Failed() != nil {
+		return false
+	}
+	op.noWait = noWait
+	err := op.locate(fill)
+	if op.noWait = false; err != nil {
+		return false
+	}
+	r, _ := asyncPool.Get().(*asyncRead)
+	if r == nil {
+		r = new(asyncRead)
+		r.Done = r.finish
+	}
+	r.op, r.fill = op, fill
+	r.stored = op.assignBuffers(placement.Span(op.First, op.Count), &r.to)
+	op.place.release()
+	if !r.plan(a, noWait) {
+		op.Bufs.Release()
+		r.release()
+		return false
+	}
+	b.stats.reads.Add(uint64(r.gather.n))
+	r.Requests = r.gather.requests[:r.gather.n]
+	a.queue.Add(&r.Batch)
+	a.task.Wake()
+	return true
+}
+
+// leave ends what start has begun.
+func (a *asyncReads) leave() {
+	if a.inFlight.Add(-1) == 0 && a.closing.Load() {
+		a.task.Wake()
+	}
+}
+
+// asyncRead is one read of asyncReads.
+type asyncRead struct {
+	vfs.Batch
+	op     *ReadOp
+	fill   *cache.Fill
+	stored placement.Mask // the blocks that come from the drive
+	to     target
+	gather gather
+}
+
+var asyncPool sync.Pool
+
+// plan creates one request for each run of stored blocks, and reports whether the queue can perform them all.
+func (r *asyncRead) plan(a *asyncReads, noWait bool) bool {
+	at := &r.op.place
+	for want := r.stored; want != 0; {
+		run := at.firstRun(want, &r.to)
+		want &^= run
+		if !r.gather.add(r.op.b, at, run, &r.to, noWait) {
+			return false
+		}
+		if !a.queue.Accepts(r.gather.files[r.gather.n-1].File) {
+			a.off.Store(true)
+			return false
+		}
+	}
+	return true
+}
+
+// finish verifies the blocks and completes the read, or passes it to a reader. It runs on the loop.
+func (r *asyncRead) finish(err error) {
+	op, fill, ok := r.op, r.fill, err == nil
+	b := op.b
+	defer b.async.leave()
+	for m := r.stored; m != 0 && ok; m &= m - 1 {
+		i := bits.TrailingZeros16(uint16(m))
+		ok = blockSum(r.to.block(i)) == op.place[i].sum
+	}
+	r.release()
+	if !ok {
+		op.Bufs.Release()
+		op.retried = true
+		op.handOver(fill)
+		return
+	}
+	op.end(fill, op.accept(fill))
+}
+
+// release gives back the files and r itself.
+func (r *asyncRead) release() {
+	r.gather.release(r.op.b)
+	r.op, r.fill, r.to = nil, nil, target{}
+	asyncPool.Put(r)
+}

@@ -1,0 +1,191 @@
+package brick
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	pebblefs "github.com/cockroachdb/pebble/v2/vfs"
+
+	"petal/cluster/loop"
+	"petal/cluster/slab"
+	"petal/journal/vfs"
+	"petal/placement"
+)
+
+func newLoop(t testing.TB) *loop.Loop {
+	l, err := loop.New()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(l.Close)
+	return l
+}
+
+// withChunks returns a brick whose first n chunks are in extents, and their contents.
+func withChunks(t testing.TB, o Options, n int) (*Brick, [][]byte) {
+	b, rng := openNew(t, o), rand.New(rand.NewPCG(1, 2))
+	var data [][]byte
+	for c := range n {
+		r := record(b, rng, placement.Key{Family: 1, Node: 1, Chunk: placement.Chunk(c)}, placement.Full, Write)
+		write(t, b, r)
+		data = append(data, bytes.Clone(r.Buf.Bytes()))
+		r.Buf.Release()
+	}
+	if err := b.Close(); err != nil {
+		t.Fatal(err)
+	}
+	b = reopen(t, o)
+	t.Cleanup(func() { b.Close() })
+	return b, data
+}
+
+// readBlock starts a read of one block of a brick from withChunks.
+func readBlock(b *Brick, chunk, i int, done func(*ReadOp)) {
+	b.Read(&ReadOp{Family: 1, Lineage: []placement.Epoch{1}, Chunk: placement.Chunk(chunk), First: i, Count: 1, Done: func(op *ReadOp) {
+		done(op)
+		op.Bufs.Release()
+	}})
+}
+
+// TestAsyncReads checks on a real drive that reads whose locations are in memory need no reader, even if there are more
+// than the kernel's queue holds, and that damaged and truncated data is still reported.
+func TestAsyncReads(t *testing.T) {
+	o := realOptions(t)
+	o.Loop, o.Cache, o.Readers = newLoop(t), nil, 1
+	b, data := withChunks(t, o, 4)
+	if b.async.queue == nil {
+		t.Skip("the temporary directory does not support O_DIRECT, or the kernel lacks AIO")
+	}
+	readAll := func(rounds int, want func(op *ReadOp) bool) {
+		var all sync.WaitGroup
+		for n := range rounds * len(data) * placement.BlocksPerChunk {
+			all.Add(1)
+			readBlock(b, n%len(data), n/len(data)%placement.BlocksPerChunk, func(op *ReadOp) {
+				defer all.Done()
+				if !want(op) {
+					t.Errorf("block %d of chunk %d: error %v, repeated by a reader: %v", op.First, op.Chunk, op.Err, op.retried)
+				}
+			})
+		}
+		all.Wait()
+	}
+	intact := func(op *ReadOp) bool {
+		return op.Err == nil && bytes.Equal(op.Bufs[0].Bytes(), block(data[op.Chunk], op.First))
+	}
+	readAll(1, intact)
+	var retried atomic.Int32
+	readAll(2*asyncDepth/len(data)/placement.BlocksPerChunk, func(op *ReadOp) bool {
+		if op.retried {
+			retried.Add(1)
+		}
+		return intact(op)
+	})
+	if retried.Load() == 2*asyncDepth && !b.async.off.Load() {
+		t.Error("no read has completed asynchronously")
+	}
+
+	var at places
+	if err := b.find(&ReadOp{Family: 1, Lineage: []placement.Epoch{1}, Chunk: 2, First: 5, Count: 1}, &at); err != nil {
+		t.Fatal(err)
+	}
+	file, err := os.OpenFile(filepath.Join(o.Path, dataName(0)), os.O_RDWR, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer file.Close()
+	if _, err := file.WriteAt([]byte("damage"), int64(at[5].slot.offset())); err != nil {
+		t.Fatal(err)
+	}
+	if err := file.Sync(); err != nil {
+		t.Fatal(err)
+	}
+	bad := func(op *ReadOp) bool {
+		medium, ok := errors.AsType[*MediumError](op.Err)
+		return ok && medium.Blocks == 1<<op.First
+	}
+	readAll(1, func(op *ReadOp) bool {
+		if op.Chunk == 2 && op.First == 5 {
+			return bad(op)
+		}
+		return intact(op)
+	})
+	if err := file.Truncate(0); err != nil {
+		t.Fatal(err)
+	}
+	readAll(1, bad)
+}
+
+// slowReads returns the options of a brick in memory, whose reads of extents first call wait.
+func slowReads(t testing.TB, wait func()) Options {
+	fsys := vfs.NewFault(vfs.NewMemory(1<<30), vfs.Plan{}, 1)
+	fsys.OnOp = func(op vfs.Op) error {
+		if op.Kind == vfs.OpRead && strings.HasPrefix(op.Name, "data/") {
+			wait()
+		}
+		return nil
+	}
+	return Options{FS: fsys, MapFS: pebblefs.NewMem(), Path: "brick", Pool: slab.New(64 << 20), Loop: newLoop(t),
+		JournalBytes: 4 << 20, SegmentBytes: 1 << 20, CapacityBytes: 1 << 30}
+}
+
+// TestReadsThatHang checks that a brick without AIO has many reads in flight, and that reads which hang delay neither
+// other reads nor writes.
+func TestReadsThatHang(t *testing.T) {
+	const hanging = 200
+	var hang atomic.Bool
+	arrived, release := make(chan struct{}, hanging), make(chan struct{})
+	b, _ := withChunks(t, slowReads(t, func() {
+		if hang.Load() {
+			arrived <- struct{}{}
+			<-release
+		}
+	}), 1)
+	var all sync.WaitGroup
+	defer all.Wait()
+	defer close(release)
+	hang.Store(true)
+	for n := range hanging {
+		all.Add(1)
+		readBlock(b, 0, 0, func(*ReadOp) { all.Done() })
+		select {
+		case <-arrived:
+		case <-time.After(time.Minute):
+			hang.Store(false)
+			t.Fatalf("only %d reads are in flight", n)
+		}
+	}
+	hang.Store(false)
+	write(t, b, record(b, rand.New(rand.NewPCG(3, 4)), placement.Key{Family: 1, Node: 1, Chunk: 1}, 1, Write))
+	if _, err := read(b, 1, []placement.Epoch{1}, 0); err != nil {
+		t.Error(err)
+	}
+}
+
+// BenchmarkReadDepth reads blocks from a drive in memory that takes 2 ms for each read, however many are in flight. The
+// rate must grow with the depth.
+func BenchmarkReadDepth(bench *testing.B) {
+	for _, depth := range []int{32, 128, 256} {
+		bench.Run(fmt.Sprint("depth=", depth), func(bench *testing.B) {
+			latency := func() { <-time.After(2 * time.Millisecond) } // a property of the simulated drive
+			b, data := withChunks(bench, slowReads(bench, latency), 16)
+			inFlight := make(chan struct{}, depth)
+			for n := 0; bench.Loop(); n++ {
+				inFlight <- struct{}{}
+				readBlock(b, n%len(data), 0, func(*ReadOp) { <-inFlight })
+			}
+			bench.ReportMetric(float64(bench.N)/bench.Elapsed().Seconds(), "reads/s")
+			for range depth {
+				inFlight <- struct{}{}
+			}
+		})
+	}
+}
