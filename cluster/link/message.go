@@ -119,8 +119,8 @@ func (m *Machine) peerDown(p placement.Member, now time.Duration) {
 	}
 }
 
-// TickIn returns how soon the Machine needs an EventTick. Commits must be announced within a millisecond
-// (R4); complaints and repeated proposals are less urgent.
+// TickIn returns how soon the Machine needs an EventTick. A millisecond means that there are commits to
+// announce, which the caller may delay as far as R4 allows. Complaints and repeated proposals are less urgent.
 func (m *Machine) TickIn() time.Duration {
 	if len(m.committedQueue) > 0 || m.broken(FaultNoOrder) && m.used > 0 {
 		return time.Millisecond

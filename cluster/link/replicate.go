@@ -165,8 +165,8 @@ func (m *Machine) commit(b *bucket) {
 	m.emit(Effect{Kind: EffectCommit, Rec: r})
 }
 
-// queueCommitted queues a bucket whose commits must be announced to the other members within a millisecond
-// (R4).
+// queueCommitted queues a bucket whose commits must be announced to the other members with the next
+// tick (R4).
 func (m *Machine) queueCommitted(n placement.Bucket, b *bucket) {
 	if !b.queued && m.ackSet(b).Without(m.o.Self) != 0 {
 		b.queued = true

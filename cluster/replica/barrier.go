@@ -115,6 +115,10 @@ func (s *Server) startBarrier(q *barrierRequest) {
 			continue
 		}
 		l.barriers = append(slices.DeleteFunc(l.barriers, func(b *barrier) bool { return b.q.dead.Load() }), &barrier{q: q})
+		if l.noticeQueued { // the other members cannot complete the barrier while they have records in doubt
+			l.noticeUrgent = true
+			l.queueNotice()
+		}
 		l.recountBarriers()
 		l.checkBarriers()
 		l.unlockAndRun()

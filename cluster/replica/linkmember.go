@@ -79,6 +79,7 @@ type linkMember struct {
 
 	tickAt       time.Duration // time of the next tick; 0 if none is scheduled
 	noticeQueued bool          // this member is in Server.notices
+	noticeUrgent bool          // a commit of the current step must be announced within urgentNoticeDelay
 	tick         times.Timer
 
 	inbox struct {
@@ -332,10 +333,11 @@ func (l *linkMember) wake() {
 
 func (l *linkMember) armTick(now time.Duration) {
 	in := l.m.TickIn()
-	if in <= noticeDelay {
+	if in <= urgentNoticeDelay {
 		l.queueNotice()
 		return
 	}
+	l.noticeUrgent = false
 	at := now + in
 	if l.tickAt != 0 && l.tickAt <= at {
 		return
@@ -414,6 +416,7 @@ func (l *linkMember) commit(r link.Record) {
 	if l.linkView.parity {
 		l.countChange(t.rec)
 	}
+	l.noticeUrgent = l.noticeUrgent || t.rec.Kind != brick.Write || t.rec.Merge || len(l.barriers) > 0
 	l.finished.push(t)
 	l.leaveBarriers(t)
 	l.retryDue = true

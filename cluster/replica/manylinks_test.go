@@ -81,7 +81,7 @@ func (c *hasty) AfterFunc(d time.Duration, f func()) times.Timer {
 	return c.Clock.AfterFunc(d, f)
 }
 
-// TestNoticesShareATimer checks that concurrent commits in many links are announced within a millisecond
+// TestNoticesShareATimer checks that concurrent commits in many links are announced within noticeDelay
 // (R4), using one timer for all links.
 func TestNoticesShareATimer(t *testing.T) {
 	w := manyLinks(t, 2, 2, 64)
@@ -102,6 +102,42 @@ func TestNoticesShareATimer(t *testing.T) {
 	}
 	for p := uint32(0); p < 64; p += 2 { // without the notice it would redirect reads to the head
 		w.want(w.nodes[1], w.chunkOf(p, 0), 0, pattern(1, 4096))
+	}
+}
+
+// TestUrgentNotices checks that the other member learns of a commit within urgentNoticeDelay if it frees space, or if a
+// barrier waits for it. Ordinary writes are announced later, so that they can share messages.
+func TestUrgentNotices(t *testing.T) {
+	for _, reason := range []string{"none", "zero", "barrier before the commit", "barrier after the commit"} {
+		w := newWorld(t, 1, 2, placement.Mirror)
+		w.opened()
+		c := w.chunkOf(0, 0)
+		head, other := w.nodes[0], w.nodes[1]
+		barrier := func() {
+			w.disks[diskKey1].vver++
+			head.s.apply(w.state(1))
+			head.s.Barrier(BarrierID{1, 1}, []DiskVer{{testFamily, testEpoch, 2}}, func([]LinkVer) {})
+		}
+		var x *try
+		if reason == "zero" {
+			x = w.op(head, Zero, c, 0, 4096)
+			head.s.Do(&x.Op)
+		} else {
+			x = w.write(head, c, 0, pattern(1, 4096))
+		}
+		if reason == "barrier before the commit" {
+			barrier()
+		}
+		if w.ok(x); reason == "barrier after the commit" {
+			barrier()
+		}
+		inDoubt := func() bool { return other.s.stores[0].Conflict(testFamily, []placement.Epoch{testEpoch}, c, 1) }
+		if w.run(2 * urgentNoticeDelay); inDoubt() != (reason == "none") {
+			t.Errorf("%s: in doubt after %v: %v", reason, 2*urgentNoticeDelay, inDoubt())
+		}
+		if w.run(noticeDelay); inDoubt() {
+			t.Errorf("%s: the commit is still not announced", reason)
+		}
 	}
 }
 

@@ -7,8 +7,13 @@ import (
 	"petal/cluster/link"
 )
 
-// noticeDelay is the time within which the head announces commits to the other members (R4).
-const noticeDelay = time.Millisecond
+// The head announces a commit to the other members within noticeDelay (R4), unless its next record of the bucket does so
+// earlier. Until then those members only redirect reads of the blocks. If more depends on the notice, such as a barrier or
+// the space that an UNMAP frees, the head sends it within urgentNoticeDelay.
+const (
+	noticeDelay       = 10 * time.Millisecond
+	urgentNoticeDelay = time.Millisecond
+)
 
 // notices lists the members that have commits to announce. A node has about a hundred links, and each has
 // little to announce. They therefore share one timer, so that their messages are sent together.
@@ -16,20 +21,28 @@ type notices struct {
 	mu      sync.Mutex
 	members []*linkMember // if not empty, the timer is running
 	spare   []*linkMember
+	urgent  bool // a second timer is running, with urgentNoticeDelay
 }
 
-// queueNotice schedules a tick of the member's state machine within noticeDelay. The mutex is held.
+// queueNotice schedules a tick of the member's state machine within noticeDelay, or within urgentNoticeDelay
+// if l.noticeUrgent is set. The mutex is held.
 func (l *linkMember) queueNotice() {
-	if l.noticeQueued {
+	if l.noticeQueued && !l.noticeUrgent {
 		return
 	}
-	l.noticeQueued = true
 	n := &l.s.notices
 	n.mu.Lock()
-	n.members = append(n.members, l)
-	first := len(n.members) == 1
+	first, hurry := len(n.members) == 0 && !l.noticeQueued, l.noticeUrgent && !n.urgent
+	if !l.noticeQueued {
+		n.members = append(n.members, l)
+	}
+	n.urgent = n.urgent || hurry
 	n.mu.Unlock()
-	if first {
+	l.noticeQueued, l.noticeUrgent = true, false
+	switch {
+	case hurry:
+		l.s.c.Clock.AfterFunc(urgentNoticeDelay, l.s.sendNotices)
+	case first:
 		l.s.c.Clock.AfterFunc(noticeDelay, l.s.sendNotices)
 	}
 }
@@ -38,7 +51,7 @@ func (s *Server) sendNotices() {
 	n := &s.notices
 	n.mu.Lock()
 	members := n.members
-	n.members, n.spare = n.spare, nil
+	n.members, n.spare, n.urgent = n.spare, nil, false
 	n.mu.Unlock()
 	for _, l := range members {
 		l.lock()
