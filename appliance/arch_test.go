@@ -38,6 +38,7 @@ placement/erasure         > placement
 
 cluster/times
 cluster/slab
+cluster/loop
 cluster/job               > cluster/times
 cluster/qos               > cluster/times
 cluster/blocklock         > placement
@@ -45,8 +46,8 @@ cluster/cache             > cluster/slab, placement
 cluster/wire              > cluster/cache, cluster/slab, placement
 cluster/link              > placement
 cluster/peer/pki          > placement
-cluster/peer              > cluster/peer/pki, cluster/cache, cluster/wire, cluster/slab, cluster/times, placement
-cluster/brick             > journal, journal/vfs, journal/record, cluster/slab, cluster/cache, placement
+cluster/peer              > cluster/peer/pki, cluster/cache, cluster/loop, cluster/wire, cluster/slab, cluster/times, placement
+cluster/brick             > journal, journal/vfs, journal/record, cluster/slab, cluster/cache, cluster/loop, placement
 cluster/phrase
 cluster/meta/metapb
 cluster/meta              > cluster/meta/metapb, cluster/times, placement
@@ -63,7 +64,7 @@ cluster/barrier           > cluster/meta, cluster/meta/metapb, cluster/query, cl
 cluster/snapshot          > cluster/barrier, cluster/job, cluster/meta, cluster/meta/metapb, cluster/replica, cluster/times, cluster/volume, placement
 cluster                   > cluster/barrier, cluster/query, cluster/brick, cluster/cache, cluster/job, cluster/consensus, cluster/keeper
                           > cluster/shard, cluster/meta, cluster/meta/metapb, cluster/peer, cluster/peer/pki, cluster/qos, cluster/replica
-                          > cluster/slab, cluster/times, cluster/volume, cluster/wire, journal, journal/vfs, placement, cluster/snapshot
+                          > cluster/slab, cluster/times, cluster/volume, cluster/wire, journal, journal/vfs, placement, cluster/snapshot, cluster/loop
 cluster/sim               > cluster, cluster/volume, cluster/brick, cluster/cache, cluster/job, cluster/consensus, cluster/keeper, cluster/link
                           > cluster/meta, cluster/meta/metapb, cluster/replica, cluster/slab, cluster/times, cluster/wire, journal, journal/vfs
                           > placement, placement/erasure
@@ -82,6 +83,7 @@ appliance/logging         > appliance/api, appliance/config
 appliance/keypair         > appliance/config
 appliance/apierr          > cluster, cluster/meta, cluster/volume, appliance/api
 appliance/export          > cluster, cluster/meta, cluster/query, cluster/volume, placement, target, target/lun, appliance/config
+                          > cluster/loop, target/session
 appliance/doctor          > cluster/meta, cluster/peer, appliance/api, appliance/config, appliance/export, appliance/keypair
 appliance/offline         > cluster, cluster/brick, cluster/meta, cluster/slab, cluster/times, journal/vfs, placement, appliance/api
                           > appliance/config, appliance/export, appliance/health, appliance/keypair, appliance/logging
@@ -94,7 +96,7 @@ appliance/admin           > cluster, cluster/job, cluster/meta, cluster/meta/met
                           > appliance/doctor, appliance/keypair, appliance/logging, appliance/notify, appliance/stream, appliance/telemetry, appliance/transfer
 appliance                 > cluster, cluster/meta, target, appliance/admin, appliance/api, appliance/api/server, appliance/config
                           > appliance/export, appliance/keypair, appliance/logging, appliance/offline, appliance/telemetry, appliance/transfer
-                          > appliance/web
+                          > appliance/web, cluster/loop
 appliance/setup           > appliance/api, appliance/config, appliance/offline
 appliance/demo            > appliance/api, appliance/config, target/initiator
 appliance/cli             > appliance/doctor, appliance/setup, appliance/demo, cluster/meta, target/initiator, target/initiator/load, target/iscsi

@@ -91,6 +91,11 @@ type partitionConn struct {
 	read, write time.Time // deadlines
 }
 
+// Unwrap and Paused implement loop.Pausable.
+func (c *partitionConn) Unwrap() net.Conn { return c.Conn }
+
+func (c *partitionConn) Paused() bool { return c.partition.healed.Load() != nil }
+
 func (c *partitionConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if waited := c.partition.wait(c.closed, c.deadline(&c.read)); waited != nil {

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -23,6 +24,7 @@ import (
 	"petal/appliance/telemetry"
 	"petal/appliance/transfer"
 	"petal/cluster"
+	"petal/cluster/loop"
 	"petal/cluster/meta"
 	"petal/target"
 )
@@ -101,6 +103,7 @@ type appliance struct {
 	portals   listeners                     // opened at start, and kept until they are served
 	admin     adminListeners
 	peers     net.Listener // nil without cluster.listen
+	loops     *loop.Group
 	node      *cluster.Node
 	server    *target.Server
 	exports   *export.Exporter
@@ -143,7 +146,7 @@ func (a *appliance) start(ctx context.Context) error {
 	a.onRelease(remove)
 	a.metrics = telemetry.NewMetrics(func() *meta.State { return a.exports.Names() })
 	iscsi := a.conf.ISCSI
-	a.exports = export.New(export.Config{Node: a.node, Portals: a.conf.Portals, Log: a.log,
+	a.exports = export.New(export.Config{Node: a.node, Portals: a.conf.Portals, Log: a.log, Loops: a.loops,
 		Forget: a.metrics.Forget,
 		Target: target.Config{NopInterval: iscsi.NopInterval, NopTimeout: iscsi.NopTimeout, LoginTimeout: iscsi.LoginTimeout,
 			Observe: a.metrics.Session}})
@@ -203,7 +206,11 @@ func (a *appliance) open(ctx context.Context) (err error) {
 		return err
 	}
 	opt := offline.NodeOptions(a.conf, a.log)
-	opt.Version = Version
+	if a.loops, err = loop.NewGroup(runtime.GOMAXPROCS(0)); err != nil {
+		return err
+	}
+	a.onRelease(a.loops.Close)
+	opt.Version, opt.Loops = Version, a.loops
 	if note := offline.TimeoutNote(a.conf.Time); note != "" {
 		a.log.Warn(note)
 	}

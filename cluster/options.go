@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petal/cluster/brick"
+	"petal/cluster/loop"
 	"petal/cluster/meta"
 	"petal/cluster/times"
 )
@@ -55,6 +56,8 @@ type Options struct {
 	ResyncRate int64
 	// ColdAfter is the interval at which data written to parity disks is sealed. 0 means DefaultColdAfter.
 	ColdAfter time.Duration
+	// Loops runs the bricks and the connections to other nodes. If it is nil, they use goroutines.
+	Loops *loop.Group
 	// Listener replaces Listen, and Dial replaces net.Dial, so that a demonstration can partition the
 	// network.
 	Listener net.Listener

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"petal/cluster/brick"
+	"petal/cluster/loop"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/replica"
@@ -88,6 +89,7 @@ func (n *Node) brickOptions(b *configuredBrick, number uint32) brick.Options {
 		DoneFor: func() time.Duration { return 4 * n.times.Longest().Lease },
 		OnLost:  func(rec *brick.Recovery) error { return n.checkJournalLoss(b, number, rec) },
 		OnFail:  func(err error) { n.brickFailed(number, err) },
+		Loop:    n.opt.Loops.Pick(loop.ForBrick),
 	}
 	if n.env.Manual { // a simulator has its own time
 		o.Now = func() time.Time { return time.Unix(0, int64(n.env.Clock.Now())) }

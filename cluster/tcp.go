@@ -50,6 +50,7 @@ func transportOf(opt *Options, id *identity) func(placement.NodeID, Handler) (Tr
 			Cluster: id.Cluster, Self: self, Generation: n.generation, Release: releaseText(opt.Version), TLS: own,
 			Plain: opt.Plain, Pool: n.pool, Handler: h, Joiner: joiner{n}, Clock: times.Real{}, Times: n.times, Log: opt.Log,
 			WasRemoved: func(id placement.NodeID) bool { return n.State().Gone(id) }, Refused: n.logRefusal, Expelled: n.handleExpelled,
+			Loops: opt.Loops,
 		}
 		o.Recorded = func() []string {
 			if node := n.State().Node(self); node != nil {

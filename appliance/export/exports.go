@@ -14,6 +14,7 @@ import (
 
 	"petal/appliance/config"
 	"petal/cluster"
+	"petal/cluster/loop"
 	"petal/cluster/meta"
 	"petal/cluster/volume"
 	"petal/target"
@@ -89,8 +90,9 @@ type Config struct {
 	Node    *cluster.Node
 	Portals []config.Portal
 	Log     *slog.Logger
+	Loops   *loop.Group // runs the sessions; if it is nil, they use goroutines
 
-	// Target configures the iSCSI server. New sets its Log, Current, Moving and Refused.
+	// Target configures the iSCSI server. New sets its Log, Current, Moving, Refused and Adopt.
 	Target target.Config
 	// Forget is called with the disks that were deleted or renamed. It may be nil.
 	Forget func([]*meta.Disk)
@@ -105,6 +107,7 @@ func New(c Config) *Exporter {
 	e.names.Store(e.state)
 	c.Target.Log, c.Target.Current, c.Target.Moving = c.Log, e.upToDate, e.moving()
 	c.Target.Refused = func(r target.Refusal) { c.Node.Sessions.LoginRefused(r.Host, r.Text) }
+	c.Target.Adopt = adoptInto(c.Loops, c.Log)
 	e.server = target.New(c.Target)
 	return e
 }

@@ -153,6 +153,7 @@ func TestResize(t *testing.T) {
 // appear in the status, no write may be acknowledged, and the node must keep answering and stop cleanly. Once
 // the drive works again, all acknowledged data must be intact.
 func TestBrickFails(t *testing.T) {
+	withoutAsyncIO(t)
 	need(t, "strace", "strace")
 	dir, state := t.TempDir(), filepath.Join(t.TempDir(), "state")
 	d := startDemo(t, dir, "--size", "64MiB")

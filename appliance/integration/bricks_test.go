@@ -44,7 +44,11 @@ func (n *node) brick(t *testing.T, node string, number uint32) (found api.NodeBr
 	return found
 }
 
-// breaks makes all further writes to a brick's journal fail, as if its drive had been pulled.
+// withoutAsyncIO makes the test's nodes write their journals with pwritev, because strace cannot select the calls of
+// io_submit by file.
+func withoutAsyncIO(t *testing.T) { t.Setenv("PETAL_ASYNC_IO", "off") }
+
+// breaks makes all further writes to a brick's journal fail, as if its drive had been pulled. See withoutAsyncIO.
 func (n *node) breaks(t *testing.T, path string) {
 	t.Helper()
 	pid := n.status(t).PID
@@ -74,6 +78,7 @@ func (n *node) breaks(t *testing.T, path string) {
 // load. Data must move to the new drive and off the drained one. The pulled drive's data must be rebuilt as
 // soon as it is declared lost. Hosts must see no error and lose no data.
 func TestDisksComeAndGo(t *testing.T) {
+	withoutAsyncIO(t)
 	need(t, "strace", "strace")
 	a, b := disked(t, "n1", 3), disked(t, "n2", 2)
 	must(t, runLimit, binary, "cluster", "init", "--config", a.file())

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -18,21 +17,13 @@ import (
 	"petal/target/initiator/load"
 )
 
-// slowDown uses strace to delay each write to the journal of a node's brick, like a failing drive. The
-// returned function removes the delay.
+// slowDown uses strace to block each submission of asynchronous I/O, like a failing drive whose queue is full. That
+// delays the journal of the node's brick, but not that of its cluster state. The returned function removes the delay.
 func (d *demo) slowDown(node int, by time.Duration) (well func()) {
 	d.t.Helper()
 	need(d.t, "strace", "strace")
-	const writes = "pwrite64,pwritev,pwritev2"
-	args := []string{"-f", "-qq", "-o", "/dev/null", "-p", strconv.Itoa(d.pidOf(node)), "-e", "trace=" + writes,
-		"-e", fmt.Sprintf("inject=%s:delay_exit=%d", writes, by.Microseconds())}
-	segments, err := filepath.Glob(filepath.Join(d.dir, fmt.Sprintf("n%d", node), "brick", "journal", "*.seg"))
-	if err != nil || len(segments) == 0 {
-		d.t.Fatalf("no journal of n%d: %v", node, err)
-	}
-	for _, file := range segments {
-		args = append(args, "-P", file)
-	}
+	args := []string{"-f", "-qq", "-o", "/dev/null", "-p", strconv.Itoa(d.pidOf(node)), "-e", "trace=io_submit",
+		"-e", fmt.Sprintf("inject=io_submit:delay_exit=%d", by.Microseconds())}
 	tracer := exec.Command("strace", args...)
 	tracer.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := tracer.Start(); err != nil {
