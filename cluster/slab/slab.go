@@ -210,6 +210,9 @@ func (p *Pool) warm(c int) *Buf {
 // grow adds an arena of cold buffers. Called with the class locked.
 func (p *Pool) grow(c int) {
 	cl := &p.class[c]
+	if n := len(cl.arenas); n > 0 && classSize[c] == Large {
+		go makeHuge(cl.arenas[n-1]) // no buffer is cold, so this arena is entirely in use
+	}
 	mem := mmap(arenaBytes, unix.PROT_READ|unix.PROT_WRITE)
 	cl.arenas = append(cl.arenas, mem)
 	p.mapped.Add(arenaBytes)
@@ -222,6 +225,14 @@ func (p *Pool) grow(c int) {
 		b.next, cl.cold = cl.cold, b
 	}
 }
+
+// makeHuge asks the kernel to move an arena to one huge page. Direct I/O then pins and maps fewer pages. The call may
+// wait while the kernel compacts memory. It never changes the contents, and its failure is harmless: the kernel may be
+// too old, have no huge page, or find the arena pinned or unmapped.
+//
+// MADV_HUGEPAGE would be simpler. But the kernel would then fill in the pages that freeze has returned, and the pool
+// would exceed its limit.
+func makeHuge(arena []byte) { _ = unix.Madvise(arena, unix.MADV_COLLAPSE) }
 
 // cool returns warm free memory to the system, largest buffers first, until it has released "want" bytes or
 // none is left. It returns the number of bytes released.
