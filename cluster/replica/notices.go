@@ -11,7 +11,7 @@ import (
 // earlier. Until then those members only redirect reads of the blocks. If more depends on the notice, such as a barrier or
 // the space that an UNMAP frees, the head sends it within urgentNoticeDelay.
 const (
-	noticeDelay       = 10 * time.Millisecond
+	noticeDelay       = 8 * time.Millisecond // leaves time for the message within the 10 ms of R4
 	urgentNoticeDelay = time.Millisecond
 )
 
