@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"maps"
 	"sync"
 	"time"
 
@@ -38,6 +39,7 @@ type history struct {
 	// operations that took effect but have no entry, such as those from before a rejoin, with their expiry
 	// times
 	knownOps map[placement.OpID]time.Duration
+	sweepAt  time.Duration // earliest time of the next search for expired entries in knownOps
 }
 
 // bucketHistories locates the history of each bucket of a gmap.
@@ -75,6 +77,10 @@ const (
 	// historyLimit. If the cluster's time scale is raised, history.keep may return a longer time. No coordinator
 	// resends an operation after that time (R13).
 	keepOpsFor = 10 * time.Second
+
+	// sweepEvery is the minimum time between two searches for expired entries in history.knownOps. A search takes
+	// milliseconds, during which the brick commits no record.
+	sweepEvery = time.Second
 
 	// opsMax is the maximum number of a bucket's recent operations that are sent to a rejoining member.
 	opsMax = 4096
@@ -276,15 +282,11 @@ func (h *history) addKnownOp(id placement.OpID, now time.Duration) {
 	if h.knownOps == nil {
 		h.knownOps = map[placement.OpID]time.Duration{}
 	}
-	if len(h.knownOps) >= historyMax {
-		for old, until := range h.knownOps {
-			if until < now {
-				delete(h.knownOps, old)
-			}
-		}
-		if len(h.knownOps) >= historyMax {
-			return
-		}
+	if len(h.knownOps) >= historyMax && now >= h.sweepAt {
+		h.sweepAt = now + sweepEvery
+		maps.DeleteFunc(h.knownOps, func(_ placement.OpID, until time.Duration) bool { return until < now })
 	}
-	h.knownOps[id] = now + h.keep()
+	if len(h.knownOps) < historyLimit {
+		h.knownOps[id] = now + h.keep()
+	}
 }

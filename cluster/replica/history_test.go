@@ -209,4 +209,10 @@ func TestHistoryKeepsRecentOps(t *testing.T) {
 	if !h.tookEffect(id(1)) {
 		t.Error("an operation reported by another head is forgotten before 10 s are over")
 	}
+	if !h.tookEffect(id(1 + historyMax)) {
+		t.Error("an operation reported by another head is not remembered after historyMax others")
+	}
+	if h.addKnownOp(id(0), 2*time.Hour); len(h.knownOps) != 1 {
+		t.Errorf("%d operations are remembered, though all but one have expired", len(h.knownOps))
+	}
 }
