@@ -110,9 +110,9 @@ const (
 	queueMessagesMax = 64 << 10
 
 	// Limits on unauthenticated connections: their total number, their number per address, and the bytes that
-	// each may send.
-	unauthenticatedMax        = 128
-	unauthenticatedPerAddress = 16
+	// each may send. The numbers suffice for 32 peers that dial concurrently, and for 4 at one address.
+	unauthenticatedMax        = 32 * connsPerPeerMax
+	unauthenticatedPerAddress = 4 * connsPerPeerMax
 	unauthenticatedBytes      = 16 << 10
 )
 

@@ -12,8 +12,8 @@ import (
 // lower offer. The dialling node opens the first connection of a class, and the others once it knows the answer.
 
 const (
-	// widthMax keeps the concurrent handshakes of a session well below unauthenticatedPerAddress.
-	widthMax = 4
+	widthMax        = 4
+	connsPerPeerMax = 2*widthMax + 2 // with those for background work and raft
 
 	// coresPerWidth is the number of cores that one connection in each of two classes can keep busy, because each
 	// connection has a reader and a writer. On fewer cores, more connections would only make the batches smaller.

@@ -101,8 +101,8 @@ func (x *tombstones) has(id placement.OpID) bool {
 }
 
 // lowSpaceBytes is the free space below which the head sends a member no writes that need new space. It is
-// more than the data that can be in flight to one member, so a member has room for every record that has
-// already been sent to it.
+// normally more than the data in flight to one member. A member that has no room for a record leaves the link
+// (leaveForSpace).
 const lowSpaceBytes = 64 << 20
 
 // lowMergeBytes replaces lowSpaceBytes for the records of a merge. It is twice the amount of data that a

@@ -56,8 +56,8 @@ type Store interface {
 }
 
 // Transport carries messages to other nodes. Send does not retain m, never blocks and never calls back. It
-// returns false if the connection is down or its queue is full. Messages of one class arrive in the order of
-// the calls. After the connection breaks, no message is delivered until the Server has been notified with
+// returns false if the connection is down or its queue is full. Messages arrive in the order that wire.Class
+// describes. After the connection breaks, no message is delivered until the Server has been notified with
 // Down and then Up.
 type Transport interface {
 	Send(to placement.NodeID, m *wire.Message) bool
