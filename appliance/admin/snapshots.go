@@ -16,8 +16,8 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/phrase"
-	"petal/placement"
 	"petal/cluster/snapshot"
+	"petal/placement"
 )
 
 // snapshots creates, deletes and describes snapshots, and rolls disks back.
