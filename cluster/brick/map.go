@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"sync"
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -52,11 +51,12 @@ const memTable = 8 << 20
 // read-only. Otherwise Pebble would treat unreadable data as absent, delete files that it does not recognize,
 // and retry the compaction of damaged tables forever.
 func (o *Options) openMap(fsys pebblefs.FS, readOnly bool) (*pmap, error) {
-	return openMap(fsys, o.mapDir(), readOnly, o.MapCacheBytes+2*memTable, o.OpenFiles/4, o.Log)
+	return openMap(fsys, o.mapDir(), readOnly, o.MapCacheBytes, o.OpenFiles/4, o.Log)
 }
 
 func openMap(fsys pebblefs.FS, dir string, readOnly bool, cache int64, files int, log *slog.Logger) (_ *pmap, err error) {
-	m := &pmap{cache: pebble.NewCache(cache), idle: make(chan struct{}, 1)}
+	m := &pmap{cache: pebble.NewCache(cache - cache/4 + 2*memTable), idle: make(chan struct{}, 1)}
+	m.hot.limit = hotBytesMin + cache/4
 	m.pebbleErrors.init(log)
 	defer func() {
 		if err != nil {
@@ -194,7 +194,7 @@ func (m *pmap) lookup(k placement.Key, e *entry) error {
 	v, c, err := m.db.Get(appendKey(kb[:0], k))
 	if errors.Is(err, pebble.ErrNotFound) {
 		*e = entry{}
-		m.hot.put(k, e, gen)
+		m.hot.put(k, nil, gen)
 		return nil
 	} else if err != nil {
 		return mapError(err)
@@ -203,7 +203,7 @@ func (m *pmap) lookup(k placement.Key, e *entry) error {
 	if err := parseEntry(v, e); err != nil {
 		return err
 	}
-	m.hot.put(k, e, gen)
+	m.hot.put(k, v, gen)
 	return nil
 }
 
@@ -332,79 +332,4 @@ func (m *pmap) split(parts int) (at [][]byte) {
 		at = append(at, all[i*len(all)/parts])
 	}
 	return at
-}
-
-// hotEntries is a direct-mapped cache of decoded entries, including absent ones. After a miss, a caller reads
-// the map and calls put. The map may change in between, so get returns a generation number, which increases
-// with each change. The caller passes that number to put, which does nothing if the generation has increased
-// since. The cache therefore never holds an outdated entry.
-type hotEntries struct {
-	shards [hotShards]hotShard
-}
-
-const (
-	hotShards = 64
-	hotSlots  = 256
-)
-
-type hotShard struct {
-	mu    sync.Mutex
-	gen   uint64
-	slots []hotSlot
-}
-
-type hotSlot struct {
-	key   placement.Key
-	entry entry
-}
-
-func (h *hotEntries) find(k placement.Key) (*hotShard, int) {
-	x := hashKey(k)
-	return &h.shards[x>>58], int(x >> 32 % hotSlots)
-}
-
-// get copies a cached entry, or returns the generation for a later put.
-func (h *hotEntries) get(k placement.Key, e *entry) (gen uint64, ok bool) {
-	s, i := h.find(k)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.slots != nil && s.slots[i].key == k {
-		*e = s.slots[i].entry
-		return s.gen, true
-	}
-	return s.gen, false
-}
-
-func (h *hotEntries) put(k placement.Key, e *entry, gen uint64) {
-	s, i := h.find(k)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.gen != gen {
-		return
-	}
-	if s.slots == nil {
-		s.slots = make([]hotSlot, hotSlots)
-	}
-	s.slots[i] = hotSlot{k, *e}
-}
-
-// set replaces the cached entry of k after the map was written.
-func (h *hotEntries) set(k placement.Key, e *entry) {
-	s, i := h.find(k)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.gen++
-	if s.slots != nil && s.slots[i].key == k {
-		s.slots[i].entry = *e
-	}
-}
-
-func (h *hotEntries) clear() {
-	for i := range h.shards {
-		s := &h.shards[i]
-		s.mu.Lock()
-		s.gen++
-		s.slots = nil
-		s.mu.Unlock()
-	}
 }
