@@ -32,7 +32,7 @@ func TestEarlierBuild(t *testing.T) {
 		t.Fatal(err)
 	}
 	list := pairs(o)
-	if len(list) != 4 {
+	if len(list) != 6 {
 		t.Fatalf("pairs: %+v", list)
 	}
 	for _, server := range [][2]string{{list[0].Peer, "old-petal"}, {list[0].Subject, "new-petal"}} {

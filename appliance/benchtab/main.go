@@ -40,6 +40,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -129,33 +130,37 @@ type pair struct {
 	Result    *load.Result `json:"result,omitempty"`
 }
 
+// newPair returns a pair in write-through mode.
+func newPair(w workload, subject, peer string) *pair {
+	return &pair{Name: cmp.Or(string(w), "write-through") + ": " + subject + " / " + peer, Workload: w, Subject: subject, Peer: peer}
+}
+
 func pairs(o *options) []*pair {
 	all := []*pair{
-		{Name: "write-through: " + o.subject + " / tgtd", Subject: o.subject, Peer: "tgtd"},
+		newPair(standard, o.subject, "tgtd"),
 		{Name: "write-back: " + o.subject + " / tgtd", Subject: o.subject, Peer: "tgtd", WriteBack: true},
 		{Name: "write-back: " + o.subject + " / gotgt", Subject: o.subject, Peer: "gotgt", WriteBack: true},
 	}
 	if o.nodes > 1 {
 		all = []*pair{
-			{Name: "write-through: cluster / petal", Subject: "cluster", Peer: "petal"},
-			{Name: "write-through: cluster-plain / petal", Subject: "cluster-plain", Peer: "petal"},
-			{Name: "write-through: cluster-home / cluster", Subject: "cluster-home", Peer: "cluster"},
-			{Name: "write-through: cluster / tgtd", Subject: "cluster", Peer: "tgtd"},
-			{Name: "write-through: cluster / ceph", Subject: "cluster", Peer: "ceph"},
+			newPair(standard, "cluster", "petal"),
+			newPair(standard, "cluster-plain", "petal"),
+			newPair(standard, "cluster-home", "cluster"),
+			newPair(standard, "cluster", "tgtd"),
+			newPair(standard, "cluster", "ceph"),
 			{Name: "write-through: cluster-dead / cluster", Subject: "cluster-dead", Peer: "cluster", Held: true},
 		}
 	}
 	if o.before != "" {
 		subject := all[0].Subject
-		all = []*pair{{Name: "write-through: " + subject + " / " + subject + earlier, Subject: subject, Peer: subject + earlier}}
-		if o.nodes > 1 {
-			all = append(all, &pair{Name: "write-through: cluster-home / cluster" + earlier, Subject: "cluster-home", Peer: "cluster" + earlier})
-		}
+		all = []*pair{newPair(standard, subject, subject+earlier)}
 	}
-	for _, w := range []workload{fromDrive, sustained} {
-		first := all[0]
-		all = append(all, &pair{Name: string(w) + ": " + first.Subject + " / " + first.Peer, Workload: w, Subject: first.Subject, Peer: first.Peer})
+	first := all[0]
+	if o.before != "" && o.nodes > 1 {
+		all = append(all, newPair(standard, "cluster-home", first.Peer), newPair(standard, "cluster-home", "petal"+earlier),
+			newPair(fromDrive, "cluster-home", first.Peer))
 	}
+	all = append(all, newPair(fromDrive, first.Subject, first.Peer), newPair(sustained, first.Subject, first.Peer))
 	return slices.DeleteFunc(all, func(p *pair) bool {
 		return !strings.Contains(p.Name, o.only) || p.Peer == p.Subject || len(p.config(o).Jobs) == 0
 	})
