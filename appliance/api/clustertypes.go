@@ -22,7 +22,7 @@ type Cluster struct {
 
 // Health describes whether a disk can be used, and which failures would interrupt it or lose data.
 type Health struct {
-	State  string     `json:"state" enum:"healthy,degraded,unavailable,unknown" doc:"degraded: less redundancy, or data was lost; unavailable: partly not served; unknown: no quorum here"`
+	State  string     `json:"state" enum:"healthy,degraded,unavailable,unknown" doc:"degraded: less redundancy, or lost data; unavailable: not all data is served; unknown: this node has no quorum"`
 	Served int        `json:"served_percent" doc:"share of the disk that is served, in percent"`
 	Since  *time.Time `json:"since,omitempty"`
 	Why    []string   `json:"why,omitempty"`
@@ -55,7 +55,7 @@ type Node struct {
 	Name        string      `json:"name"`
 	Kind        string      `json:"kind" enum:"data,witness"`
 	Site        string      `json:"site,omitempty"`
-	State       string      `json:"state" enum:"up,down,unheard,new,leaving" doc:"unheard: the responding node has no quorum and no contact; new: joined but never started"`
+	State       string      `json:"state" enum:"up,down,unheard,new,leaving" doc:"unheard: the responding node has no quorum and cannot reach it; new: joined but never started"`
 	Since       *time.Time  `json:"since,omitempty" doc:"time when it went down"`
 	Silent      bool        `json:"silent,omitempty" doc:"it is up, but the responding node has had no contact with it for a second"`
 	Vote        string      `json:"vote" enum:"voter,learner,none"`
@@ -159,7 +159,8 @@ type Link struct {
 	Shards []ShardPlace `json:"shards,omitempty" doc:"locations of its sealed data: first the data shards, then the parity shards"`
 }
 
-// ShardPlace is the location of one shard of each stripe of a link.
+// ShardPlace describes one of the K+M places in which a link stores its sealed data. Each place holds one shard
+// of every stripe.
 type ShardPlace struct {
 	Node  string `json:"node,omitempty" doc:"absent if the shards are permanently lost"`
 	To    string `json:"to,omitempty" doc:"the node that is receiving the shards"`

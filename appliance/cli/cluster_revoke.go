@@ -67,7 +67,7 @@ func showRevocation(w io.Writer, r api.Revocation) {
 		}
 	}
 	list("the CHAP secrets of %s, both in petal (`petal target chap`) and on the hosts", r.CHAPTargets)
-	list("the CHAP secrets that are stored for %s (not exported at present)", r.CHAPDisks)
+	list("the CHAP secrets that these unexported disks have kept from their last target: %s", r.CHAPDisks)
 	if r.Discovery {
 		fmt.Fprintln(w, "  the CHAP secret of discovery (`petal target chap --discovery`)")
 	}

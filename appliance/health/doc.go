@@ -3,7 +3,7 @@
 //
 //	state + Facts --> conditions --> status, disk health, dashboard, metrics, webhook and mail
 //	                      |
-//	                  Recorder --> troubles --> events --> Events marks those that alert
+//	                  Recorder --> troubles --> events --> func Events marks the events that notify administrators
 //
 // Conditions describe the present and are never stored. Notifications need a history that all nodes share,
 // which the event log provides. Some conditions already have an event: for example, the cluster logs one when

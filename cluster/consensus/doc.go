@@ -1,8 +1,10 @@
 // Package consensus replicates the cluster state (package meta) with raft, stores it, and grants the leases under
 // which nodes serve I/O. A Group is one node's part in this.
 //
+// The first line shows the path of a command, and the second the renewal of a lease:
+//
 //	Propose --> leader checks it --> log of each voter --> meta.State.ApplyEntry --> watchers --> proposer
-//	Renew   --> leader           --> quorum round      --> Grant --> applied?    --> Config.OnLease
+//	Renew   --> leader           --> quorum round      --> Grant --> node applies the log up to the grant's index --> Config.OnLease
 //
 //	group.go        the Group, its lock and its callbacks
 //	raft.go         raft's Ready loop, elections, and applying entries
@@ -11,9 +13,10 @@
 //	leader.go       the leader's side of leases (R6)
 //	control.go      runs meta.Controller on the leader; voters.go chooses the voters
 //	wal.go          loads the log; walwrite.go writes and trims it; damage.go makes damage detectable
-//	statefile.go    raft's snapshot on the drive; format.go locks out older versions; statesend.go sends it
+//	statefile.go    stores raft's snapshot on the drive; statesend.go sends the snapshot to other nodes
+//	format.go       prevents older versions of petal from opening a state that they do not understand
 //	lostlog.go      repairs a node whose directory was lost or restored
-//	generation.go   keeps the machines of a replaced node apart
+//	generation.go   when a node is replaced, ensures that raft counts either its old or its new machine, never both
 //	survivor.go     continues a cluster that has lost its majority
 //
 // The state file is what raft calls a snapshot. It has nothing to do with snapshots of disks. Labels such as R5

@@ -129,7 +129,7 @@ func (g *Group) openLog() (*journal.Recovery, error) {
 	}
 	g.log = log
 	if len(rec.Rotten) > 0 {
-		return nil, fmt.Errorf("%w: log records %v, in %s", meta.ErrCorrupt, rec.Rotten, strings.Join(rec.Where, ", "))
+		return nil, fmt.Errorf("%w: the records %v of the log are corrupt or missing in %s", meta.ErrCorrupt, rec.Rotten, strings.Join(rec.Where, ", "))
 	}
 	return rec, g.cfg.FS.SyncDir(g.cfg.Dir) // makes the name of the journal's directory durable
 }

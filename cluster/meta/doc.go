@@ -20,9 +20,13 @@
 // nodes hold a lease, the proposer or the leader writes that information into the command. By convention, a
 // State named n may be the new state that is still being built, and a State named s is only read.
 //
-// Labels such as R6 refer to the rules in docs/internals/protocol.md. This package implements the reopening
-// of links in R5, exclusion in R6 (controller.go), R14 (applystart.go) and the completion of barriers
-// (barrier.go).
+// Labels such as R6 refer to the rules in docs/internals/protocol.md. This package implements these parts of
+// the protocol:
+//
+//   - giving a node's links new versions after its lease has expired (R5, applystart.go)
+//   - excluding members from links (R6, controller.go)
+//   - comparing the history that a brick has recorded with the state (R14, applystart.go)
+//   - completing barriers (barrier.go)
 //
 // The state must not hold anything that changes with each write. In particular, it does not record where on a
 // drive the data is; each brick stores that itself.

@@ -67,7 +67,7 @@ type State struct {
 	remembered   []remembered // oldest first, at most MaxRemembered; replaced, not modified
 	snapshots    snapshotTable
 	schedules    table[string, *Schedule, byText]
-	replications table[ID, *Replication, byID]   // by their first disks
+	replications table[ID, *Replication, byID]   // the key is the ID of the replication's first disk
 	guards       table[ID, *Guard, byID]         // of disks that are in no target
 	troubles     table[string, *Trouble, byText] // by kind and subject
 	holds        []Hold                          // oldest first; replaced, not modified
@@ -105,14 +105,14 @@ type Disk struct {
 	Held       bool            // new writes wait for a cut; see Hold
 	ReadsHeld  bool            // reads wait too
 	VVer       uint64          // the disk's version; incremented by every change that operations in flight must notice
-	Revoked    uint64          // VVer when a reservation or a reset last revoked access; older operations are not resent
+	Revoked    uint64          // the value of VVer after a reservation or a reset last revoked access; operations with a lower VVer are not resent
 	Resets     uint64          // number of resets of the logical unit
 	Created    time.Time
 	Replica    bool          // follows a disk in another cluster; only replication changes it, and it is in no target
 	Slowed     time.Duration // delay of each write while the disk is written faster than it is copied
 	Copy       *DiskCopy     // set while the disk is an unfinished copy; replaced, not modified
 	Limits     Limits
-	ByMap      bool // offloaded copies from and to it may use references
+	ByMap      bool // an offloaded copy from or to this disk may be stored as a Reference instead of copying the data
 	Loss
 
 	HardResets uint64 // how many of the Resets were resets of a whole target
@@ -151,7 +151,9 @@ type Target struct {
 	Nodes        []placement.NodeID // nodes that offer it; empty means all; a removed node stays in the list
 	PortalGroups []uint16           // portal groups of these nodes that offer it; empty means all
 
-	WithDisk bool // created together with a disk and its ACL, and deleted with its last disk
+	// WithDisk is set if the command that exported a disk also created this target and its access rules. Such a
+	// target is deleted together with its last disk.
+	WithDisk bool
 }
 
 // Reservation is the versioned, encoded reservation state of a disk.
