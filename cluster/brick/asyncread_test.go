@@ -124,6 +124,42 @@ func TestAsyncReads(t *testing.T) {
 	readAll(1, bad)
 }
 
+// TestConcurrentReadsOfBadBlock checks that reads which wait for each other's fill of the cache all report a bad
+// block. Each may try an asynchronous read only once, or they would repeat these attempts in turn indefinitely.
+func TestConcurrentReadsOfBadBlock(t *testing.T) {
+	const reads, requestsEach = 16, 3 // one asynchronous request, and two of a reader
+	o := realOptions(t)
+	o.Loop = newLoop(t)
+	b, _ := withChunks(t, o, 1)
+	if b.async.queue == nil {
+		t.Skip("the temporary directory does not support O_DIRECT, or the kernel lacks AIO")
+	}
+	if err := os.Truncate(filepath.Join(o.Path, dataName(0)), 0); err != nil {
+		t.Fatal(err)
+	}
+	results, before := make(chan error, reads), b.stats.reads.Load()
+	key := placement.Key{Family: 1, Node: 1}
+	o.Cache.Drop(key, placement.Full)
+	fill := o.Cache.BeginFill(key, 0, nil) // makes the reads start together
+	for range reads {
+		readBlock(b, 0, 0, func(op *ReadOp) { results <- op.Err })
+	}
+	fill.End()
+	for n := range reads {
+		select {
+		case err := <-results:
+			if _, ok := errors.AsType[*MediumError](err); !ok {
+				t.Errorf("a read returned %v", err)
+			}
+		case <-time.After(20 * time.Second):
+			t.Fatalf("%d of %d reads have completed, after %d requests", n, reads, b.stats.reads.Load()-before)
+		}
+	}
+	if n := b.stats.reads.Load() - before; n > reads*requestsEach {
+		t.Errorf("%d reads took %d requests", reads, n)
+	}
+}
+
 // slowReads returns the options of a brick in memory, whose reads of extents first call wait.
 func slowReads(t testing.TB, wait func()) Options {
 	fsys := vfs.NewFault(vfs.NewMemory(1<<30), vfs.Plan{}, 1)

@@ -119,8 +119,16 @@ func (op *ReadOp) key() placement.Key {
 // zeros. A read sees every record that was committed before it began, and sees each record entirely or not at
 // all.
 func (b *Brick) Read(op *ReadOp) {
-	op.b, op.Err, op.Bufs, op.record = b, b.Failed(), op.Bufs[:0], nil
-	op.Missing, op.Zero, op.Absent, op.Seals.Mask, op.retried = 0, 0, 0, 0, false
+	op.b, op.retried = b, false
+	op.attempt()
+}
+
+// attempt starts or restarts the read. It leaves op.retried unchanged. Otherwise two reads of a bad block could repeat
+// their asynchronous attempts in turn, each waiting for the other's fill, and no reader would report the block.
+func (op *ReadOp) attempt() {
+	b := op.b
+	op.Err, op.Bufs, op.record = b.Failed(), op.Bufs[:0], nil
+	op.Missing, op.Zero, op.Absent, op.Seals.Mask = 0, 0, 0, 0
 	if op.Err != nil {
 		op.Done(op)
 		return
@@ -141,7 +149,7 @@ func (b *Brick) Read(op *ReadOp) {
 }
 
 // again restarts a read that was waiting for another read to fill the same chunk.
-func (op *ReadOp) again(*cache.Waiter) { op.b.Read(op) }
+func (op *ReadOp) again(*cache.Waiter) { op.attempt() }
 
 // runRead does a read on a reader's goroutine.
 func (b *Brick) runRead(op *ReadOp) {
@@ -162,8 +170,8 @@ func (b *Brick) runRead(op *ReadOp) {
 	op.begin(false)
 }
 
-// begin begins a fill of the cache, and then reads the blocks or arranges for that. With noWait it does not wait for the
-// drive, and op must have only one epoch.
+// begin starts a fill of the cache. It then submits an asynchronous read if it can, and otherwise reads the blocks itself.
+// With noWait it queues op for a reader instead of waiting for the drive, and op must have only one epoch.
 func (op *ReadOp) begin(noWait bool) {
 	b := op.b
 	var fill *cache.Fill
