@@ -307,14 +307,14 @@ func (r *Reader) Buffered() bool {
 		return false
 	}
 	n := HeaderSize + int(b[4])*4
-	length := int(b[5])<<16 | int(b[6])<<8 | int(b[7])
-	if length > r.MaxData {
-		return true
-	}
-	n += length + pad(length)
 	if r.HeaderDigest {
 		n += digestSize
 	}
+	length := int(b[5])<<16 | int(b[6])<<8 | int(b[7])
+	if length > r.MaxData {
+		return len(b) >= n // Next reads the AHSs and the digest before it checks the length
+	}
+	n += length + pad(length)
 	if r.DataDigest && length > 0 {
 		n += digestSize
 	}

@@ -510,3 +510,21 @@ func BenchmarkSocket64K(b *testing.B) {
 		})
 	}
 }
+
+// TestBufferedOversizeHeader checks that a header with an excessive data length counts as buffered only together with
+// its AHSs and its digest, because Next reads those before it rejects the length.
+func TestBufferedOversizeHeader(t *testing.T) {
+	var first, oversize BHS
+	oversize.SetAHSLength(4)
+	oversize.SetDataLength(DefaultRecvDataSegment + 1)
+	for _, extra := range []int{0, 4, 4 + digestSize} {
+		r := NewReader(bytes.NewReader(slices.Concat(first[:], oversize[:], make([]byte, extra))), ReadBuffer)
+		if _, err := r.Next(); err != nil {
+			t.Fatal(err)
+		}
+		r.HeaderDigest = true
+		if got := r.Buffered(); got != (extra == 4+digestSize) {
+			t.Errorf("with %d bytes after the header, Buffered is %v", extra, got)
+		}
+	}
+}
