@@ -198,8 +198,8 @@ func (a *aio) release() {
 	a.next, contexts.first = contexts.first, a
 }
 
-// transfer performs the requests. A request that the kernel rejects, or completes only in part, falls back to
-// WriteVec or ReadVec. A failed request is not retried.
+// transfer performs the requests. A request that the kernel rejects, interrupts or completes only in part falls
+// back to WriteVec or ReadVec. A failed request is not retried.
 func (a *aio) transfer(rs []Request) (err error) {
 	for len(rs) > 0 || len(a.free) < manyDepth {
 		n := 0
@@ -287,7 +287,7 @@ func (a *aio) reap(n int) (err error) {
 		s := a.slot(ev.data)
 		switch {
 		case err != nil || ev.res == s.n:
-		case ev.res < 0:
+		case ev.res < 0 && unix.Errno(-ev.res) != unix.EINTR:
 			err = s.r.File.(*osFile).fail(s.r.name(), unix.Errno(-ev.res))
 		default:
 			err = s.r.transfer()

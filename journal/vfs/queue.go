@@ -87,7 +87,7 @@ func (q *Queue) Accepts(f File) bool {
 	return ok && file.direct && !q.unsupported
 }
 
-// Add queues r for the next Poll. Accepts must have returned true for each of its files.
+// Add queues a batch for the next Poll. Accepts must have returned true for each of its files.
 func (q *Queue) Add(r *Batch) {
 	r.started, r.finished, r.err = 0, 0, nil
 	q.mu.Lock()
@@ -170,7 +170,7 @@ func (q *Queue) reap() {
 			switch s, errno := &q.slots[e.data], unix.Errno(max(0, -e.res)); {
 			case e.res == s.n:
 				q.finish(e.data, 0, nil)
-			case errno == 0 || s.r.read && errno == unix.EAGAIN:
+			case errno == 0 || errno == unix.EINTR || s.r.read && errno == unix.EAGAIN: // the kernel cannot restart AIO after a signal
 				q.finish(e.data, errno, ErrNotDone)
 			default:
 				q.finish(e.data, errno, s.r.File.(*osFile).fail(s.r.name(), errno))
