@@ -24,7 +24,7 @@ type asyncReads struct {
 	task  *loop.Task
 	ended chan struct{} // closed when the task has released the queue
 
-	inFlight atomic.Int64 // reads that have entered and not left
+	inFlight atomic.Int64 // reads between start and leave
 	closing  atomic.Bool
 	off      atomic.Bool // the queue has refused a data file
 }
@@ -118,7 +118,7 @@ func (a *asyncReads) start(op *ReadOp, fill *cache.Fill, noWait bool) (started b
 	return true
 }
 
-// leave ends what start has begun.
+// leave removes a read from inFlight. If close is waiting for that read, leave wakes the task.
 func (a *asyncReads) leave() {
 	if a.inFlight.Add(-1) == 0 && a.closing.Load() {
 		a.task.Wake()
@@ -173,7 +173,7 @@ func (r *asyncRead) finish(err error) {
 	op.end(fill, op.accept(fill))
 }
 
-// release gives back the files and r itself.
+// release releases the files, and returns r to its pool.
 func (r *asyncRead) release() {
 	r.gather.release(r.op.b)
 	r.op, r.fill, r.to = nil, nil, target{}

@@ -125,7 +125,7 @@ func (g *gather) add(b *Brick, at *places, run placement.Mask, to *target, noWai
 	return true
 }
 
-// release gives back the files, and empties g.
+// release releases the files, and empties g.
 func (g *gather) release(b *Brick) {
 	for _, f := range g.files[:g.n] {
 		b.alloc.open.put(f)

@@ -7,7 +7,7 @@ import (
 	"petal/placement"
 )
 
-// busyReads is a number of concurrent reads that keeps most drives busy. Work that no host waits for is limited by it.
+// busyReads is a number of concurrent reads that keeps most drives busy. It limits the reads that no host waits for.
 const busyReads = 32
 
 // Prefetch describes consecutive chunks to be read into the cache.

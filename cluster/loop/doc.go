@@ -10,8 +10,8 @@
 //	    '------------------------------------------------'
 //
 // A Task is ordinary sequential code that runs as a coroutine. It returns control to the loop when it calls
-// Task.Wait, directly or through a Conn. It must not hold a lock at that time which other tasks need. Tasks of one
-// loop may run concurrently (see below), so they protect shared data as goroutines do.
+// Task.Wait, directly or through a Conn, and must then hold no lock that other tasks need. The code between two such
+// calls is a step. Tasks of one loop may run concurrently (see below), so they protect shared data as goroutines do.
 //
 // # Calls that block
 //
@@ -24,6 +24,6 @@
 //
 // Any other step may block in rare cases, for example on a lock whose holder waits for a drive. A watchdog replaces a
 // leader that has spent between one and two watchIntervals in one step. The loop then runs each step in a separate
-// goroutine until the stalled step has ended and calmIntervals have passed. A drive that hangs therefore delays
+// goroutine, until calmIntervals checks after the end of the stalled step. A drive that hangs therefore delays
 // unrelated tasks once, however many tasks it blocks.
 package loop

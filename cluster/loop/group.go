@@ -2,7 +2,7 @@ package loop
 
 import "sync/atomic"
 
-// Group is the loops of a node. It is safe for concurrent use. A nil *Group is valid, and has only the nil Loop.
+// Group holds the loops of a node. It is safe for concurrent use. A nil *Group is valid, and its Pick returns nil.
 type Group struct {
 	loops []*Loop
 	next  [uses]atomic.Uint32
@@ -19,8 +19,8 @@ const (
 	uses
 )
 
-// NewGroup starts one loop for each of the given number of cores, except for a quarter of them, rounded up. These are
-// left to the work that runs in goroutines, such as destaging, raft and garbage collection. There is at least one loop.
+// NewGroup starts loops for three quarters of the cores, rounded down, but at least one loop. The remaining cores are
+// left to the work that runs in goroutines, such as destaging, raft and garbage collection.
 func NewGroup(cores int) (*Group, error) {
 	g := new(Group)
 	for range max(1, cores*3/4) {
@@ -44,6 +44,9 @@ func (g *Group) Pick(use Use) *Loop {
 
 // Close closes the loops. See Loop.Close.
 func (g *Group) Close() {
+	if g == nil {
+		return
+	}
 	for _, l := range g.loops {
 		l.Close()
 	}

@@ -9,9 +9,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Task is an activity that can wait without blocking its loop. Any goroutine may call Wake. The other methods belong
-// to the task's owner, which is the function passed to Run while Run is in progress, and otherwise any one goroutine at
-// a time. Outside Run, the task waits by blocking its goroutine.
+// Task is an activity that can wait without blocking its loop. Any goroutine may call Wake. Only the task's owner may
+// call the other methods. During Run, the owner is the function passed to Run. At other times any one goroutine may be
+// the owner, and Wait blocks that goroutine.
 type Task struct {
 	loop  *Loop
 	phase Phase

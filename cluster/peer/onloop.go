@@ -8,9 +8,9 @@ import (
 	"petal/cluster/wire"
 )
 
-// moveToLoop makes a connection ready for its reader and its writer. Those of the classes that hosts wait for run on a
-// loop. Raft must not depend on a loop, because the node's lease depends on raft. Background messages stay off the loops
-// because their handlers consult the maps of bricks.
+// moveToLoop prepares a connection for its reader and its writer. If hosts wait for the connection's messages, it moves
+// the connection to a loop. Raft stays off the loops, because the node's lease depends on raft. Background messages stay
+// off the loops, because their handlers consult the maps of bricks.
 func (c *conn) moveToLoop() {
 	if c.gather != nil {
 		c.gather.hold()

@@ -8,8 +8,8 @@ import (
 )
 
 // The head announces a commit to the other members within noticeDelay (R4), unless its next record of the bucket does so
-// earlier. Until then those members only redirect reads of the blocks. If more depends on the notice, such as a barrier or
-// the space that an UNMAP frees, the head sends it within urgentNoticeDelay.
+// earlier. The only cost of the delay is that those members redirect reads of the blocks to the head. If a barrier waits
+// for the notice, or the record is not an ordinary write, the head sends the notice within urgentNoticeDelay.
 const (
 	noticeDelay       = 8 * time.Millisecond // leaves time for the message within the 10 ms of R4
 	urgentNoticeDelay = time.Millisecond
