@@ -61,6 +61,47 @@ func TestOnLoop(t *testing.T) {
 	}
 }
 
+// TestWriteFailsOnLoop checks that a write which the kernel accepts and then fails is reported as failed.
+func TestWriteFailsOnLoop(t *testing.T) {
+	l, err := loop.New()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	fsys, err := vfs.NewOS(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	j, _, err := Open(Options{FS: fsys, Dir: "j", Segment: 64 << 10, Capacity: 512 << 10, Create: true, Task: l.NewTask(loop.Store)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer j.Close()
+	store := func() error {
+		done := make(chan error, 1)
+		j.Append(&Record{Head: []byte("record"), Done: func(_ *Record, err error) { done <- err }})
+		return <-done
+	}
+	if err := store(); err != nil {
+		t.Fatal(err)
+	}
+	// AIO reports a write beyond the limit on file sizes in its completion, not as an error of io_submit.
+	var limit unix.Rlimit
+	if err := unix.Getrlimit(unix.RLIMIT_FSIZE, &limit); err != nil {
+		t.Fatal(err)
+	}
+	if err := unix.Setrlimit(unix.RLIMIT_FSIZE, &unix.Rlimit{Max: limit.Max}); err != nil {
+		t.Fatal(err)
+	}
+	failure := store()
+	if err := unix.Setrlimit(unix.RLIMIT_FSIZE, &limit); err != nil {
+		t.Fatal(err)
+	}
+	if !errors.Is(failure, ErrFailed) || !errors.Is(failure, unix.EFBIG) || j.Durable() != 1 {
+		t.Errorf("the write ends with %v, and %d records are durable", failure, j.Durable())
+	}
+}
+
 // makeReadOnly replaces this process's descriptors of the segments under dir with read-only ones.
 func makeReadOnly(t *testing.T, dir string) {
 	links, _ := filepath.Glob("/proc/self/fd/*")
