@@ -104,7 +104,7 @@ func (a *asyncReads) start(op *ReadOp, fill *cache.Fill, noWait bool) (started b
 		r.Done = r.finish
 	}
 	r.op, r.fill = op, fill
-	r.stored = op.assignBuffers(placement.Span(op.First, op.Count), &r.to)
+	r.stored = op.assignBuffers(b, placement.Span(op.First, op.Count), &r.to)
 	op.place.release()
 	if !r.plan(a, noWait) {
 		op.Bufs.Release()

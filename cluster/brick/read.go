@@ -282,7 +282,7 @@ func (b *Brick) serve(op *ReadOp, fill *cache.Fill) error {
 // are unreadable or fail their checksums, which are zeros in Bufs.
 func (b *Brick) collect(op *ReadOp, want placement.Mask) (bad placement.Mask, cause error) {
 	var to target
-	if stored := op.assignBuffers(want, &to); stored != 0 {
+	if stored := op.assignBuffers(b, want, &to); stored != 0 {
 		bad, cause = b.fetch(&op.place, stored, &to)
 	}
 	for m := bad; m != 0; m &= m - 1 {
@@ -294,8 +294,7 @@ func (b *Brick) collect(op *ReadOp, want placement.Mask) (bad placement.Mask, ca
 
 // assignBuffers adds memory for the blocks to Bufs. It returns the blocks that must still be read from the drive, and
 // records their memory in "to".
-func (op *ReadOp) assignBuffers(want placement.Mask, to *target) (stored placement.Mask) {
-	b := op.b
+func (op *ReadOp) assignBuffers(b *Brick, want placement.Mask, to *target) (stored placement.Mask) {
 	for want != 0 {
 		i := bits.TrailingZeros16(uint16(want))
 		n := op.run(i, i+bits.TrailingZeros16(^(uint16(want)>>i)))

@@ -155,6 +155,7 @@ func TestDroppedWhileDown(t *testing.T) {
 		w := newWorldOf(t, 4, 3, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1, 2} })
 		w.opened()
 		w.chunks(0, 4)
+		w.run(2 * noticeDelay)
 		n, l := w.nodes[1], w.link(link10)
 		w.write(w.nodes[0], w.chunkOf(0, 0), 0, pattern(9, 4096)) // in doubt there
 		w.run(300 * time.Microsecond)

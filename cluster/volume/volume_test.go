@@ -523,16 +523,15 @@ func TestUsage(t *testing.T) {
 	f := newFake(t)
 	v := testVolume(f, 1<<20, 512, false)
 	<-volumetest.Write(v, 0, volumetest.Pattern(1, 8192), false)
-	if used := v.c.Stored(v.state.Load().location.family, 0); used != 8192 {
+	st := *v.state.Load()
+	if used := v.c.stored(st.routes, st.family, 0); used != 8192 {
 		t.Errorf("it uses %d bytes", used)
 	}
 	// This node has one of four links, so the estimate is four times the local usage.
-	st := *v.state.Load()
 	st.routes = routesOf(st.routes.gmap, []route{
 		{nodes: []placement.NodeID{2, 1}}, {nodes: []placement.NodeID{2, 3}}, {nodes: []placement.NodeID{3, 2}}, {nodes: []placement.NodeID{2, 3}},
 	})
-	v.state.Store(&st)
-	if used := v.c.Stored(v.state.Load().location.family, 0); used != 4*8192 {
+	if used := v.c.stored(st.routes, st.family, 0); used != 4*8192 {
 		t.Errorf("with one link of four: %d", used)
 	}
 }
