@@ -58,7 +58,7 @@ func (b *Brick) findOnce(op *ReadOp, at *places) (err error) {
 		}
 	}
 	if want != 0 && len(rest) > 0 {
-		if want, err = b.findInMap(key, rest, want, at); err != nil {
+		if want, err = b.findInMap(key, rest, want, at, op.noWait); err != nil {
 			at.release()
 			return err
 		}
@@ -96,9 +96,9 @@ func (x *pendingIndex) busy(k placement.Key, lineage []placement.Epoch) (n int) 
 
 // findInMap looks up blocks at epochs that had no pending records a moment ago, and returns the blocks that
 // none of them has. A record that was committed since then is seen entirely or not at all, because it belongs
-// to a single epoch.
-func (b *Brick) findInMap(k placement.Key, lineage []placement.Epoch, want placement.Mask, at *places) (placement.Mask, error) {
-	err := b.pmap.lookupAlong(k, lineage, func(epoch placement.Epoch, e *entry) (more bool) {
+// to a single epoch. With noWait, it returns errNotInMemory instead of reading the map.
+func (b *Brick) findInMap(k placement.Key, lineage []placement.Epoch, want placement.Mask, at *places, noWait bool) (placement.Mask, error) {
+	err := b.pmap.lookupChain(k, lineage, noWait, func(epoch placement.Epoch, e *entry) (more bool) {
 		var none *overlay
 		left := none.fromMap(e, want, at)
 		at.found(epoch, want&^left)

@@ -23,6 +23,7 @@ const (
 	hotShards   = 64
 	hotBytesMin = 4 << 20 // the part of the limit that is not taken from Options.MapCacheBytes
 	hotSetBytes = 512
+	hotValueMax = math.MaxUint8
 	hotSetsMin  = 8 // initial number of sets in a shard
 )
 
@@ -64,7 +65,7 @@ func (s *hotSet) remove(at int) {
 // add adds an item whose key is not in the set, and returns the number of items that it has evicted. It omits a value
 // that is too long.
 func (s *hotSet) add(key, value []byte) (evicted int) {
-	if len(value) > math.MaxUint8 {
+	if len(value) > hotValueMax {
 		return 0
 	}
 	for ; int(s.used)+keySize+1+len(value) > len(s.items); evicted++ {
@@ -86,24 +87,31 @@ func (s *hotShard) setOf(k placement.Key) *hotSet {
 	return &s.sets[int(hashKey(k)>>26&math.MaxInt32)%len(s.sets)]
 }
 
-// get decodes a cached entry, or returns the generation for a later put.
-func (h *hotEntries) get(k placement.Key, e *entry) (gen uint64, ok bool) {
+// value appends a cached value to dst, or returns the generation for a later put.
+func (h *hotEntries) value(k placement.Key, dst []byte) (value []byte, gen uint64, ok bool) {
 	s := h.lock(k)
 	defer s.mu.Unlock()
 	if s.sets == nil {
-		return s.gen, false
+		return nil, s.gen, false
 	}
 	var kb [keySize]byte
 	set := s.setOf(k)
 	at := set.find(appendKey(kb[:0], k))
 	if at < 0 {
-		return s.gen, false
+		return nil, s.gen, false
 	}
-	if value := set.items[at+keySize+1 : at+set.itemSize(at)]; len(value) > 0 {
-		return s.gen, parseEntry(value, e) == nil
+	return append(dst, set.items[at+keySize+1:at+set.itemSize(at)]...), s.gen, true
+}
+
+// get decodes a cached entry, or returns the generation for a later put.
+func (h *hotEntries) get(k placement.Key, e *entry) (gen uint64, ok bool) {
+	var vb [hotValueMax]byte
+	value, gen, ok := h.value(k, vb[:0])
+	if ok && len(value) == 0 {
+		*e = entry{}
+		return gen, true
 	}
-	*e = entry{}
-	return s.gen, true
+	return gen, ok && parseEntry(value, e) == nil
 }
 
 // put caches a value that was read from the map. The value is empty if the map has none.
@@ -117,9 +125,11 @@ func (h *hotEntries) put(k placement.Key, value []byte, gen uint64) {
 		s.grow(max(hotSetsMin, min(2*len(s.sets), most)))
 	}
 	var kb [keySize]byte
-	if set, key := s.setOf(k), appendKey(kb[:0], k); set.find(key) < 0 {
-		s.evicted += set.add(key, value)
+	set, key := s.setOf(k), appendKey(kb[:0], k)
+	if at := set.find(key); at >= 0 {
+		set.remove(at)
 	}
+	s.evicted += set.add(key, value)
 }
 
 // grow moves the items to a table of n sets.
@@ -129,15 +139,20 @@ func (s *hotShard) grow(n int) {
 	for i := range old {
 		for from, at := &old[i], 0; at < int(from.used); at += from.itemSize(at) {
 			item := from.items[at : at+from.itemSize(at)]
-			if k, err := parseKey(item[:keySize]); err == nil {
-				s.setOf(k).add(item[:keySize], item[keySize+1:])
-			}
+			k, _ := parseKey(item[:keySize]) // the key of a chain is decoded too, although it is not valid in the map
+			s.setOf(k).add(item[:keySize], item[keySize+1:])
 		}
 	}
 }
 
-// set replaces the cached entry of k after the map was written.
+// set replaces the cached entry of k after the map was written, and forgets the chunk's chain.
 func (h *hotEntries) set(k placement.Key, e *entry) {
+	h.change(chainKey(k), nil)
+	h.change(k, e)
+}
+
+// change removes the item with a key. If there was one and e is not nil, it adds e in its place.
+func (h *hotEntries) change(k placement.Key, e *entry) {
 	s := h.lock(k)
 	defer s.mu.Unlock()
 	if s.gen++; s.sets == nil {
@@ -149,8 +164,10 @@ func (h *hotEntries) set(k placement.Key, e *entry) {
 	if at < 0 {
 		return
 	}
-	set.remove(at)
-	var vb [math.MaxUint8]byte
+	if set.remove(at); e == nil {
+		return
+	}
+	var vb [hotValueMax]byte
 	value := vb[:0]
 	if !e.empty() {
 		value = e.append(value)

@@ -140,8 +140,8 @@ func (op *ReadOp) attempt() {
 	if op.Ready == nil {
 		op.Ready = op.again
 	}
-	// Older epochs are always looked up in the map. A whole chunk must not overtake a queued prefetch of its row.
-	if b.async.suits(op) && len(op.Lineage) == 1 && (op.Count < placement.BlocksPerChunk || b.reads.len() == 0) {
+	// A whole chunk must not overtake a queued prefetch of its row.
+	if b.async.suits(op) && (op.Count < placement.BlocksPerChunk || b.reads.len() == 0) {
 		op.begin(true)
 		return
 	}
@@ -171,7 +171,7 @@ func (b *Brick) runRead(op *ReadOp) {
 }
 
 // begin starts a fill of the cache. It then submits an asynchronous read if it can, and otherwise reads the blocks itself.
-// With noWait it queues op for a reader instead of waiting for the drive, and op must have only one epoch.
+// With noWait it queues op for a reader instead of waiting for the drive.
 func (op *ReadOp) begin(noWait bool) {
 	b := op.b
 	var fill *cache.Fill
