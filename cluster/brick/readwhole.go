@@ -75,8 +75,6 @@ func readPieces(b *Brick, pieces []piece) error {
 		return nil
 	}
 	slices.SortFunc(pieces, func(x, y piece) int { return cmp.Compare(x.first, y.first) })
-	discarded := b.o.Pool.Get(maxGap * placement.BlockSize)
-	defer discarded.Release()
 	var requests []vfs.Request
 	var f *openFile
 	for i, p := range pieces {
@@ -91,8 +89,11 @@ func readPieces(b *Brick, pieces []piece) error {
 		if !sameFile || p.first < pieces[i-1].end() || p.first > pieces[i-1].end()+maxGap {
 			requests = append(requests, vfs.Request{File: f.File, Off: int64(p.first.offset() % fileBytes)})
 		} else if gap := p.first - pieces[i-1].end(); gap > 0 {
+			// Gaps must not share memory, because a device with integrity checks verifies the data in place.
+			discarded := b.o.Pool.Get(int(gap) * placement.BlockSize)
+			defer discarded.Release()
 			r := &requests[len(requests)-1]
-			r.Vec = append(r.Vec, discarded.Bytes()[:gap*placement.BlockSize])
+			r.Vec = append(r.Vec, discarded.Bytes())
 		}
 		r := &requests[len(requests)-1]
 		r.Vec = append(r.Vec, p.to)
