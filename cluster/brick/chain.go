@@ -35,7 +35,7 @@ func (m *pmap) lookupChain(k placement.Key, lineage []placement.Epoch, noWait bo
 	var buf [hotValueMax]byte
 	le, id := binary.LittleEndian, lineageID(lineage)
 	chain, gen, ok := m.hot.value(chainKey(k), buf[:0])
-	if ok && le.Uint64(chain) == id {
+	if ok && len(chain) >= 8 && le.Uint64(chain) == id {
 		return visitChain(chain[8:], f)
 	}
 	if noWait {
