@@ -140,11 +140,22 @@ func TestOverloadSetsNoDriveAside(t *testing.T) { virtual(t, overloadSetsNoDrive
 func overloadSetsNoDriveAside(t *testing.T) {
 	c, _, slow := slowCluster(t, 1, 2)
 	slow.Store(true)
-	scatterWrites(c, elapsed(20*time.Second))
-	for _, s := range c.nodes[1:] {
-		if speed := &s.storage.Load().bricks[1].probe.speed; !speed.isSlow() || speed.isAside() {
-			t.Errorf("node %d: slow: %t; set aside: %t", s.id, speed.isSlow(), speed.isAside())
+	// The time of a probe depends on how it falls among the other writes, so a drive does not count as slow at every moment.
+	wasSlow, wasAside, longEnough := map[placement.NodeID]bool{}, map[placement.NodeID]bool{}, elapsed(20*time.Second)
+	scatterWrites(c, func() bool {
+		for _, s := range c.nodes[1:] {
+			speed := &s.storage.Load().bricks[1].probe.speed
+			if speed.isSlow() {
+				wasSlow[s.id] = true
+			}
+			if speed.isAside() {
+				wasAside[s.id] = true
+			}
 		}
+		return len(wasSlow) == 2 && longEnough()
+	})
+	if len(wasAside) > 0 {
+		t.Errorf("these nodes have set a drive aside: %v", wasAside)
 	}
 }
 
