@@ -2,6 +2,7 @@ package brick
 
 import (
 	"encoding/binary"
+	"slices"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -18,13 +19,29 @@ type DoneOp struct {
 // meantime. By then its record may have been trimmed from the journal. Each map flush therefore stores the
 // list before the journal is trimmed:
 //
-//	"mdone-ops" -> array of { gmap u32, position u32, coordinator u32, incarnation u32, number u64 }, little-endian
+//	"mdone-ops"            -> array of { gmap u32, position u32, coordinator u32, incarnation u32, number u64 }, little-endian
+//	"mdone-ops" number u64 -> the same; the number is big-endian
+//
+// The first key holds the newest doneOpsPerValue operations, and is the only one that petal 0.2 reads. If a brick
+// receives more, the older ones overflow into values with numbered keys. Each of those is written only once.
 //
 // Only the destager uses doneOps.
 type doneOps struct {
-	list  []destagedOp         // oldest first
-	saved bool                 // the map has a stored list
-	keep  func() time.Duration // Options.DoneFor
+	list     []destagedOp         // oldest first; without those that have overflowed
+	overflow []doneOverflow       // oldest first
+	saved    bool                 // the map has a stored list
+	keep     func() time.Duration // Options.DoneFor
+}
+
+// doneOverflow describes a value with a numbered key.
+type doneOverflow struct {
+	number uint64
+	count  int   // operations in the value
+	at     int64 // when the newest of them was destaged
+}
+
+func (o doneOverflow) key() []byte {
+	return binary.BigEndian.AppendUint64(slices.Clip(keyDoneOps), o.number)
 }
 
 type destagedOp struct {
@@ -35,9 +52,10 @@ type destagedOp struct {
 const (
 	// doneOpsFor is how long an operation is remembered so that a retry is recognized. If Options.DoneFor returns
 	// a longer time, that time applies instead.
-	doneOpsFor  = 10 * time.Second
-	doneOpsMax  = 1 << 18
-	doneOpBytes = 24
+	doneOpsFor      = 10 * time.Second
+	doneOpsMax      = 1 << 21 // as many as a running node remembers (R12)
+	doneOpsPerValue = 1 << 18
+	doneOpBytes     = 24
 )
 
 var keyDoneOps = []byte("mdone-ops")
@@ -52,13 +70,15 @@ func (d *doneOps) add(done []*pendingRecord, now int64) {
 	d.forget(now)
 }
 
+// expired reports whether an operation that was destaged at the given time may be forgotten.
+func (d *doneOps) expired(at, now int64) bool {
+	age := time.Duration(now - at)
+	return age > doneOpsFor && (d.keep == nil || age > d.keep())
+}
+
 func (d *doneOps) forget(now int64) {
 	n := max(0, len(d.list)-doneOpsMax)
-	keep := doneOpsFor
-	if d.keep != nil {
-		keep = max(keep, d.keep())
-	}
-	for n < len(d.list) && now-d.list[n].at > keep.Nanoseconds() {
+	for n < len(d.list) && d.expired(d.list[n].at, now) {
 		n++
 	}
 	d.list = d.list[n:]
@@ -67,6 +87,9 @@ func (d *doneOps) forget(now int64) {
 // save writes the list into a batch.
 func (d *doneOps) save(batch *pebble.Batch, now int64) error {
 	d.forget(now)
+	if err := d.saveOverflow(batch, now); err != nil {
+		return err
+	}
 	if len(d.list) == 0 {
 		if !d.saved {
 			return nil
@@ -75,30 +98,78 @@ func (d *doneOps) save(batch *pebble.Batch, now int64) error {
 		return batch.Delete(keyDoneOps, nil)
 	}
 	d.saved = true
-	le, v := binary.LittleEndian, make([]byte, 0, doneOpBytes*len(d.list))
-	for i := range d.list {
-		x := &d.list[i]
+	return batch.Set(keyDoneOps, encodeDoneOps(d.list), nil)
+}
+
+// saveOverflow shortens the list until it fits in one value, and deletes the numbered values that are no longer needed.
+func (d *doneOps) saveOverflow(batch *pebble.Batch, now int64) error {
+	for len(d.list) > doneOpsPerValue {
+		n := min(len(d.list)-doneOpsPerValue, doneOpsPerValue)
+		o := doneOverflow{count: n, at: d.list[n-1].at}
+		if len(d.overflow) > 0 {
+			o.number = d.overflow[len(d.overflow)-1].number + 1
+		}
+		if err := batch.Set(o.key(), encodeDoneOps(d.list[:n]), nil); err != nil {
+			return err
+		}
+		d.list, d.overflow = d.list[n:], append(d.overflow, o)
+	}
+	total := len(d.list)
+	for _, o := range d.overflow {
+		total += o.count
+	}
+	for ; len(d.overflow) > 0; d.overflow = d.overflow[1:] {
+		oldest := d.overflow[0]
+		if total -= oldest.count; total < doneOpsMax && !d.expired(oldest.at, now) {
+			break
+		}
+		if err := batch.Delete(oldest.key(), nil); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func encodeDoneOps(list []destagedOp) []byte {
+	le, v := binary.LittleEndian, make([]byte, 0, doneOpBytes*len(list))
+	for i := range list {
+		x := &list[i]
 		v = le.AppendUint32(le.AppendUint32(v, x.Link.GMap), x.Link.Position)
 		v = le.AppendUint32(le.AppendUint32(v, x.Op.Coordinator), x.Op.Incarnation)
 		v = le.AppendUint64(v, x.Op.Number)
 	}
-	return batch.Set(keyDoneOps, v, nil)
+	return v
 }
 
-// load reads the stored list. The age of the operations is not stored, so they are treated as new.
+// appendDoneOps decodes a value whose length is a multiple of doneOpBytes.
+func appendDoneOps(ops []DoneOp, v []byte) []DoneOp {
+	for le := binary.LittleEndian; len(v) > 0; v = v[doneOpBytes:] {
+		link := LinkID{GMap: le.Uint32(v), Position: le.Uint32(v[4:])}
+		ops = append(ops, DoneOp{link, OpID{Coordinator: le.Uint32(v[8:]), Incarnation: le.Uint32(v[12:]), Number: le.Uint64(v[16:])}})
+	}
+	return ops
+}
+
+// load returns the stored operations, oldest first. Their age is not stored, so they are treated as new.
 func (d *doneOps) load(m *pmap, now int64) (ops []DoneOp, err error) {
-	err = m.scanRaw(keyDoneOps, append(keyDoneOps[:len(keyDoneOps):len(keyDoneOps)], 0), func(_, v []byte) error {
-		if len(v)%doneOpBytes != 0 || len(v) > doneOpBytes*doneOpsMax {
+	var newest []DoneOp
+	err = m.scanRaw(keyDoneOps, keyAfter(keyDoneOps), func(k, v []byte) error {
+		switch number := k[len(keyDoneOps):]; {
+		case len(v)%doneOpBytes != 0 || len(v) > doneOpBytes*doneOpsPerValue || len(ops) > doneOpsMax+doneOpsPerValue:
 			return corrupt("map", "has a list of operations with an invalid length of %d bytes", len(v))
-		}
-		for le := binary.LittleEndian; len(v) > 0; v = v[doneOpBytes:] {
-			link := LinkID{GMap: le.Uint32(v), Position: le.Uint32(v[4:])}
-			x := DoneOp{link, OpID{Coordinator: le.Uint32(v[8:]), Incarnation: le.Uint32(v[12:]), Number: le.Uint64(v[16:])}}
-			ops = append(ops, x)
-			d.list = append(d.list, destagedOp{x, now})
+		case len(number) == 0:
+			newest = appendDoneOps(nil, v)
+		case len(number) == 8:
+			ops = appendDoneOps(ops, v)
+			d.overflow = append(d.overflow, doneOverflow{binary.BigEndian.Uint64(number), len(v) / doneOpBytes, now})
+		default:
+			return corrupt("map key", "%x is malformed", k)
 		}
 		return nil
 	})
-	d.saved = len(ops) > 0
-	return ops, err
+	for _, x := range newest {
+		d.list = append(d.list, destagedOp{x, now})
+	}
+	d.saved = len(newest) > 0
+	return append(ops, newest...), err
 }
