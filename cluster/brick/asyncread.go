@@ -40,7 +40,7 @@ func (a *asyncReads) open(o *Options) {
 	if o.Loop == nil || !o.FS.Direct() {
 		return
 	}
-	const notice = "reads of this drive use more CPU time, because asynchronous I/O is unavailable"
+	const notice = "reads and writes of this drive use more CPU time, because asynchronous I/O is unavailable"
 	queue, err := vfs.NewQueue(asyncDepth)
 	if err != nil {
 		o.Log.Warn(notice, "error", err, "hint", "check the sysctl fs.aio-max-nr")
