@@ -298,3 +298,15 @@ func TestGotgtIsNotTakenForWriteThrough(t *testing.T) {
 		t.Errorf("error is %v", err)
 	}
 }
+
+// TestReleaseGoals checks that a run with --before judges each goal relative to petal 0.2.
+func TestReleaseGoals(t *testing.T) {
+	var lines []string
+	for _, p := range pairs(&options{nodes: 4, before: "petal-0.2", rounds: 1}) {
+		p.Result = judged(1.5, load.StandardJobs()...)
+		lines = append(lines, p.verdicts(4)...)
+	}
+	if all := strings.Join(lines, "\n"); len(lines) != len(releaseGoals) || strings.Count(all, "MISSED") != 4 {
+		t.Errorf("want %d verdicts, of which the reads from the drive and the CPU of a spread disk are missed:\n%s", len(releaseGoals), all)
+	}
+}

@@ -28,6 +28,43 @@ const (
 	goalCephRead  = 5.0
 )
 
+// releaseGoal is a goal relative to petal 0.2, for one job of one pair in a run with --before. It sets one of its ratios.
+type releaseGoal struct {
+	pair, job string
+	iops      float64 // at least
+	cpu       float64 // CPU per I/O, at most
+	median    float64 // median latency of writes, at most
+}
+
+var releaseGoals = []releaseGoal{
+	{pair: "from the drive: cluster / cluster-before", job: "4k random read, depth 32", iops: 1.6},
+	{pair: "from the drive: cluster-home / cluster-before", job: "4k random read, depth 32", iops: 2},
+	{pair: "write-through: cluster / cluster-before", job: "4k random write, depth 1", cpu: 0.7},
+	{pair: "write-through: cluster / cluster-before", job: "4k random write, depth 32", cpu: 0.8},
+	{pair: "write-through: cluster-home / cluster-before", job: "4k random write, depth 32", iops: 1.4},
+	{pair: "write-through: cluster-home / cluster-before", job: "64k random write, depth 8", iops: 1.5},
+	{pair: "write-through: cluster-home / cluster-before", job: "1M sequential write, depth 4", iops: 1.2},
+	{pair: "write-through: cluster-home / petal-before", job: "4k random write, depth 1", median: 1.7},
+	{pair: "write-through: cluster-home / petal-before", job: "4k random write, depth 32", cpu: 3},
+	{pair: "write-through: cluster-home / petal-before", job: "64k random write, depth 8", cpu: 3},
+	{pair: "write-through: cluster-home / petal-before", job: "1M sequential write, depth 4", cpu: 3.3},
+}
+
+func (p *pair) besideRelease(j load.JobResult) (out []string) {
+	for _, g := range releaseGoals {
+		switch {
+		case g.pair != p.Name || g.job != j.Job.Name:
+		case g.iops > 0:
+			out = append(out, atLeast(j, "the earlier build's IOPS", j.Ratios[0].IOPS, g.iops))
+		case g.cpu > 0:
+			out = append(out, atMost(j, "the earlier build's CPU per I/O", j.Ratios[0].CPU, g.cpu))
+		default:
+			out = append(out, atMost(j, "the earlier build's median latency", j.Disks[0].Write.P50/j.Disks[1].Write.P50, g.median))
+		}
+	}
+	return out
+}
+
 // goalDegraded is the goal for reads from a cluster with a dead node. Ideally, such a cluster of N nodes
 // reaches (N-1)/N of the IOPS of a healthy one. The goal is met if the cluster reaches goalDegraded times
 // that ideal.
@@ -55,6 +92,8 @@ func (p *pair) verdicts(nodes int) (out []string) {
 	for _, j := range p.Result.Jobs {
 		switch {
 		case len(j.Disks) < 2 || p.Workload == sustained:
+		case strings.HasSuffix(p.Peer, earlier):
+			out = append(out, p.besideRelease(j)...)
 		case p.Workload == fromDrive:
 			if p.Subject == "petal" && p.Peer == "tgtd" && j.Job.Depth == 32 {
 				out = append(out, atLeast(j, "tgtd's IOPS", j.Ratios[0].IOPS, goalFromDrive))
