@@ -13,10 +13,14 @@ import (
 // service time multiplied by its queue length. The queue length is the number of reads that this coordinator
 // has outstanding there, plus the length that the node last reported.
 //
+// That estimate overrates the queue of a drive that serves many reads concurrently, and a read from another node
+// costs more CPU time. This node's copy is therefore used regardless of its queue for as long as it is prompt.
+//
 // When a node fails, the nodes that shared chunks with it must serve those chunks alone, and their queues
 // grow. Reads of their other chunks then go to other copies, so the extra load spreads over the cluster.
 const (
 	remoteCost  = 50 * time.Microsecond // how much faster a remote copy must be to win over a local one
+	promptTime  = 2 * time.Millisecond  // see copyState.prompt
 	probeEvery  = 50                    // one in this many reads goes to the copy with the worst estimate, to measure it again
 	slowFactor  = 4                     // a copy this many times slower than the best gets no reads for avoidTime
 	slowMin     = 20 * time.Millisecond
@@ -42,6 +46,7 @@ type copyState struct {
 	service     atomic.Int64  // moving average of the read latency
 	p99         atomic.Int64  // approximate 99th percentile
 	p995        atomic.Int64  // 99.5th percentile; see lateAfter
+	answered    atomic.Int64  // time of the last reply that was measured
 	avoidUntil  atomic.Int64  // the node gets no reads before this time
 }
 
@@ -152,11 +157,11 @@ func (t *copyTable) end(p *chunkOp, c *Coordinator, ok bool) {
 		}
 		return
 	}
-	took := int64(c.clock.Now() - p.sent)
-	p.sent = 0
-	if ok {
-		s.addSample(took)
+	if now := c.clock.Now(); ok {
+		s.addSample(int64(now - p.sent))
+		s.answered.Store(int64(now))
 	}
+	p.sent = 0
 }
 
 // addSample updates the statistics with a read's latency. Much faster samples get extra weight, because a
@@ -209,6 +214,11 @@ func (s *copyState) estimate() int64 {
 	return (int64(s.outstanding.Load()) + int64(s.queue.Load()) + 1) * s.service.Load()
 }
 
+// prompt reports whether the node's reads take less than promptTime on average, and it has not stopped answering.
+func (s *copyState) prompt(c *Coordinator) bool {
+	return s.service.Load() < int64(promptTime) && (s.outstanding.Load() == 0 || c.clock.Now()-time.Duration(s.answered.Load()) < promptTime)
+}
+
 // choose returns the node to send a read to.
 func (c *Coordinator) choose(p *chunkOp, r *route) placement.NodeID {
 	t := &c.copies
@@ -233,6 +243,8 @@ func (c *Coordinator) choose(p *chunkOp, r *route) placement.NodeID {
 			if h := t.of(holder); holder != 0 && holder != id && h != nil {
 				e += h.estimate() + int64(remoteCost)
 			}
+		} else if s.prompt(c) {
+			e = 0
 		}
 		if until := s.avoidUntil.Load(); until != 0 {
 			if now == 0 {
