@@ -64,6 +64,10 @@ const (
 	Admin    Role = "admin"    // manages nodes and access tokens, and may accept the loss of data
 )
 
+// Replica is the role of another cluster that replicates disks to this one. It may create replicas and add snapshots to
+// them, and sees only those replicas. It neither includes any other role nor is included in one.
+const Replica Role = "replica"
+
 var roles = []Role{Viewer, Operator, Admin}
 
 // May reports whether the role r permits everything that the given role permits.
@@ -76,4 +80,10 @@ func (r Role) May(need Role) bool {
 type Caller struct {
 	Name string // for example "token ci" or "uid 0"
 	Role Role
+
+	Access string // name of its access token; empty on the admin socket
+	Prefix string // if not empty, the caller may use only the objects whose names begin with this text
 }
+
+// Narrow reports whether the caller is limited to a part of the cluster.
+func (c Caller) Narrow() bool { return c.Prefix != "" || c.Role == Replica }

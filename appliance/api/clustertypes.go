@@ -45,7 +45,7 @@ type Risk struct {
 
 // Unwell is a disk that is not healthy.
 type Unwell struct {
-	Disk   string `json:"disk"`
+	Disk   string `json:"disk" scope:"disk"`
 	Health Health `json:"health"`
 }
 

@@ -15,8 +15,8 @@ import (
 
 // Contents selects the data of a disk for a request.
 type Contents struct {
-	Snapshot string `query:"snapshot" doc:"use this snapshot; default: the current contents of the disk"`
-	Since    string `query:"since" doc:"only the changes since this earlier snapshot; default: all data"`
+	Snapshot string `query:"snapshot" scope:"-" doc:"use this snapshot; default: the current contents of the disk"`
+	Since    string `query:"since" scope:"-" doc:"only the changes since this earlier snapshot; default: all data"`
 }
 
 // Range is a part of a disk.
@@ -35,17 +35,17 @@ type ContentsService interface {
 
 // Receive holds the options for receiving a stream.
 type Receive struct {
-	Scheme string `query:"scheme" doc:"scheme of a new disk: stripe, mirror, mirror3, parity or parity:K+M; default: as for any new disk"`
-	Home   string `query:"home" doc:"home of a new disk: the name of a node, auto, or none (default)"`
+	Scheme string `query:"scheme" scope:"-" doc:"scheme of a new disk: stripe, mirror, mirror3, parity or parity:K+M; default: as for any new disk"`
+	Home   string `query:"home" scope:"-" doc:"home of a new disk: the name of a node, auto, or none (default)"`
 	Export bool   `query:"export" doc:"export a new disk"`
-	Target string `query:"target" doc:"target for a new disk, created if necessary; default: a new target for the disk"`
+	Target string `query:"target" scope:"target" doc:"target for a new disk, created if necessary; default: a new target for the disk"`
 	Force  bool   `query:"force" doc:"change a disk even if initiators use it"`
 
 	Replica bool `query:"replica" doc:"create or update a replica"`
 
 	// The remaining fields have the same meaning as in NewDisk.
-	LUN        string   `query:"lun" doc:"LUN of a new disk, 0 to 255; default: the lowest free number"`
-	Initiators []string `query:"initiators,explode" doc:"initiators that may log in to a new disk; default: the stream's access rules, else all"`
+	LUN        string   `query:"lun" scope:"-" doc:"LUN of a new disk, 0 to 255; default: the lowest free number"`
+	Initiators []string `query:"initiators,explode" scope:"host" doc:"initiators that may log in to a new disk; default: the stream's access rules, else all"`
 	Open       bool     `query:"open" doc:"export a new disk without the access rules in the stream"`
 	WriteBack  bool     `query:"write_back" doc:"a new disk acknowledges writes before they are durable"`
 	ReadOnly   bool     `query:"read_only" doc:"a new disk refuses writes"`

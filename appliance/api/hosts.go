@@ -10,15 +10,15 @@ import (
 
 // Group is a named set of initiators. Its name can be used wherever an initiator's name can.
 type Group struct {
-	Name       string   `json:"name"`
+	Name       string   `json:"name" scope:"group"`
 	Initiators []string `json:"initiators" doc:"its members; an empty group matches no initiator"`
 	Targets    []string `json:"targets" doc:"targets that use the group in their access lists, masks or accounts"`
 }
 
 // GroupChange adds and removes members of a group.
 type GroupChange struct {
-	Add    []string `json:"add,omitempty" maxItems:"1024" doc:"initiators to add; the group is created if necessary"`
-	Remove []string `json:"remove,omitempty" maxItems:"1024"`
+	Add    []string `json:"add,omitempty" scope:"-" maxItems:"1024" doc:"initiators to add; the group is created if necessary"`
+	Remove []string `json:"remove,omitempty" scope:"-" maxItems:"1024"`
 }
 
 // CHAPUser is the account of an initiator or a group at a target.
@@ -30,14 +30,14 @@ type CHAPUser struct {
 // TargetLimits is a request to change the restrictions of a target. A nil field leaves that restriction
 // unchanged, and an empty list removes it.
 type TargetLimits struct {
-	Subnets      *[]string `json:"subnets,omitempty" maxItems:"256" doc:"subnets that may log in, such as 192.0.2.0/24; empty: all"`
-	Nodes        *[]string `json:"nodes,omitempty" maxItems:"256" doc:"nodes that offer the target; empty: all"`
+	Subnets      *[]string `json:"subnets,omitempty" scope:"-" maxItems:"256" doc:"subnets that may log in, such as 192.0.2.0/24; empty: all"`
+	Nodes        *[]string `json:"nodes,omitempty" scope:"-" maxItems:"256" doc:"nodes that offer the target; empty: all"`
 	PortalGroups *[]uint16 `json:"portal_groups,omitempty" maxItems:"256" doc:"portal groups that offer the target; empty: all"`
 }
 
 // Rename is a request to rename a target.
 type Rename struct {
-	Name  string `json:"name"`
+	Name  string `json:"name" scope:"target"`
 	Force bool   `json:"force,omitempty" doc:"rename it even if it is in use, or if hosts may remember other disks under the new name"`
 }
 

@@ -4,7 +4,7 @@ import "context"
 
 // LostData describes the blocks of a disk or snapshot that hosts cannot read.
 type LostData struct {
-	Disk     string      `json:"disk"`
+	Disk     string      `json:"disk" scope:"disk"`
 	Snapshot string      `json:"snapshot,omitempty" doc:"absent for the disk itself"`
 	Bytes    uint64      `json:"bytes"`
 	Ranges   []LostRange `json:"ranges" doc:"in ascending order; if the list is incomplete, more ranges appear once these are overwritten"`

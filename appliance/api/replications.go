@@ -20,7 +20,7 @@ type NewReplication struct {
 
 // Replication is the state of the replication of some disks. It never contains the token.
 type Replication struct {
-	Disks  []string `json:"disks"`
+	Disks  []string `json:"disks" scope:"disk"`
 	Names  []string `json:"names" doc:"names of the replicas"`
 	To     []string `json:"to"`
 	Every  uint64   `json:"every_seconds,omitempty"`
@@ -42,16 +42,16 @@ type Replication struct {
 
 // Takeover is a request to turn replicas into ordinary disks.
 type Takeover struct {
-	Disks    []string `json:"disks" minItems:"1" maxItems:"256" doc:"replicas to take over, as of their latest common snapshot"`
+	Disks    []string `json:"disks" scope:"disk" minItems:"1" maxItems:"256" doc:"replicas to take over, as of their latest common snapshot"`
 	NoExport bool     `json:"no_export,omitempty" doc:"do not export them"`
 
-	Initiators []string `json:"initiators,omitempty" doc:"initiators that may log in to the new targets; default: the source's access rules; a disk without rules is not exported"`
+	Initiators []string `json:"initiators,omitempty" scope:"host" doc:"initiators that may log in to the new targets; default: the source's access rules; a disk without rules is not exported"`
 	Open       bool     `json:"open,omitempty" doc:"export them to every initiator, without the access rules of their sources"`
 }
 
 // Yield is a request to turn disks into replicas.
 type Yield struct {
-	Disks []string `json:"disks" minItems:"1" maxItems:"256" doc:"disks that become replicas"`
+	Disks []string `json:"disks" scope:"disk" minItems:"1" maxItems:"256" doc:"disks that become replicas"`
 	Force bool     `json:"force,omitempty" doc:"proceed even if initiators use the disks"`
 }
 
@@ -63,8 +63,8 @@ type Switched struct {
 
 // Reached is a request that asks how much of a snapshot a disk has already received.
 type Reached struct {
-	ID    string `query:"id" doc:"contents ID of the snapshot that is being sent"`
-	Since string `query:"since" doc:"contents ID of the stream's base snapshot; default: a full stream"`
+	ID    string `query:"id" scope:"-" doc:"contents ID of the snapshot that is being sent"`
+	Since string `query:"since" scope:"-" doc:"contents ID of the stream's base snapshot; default: a full stream"`
 }
 
 // Offset is the position at which a stream can resume.

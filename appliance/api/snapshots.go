@@ -10,16 +10,16 @@ import (
 
 // Snapshot is a disk as it was at one moment.
 type Snapshot struct {
-	Disk    string            `json:"disk"`
+	Disk    string            `json:"disk" scope:"disk"`
 	Name    string            `json:"name"`
 	Size    uint64            `json:"size" doc:"size of the disk at that moment, in bytes"`
 	Own     uint64            `json:"own" doc:"bytes that were written since the previous snapshot and are still stored"`
 	Shared  uint64            `json:"shared" doc:"bytes of the earlier snapshots that it depends on, including deleted ones"`
-	Parent  string            `json:"parent,omitempty" doc:"the latest snapshot that it depends on, as DISK@NAME"`
+	Parent  string            `json:"parent,omitempty" scope:"other-disk" doc:"the latest snapshot that it depends on, as DISK@NAME"`
 	Created time.Time         `json:"created"`
 	Labels  map[string]string `json:"labels"`
 	Cut     string            `json:"cut" doc:"UUID that is shared by the snapshots created at the same moment"`
-	Clones  []string          `json:"clones" doc:"disks that were cloned from this snapshot"`
+	Clones  []string          `json:"clones" scope:"other-disk" doc:"disks that were cloned from this snapshot"`
 
 	Contents string `json:"contents" doc:"ID of the contents, which is the same for copies of the snapshot in any cluster"`
 
@@ -45,15 +45,15 @@ type SnapshotSearch struct {
 
 // NewSnapshots is a request for snapshots of disks, all at the same moment.
 type NewSnapshots struct {
-	Disks  []string          `json:"disks" minItems:"1" maxItems:"256"`
-	Name   string            `json:"name,omitempty" doc:"name of each snapshot; default: the time in UTC"`
-	Labels map[string]string `json:"labels,omitempty"`
+	Disks  []string          `json:"disks" scope:"disk" minItems:"1" maxItems:"256"`
+	Name   string            `json:"name,omitempty" scope:"-" doc:"name of each snapshot; default: the time in UTC"`
+	Labels map[string]string `json:"labels,omitempty" scope:"-"`
 }
 
 // Rollback is a request to restore a disk to a snapshot.
 type Rollback struct {
-	Snapshot string `json:"snapshot" doc:"name of the snapshot"`
-	KeepAs   string `json:"keep_as,omitempty" doc:"save the current contents as a snapshot with this name; default: discard them"`
+	Snapshot string `json:"snapshot" scope:"-" doc:"name of the snapshot"`
+	KeepAs   string `json:"keep_as,omitempty" scope:"-" doc:"save the current contents as a snapshot with this name; default: discard them"`
 	Force    bool   `json:"force,omitempty" doc:"roll back even if initiators use the disk"`
 }
 
@@ -116,16 +116,16 @@ func (c *Client) RollBack(ctx context.Context, disk string, r Rollback) (Disk, e
 
 // Schedule creates and deletes snapshots automatically.
 type Schedule struct {
-	Name  string   `json:"name"`
-	Disks []string `json:"disks" minItems:"1" maxItems:"256" doc:"disks whose snapshots are created at the same moment"`
+	Name  string   `json:"name" scope:"schedule"`
+	Disks []string `json:"disks" scope:"disk" minItems:"1" maxItems:"256" doc:"disks whose snapshots are created at the same moment"`
 	Every uint64   `json:"every_seconds" minimum:"60" doc:"interval between snapshots, counted from the time of day in the field at"`
-	At    string   `json:"at,omitempty" doc:"time of day of a snapshot, such as 02:00; absent means midnight"`
-	Zone  string   `json:"zone,omitempty" doc:"time zone for the fields at and keep, such as Europe/Berlin; absent means UTC"`
+	At    string   `json:"at,omitempty" scope:"-" doc:"time of day of a snapshot, such as 02:00; absent means midnight"`
+	Zone  string   `json:"zone,omitempty" scope:"-" doc:"time zone for the fields at and keep, such as Europe/Berlin; absent means UTC"`
 	Keep  Keep     `json:"keep"`
 
 	Last *time.Time `json:"last,omitempty" doc:"creation time of the newest snapshot that all disks have"`
 
-	Error string `json:"error,omitempty" doc:"why the schedule is failing or late, and what to do; ignored in requests"`
+	Error string `json:"error,omitempty" scope:"-" doc:"why the schedule is failing or late, and what to do; ignored in requests"`
 }
 
 // Keep is the retention policy of a schedule. Last is the number of most recent snapshots to keep. In

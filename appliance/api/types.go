@@ -5,7 +5,7 @@ import "time"
 // Disk is a virtual disk.
 type Disk struct {
 	ID        string    `json:"id" doc:"UUID from which the disk's NAA name and serial number are derived"`
-	Name      string    `json:"name"`
+	Name      string    `json:"name" scope:"disk"`
 	WWID      string    `json:"wwid" doc:"NAA name in hexadecimal, as in /dev/disk/by-id/wwn-0xWWID and scsi-3WWID"`
 	Size      uint64    `json:"size" doc:"bytes"`
 	Used      uint64    `json:"used" doc:"bytes used by the disk, its snapshots and its clones"`
@@ -19,10 +19,10 @@ type Disk struct {
 	Limits    *Limits   `json:"limits,omitempty" doc:"absent if the disk has no limits"`
 	Health    Health    `json:"health"`
 	Exports   []Export  `json:"exports" doc:"where initiators find the disk"`
-	URLs      []string  `json:"urls" doc:"iscsi://ADDRESS:PORT/TARGET/LUN of each export at each portal of the responding node"`
+	URLs      []string  `json:"urls" scope:"other-target" doc:"iscsi://ADDRESS:PORT/TARGET/LUN of each export at each portal of the responding node"`
 	Sessions  int       `json:"sessions" doc:"sessions at the responding node that are logged in to a target of the disk"`
 
-	From          string `json:"from,omitempty" doc:"the snapshot that it was cloned from, as DISK@NAME, unless that is deleted"`
+	From          string `json:"from,omitempty" scope:"other-disk" doc:"the snapshot that it was cloned from, as DISK@NAME, unless that is deleted"`
 	Snapshots     int    `json:"snapshots" doc:"number of snapshots, excluding the internal ones of a copy"`
 	SnapshotsLeft int    `json:"snapshots_left" doc:"how many more snapshots the disk can have"`
 
@@ -37,7 +37,7 @@ type Disk struct {
 	StoredAccess string `json:"stored_access,omitempty" doc:"for a disk in no target: the access rules that its clones inherit, or that a takeover applies"`
 
 	Copy     *Copy  `json:"copy,omitempty" doc:"present while the disk is being copied from another; hosts see it when it is complete"`
-	CopiedTo string `json:"copied_to,omitempty" doc:"the disk that is being copied from this one; deleting that disk cancels the copy"`
+	CopiedTo string `json:"copied_to,omitempty" scope:"other-disk" doc:"the disk that is being copied from this one; deleting that disk cancels the copy"`
 	Clone    bool   `json:"clone,omitempty" doc:"the disk shares data with the disk that it was cloned from"`
 
 	OffloadByMap bool `json:"offload_by_map,omitempty" doc:"copies that hosts offload become references to a snapshot"`
@@ -45,7 +45,7 @@ type Disk struct {
 
 // Copy is the progress of a disk that is being copied from another one.
 type Copy struct {
-	Of       string `json:"of" doc:"the source disk"`
+	Of       string `json:"of" scope:"other-disk" doc:"the source disk"`
 	Snapshot string `json:"snapshot,omitempty" doc:"the snapshot that is being copied; empty: the disk itself"`
 	Percent  int    `json:"percent" doc:"progress of the current pass"`
 	Replaces bool   `json:"replaces,omitempty" doc:"the copied data will replace that of the source, and this disk will disappear"`
@@ -55,7 +55,7 @@ type Copy struct {
 
 // Export is a target and a LUN at which hosts can reach a disk.
 type Export struct {
-	Target string `json:"target"`
+	Target string `json:"target" scope:"other-target"`
 	LUN    uint16 `json:"lun"`
 }
 
@@ -64,20 +64,20 @@ const AnyParity = "parity"
 
 // NewDisk is a request for a disk.
 type NewDisk struct {
-	Name      string  `json:"name"`
+	Name      string  `json:"name" scope:"disk"`
 	Size      uint64  `json:"size,omitempty" doc:"bytes, a multiple of the block size; clones and copies have the size of their source"`
-	From      string  `json:"from,omitempty" doc:"clone this snapshot, DISK@NAME, with its block size and scheme"`
+	From      string  `json:"from,omitempty" scope:"disk" doc:"clone this snapshot, DISK@NAME, with its block size and scheme"`
 	Copy      bool    `json:"copy,omitempty" doc:"copy the source (DISK or DISK@NAME) in the background instead of cloning it; the scheme may differ"`
 	BlockSize int     `json:"block_size,omitempty" doc:"512 (default) or 4096"`
 	WriteBack bool    `json:"write_back,omitempty"`
 	ReadOnly  bool    `json:"read_only,omitempty"`
 	Scheme    string  `json:"scheme,omitempty" enum:"stripe,mirror,mirror3,parity,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"default: the source's, mirror or stripe"`
-	Home      string  `json:"home,omitempty" doc:"the name of a node, auto, or none (default); a clone has the home of its source"`
-	Target    string  `json:"target,omitempty" doc:"target for the disk, created if necessary; default: IQN_BASE:NAME"`
+	Home      string  `json:"home,omitempty" scope:"-" doc:"the name of a node, auto, or none (default); a clone has the home of its source"`
+	Target    string  `json:"target,omitempty" scope:"target" doc:"target for the disk, created if necessary; default: IQN_BASE:NAME"`
 	LUN       *uint16 `json:"lun,omitempty" doc:"0 to 255; default: the lowest free number, preferring one that no other disk has had"`
 	NoExport  bool    `json:"no_export,omitempty" doc:"do not map it to any target"`
 
-	Initiators []string `json:"initiators,omitempty" doc:"initiators and groups for the target, which must be new and is deleted with the disk; default: the source's rules, else all"`
+	Initiators []string `json:"initiators,omitempty" scope:"host" doc:"initiators and groups for the target, which must be new and is deleted with the disk; default: the source's rules, else all"`
 	Open       bool     `json:"open,omitempty" doc:"a clone or copy does not inherit the access rules of its source"`
 }
 
@@ -95,14 +95,14 @@ type DeleteDisk struct {
 
 // DiskChange changes the settings whose fields are not nil.
 type DiskChange struct {
-	Name      *string `json:"name,omitempty" doc:"a new name; the disk keeps its identity, LUNs and targets"`
+	Name      *string `json:"name,omitempty" scope:"disk" doc:"a new name; the disk keeps its identity, LUNs and targets"`
 	Size      *uint64 `json:"size,omitempty" doc:"bytes"`
 	Shrink    bool    `json:"shrink,omitempty" doc:"allow a smaller size; the data beyond it is lost"`
 	Force     bool    `json:"force,omitempty" doc:"shrink it even if initiators use it"`
 	WriteBack *bool   `json:"write_back,omitempty"`
 	ReadOnly  *bool   `json:"read_only,omitempty"`
 	Scheme    *string `json:"scheme,omitempty" enum:"stripe,mirror,mirror3,parity,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"converted in the background; see copied_to"`
-	Home      *string `json:"home,omitempty" doc:"the name of a node, auto or none; converted in the background; see copied_to"`
+	Home      *string `json:"home,omitempty" scope:"-" doc:"the name of a node, auto or none; converted in the background; see copied_to"`
 	Flatten   bool    `json:"flatten,omitempty" doc:"make a clone independent of its origin, in the background"`
 	ClearLoss bool    `json:"clear_loss,omitempty" doc:"stop reporting lost data; where it was not restored, hosts then read zeros or older data without an error"`
 
@@ -120,7 +120,7 @@ type LUN struct {
 
 // Target is an iSCSI target.
 type Target struct {
-	Name       string   `json:"name"`
+	Name       string   `json:"name" scope:"target"`
 	LUNs       []LUN    `json:"luns"`
 	Initiators []string `json:"initiators" doc:"initiators and groups that may log in; empty: all"`
 	CHAP       CHAP     `json:"chap" doc:"the account for initiators that have no entry in the field users"`
@@ -140,16 +140,16 @@ type CHAP struct {
 
 // CHAPAccount sets users and secrets. An empty user removes them.
 type CHAPAccount struct {
-	User         string `json:"user"`
-	Secret       string `json:"secret,omitempty" doc:"12 to 255 bytes"`
-	MutualUser   string `json:"mutual_user,omitempty"`
-	MutualSecret string `json:"mutual_secret,omitempty" doc:"12 to 255 bytes, not the same as secret"`
+	User         string `json:"user" scope:"-"`
+	Secret       string `json:"secret,omitempty" scope:"-" doc:"12 to 255 bytes"`
+	MutualUser   string `json:"mutual_user,omitempty" scope:"-"`
+	MutualSecret string `json:"mutual_secret,omitempty" scope:"-" doc:"12 to 255 bytes, not the same as secret"`
 }
 
 // Session is the session of one initiator.
 type Session struct {
 	ID           string    `json:"id" doc:"the name of the session in other requests"`
-	Target       string    `json:"target"`
+	Target       string    `json:"target" scope:"target"`
 	Initiator    string    `json:"initiator"`
 	ISID         string    `json:"isid"`
 	TSIH         uint16    `json:"tsih"`
@@ -191,6 +191,8 @@ type Status struct {
 	Sessions    int        `json:"sessions"`
 	Config      string     `json:"config,omitempty" doc:"the node's configuration file; empty if it was started without one"`
 	Problems    []string   `json:"problems" doc:"problems that need an administrator; empty if there are none"`
+
+	Access *Access `json:"access,omitempty" doc:"the caller's own token; absent on the admin socket, and before petal 0.3"`
 
 	Conditions []Condition `json:"conditions" doc:"one for each entry of problems, in the same order, followed by the nodes and bricks that are out of service"`
 }

@@ -197,6 +197,10 @@ func nextOf(next string) string {
 func (d *dashboard) logIn(w http.ResponseWriter, r *http.Request) {
 	token, next := strings.TrimSpace(r.PostFormValue("token")), nextOf(r.PostFormValue("next"))
 	who, err := d.Admit(r, token)
+	if err == nil && who.Narrow() { // pages read the whole cluster from the Source, not through the API
+		err = &api.Error{Kind: api.Forbidden, Message: "the dashboard shows the whole cluster, but " + who.Name + " is limited to a part of it",
+			Advice: "use the petal command, or a token that has neither a prefix nor the role replica"}
+	}
 	if err != nil {
 		refusal, status := asError(err), http.StatusForbidden
 		if refusal.Kind == api.Unavailable {

@@ -26,7 +26,8 @@ type emptyResponse struct {
 func result[I, O any](f func(context.Context, *I) (O, error)) handler {
 	return register(func(ctx context.Context, in *I, warnings *[]string) (*response[O], error) {
 		out, err := f(ctx, in)
-		return &response[O]{*warnings, out}, err
+		c := callOf(ctx)
+		return &response[O]{c.narrowedWarnings(*warnings), narrowed(c, out)}, err
 	})
 }
 
@@ -34,7 +35,7 @@ func result[I, O any](f func(context.Context, *I) (O, error)) handler {
 func action[I any](f func(context.Context, *I) error) handler {
 	return register(func(ctx context.Context, in *I, warnings *[]string) (*emptyResponse, error) {
 		err := f(ctx, in)
-		return &emptyResponse{*warnings}, err
+		return &emptyResponse{callOf(ctx).narrowedWarnings(*warnings)}, err
 	})
 }
 
@@ -85,13 +86,13 @@ type (
 		api.DeleteDisk
 	}
 	byDisk struct {
-		Disk string `query:"disk" doc:"list only the snapshots of this disk"`
-		Name string `query:"name" doc:"without disk: list only the snapshots of this name"`
-		Cut  string `query:"cut" doc:"without disk: list only the snapshots with this cut"`
+		Disk string `query:"disk" scope:"disk" doc:"list only the snapshots of this disk"`
+		Name string `query:"name" scope:"-" doc:"without disk: list only the snapshots of this name"`
+		Cut  string `query:"cut" scope:"-" doc:"without disk: list only the snapshots with this cut"`
 	}
 	bySnapshot struct {
 		Name     string `path:"name"`
-		Snapshot string `path:"snapshot"`
+		Snapshot string `path:"snapshot" scope:"-"`
 	}
 	byLUN struct {
 		Name  string `path:"name"`
@@ -105,7 +106,7 @@ type (
 	}
 	byUser struct {
 		Name string `path:"name"`
-		For  string `path:"for"`
+		For  string `path:"for" scope:"host"`
 		Body api.CHAPAccount
 	}
 	byBrick struct {

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"log/slog"
 	"net/http"
@@ -25,9 +24,11 @@ import (
 // router registers operations with huma, and holds the optional hooks of the Service.
 type router struct {
 	huma.API
-	audited   func(Change)
-	settled   func(context.Context)                                     // called before each change; waits until a new node has the cluster state
-	attribute func(context.Context, string, netip.Addr) context.Context // attaches the caller to the context
+	audited    func(Change)
+	settled    func(context.Context)                                     // called before each change; waits until a new node has the cluster state
+	attribute  func(context.Context, string, netip.Addr) context.Context // attaches the caller to the context
+	scoper     Scoper                                                    // nil if the Service does not support narrow tokens
+	operations []*operation
 }
 
 const (
@@ -38,9 +39,11 @@ const (
 
 // operation holds the rules for the requests of one route. They are derived from its role and its types.
 type operation struct {
-	router        *router
-	required      api.Role
-	path, summary string
+	router                *router
+	required              api.Role
+	rule                  scopeRule
+	method, path, summary string
+	input, output         reflect.Type
 
 	hasBody  bool // it takes a JSON body
 	secret   bool // it takes a secret, so refusals must not quote its body
@@ -57,9 +60,11 @@ func register[I, O any](f func(context.Context, *I, *[]string) (*O, error)) hand
 		_, hasBody := input.FieldByName(bodyKey)
 		_, uploads := input.FieldByName("upload")
 		_, downloads := any(new(O)).(*huma.StreamResponse)
-		rules := &operation{router: r, required: route.role, path: path, summary: route.summary,
+		rules := &operation{router: r, required: route.role, rule: route.scope, method: method, path: path, summary: route.summary,
+			input: input, output: reflect.TypeFor[O](),
 			hasBody: hasBody, secret: protocol.HasSecrets(input), grants: protocol.HasSecrets(reflect.TypeFor[O]()),
 			transfer: uploads || downloads, audited: method != http.MethodGet || route.role != api.Viewer || downloads}
+		r.operations = append(r.operations, rules)
 		op := huma.Operation{Method: method, Path: path, OperationID: strings.ReplaceAll(route.summary, " ", "-"), Summary: route.summary,
 			MaxBodyBytes: maxBody, BodyReadTimeout: -1, Middlewares: huma.Middlewares{rules.serve}} // serve reads the body before huma does
 		if route.role == onSocket {
@@ -69,6 +74,9 @@ func register[I, O any](f func(context.Context, *I, *[]string) (*O, error)) hand
 		}
 		huma.Register(r.API, op, func(ctx context.Context, in *I) (*O, error) {
 			c := callOf(ctx)
+			if err := c.checkNames(in); err != nil {
+				return nil, c.end(err)
+			}
 			c.begin(in)
 			warnings := new([]string)
 			ctx = context.WithValue(ctx, protocol.WarningsKey{}, warnings)
@@ -131,10 +139,8 @@ func (o *operation) serve(h huma.Context, next func(huma.Context)) {
 
 // admit makes the checks that precede parsing. It reads nothing from a caller who may not use the operation.
 func (c *call) admit(w http.ResponseWriter, r *http.Request) error {
-	if !includes(c.Role, c.required) {
-		return &api.Error{Kind: api.Forbidden,
-			Message: fmt.Sprintf("%s: this needs the role %s, but %s has the role %s", c.summary, c.required, c.Name, c.Role),
-			Advice:  "`petal access create NAME --role " + string(c.required) + "` creates a token with that role"}
+	if err := c.checkRule(); err != nil {
+		return err
 	}
 	if err := c.checkToken(); err != nil {
 		return err
@@ -229,7 +235,9 @@ func (c *call) end(err error) *api.Error {
 	}
 	e = bounded(e)
 	c.record.Err = e
-	return e
+	shown := *e // the audit log keeps all names
+	c.hideNeighbours(&shown.Message, &shown.Advice)
+	return &shown
 }
 
 // described returns the request's values for an audit record with the given result.

@@ -46,8 +46,15 @@ func RemoteHandler(s api.Service, version string, metrics http.Handler, g *Authe
 
 // newMux returns a mux with the operations that the given role may use.
 func newMux(s api.Service, version string, metrics http.Handler, most api.Role) *http.ServeMux {
-	replaceErrors()
 	mux := http.NewServeMux()
+	newRouter(mux, s, version, most)
+	mux.Handle("GET /metrics", onlyWideTokens("read metrics", metrics))
+	return mux
+}
+
+// newRouter adds the operations that the given role may use to mux.
+func newRouter(mux *http.ServeMux, s api.Service, version string, most api.Role) *router {
+	replaceErrors()
 	cfg := huma.DefaultConfig("petal", version)
 	cfg.DocsPath = ""     // huma's page loads scripts from the internet
 	cfg.SchemasPath = ""  // everything is in /openapi.json
@@ -56,6 +63,7 @@ func newMux(s api.Service, version string, metrics http.Handler, most api.Role) 
 		Description: "A token from `petal access create`, with at least the role that the operation names. The admin socket needs no token."}}
 	r := &router{API: humago.New(mux, cfg), audited: auditorOf(s), settled: func(context.Context) {},
 		attribute: func(ctx context.Context, _ string, _ netip.Addr) context.Context { return ctx }}
+	r.scoper, _ = s.(Scoper)
 	if a, ok := s.(Attributor); ok {
 		r.attribute = a.Attribute
 	}
@@ -67,8 +75,7 @@ func newMux(s api.Service, version string, metrics http.Handler, most api.Role) 
 			route.handler(r, route)
 		}
 	}
-	mux.Handle("GET /metrics", metrics)
-	return mux
+	return r
 }
 
 // withQuorum marks the responses of a node that has no quorum.

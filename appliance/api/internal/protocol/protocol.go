@@ -50,12 +50,12 @@ type (
 // /openapi.json, so they must not change.
 type (
 	MapBody struct {
-		Disk       string   `json:"disk"`
+		Disk       string   `json:"disk" scope:"disk"`
 		LUN        *uint16  `json:"lun,omitempty" maximum:"255"`
-		Initiators []string `json:"initiators,omitempty" doc:"initiators and groups that see the LUN; default: all that may log in"`
+		Initiators []string `json:"initiators,omitempty" scope:"host" doc:"initiators and groups that see the LUN; default: all that may log in"`
 	}
 	NameBody struct {
-		Name string `json:"name"`
+		Name string `json:"name" scope:"target"`
 	}
 	EndBody struct {
 		Incarnation uint64 `json:"incarnation" minimum:"1"`
@@ -67,10 +67,10 @@ type (
 		Rate int64 `json:"rate" minimum:"1048576" doc:"bytes per second"`
 	}
 	AclBody struct {
-		Initiators []string `json:"initiators"`
+		Initiators []string `json:"initiators" scope:"host"`
 	}
 	HostsBody struct {
-		Initiators []string `json:"initiators" maxItems:"1024" nullable:"false" doc:"initiators and groups"`
+		Initiators []string `json:"initiators" scope:"host" maxItems:"1024" nullable:"false" doc:"initiators and groups"`
 	}
 )
 
