@@ -11,6 +11,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/config"
+	"petal/cluster/phrase"
 )
 
 var snapshotScheduleCommand = group("schedule", "create and delete snapshots automatically", scheduleSetCommand, scheduleListCommand, scheduleDeleteCommand)
@@ -89,19 +90,9 @@ func intervalText(x api.Schedule) string {
 	return formatSeconds(x.Every) + " at " + x.At + " " + cmp.Or(x.Zone, "UTC")
 }
 
-// formatSeconds formats a duration without trailing zero units: 24h instead of 24h0m0s. Several whole days appear as in 7d.
+// formatSeconds is phrase.Duration for a number of seconds from the API.
 func formatSeconds(seconds uint64) string {
-	const day = 24 * 60 * 60
-	if seconds > day && seconds%day == 0 {
-		return fmt.Sprint(seconds/day, "d")
-	}
-	text := (time.Duration(seconds) * time.Second).String()
-	for _, zero := range []string{"m0s", "h0m"} {
-		if strings.HasSuffix(text, zero) {
-			text = text[:len(text)-2]
-		}
-	}
-	return text
+	return phrase.Duration(time.Duration(seconds) * time.Second)
 }
 
 func retentionText(k api.Keep) string {

@@ -90,6 +90,11 @@ var commands = commandTable(
 	row(4, (*State).setGuard),
 	row(4, setTimeScale),
 	row(4, advanceTimeScale),
+	row(4, advanceClock),
+	row(4, lockSnapshot),
+	row(4, setLockLimit),
+	row(4, setAutoLock),
+	row(4, recordRewrites),
 	row(4, replaceBrick),
 	row(4, brickResponds),
 	row(4, (*State).renameSnapshot),
@@ -111,7 +116,7 @@ func releaseOfFields(msg proto.Message) uint32 {
 	case *metapb.UpdateDisk:
 		in3 = c.Rename != "" || c.Limits != nil || c.ByMap != nil
 	case *metapb.Schedule:
-		in4 = c.AtS != 0 || c.Zone != ""
+		in4 = c.AtS != 0 || c.Zone != "" || c.LockS != 0
 	case *metapb.Note:
 		in3 = len(c.Lost) > 0
 	case *metapb.SetCA:
@@ -211,6 +216,9 @@ func unwrap(cmd *metapb.Command) (proto.Message, commandRow) {
 func apply(s *State, cmd *metapb.Command) (*State, error) {
 	n := s.clone()
 	if err := n.apply(cmd); err != nil {
+		return s, err
+	}
+	if err := checkLocks(s, n, unixMs(cmd.UnixMs)); err != nil {
 		return s, err
 	}
 	return n, nil

@@ -350,7 +350,7 @@ func (n *State) CheckSwitch(d, to *Disk) error {
 		return refuse(ErrInvalid, diskThing(to.Name), "it has lost data permanently, so "+diskThing(d.Name)+" is left unchanged",
 			fmt.Sprintf("run `petal disk delete %s`, and start again", to.Name))
 	}
-	return nil
+	return checkKeepsRedundancy(n, d, to)
 }
 
 // switchDisk gives d the data of another disk, and deletes the other disk. The hold must include reads, because
@@ -392,6 +392,7 @@ func (n *State) forgetDisk(d *Disk) {
 	if d.Copy != nil {
 		n.endCopy(d.Copy.Of)
 	}
+	removeAutoLock(n, d, "the disk was deleted")
 	n.disks.remove(d.ID)
 	n.diskNames.remove(d.Name)
 	n.reservations.remove(d.ID)

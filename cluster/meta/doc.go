@@ -10,6 +10,7 @@
 //	commands.go     the table of commands, with the release and the apply function of each
 //	release.go      releases, their versions and their features
 //	log.go          the state machine as package consensus sees it; encode.go converts a State to protobuf
+//	locks.go        locks of snapshots, and the check that no command breaks one; deadline.go has the clock that ends them
 //	controller.go   excludes members from links and chooses heads
 //	moves.go        plans where copies should be, and takes the next step; moveshards.go does so for shards
 //	recover.go      recovers from the loss of the majority; brickcopy.go and salvage.go recover from the loss of the state

@@ -17,6 +17,7 @@ func (s *State) encode() *metapb.State {
 	s.encodeCluster(p)
 	s.encodeShards(p)
 	s.encodeScrubs(p)
+	encodeLocks(s, p)
 	p.LostBlocks = s.lostBlocks.values()
 	for _, f := range s.Families() {
 		fam := &metapb.Family{Id: uint32(f.ID), Gmap: f.GMap, NextEpoch: uint32(f.NextEpoch), Dropped: f.Dropped,
@@ -108,6 +109,9 @@ func decode(p *metapb.State) (*State, error) {
 		s.setFamily(fam)
 	}
 	if err := s.decodeDisks(p); err != nil {
+		return nil, err
+	}
+	if err := decodeLocks(s, p); err != nil {
 		return nil, err
 	}
 	for _, x := range p.Troubles {

@@ -53,6 +53,9 @@ func (d drawn) command(s *State) *metapb.Command {
 	if d.n(0, 4, "upkeep") == 0 {
 		c = d.upkeepCommand(s)
 	}
+	if d.n(0, 9, "locks") == 0 {
+		c = d.lockCommand(s)
+	}
 	c.UnixMs = int64(d.n(0, 5000, "unix"))
 	return c
 }
@@ -133,6 +136,21 @@ func (d drawn) diskCommand(s *State) *metapb.Command {
 		return Command(&metapb.SwapReservation{Disk: d.id(), Version: uint64(lun), Value: []byte{byte(lun)}, Revokes: d.bool("revokes")})
 	}
 	return Command(&metapb.FamilyFreed{Family: uint32(d.n(1, 6, "family")), Holder: uint32(d.n(0, 5, "server")), Epoch: uint32(max(0, d.n(-3, 5, "node")))})
+}
+
+func (d drawn) lockCommand(s *State) *metapb.Command {
+	seconds := uint64(d.n(0, 3, "seconds"))
+	switch d.n(0, 6, "lock") {
+	case 0:
+		return Command(&metapb.SetAutoLock{Disk: d.disk(), ForS: seconds})
+	case 1:
+		return Command(&metapb.RecordRewrites{Disk: d.id(), Revision: seconds / 2, Alarm: "much", Dismiss: d.bool("dismiss")})
+	case 2:
+		return Command(&metapb.Schedule{Name: "plan", Disks: [][]byte{d.id()}, EveryS: 60, Last: 1, LockS: seconds})
+	case 3:
+		return s.clock.Advance(MaxClockStep)
+	}
+	return Command(&metapb.LockSnapshot{Disk: d.disk(), Name: d.snapshot(), ForS: seconds})
 }
 
 func (d drawn) replicateCommand() *metapb.Command {

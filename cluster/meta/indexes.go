@@ -80,6 +80,7 @@ type snapshotTable struct {
 	table[snapshotKey, *Snapshot, bySnapshot]
 	byEpoch  epochIndex[*Snapshot]
 	internal table[snapshotKey, *Snapshot, bySnapshot] // see Snapshot.Internal
+	locked   table[snapshotKey, *Snapshot, bySnapshot] // see Snapshot.Locked
 	counts   table[ID, int, byID]                      // number of snapshots of each disk that has any
 	bytes    int                                       // sum of storedSize
 }
@@ -96,7 +97,7 @@ func (x *Snapshot) storedSize() int {
 }
 
 func (t *snapshotTable) setLoading(on bool) {
-	t.loading, t.byEpoch.loading, t.counts.loading = on, on, on
+	t.loading, t.byEpoch.loading, t.counts.loading, t.locked.loading = on, on, on, on
 }
 
 func (t *snapshotTable) set(k snapshotKey, x *Snapshot) {
@@ -107,6 +108,9 @@ func (t *snapshotTable) set(k snapshotKey, x *Snapshot) {
 	t.counts.set(k.disk, t.counts.get(k.disk)+1)
 	if x.Internal() {
 		t.internal.set(k, x)
+	}
+	if x.Locked() {
+		t.locked.set(k, x)
 	}
 }
 
@@ -119,6 +123,7 @@ func (t *snapshotTable) remove(k snapshotKey) {
 	t.bytes -= old.storedSize()
 	t.byEpoch.forget(old, old.Family, old.Epoch, old.firstEpoch())
 	t.internal.remove(k)
+	t.locked.remove(k)
 	if n := t.counts.get(k.disk); n > 1 {
 		t.counts.set(k.disk, n-1)
 	} else {

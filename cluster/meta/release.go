@@ -74,6 +74,7 @@ const (
 	ClusterTimeScale   Feature = 4 // a node adopts the cluster's time scale, which can change
 	Troubles           Feature = 4 // the state records failures of background work
 	SnapshotRenames    Feature = 4 // a snapshot can be renamed
+	Locks              Feature = 4 // snapshots can be locked, and the cluster keeps a clock for deadlines
 	TemporarySnapshots Feature = 4 // a temporary snapshot stays for as long as its node uses it
 	MovingMerges       Feature = 4 // a merge moves map entries, or erases each block that it has copied; blocks can be marked as lost
 	ExactLoss          Feature = 4 // bricks can be given up, disks have gaps, and heads list the lost blocks

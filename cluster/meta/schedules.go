@@ -20,6 +20,7 @@ type Schedule struct {
 	// different time zone databases.
 	Zone string
 	Keep Keep
+	Lock time.Duration // each snapshot is locked for this time; 0 if not
 }
 
 // Keep is the retention policy of a schedule. Last is the number of newest snapshots to keep. If Hourly is n,
@@ -59,7 +60,7 @@ func (s *State) ScheduleSubject(x *Schedule) string {
 
 func scheduleThing(name string) string { return fmt.Sprintf("schedule %q", name) }
 
-// setSchedule creates a schedule, or replaces the one of the same name.
+// setSchedule creates a schedule, or replaces the one of the same name. See also PendingSchedule.
 func (n *State) setSchedule(c *metapb.Schedule) error {
 	x, err := scheduleOf(c)
 	if err != nil {
@@ -97,8 +98,11 @@ func (n *State) setSchedule(c *metapb.Schedule) error {
 		}
 		names = append(names, d.Name)
 	}
+	if err := checkScheduleLock(n, x); err != nil || postponeWeakening(n, x.Name, x) {
+		return err
+	}
 	n.schedules.set(x.Name, x)
-	n.event("snapshot.schedule-set", AboutName("schedule", x.Name), "set schedule %s to create snapshots of %s", x.Name, someOf(names))
+	n.event("snapshot.schedule-set", AboutName("schedule", x.Name), "set schedule %s to create snapshots of %s%s", x.Name, someOf(names), lockText(x.Lock))
 	return nil
 }
 
@@ -107,6 +111,9 @@ func (k Keep) total() int { return k.Last + k.Hourly + k.Daily + k.Weekly + k.Mo
 func (n *State) removeSchedule(c *metapb.RemoveSchedule) error {
 	if _, had := n.schedules.find(c.Name); !had {
 		return refuse(ErrNotFound, scheduleThing(c.Name), "", "see `petal snapshot schedule list`")
+	}
+	if postponeWeakening(n, c.Name, nil) {
+		return nil
 	}
 	n.schedules.remove(c.Name)
 	n.event("snapshot.schedule-removed", AboutName("schedule", c.Name), "removed schedule %s; its snapshots are kept", c.Name)
@@ -119,17 +126,30 @@ func (n *State) unschedule(disk ID) {
 		if !slices.Contains(old.Disks, disk) {
 			continue
 		}
-		x := *old
-		x.Disks = slices.DeleteFunc(slices.Clone(old.Disks), func(id ID) bool { return id == disk })
-		if n.schedules.set(x.Name, &x); len(x.Disks) == 0 {
-			n.schedules.remove(x.Name)
+		if old.Lock > 0 {
+			leaveLockingSchedule(n, old, disk)
+		}
+		if x := old.without(disk); x != nil {
+			n.schedules.set(x.Name, x)
+		} else {
+			n.schedules.remove(old.Name)
 		}
 	}
+	unschedulePending(n, disk)
+}
+
+// without returns a copy of the schedule that leaves out a disk, or nil if no disk would be left.
+func (x *Schedule) without(disk ID) *Schedule {
+	rest := *x
+	if rest.Disks = slices.DeleteFunc(slices.Clone(x.Disks), func(id ID) bool { return id == disk }); len(rest.Disks) == 0 {
+		return nil
+	}
+	return &rest
 }
 
 func scheduleOf(p *metapb.Schedule) (*Schedule, error) {
 	x := &Schedule{Name: p.Name, Every: time.Duration(min(p.EveryS, uint64(2*maxEvery/time.Second))) * time.Second,
-		At: time.Duration(p.AtS) * time.Second, Zone: p.Zone,
+		At: time.Duration(p.AtS) * time.Second, Zone: p.Zone, Lock: lockLengthOf(p.LockS),
 		Keep: Keep{Last: int(p.Last), Hourly: int(p.Hourly), Daily: int(p.Daily), Weekly: int(p.Weekly), Monthly: int(p.Monthly)}}
 	ids, err := idsOf(p.Disks, "disk id")
 	for _, id := range ids {
@@ -143,7 +163,7 @@ func scheduleOf(p *metapb.Schedule) (*Schedule, error) {
 func (x *Schedule) Command() *metapb.Schedule {
 	return &metapb.Schedule{Name: x.Name, Disks: encodeIDs(x.Disks), EveryS: uint64(x.Every / time.Second), Last: uint32(x.Keep.Last),
 		Hourly: uint32(x.Keep.Hourly), Daily: uint32(x.Keep.Daily), Weekly: uint32(x.Keep.Weekly), Monthly: uint32(x.Keep.Monthly),
-		AtS: uint32(x.At / time.Second), Zone: x.Zone}
+		AtS: uint32(x.At / time.Second), Zone: x.Zone, LockS: uint64(x.Lock / time.Second)}
 }
 
 // Scheduled returns the snapshots of a disk that a schedule has created, newest first. The order is that of

@@ -34,6 +34,7 @@ type Snapshot struct {
 	Created   time.Time
 	Labels    []string // "key=value", sorted
 	Cut       ID       // shared by all snapshots that were taken together
+	Lock      Deadline // zero unless the snapshot is locked
 
 	Loss
 	Ending bool            // a source that is deleted as soon as nothing refers to it
@@ -363,7 +364,7 @@ func endEpoch(n *State, d *Disk, c *metapb.CutDisk, cut ID, labels []string) err
 	}
 	if c.Snapshot != "" {
 		n.snapshots.set(snapshotKey{d.ID, c.Snapshot}, &Snapshot{Disk: d.ID, Name: c.Snapshot, Family: d.Family, Epoch: d.Epoch,
-			BlockSize: d.BlockSize, Size: old.Size, Loss: old.Loss,
+			BlockSize: d.BlockSize, Size: old.Size, Loss: old.Loss, Lock: scheduledLock(n, labels),
 			Created: unixMs(cmp.Or(c.CreatedMs, n.now)), Labels: slices.Sorted(slices.Values(labels)), Cut: cut})
 	}
 	f.change(d.Epoch, func(x *Epoch) { x.Frozen, x.Unnamed = true, c.Snapshot == "" })
@@ -469,7 +470,7 @@ func (s *State) encodeSnapshots(p *metapb.State) {
 		snap := &metapb.DiskSnapshot{Disk: x.Disk[:], Name: x.Name, Epoch: uint32(x.Epoch), Size: x.Size,
 			CreatedMs: toMs(x.Created), Labels: x.Labels, Cut: x.Cut[:], First: uint32(x.First), Ending: x.Ending}
 		snap.Lost, snap.LostMs = x.Loss.encode()
-		snap.Gaps = x.Gaps.encode()
+		snap.Gaps, snap.Lock = x.Gaps.encode(), x.Lock.encode()
 		if x.Family != s.disks.get(x.Disk).Family {
 			snap.Family = uint32(x.Family)
 		}
@@ -505,7 +506,7 @@ func (s *State) decodeSnapshots(p *metapb.State) error {
 			return err
 		}
 		s.snapshots.set(snapshotKey{disk, x.Name}, &Snapshot{Loss: loss, Disk: disk, Name: x.Name, Family: family,
-			BlockSize: d.BlockSize, Epoch: placement.Epoch(x.Epoch), Size: x.Size,
+			BlockSize: d.BlockSize, Epoch: placement.Epoch(x.Epoch), Size: x.Size, Lock: deadlineOf(x.Lock),
 			Created: unixMs(x.CreatedMs), Labels: x.Labels, Cut: cut, First: placement.Epoch(x.First), Ending: x.Ending})
 	}
 	for _, m := range p.Schedules {

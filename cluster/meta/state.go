@@ -52,6 +52,11 @@ type State struct {
 	noRebalance bool
 	rebalancing bool // a requested rebalancing is in progress
 
+	clock            Clock
+	lockLimit        *time.Duration // nil means DefaultLockLimit
+	pendingSchedules table[string, *PendingSchedule, byText]
+	autoLocks        table[ID, *AutoLock, byID]
+
 	now          int64  // while a command is applied, the time of its proposal in Unix milliseconds
 	caller       string // while a command is applied, its requester
 	families     table[placement.Family, *Family, byNumber]

@@ -7,6 +7,7 @@ package phrase
 import (
 	"strconv"
 	"strings"
+	"time"
 	"unicode"
 )
 
@@ -100,6 +101,22 @@ func Size[N integer](bytes N) string {
 
 // CompactSize is like Size, but returns one word, for a table column or a command line: "93.1GiB".
 func CompactSize[N integer](bytes N) string { return strings.Replace(Size(bytes), " ", "", 1) }
+
+// Duration formats a length of time, rounded down to seconds, in the form that commands accept: "1m30s",
+// "24h", or "7d" for several whole days.
+func Duration(d time.Duration) string {
+	const day = 24 * time.Hour
+	if d > day && d%day == 0 {
+		return strconv.Itoa(int(d/day)) + "d"
+	}
+	text := d.Truncate(time.Second).String()
+	for _, zero := range []string{"m0s", "h0m"} {
+		if strings.HasSuffix(text, zero) {
+			text = text[:len(text)-2]
+		}
+	}
+	return text
+}
 
 // ShellWord quotes word if a shell would need that, so that a suggested command can be pasted.
 func ShellWord(word string) string {

@@ -12,7 +12,7 @@ import (
 // its disks, which is too slow to repeat every few seconds for thousands of disks.
 type idleSchedules struct {
 	state   *meta.State
-	changed map[meta.ID]bool // disks whose snapshots have changed since the previous round
+	changed map[meta.ID]bool // disks whose snapshots or automatic locks have changed since the previous round
 
 	// These map each idle schedule to the start of the period in which it had no work, for the previous round
 	// and for the current one. A pointer can serve as the key because a schedule is never modified, only
@@ -25,6 +25,7 @@ func (c *idleSchedules) follow(s *meta.State) {
 	c.changed = map[meta.ID]bool{}
 	if len(c.now) > 0 {
 		s.SnapshotsSince(c.state, func(then, now *meta.Snapshot) { c.changed[cmp.Or(now, then).Disk] = true })
+		meta.AutoLocksSince(s, c.state, func(then, now *meta.AutoLock) { c.changed[cmp.Or(now, then).Disk] = true })
 	}
 	c.state, c.before, c.now = s, c.now, map[*meta.Schedule]time.Time{}
 }

@@ -121,11 +121,15 @@ func except(refusal meta.Kind, err error) error {
 	return err
 }
 
-// prunable returns the expired snapshots of a schedule, except those that a replication or a running copy still reads.
+// prunable returns the expired snapshots of a schedule, except those that are locked, and those that a
+// replication, a running copy or an automatic lock still reads.
 func prunable(s *meta.State, x *meta.Schedule, zone *time.Location) (out []*meta.Snapshot) {
 	for _, id := range x.Disks {
-		to := s.CopyOf(id)
+		to, held := s.CopyOf(id), meta.AutoLockHeld(s, id)
 		out = append(out, slices.DeleteFunc(expired(s.Scheduled(id, x.Name), x.Keep, zone), func(snap *meta.Snapshot) bool {
+			if snap.Locked() || slices.Contains(held, snap) {
+				return true
+			}
 			return s.Replicates(snap) || to != nil && to.Copy.Snapshot == snap.Name && to.Copy.Waits == ""
 		})...)
 	}

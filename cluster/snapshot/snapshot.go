@@ -4,6 +4,8 @@
 //	switch.go      switches a disk over to a copy of its data, for example one with another scheme
 //	references.go  copies ranges by reference, for hosts' offloaded copies
 //	schedules.go   job "schedule": takes the snapshots that are due and deletes expired ones (retention.go)
+//	clock.go       job "deadline-clock": advances the clock that ends locks
+//	autolock.go    job "auto-lock": locks the snapshots of a disk that is overwritten unusually fast (rewrites.go)
 //	merge.go       job "merge": frees the space of deleted snapshots whose blocks later snapshots or disks may share
 //	copy.go        job "copy": copies disks, also to change their scheme
 //	conversion.go  the part of that job which copies a disk's snapshots
@@ -38,6 +40,8 @@ const (
 	CopyJob     = "copy"               // the ID of the new disk, in hexadecimal
 	GapJob      = "gap"                // the number of the gmap
 	CleanupJob  = "cleanup"            // the ID of the snapshot's disk, in hexadecimal
+	ClockJob    = "deadline-clock"     // empty
+	AutoLockJob = "auto-lock"          // the ID of the disk, in hexadecimal
 )
 
 // Config has the parameters of a Manager. All are required.
@@ -86,6 +90,14 @@ func (m *Manager) Start() {
 		Name: ScheduleJob, Items: m.scheduleItems, Every: lease, Scale: m.c.Times,
 		Pause: lease, MaxPause: time.Minute, // each attempt may delay writes by a second
 		ReportAfter: 3 * lease, MaxReports: meta.MaxSchedules + meta.MaxReplications, Gone: "no longer exists",
+	})
+	m.c.Jobs.Add(job.Job{
+		Name: ClockJob, Items: func() []job.Item { return clockItems(m) }, Every: lease, Scale: m.c.Times,
+		Pause: lease / 2, MaxPause: 2 * lease, ReportAfter: 30 * lease, Gone: "has ended",
+	})
+	m.c.Jobs.Add(job.Job{
+		Name: AutoLockJob, Items: func() []job.Item { return autoLockItems(m) }, Every: 2 * lease, Scale: m.c.Times,
+		Pause: 2 * lease, MaxPause: examineEvery, ReportAfter: 150 * lease, Gone: "has ended",
 	})
 	m.c.Jobs.Add(job.Job{
 		Name: MergeJob, Items: m.mergeItems, Every: lease, Scale: m.c.Times,

@@ -3,6 +3,7 @@ package volume
 import (
 	"cmp"
 	"errors"
+	"math"
 	"math/bits"
 	"slices"
 	"sync"
@@ -242,8 +243,15 @@ func (v *Volume) Changed(since placement.Epoch, from placement.Chunk) (found []r
 
 // ChangedAsync is Changed for callers that must not block.
 func (v *Volume) ChangedAsync(since placement.Epoch, from placement.Chunk, done func(found []replica.MappedChunk, next placement.Chunk, err error)) {
+	ChangedBefore(v, since, from, math.MaxUint64/placement.ChunkSize, done)
+}
+
+// ChangedBefore is like Volume.ChangedAsync, but stops before the chunk "end" or at the end of the disk. If no chunk
+// is left, the result "next" equals "from".
+func ChangedBefore(v *Volume, since placement.Epoch, from, end placement.Chunk, done func(found []replica.MappedChunk, next placement.Chunk, err error)) {
 	st, off := v.state.Load(), uint64(from)*placement.ChunkSize
-	if off >= st.size {
+	size := min(st.size, uint64(end)*placement.ChunkSize)
+	if off >= size {
 		done(nil, from, nil)
 		return
 	}
@@ -251,7 +259,7 @@ func (v *Volume) ChangedAsync(since placement.Epoch, from placement.Chunk, done 
 		done(nil, 0, ErrClosed)
 		return
 	}
-	q := &mapQuery{v: v, st: st, off: off, limit: st.size - off, since: v.c.clock.Now(), after: since,
+	q := &mapQuery{v: v, st: st, off: off, limit: size - off, since: v.c.clock.Now(), after: since,
 		list: func(found []replica.MappedChunk, next placement.Chunk, err error) {
 			v.commands.end()
 			done(found, next, err)

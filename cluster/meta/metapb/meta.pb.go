@@ -664,14 +664,18 @@ type State struct {
 	Snapshots           []*DiskSnapshot        `protobuf:"bytes,120,rep,name=snapshots,proto3" json:"snapshots,omitempty"`                                                   // by disk and name
 	Holds               []*Hold                `protobuf:"bytes,121,rep,name=holds,proto3" json:"holds,omitempty"`                                                           // oldest first
 	Schedules           []*Schedule            `protobuf:"bytes,130,rep,name=schedules,proto3" json:"schedules,omitempty"`                                                   // by name
-	Replications        []*Replication         `protobuf:"bytes,140,rep,name=replications,proto3" json:"replications,omitempty"`                                             // by their first disks
-	Shards              []*Shards              `protobuf:"bytes,150,rep,name=shards,proto3" json:"shards,omitempty"`                                                         // of all links with parity
-	Scrub               *Scrub                 `protobuf:"bytes,151,opt,name=scrub,proto3" json:"scrub,omitempty"`                                                           // absent: the defaults
-	Scrubbed            []*Scrubbed            `protobuf:"bytes,152,rep,name=scrubbed,proto3" json:"scrubbed,omitempty"`                                                     // by link
-	Deliveries          []*Delivery            `protobuf:"bytes,170,rep,name=deliveries,proto3" json:"deliveries,omitempty"`                                                 // by receiver
-	Troubles            []*Trouble             `protobuf:"bytes,260,rep,name=troubles,proto3" json:"troubles,omitempty"`                                                     // by kind and subject
-	Guards              []*Guard               `protobuf:"bytes,261,rep,name=guards,proto3" json:"guards,omitempty"`                                                         // by disk
-	LostBlocks          []*LostBlocks          `protobuf:"bytes,320,rep,name=lost_blocks,json=lostBlocks,proto3" json:"lost_blocks,omitempty"`                               // by link
+	Clock               *Clock                 `protobuf:"bytes,420,opt,name=clock,proto3" json:"clock,omitempty"`
+	LockLimitS          *uint64                `protobuf:"varint,421,opt,name=lock_limit_s,json=lockLimitS,proto3,oneof" json:"lock_limit_s,omitempty"`          // absent: the default
+	PendingSchedules    []*PendingSchedule     `protobuf:"bytes,422,rep,name=pending_schedules,json=pendingSchedules,proto3" json:"pending_schedules,omitempty"` // by name
+	AutoLocks           []*AutoLock            `protobuf:"bytes,423,rep,name=auto_locks,json=autoLocks,proto3" json:"auto_locks,omitempty"`                      // by disk
+	Replications        []*Replication         `protobuf:"bytes,140,rep,name=replications,proto3" json:"replications,omitempty"`                                 // by their first disks
+	Shards              []*Shards              `protobuf:"bytes,150,rep,name=shards,proto3" json:"shards,omitempty"`                                             // of all links with parity
+	Scrub               *Scrub                 `protobuf:"bytes,151,opt,name=scrub,proto3" json:"scrub,omitempty"`                                               // absent: the defaults
+	Scrubbed            []*Scrubbed            `protobuf:"bytes,152,rep,name=scrubbed,proto3" json:"scrubbed,omitempty"`                                         // by link
+	Deliveries          []*Delivery            `protobuf:"bytes,170,rep,name=deliveries,proto3" json:"deliveries,omitempty"`                                     // by receiver
+	Troubles            []*Trouble             `protobuf:"bytes,260,rep,name=troubles,proto3" json:"troubles,omitempty"`                                         // by kind and subject
+	Guards              []*Guard               `protobuf:"bytes,261,rep,name=guards,proto3" json:"guards,omitempty"`                                             // by disk
+	LostBlocks          []*LostBlocks          `protobuf:"bytes,320,rep,name=lost_blocks,json=lostBlocks,proto3" json:"lost_blocks,omitempty"`                   // by link
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -954,6 +958,34 @@ func (x *State) GetHolds() []*Hold {
 func (x *State) GetSchedules() []*Schedule {
 	if x != nil {
 		return x.Schedules
+	}
+	return nil
+}
+
+func (x *State) GetClock() *Clock {
+	if x != nil {
+		return x.Clock
+	}
+	return nil
+}
+
+func (x *State) GetLockLimitS() uint64 {
+	if x != nil && x.LockLimitS != nil {
+		return *x.LockLimitS
+	}
+	return 0
+}
+
+func (x *State) GetPendingSchedules() []*PendingSchedule {
+	if x != nil {
+		return x.PendingSchedules
+	}
+	return nil
+}
+
+func (x *State) GetAutoLocks() []*AutoLock {
+	if x != nil {
+		return x.AutoLocks
 	}
 	return nil
 }
@@ -3364,7 +3396,8 @@ type DiskSnapshot struct {
 	Cut           []byte                 `protobuf:"bytes,7,opt,name=cut,proto3" json:"cut,omitempty"`        // shared by all snapshots that were taken together
 	First         uint32                 `protobuf:"varint,8,opt,name=first,proto3" json:"first,omitempty"`   // its original epoch, if that was merged into another; otherwise 0
 	Family        uint32                 `protobuf:"varint,9,opt,name=family,proto3" json:"family,omitempty"` // 0 means the disk's family
-	Lost          []byte                 `protobuf:"bytes,10,opt,name=lost,proto3" json:"lost,omitempty"`     // see Disk.lost
+	Lock          *Deadline              `protobuf:"bytes,420,opt,name=lock,proto3" json:"lock,omitempty"`
+	Lost          []byte                 `protobuf:"bytes,10,opt,name=lost,proto3" json:"lost,omitempty"` // see Disk.lost
 	LostMs        int64                  `protobuf:"varint,11,opt,name=lost_ms,json=lostMs,proto3" json:"lost_ms,omitempty"`
 	Ending        bool                   `protobuf:"varint,12,opt,name=ending,proto3" json:"ending,omitempty"` // it is deleted as soon as nothing refers to it
 	Gaps          []*Gap                 `protobuf:"bytes,320,rep,name=gaps,proto3" json:"gaps,omitempty"`
@@ -3465,6 +3498,13 @@ func (x *DiskSnapshot) GetFamily() uint32 {
 	return 0
 }
 
+func (x *DiskSnapshot) GetLock() *Deadline {
+	if x != nil {
+		return x.Lock
+	}
+	return nil
+}
+
 func (x *DiskSnapshot) GetLost() []byte {
 	if x != nil {
 		return x.Lost
@@ -3508,6 +3548,7 @@ type Schedule struct {
 	// The time of day of a snapshot, in seconds after midnight, and the IANA name of its time zone. Since petal 0.3.
 	AtS           uint32 `protobuf:"varint,9,opt,name=at_s,json=atS,proto3" json:"at_s,omitempty"`
 	Zone          string `protobuf:"bytes,10,opt,name=zone,proto3" json:"zone,omitempty"`
+	LockS         uint64 `protobuf:"varint,420,opt,name=lock_s,json=lockS,proto3" json:"lock_s,omitempty"` // each snapshot is locked for this time; since petal 0.3
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3612,6 +3653,601 @@ func (x *Schedule) GetZone() string {
 	return ""
 }
 
+func (x *Schedule) GetLockS() uint64 {
+	if x != nil {
+		return x.LockS
+	}
+	return 0
+}
+
+// Clock counts elapsed time, independently of the nodes' calendars.
+type Clock struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	CountMs       int64                  `protobuf:"varint,1,opt,name=count_ms,json=countMs,proto3" json:"count_ms,omitempty"`
+	StepMs        int64                  `protobuf:"varint,2,opt,name=step_ms,json=stepMs,proto3" json:"step_ms,omitempty"`          // length of the step in progress
+	Steps         uint64                 `protobuf:"varint,3,opt,name=steps,proto3" json:"steps,omitempty"`                          // number of completed steps
+	HorizonMs     int64                  `protobuf:"varint,4,opt,name=horizon_ms,json=horizonMs,proto3" json:"horizon_ms,omitempty"` // the highest count that any deadline waits for
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Clock) Reset() {
+	*x = Clock{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Clock) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Clock) ProtoMessage() {}
+
+func (x *Clock) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Clock.ProtoReflect.Descriptor instead.
+func (*Clock) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{36}
+}
+
+func (x *Clock) GetCountMs() int64 {
+	if x != nil {
+		return x.CountMs
+	}
+	return 0
+}
+
+func (x *Clock) GetStepMs() int64 {
+	if x != nil {
+		return x.StepMs
+	}
+	return 0
+}
+
+func (x *Clock) GetSteps() uint64 {
+	if x != nil {
+		return x.Steps
+	}
+	return 0
+}
+
+func (x *Clock) GetHorizonMs() int64 {
+	if x != nil {
+		return x.HorizonMs
+	}
+	return 0
+}
+
+// Deadline is the end of a period, by the calendar and by the Clock.
+type Deadline struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	AtMs          int64                  `protobuf:"varint,1,opt,name=at_ms,json=atMs,proto3" json:"at_ms,omitempty"` // Unix time
+	LengthMs      int64                  `protobuf:"varint,2,opt,name=length_ms,json=lengthMs,proto3" json:"length_ms,omitempty"`
+	CountMs       int64                  `protobuf:"varint,3,opt,name=count_ms,json=countMs,proto3" json:"count_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Deadline) Reset() {
+	*x = Deadline{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Deadline) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Deadline) ProtoMessage() {}
+
+func (x *Deadline) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Deadline.ProtoReflect.Descriptor instead.
+func (*Deadline) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *Deadline) GetAtMs() int64 {
+	if x != nil {
+		return x.AtMs
+	}
+	return 0
+}
+
+func (x *Deadline) GetLengthMs() int64 {
+	if x != nil {
+		return x.LengthMs
+	}
+	return 0
+}
+
+func (x *Deadline) GetCountMs() int64 {
+	if x != nil {
+		return x.CountMs
+	}
+	return 0
+}
+
+// AdvanceClock completes a step of the Clock. The proposer has waited for the length of that step.
+type AdvanceClock struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Steps         uint64                 `protobuf:"varint,1,opt,name=steps,proto3" json:"steps,omitempty"` // must be the current Clock.steps
+	NextStepMs    uint64                 `protobuf:"varint,2,opt,name=next_step_ms,json=nextStepMs,proto3" json:"next_step_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AdvanceClock) Reset() {
+	*x = AdvanceClock{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AdvanceClock) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AdvanceClock) ProtoMessage() {}
+
+func (x *AdvanceClock) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AdvanceClock.ProtoReflect.Descriptor instead.
+func (*AdvanceClock) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *AdvanceClock) GetSteps() uint64 {
+	if x != nil {
+		return x.Steps
+	}
+	return 0
+}
+
+func (x *AdvanceClock) GetNextStepMs() uint64 {
+	if x != nil {
+		return x.NextStepMs
+	}
+	return 0
+}
+
+// LockSnapshot sets or extends the lock of a snapshot.
+type LockSnapshot struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Disk          string                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	ForS          uint64                 `protobuf:"varint,3,opt,name=for_s,json=forS,proto3" json:"for_s,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LockSnapshot) Reset() {
+	*x = LockSnapshot{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[39]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LockSnapshot) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LockSnapshot) ProtoMessage() {}
+
+func (x *LockSnapshot) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[39]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LockSnapshot.ProtoReflect.Descriptor instead.
+func (*LockSnapshot) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{39}
+}
+
+func (x *LockSnapshot) GetDisk() string {
+	if x != nil {
+		return x.Disk
+	}
+	return ""
+}
+
+func (x *LockSnapshot) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *LockSnapshot) GetForS() uint64 {
+	if x != nil {
+		return x.ForS
+	}
+	return 0
+}
+
+// SetLockLimit sets the longest lock that may be requested.
+type SetLockLimit struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	LimitS        uint64                 `protobuf:"varint,1,opt,name=limit_s,json=limitS,proto3" json:"limit_s,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetLockLimit) Reset() {
+	*x = SetLockLimit{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[40]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetLockLimit) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetLockLimit) ProtoMessage() {}
+
+func (x *SetLockLimit) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[40]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetLockLimit.ProtoReflect.Descriptor instead.
+func (*SetLockLimit) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{40}
+}
+
+func (x *SetLockLimit) GetLimitS() uint64 {
+	if x != nil {
+		return x.LimitS
+	}
+	return 0
+}
+
+// PendingSchedule is a delayed change that weakens a schedule with locks.
+type PendingSchedule struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	To            *Schedule              `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"` // absent if the schedule will be deleted
+	Due           *Deadline              `protobuf:"bytes,3,opt,name=due,proto3" json:"due,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PendingSchedule) Reset() {
+	*x = PendingSchedule{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[41]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PendingSchedule) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PendingSchedule) ProtoMessage() {}
+
+func (x *PendingSchedule) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[41]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PendingSchedule.ProtoReflect.Descriptor instead.
+func (*PendingSchedule) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{41}
+}
+
+func (x *PendingSchedule) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *PendingSchedule) GetTo() *Schedule {
+	if x != nil {
+		return x.To
+	}
+	return nil
+}
+
+func (x *PendingSchedule) GetDue() *Deadline {
+	if x != nil {
+		return x.Due
+	}
+	return nil
+}
+
+// AutoLock locks the snapshots of a disk when hosts overwrite much more of its data than usual.
+type AutoLock struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Disk          []byte                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"`
+	ForS          uint64                 `protobuf:"varint,2,opt,name=for_s,json=forS,proto3" json:"for_s,omitempty"`
+	NextS         uint64                 `protobuf:"varint,3,opt,name=next_s,json=nextS,proto3" json:"next_s,omitempty"` // replaces for_s when due has passed
+	Due           *Deadline              `protobuf:"bytes,4,opt,name=due,proto3" json:"due,omitempty"`
+	ExaminedMs    int64                  `protobuf:"varint,5,opt,name=examined_ms,json=examinedMs,proto3" json:"examined_ms,omitempty"`
+	Revision      uint64                 `protobuf:"varint,6,opt,name=revision,proto3" json:"revision,omitempty"`
+	History       []byte                 `protobuf:"bytes,7,opt,name=history,proto3" json:"history,omitempty"`
+	Alarm         string                 `protobuf:"bytes,8,opt,name=alarm,proto3" json:"alarm,omitempty"`
+	AlarmUntil    *Deadline              `protobuf:"bytes,9,opt,name=alarm_until,json=alarmUntil,proto3" json:"alarm_until,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AutoLock) Reset() {
+	*x = AutoLock{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[42]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AutoLock) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AutoLock) ProtoMessage() {}
+
+func (x *AutoLock) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[42]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AutoLock.ProtoReflect.Descriptor instead.
+func (*AutoLock) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{42}
+}
+
+func (x *AutoLock) GetDisk() []byte {
+	if x != nil {
+		return x.Disk
+	}
+	return nil
+}
+
+func (x *AutoLock) GetForS() uint64 {
+	if x != nil {
+		return x.ForS
+	}
+	return 0
+}
+
+func (x *AutoLock) GetNextS() uint64 {
+	if x != nil {
+		return x.NextS
+	}
+	return 0
+}
+
+func (x *AutoLock) GetDue() *Deadline {
+	if x != nil {
+		return x.Due
+	}
+	return nil
+}
+
+func (x *AutoLock) GetExaminedMs() int64 {
+	if x != nil {
+		return x.ExaminedMs
+	}
+	return 0
+}
+
+func (x *AutoLock) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *AutoLock) GetHistory() []byte {
+	if x != nil {
+		return x.History
+	}
+	return nil
+}
+
+func (x *AutoLock) GetAlarm() string {
+	if x != nil {
+		return x.Alarm
+	}
+	return ""
+}
+
+func (x *AutoLock) GetAlarmUntil() *Deadline {
+	if x != nil {
+		return x.AlarmUntil
+	}
+	return nil
+}
+
+type SetAutoLock struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Disk          string                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"`
+	ForS          uint64                 `protobuf:"varint,2,opt,name=for_s,json=forS,proto3" json:"for_s,omitempty"` // 0 turns it off
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetAutoLock) Reset() {
+	*x = SetAutoLock{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[43]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetAutoLock) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetAutoLock) ProtoMessage() {}
+
+func (x *SetAutoLock) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[43]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetAutoLock.ProtoReflect.Descriptor instead.
+func (*SetAutoLock) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{43}
+}
+
+func (x *SetAutoLock) GetDisk() string {
+	if x != nil {
+		return x.Disk
+	}
+	return ""
+}
+
+func (x *SetAutoLock) GetForS() uint64 {
+	if x != nil {
+		return x.ForS
+	}
+	return 0
+}
+
+// RecordRewrites replaces the history of an AutoLock, and may raise or dismiss an alarm.
+type RecordRewrites struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Disk          []byte                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"`
+	Revision      uint64                 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"` // must be the current AutoLock.revision
+	History       []byte                 `protobuf:"bytes,3,opt,name=history,proto3" json:"history,omitempty"`
+	Alarm         string                 `protobuf:"bytes,4,opt,name=alarm,proto3" json:"alarm,omitempty"`      // what is unusual; empty if nothing is
+	Dismiss       bool                   `protobuf:"varint,5,opt,name=dismiss,proto3" json:"dismiss,omitempty"` // an administrator ends the alarm; the disk was not examined
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecordRewrites) Reset() {
+	*x = RecordRewrites{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[44]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecordRewrites) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecordRewrites) ProtoMessage() {}
+
+func (x *RecordRewrites) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[44]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecordRewrites.ProtoReflect.Descriptor instead.
+func (*RecordRewrites) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{44}
+}
+
+func (x *RecordRewrites) GetDisk() []byte {
+	if x != nil {
+		return x.Disk
+	}
+	return nil
+}
+
+func (x *RecordRewrites) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *RecordRewrites) GetHistory() []byte {
+	if x != nil {
+		return x.History
+	}
+	return nil
+}
+
+func (x *RecordRewrites) GetAlarm() string {
+	if x != nil {
+		return x.Alarm
+	}
+	return ""
+}
+
+func (x *RecordRewrites) GetDismiss() bool {
+	if x != nil {
+		return x.Dismiss
+	}
+	return false
+}
+
 // Replication keeps replicas of some disks up to date in another cluster.
 type Replication struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
@@ -3629,7 +4265,7 @@ type Replication struct {
 
 func (x *Replication) Reset() {
 	*x = Replication{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[36]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3641,7 +4277,7 @@ func (x *Replication) String() string {
 func (*Replication) ProtoMessage() {}
 
 func (x *Replication) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[36]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3654,7 +4290,7 @@ func (x *Replication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replication.ProtoReflect.Descriptor instead.
 func (*Replication) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{36}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Replication) GetDisks() [][]byte {
@@ -3729,7 +4365,7 @@ type Replicated struct {
 
 func (x *Replicated) Reset() {
 	*x = Replicated{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[37]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3741,7 +4377,7 @@ func (x *Replicated) String() string {
 func (*Replicated) ProtoMessage() {}
 
 func (x *Replicated) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[37]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3754,7 +4390,7 @@ func (x *Replicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replicated.ProtoReflect.Descriptor instead.
 func (*Replicated) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{37}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Replicated) GetSent() []byte {
@@ -3818,7 +4454,7 @@ type Hold struct {
 
 func (x *Hold) Reset() {
 	*x = Hold{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[38]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3830,7 +4466,7 @@ func (x *Hold) String() string {
 func (*Hold) ProtoMessage() {}
 
 func (x *Hold) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[38]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3843,7 +4479,7 @@ func (x *Hold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hold.ProtoReflect.Descriptor instead.
 func (*Hold) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{38}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Hold) GetCut() []byte {
@@ -3897,7 +4533,7 @@ type Disk struct {
 
 func (x *Disk) Reset() {
 	*x = Disk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[39]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3909,7 +4545,7 @@ func (x *Disk) String() string {
 func (*Disk) ProtoMessage() {}
 
 func (x *Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[39]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3922,7 +4558,7 @@ func (x *Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Disk.ProtoReflect.Descriptor instead.
 func (*Disk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{39}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Disk) GetId() []byte {
@@ -4091,7 +4727,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[40]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4103,7 +4739,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[40]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4116,7 +4752,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{40}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Limits) GetIops() uint64 {
@@ -4158,7 +4794,7 @@ type DiskCopy struct {
 
 func (x *DiskCopy) Reset() {
 	*x = DiskCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[41]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4170,7 +4806,7 @@ func (x *DiskCopy) String() string {
 func (*DiskCopy) ProtoMessage() {}
 
 func (x *DiskCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[41]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4183,7 +4819,7 @@ func (x *DiskCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskCopy.ProtoReflect.Descriptor instead.
 func (*DiskCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{41}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *DiskCopy) GetOf() []byte {
@@ -4260,7 +4896,7 @@ type Conversion struct {
 
 func (x *Conversion) Reset() {
 	*x = Conversion{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[42]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4272,7 +4908,7 @@ func (x *Conversion) String() string {
 func (*Conversion) ProtoMessage() {}
 
 func (x *Conversion) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[42]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4285,7 +4921,7 @@ func (x *Conversion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Conversion.ProtoReflect.Descriptor instead.
 func (*Conversion) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{42}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Conversion) GetBase() string {
@@ -4313,7 +4949,7 @@ type Lun struct {
 
 func (x *Lun) Reset() {
 	*x = Lun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[43]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4325,7 +4961,7 @@ func (x *Lun) String() string {
 func (*Lun) ProtoMessage() {}
 
 func (x *Lun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[43]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4338,7 +4974,7 @@ func (x *Lun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lun.ProtoReflect.Descriptor instead.
 func (*Lun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{43}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Lun) GetNumber() uint32 {
@@ -4376,7 +5012,7 @@ type Chap struct {
 
 func (x *Chap) Reset() {
 	*x = Chap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[44]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4388,7 +5024,7 @@ func (x *Chap) String() string {
 func (*Chap) ProtoMessage() {}
 
 func (x *Chap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[44]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4401,7 +5037,7 @@ func (x *Chap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Chap.ProtoReflect.Descriptor instead.
 func (*Chap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{44}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Chap) GetUser() string {
@@ -4449,7 +5085,7 @@ type Target struct {
 
 func (x *Target) Reset() {
 	*x = Target{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[45]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4461,7 +5097,7 @@ func (x *Target) String() string {
 func (*Target) ProtoMessage() {}
 
 func (x *Target) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[45]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4474,7 +5110,7 @@ func (x *Target) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Target.ProtoReflect.Descriptor instead.
 func (*Target) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{45}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Target) GetName() string {
@@ -4550,7 +5186,7 @@ type InitiatorGroup struct {
 
 func (x *InitiatorGroup) Reset() {
 	*x = InitiatorGroup{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[46]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4562,7 +5198,7 @@ func (x *InitiatorGroup) String() string {
 func (*InitiatorGroup) ProtoMessage() {}
 
 func (x *InitiatorGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[46]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4575,7 +5211,7 @@ func (x *InitiatorGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitiatorGroup.ProtoReflect.Descriptor instead.
 func (*InitiatorGroup) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{46}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *InitiatorGroup) GetName() string {
@@ -4603,7 +5239,7 @@ type ChapUser struct {
 
 func (x *ChapUser) Reset() {
 	*x = ChapUser{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4615,7 +5251,7 @@ func (x *ChapUser) String() string {
 func (*ChapUser) ProtoMessage() {}
 
 func (x *ChapUser) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4628,7 +5264,7 @@ func (x *ChapUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChapUser.ProtoReflect.Descriptor instead.
 func (*ChapUser) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{47}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ChapUser) GetWho() string {
@@ -4658,7 +5294,7 @@ type ChangeGroup struct {
 
 func (x *ChangeGroup) Reset() {
 	*x = ChangeGroup{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4670,7 +5306,7 @@ func (x *ChangeGroup) String() string {
 func (*ChangeGroup) ProtoMessage() {}
 
 func (x *ChangeGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4683,7 +5319,7 @@ func (x *ChangeGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeGroup.ProtoReflect.Descriptor instead.
 func (*ChangeGroup) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{48}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ChangeGroup) GetName() string {
@@ -4727,7 +5363,7 @@ type LimitTarget struct {
 
 func (x *LimitTarget) Reset() {
 	*x = LimitTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4739,7 +5375,7 @@ func (x *LimitTarget) String() string {
 func (*LimitTarget) ProtoMessage() {}
 
 func (x *LimitTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4752,7 +5388,7 @@ func (x *LimitTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget.ProtoReflect.Descriptor instead.
 func (*LimitTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{49}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *LimitTarget) GetTarget() string {
@@ -4795,7 +5431,7 @@ type MaskLun struct {
 
 func (x *MaskLun) Reset() {
 	*x = MaskLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4807,7 +5443,7 @@ func (x *MaskLun) String() string {
 func (*MaskLun) ProtoMessage() {}
 
 func (x *MaskLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4820,7 +5456,7 @@ func (x *MaskLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MaskLun.ProtoReflect.Descriptor instead.
 func (*MaskLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{50}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *MaskLun) GetTarget() string {
@@ -4862,7 +5498,7 @@ type SetChapUser struct {
 
 func (x *SetChapUser) Reset() {
 	*x = SetChapUser{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4874,7 +5510,7 @@ func (x *SetChapUser) String() string {
 func (*SetChapUser) ProtoMessage() {}
 
 func (x *SetChapUser) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4887,7 +5523,7 @@ func (x *SetChapUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChapUser.ProtoReflect.Descriptor instead.
 func (*SetChapUser) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{51}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *SetChapUser) GetTarget() string {
@@ -4924,7 +5560,7 @@ type RenameTarget struct {
 
 func (x *RenameTarget) Reset() {
 	*x = RenameTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4936,7 +5572,7 @@ func (x *RenameTarget) String() string {
 func (*RenameTarget) ProtoMessage() {}
 
 func (x *RenameTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4949,7 +5585,7 @@ func (x *RenameTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameTarget.ProtoReflect.Descriptor instead.
 func (*RenameTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{52}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *RenameTarget) GetName() string {
@@ -4997,7 +5633,7 @@ type Reencrypt struct {
 
 func (x *Reencrypt) Reset() {
 	*x = Reencrypt{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5009,7 +5645,7 @@ func (x *Reencrypt) String() string {
 func (*Reencrypt) ProtoMessage() {}
 
 func (x *Reencrypt) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5022,7 +5658,7 @@ func (x *Reencrypt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reencrypt.ProtoReflect.Descriptor instead.
 func (*Reencrypt) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{53}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Reencrypt) GetSecrets() []*Reencrypted {
@@ -5045,7 +5681,7 @@ type Reencrypted struct {
 
 func (x *Reencrypted) Reset() {
 	*x = Reencrypted{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5057,7 +5693,7 @@ func (x *Reencrypted) String() string {
 func (*Reencrypted) ProtoMessage() {}
 
 func (x *Reencrypted) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5070,7 +5706,7 @@ func (x *Reencrypted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reencrypted.ProtoReflect.Descriptor instead.
 func (*Reencrypted) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{54}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Reencrypted) GetTarget() string {
@@ -5119,7 +5755,7 @@ type Reservation struct {
 
 func (x *Reservation) Reset() {
 	*x = Reservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5131,7 +5767,7 @@ func (x *Reservation) String() string {
 func (*Reservation) ProtoMessage() {}
 
 func (x *Reservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5144,7 +5780,7 @@ func (x *Reservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reservation.ProtoReflect.Descriptor instead.
 func (*Reservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{55}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Reservation) GetDisk() []byte {
@@ -5180,7 +5816,7 @@ type Retired struct {
 
 func (x *Retired) Reset() {
 	*x = Retired{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5192,7 +5828,7 @@ func (x *Retired) String() string {
 func (*Retired) ProtoMessage() {}
 
 func (x *Retired) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5205,7 +5841,7 @@ func (x *Retired) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retired.ProtoReflect.Descriptor instead.
 func (*Retired) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{56}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Retired) GetTarget() string {
@@ -5285,6 +5921,11 @@ type Command struct {
 	//	*Command_AddReference
 	//	*Command_SetSchedule
 	//	*Command_RemoveSchedule
+	//	*Command_AdvanceClock
+	//	*Command_LockSnapshot
+	//	*Command_SetLockLimit
+	//	*Command_SetAutoLock
+	//	*Command_RecordRewrites
 	//	*Command_SetReplication
 	//	*Command_RemoveReplication
 	//	*Command_NoteReplicated
@@ -5322,7 +5963,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5334,7 +5975,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5347,7 +5988,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{57}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Command) GetKind() isCommand_Kind {
@@ -5825,6 +6466,51 @@ func (x *Command) GetRemoveSchedule() *RemoveSchedule {
 	return nil
 }
 
+func (x *Command) GetAdvanceClock() *AdvanceClock {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_AdvanceClock); ok {
+			return x.AdvanceClock
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetLockSnapshot() *LockSnapshot {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_LockSnapshot); ok {
+			return x.LockSnapshot
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetSetLockLimit() *SetLockLimit {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_SetLockLimit); ok {
+			return x.SetLockLimit
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetSetAutoLock() *SetAutoLock {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_SetAutoLock); ok {
+			return x.SetAutoLock
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetRecordRewrites() *RecordRewrites {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_RecordRewrites); ok {
+			return x.RecordRewrites
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetSetReplication() *Replication {
 	if x != nil {
 		if x, ok := x.Kind.(*Command_SetReplication); ok {
@@ -6285,6 +6971,26 @@ type Command_RemoveSchedule struct {
 	RemoveSchedule *RemoveSchedule `protobuf:"bytes,131,opt,name=remove_schedule,json=removeSchedule,proto3,oneof"`
 }
 
+type Command_AdvanceClock struct {
+	AdvanceClock *AdvanceClock `protobuf:"bytes,420,opt,name=advance_clock,json=advanceClock,proto3,oneof"`
+}
+
+type Command_LockSnapshot struct {
+	LockSnapshot *LockSnapshot `protobuf:"bytes,421,opt,name=lock_snapshot,json=lockSnapshot,proto3,oneof"`
+}
+
+type Command_SetLockLimit struct {
+	SetLockLimit *SetLockLimit `protobuf:"bytes,422,opt,name=set_lock_limit,json=setLockLimit,proto3,oneof"`
+}
+
+type Command_SetAutoLock struct {
+	SetAutoLock *SetAutoLock `protobuf:"bytes,423,opt,name=set_auto_lock,json=setAutoLock,proto3,oneof"`
+}
+
+type Command_RecordRewrites struct {
+	RecordRewrites *RecordRewrites `protobuf:"bytes,424,opt,name=record_rewrites,json=recordRewrites,proto3,oneof"`
+}
+
 type Command_SetReplication struct {
 	SetReplication *Replication `protobuf:"bytes,140,opt,name=set_replication,json=setReplication,proto3,oneof"`
 }
@@ -6493,6 +7199,16 @@ func (*Command_SetSchedule) isCommand_Kind() {}
 
 func (*Command_RemoveSchedule) isCommand_Kind() {}
 
+func (*Command_AdvanceClock) isCommand_Kind() {}
+
+func (*Command_LockSnapshot) isCommand_Kind() {}
+
+func (*Command_SetLockLimit) isCommand_Kind() {}
+
+func (*Command_SetAutoLock) isCommand_Kind() {}
+
+func (*Command_RecordRewrites) isCommand_Kind() {}
+
 func (*Command_SetReplication) isCommand_Kind() {}
 
 func (*Command_RemoveReplication) isCommand_Kind() {}
@@ -6562,7 +7278,7 @@ type Init struct {
 
 func (x *Init) Reset() {
 	*x = Init{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6574,7 +7290,7 @@ func (x *Init) String() string {
 func (*Init) ProtoMessage() {}
 
 func (x *Init) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6587,7 +7303,7 @@ func (x *Init) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Init.ProtoReflect.Descriptor instead.
 func (*Init) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{58}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Init) GetClusterId() []byte {
@@ -6675,7 +7391,7 @@ type Start struct {
 
 func (x *Start) Reset() {
 	*x = Start{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6687,7 +7403,7 @@ func (x *Start) String() string {
 func (*Start) ProtoMessage() {}
 
 func (x *Start) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6700,7 +7416,7 @@ func (x *Start) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Start.ProtoReflect.Descriptor instead.
 func (*Start) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{59}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Start) GetNode() uint32 {
@@ -6805,7 +7521,7 @@ type SeenLink struct {
 
 func (x *SeenLink) Reset() {
 	*x = SeenLink{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6817,7 +7533,7 @@ func (x *SeenLink) String() string {
 func (*SeenLink) ProtoMessage() {}
 
 func (x *SeenLink) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6830,7 +7546,7 @@ func (x *SeenLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeenLink.ProtoReflect.Descriptor instead.
 func (*SeenLink) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{60}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *SeenLink) GetGmap() uint32 {
@@ -6872,7 +7588,7 @@ type Join struct {
 
 func (x *Join) Reset() {
 	*x = Join{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6884,7 +7600,7 @@ func (x *Join) String() string {
 func (*Join) ProtoMessage() {}
 
 func (x *Join) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6897,7 +7613,7 @@ func (x *Join) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Join.ProtoReflect.Descriptor instead.
 func (*Join) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{61}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Join) GetTokenHash() []byte {
@@ -6980,7 +7696,7 @@ type ReplaceNode struct {
 
 func (x *ReplaceNode) Reset() {
 	*x = ReplaceNode{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6992,7 +7708,7 @@ func (x *ReplaceNode) String() string {
 func (*ReplaceNode) ProtoMessage() {}
 
 func (x *ReplaceNode) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7005,7 +7721,7 @@ func (x *ReplaceNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceNode.ProtoReflect.Descriptor instead.
 func (*ReplaceNode) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{62}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ReplaceNode) GetName() string {
@@ -7077,7 +7793,7 @@ type FoundBrick struct {
 
 func (x *FoundBrick) Reset() {
 	*x = FoundBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7089,7 +7805,7 @@ func (x *FoundBrick) String() string {
 func (*FoundBrick) ProtoMessage() {}
 
 func (x *FoundBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7102,7 +7818,7 @@ func (x *FoundBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundBrick.ProtoReflect.Descriptor instead.
 func (*FoundBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{63}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *FoundBrick) GetId() []byte {
@@ -7143,7 +7859,7 @@ type Leave struct {
 
 func (x *Leave) Reset() {
 	*x = Leave{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7155,7 +7871,7 @@ func (x *Leave) String() string {
 func (*Leave) ProtoMessage() {}
 
 func (x *Leave) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7168,7 +7884,7 @@ func (x *Leave) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leave.ProtoReflect.Descriptor instead.
 func (*Leave) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{64}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Leave) GetName() string {
@@ -7190,7 +7906,7 @@ type Confirm struct {
 
 func (x *Confirm) Reset() {
 	*x = Confirm{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7202,7 +7918,7 @@ func (x *Confirm) String() string {
 func (*Confirm) ProtoMessage() {}
 
 func (x *Confirm) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7215,7 +7931,7 @@ func (x *Confirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Confirm.ProtoReflect.Descriptor instead.
 func (*Confirm) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{65}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Confirm) GetNode() uint32 {
@@ -7255,7 +7971,7 @@ type OpenBrick struct {
 
 func (x *OpenBrick) Reset() {
 	*x = OpenBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7267,7 +7983,7 @@ func (x *OpenBrick) String() string {
 func (*OpenBrick) ProtoMessage() {}
 
 func (x *OpenBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7280,7 +7996,7 @@ func (x *OpenBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenBrick.ProtoReflect.Descriptor instead.
 func (*OpenBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{66}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *OpenBrick) GetNode() uint32 {
@@ -7344,7 +8060,7 @@ type DrainBrick struct {
 
 func (x *DrainBrick) Reset() {
 	*x = DrainBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7356,7 +8072,7 @@ func (x *DrainBrick) String() string {
 func (*DrainBrick) ProtoMessage() {}
 
 func (x *DrainBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7369,7 +8085,7 @@ func (x *DrainBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainBrick.ProtoReflect.Descriptor instead.
 func (*DrainBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{67}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *DrainBrick) GetNode() string {
@@ -7405,7 +8121,7 @@ type RemoveBrick struct {
 
 func (x *RemoveBrick) Reset() {
 	*x = RemoveBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7417,7 +8133,7 @@ func (x *RemoveBrick) String() string {
 func (*RemoveBrick) ProtoMessage() {}
 
 func (x *RemoveBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7430,7 +8146,7 @@ func (x *RemoveBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBrick.ProtoReflect.Descriptor instead.
 func (*RemoveBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{68}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *RemoveBrick) GetNode() string {
@@ -7469,7 +8185,7 @@ type ReplaceBrick struct {
 
 func (x *ReplaceBrick) Reset() {
 	*x = ReplaceBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7481,7 +8197,7 @@ func (x *ReplaceBrick) String() string {
 func (*ReplaceBrick) ProtoMessage() {}
 
 func (x *ReplaceBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7494,7 +8210,7 @@ func (x *ReplaceBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceBrick.ProtoReflect.Descriptor instead.
 func (*ReplaceBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{69}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ReplaceBrick) GetNode() uint32 {
@@ -7544,7 +8260,7 @@ type BrickResponds struct {
 
 func (x *BrickResponds) Reset() {
 	*x = BrickResponds{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7556,7 +8272,7 @@ func (x *BrickResponds) String() string {
 func (*BrickResponds) ProtoMessage() {}
 
 func (x *BrickResponds) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7569,7 +8285,7 @@ func (x *BrickResponds) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickResponds.ProtoReflect.Descriptor instead.
 func (*BrickResponds) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{70}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *BrickResponds) GetNode() uint32 {
@@ -7605,7 +8321,7 @@ type Gap struct {
 
 func (x *Gap) Reset() {
 	*x = Gap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7617,7 +8333,7 @@ func (x *Gap) String() string {
 func (*Gap) ProtoMessage() {}
 
 func (x *Gap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7630,7 +8346,7 @@ func (x *Gap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gap.ProtoReflect.Descriptor instead.
 func (*Gap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{71}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Gap) GetLinks() []byte {
@@ -7665,7 +8381,7 @@ type AcceptLoss struct {
 
 func (x *AcceptLoss) Reset() {
 	*x = AcceptLoss{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7677,7 +8393,7 @@ func (x *AcceptLoss) String() string {
 func (*AcceptLoss) ProtoMessage() {}
 
 func (x *AcceptLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7690,7 +8406,7 @@ func (x *AcceptLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptLoss.ProtoReflect.Descriptor instead.
 func (*AcceptLoss) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{72}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *AcceptLoss) GetBricks() []*LinkMember {
@@ -7719,7 +8435,7 @@ type SealsRestored struct {
 
 func (x *SealsRestored) Reset() {
 	*x = SealsRestored{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7731,7 +8447,7 @@ func (x *SealsRestored) String() string {
 func (*SealsRestored) ProtoMessage() {}
 
 func (x *SealsRestored) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7744,7 +8460,7 @@ func (x *SealsRestored) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SealsRestored.ProtoReflect.Descriptor instead.
 func (*SealsRestored) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{73}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *SealsRestored) GetGmap() uint32 {
@@ -7784,7 +8500,7 @@ type LostBlocks struct {
 
 func (x *LostBlocks) Reset() {
 	*x = LostBlocks{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7796,7 +8512,7 @@ func (x *LostBlocks) String() string {
 func (*LostBlocks) ProtoMessage() {}
 
 func (x *LostBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7809,7 +8525,7 @@ func (x *LostBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostBlocks.ProtoReflect.Descriptor instead.
 func (*LostBlocks) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{74}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *LostBlocks) GetGmap() uint32 {
@@ -7873,7 +8589,7 @@ type LostPart struct {
 
 func (x *LostPart) Reset() {
 	*x = LostPart{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7885,7 +8601,7 @@ func (x *LostPart) String() string {
 func (*LostPart) ProtoMessage() {}
 
 func (x *LostPart) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7898,7 +8614,7 @@ func (x *LostPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostPart.ProtoReflect.Descriptor instead.
 func (*LostPart) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{75}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *LostPart) GetDisk() []byte {
@@ -7941,7 +8657,7 @@ type OverwrittenGap struct {
 
 func (x *OverwrittenGap) Reset() {
 	*x = OverwrittenGap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7953,7 +8669,7 @@ func (x *OverwrittenGap) String() string {
 func (*OverwrittenGap) ProtoMessage() {}
 
 func (x *OverwrittenGap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7966,7 +8682,7 @@ func (x *OverwrittenGap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverwrittenGap.ProtoReflect.Descriptor instead.
 func (*OverwrittenGap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{76}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *OverwrittenGap) GetDisk() []byte {
@@ -8006,7 +8722,7 @@ type Reopen struct {
 
 func (x *Reopen) Reset() {
 	*x = Reopen{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8018,7 +8734,7 @@ func (x *Reopen) String() string {
 func (*Reopen) ProtoMessage() {}
 
 func (x *Reopen) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8031,7 +8747,7 @@ func (x *Reopen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reopen.ProtoReflect.Descriptor instead.
 func (*Reopen) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{77}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Reopen) GetNode() uint32 {
@@ -8089,7 +8805,7 @@ type Reconfigure struct {
 
 func (x *Reconfigure) Reset() {
 	*x = Reconfigure{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8101,7 +8817,7 @@ func (x *Reconfigure) String() string {
 func (*Reconfigure) ProtoMessage() {}
 
 func (x *Reconfigure) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8114,7 +8830,7 @@ func (x *Reconfigure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reconfigure.ProtoReflect.Descriptor instead.
 func (*Reconfigure) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Reconfigure) GetLinks() []*LinkChange {
@@ -8152,7 +8868,7 @@ type LinkChange struct {
 
 func (x *LinkChange) Reset() {
 	*x = LinkChange{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8164,7 +8880,7 @@ func (x *LinkChange) String() string {
 func (*LinkChange) ProtoMessage() {}
 
 func (x *LinkChange) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8177,7 +8893,7 @@ func (x *LinkChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkChange.ProtoReflect.Descriptor instead.
 func (*LinkChange) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{79}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *LinkChange) GetGmap() uint32 {
@@ -8240,7 +8956,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8252,7 +8968,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8265,7 +8981,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{80}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Fence) GetGmap() uint32 {
@@ -8331,7 +9047,7 @@ type FenceConfirm struct {
 
 func (x *FenceConfirm) Reset() {
 	*x = FenceConfirm{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8343,7 +9059,7 @@ func (x *FenceConfirm) String() string {
 func (*FenceConfirm) ProtoMessage() {}
 
 func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8356,7 +9072,7 @@ func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceConfirm.ProtoReflect.Descriptor instead.
 func (*FenceConfirm) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{81}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *FenceConfirm) GetGmap() uint32 {
@@ -8408,7 +9124,7 @@ type Rejoined struct {
 
 func (x *Rejoined) Reset() {
 	*x = Rejoined{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8420,7 +9136,7 @@ func (x *Rejoined) String() string {
 func (*Rejoined) ProtoMessage() {}
 
 func (x *Rejoined) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8433,7 +9149,7 @@ func (x *Rejoined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rejoined.ProtoReflect.Descriptor instead.
 func (*Rejoined) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{82}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *Rejoined) GetGmap() uint32 {
@@ -8486,7 +9202,7 @@ type Filled struct {
 
 func (x *Filled) Reset() {
 	*x = Filled{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8498,7 +9214,7 @@ func (x *Filled) String() string {
 func (*Filled) ProtoMessage() {}
 
 func (x *Filled) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8511,7 +9227,7 @@ func (x *Filled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filled.ProtoReflect.Descriptor instead.
 func (*Filled) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{83}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Filled) GetGmap() uint32 {
@@ -8572,7 +9288,7 @@ type AddMember struct {
 
 func (x *AddMember) Reset() {
 	*x = AddMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8584,7 +9300,7 @@ func (x *AddMember) String() string {
 func (*AddMember) ProtoMessage() {}
 
 func (x *AddMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8597,7 +9313,7 @@ func (x *AddMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMember.ProtoReflect.Descriptor instead.
 func (*AddMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{84}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *AddMember) GetGmap() uint32 {
@@ -8658,7 +9374,7 @@ type DropMember struct {
 
 func (x *DropMember) Reset() {
 	*x = DropMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8670,7 +9386,7 @@ func (x *DropMember) String() string {
 func (*DropMember) ProtoMessage() {}
 
 func (x *DropMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8683,7 +9399,7 @@ func (x *DropMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropMember.ProtoReflect.Descriptor instead.
 func (*DropMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{85}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *DropMember) GetGmap() uint32 {
@@ -8742,7 +9458,7 @@ type MoveShards struct {
 
 func (x *MoveShards) Reset() {
 	*x = MoveShards{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8754,7 +9470,7 @@ func (x *MoveShards) String() string {
 func (*MoveShards) ProtoMessage() {}
 
 func (x *MoveShards) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8767,7 +9483,7 @@ func (x *MoveShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShards.ProtoReflect.Descriptor instead.
 func (*MoveShards) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{86}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *MoveShards) GetGmap() uint32 {
@@ -8821,7 +9537,7 @@ type ShardsChecked struct {
 
 func (x *ShardsChecked) Reset() {
 	*x = ShardsChecked{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8833,7 +9549,7 @@ func (x *ShardsChecked) String() string {
 func (*ShardsChecked) ProtoMessage() {}
 
 func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8846,7 +9562,7 @@ func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardsChecked.ProtoReflect.Descriptor instead.
 func (*ShardsChecked) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{87}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ShardsChecked) GetGmap() uint32 {
@@ -8908,7 +9624,7 @@ type Freeze struct {
 
 func (x *Freeze) Reset() {
 	*x = Freeze{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8920,7 +9636,7 @@ func (x *Freeze) String() string {
 func (*Freeze) ProtoMessage() {}
 
 func (x *Freeze) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8933,7 +9649,7 @@ func (x *Freeze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freeze.ProtoReflect.Descriptor instead.
 func (*Freeze) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *Freeze) GetFamily() uint32 {
@@ -8956,7 +9672,7 @@ type SetScrub struct {
 
 func (x *SetScrub) Reset() {
 	*x = SetScrub{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8968,7 +9684,7 @@ func (x *SetScrub) String() string {
 func (*SetScrub) ProtoMessage() {}
 
 func (x *SetScrub) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8981,7 +9697,7 @@ func (x *SetScrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScrub.ProtoReflect.Descriptor instead.
 func (*SetScrub) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *SetScrub) GetEveryS() uint32 {
@@ -9034,7 +9750,7 @@ type Scrubbed struct {
 
 func (x *Scrubbed) Reset() {
 	*x = Scrubbed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9046,7 +9762,7 @@ func (x *Scrubbed) String() string {
 func (*Scrubbed) ProtoMessage() {}
 
 func (x *Scrubbed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9059,7 +9775,7 @@ func (x *Scrubbed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scrubbed.ProtoReflect.Descriptor instead.
 func (*Scrubbed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *Scrubbed) GetGmap() uint32 {
@@ -9168,7 +9884,7 @@ type ScrubFinding struct {
 
 func (x *ScrubFinding) Reset() {
 	*x = ScrubFinding{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9180,7 +9896,7 @@ func (x *ScrubFinding) String() string {
 func (*ScrubFinding) ProtoMessage() {}
 
 func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9193,7 +9909,7 @@ func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubFinding.ProtoReflect.Descriptor instead.
 func (*ScrubFinding) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *ScrubFinding) GetKind() ScrubFindingKind {
@@ -9256,7 +9972,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9268,7 +9984,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9281,7 +9997,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Drain) GetName() string {
@@ -9309,7 +10025,7 @@ type Maintain struct {
 
 func (x *Maintain) Reset() {
 	*x = Maintain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9321,7 +10037,7 @@ func (x *Maintain) String() string {
 func (*Maintain) ProtoMessage() {}
 
 func (x *Maintain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9334,7 +10050,7 @@ func (x *Maintain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Maintain.ProtoReflect.Descriptor instead.
 func (*Maintain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *Maintain) GetName() string {
@@ -9363,7 +10079,7 @@ type Rebalance struct {
 
 func (x *Rebalance) Reset() {
 	*x = Rebalance{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9375,7 +10091,7 @@ func (x *Rebalance) String() string {
 func (*Rebalance) ProtoMessage() {}
 
 func (x *Rebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9388,7 +10104,7 @@ func (x *Rebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rebalance.ProtoReflect.Descriptor instead.
 func (*Rebalance) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *Rebalance) GetOff() bool {
@@ -9428,7 +10144,7 @@ type ForceLink struct {
 
 func (x *ForceLink) Reset() {
 	*x = ForceLink{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9440,7 +10156,7 @@ func (x *ForceLink) String() string {
 func (*ForceLink) ProtoMessage() {}
 
 func (x *ForceLink) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9453,7 +10169,7 @@ func (x *ForceLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceLink.ProtoReflect.Descriptor instead.
 func (*ForceLink) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *ForceLink) GetGmap() uint32 {
@@ -9509,7 +10225,7 @@ type BumpVVer struct {
 
 func (x *BumpVVer) Reset() {
 	*x = BumpVVer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9521,7 +10237,7 @@ func (x *BumpVVer) String() string {
 func (*BumpVVer) ProtoMessage() {}
 
 func (x *BumpVVer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9534,7 +10250,7 @@ func (x *BumpVVer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BumpVVer.ProtoReflect.Descriptor instead.
 func (*BumpVVer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *BumpVVer) GetDisk() []byte {
@@ -9564,7 +10280,7 @@ type CompleteBarrier struct {
 
 func (x *CompleteBarrier) Reset() {
 	*x = CompleteBarrier{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9576,7 +10292,7 @@ func (x *CompleteBarrier) String() string {
 func (*CompleteBarrier) ProtoMessage() {}
 
 func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9589,7 +10305,7 @@ func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteBarrier.ProtoReflect.Descriptor instead.
 func (*CompleteBarrier) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *CompleteBarrier) GetDisk() []byte {
@@ -9632,7 +10348,7 @@ type BarrierAnswer struct {
 
 func (x *BarrierAnswer) Reset() {
 	*x = BarrierAnswer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9644,7 +10360,7 @@ func (x *BarrierAnswer) String() string {
 func (*BarrierAnswer) ProtoMessage() {}
 
 func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9657,7 +10373,7 @@ func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BarrierAnswer.ProtoReflect.Descriptor instead.
 func (*BarrierAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *BarrierAnswer) GetGmap() uint32 {
@@ -9699,7 +10415,7 @@ type CreateToken struct {
 
 func (x *CreateToken) Reset() {
 	*x = CreateToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9711,7 +10427,7 @@ func (x *CreateToken) String() string {
 func (*CreateToken) ProtoMessage() {}
 
 func (x *CreateToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9724,7 +10440,7 @@ func (x *CreateToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateToken.ProtoReflect.Descriptor instead.
 func (*CreateToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *CreateToken) GetHash() []byte {
@@ -9757,7 +10473,7 @@ type DeleteToken struct {
 
 func (x *DeleteToken) Reset() {
 	*x = DeleteToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9769,7 +10485,7 @@ func (x *DeleteToken) String() string {
 func (*DeleteToken) ProtoMessage() {}
 
 func (x *DeleteToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9782,7 +10498,7 @@ func (x *DeleteToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteToken.ProtoReflect.Descriptor instead.
 func (*DeleteToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *DeleteToken) GetHash() []byte {
@@ -9801,7 +10517,7 @@ type RemoveAccess struct {
 
 func (x *RemoveAccess) Reset() {
 	*x = RemoveAccess{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9813,7 +10529,7 @@ func (x *RemoveAccess) String() string {
 func (*RemoveAccess) ProtoMessage() {}
 
 func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9826,7 +10542,7 @@ func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveAccess.ProtoReflect.Descriptor instead.
 func (*RemoveAccess) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *RemoveAccess) GetName() string {
@@ -9853,7 +10569,7 @@ type SetCA struct {
 
 func (x *SetCA) Reset() {
 	*x = SetCA{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9865,7 +10581,7 @@ func (x *SetCA) String() string {
 func (*SetCA) ProtoMessage() {}
 
 func (x *SetCA) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9878,7 +10594,7 @@ func (x *SetCA) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCA.ProtoReflect.Descriptor instead.
 func (*SetCA) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *SetCA) GetCertificate() []byte {
@@ -9952,7 +10668,7 @@ type UpdateNode struct {
 
 func (x *UpdateNode) Reset() {
 	*x = UpdateNode{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9964,7 +10680,7 @@ func (x *UpdateNode) String() string {
 func (*UpdateNode) ProtoMessage() {}
 
 func (x *UpdateNode) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9977,7 +10693,7 @@ func (x *UpdateNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateNode.ProtoReflect.Descriptor instead.
 func (*UpdateNode) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *UpdateNode) GetNode() uint32 {
@@ -10039,7 +10755,7 @@ type SetTimeScale struct {
 
 func (x *SetTimeScale) Reset() {
 	*x = SetTimeScale{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10051,7 +10767,7 @@ func (x *SetTimeScale) String() string {
 func (*SetTimeScale) ProtoMessage() {}
 
 func (x *SetTimeScale) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10064,7 +10780,7 @@ func (x *SetTimeScale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeScale.ProtoReflect.Descriptor instead.
 func (*SetTimeScale) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *SetTimeScale) GetPermille() uint32 {
@@ -10084,7 +10800,7 @@ type AdvanceTimeScale struct {
 
 func (x *AdvanceTimeScale) Reset() {
 	*x = AdvanceTimeScale{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10096,7 +10812,7 @@ func (x *AdvanceTimeScale) String() string {
 func (*AdvanceTimeScale) ProtoMessage() {}
 
 func (x *AdvanceTimeScale) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10109,7 +10825,7 @@ func (x *AdvanceTimeScale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceTimeScale.ProtoReflect.Descriptor instead.
 func (*AdvanceTimeScale) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *AdvanceTimeScale) GetStep() uint64 {
@@ -10129,7 +10845,7 @@ type Hosts struct {
 
 func (x *Hosts) Reset() {
 	*x = Hosts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10141,7 +10857,7 @@ func (x *Hosts) String() string {
 func (*Hosts) ProtoMessage() {}
 
 func (x *Hosts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10154,7 +10870,7 @@ func (x *Hosts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hosts.ProtoReflect.Descriptor instead.
 func (*Hosts) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *Hosts) GetNames() []string {
@@ -10178,7 +10894,7 @@ type BrickFailed struct {
 
 func (x *BrickFailed) Reset() {
 	*x = BrickFailed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10190,7 +10906,7 @@ func (x *BrickFailed) String() string {
 func (*BrickFailed) ProtoMessage() {}
 
 func (x *BrickFailed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10203,7 +10919,7 @@ func (x *BrickFailed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickFailed.ProtoReflect.Descriptor instead.
 func (*BrickFailed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *BrickFailed) GetNode() uint32 {
@@ -10256,7 +10972,7 @@ type BrickSpace struct {
 
 func (x *BrickSpace) Reset() {
 	*x = BrickSpace{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10268,7 +10984,7 @@ func (x *BrickSpace) String() string {
 func (*BrickSpace) ProtoMessage() {}
 
 func (x *BrickSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10281,7 +10997,7 @@ func (x *BrickSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickSpace.ProtoReflect.Descriptor instead.
 func (*BrickSpace) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *BrickSpace) GetNode() uint32 {
@@ -10341,7 +11057,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10353,7 +11069,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10366,7 +11082,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *Note) GetKind() string {
@@ -10443,7 +11159,7 @@ type CreateDisk struct {
 
 func (x *CreateDisk) Reset() {
 	*x = CreateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10455,7 +11171,7 @@ func (x *CreateDisk) String() string {
 func (*CreateDisk) ProtoMessage() {}
 
 func (x *CreateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10468,7 +11184,7 @@ func (x *CreateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateDisk.ProtoReflect.Descriptor instead.
 func (*CreateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *CreateDisk) GetId() []byte {
@@ -10656,7 +11372,7 @@ type StepCopy struct {
 
 func (x *StepCopy) Reset() {
 	*x = StepCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10668,7 +11384,7 @@ func (x *StepCopy) String() string {
 func (*StepCopy) ProtoMessage() {}
 
 func (x *StepCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10681,7 +11397,7 @@ func (x *StepCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepCopy.ProtoReflect.Descriptor instead.
 func (*StepCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *StepCopy) GetDisk() []byte {
@@ -10752,7 +11468,7 @@ type AdvanceConversion struct {
 
 func (x *AdvanceConversion) Reset() {
 	*x = AdvanceConversion{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10764,7 +11480,7 @@ func (x *AdvanceConversion) String() string {
 func (*AdvanceConversion) ProtoMessage() {}
 
 func (x *AdvanceConversion) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10777,7 +11493,7 @@ func (x *AdvanceConversion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceConversion.ProtoReflect.Descriptor instead.
 func (*AdvanceConversion) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *AdvanceConversion) GetDisk() []byte {
@@ -10811,7 +11527,7 @@ type ReleaseHold struct {
 
 func (x *ReleaseHold) Reset() {
 	*x = ReleaseHold{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10823,7 +11539,7 @@ func (x *ReleaseHold) String() string {
 func (*ReleaseHold) ProtoMessage() {}
 
 func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10836,7 +11552,7 @@ func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseHold.ProtoReflect.Descriptor instead.
 func (*ReleaseHold) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *ReleaseHold) GetCut() []byte {
@@ -10861,7 +11577,7 @@ type Cut struct {
 
 func (x *Cut) Reset() {
 	*x = Cut{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10873,7 +11589,7 @@ func (x *Cut) String() string {
 func (*Cut) ProtoMessage() {}
 
 func (x *Cut) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10886,7 +11602,7 @@ func (x *Cut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cut.ProtoReflect.Descriptor instead.
 func (*Cut) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *Cut) GetCut() []byte {
@@ -10940,7 +11656,7 @@ type CutDisk struct {
 
 func (x *CutDisk) Reset() {
 	*x = CutDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10952,7 +11668,7 @@ func (x *CutDisk) String() string {
 func (*CutDisk) ProtoMessage() {}
 
 func (x *CutDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10965,7 +11681,7 @@ func (x *CutDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutDisk.ProtoReflect.Descriptor instead.
 func (*CutDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *CutDisk) GetDisk() []byte {
@@ -11034,7 +11750,7 @@ type GMapVersions struct {
 
 func (x *GMapVersions) Reset() {
 	*x = GMapVersions{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11046,7 +11762,7 @@ func (x *GMapVersions) String() string {
 func (*GMapVersions) ProtoMessage() {}
 
 func (x *GMapVersions) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11059,7 +11775,7 @@ func (x *GMapVersions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GMapVersions.ProtoReflect.Descriptor instead.
 func (*GMapVersions) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *GMapVersions) GetGmap() uint32 {
@@ -11085,7 +11801,7 @@ type RemoveSchedule struct {
 
 func (x *RemoveSchedule) Reset() {
 	*x = RemoveSchedule{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11097,7 +11813,7 @@ func (x *RemoveSchedule) String() string {
 func (*RemoveSchedule) ProtoMessage() {}
 
 func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11110,7 +11826,7 @@ func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSchedule.ProtoReflect.Descriptor instead.
 func (*RemoveSchedule) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *RemoveSchedule) GetName() string {
@@ -11129,7 +11845,7 @@ type RemoveReplication struct {
 
 func (x *RemoveReplication) Reset() {
 	*x = RemoveReplication{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11141,7 +11857,7 @@ func (x *RemoveReplication) String() string {
 func (*RemoveReplication) ProtoMessage() {}
 
 func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11154,7 +11870,7 @@ func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplication.ProtoReflect.Descriptor instead.
 func (*RemoveReplication) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *RemoveReplication) GetDisk() []byte {
@@ -11176,7 +11892,7 @@ type NoteReplicated struct {
 
 func (x *NoteReplicated) Reset() {
 	*x = NoteReplicated{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11188,7 +11904,7 @@ func (x *NoteReplicated) String() string {
 func (*NoteReplicated) ProtoMessage() {}
 
 func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11201,7 +11917,7 @@ func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteReplicated.ProtoReflect.Descriptor instead.
 func (*NoteReplicated) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *NoteReplicated) GetDisk() []byte {
@@ -11238,7 +11954,7 @@ type MergeEpoch struct {
 
 func (x *MergeEpoch) Reset() {
 	*x = MergeEpoch{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11250,7 +11966,7 @@ func (x *MergeEpoch) String() string {
 func (*MergeEpoch) ProtoMessage() {}
 
 func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11263,7 +11979,7 @@ func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeEpoch.ProtoReflect.Descriptor instead.
 func (*MergeEpoch) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *MergeEpoch) GetFamily() uint32 {
@@ -11304,7 +12020,7 @@ type DeleteSnapshot struct {
 
 func (x *DeleteSnapshot) Reset() {
 	*x = DeleteSnapshot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11316,7 +12032,7 @@ func (x *DeleteSnapshot) String() string {
 func (*DeleteSnapshot) ProtoMessage() {}
 
 func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11329,7 +12045,7 @@ func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshot.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *DeleteSnapshot) GetDisk() string {
@@ -11364,7 +12080,7 @@ type UpdateDisk struct {
 
 func (x *UpdateDisk) Reset() {
 	*x = UpdateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11376,7 +12092,7 @@ func (x *UpdateDisk) String() string {
 func (*UpdateDisk) ProtoMessage() {}
 
 func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11389,7 +12105,7 @@ func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateDisk.ProtoReflect.Descriptor instead.
 func (*UpdateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *UpdateDisk) GetName() string {
@@ -11473,7 +12189,7 @@ type DeleteDisk struct {
 
 func (x *DeleteDisk) Reset() {
 	*x = DeleteDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11485,7 +12201,7 @@ func (x *DeleteDisk) String() string {
 func (*DeleteDisk) ProtoMessage() {}
 
 func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11498,7 +12214,7 @@ func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteDisk.ProtoReflect.Descriptor instead.
 func (*DeleteDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *DeleteDisk) GetName() string {
@@ -11533,7 +12249,7 @@ type FamilyFreed struct {
 
 func (x *FamilyFreed) Reset() {
 	*x = FamilyFreed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11545,7 +12261,7 @@ func (x *FamilyFreed) String() string {
 func (*FamilyFreed) ProtoMessage() {}
 
 func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11558,7 +12274,7 @@ func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FamilyFreed.ProtoReflect.Descriptor instead.
 func (*FamilyFreed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *FamilyFreed) GetFamily() uint32 {
@@ -11591,7 +12307,7 @@ type CreateTarget struct {
 
 func (x *CreateTarget) Reset() {
 	*x = CreateTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11603,7 +12319,7 @@ func (x *CreateTarget) String() string {
 func (*CreateTarget) ProtoMessage() {}
 
 func (x *CreateTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11616,7 +12332,7 @@ func (x *CreateTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTarget.ProtoReflect.Descriptor instead.
 func (*CreateTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *CreateTarget) GetName() string {
@@ -11636,7 +12352,7 @@ type DeleteTarget struct {
 
 func (x *DeleteTarget) Reset() {
 	*x = DeleteTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11648,7 +12364,7 @@ func (x *DeleteTarget) String() string {
 func (*DeleteTarget) ProtoMessage() {}
 
 func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11661,7 +12377,7 @@ func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTarget.ProtoReflect.Descriptor instead.
 func (*DeleteTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *DeleteTarget) GetName() string {
@@ -11695,7 +12411,7 @@ type MapLun struct {
 
 func (x *MapLun) Reset() {
 	*x = MapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11707,7 +12423,7 @@ func (x *MapLun) String() string {
 func (*MapLun) ProtoMessage() {}
 
 func (x *MapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11720,7 +12436,7 @@ func (x *MapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapLun.ProtoReflect.Descriptor instead.
 func (*MapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *MapLun) GetTarget() string {
@@ -11797,7 +12513,7 @@ type UnmapLun struct {
 
 func (x *UnmapLun) Reset() {
 	*x = UnmapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11809,7 +12525,7 @@ func (x *UnmapLun) String() string {
 func (*UnmapLun) ProtoMessage() {}
 
 func (x *UnmapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11822,7 +12538,7 @@ func (x *UnmapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmapLun.ProtoReflect.Descriptor instead.
 func (*UnmapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *UnmapLun) GetTarget() string {
@@ -11857,7 +12573,7 @@ type SetAcl struct {
 
 func (x *SetAcl) Reset() {
 	*x = SetAcl{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11869,7 +12585,7 @@ func (x *SetAcl) String() string {
 func (*SetAcl) ProtoMessage() {}
 
 func (x *SetAcl) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11882,7 +12598,7 @@ func (x *SetAcl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAcl.ProtoReflect.Descriptor instead.
 func (*SetAcl) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{129}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *SetAcl) GetTarget() string {
@@ -11918,7 +12634,7 @@ type SetChap struct {
 
 func (x *SetChap) Reset() {
 	*x = SetChap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11930,7 +12646,7 @@ func (x *SetChap) String() string {
 func (*SetChap) ProtoMessage() {}
 
 func (x *SetChap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11943,7 +12659,7 @@ func (x *SetChap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChap.ProtoReflect.Descriptor instead.
 func (*SetChap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{130}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *SetChap) GetTarget() string {
@@ -11972,7 +12688,7 @@ type SwapReservation struct {
 
 func (x *SwapReservation) Reset() {
 	*x = SwapReservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11984,7 +12700,7 @@ func (x *SwapReservation) String() string {
 func (*SwapReservation) ProtoMessage() {}
 
 func (x *SwapReservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11997,7 +12713,7 @@ func (x *SwapReservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwapReservation.ProtoReflect.Descriptor instead.
 func (*SwapReservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{131}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *SwapReservation) GetDisk() []byte {
@@ -12052,7 +12768,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12064,7 +12780,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12077,7 +12793,7 @@ func (x *Message) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Message.ProtoReflect.Descriptor instead.
 func (*Message) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{132}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *Message) GetKind() isMessage_Kind {
@@ -12273,7 +12989,7 @@ type Forgot struct {
 
 func (x *Forgot) Reset() {
 	*x = Forgot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12285,7 +13001,7 @@ func (x *Forgot) String() string {
 func (*Forgot) ProtoMessage() {}
 
 func (x *Forgot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12298,7 +13014,7 @@ func (x *Forgot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forgot.ProtoReflect.Descriptor instead.
 func (*Forgot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{133}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *Forgot) GetLast() uint64 {
@@ -12322,7 +13038,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12334,7 +13050,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12347,7 +13063,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{134}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *Renew) GetSentNs() int64 {
@@ -12402,7 +13118,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12414,7 +13130,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12427,7 +13143,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{135}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *Grant) GetSentNs() int64 {
@@ -12496,7 +13212,7 @@ type Propose struct {
 
 func (x *Propose) Reset() {
 	*x = Propose{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12508,7 +13224,7 @@ func (x *Propose) String() string {
 func (*Propose) ProtoMessage() {}
 
 func (x *Propose) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12521,7 +13237,7 @@ func (x *Propose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Propose.ProtoReflect.Descriptor instead.
 func (*Propose) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{136}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *Propose) GetProposal() []byte {
@@ -12546,7 +13262,7 @@ type Refused struct {
 
 func (x *Refused) Reset() {
 	*x = Refused{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12558,7 +13274,7 @@ func (x *Refused) String() string {
 func (*Refused) ProtoMessage() {}
 
 func (x *Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12571,7 +13287,7 @@ func (x *Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refused.ProtoReflect.Descriptor instead.
 func (*Refused) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{137}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *Refused) GetSession() uint64 {
@@ -12631,7 +13347,7 @@ type Piece struct {
 
 func (x *Piece) Reset() {
 	*x = Piece{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12643,7 +13359,7 @@ func (x *Piece) String() string {
 func (*Piece) ProtoMessage() {}
 
 func (x *Piece) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12656,7 +13372,7 @@ func (x *Piece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Piece.ProtoReflect.Descriptor instead.
 func (*Piece) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{138}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *Piece) GetId() uint64 {
@@ -12711,7 +13427,7 @@ type PieceAck struct {
 
 func (x *PieceAck) Reset() {
 	*x = PieceAck{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12723,7 +13439,7 @@ func (x *PieceAck) String() string {
 func (*PieceAck) ProtoMessage() {}
 
 func (x *PieceAck) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12736,7 +13452,7 @@ func (x *PieceAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PieceAck.ProtoReflect.Descriptor instead.
 func (*PieceAck) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{139}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *PieceAck) GetId() uint64 {
@@ -12768,7 +13484,7 @@ type Complaint struct {
 
 func (x *Complaint) Reset() {
 	*x = Complaint{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12780,7 +13496,7 @@ func (x *Complaint) String() string {
 func (*Complaint) ProtoMessage() {}
 
 func (x *Complaint) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12793,7 +13509,7 @@ func (x *Complaint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complaint.ProtoReflect.Descriptor instead.
 func (*Complaint) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{140}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *Complaint) GetGmap() uint32 {
@@ -12848,7 +13564,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12860,7 +13576,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12873,7 +13589,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{141}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *Release) GetIncarnation() uint64 {
@@ -12894,7 +13610,7 @@ type Death struct {
 
 func (x *Death) Reset() {
 	*x = Death{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12906,7 +13622,7 @@ func (x *Death) String() string {
 func (*Death) ProtoMessage() {}
 
 func (x *Death) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12919,7 +13635,7 @@ func (x *Death) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Death.ProtoReflect.Descriptor instead.
 func (*Death) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{142}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *Death) GetNode() uint32 {
@@ -12945,7 +13661,7 @@ type LimitTarget_Texts struct {
 
 func (x *LimitTarget_Texts) Reset() {
 	*x = LimitTarget_Texts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12957,7 +13673,7 @@ func (x *LimitTarget_Texts) String() string {
 func (*LimitTarget_Texts) ProtoMessage() {}
 
 func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12970,7 +13686,7 @@ func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget_Texts.ProtoReflect.Descriptor instead.
 func (*LimitTarget_Texts) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{49, 0}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{58, 0}
 }
 
 func (x *LimitTarget_Texts) GetAll() []string {
@@ -12989,7 +13705,7 @@ type LimitTarget_Numbers struct {
 
 func (x *LimitTarget_Numbers) Reset() {
 	*x = LimitTarget_Numbers{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13001,7 +13717,7 @@ func (x *LimitTarget_Numbers) String() string {
 func (*LimitTarget_Numbers) ProtoMessage() {}
 
 func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13014,7 +13730,7 @@ func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget_Numbers.ProtoReflect.Descriptor instead.
 func (*LimitTarget_Numbers) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{49, 1}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{58, 1}
 }
 
 func (x *LimitTarget_Numbers) GetAll() []uint32 {
@@ -13058,7 +13774,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12'\n" +
-	"\x05state\x18\x04 \x01(\v2\x11.petal.meta.StateR\x05state\"\x9c\x0f\n" +
+	"\x05state\x18\x04 \x01(\v2\x11.petal.meta.StateR\x05state\"\x80\x11\n" +
 	"\x05State\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12\x1f\n" +
@@ -13102,7 +13818,13 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x10initiator_groups\x18s \x03(\v2\x1a.petal.meta.InitiatorGroupR\x0finitiatorGroups\x126\n" +
 	"\tsnapshots\x18x \x03(\v2\x18.petal.meta.DiskSnapshotR\tsnapshots\x12&\n" +
 	"\x05holds\x18y \x03(\v2\x10.petal.meta.HoldR\x05holds\x123\n" +
-	"\tschedules\x18\x82\x01 \x03(\v2\x14.petal.meta.ScheduleR\tschedules\x12<\n" +
+	"\tschedules\x18\x82\x01 \x03(\v2\x14.petal.meta.ScheduleR\tschedules\x12(\n" +
+	"\x05clock\x18\xa4\x03 \x01(\v2\x11.petal.meta.ClockR\x05clock\x12&\n" +
+	"\flock_limit_s\x18\xa5\x03 \x01(\x04H\x00R\n" +
+	"lockLimitS\x88\x01\x01\x12I\n" +
+	"\x11pending_schedules\x18\xa6\x03 \x03(\v2\x1b.petal.meta.PendingScheduleR\x10pendingSchedules\x124\n" +
+	"\n" +
+	"auto_locks\x18\xa7\x03 \x03(\v2\x14.petal.meta.AutoLockR\tautoLocks\x12<\n" +
 	"\freplications\x18\x8c\x01 \x03(\v2\x17.petal.meta.ReplicationR\freplications\x12+\n" +
 	"\x06shards\x18\x96\x01 \x03(\v2\x12.petal.meta.ShardsR\x06shards\x12(\n" +
 	"\x05scrub\x18\x97\x01 \x01(\v2\x11.petal.meta.ScrubR\x05scrub\x121\n" +
@@ -13113,7 +13835,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\btroubles\x18\x84\x02 \x03(\v2\x13.petal.meta.TroubleR\btroubles\x12*\n" +
 	"\x06guards\x18\x85\x02 \x03(\v2\x11.petal.meta.GuardR\x06guards\x128\n" +
 	"\vlost_blocks\x18\xc0\x02 \x03(\v2\x16.petal.meta.LostBlocksR\n" +
-	"lostBlocks\"\xb6\x01\n" +
+	"lostBlocksB\x0f\n" +
+	"\r_lock_limit_s\"\xb6\x01\n" +
 	"\bDelivery\x12\x1a\n" +
 	"\breceiver\x18\x01 \x01(\tR\breceiver\x12\x12\n" +
 	"\x04turn\x18\x02 \x01(\x04R\x04turn\x12\x18\n" +
@@ -13328,7 +14051,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06family\x18\x02 \x01(\rR\x06family\x12\x14\n" +
 	"\x05epoch\x18\x03 \x01(\rR\x05epoch\x12\x12\n" +
 	"\x04vver\x18\x04 \x01(\x04R\x04vver\x123\n" +
-	"\treference\x18\x05 \x01(\v2\x15.petal.meta.ReferenceR\treference\"\xc2\x02\n" +
+	"\treference\x18\x05 \x01(\v2\x15.petal.meta.ReferenceR\treference\"\xed\x02\n" +
 	"\fDiskSnapshot\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -13339,12 +14062,13 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06labels\x18\x06 \x03(\tR\x06labels\x12\x10\n" +
 	"\x03cut\x18\a \x01(\fR\x03cut\x12\x14\n" +
 	"\x05first\x18\b \x01(\rR\x05first\x12\x16\n" +
-	"\x06family\x18\t \x01(\rR\x06family\x12\x12\n" +
+	"\x06family\x18\t \x01(\rR\x06family\x12)\n" +
+	"\x04lock\x18\xa4\x03 \x01(\v2\x14.petal.meta.DeadlineR\x04lock\x12\x12\n" +
 	"\x04lost\x18\n" +
 	" \x01(\fR\x04lost\x12\x17\n" +
 	"\alost_ms\x18\v \x01(\x03R\x06lostMs\x12\x16\n" +
 	"\x06ending\x18\f \x01(\bR\x06ending\x12$\n" +
-	"\x04gaps\x18\xc0\x02 \x03(\v2\x0f.petal.meta.GapR\x04gaps\"\xe8\x01\n" +
+	"\x04gaps\x18\xc0\x02 \x03(\v2\x0f.petal.meta.GapR\x04gaps\"\x80\x02\n" +
 	"\bSchedule\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05disks\x18\x02 \x03(\fR\x05disks\x12\x17\n" +
@@ -13356,7 +14080,53 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04last\x18\b \x01(\rR\x04last\x12\x11\n" +
 	"\x04at_s\x18\t \x01(\rR\x03atS\x12\x12\n" +
 	"\x04zone\x18\n" +
-	" \x01(\tR\x04zone\"\xe1\x01\n" +
+	" \x01(\tR\x04zone\x12\x16\n" +
+	"\x06lock_s\x18\xa4\x03 \x01(\x04R\x05lockS\"p\n" +
+	"\x05Clock\x12\x19\n" +
+	"\bcount_ms\x18\x01 \x01(\x03R\acountMs\x12\x17\n" +
+	"\astep_ms\x18\x02 \x01(\x03R\x06stepMs\x12\x14\n" +
+	"\x05steps\x18\x03 \x01(\x04R\x05steps\x12\x1d\n" +
+	"\n" +
+	"horizon_ms\x18\x04 \x01(\x03R\thorizonMs\"W\n" +
+	"\bDeadline\x12\x13\n" +
+	"\x05at_ms\x18\x01 \x01(\x03R\x04atMs\x12\x1b\n" +
+	"\tlength_ms\x18\x02 \x01(\x03R\blengthMs\x12\x19\n" +
+	"\bcount_ms\x18\x03 \x01(\x03R\acountMs\"F\n" +
+	"\fAdvanceClock\x12\x14\n" +
+	"\x05steps\x18\x01 \x01(\x04R\x05steps\x12 \n" +
+	"\fnext_step_ms\x18\x02 \x01(\x04R\n" +
+	"nextStepMs\"K\n" +
+	"\fLockSnapshot\x12\x12\n" +
+	"\x04disk\x18\x01 \x01(\tR\x04disk\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x13\n" +
+	"\x05for_s\x18\x03 \x01(\x04R\x04forS\"'\n" +
+	"\fSetLockLimit\x12\x17\n" +
+	"\alimit_s\x18\x01 \x01(\x04R\x06limitS\"s\n" +
+	"\x0fPendingSchedule\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12$\n" +
+	"\x02to\x18\x02 \x01(\v2\x14.petal.meta.ScheduleR\x02to\x12&\n" +
+	"\x03due\x18\x03 \x01(\v2\x14.petal.meta.DeadlineR\x03due\"\x96\x02\n" +
+	"\bAutoLock\x12\x12\n" +
+	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x13\n" +
+	"\x05for_s\x18\x02 \x01(\x04R\x04forS\x12\x15\n" +
+	"\x06next_s\x18\x03 \x01(\x04R\x05nextS\x12&\n" +
+	"\x03due\x18\x04 \x01(\v2\x14.petal.meta.DeadlineR\x03due\x12\x1f\n" +
+	"\vexamined_ms\x18\x05 \x01(\x03R\n" +
+	"examinedMs\x12\x1a\n" +
+	"\brevision\x18\x06 \x01(\x04R\brevision\x12\x18\n" +
+	"\ahistory\x18\a \x01(\fR\ahistory\x12\x14\n" +
+	"\x05alarm\x18\b \x01(\tR\x05alarm\x125\n" +
+	"\valarm_until\x18\t \x01(\v2\x14.petal.meta.DeadlineR\n" +
+	"alarmUntil\"6\n" +
+	"\vSetAutoLock\x12\x12\n" +
+	"\x04disk\x18\x01 \x01(\tR\x04disk\x12\x13\n" +
+	"\x05for_s\x18\x02 \x01(\x04R\x04forS\"\x8a\x01\n" +
+	"\x0eRecordRewrites\x12\x12\n" +
+	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x1a\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x18\n" +
+	"\ahistory\x18\x03 \x01(\fR\ahistory\x12\x14\n" +
+	"\x05alarm\x18\x04 \x01(\tR\x05alarm\x12\x18\n" +
+	"\adismiss\x18\x05 \x01(\bR\adismiss\"\xe1\x01\n" +
 	"\vReplication\x12\x14\n" +
 	"\x05disks\x18\x01 \x03(\fR\x05disks\x12\x14\n" +
 	"\x05names\x18\x02 \x03(\tR\x05names\x12\x0e\n" +
@@ -13503,7 +14273,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\aRetired\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\rR\x06number\x12\x12\n" +
-	"\x04disk\x18\x03 \x01(\fR\x04disk\"\x85$\n" +
+	"\x04disk\x18\x03 \x01(\fR\x04disk\"\xd4&\n" +
 	"\aCommand\x12&\n" +
 	"\x04init\x18\x01 \x01(\v2\x10.petal.meta.InitH\x00R\x04init\x12)\n" +
 	"\x05start\x18\x02 \x01(\v2\x11.petal.meta.StartH\x00R\x05start\x129\n" +
@@ -13568,7 +14338,12 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"mergeEpoch\x12?\n" +
 	"\radd_reference\x18} \x01(\v2\x18.petal.meta.AddReferenceH\x00R\faddReference\x12:\n" +
 	"\fset_schedule\x18\x82\x01 \x01(\v2\x14.petal.meta.ScheduleH\x00R\vsetSchedule\x12F\n" +
-	"\x0fremove_schedule\x18\x83\x01 \x01(\v2\x1a.petal.meta.RemoveScheduleH\x00R\x0eremoveSchedule\x12C\n" +
+	"\x0fremove_schedule\x18\x83\x01 \x01(\v2\x1a.petal.meta.RemoveScheduleH\x00R\x0eremoveSchedule\x12@\n" +
+	"\radvance_clock\x18\xa4\x03 \x01(\v2\x18.petal.meta.AdvanceClockH\x00R\fadvanceClock\x12@\n" +
+	"\rlock_snapshot\x18\xa5\x03 \x01(\v2\x18.petal.meta.LockSnapshotH\x00R\flockSnapshot\x12A\n" +
+	"\x0eset_lock_limit\x18\xa6\x03 \x01(\v2\x18.petal.meta.SetLockLimitH\x00R\fsetLockLimit\x12>\n" +
+	"\rset_auto_lock\x18\xa7\x03 \x01(\v2\x17.petal.meta.SetAutoLockH\x00R\vsetAutoLock\x12F\n" +
+	"\x0frecord_rewrites\x18\xa8\x03 \x01(\v2\x1a.petal.meta.RecordRewritesH\x00R\x0erecordRewrites\x12C\n" +
 	"\x0fset_replication\x18\x8c\x01 \x01(\v2\x17.petal.meta.ReplicationH\x00R\x0esetReplication\x12O\n" +
 	"\x12remove_replication\x18\x8d\x01 \x01(\v2\x1d.petal.meta.RemoveReplicationH\x00R\x11removeReplication\x12F\n" +
 	"\x0fnote_replicated\x18\x8e\x01 \x01(\v2\x1a.petal.meta.NoteReplicatedH\x00R\x0enoteReplicated\x124\n" +
@@ -14171,7 +14946,7 @@ func file_cluster_meta_metapb_meta_proto_rawDescGZIP() []byte {
 }
 
 var file_cluster_meta_metapb_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 145)
+var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 154)
 var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(NodeKind)(0),               // 0: petal.meta.NodeKind
 	(ScrubFindingKind)(0),       // 1: petal.meta.ScrubFindingKind
@@ -14213,130 +14988,139 @@ var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(*AddReference)(nil),        // 37: petal.meta.AddReference
 	(*DiskSnapshot)(nil),        // 38: petal.meta.DiskSnapshot
 	(*Schedule)(nil),            // 39: petal.meta.Schedule
-	(*Replication)(nil),         // 40: petal.meta.Replication
-	(*Replicated)(nil),          // 41: petal.meta.Replicated
-	(*Hold)(nil),                // 42: petal.meta.Hold
-	(*Disk)(nil),                // 43: petal.meta.Disk
-	(*Limits)(nil),              // 44: petal.meta.Limits
-	(*DiskCopy)(nil),            // 45: petal.meta.DiskCopy
-	(*Conversion)(nil),          // 46: petal.meta.Conversion
-	(*Lun)(nil),                 // 47: petal.meta.Lun
-	(*Chap)(nil),                // 48: petal.meta.Chap
-	(*Target)(nil),              // 49: petal.meta.Target
-	(*InitiatorGroup)(nil),      // 50: petal.meta.InitiatorGroup
-	(*ChapUser)(nil),            // 51: petal.meta.ChapUser
-	(*ChangeGroup)(nil),         // 52: petal.meta.ChangeGroup
-	(*LimitTarget)(nil),         // 53: petal.meta.LimitTarget
-	(*MaskLun)(nil),             // 54: petal.meta.MaskLun
-	(*SetChapUser)(nil),         // 55: petal.meta.SetChapUser
-	(*RenameTarget)(nil),        // 56: petal.meta.RenameTarget
-	(*Reencrypt)(nil),           // 57: petal.meta.Reencrypt
-	(*Reencrypted)(nil),         // 58: petal.meta.Reencrypted
-	(*Reservation)(nil),         // 59: petal.meta.Reservation
-	(*Retired)(nil),             // 60: petal.meta.Retired
-	(*Command)(nil),             // 61: petal.meta.Command
-	(*Init)(nil),                // 62: petal.meta.Init
-	(*Start)(nil),               // 63: petal.meta.Start
-	(*SeenLink)(nil),            // 64: petal.meta.SeenLink
-	(*Join)(nil),                // 65: petal.meta.Join
-	(*ReplaceNode)(nil),         // 66: petal.meta.ReplaceNode
-	(*FoundBrick)(nil),          // 67: petal.meta.FoundBrick
-	(*Leave)(nil),               // 68: petal.meta.Leave
-	(*Confirm)(nil),             // 69: petal.meta.Confirm
-	(*OpenBrick)(nil),           // 70: petal.meta.OpenBrick
-	(*DrainBrick)(nil),          // 71: petal.meta.DrainBrick
-	(*RemoveBrick)(nil),         // 72: petal.meta.RemoveBrick
-	(*ReplaceBrick)(nil),        // 73: petal.meta.ReplaceBrick
-	(*BrickResponds)(nil),       // 74: petal.meta.BrickResponds
-	(*Gap)(nil),                 // 75: petal.meta.Gap
-	(*AcceptLoss)(nil),          // 76: petal.meta.AcceptLoss
-	(*SealsRestored)(nil),       // 77: petal.meta.SealsRestored
-	(*LostBlocks)(nil),          // 78: petal.meta.LostBlocks
-	(*LostPart)(nil),            // 79: petal.meta.LostPart
-	(*OverwrittenGap)(nil),      // 80: petal.meta.OverwrittenGap
-	(*Reopen)(nil),              // 81: petal.meta.Reopen
-	(*Reconfigure)(nil),         // 82: petal.meta.Reconfigure
-	(*LinkChange)(nil),          // 83: petal.meta.LinkChange
-	(*Fence)(nil),               // 84: petal.meta.Fence
-	(*FenceConfirm)(nil),        // 85: petal.meta.FenceConfirm
-	(*Rejoined)(nil),            // 86: petal.meta.Rejoined
-	(*Filled)(nil),              // 87: petal.meta.Filled
-	(*AddMember)(nil),           // 88: petal.meta.AddMember
-	(*DropMember)(nil),          // 89: petal.meta.DropMember
-	(*MoveShards)(nil),          // 90: petal.meta.MoveShards
-	(*ShardsChecked)(nil),       // 91: petal.meta.ShardsChecked
-	(*Freeze)(nil),              // 92: petal.meta.Freeze
-	(*SetScrub)(nil),            // 93: petal.meta.SetScrub
-	(*Scrubbed)(nil),            // 94: petal.meta.Scrubbed
-	(*ScrubFinding)(nil),        // 95: petal.meta.ScrubFinding
-	(*Drain)(nil),               // 96: petal.meta.Drain
-	(*Maintain)(nil),            // 97: petal.meta.Maintain
-	(*Rebalance)(nil),           // 98: petal.meta.Rebalance
-	(*ForceLink)(nil),           // 99: petal.meta.ForceLink
-	(*BumpVVer)(nil),            // 100: petal.meta.BumpVVer
-	(*CompleteBarrier)(nil),     // 101: petal.meta.CompleteBarrier
-	(*BarrierAnswer)(nil),       // 102: petal.meta.BarrierAnswer
-	(*CreateToken)(nil),         // 103: petal.meta.CreateToken
-	(*DeleteToken)(nil),         // 104: petal.meta.DeleteToken
-	(*RemoveAccess)(nil),        // 105: petal.meta.RemoveAccess
-	(*SetCA)(nil),               // 106: petal.meta.SetCA
-	(*UpdateNode)(nil),          // 107: petal.meta.UpdateNode
-	(*SetTimeScale)(nil),        // 108: petal.meta.SetTimeScale
-	(*AdvanceTimeScale)(nil),    // 109: petal.meta.AdvanceTimeScale
-	(*Hosts)(nil),               // 110: petal.meta.Hosts
-	(*BrickFailed)(nil),         // 111: petal.meta.BrickFailed
-	(*BrickSpace)(nil),          // 112: petal.meta.BrickSpace
-	(*Note)(nil),                // 113: petal.meta.Note
-	(*CreateDisk)(nil),          // 114: petal.meta.CreateDisk
-	(*StepCopy)(nil),            // 115: petal.meta.StepCopy
-	(*AdvanceConversion)(nil),   // 116: petal.meta.AdvanceConversion
-	(*ReleaseHold)(nil),         // 117: petal.meta.ReleaseHold
-	(*Cut)(nil),                 // 118: petal.meta.Cut
-	(*CutDisk)(nil),             // 119: petal.meta.CutDisk
-	(*GMapVersions)(nil),        // 120: petal.meta.GMapVersions
-	(*RemoveSchedule)(nil),      // 121: petal.meta.RemoveSchedule
-	(*RemoveReplication)(nil),   // 122: petal.meta.RemoveReplication
-	(*NoteReplicated)(nil),      // 123: petal.meta.NoteReplicated
-	(*MergeEpoch)(nil),          // 124: petal.meta.MergeEpoch
-	(*DeleteSnapshot)(nil),      // 125: petal.meta.DeleteSnapshot
-	(*UpdateDisk)(nil),          // 126: petal.meta.UpdateDisk
-	(*DeleteDisk)(nil),          // 127: petal.meta.DeleteDisk
-	(*FamilyFreed)(nil),         // 128: petal.meta.FamilyFreed
-	(*CreateTarget)(nil),        // 129: petal.meta.CreateTarget
-	(*DeleteTarget)(nil),        // 130: petal.meta.DeleteTarget
-	(*MapLun)(nil),              // 131: petal.meta.MapLun
-	(*UnmapLun)(nil),            // 132: petal.meta.UnmapLun
-	(*SetAcl)(nil),              // 133: petal.meta.SetAcl
-	(*SetChap)(nil),             // 134: petal.meta.SetChap
-	(*SwapReservation)(nil),     // 135: petal.meta.SwapReservation
-	(*Message)(nil),             // 136: petal.meta.Message
-	(*Forgot)(nil),              // 137: petal.meta.Forgot
-	(*Renew)(nil),               // 138: petal.meta.Renew
-	(*Grant)(nil),               // 139: petal.meta.Grant
-	(*Propose)(nil),             // 140: petal.meta.Propose
-	(*Refused)(nil),             // 141: petal.meta.Refused
-	(*Piece)(nil),               // 142: petal.meta.Piece
-	(*PieceAck)(nil),            // 143: petal.meta.PieceAck
-	(*Complaint)(nil),           // 144: petal.meta.Complaint
-	(*Release)(nil),             // 145: petal.meta.Release
-	(*Death)(nil),               // 146: petal.meta.Death
-	(*LimitTarget_Texts)(nil),   // 147: petal.meta.LimitTarget.Texts
-	(*LimitTarget_Numbers)(nil), // 148: petal.meta.LimitTarget.Numbers
+	(*Clock)(nil),               // 40: petal.meta.Clock
+	(*Deadline)(nil),            // 41: petal.meta.Deadline
+	(*AdvanceClock)(nil),        // 42: petal.meta.AdvanceClock
+	(*LockSnapshot)(nil),        // 43: petal.meta.LockSnapshot
+	(*SetLockLimit)(nil),        // 44: petal.meta.SetLockLimit
+	(*PendingSchedule)(nil),     // 45: petal.meta.PendingSchedule
+	(*AutoLock)(nil),            // 46: petal.meta.AutoLock
+	(*SetAutoLock)(nil),         // 47: petal.meta.SetAutoLock
+	(*RecordRewrites)(nil),      // 48: petal.meta.RecordRewrites
+	(*Replication)(nil),         // 49: petal.meta.Replication
+	(*Replicated)(nil),          // 50: petal.meta.Replicated
+	(*Hold)(nil),                // 51: petal.meta.Hold
+	(*Disk)(nil),                // 52: petal.meta.Disk
+	(*Limits)(nil),              // 53: petal.meta.Limits
+	(*DiskCopy)(nil),            // 54: petal.meta.DiskCopy
+	(*Conversion)(nil),          // 55: petal.meta.Conversion
+	(*Lun)(nil),                 // 56: petal.meta.Lun
+	(*Chap)(nil),                // 57: petal.meta.Chap
+	(*Target)(nil),              // 58: petal.meta.Target
+	(*InitiatorGroup)(nil),      // 59: petal.meta.InitiatorGroup
+	(*ChapUser)(nil),            // 60: petal.meta.ChapUser
+	(*ChangeGroup)(nil),         // 61: petal.meta.ChangeGroup
+	(*LimitTarget)(nil),         // 62: petal.meta.LimitTarget
+	(*MaskLun)(nil),             // 63: petal.meta.MaskLun
+	(*SetChapUser)(nil),         // 64: petal.meta.SetChapUser
+	(*RenameTarget)(nil),        // 65: petal.meta.RenameTarget
+	(*Reencrypt)(nil),           // 66: petal.meta.Reencrypt
+	(*Reencrypted)(nil),         // 67: petal.meta.Reencrypted
+	(*Reservation)(nil),         // 68: petal.meta.Reservation
+	(*Retired)(nil),             // 69: petal.meta.Retired
+	(*Command)(nil),             // 70: petal.meta.Command
+	(*Init)(nil),                // 71: petal.meta.Init
+	(*Start)(nil),               // 72: petal.meta.Start
+	(*SeenLink)(nil),            // 73: petal.meta.SeenLink
+	(*Join)(nil),                // 74: petal.meta.Join
+	(*ReplaceNode)(nil),         // 75: petal.meta.ReplaceNode
+	(*FoundBrick)(nil),          // 76: petal.meta.FoundBrick
+	(*Leave)(nil),               // 77: petal.meta.Leave
+	(*Confirm)(nil),             // 78: petal.meta.Confirm
+	(*OpenBrick)(nil),           // 79: petal.meta.OpenBrick
+	(*DrainBrick)(nil),          // 80: petal.meta.DrainBrick
+	(*RemoveBrick)(nil),         // 81: petal.meta.RemoveBrick
+	(*ReplaceBrick)(nil),        // 82: petal.meta.ReplaceBrick
+	(*BrickResponds)(nil),       // 83: petal.meta.BrickResponds
+	(*Gap)(nil),                 // 84: petal.meta.Gap
+	(*AcceptLoss)(nil),          // 85: petal.meta.AcceptLoss
+	(*SealsRestored)(nil),       // 86: petal.meta.SealsRestored
+	(*LostBlocks)(nil),          // 87: petal.meta.LostBlocks
+	(*LostPart)(nil),            // 88: petal.meta.LostPart
+	(*OverwrittenGap)(nil),      // 89: petal.meta.OverwrittenGap
+	(*Reopen)(nil),              // 90: petal.meta.Reopen
+	(*Reconfigure)(nil),         // 91: petal.meta.Reconfigure
+	(*LinkChange)(nil),          // 92: petal.meta.LinkChange
+	(*Fence)(nil),               // 93: petal.meta.Fence
+	(*FenceConfirm)(nil),        // 94: petal.meta.FenceConfirm
+	(*Rejoined)(nil),            // 95: petal.meta.Rejoined
+	(*Filled)(nil),              // 96: petal.meta.Filled
+	(*AddMember)(nil),           // 97: petal.meta.AddMember
+	(*DropMember)(nil),          // 98: petal.meta.DropMember
+	(*MoveShards)(nil),          // 99: petal.meta.MoveShards
+	(*ShardsChecked)(nil),       // 100: petal.meta.ShardsChecked
+	(*Freeze)(nil),              // 101: petal.meta.Freeze
+	(*SetScrub)(nil),            // 102: petal.meta.SetScrub
+	(*Scrubbed)(nil),            // 103: petal.meta.Scrubbed
+	(*ScrubFinding)(nil),        // 104: petal.meta.ScrubFinding
+	(*Drain)(nil),               // 105: petal.meta.Drain
+	(*Maintain)(nil),            // 106: petal.meta.Maintain
+	(*Rebalance)(nil),           // 107: petal.meta.Rebalance
+	(*ForceLink)(nil),           // 108: petal.meta.ForceLink
+	(*BumpVVer)(nil),            // 109: petal.meta.BumpVVer
+	(*CompleteBarrier)(nil),     // 110: petal.meta.CompleteBarrier
+	(*BarrierAnswer)(nil),       // 111: petal.meta.BarrierAnswer
+	(*CreateToken)(nil),         // 112: petal.meta.CreateToken
+	(*DeleteToken)(nil),         // 113: petal.meta.DeleteToken
+	(*RemoveAccess)(nil),        // 114: petal.meta.RemoveAccess
+	(*SetCA)(nil),               // 115: petal.meta.SetCA
+	(*UpdateNode)(nil),          // 116: petal.meta.UpdateNode
+	(*SetTimeScale)(nil),        // 117: petal.meta.SetTimeScale
+	(*AdvanceTimeScale)(nil),    // 118: petal.meta.AdvanceTimeScale
+	(*Hosts)(nil),               // 119: petal.meta.Hosts
+	(*BrickFailed)(nil),         // 120: petal.meta.BrickFailed
+	(*BrickSpace)(nil),          // 121: petal.meta.BrickSpace
+	(*Note)(nil),                // 122: petal.meta.Note
+	(*CreateDisk)(nil),          // 123: petal.meta.CreateDisk
+	(*StepCopy)(nil),            // 124: petal.meta.StepCopy
+	(*AdvanceConversion)(nil),   // 125: petal.meta.AdvanceConversion
+	(*ReleaseHold)(nil),         // 126: petal.meta.ReleaseHold
+	(*Cut)(nil),                 // 127: petal.meta.Cut
+	(*CutDisk)(nil),             // 128: petal.meta.CutDisk
+	(*GMapVersions)(nil),        // 129: petal.meta.GMapVersions
+	(*RemoveSchedule)(nil),      // 130: petal.meta.RemoveSchedule
+	(*RemoveReplication)(nil),   // 131: petal.meta.RemoveReplication
+	(*NoteReplicated)(nil),      // 132: petal.meta.NoteReplicated
+	(*MergeEpoch)(nil),          // 133: petal.meta.MergeEpoch
+	(*DeleteSnapshot)(nil),      // 134: petal.meta.DeleteSnapshot
+	(*UpdateDisk)(nil),          // 135: petal.meta.UpdateDisk
+	(*DeleteDisk)(nil),          // 136: petal.meta.DeleteDisk
+	(*FamilyFreed)(nil),         // 137: petal.meta.FamilyFreed
+	(*CreateTarget)(nil),        // 138: petal.meta.CreateTarget
+	(*DeleteTarget)(nil),        // 139: petal.meta.DeleteTarget
+	(*MapLun)(nil),              // 140: petal.meta.MapLun
+	(*UnmapLun)(nil),            // 141: petal.meta.UnmapLun
+	(*SetAcl)(nil),              // 142: petal.meta.SetAcl
+	(*SetChap)(nil),             // 143: petal.meta.SetChap
+	(*SwapReservation)(nil),     // 144: petal.meta.SwapReservation
+	(*Message)(nil),             // 145: petal.meta.Message
+	(*Forgot)(nil),              // 146: petal.meta.Forgot
+	(*Renew)(nil),               // 147: petal.meta.Renew
+	(*Grant)(nil),               // 148: petal.meta.Grant
+	(*Propose)(nil),             // 149: petal.meta.Propose
+	(*Refused)(nil),             // 150: petal.meta.Refused
+	(*Piece)(nil),               // 151: petal.meta.Piece
+	(*PieceAck)(nil),            // 152: petal.meta.PieceAck
+	(*Complaint)(nil),           // 153: petal.meta.Complaint
+	(*Release)(nil),             // 154: petal.meta.Release
+	(*Death)(nil),               // 155: petal.meta.Death
+	(*LimitTarget_Texts)(nil),   // 156: petal.meta.LimitTarget.Texts
+	(*LimitTarget_Numbers)(nil), // 157: petal.meta.LimitTarget.Numbers
 }
 var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	5,   // 0: petal.meta.Record.hard:type_name -> petal.meta.Hard
 	6,   // 1: petal.meta.Record.entries:type_name -> petal.meta.LogEntry
 	7,   // 2: petal.meta.Record.snapshot:type_name -> petal.meta.Mark
-	61,  // 3: petal.meta.Proposal.command:type_name -> petal.meta.Command
+	70,  // 3: petal.meta.Proposal.command:type_name -> petal.meta.Command
 	10,  // 4: petal.meta.Snapshot.state:type_name -> petal.meta.State
 	21,  // 5: petal.meta.State.nodes:type_name -> petal.meta.Node
 	33,  // 6: petal.meta.State.gmaps:type_name -> petal.meta.GMap
 	34,  // 7: petal.meta.State.families:type_name -> petal.meta.Family
-	43,  // 8: petal.meta.State.disks:type_name -> petal.meta.Disk
-	49,  // 9: petal.meta.State.targets:type_name -> petal.meta.Target
-	48,  // 10: petal.meta.State.discovery:type_name -> petal.meta.Chap
-	59,  // 11: petal.meta.State.reservations:type_name -> petal.meta.Reservation
-	60,  // 12: petal.meta.State.retired:type_name -> petal.meta.Retired
+	52,  // 8: petal.meta.State.disks:type_name -> petal.meta.Disk
+	58,  // 9: petal.meta.State.targets:type_name -> petal.meta.Target
+	57,  // 10: petal.meta.State.discovery:type_name -> petal.meta.Chap
+	68,  // 11: petal.meta.State.reservations:type_name -> petal.meta.Reservation
+	69,  // 12: petal.meta.State.retired:type_name -> petal.meta.Retired
 	23,  // 13: petal.meta.State.links:type_name -> petal.meta.Link
 	19,  // 14: petal.meta.State.conf:type_name -> petal.meta.Conf
 	20,  // 15: petal.meta.State.sessions:type_name -> petal.meta.Session
@@ -14345,180 +15129,193 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	17,  // 18: petal.meta.State.trust:type_name -> petal.meta.Trust
 	15,  // 19: petal.meta.State.recovered:type_name -> petal.meta.Recovered
 	16,  // 20: petal.meta.State.former:type_name -> petal.meta.Former
-	60,  // 21: petal.meta.State.remembered:type_name -> petal.meta.Retired
+	69,  // 21: petal.meta.State.remembered:type_name -> petal.meta.Retired
 	30,  // 22: petal.meta.State.access:type_name -> petal.meta.Access
-	50,  // 23: petal.meta.State.initiator_groups:type_name -> petal.meta.InitiatorGroup
+	59,  // 23: petal.meta.State.initiator_groups:type_name -> petal.meta.InitiatorGroup
 	38,  // 24: petal.meta.State.snapshots:type_name -> petal.meta.DiskSnapshot
-	42,  // 25: petal.meta.State.holds:type_name -> petal.meta.Hold
+	51,  // 25: petal.meta.State.holds:type_name -> petal.meta.Hold
 	39,  // 26: petal.meta.State.schedules:type_name -> petal.meta.Schedule
-	40,  // 27: petal.meta.State.replications:type_name -> petal.meta.Replication
-	25,  // 28: petal.meta.State.shards:type_name -> petal.meta.Shards
-	27,  // 29: petal.meta.State.scrub:type_name -> petal.meta.Scrub
-	94,  // 30: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
-	11,  // 31: petal.meta.State.deliveries:type_name -> petal.meta.Delivery
-	12,  // 32: petal.meta.State.troubles:type_name -> petal.meta.Trouble
-	13,  // 33: petal.meta.State.guards:type_name -> petal.meta.Guard
-	78,  // 34: petal.meta.State.lost_blocks:type_name -> petal.meta.LostBlocks
-	32,  // 35: petal.meta.Trouble.about:type_name -> petal.meta.About
-	49,  // 36: petal.meta.Guard.target:type_name -> petal.meta.Target
-	18,  // 37: petal.meta.Trust.keys:type_name -> petal.meta.NodeKey
-	0,   // 38: petal.meta.Node.kind:type_name -> petal.meta.NodeKind
-	22,  // 39: petal.meta.Node.further:type_name -> petal.meta.Brick
-	24,  // 40: petal.meta.Link.members:type_name -> petal.meta.LinkMember
-	26,  // 41: petal.meta.Shards.places:type_name -> petal.meta.ShardPlace
-	24,  // 42: petal.meta.ShardPlace.at:type_name -> petal.meta.LinkMember
-	24,  // 43: petal.meta.ShardPlace.to:type_name -> petal.meta.LinkMember
-	28,  // 44: petal.meta.Scrub.window:type_name -> petal.meta.ScrubWindow
-	32,  // 45: petal.meta.Event.about:type_name -> petal.meta.About
-	35,  // 46: petal.meta.Family.epochs:type_name -> petal.meta.Epoch
-	36,  // 47: petal.meta.Epoch.references:type_name -> petal.meta.Reference
-	36,  // 48: petal.meta.AddReference.reference:type_name -> petal.meta.Reference
-	75,  // 49: petal.meta.DiskSnapshot.gaps:type_name -> petal.meta.Gap
-	41,  // 50: petal.meta.Replication.now:type_name -> petal.meta.Replicated
-	45,  // 51: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
-	44,  // 52: petal.meta.Disk.limits:type_name -> petal.meta.Limits
-	75,  // 53: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
-	46,  // 54: petal.meta.DiskCopy.conversion:type_name -> petal.meta.Conversion
-	47,  // 55: petal.meta.Target.luns:type_name -> petal.meta.Lun
-	48,  // 56: petal.meta.Target.chap:type_name -> petal.meta.Chap
-	51,  // 57: petal.meta.Target.users:type_name -> petal.meta.ChapUser
-	48,  // 58: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
-	147, // 59: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
-	148, // 60: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
-	148, // 61: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
-	51,  // 62: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
-	58,  // 63: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
-	58,  // 64: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
-	62,  // 65: petal.meta.Command.init:type_name -> petal.meta.Init
-	63,  // 66: petal.meta.Command.start:type_name -> petal.meta.Start
-	114, // 67: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
-	126, // 68: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
-	127, // 69: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
-	128, // 70: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
-	129, // 71: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
-	130, // 72: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
-	131, // 73: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
-	132, // 74: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
-	133, // 75: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
-	134, // 76: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
-	135, // 77: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
-	65,  // 78: petal.meta.Command.join:type_name -> petal.meta.Join
-	68,  // 79: petal.meta.Command.leave:type_name -> petal.meta.Leave
-	69,  // 80: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
-	81,  // 81: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
-	82,  // 82: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
-	84,  // 83: petal.meta.Command.fence:type_name -> petal.meta.Fence
-	85,  // 84: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
-	86,  // 85: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
-	87,  // 86: petal.meta.Command.filled:type_name -> petal.meta.Filled
-	99,  // 87: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
-	100, // 88: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
-	101, // 89: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
-	103, // 90: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
-	104, // 91: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
-	106, // 92: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
-	107, // 93: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
-	113, // 94: petal.meta.Command.note:type_name -> petal.meta.Note
-	111, // 95: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
-	112, // 96: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
-	88,  // 97: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
-	89,  // 98: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
-	96,  // 99: petal.meta.Command.drain:type_name -> petal.meta.Drain
-	98,  // 100: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
-	97,  // 101: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
-	70,  // 102: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
-	71,  // 103: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
-	72,  // 104: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
-	73,  // 105: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
-	74,  // 106: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
-	30,  // 107: petal.meta.Command.create_access:type_name -> petal.meta.Access
-	105, // 108: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
-	42,  // 109: petal.meta.Command.hold:type_name -> petal.meta.Hold
-	117, // 110: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
-	118, // 111: petal.meta.Command.cut:type_name -> petal.meta.Cut
-	125, // 112: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
-	124, // 113: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
-	37,  // 114: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
-	39,  // 115: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
-	121, // 116: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
-	40,  // 117: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
-	122, // 118: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
-	123, // 119: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
-	115, // 120: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
-	90,  // 121: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
-	91,  // 122: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
-	92,  // 123: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
-	93,  // 124: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
-	94,  // 125: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
-	52,  // 126: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
-	53,  // 127: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
-	54,  // 128: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
-	55,  // 129: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
-	56,  // 130: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
-	57,  // 131: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
-	11,  // 132: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
-	76,  // 133: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
-	78,  // 134: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
-	77,  // 135: petal.meta.Command.seals_restored:type_name -> petal.meta.SealsRestored
-	12,  // 136: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
-	13,  // 137: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
-	108, // 138: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
-	109, // 139: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
-	14,  // 140: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
-	66,  // 141: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
-	116, // 142: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
-	0,   // 143: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
-	64,  // 144: petal.meta.Start.links:type_name -> petal.meta.SeenLink
-	0,   // 145: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
-	65,  // 146: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
-	67,  // 147: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
-	64,  // 148: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
-	24,  // 149: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
-	79,  // 150: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
-	80,  // 151: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
-	81,  // 152: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
-	83,  // 153: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
-	84,  // 154: petal.meta.Fence.more:type_name -> petal.meta.Fence
-	85,  // 155: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
-	86,  // 156: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
-	87,  // 157: petal.meta.Filled.more:type_name -> petal.meta.Filled
-	88,  // 158: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
-	89,  // 159: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
-	24,  // 160: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
-	90,  // 161: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
-	28,  // 162: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
-	95,  // 163: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
-	1,   // 164: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
-	102, // 165: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
-	18,  // 166: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
-	110, // 167: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
-	64,  // 168: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
-	32,  // 169: petal.meta.Note.about:type_name -> petal.meta.About
-	3,   // 170: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
-	13,  // 171: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
-	119, // 172: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
-	120, // 173: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
-	2,   // 174: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
-	41,  // 175: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
-	44,  // 176: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
-	3,   // 177: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
-	13,  // 178: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
-	48,  // 179: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
-	138, // 180: petal.meta.Message.renew:type_name -> petal.meta.Renew
-	139, // 181: petal.meta.Message.grant:type_name -> petal.meta.Grant
-	140, // 182: petal.meta.Message.propose:type_name -> petal.meta.Propose
-	141, // 183: petal.meta.Message.refused:type_name -> petal.meta.Refused
-	142, // 184: petal.meta.Message.piece:type_name -> petal.meta.Piece
-	143, // 185: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
-	144, // 186: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
-	145, // 187: petal.meta.Message.release:type_name -> petal.meta.Release
-	146, // 188: petal.meta.Message.death:type_name -> petal.meta.Death
-	137, // 189: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
-	190, // [190:190] is the sub-list for method output_type
-	190, // [190:190] is the sub-list for method input_type
-	190, // [190:190] is the sub-list for extension type_name
-	190, // [190:190] is the sub-list for extension extendee
-	0,   // [0:190] is the sub-list for field type_name
+	40,  // 27: petal.meta.State.clock:type_name -> petal.meta.Clock
+	45,  // 28: petal.meta.State.pending_schedules:type_name -> petal.meta.PendingSchedule
+	46,  // 29: petal.meta.State.auto_locks:type_name -> petal.meta.AutoLock
+	49,  // 30: petal.meta.State.replications:type_name -> petal.meta.Replication
+	25,  // 31: petal.meta.State.shards:type_name -> petal.meta.Shards
+	27,  // 32: petal.meta.State.scrub:type_name -> petal.meta.Scrub
+	103, // 33: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
+	11,  // 34: petal.meta.State.deliveries:type_name -> petal.meta.Delivery
+	12,  // 35: petal.meta.State.troubles:type_name -> petal.meta.Trouble
+	13,  // 36: petal.meta.State.guards:type_name -> petal.meta.Guard
+	87,  // 37: petal.meta.State.lost_blocks:type_name -> petal.meta.LostBlocks
+	32,  // 38: petal.meta.Trouble.about:type_name -> petal.meta.About
+	58,  // 39: petal.meta.Guard.target:type_name -> petal.meta.Target
+	18,  // 40: petal.meta.Trust.keys:type_name -> petal.meta.NodeKey
+	0,   // 41: petal.meta.Node.kind:type_name -> petal.meta.NodeKind
+	22,  // 42: petal.meta.Node.further:type_name -> petal.meta.Brick
+	24,  // 43: petal.meta.Link.members:type_name -> petal.meta.LinkMember
+	26,  // 44: petal.meta.Shards.places:type_name -> petal.meta.ShardPlace
+	24,  // 45: petal.meta.ShardPlace.at:type_name -> petal.meta.LinkMember
+	24,  // 46: petal.meta.ShardPlace.to:type_name -> petal.meta.LinkMember
+	28,  // 47: petal.meta.Scrub.window:type_name -> petal.meta.ScrubWindow
+	32,  // 48: petal.meta.Event.about:type_name -> petal.meta.About
+	35,  // 49: petal.meta.Family.epochs:type_name -> petal.meta.Epoch
+	36,  // 50: petal.meta.Epoch.references:type_name -> petal.meta.Reference
+	36,  // 51: petal.meta.AddReference.reference:type_name -> petal.meta.Reference
+	41,  // 52: petal.meta.DiskSnapshot.lock:type_name -> petal.meta.Deadline
+	84,  // 53: petal.meta.DiskSnapshot.gaps:type_name -> petal.meta.Gap
+	39,  // 54: petal.meta.PendingSchedule.to:type_name -> petal.meta.Schedule
+	41,  // 55: petal.meta.PendingSchedule.due:type_name -> petal.meta.Deadline
+	41,  // 56: petal.meta.AutoLock.due:type_name -> petal.meta.Deadline
+	41,  // 57: petal.meta.AutoLock.alarm_until:type_name -> petal.meta.Deadline
+	50,  // 58: petal.meta.Replication.now:type_name -> petal.meta.Replicated
+	54,  // 59: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
+	53,  // 60: petal.meta.Disk.limits:type_name -> petal.meta.Limits
+	84,  // 61: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
+	55,  // 62: petal.meta.DiskCopy.conversion:type_name -> petal.meta.Conversion
+	56,  // 63: petal.meta.Target.luns:type_name -> petal.meta.Lun
+	57,  // 64: petal.meta.Target.chap:type_name -> petal.meta.Chap
+	60,  // 65: petal.meta.Target.users:type_name -> petal.meta.ChapUser
+	57,  // 66: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
+	156, // 67: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
+	157, // 68: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
+	157, // 69: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
+	60,  // 70: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
+	67,  // 71: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
+	67,  // 72: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
+	71,  // 73: petal.meta.Command.init:type_name -> petal.meta.Init
+	72,  // 74: petal.meta.Command.start:type_name -> petal.meta.Start
+	123, // 75: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
+	135, // 76: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
+	136, // 77: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
+	137, // 78: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
+	138, // 79: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
+	139, // 80: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
+	140, // 81: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
+	141, // 82: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
+	142, // 83: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
+	143, // 84: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
+	144, // 85: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
+	74,  // 86: petal.meta.Command.join:type_name -> petal.meta.Join
+	77,  // 87: petal.meta.Command.leave:type_name -> petal.meta.Leave
+	78,  // 88: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
+	90,  // 89: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
+	91,  // 90: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
+	93,  // 91: petal.meta.Command.fence:type_name -> petal.meta.Fence
+	94,  // 92: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
+	95,  // 93: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
+	96,  // 94: petal.meta.Command.filled:type_name -> petal.meta.Filled
+	108, // 95: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
+	109, // 96: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
+	110, // 97: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
+	112, // 98: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
+	113, // 99: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
+	115, // 100: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
+	116, // 101: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
+	122, // 102: petal.meta.Command.note:type_name -> petal.meta.Note
+	120, // 103: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
+	121, // 104: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
+	97,  // 105: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
+	98,  // 106: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
+	105, // 107: petal.meta.Command.drain:type_name -> petal.meta.Drain
+	107, // 108: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
+	106, // 109: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
+	79,  // 110: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
+	80,  // 111: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
+	81,  // 112: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
+	82,  // 113: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
+	83,  // 114: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
+	30,  // 115: petal.meta.Command.create_access:type_name -> petal.meta.Access
+	114, // 116: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
+	51,  // 117: petal.meta.Command.hold:type_name -> petal.meta.Hold
+	126, // 118: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
+	127, // 119: petal.meta.Command.cut:type_name -> petal.meta.Cut
+	134, // 120: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
+	133, // 121: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
+	37,  // 122: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
+	39,  // 123: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
+	130, // 124: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
+	42,  // 125: petal.meta.Command.advance_clock:type_name -> petal.meta.AdvanceClock
+	43,  // 126: petal.meta.Command.lock_snapshot:type_name -> petal.meta.LockSnapshot
+	44,  // 127: petal.meta.Command.set_lock_limit:type_name -> petal.meta.SetLockLimit
+	47,  // 128: petal.meta.Command.set_auto_lock:type_name -> petal.meta.SetAutoLock
+	48,  // 129: petal.meta.Command.record_rewrites:type_name -> petal.meta.RecordRewrites
+	49,  // 130: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
+	131, // 131: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
+	132, // 132: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
+	124, // 133: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
+	99,  // 134: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
+	100, // 135: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
+	101, // 136: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
+	102, // 137: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
+	103, // 138: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
+	61,  // 139: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
+	62,  // 140: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
+	63,  // 141: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
+	64,  // 142: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
+	65,  // 143: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
+	66,  // 144: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
+	11,  // 145: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
+	85,  // 146: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
+	87,  // 147: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
+	86,  // 148: petal.meta.Command.seals_restored:type_name -> petal.meta.SealsRestored
+	12,  // 149: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
+	13,  // 150: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
+	117, // 151: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
+	118, // 152: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
+	14,  // 153: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
+	75,  // 154: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
+	125, // 155: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
+	0,   // 156: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
+	73,  // 157: petal.meta.Start.links:type_name -> petal.meta.SeenLink
+	0,   // 158: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
+	74,  // 159: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
+	76,  // 160: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
+	73,  // 161: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
+	24,  // 162: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
+	88,  // 163: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
+	89,  // 164: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
+	90,  // 165: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
+	92,  // 166: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
+	93,  // 167: petal.meta.Fence.more:type_name -> petal.meta.Fence
+	94,  // 168: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
+	95,  // 169: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
+	96,  // 170: petal.meta.Filled.more:type_name -> petal.meta.Filled
+	97,  // 171: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
+	98,  // 172: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
+	24,  // 173: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
+	99,  // 174: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
+	28,  // 175: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
+	104, // 176: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
+	1,   // 177: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
+	111, // 178: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
+	18,  // 179: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
+	119, // 180: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
+	73,  // 181: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
+	32,  // 182: petal.meta.Note.about:type_name -> petal.meta.About
+	3,   // 183: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
+	13,  // 184: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
+	128, // 185: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
+	129, // 186: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
+	2,   // 187: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
+	50,  // 188: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
+	53,  // 189: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
+	3,   // 190: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
+	13,  // 191: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
+	57,  // 192: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
+	147, // 193: petal.meta.Message.renew:type_name -> petal.meta.Renew
+	148, // 194: petal.meta.Message.grant:type_name -> petal.meta.Grant
+	149, // 195: petal.meta.Message.propose:type_name -> petal.meta.Propose
+	150, // 196: petal.meta.Message.refused:type_name -> petal.meta.Refused
+	151, // 197: petal.meta.Message.piece:type_name -> petal.meta.Piece
+	152, // 198: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
+	153, // 199: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
+	154, // 200: petal.meta.Message.release:type_name -> petal.meta.Release
+	155, // 201: petal.meta.Message.death:type_name -> petal.meta.Death
+	146, // 202: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
+	203, // [203:203] is the sub-list for method output_type
+	203, // [203:203] is the sub-list for method input_type
+	203, // [203:203] is the sub-list for extension type_name
+	203, // [203:203] is the sub-list for extension extendee
+	0,   // [0:203] is the sub-list for field type_name
 }
 
 func init() { file_cluster_meta_metapb_meta_proto_init() }
@@ -14526,8 +15323,9 @@ func file_cluster_meta_metapb_meta_proto_init() {
 	if File_cluster_meta_metapb_meta_proto != nil {
 		return
 	}
-	file_cluster_meta_metapb_meta_proto_msgTypes[40].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[57].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[6].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[49].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[66].OneofWrappers = []any{
 		(*Command_Init)(nil),
 		(*Command_Start)(nil),
 		(*Command_CreateDisk)(nil),
@@ -14580,6 +15378,11 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_AddReference)(nil),
 		(*Command_SetSchedule)(nil),
 		(*Command_RemoveSchedule)(nil),
+		(*Command_AdvanceClock)(nil),
+		(*Command_LockSnapshot)(nil),
+		(*Command_SetLockLimit)(nil),
+		(*Command_SetAutoLock)(nil),
+		(*Command_RecordRewrites)(nil),
 		(*Command_SetReplication)(nil),
 		(*Command_RemoveReplication)(nil),
 		(*Command_NoteReplicated)(nil),
@@ -14607,12 +15410,12 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_ReplaceNode)(nil),
 		(*Command_AdvanceConversion)(nil),
 	}
-	file_cluster_meta_metapb_meta_proto_msgTypes[84].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[85].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[89].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[103].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[122].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[132].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[93].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[94].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[98].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[112].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[131].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[141].OneofWrappers = []any{
 		(*Message_Raft)(nil),
 		(*Message_Renew)(nil),
 		(*Message_Grant)(nil),
@@ -14631,7 +15434,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_meta_metapb_meta_proto_rawDesc), len(file_cluster_meta_metapb_meta_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   145,
+			NumMessages:   154,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,228 @@
+package meta
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"petal/cluster/meta/metapb"
+	"petal/cluster/phrase"
+)
+
+// AutoLock makes the cluster lock the snapshots of a disk when hosts overwrite much more of its data than usual. The
+// job that measures and decides is in package snapshot. The state only stores the job's history and carries out its
+// decision, so that the detector can be improved without changing the effect of a command.
+type AutoLock struct {
+	Disk ID
+	For  time.Duration // length of the locks
+
+	// Unless Due is zero, For changes to Next when Due has passed. If Next is 0, the automatic lock then ends.
+	Next time.Duration
+	Due  Deadline
+
+	Examined time.Time // when the latest examination was recorded, or the automatic lock was turned on
+	Revision uint64    // number of changes to History
+	History  []byte    // the detector's record of what is usual; replaced, not modified
+
+	Alarm      string   // describes the latest alarm; empty once it is dismissed or its locks have ended
+	AlarmUntil Deadline // the end of the locks of that alarm
+}
+
+const (
+	// RewriteWindow is the longest time over which the detector measures overwritten data.
+	RewriteWindow = 24 * time.Hour
+
+	maxRewriteHistory = 1024 // bytes
+	maxHeld           = 48   // snapshots
+)
+
+// AutoLockOf returns the automatic lock of a disk, or nil.
+func AutoLockOf(s *State, disk ID) *AutoLock { return s.autoLocks.get(disk) }
+
+// AutoLocks returns the automatic locks of all disks, sorted by the ID of the disk.
+func AutoLocks(s *State) []*AutoLock { return s.autoLocks.values() }
+
+// AutoLocksSince is like State.DisksSince, but reports changed automatic locks.
+func AutoLocksSince(s, old *State, f func(then, now *AutoLock)) {
+	changes(&old.autoLocks, &s.autoLocks, f)
+}
+
+// AutoLockHeld returns the snapshots with which the detector compares a disk, oldest first. Retention must keep
+// them. They are the first snapshot of each hour among those on which the disk's contents are based, back to one
+// that was RewriteWindow old at the latest examination. A snapshot is therefore released only after the detector
+// has examined the following day, however late the detector runs.
+func AutoLockHeld(s *State, disk ID) (held []*Snapshot) {
+	auto := s.autoLocks.get(disk)
+	if auto == nil {
+		return nil
+	}
+	hour := func(x *Snapshot) time.Time { return x.Created.Truncate(time.Hour) }
+	d, oldEnough := s.disks.get(disk), auto.Examined.Add(-RewriteWindow)
+	f := s.families.get(d.Family)
+	for _, epoch := range f.Lineage(d.Epoch) {
+		x, last := f.SnapshotAt(s, epoch), len(held)-1
+		if x == nil || x.Disk != disk || x.Internal() {
+			continue
+		}
+		if last >= 0 && hour(x).Equal(hour(held[last])) {
+			held[last] = x
+		} else if last < 0 || hour(held[last]).After(oldEnough) {
+			held = append(held, x)
+		} else {
+			break
+		}
+	}
+	slices.Reverse(held)
+	if len(held) > maxHeld { // the detector is failing, and must not use up the disk's snapshots
+		held = slices.Delete(held, maxHeld/2, len(held)-maxHeld/2)
+	}
+	return held
+}
+
+// setAutoLock turns an automatic lock on or lengthens it immediately. Shortening it or turning it off takes effect
+// after WeakeningDelay.
+func setAutoLock(n *State, c *metapb.SetAutoLock) error {
+	d := n.Disk(c.Disk)
+	if d == nil {
+		return NoDisk(c.Disk)
+	}
+	length := lockLengthOf(c.ForS)
+	x := *cmp.Or(n.autoLocks.get(d.ID), &AutoLock{Disk: d.ID, Examined: unixMs(n.now)})
+	if length > x.For {
+		if err := cmp.Or(checkLockable(d), checkLockLength(n, diskThing(d.Name), length)); err != nil {
+			return err
+		}
+		n.event("lock.auto-set", AboutDisk(d), "the snapshots of disk %s will be locked for %s if it is overwritten unusually fast",
+			d.Name, phrase.Duration(length))
+	}
+	switch {
+	case length >= x.For:
+		x.For = length
+		cancelPendingAutoLock(n, d, &x)
+	case x.Due.IsZero() || x.Next != length:
+		x.Next, x.Due = length, newDeadline(n, WeakeningDelay)
+		n.event(WeakeningRequested, AboutDisk(d), "the automatic lock of disk %s will %s at %s; to cancel that, run `petal lock auto %s --for %s`",
+			d.Name, x.Weakening(), deadlineText(n, x.Due), d.Name, phrase.Duration(x.For))
+	}
+	if x.For > 0 {
+		n.autoLocks.set(d.ID, &x)
+	}
+	return nil
+}
+
+// Weakening describes the pending change.
+func (x *AutoLock) Weakening() string {
+	if x.Next == 0 {
+		return "be turned off"
+	}
+	return fmt.Sprintf("be shortened from %s to %s", phrase.Duration(x.For), phrase.Duration(x.Next))
+}
+
+// cancelPendingAutoLock cancels the pending change of x, which must be a modifiable copy.
+func cancelPendingAutoLock(n *State, d *Disk, x *AutoLock) {
+	if !x.Due.IsZero() {
+		x.Next, x.Due = 0, Deadline{}
+		n.event(WeakeningCanceled, AboutDisk(d), "canceled the pending change of the automatic lock of disk %s", d.Name)
+	}
+}
+
+// clearAlarm ends the alarm of x, which must be a modifiable copy. The locks stay.
+func clearAlarm(n *State, d *Disk, x *AutoLock, why string) {
+	if x.Alarm != "" {
+		x.Alarm, x.AlarmUntil = "", Deadline{}
+		n.event(AlarmCleared, AboutDisk(d), "the alarm about overwritten data of disk %s is over: %s", d.Name, why)
+	}
+}
+
+// recordRewrites stores the detector's history. If the detector raises an alarm, the same command locks all snapshots
+// of the disk, so the history never includes an unusual event that has locked nothing.
+func recordRewrites(n *State, c *metapb.RecordRewrites) error {
+	d, err := n.diskWithID(c.Disk)
+	if err != nil {
+		return err
+	}
+	old := n.autoLocks.get(d.ID)
+	switch {
+	case old == nil || old.Revision != c.Revision:
+		return refuse(ErrStale, diskThing(d.Name), "its automatic lock has changed", "")
+	case len(c.History) > maxRewriteHistory:
+		return refuse(ErrInvalid, diskThing(d.Name), "the history of its automatic lock is too large to store", "")
+	}
+	x := *old
+	x.Revision, x.History = x.Revision+1, bytes.Clone(c.History)
+	switch {
+	case c.Dismiss:
+		clearAlarm(n, d, &x, "it was dismissed")
+	case c.Alarm == "":
+		x.Examined = unixMs(n.now)
+	default:
+		x.Examined, x.Alarm, x.AlarmUntil = unixMs(n.now), truncate(c.Alarm), newDeadline(n, x.For)
+		all := slices.DeleteFunc(n.Snapshots(d.ID), (*Snapshot).Internal)
+		for _, snap := range all {
+			extendLock(n, snap, x.AlarmUntil)
+		}
+		n.event(AlarmRaised, AboutDisk(d), "disk %s may be under attack by ransomware: %s; locked its %s for %s",
+			d.Name, x.Alarm, phrase.Count(len(all), "snapshot"), phrase.Duration(x.For))
+	}
+	n.autoLocks.set(d.ID, &x)
+	return nil
+}
+
+// autoLockWaits reports whether an automatic lock has an open deadline.
+func autoLockWaits(s *State) bool {
+	for _, x := range s.autoLocks.all() {
+		if !x.Due.IsZero() || x.Alarm != "" {
+			return true
+		}
+	}
+	return false
+}
+
+// advanceAutoLocks clears the alarms whose locks have ended, and makes the pending changes whose delay has passed.
+func advanceAutoLocks(n *State) {
+	now := unixMs(n.now)
+	for id, old := range n.autoLocks.all() {
+		over, due := old.Alarm != "" && old.AlarmUntil.Passed(n, now), !old.Due.IsZero() && old.Due.Passed(n, now)
+		if !over && !due {
+			continue
+		}
+		x, d := *old, n.disks.get(id)
+		if over {
+			clearAlarm(n, d, &x, "its locks have ended")
+		}
+		if due {
+			x.For, x.Next, x.Due = x.Next, 0, Deadline{}
+			n.event(WeakeningApplied, AboutDisk(d), "%s the automatic lock of disk %s after the delay",
+				map[bool]string{true: "turned off", false: "shortened"}[x.For == 0], d.Name)
+		}
+		if n.autoLocks.set(id, &x); x.For == 0 {
+			removeAutoLock(n, d, "the automatic lock was turned off")
+		}
+	}
+}
+
+// removeAutoLock removes the automatic lock of a disk, if it has one, and resolves its alerts with the given reason.
+func removeAutoLock(n *State, d *Disk, why string) {
+	if old := n.autoLocks.get(d.ID); old != nil {
+		x := *old
+		cancelPendingAutoLock(n, d, &x)
+		clearAlarm(n, d, &x, why)
+		n.autoLocks.remove(d.ID)
+	}
+}
+
+func (x *AutoLock) encode() *metapb.AutoLock {
+	return &metapb.AutoLock{Disk: x.Disk[:], ForS: uint64(x.For / time.Second), NextS: uint64(x.Next / time.Second), Due: x.Due.encode(),
+		ExaminedMs: toMs(x.Examined), Revision: x.Revision, History: x.History, Alarm: x.Alarm, AlarmUntil: x.AlarmUntil.encode()}
+}
+
+func autoLockOf(s *State, p *metapb.AutoLock) (*AutoLock, error) {
+	d, err := s.diskWithID(p.Disk)
+	if err != nil {
+		return nil, err
+	}
+	return &AutoLock{Disk: d.ID, For: lockLengthOf(p.ForS), Next: lockLengthOf(p.NextS), Due: deadlineOf(p.Due),
+		Examined: unixMs(p.ExaminedMs), Revision: p.Revision, History: p.History, Alarm: p.Alarm, AlarmUntil: deadlineOf(p.AlarmUntil)}, nil
+}

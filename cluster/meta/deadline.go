@@ -1,0 +1,147 @@
+package meta
+
+import (
+	"time"
+
+	"petal/cluster/meta/metapb"
+)
+
+// Clock is a counter of elapsed time that does not depend on any node's calendar. It never runs faster than real
+// time. It stops while the cluster is off or has no quorum, and while no deadline is open.
+//
+// The counter advances in steps. The state announces the length of the next step. A node that has seen the
+// announcement waits that long on its monotonic clock, and then proposes Advance. Only the first such command is
+// accepted for each step. Every counted interval therefore begins after the previous one has ended, even if
+// several nodes measure at the same time. See docs/internals/locks.md.
+type Clock struct {
+	Count time.Duration // sum of the completed steps
+	Step  time.Duration // length of the step in progress; 0 if the clock is stopped
+
+	steps   uint64        // number of completed steps
+	horizon time.Duration // the highest count that any deadline waits for
+}
+
+// MaxClockStep limits the steps of the Clock. A deadline passes at most two steps late while the cluster runs.
+const MaxClockStep = 30 * time.Second
+
+// ClockOf returns the cluster's clock.
+func ClockOf(s *State) Clock { return s.clock }
+
+// ClockNeeded reports whether the clock has to advance, because some deadline is open.
+func ClockNeeded(s *State) bool {
+	return s.clock.Count < s.clock.horizon || s.snapshots.locked.len()+s.pendingSchedules.len() > 0 || autoLockWaits(s)
+}
+
+// Advance returns the command that completes the step in progress, and announces a step of at most the given
+// length. The proposer must have waited for c.Step since it obtained c.
+func (c Clock) Advance(next time.Duration) *metapb.Command {
+	return Command(&metapb.AdvanceClock{Steps: c.steps, NextStepMs: uint64(next.Milliseconds())})
+}
+
+// advanceClock completes a step, and ends the locks and delays whose deadlines have passed.
+func advanceClock(n *State, c *metapb.AdvanceClock) error {
+	k := &n.clock
+	if c.Steps != k.steps {
+		return refuse(ErrStale, "clock of the deadlines", "another node has advanced it", "")
+	}
+	k.Count, k.Step, k.steps = k.Count+k.Step, 0, k.steps+1
+	endLocks(n)
+	applyPendingSchedules(n)
+	advanceAutoLocks(n)
+	if ClockNeeded(n) {
+		k.Step = durationOf(c.NextStepMs, time.Millisecond, MaxClockStep)
+	}
+	if k.Count < k.horizon {
+		k.Step = min(k.Step, k.horizon-k.Count)
+	}
+	return nil
+}
+
+// Deadline is the end of a period that a jump of the nodes' calendars cannot shorten. The zero Deadline has
+// always passed.
+type Deadline struct {
+	At time.Time // the end of the period by the calendar
+
+	length time.Duration
+	count  time.Duration // the end of the period by the Clock
+}
+
+// newDeadline returns a deadline that is the given time after the command that is being applied. The step in
+// progress does not count, because it began before the command.
+func newDeadline(n *State, length time.Duration) Deadline {
+	d := Deadline{At: time.UnixMilli(n.now).UTC().Add(length), length: length, count: n.clock.Count + n.clock.Step + length}
+	n.clock.horizon = max(n.clock.horizon, d.count)
+	return d
+}
+
+// IsZero reports whether d is the zero Deadline.
+func (d Deadline) IsZero() bool { return d == Deadline{} }
+
+// Passed reports whether the period has ended, both by the Clock of s and by the calendar time now.
+func (d Deadline) Passed(s *State, now time.Time) bool {
+	return s.clock.Count >= d.count && d.leftByCalendar(now) == 0
+}
+
+// leftByCalendar returns how long the period lasts after now. If now is more than a day before the beginning of
+// the period, one of the two dates is wrong, and the result is 0. Otherwise a node whose calendar is years ahead
+// would create locks that last for years.
+func (d Deadline) leftByCalendar(now time.Time) time.Duration {
+	if left := d.At.Sub(now); left > 0 && left <= d.length+24*time.Hour {
+		return left
+	}
+	return 0
+}
+
+// Expected returns when the deadline will pass if the cluster keeps running, to within about a minute. The result
+// is At, unless the Clock has stopped for a while or the calendar has jumped.
+func (d Deadline) Expected(s *State, now time.Time) time.Time {
+	end := now.Add(max(d.count-s.clock.Count, d.leftByCalendar(now)))
+	if end.Sub(d.At).Abs() <= 4*MaxClockStep {
+		return d.At
+	}
+	return end.UTC().Truncate(time.Second)
+}
+
+// before reports whether d ends earlier than other, by the Clock or by the calendar.
+func (d Deadline) before(other Deadline) bool { return d.count < other.count || d.At.Before(other.At) }
+
+// latest returns a deadline that is not before either of the two.
+func (d Deadline) latest(other Deadline) Deadline {
+	if d.count < other.count {
+		d, other = other, d
+	}
+	if d.At.Before(other.At) {
+		d.At = other.At
+	}
+	return d
+}
+
+// durationOf converts a number of units from a message to a duration, and caps the result at limit.
+func durationOf(units uint64, unit, limit time.Duration) time.Duration {
+	return time.Duration(min(units, uint64(limit/unit))) * unit
+}
+
+func (d Deadline) encode() *metapb.Deadline {
+	if d.IsZero() {
+		return nil
+	}
+	return &metapb.Deadline{AtMs: toMs(d.At), LengthMs: d.length.Milliseconds(), CountMs: d.count.Milliseconds()}
+}
+
+func deadlineOf(p *metapb.Deadline) Deadline {
+	const ms = time.Millisecond
+	return Deadline{At: unixMs(p.GetAtMs()), length: time.Duration(p.GetLengthMs()) * ms, count: time.Duration(p.GetCountMs()) * ms}
+}
+
+func (c Clock) encode() *metapb.Clock {
+	if c == (Clock{}) {
+		return nil
+	}
+	return &metapb.Clock{CountMs: c.Count.Milliseconds(), StepMs: c.Step.Milliseconds(), Steps: c.steps, HorizonMs: c.horizon.Milliseconds()}
+}
+
+func clockOf(p *metapb.Clock) Clock {
+	const ms = time.Millisecond
+	return Clock{Count: time.Duration(p.GetCountMs()) * ms, Step: time.Duration(p.GetStepMs()) * ms,
+		steps: p.GetSteps(), horizon: time.Duration(p.GetHorizonMs()) * ms}
+}

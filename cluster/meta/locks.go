@@ -1,0 +1,231 @@
+package meta
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"petal/cluster/meta/metapb"
+	"petal/cluster/phrase"
+	"petal/placement"
+)
+
+// A locked snapshot cannot be deleted, renamed, moved to another disk, or converted to a scheme with less
+// redundancy, and its lock cannot be shortened. The commands do not check that individually. Instead, checkLocks
+// compares the states before and after every command.
+
+const (
+	// DefaultLockLimit is the longest lock that may be requested, unless an administrator has set another limit.
+	DefaultLockLimit = 30 * 24 * time.Hour
+	// MaxLockLimit is the highest limit that an administrator can set.
+	MaxLockLimit = 3660 * 24 * time.Hour
+	// WeakeningDelay is the time after which a change that weakens a protection takes effect.
+	WeakeningDelay = 24 * time.Hour
+)
+
+// The events about locks that alert, or that resolve an alert.
+const (
+	WeakeningRequested EventCode = "lock.weakening-requested"
+	WeakeningCanceled  EventCode = "lock.weakening-canceled"
+	WeakeningApplied   EventCode = "lock.weakening-applied"
+	DiskUnprotected    EventCode = "lock.disk-unprotected"
+	AlarmRaised        EventCode = "lock.alarm-raised"
+	AlarmCleared       EventCode = "lock.alarm-cleared"
+)
+
+// Locked reports whether the snapshot has a lock. It needs no clock, because advanceClock removes the locks that
+// have ended.
+func (x *Snapshot) Locked() bool { return !x.Lock.IsZero() }
+
+// HasLocks reports whether any snapshot of a disk is locked.
+func HasLocks(s *State, disk ID) bool {
+	for k := range s.snapshots.locked.from(snapshotKey{disk: disk}) {
+		return k.disk == disk
+	}
+	return false
+}
+
+// LockedSnapshots returns the locked snapshots of a disk, sorted by name.
+func LockedSnapshots(s *State, disk ID) (out []*Snapshot) {
+	for _, x := range s.snapshots.locked.from(snapshotKey{disk: disk}) {
+		if x.Disk != disk {
+			break
+		}
+		out = append(out, x)
+	}
+	return out
+}
+
+// AllLockedSnapshots returns the locked snapshots of all disks, sorted by the ID of the disk and by name.
+func AllLockedSnapshots(s *State) []*Snapshot { return s.snapshots.locked.values() }
+
+// LocksEnd returns when the last lock of a disk is expected to end, or the zero Time if the disk has no locks.
+func LocksEnd(s *State, disk ID, now time.Time) (last time.Time) {
+	for _, x := range LockedSnapshots(s, disk) {
+		if end := x.Lock.Expected(s, now); end.After(last) {
+			last = end
+		}
+	}
+	return last
+}
+
+// LockLimit returns the longest lock that may be requested. The value 0 forbids new locks.
+func LockLimit(s *State) time.Duration {
+	if s.lockLimit == nil {
+		return DefaultLockLimit
+	}
+	return *s.lockLimit
+}
+
+// lockLengthOf converts the length of a lock from a message. An excessive length stays above MaxLockLimit.
+func lockLengthOf(seconds uint64) time.Duration {
+	return durationOf(seconds, time.Second, 2*MaxLockLimit)
+}
+
+// setLockLimit affects only later requests. If it also shortened the locks of existing schedules, it would be a
+// way around WeakeningDelay.
+func setLockLimit(n *State, c *metapb.SetLockLimit) error {
+	limit := lockLengthOf(c.LimitS)
+	if limit > MaxLockLimit {
+		return refuse(ErrInvalid, "limit of locks", "it is too long", "use at most "+phrase.Duration(MaxLockLimit))
+	}
+	if limit != LockLimit(n) {
+		n.event("lock.limit-set", About{}, "changed the longest lock that may be requested from %s to %s",
+			phrase.Duration(LockLimit(n)), phrase.Duration(limit))
+	}
+	n.lockLimit = &limit
+	return nil
+}
+
+// checkLockLength refuses a request for a lock that exceeds the limit.
+func checkLockLength(s *State, thing string, length time.Duration) error {
+	if length <= LockLimit(s) {
+		return nil
+	}
+	return refuse(ErrInvalid, thing, fmt.Sprintf("the lock would be longer than the cluster's limit of %s", phrase.Duration(LockLimit(s))),
+		"choose a shorter time, or let an administrator raise the limit: `petal lock limit TIME`")
+}
+
+// checkLockable refuses locks on the disks that petal creates and deletes by itself.
+func checkLockable(d *Disk) error {
+	if IsPart(d.Name) {
+		return refuse(ErrInvalid, diskThing(d.Name), "it holds an unfinished transfer, so its snapshots cannot be locked",
+			"wait until the transfer is complete")
+	}
+	return d.checkWhole()
+}
+
+func lockSnapshot(n *State, c *metapb.LockSnapshot) error {
+	d, x, err := n.namedSnapshot(c.Disk, c.Name)
+	if err != nil {
+		return err
+	}
+	thing, length := snapshotThing(d.Name, x.Name), lockLengthOf(c.ForS)
+	if err := cmp.Or(checkLockable(d), checkLockLength(n, thing, length)); err != nil {
+		return err
+	}
+	lock := newDeadline(n, length)
+	switch {
+	case length == 0:
+		return refuse(ErrInvalid, thing, "the lock has no length", "give a time such as 14d")
+	case x.Internal():
+		return refuse(ErrInvalid, thing, "petal has created it for its own use, so it cannot be locked", "create another snapshot, and lock that")
+	case lock.count < x.Lock.count:
+		return refuse(ErrInvalid, thing, "it is already locked until "+deadlineText(n, x.Lock)+", and a lock cannot be shortened",
+			"to extend the lock, give a longer time")
+	}
+	extendLock(n, x, lock)
+	n.event("lock.set", AboutDisk(d), "locked snapshot %s of disk %s for %s", x.Name, d.Name, phrase.Duration(length))
+	return nil
+}
+
+// extendLock locks a snapshot until at least the given deadline.
+func extendLock(n *State, old *Snapshot, until Deadline) {
+	x := *old
+	x.Lock = until.latest(x.Lock)
+	n.snapshots.set(snapshotKey{x.Disk, x.Name}, &x)
+}
+
+// endLocks removes the locks whose deadlines have passed.
+func endLocks(n *State) {
+	now := unixMs(n.now)
+	for k, old := range n.snapshots.locked.all() {
+		if old.Lock.Passed(n, now) {
+			x := *old
+			x.Lock = Deadline{}
+			n.snapshots.set(k, &x)
+		}
+	}
+}
+
+// deadlineText formats a deadline for an error or an event of the command that is being applied.
+func deadlineText(n *State, d Deadline) string { return timeText(d.Expected(n, unixMs(n.now))) }
+
+func timeText(t time.Time) string { return t.UTC().Format("2006-01-02 15:04 MST") }
+
+// checkLocks returns an error if a snapshot that is locked in the state s has lost any protection in the state n.
+// The argument now is the time of the command that has led from s to n. The cost depends only on the number of
+// locked snapshots that the command has changed.
+func checkLocks(s, n *State, now time.Time) (err error) {
+	changes(&s.snapshots.locked, &n.snapshots.locked, func(then, _ *Snapshot) {
+		if then == nil || err != nil {
+			return
+		}
+		x := n.Snapshot(then.Disk, then.Name)
+		ended := x != nil && n.clock.steps != s.clock.steps && then.Lock.Passed(n, now)
+		if ended || x != nil && x.Cut == then.Cut && x.Size == then.Size && !x.Lock.before(then.Lock) && copiesOf(n, x.Family) >= copiesOf(s, then.Family) {
+			return
+		}
+		err = refuse(ErrInUse, snapshotThing(s.disks.get(then.Disk).Name, then.Name), "it is locked until "+timeText(then.Lock.Expected(s, now)),
+			"nobody can end a lock early, so wait until it has ended; `petal lock list` shows the locks of each disk")
+	})
+	return err
+}
+
+// copiesOf returns the number of nodes that must fail before a family loses data.
+func copiesOf(s *State, f placement.Family) int {
+	return s.gmaps[s.families.get(f).GMap].Scheme.Copies()
+}
+
+// checkKeepsRedundancy refuses to convert the disk d to the scheme of the disk "to" if that would reduce the
+// redundancy of a locked snapshot. checkLocks would refuse it too, but only after all data has been copied.
+func checkKeepsRedundancy(s *State, d, to *Disk) error {
+	for _, x := range LockedSnapshots(s, d.ID) {
+		if copiesOf(s, to.Family) < copiesOf(s, x.Family) {
+			return refuse(ErrInUse, diskThing(d.Name), fmt.Sprintf("its snapshot %s is locked, and the new scheme would survive fewer failures", x.Name),
+				"wait until the locks have ended (see `petal lock list`), or copy the disk with `petal disk copy`")
+		}
+	}
+	return nil
+}
+
+func encodeLocks(s *State, p *metapb.State) {
+	p.Clock = s.clock.encode()
+	if s.lockLimit != nil {
+		p.LockLimitS = new(uint64(*s.lockLimit / time.Second))
+	}
+	p.PendingSchedules = mapAll(s.pendingSchedules.values(), (*PendingSchedule).encode)
+	p.AutoLocks = mapAll(s.autoLocks.values(), (*AutoLock).encode)
+}
+
+func decodeLocks(s *State, p *metapb.State) error {
+	s.clock = clockOf(p.Clock)
+	if p.LockLimitS != nil {
+		s.lockLimit = new(lockLengthOf(*p.LockLimitS))
+	}
+	for _, m := range p.PendingSchedules {
+		x, err := pendingScheduleOf(m)
+		if err != nil {
+			return err
+		}
+		s.pendingSchedules.set(x.Name, x)
+	}
+	for _, m := range p.AutoLocks {
+		x, err := autoLockOf(s, m)
+		if err != nil {
+			return err
+		}
+		s.autoLocks.set(x.Disk, x)
+	}
+	return nil
+}

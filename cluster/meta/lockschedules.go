@@ -1,0 +1,181 @@
+package meta
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"petal/cluster/meta/metapb"
+	"petal/cluster/phrase"
+)
+
+// PendingSchedule is a change that weakens a schedule which locks its snapshots. The change takes effect after
+// WeakeningDelay, so that administrators can react to the alert while the schedule still protects the disks.
+type PendingSchedule struct {
+	Name string
+	To   *Schedule // nil if the schedule will be deleted
+	Due  Deadline
+}
+
+// PendingSchedules returns the pending changes of all schedules, sorted by name.
+func PendingSchedules(s *State) []*PendingSchedule { return s.pendingSchedules.values() }
+
+// PendingScheduleOf returns the pending change of the named schedule, or nil.
+func PendingScheduleOf(s *State, name string) *PendingSchedule { return s.pendingSchedules.get(name) }
+
+// NamedSchedule returns the schedule that an administrator has made under that name, or nil.
+func NamedSchedule(s *State, name string) *Schedule { return s.schedules.get(name) }
+
+// Weakening describes the change, as the end of a sentence that begins with "the schedule will".
+func (x *PendingSchedule) Weakening(s *State) string {
+	return cmp.Or(phrase.And(s.schedules.get(x.Name).weakenings(s, x.To)), "be changed")
+}
+
+// weakenings describes how replacing the schedule x with another one would reduce its locks. The argument "to" is
+// nil for a deletion. The result is empty if the change reduces nothing. Retention is irrelevant here, because it
+// affects only snapshots that any operator can delete.
+func (x *Schedule) weakenings(s *State, to *Schedule) (out []string) {
+	switch {
+	case x == nil || x.Lock == 0:
+		return nil
+	case to == nil:
+		return []string{"be deleted"}
+	case to.Lock == 0:
+		out = append(out, "stop locking its snapshots")
+	case to.Lock < x.Lock:
+		out = append(out, fmt.Sprintf("lock its snapshots for %s instead of %s", phrase.Duration(to.Lock), phrase.Duration(x.Lock)))
+	}
+	if to.Every > x.Every {
+		out = append(out, fmt.Sprintf("run every %s instead of every %s", phrase.Duration(to.Every), phrase.Duration(x.Every)))
+	}
+	if dropped := slices.DeleteFunc(slices.Clone(x.Disks), func(id ID) bool { return slices.Contains(to.Disks, id) }); len(dropped) > 0 {
+		out = append(out, "leave out "+phrase.Named("disk", mapAll(dropped, func(id ID) string { return s.disks.get(id).Name })))
+	}
+	return out
+}
+
+// checkScheduleLock checks the lock of a schedule that is about to be set. An existing lock may stay above the
+// cluster's limit.
+func checkScheduleLock(s *State, x *Schedule) error {
+	if old := s.schedules.get(x.Name); old == nil || x.Lock > old.Lock {
+		if err := checkLockLength(s, scheduleThing(x.Name), x.Lock); err != nil {
+			return err
+		}
+	}
+	if locked := x.Lock / x.Every; locked > MaxSnapshots/2 {
+		return refuse(ErrInvalid, scheduleThing(x.Name), fmt.Sprintf("it would keep %d snapshots locked, and the limit is %d", locked, MaxSnapshots/2),
+			"use a shorter lock or a longer interval")
+	}
+	return nil
+}
+
+// postponeWeakening decides whether the named schedule may be replaced now. The argument "to" is nil for a deletion.
+// If the change weakens the schedule, postponeWeakening records it as pending and returns true. Otherwise it cancels
+// any pending change. Repeating a pending request does not restart its delay.
+func postponeWeakening(n *State, name string, to *Schedule) (postponed bool) {
+	about, pending := AboutName("schedule", name), n.pendingSchedules.get(name)
+	if len(n.schedules.get(name).weakenings(n, to)) == 0 {
+		cancelPendingSchedule(n, name)
+		return false
+	}
+	x := &PendingSchedule{Name: name, To: to}
+	if pending != nil && proto.Equal(pending.encode().To, x.encode().To) {
+		return true
+	}
+	x.Due = newDeadline(n, WeakeningDelay)
+	n.pendingSchedules.set(name, x)
+	n.event(WeakeningRequested, about,
+		"schedule %s, which locks its snapshots, will %s at %s; to cancel that, set the schedule again with its present settings",
+		name, x.Weakening(n), deadlineText(n, x.Due))
+	return true
+}
+
+func cancelPendingSchedule(n *State, name string) {
+	if n.pendingSchedules.get(name) != nil {
+		n.pendingSchedules.remove(name)
+		n.event(WeakeningCanceled, AboutName("schedule", name), "canceled the pending change of schedule %s", name)
+	}
+}
+
+// applyPendingSchedules makes the pending changes whose delay has passed.
+func applyPendingSchedules(n *State) {
+	for name, x := range n.pendingSchedules.all() {
+		if !x.Due.Passed(n, unixMs(n.now)) {
+			continue
+		}
+		n.pendingSchedules.remove(name)
+		if x.To == nil {
+			n.schedules.remove(name)
+			n.event(WeakeningApplied, AboutName("schedule", name), "removed schedule %s after the delay; its snapshots are kept", name)
+		} else {
+			n.schedules.set(name, x.To)
+			n.event(WeakeningApplied, AboutName("schedule", name), "changed schedule %s after the delay", name)
+		}
+	}
+}
+
+// scheduledLock returns the lock for a new snapshot with the given labels. The lock is part of the cut, so the
+// snapshot is never without it.
+func scheduledLock(n *State, labels []string) Deadline {
+	for _, l := range labels {
+		if name, ok := strings.CutPrefix(l, ScheduleLabel); ok {
+			if x := n.schedules.get(name); x != nil && x.Lock > 0 {
+				return newDeadline(n, x.Lock)
+			}
+		}
+	}
+	return Deadline{}
+}
+
+// leaveLockingSchedule handles a disk that leaves the schedule x because it is deleted or becomes a replica. That
+// cannot wait for WeakeningDelay. Instead, the disk's newest snapshot stays locked for as long as the last snapshot
+// of the delay would have been.
+func leaveLockingSchedule(n *State, x *Schedule, disk ID) {
+	text := fmt.Sprintf("schedule %s, which locks its snapshots, has lost a disk that was deleted", x.Name)
+	if made := n.Scheduled(disk, x.Name); len(made) > 0 {
+		until := newDeadline(n, WeakeningDelay+x.Lock)
+		extendLock(n, made[0], until)
+		text = fmt.Sprintf("schedule %s, which locks its snapshots, has lost a disk that was deleted or became a replica; snapshot %s@%s is locked until %s",
+			x.Name, n.disks.get(disk).Name, made[0].Name, deadlineText(n, until))
+	}
+	n.event(DiskUnprotected, AboutName("schedule", x.Name), "%s", text)
+}
+
+// unschedulePending removes a disk from the pending changes, and cancels the changes of schedules that are gone.
+func unschedulePending(n *State, disk ID) {
+	for name, old := range n.pendingSchedules.all() {
+		if n.schedules.get(name) == nil {
+			cancelPendingSchedule(n, name)
+		} else if old.To != nil {
+			n.pendingSchedules.set(name, &PendingSchedule{Name: name, To: old.To.without(disk), Due: old.Due})
+		}
+	}
+}
+
+func (x *PendingSchedule) encode() *metapb.PendingSchedule {
+	p := &metapb.PendingSchedule{Name: x.Name, Due: x.Due.encode()}
+	if x.To != nil {
+		p.To = x.To.Command()
+	}
+	return p
+}
+
+func pendingScheduleOf(p *metapb.PendingSchedule) (x *PendingSchedule, err error) {
+	x = &PendingSchedule{Name: p.Name, Due: deadlineOf(p.Due)}
+	if p.To != nil {
+		x.To, err = scheduleOf(p.To)
+	}
+	return x, err
+}
+
+// lockText describes the lock of a schedule for the event that reports its settings.
+func lockText(lock time.Duration) string {
+	if lock == 0 {
+		return ""
+	}
+	return " and lock them for " + phrase.Duration(lock)
+}

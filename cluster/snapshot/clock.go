@@ -1,0 +1,31 @@
+package snapshot
+
+import (
+	"petal/cluster/job"
+	"petal/cluster/meta"
+)
+
+// clockStepLeases is the length of a step of meta.Clock, in leases. The time scale thus changes how often the clock
+// advances, but not its speed.
+const clockStepLeases = 15
+
+// clockItems lists the advance of meta.Clock, which has work only while some deadline is open.
+func clockItems(m *Manager) []job.Item {
+	advance := func(t *job.Task) error { return advanceClock(m, t) }
+	return []job.Item{{Name: "the clock that ends locks", Idle: !meta.ClockNeeded(m.c.State()), Run: advance}}
+}
+
+// advanceClock completes steps of the clock until no deadline is open. If two nodes run it for a moment, the
+// cluster accepts each step from only one of them.
+func advanceClock(m *Manager, t *job.Task) error {
+	for s := m.c.State(); meta.ClockNeeded(s); s = m.c.State() {
+		clock := meta.ClockOf(s)
+		if err := t.Sleep(clock.Step); err != nil {
+			return err
+		}
+		if _, err := m.propose(t, clock.Advance(clockStepLeases*m.c.Times.Current().Lease)); err != nil {
+			return except(meta.ErrStale, err)
+		}
+	}
+	return nil
+}
