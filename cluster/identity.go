@@ -22,7 +22,7 @@ import (
 // certificate).
 const (
 	identityName = "server.json" // see identity; a node without this file is alone and has the number 1
-	keyFile      = "seal.key"    // 32 bytes that decrypt the secrets in the cluster state
+	keyFile      = "seal.key"    // 32 bytes that decrypt the secrets in the cluster state; see also keyFiles
 )
 
 // identity is the information that a node needs before it can contact other nodes. It is written by Init and
@@ -148,7 +148,7 @@ func writeFile(fsys vfs.FS, name string, b []byte) error {
 	if err := fsys.Rename(temp, name); err != nil {
 		return err
 	}
-	return fsys.SyncDir(".")
+	return fsys.SyncDir(filepath.Dir(name))
 }
 
 // A node that was removed while it was down is still a member according to its own state, and several such

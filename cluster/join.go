@@ -8,11 +8,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"path/filepath"
 	"slices"
 	"time"
 	"unicode/utf8"
 
+	"petal/cluster/credential"
 	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
@@ -111,9 +111,10 @@ func peersOf(s *meta.State, self placement.NodeID) (out []Peer) {
 	return out
 }
 
-// SaveMembership durably writes the answer to a join request into the new node's directory.
-func SaveMembership(env Env, a JoinAnswer) error {
-	if err := writeFile(env.FS, keyFile, a.Key[:]); err != nil {
+// SaveMembership durably writes the answer to a join request into the new node's directory. It wraps the
+// cluster key with the given key, unless that is nil.
+func SaveMembership(env Env, wrapping *credential.Key, a JoinAnswer) error {
+	if err := writeFile(env.FS, keyFile, wrapping.Wrap(a.Key[:])); err != nil {
 		return err
 	}
 	if err := writeGeneration(env.FS, a.Generation); err != nil {
@@ -175,13 +176,13 @@ func join(ctx context.Context, opt *Options, token, replace string) (lost string
 	if err := former.reset(); err != nil {
 		return a.Lost, err
 	}
-	if err := own.Store(filepath.Join(opt.Dir, "tls")); err != nil {
+	if err := storeCertificate(opt, own); err != nil {
 		return a.Lost, err
 	}
 	if r != nil {
 		return a.Lost, r.Save(*opt, env, a)
 	}
-	return a.Lost, SaveMembership(env, a)
+	return a.Lost, SaveMembership(env, opt.Credential, a)
 }
 
 // requestMembership asks the cluster to admit the node, and returns the node's certificate with the answer. r is

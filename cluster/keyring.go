@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"sync/atomic"
 
+	"petal/cluster/credential"
 	"petal/cluster/meta"
 	"petal/cluster/peer/pki"
 	"petal/journal/vfs"
@@ -93,25 +94,30 @@ func (k *keyring) update(own *pki.Identity, wrapped, former []byte) error {
 	return k.set(next)
 }
 
-const adviceKey = "copy the file from another node, or restore it from a backup; if you cannot, remove the file and set all CHAP secrets again"
+const adviceKey = "restore the file from a backup, or copy it from another node if that node has no credential; " +
+	"if you cannot, remove the file and set all CHAP secrets again"
 
-// loadKey reads keyFile, or creates it with a random key.
-func loadKey(fsys vfs.FS, random func([]byte)) (secretKey, error) {
-	return loadKeyFile(fsys, keyFile, random)
+// readKey reads a file that holds a cluster key.
+func readKey(fsys vfs.FS, wrapping *credential.Key, name string) (key secretKey, err error) {
+	b, err := readFile(fsys, name, maxKeyFile)
+	if err != nil {
+		return key, err
+	}
+	if b, err = wrapping.Unwrap(b); err == nil && len(b) != len(key) {
+		err = fmt.Errorf("it has %d bytes instead of %d", len(b), len(key))
+	}
+	if err != nil {
+		return key, &meta.Error{Kind: meta.ErrInvalid, Thing: name, Why: err.Error(), Advice: adviceKey}
+	}
+	return secretKey(b), nil
 }
 
-func loadKeyFile(fsys vfs.FS, name string, random func([]byte)) (key secretKey, err error) {
-	b, err := readFile(fsys, name, 1<<10)
-	if err == nil {
-		if len(b) != len(key) {
-			return key, &meta.Error{Kind: meta.ErrInvalid, Thing: name, Why: fmt.Sprintf("it has %d bytes instead of %d", len(b), len(key)),
-				Advice: adviceKey}
-		}
-		return secretKey(b), nil
-	}
+// loadKey is like readKey, but creates the file with a random key if it does not exist.
+func loadKey(env *Env, wrapping *credential.Key, name string) (secretKey, error) {
+	key, err := readKey(env.FS, wrapping, name)
 	if !errors.Is(err, fs.ErrNotExist) {
 		return key, err
 	}
-	random(key[:])
-	return key, writeFile(fsys, name, key[:])
+	env.Rand(key[:])
+	return key, writeFile(env.FS, name, wrapping.Wrap(key[:]))
 }

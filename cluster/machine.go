@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"petal/cluster/meta"
-	"petal/cluster/peer/pki"
 	"petal/cluster/times"
 	"petal/journal/vfs"
 )
@@ -64,6 +63,9 @@ func lazyEnv(opt *Options) (env Env, id *identity, err error) {
 	if err != nil {
 		return env, nil, err
 	}
+	if err := checkCredential(opt, dir); err != nil {
+		return env, nil, err
+	}
 	env = Env{FS: dir, Clock: times.Real{}, Wall: time.Now, Rand: func(b []byte) { rand.Read(b) }}
 	for i := range opt.Bricks {
 		env.Bricks = append(env.Bricks, lazyBrickEnv(&opt.Bricks[i], opt.Log))
@@ -98,7 +100,7 @@ func lazyBrickEnv(b *BrickOptions, log *slog.Logger) BrickEnv {
 // restoreIdentity recreates a lost identity file from the node's certificate. It returns nil if the node has
 // not joined a cluster or has never stored a cluster state.
 func restoreIdentity(opt *Options, dir vfs.FS) (*identity, error) {
-	own, err := pki.Load(filepath.Join(opt.Dir, "tls"))
+	own, err := loadCertificate(opt)
 	if err != nil {
 		return nil, nil // transportOf reports a damaged certificate
 	}

@@ -91,7 +91,7 @@ func newMemClusterWith(t *testing.T, n int, scale float64, change func(i int, o 
 		if x.err != nil {
 			t.Fatal(x.err)
 		}
-		if err := SaveMembership(Env{FS: c.nodes[i].dir}, x.a); err != nil {
+		if err := SaveMembership(Env{FS: c.nodes[i].dir}, nil, x.a); err != nil {
 			t.Fatal(err)
 		}
 		c.start(i)

@@ -132,7 +132,10 @@ func (n *Node) open() (err error) {
 	if id != nil && id.Expelled != "" {
 		return n.notMemberError(id.Expelled)
 	}
-	key, err := loadKey(n.env.FS, n.env.Rand)
+	if err := wrapKeyFiles(&n.opt, n.env.FS); err != nil {
+		return err
+	}
+	key, err := loadKey(&n.env, n.opt.Credential, keyFile)
 	if err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petal/cluster/brick"
+	"petal/cluster/credential"
 	"petal/cluster/loop"
 	"petal/cluster/meta"
 	"petal/cluster/times"
@@ -17,6 +18,8 @@ import (
 type Options struct {
 	// Dir holds the cluster state, the key for secrets and the certificate. It is created if it is missing.
 	Dir string
+	// Credential wraps the keys in Dir. If it is nil, keys are stored in clear, and a directory with wrapped keys is refused.
+	Credential *credential.Key
 	// Name is the node's name when it becomes a member, at most 63 bytes. Introduce can change it later.
 	Name string
 	// ClusterName is the name of the cluster that a new node creates.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -54,6 +53,7 @@ type Recovery struct {
 	ReplaceCommands []string
 	Disks           []Outlook
 
+	opt      *Options
 	env      Env
 	id       *identity
 	keys     *recoveredKeys // nil if the directory has all keys that it needs
@@ -111,11 +111,11 @@ func OpenRecovery(ctx context.Context, opt Options, keep []string, replace ...st
 	if err != nil {
 		return nil, err
 	}
-	own, err := pki.Load(filepath.Join(opt.Dir, "tls"))
+	own, err := loadCertificate(&opt)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, errors.Join(fmt.Errorf("certificate: %w", err), r.Close())
 	}
-	if err := r.inspectKeys(&opt, own); err != nil {
+	if err := r.inspectKeys(own); err != nil {
 		return nil, errors.Join(err, r.Close())
 	}
 	if opt.Plain {
@@ -142,7 +142,7 @@ func OpenRecoveryWith(opt Options, env Env, keep []string, replace ...string) (*
 }
 
 func openRecovery(opt *Options, env Env, id *identity, keep []string, replace ...string) (*Recovery, error) {
-	r := &Recovery{env: env, id: id, Replace: replace}
+	r := &Recovery{opt: opt, env: env, id: id, Replace: replace}
 	bricks, err := r.readBricks(opt)
 	if err != nil {
 		return nil, err

@@ -3,7 +3,6 @@ package cluster
 import (
 	"errors"
 	"io/fs"
-	"path/filepath"
 	"slices"
 
 	"petal/cluster/meta"
@@ -25,19 +24,15 @@ type LostSecrets struct {
 // recoveredKeys describes what Do must write so that the node can start.
 type recoveredKeys struct {
 	authority   *pki.Authority // nil if a new authority is needed
-	certificate string         // directory for a new certificate; empty if none is needed
+	certificate bool           // the node needs a new certificate
 	member      bool           // the node needs an identity file
 }
 
 // inspectKeys determines which secrets the directory's keys decrypt. own is the node's certificate, or nil.
-func (r *Recovery) inspectKeys(opt *Options, own *pki.Identity) error {
+func (r *Recovery) inspectKeys(own *pki.Identity) error {
 	s := r.survivor.State()
 	self := s.NodeByName(r.Server).ID
-	var key secretKey // without a file it stays zero and decrypts nothing
-	_, err := r.env.FS.Stat(keyFile)
-	if err == nil {
-		key, err = loadKey(r.env.FS, r.env.Rand)
-	}
+	key, err := readKey(r.env.FS, r.opt.Credential, keyFile) // without a file the key is zero, and decrypts nothing
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -53,7 +48,7 @@ func (r *Recovery) inspectKeys(opt *Options, own *pki.Identity) error {
 	if len(cert) == 0 {
 		return nil
 	}
-	k := &recoveredKeys{member: r.id != nil || self != 1 || opt.networked()}
+	k := &recoveredKeys{member: r.id != nil || self != 1 || r.opt.networked()}
 	private, err := ring.decrypt(caOwner, encrypted)
 	switch {
 	case err == nil:
@@ -69,9 +64,7 @@ func (r *Recovery) inspectKeys(opt *Options, own *pki.Identity) error {
 			Why:    "the nodes named with --keep cannot authenticate this node without these keys",
 			Advice: "recover from one of those nodes, or restore " + keyFile + " and the subdirectory tls of the node's directory from a backup"}
 	}
-	if k.member && (own == nil || r.Secrets.Authority) {
-		k.certificate = filepath.Join(opt.Dir, "tls")
-	}
+	k.certificate = k.member && (own == nil || r.Secrets.Authority)
 	r.keys = k
 	return nil
 }
@@ -106,12 +99,12 @@ func (r *Recovery) restoreKeys() error {
 			return err
 		}
 	}
-	if k.certificate != "" {
+	if k.certificate {
 		own, err := k.authority.Issue(pki.Name{Cluster: s.ClusterID(), Node: self}, r.env.Wall())
 		if err != nil {
 			return err
 		}
-		if err := own.Store(k.certificate); err != nil {
+		if err := storeCertificate(r.opt, own); err != nil {
 			return err
 		}
 	}
@@ -123,7 +116,7 @@ func (r *Recovery) restoreKeys() error {
 
 // newAuthority creates a certificate authority for the recovered state, encrypted with the directory's key.
 func (r *Recovery) newAuthority(cluster meta.ID) error {
-	key, err := loadKey(r.env.FS, r.env.Rand)
+	key, err := loadKey(&r.env, r.opt.Credential, keyFile)
 	if err != nil {
 		return err
 	}

@@ -40,7 +40,7 @@ func TestRenewAfterWrongClock(t *testing.T) {
 		if err := n.Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		own, err := pki.Load(filepath.Join(opt.Dir, "tls"))
+		own, err := pki.Load(filepath.Join(opt.Dir, "tls"), nil)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -119,7 +119,7 @@ func (r *Replacement) Save(opt Options, env Env, a JoinAnswer) error {
 			return fmt.Errorf("brick %s: %w", opt.Bricks[i].Path, err)
 		}
 	}
-	return SaveMembership(env, a)
+	return SaveMembership(env, opt.Credential, a)
 }
 
 // closedBrickOptions returns the options with which the i-th brick of a stopped node is created or examined.

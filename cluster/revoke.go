@@ -50,7 +50,7 @@ func (x *Trust) revokeOnce(ctx context.Context) error {
 		// A standalone node gets the new key from nextKeyFile instead of from the command. If an earlier attempt has
 		// left a key in that file, the key is reused, because that attempt's command may still take effect.
 		members = nil
-		if key, err = loadKeyFile(x.env.FS, nextKeyFile, x.env.Rand); err != nil {
+		if key, err = loadKey(&x.env, x.opt.Credential, nextKeyFile); err != nil {
 			return err
 		}
 	} else {
@@ -75,11 +75,11 @@ func (x *Trust) revokeOnce(ctx context.Context) error {
 // decrypts the argument "former", which is the state's list of earlier keys. adoptNextKey then renames nextKeyFile to
 // keyFile, gives the key to the keyring, and returns true.
 func (x *Trust) adoptNextKey(former []byte) bool {
-	b, err := readFile(x.env.FS, nextKeyFile, int64(len(secretKey{})))
-	if err != nil || len(b) != len(secretKey{}) {
+	key, err := readKey(x.env.FS, x.opt.Credential, nextKeyFile)
+	if err != nil {
 		return false
 	}
-	if next := (&keyring{file: secretKey(b)}); next.set(&keys{}) != nil || next.update(nil, nil, former) != nil {
+	if next := (&keyring{file: key}); next.set(&keys{}) != nil || next.update(nil, nil, former) != nil {
 		return false
 	}
 	if err = x.env.FS.Rename(nextKeyFile, keyFile); err == nil {
@@ -88,6 +88,6 @@ func (x *Trust) adoptNextKey(former []byte) bool {
 	if err != nil { // the next start tries again
 		x.opt.Log.Error("the file with the old key could not be replaced; keep both files", "old", keyFile, "new", nextKeyFile, "error", err)
 	}
-	x.ring.file = secretKey(b)
+	x.ring.file = key
 	return true
 }

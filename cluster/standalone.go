@@ -10,6 +10,7 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/consensus"
+	"petal/cluster/credential"
 	"petal/cluster/meta"
 	"petal/cluster/phrase"
 	"petal/placement"
@@ -147,6 +148,7 @@ func DiscardUnused(ctx context.Context, opt Options) error {
 	if err := CheckUnused(ctx, opt); err != nil {
 		return err
 	}
+	stored, _ := os.ReadFile(filepath.Join(opt.Dir, keyFile))
 	// The state may be an old copy that does not describe the data on the bricks. Only a start detects that.
 	n, err := Open(opt)
 	if err != nil {
@@ -161,6 +163,9 @@ func DiscardUnused(ctx context.Context, opt Options) error {
 	}
 	defer a.close()
 	err = a.reset()
+	if err == nil && opt.Credential != nil && !credential.IsWrapped(stored) {
+		err = a.env.FS.Remove(keyFile) // the next cluster must not inherit a key that has been on the drive in clear
+	}
 	for _, b := range a.env.Bricks {
 		if err == nil {
 			err = brick.Erase(brick.Options{FS: b.FS, Path: b.Path})

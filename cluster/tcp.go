@@ -30,7 +30,7 @@ const adviceTLS = "restore the subdirectory tls that this node had when it joine
 // transportOf returns the Env.Transport of a real node.
 func transportOf(opt *Options, id *identity) func(placement.NodeID, Handler) (Transport, error) {
 	return func(self placement.NodeID, h Handler) (Transport, error) {
-		own, err := pki.Load(filepath.Join(opt.Dir, "tls"))
+		own, err := loadCertificate(opt)
 		if err != nil && !(opt.Plain && errors.Is(err, fs.ErrNotExist)) {
 			if errors.Is(err, fs.ErrPermission) {
 				return nil, fmt.Errorf("certificate: %w", err)

@@ -83,7 +83,7 @@ func (x *Trust) makeAuthority(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := own.Store(filepath.Join(x.opt.Dir, "tls")); err != nil {
+	if err := storeCertificate(&x.opt, own); err != nil {
 		return err
 	}
 	return id.write(x.env.FS)
@@ -310,7 +310,7 @@ func (x *Trust) renewNow(own *pki.Identity) error {
 	if err := a.Reissue(own, x.env.Wall()); err != nil {
 		return err
 	}
-	return own.Store(filepath.Join(x.opt.Dir, "tls"))
+	return storeCertificate(&x.opt, own)
 }
 
 // reencryptBatch is the maximum number of secrets in one command.

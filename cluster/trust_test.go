@@ -140,7 +140,7 @@ func TestRemovedNodeKnowsNothing(t *testing.T) {
 		}
 		limit, cancel := context.WithTimeout(ctx, time.Minute)
 		for {
-			own, err := pki.Load(filepath.Join(c.opts[i].Dir, "tls"))
+			own, err := pki.Load(filepath.Join(c.opts[i].Dir, "tls"), nil)
 			if err == nil && bytes.Equal(own.AuthorityPEM(), now) {
 				break
 			}

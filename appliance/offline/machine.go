@@ -208,10 +208,10 @@ const serviceUser = "petal"
 
 // ActAsOwner permanently switches a root process to the user that owns the node, because the service could
 // not read files that root creates. Before the switch, it makes that user the owner of the directories that
-// dirsToChown lists. It does nothing if the caller is not root.
+// dirsToChown lists. For any caller, it first reads the node's credential for NodeOptions.
 func ActAsOwner(conf *config.Config) error {
-	if os.Geteuid() != 0 {
-		return nil
+	if _, err := nodeCredential(); err != nil || os.Geteuid() != 0 {
+		return err
 	}
 	owner, err := ownerOfNode(conf.Node.Dir)
 	if err != nil || owner == nil || owner.Uid == 0 || !mayWrite(conf.Node.Dir, owner) {

@@ -114,7 +114,7 @@ func (w *simWorld) setup(m *simMachine, line Line) error {
 	case request.Replace != nil:
 		err = request.Replace.Save(opt, env, answer)
 	default:
-		err = cluster.SaveMembership(env, answer)
+		err = cluster.SaveMembership(env, nil, answer)
 	}
 	if err != nil {
 		return err

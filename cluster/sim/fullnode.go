@@ -106,7 +106,7 @@ func (s *Sim) join(first, m *machine) {
 	first.proc.(*fullNode).node.AddMember(request, func(a cluster.JoinAnswer, err error) {
 		ended = true
 		if err == nil {
-			err = cluster.SaveMembership(cluster.Env{FS: m.node.attach(&life{})}, a)
+			err = cluster.SaveMembership(cluster.Env{FS: m.node.attach(&life{})}, nil, a)
 		}
 		if err != nil {
 			s.failf("machine %d can't join: %v", m.id, err)

@@ -67,7 +67,7 @@ func (n *membership) join() {
 		}
 		over = true
 		if err == nil {
-			err = cluster.SaveMembership(cluster.Env{FS: m.node.attach(&life{})}, a)
+			err = cluster.SaveMembership(cluster.Env{FS: m.node.attach(&life{})}, nil, a)
 		}
 		s.tracef("operator: %d joins through %d: %v", m.id, via.id, err)
 		switch {

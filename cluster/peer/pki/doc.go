@@ -17,7 +17,8 @@
 //
 //	ca.pem    the authority's certificate, 0644
 //	node.pem  the node's certificate and key, 0600; they share a file so that
-//	          a crash cannot leave one without the other
+//	          a crash cannot leave one without the other; it is wrapped if the
+//	          node has a credential (see package credential)
 package pki
 
 import (

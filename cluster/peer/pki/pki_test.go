@@ -221,7 +221,7 @@ func TestSignRefuses(t *testing.T) {
 
 func TestStoreAndLoad(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "tls")
-	if _, err := Load(dir); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := Load(dir, nil); !errors.Is(err, fs.ErrNotExist) {
 		t.Fatalf("nothing there: %v", err)
 	}
 	a := authority(t, cluster)
@@ -236,17 +236,17 @@ func TestStoreAndLoad(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 2 { // the second time, over the existing files
-		if err := id.Store(dir); err != nil {
+		if err := id.Store(dir, nil); err != nil {
 			t.Fatal(err)
 		}
 	}
-	for name, mode := range map[string]fs.FileMode{fileNode: 0o600, fileAuthority: 0o644, ".": 0o700} {
+	for name, mode := range map[string]fs.FileMode{KeyFile: 0o600, fileAuthority: 0o644, ".": 0o700} {
 		info, err := os.Stat(filepath.Join(dir, name))
 		if err != nil || info.Mode().Perm() != mode {
 			t.Errorf("%s: %v, %v", name, info.Mode(), err)
 		}
 	}
-	got, err := Load(dir)
+	got, err := Load(dir, nil)
 	if err != nil || got.Name() != (Name{cluster, 7}) || !got.NotAfter().Equal(id.NotAfter()) {
 		t.Fatalf("%v, %v", got, err)
 	}
@@ -257,16 +257,16 @@ func TestStoreAndLoad(t *testing.T) {
 	if len(files) != 2 {
 		t.Errorf("left behind: %v", files)
 	}
-	b, _ := os.ReadFile(filepath.Join(dir, fileNode))
+	b, _ := os.ReadFile(filepath.Join(dir, KeyFile))
 	for n := 0; n < len(b)-1; n += 16 { // wherever the file is cut off, it is refused and not misread
-		os.WriteFile(filepath.Join(dir, fileNode), b[:n], 0o600)
-		if _, err := Load(dir); err == nil {
+		os.WriteFile(filepath.Join(dir, KeyFile), b[:n], 0o600)
+		if _, err := Load(dir, nil); err == nil {
 			t.Errorf("cut to %d of %d bytes: loaded", n, len(b))
 		}
 	}
-	os.WriteFile(filepath.Join(dir, fileNode), b, 0o600)
+	os.WriteFile(filepath.Join(dir, KeyFile), b, 0o600)
 	os.WriteFile(filepath.Join(dir, fileAuthority), authority(t, cluster).CertPEM(), 0o644)
-	if _, err := Load(dir); err == nil {
+	if _, err := Load(dir, nil); err == nil {
 		t.Error("loaded with another authority")
 	}
 	next, err := a.Successor()
@@ -274,7 +274,7 @@ func TestStoreAndLoad(t *testing.T) {
 		t.Fatal(err)
 	}
 	os.WriteFile(filepath.Join(dir, fileAuthority), next.CertPEM(), 0o644)
-	if _, err := Load(dir); err != nil {
+	if _, err := Load(dir, nil); err != nil {
 		t.Errorf("cut short when the authority had been replaced, and the certificate not: %v", err)
 	}
 }

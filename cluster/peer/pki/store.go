@@ -8,17 +8,19 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"petal/cluster/credential"
 )
 
-const (
-	fileAuthority = "ca.pem"
-	fileNode      = "node.pem"
-)
+const fileAuthority = "ca.pem"
+
+// KeyFile names the file that holds the node's certificate and its private key.
+const KeyFile = "node.pem"
 
 // Store durably writes the identity to a directory, which it creates if necessary. After a crash during Store,
 // the directory may still hold the node's previous certificate and key, with either the previous or the new
-// authority.
-func (id *Identity) Store(dir string) error {
+// authority. KeyFile is wrapped with the given key, unless that is nil.
+func (id *Identity) Store(dir string, wrapping *credential.Key) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
@@ -32,14 +34,17 @@ func (id *Identity) Store(dir string) error {
 	if err := replace(filepath.Join(dir, fileAuthority), id.AuthorityPEM(), 0o644); err != nil {
 		return err
 	}
-	return replace(filepath.Join(dir, fileNode), append(certPEM(current.Leaf), key...), 0o600)
+	return replace(filepath.Join(dir, KeyFile), wrapping.Wrap(append(certPEM(current.Leaf), key...)), 0o600)
 }
 
 // Load reads what Store wrote. The error is fs.ErrNotExist if nothing was stored.
-func Load(dir string) (*Identity, error) {
-	node, err := os.ReadFile(filepath.Join(dir, fileNode))
+func Load(dir string, wrapping *credential.Key) (*Identity, error) {
+	node, err := os.ReadFile(filepath.Join(dir, KeyFile))
 	if err != nil {
 		return nil, err
+	}
+	if node, err = wrapping.Unwrap(node); err != nil {
+		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, KeyFile), err)
 	}
 	authority, err := os.ReadFile(filepath.Join(dir, fileAuthority))
 	if err != nil {
@@ -47,11 +52,11 @@ func Load(dir string) (*Identity, error) {
 	}
 	cert, rest := pem.Decode(node)
 	if cert == nil {
-		return nil, fmt.Errorf("pki: %s: no certificate", filepath.Join(dir, fileNode))
+		return nil, fmt.Errorf("pki: %s: no certificate", filepath.Join(dir, KeyFile))
 	}
 	key, err := parseKey(rest)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, fileNode), err)
+		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, KeyFile), err)
 	}
 	if ca, err := parseCert(authority); err != nil {
 		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, fileAuthority), err)
@@ -60,7 +65,7 @@ func Load(dir string) (*Identity, error) {
 	}
 	id, err := NewIdentity(Key{key}, pem.EncodeToMemory(cert), authority)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, fileNode), err)
+		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, KeyFile), err)
 	}
 	return id, nil
 }
