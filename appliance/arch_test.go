@@ -46,6 +46,7 @@ cluster/cache             > cluster/slab, placement
 cluster/wire              > cluster/cache, cluster/slab, placement
 cluster/link              > placement
 cluster/credential
+cluster/dmcrypt
 cluster/peer/pki          > cluster/credential, placement
 cluster/peer              > cluster/peer/pki, cluster/cache, cluster/loop, cluster/wire, cluster/slab, cluster/times, placement
 cluster/brick             > journal, journal/vfs, journal/record, cluster/slab, cluster/cache, cluster/loop, placement
@@ -66,7 +67,7 @@ cluster/snapshot          > cluster/barrier, cluster/job, cluster/meta, cluster/
 cluster                   > cluster/barrier, cluster/query, cluster/brick, cluster/cache, cluster/job, cluster/consensus, cluster/keeper
                           > cluster/shard, cluster/meta, cluster/meta/metapb, cluster/peer, cluster/peer/pki, cluster/qos, cluster/replica
                           > cluster/slab, cluster/times, cluster/volume, cluster/wire, journal, journal/vfs, placement, cluster/snapshot, cluster/loop
-                          > cluster/credential
+                          > cluster/credential, cluster/dmcrypt
 cluster/sim               > cluster, cluster/volume, cluster/brick, cluster/cache, cluster/job, cluster/consensus, cluster/keeper, cluster/link
                           > cluster/meta, cluster/meta/metapb, cluster/replica, cluster/slab, cluster/times, cluster/wire, journal, journal/vfs
                           > placement, placement/erasure

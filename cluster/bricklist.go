@@ -192,7 +192,7 @@ func (l *brickList) status(s *storage) (out []BrickStatus) {
 				stats := b.Stats()
 				x.Number, x.Failed, x.ChecksumErrors, x.WaitsForSpace = b.number, l.outOfService(b), stats.BadBlocks, stats.WaitsForSpace
 				x.Used, x.Available, x.Total = b.Space()
-				x.StateCopyStale, x.Slow = b.StateCopyStale(), b.probe.speed.isSlow()
+				x.StateCopyStale, x.Slow, x.Encrypted = b.StateCopyStale(), b.probe.speed.isSlow(), c.env.isEncrypted()
 				x.JournalUsed, x.JournalCapacity = uint64(journal), uint64(capacity)
 				x.DamageOver = scrubbedSince(l.State(), b.Damage())
 				x.Kept = x.Total - min(x.Total, b.space(l.State()).Total)

@@ -83,7 +83,8 @@ func (n *Node) reportBrickFailed(incarnation uint64, number uint32, why error) {
 	if n.ctx.Err() != nil || incarnation == 0 {
 		return // the node is still starting, and serve will report the failure
 	}
-	cmd := &metapb.BrickFailed{Node: uint32(n.self), Incarnation: incarnation, Brick: number, Why: strings.ToValidUTF8(why.Error(), "?")}
+	cmd := &metapb.BrickFailed{Node: uint32(n.self), Incarnation: incarnation, Brick: number, Why: strings.ToValidUTF8(why.Error(), "?"),
+		Locked: errors.Is(why, meta.ErrDriveLocked) && n.State().Supports(meta.EncryptedBricks)}
 	n.proposeUntilDecided(meta.Command(cmd), func(_ *meta.State, err error) {
 		if err != nil {
 			n.opt.Log.Error("could not record the failure of a brick in the cluster state", "brick", number, "error", err)

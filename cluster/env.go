@@ -33,6 +33,8 @@ type Env struct {
 	MapFlushPause time.Duration
 	// Markers makes the bricks of a Manual node write markers, as other bricks always do (see brick.MarkerTick).
 	Markers bool
+
+	keysExposed bool // see Status.KeysExposed
 }
 
 // BrickEnv is the storage of a brick.
@@ -42,6 +44,9 @@ type BrickEnv struct {
 	Path  string
 	// Works, if set, reports whether the drive of a Manual node currently accepts work.
 	Works func() bool
+	// Encrypted reports whether the directory lies on encrypted drives; nil means that it does not. Only the first
+	// call may wait for the drive.
+	Encrypted func() (bool, error)
 }
 
 // Peer is another node of the cluster.

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"petal/cluster/dmcrypt"
 	"petal/cluster/meta"
 	"petal/cluster/times"
 	"petal/journal/vfs"
@@ -43,10 +44,15 @@ func Open(opt Options) (*Node, error) {
 }
 
 // realEnv checks and completes opt, and returns the Env of the real machine. id is nil if the node is standalone.
-// It fails if the directory of the first brick is unusable.
+// It fails if the directory of the first brick is unusable, or if any brick is locked.
 func realEnv(opt *Options) (env Env, id *identity, err error) {
 	if env, id, err = lazyEnv(opt); err == nil && len(opt.Bricks) > 0 {
 		env.Bricks[0].FS, err = openBrickDir(opt.Bricks[0].Path, opt.Log)
+	}
+	for _, b := range opt.Bricks {
+		if dmcrypt.Locked(b.Path) && (err == nil || err == meta.ErrDriveLocked) {
+			return env, id, fmt.Errorf("brick %s: %w", b.Path, meta.ErrDriveLocked)
+		}
 	}
 	return env, id, err
 }
@@ -66,7 +72,7 @@ func lazyEnv(opt *Options) (env Env, id *identity, err error) {
 	if err := checkCredential(opt, dir); err != nil {
 		return env, nil, err
 	}
-	env = Env{FS: dir, Clock: times.Real{}, Wall: time.Now, Rand: func(b []byte) { rand.Read(b) }}
+	env = Env{FS: dir, Clock: times.Real{}, Wall: time.Now, Rand: func(b []byte) { rand.Read(b) }, keysExposed: keysExposed(opt)}
 	for i := range opt.Bricks {
 		env.Bricks = append(env.Bricks, lazyBrickEnv(&opt.Bricks[i], opt.Log))
 	}
@@ -76,8 +82,12 @@ func lazyEnv(opt *Options) (env Env, id *identity, err error) {
 	return env, id, err
 }
 
-// openBrickDir opens the directory of a brick, and creates it if it is missing.
+// openBrickDir opens the directory of a brick, and creates it if it is missing. It refuses the bare mount point of
+// an encrypted drive, where a new brick would be stored in clear on the system drive.
 func openBrickDir(path string, log *slog.Logger) (vfs.FS, error) {
+	if dmcrypt.Locked(path) {
+		return nil, meta.ErrDriveLocked
+	}
 	if err := os.MkdirAll(path, 0o700); err != nil {
 		return nil, err
 	}
@@ -94,7 +104,7 @@ func openBrickDir(path string, log *slog.Logger) (vfs.FS, error) {
 // lazyBrickEnv returns the storage of a brick whose directory is opened at its first use.
 func lazyBrickEnv(b *BrickOptions, log *slog.Logger) BrickEnv {
 	path := b.Path
-	return BrickEnv{FS: vfs.Lazy(func() (vfs.FS, error) { return openBrickDir(path, log) }), Path: path}
+	return BrickEnv{FS: vfs.Lazy(func() (vfs.FS, error) { return openBrickDir(path, log) }), Path: path, Encrypted: encryptionOf(path)}
 }
 
 // restoreIdentity recreates a lost identity file from the node's certificate. It returns nil if the node has

@@ -43,6 +43,7 @@ type memMachine struct {
 	rng        *rand.Rand
 	tell       atomic.Pointer[func(kind vfs.Kind, bytes int)] // see spy
 	unreadable atomic.Bool
+	encrypted  atomic.Bool  // the drives of the further bricks are encrypted
 	ahead      atomic.Int64 // error of the wall clock, in nanoseconds
 	mu         sync.Mutex
 }
@@ -110,7 +111,8 @@ func newMemClusterWith(t *testing.T, n int, scale float64, change func(i int, o 
 func (c *memCluster) env(s *memMachine) Env {
 	bricks := []BrickEnv{{FS: spyFS{s.disk, &s.tell, &s.unreadable}, MapFS: s.maps, Path: s.opt.Bricks[0].Path}}
 	for i, d := range s.more {
-		bricks = append(bricks, BrickEnv{FS: d.disk, MapFS: d.maps, Path: s.opt.Bricks[i+1].Path})
+		bricks = append(bricks, BrickEnv{FS: d.disk, MapFS: d.maps, Path: s.opt.Bricks[i+1].Path,
+			Encrypted: func() (bool, error) { return s.encrypted.Load(), nil }})
 	}
 	return Env{FS: s.dir, Clock: virtualClock{c.began}, Bricks: bricks,
 		Wall: func() time.Time { return time.Now().Add(time.Duration(s.ahead.Load())) },

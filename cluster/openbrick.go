@@ -11,6 +11,7 @@ import (
 	"petal/cluster/brick"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
+	"petal/placement"
 )
 
 // openingBrick is a brick that is being opened. Each brick passes through these steps independently of the
@@ -53,6 +54,10 @@ func examineBricks(n *Node) (list []*openingBrick) {
 
 func (x *openingBrick) examine() {
 	super, err := brick.Peek(x.env.FS)
+	if seemsLocked(x.n.State().Node(x.n.self), x.configuredBrick, err) {
+		err = meta.ErrDriveLocked
+	}
+	x.env.isEncrypted() // the first call may wait for the drive, so it must happen here
 	if err != nil {
 		if !errors.Is(err, brick.ErrNoBrick) {
 			x.unreadable = err
@@ -226,7 +231,9 @@ func (x *openingBrick) open(number uint32) error {
 	if x.required { // Start has given its links their new versions
 		serve()
 	}
-	n.proposeUntilDecided(meta.Command(&metapb.Confirm{Node: uint32(n.self), Incarnation: x.incarnation, Brick: number}), func(_ *meta.State, err error) {
+	confirm := &metapb.Confirm{Node: uint32(n.self), Incarnation: x.incarnation, Brick: number,
+		Encrypted: encryptionNews(n.State(), placement.Brick{Server: n.self, Number: number}, &x.env)}
+	n.proposeUntilDecided(meta.Command(confirm), func(_ *meta.State, err error) {
 		if err != nil {
 			brick.Fail(b, err) // if the brick was replaced meanwhile, this lets closeRemoved close it
 			x.fail(err)

@@ -106,6 +106,9 @@ func planDrain(s *meta.State, node *meta.Node, old meta.Brick, to string) (cmds 
 	case !known || next.Draining || !s.Serves(placement.Brick{Server: node.ID, Number: next.Number}):
 		return nil, false, &meta.Error{Kind: meta.ErrInvalid, Thing: fmt.Sprintf("brick %s of node %s", to, node.Name),
 			Why: "it accepts no data, because it is out of service or being drained", Advice: "`petal status` shows its state"}
+	case old.Encrypted && meta.Barred(s, next):
+		return nil, false, &meta.Error{Kind: meta.ErrInvalid, Thing: fmt.Sprintf("brick %s of node %s", to, node.Name),
+			Why: "it is not encrypted, and the cluster requires encryption", Advice: "remove it with `petal brick remove`, and use an encrypted drive"}
 	case !old.Draining:
 		cmds = append(cmds, meta.Command(&metapb.DrainBrick{Node: node.Name, Brick: old.Number}))
 	}

@@ -16,6 +16,7 @@ import (
 type Status struct {
 	Incarnation uint64        // number of starts of this node
 	Recovery    time.Duration // from Open to serving
+	KeysExposed bool          // the node has no credential, and its directory is not on an encrypted drive
 	Bricks      []BrickStatus
 	Cache       CacheStatus
 	Path        volume.Stats
@@ -27,6 +28,7 @@ type BrickStatus struct {
 	Path                         string
 	Failed                       error // nil while the brick serves
 	Slow                         bool  // its drive takes seconds for a write
+	Encrypted                    bool  // the brick is open, and all its drives are encrypted
 	Direct                       bool  // reads and writes bypass the page cache
 	Used, Available, Total       uint64
 	Kept                         uint64 // part of Total that is reserved for writes in flight
@@ -46,7 +48,7 @@ type CacheStatus struct {
 // Status returns the status of the node. It does not wait for a drive.
 func (n *Node) Status() Status {
 	n.mu.Lock()
-	st := Status{Incarnation: n.incarnation.Load(), Recovery: n.recovery}
+	st := Status{Incarnation: n.incarnation.Load(), Recovery: n.recovery, KeysExposed: n.env.keysExposed}
 	n.mu.Unlock()
 	if s := n.storage.Load(); s != nil {
 		st.Bricks = n.bricks.status(s)

@@ -78,8 +78,11 @@ func bricksOf(s *meta.State, member *meta.Node) []api.NodeBrick {
 	out := []api.NodeBrick{}
 	for _, b := range member.AllBricks() {
 		x := api.NodeBrick{Number: b.Number, Path: b.Path, State: "ok", Total: b.Capacity, Full: b.Full,
-			Links: len(s.PartsOn(member.ID, b.Number)), Shards: len(s.PlacesOn(member.ID, b.Number)), Draining: b.Draining}
+			Links: len(s.PartsOn(member.ID, b.Number)), Shards: len(s.PlacesOn(member.ID, b.Number)), Draining: b.Draining,
+			Encrypted: b.Encrypted, Locked: b.Locked}
 		switch {
+		case b.Locked:
+			x.State = "missing"
 		case !b.Failed.IsZero():
 			x.State, x.Since = "failed", &b.Failed
 		case member.Absent(b.Number):

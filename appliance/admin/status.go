@@ -41,7 +41,7 @@ func (a status) Status(context.Context) (api.Status, error) {
 	for _, b := range n.Bricks {
 		out.Bricks = append(out.Bricks, describeBrick(b))
 	}
-	facts := a.facts(state, agreed, n.Bricks)
+	facts := a.facts(state, agreed, n)
 	problems := health.Problems(state, facts)
 	out.Conditions = append(append([]api.Condition{}, problems...), health.Members(state, facts)...)
 	for _, p := range problems {
@@ -63,13 +63,13 @@ func (a status) Status(context.Context) (api.Status, error) {
 }
 
 // facts gathers what package health needs to know about this node.
-func (a status) facts(s *meta.State, c api.Cluster, bricks []cluster.BrickStatus) health.Facts {
+func (a status) facts(s *meta.State, c api.Cluster, own cluster.Status) health.Facts {
 	now := a.node.Now()
 	f := health.Facts{
 		Self: a.node.Self(), Name: a.conf.Node.Name, Now: now, Started: a.process.Started, Replace: a.node.Times().Current().Replace, Cluster: c,
 		Resync: a.resync(), Scrub: describeScrub(s, a.process.Started, now), Lost: health.Lost(s), Notified: a.notifier.Outcomes(),
 		Superseded: a.node.Superseded(), Removed: a.node.Removed(), NotServed: a.exports.Problems(),
-		Certificate: a.process.Certificate().Check(now),
+		Certificate: a.process.Certificate().Check(now), KeysExposed: own.KeysExposed,
 	}
 	f.ReloadRefused, f.ConfigIgnored = a.process.ConfigProblems()
 	for _, node := range s.Nodes() {
@@ -82,7 +82,7 @@ func (a status) facts(s *meta.State, c api.Cluster, bricks []cluster.BrickStatus
 			f.Unoffered = append(f.Unoffered, t.Name)
 		}
 	}
-	for _, b := range bricks {
+	for _, b := range own.Bricks {
 		x := health.Brick{Number: b.Number, Path: b.Path, Available: b.Available, Total: b.Total, Kept: b.Kept, StateCopyStale: b.StateCopyStale,
 			Slow: b.Slow, WaitsForSpace: b.WaitsForSpace}
 		if !errors.Is(b.Failed, cluster.ErrOpening) {
@@ -114,7 +114,7 @@ const maxOwnConditions, maxConditionText = 64, 1024
 
 func (a status) answerConditions(query.None) []byte {
 	s := a.node.State()
-	own := health.Own(s, a.facts(s, a.clusterStatus(s), a.node.Status().Bricks))
+	own := health.Own(s, a.facts(s, a.clusterStatus(s), a.node.Status()))
 	own = own[:min(len(own), maxOwnConditions)]
 	for i := range own {
 		own[i].Message = api.Excerpt(own[i].Message, maxConditionText)
@@ -136,7 +136,8 @@ func describePortal(p target.PortalInfo, group uint16) api.Portal {
 
 func describeBrick(b cluster.BrickStatus) api.Brick {
 	out := api.Brick{Path: b.Path, State: "ok", Direct: b.Direct, Used: b.Used, Available: b.Available, Total: b.Total,
-		JournalUsed: b.JournalUsed, JournalCapacity: b.JournalCapacity, ChecksumErrors: b.ChecksumErrors}
+		JournalUsed: b.JournalUsed, JournalCapacity: b.JournalCapacity, ChecksumErrors: b.ChecksumErrors,
+		Encrypted: b.Encrypted, Locked: errors.Is(b.Failed, meta.ErrDriveLocked)}
 	if b.Failed != nil {
 		out.State, out.Error, out.Opening = "failed", b.Failed.Error(), errors.Is(b.Failed, cluster.ErrOpening)
 	}
@@ -149,7 +150,7 @@ func (a status) clusterStatus(s *meta.State) api.Cluster {
 	out := api.Cluster{ID: meta.UUID(s.ClusterID()), Name: s.Name(), Voters: []string{},
 		Quorum: agreed.Quorum, Lease: a.node.Leased(), CutOff: a.node.Isolation.From(),
 		Alone: a.conf.Cluster.Listen == "", Plain: a.conf.Cluster.Listen != "" && a.conf.Cluster.Plain, Release: s.Release(),
-		TimeScale: describeTimeScale(s, a.node.Times())}
+		TimeScale: describeTimeScale(s, a.node.Times()), Encrypted: meta.RequiresEncryption(s)}
 	if agreed.Leader != 0 {
 		out.Leader = s.NameOf(agreed.Leader)
 	}

@@ -11,17 +11,27 @@ import (
 	"petal/cluster/times"
 )
 
-// ChangeCluster begins a change of the time scale. The raft leader completes it.
-func (a control) ChangeCluster(ctx context.Context, c api.ClusterChange) (api.Cluster, error) {
-	if !(c.TimeScale >= times.MinScale.Factor() && c.TimeScale <= times.MaxScale.Factor()) {
-		return api.Cluster{}, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("the time scale %v is out of range", c.TimeScale),
-			Advice: fmt.Sprintf("use a number from %v to %v; the default is 1", times.MinScale, times.MaxScale)}
+// ChangeCluster changes the settings that c names.
+func (a control) ChangeCluster(ctx context.Context, c api.ClusterChange) (_ api.Cluster, err error) {
+	if c.TimeScale != 0 || c.Encrypted == nil {
+		err = a.setTimeScale(ctx, c.TimeScale)
 	}
-	cmd := &metapb.SetTimeScale{Permille: uint32(math.Round(1000 * c.TimeScale))}
-	if err := a.commit(ctx, a.node.Submit(ctx, cmd), "time scale set", "scale", c.TimeScale); err != nil {
+	if err == nil && c.Encrypted != nil {
+		err = a.commit(ctx, a.node.Submit(ctx, &metapb.RequireEncryption{Off: !*c.Encrypted}), "encryption requirement set", "on", *c.Encrypted)
+	}
+	if err != nil {
 		return api.Cluster{}, err
 	}
 	return status(a).clusterStatus(a.node.State()), nil
+}
+
+// setTimeScale begins a change of the time scale. The raft leader completes it.
+func (a control) setTimeScale(ctx context.Context, scale float64) error {
+	if !(scale >= times.MinScale.Factor() && scale <= times.MaxScale.Factor()) {
+		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("the time scale %v is out of range", scale),
+			Advice: fmt.Sprintf("use a number from %v to %v; the default is 1", times.MinScale, times.MaxScale)}
+	}
+	return a.commit(ctx, a.node.Submit(ctx, &metapb.SetTimeScale{Permille: uint32(math.Round(1000 * scale))}), "time scale set", "scale", scale)
 }
 
 // describeTimeScale returns nil if the node has not received the cluster state yet.

@@ -18,6 +18,7 @@ type Cluster struct {
 	Release uint32   `json:"release" doc:"lowest protocol release among the nodes: 2 is petal 0.1, 3 is 0.2, 4 is 0.3"`
 
 	TimeScale *TimeScale `json:"time_scale,omitempty" doc:"absent before petal 0.3"`
+	Encrypted bool       `json:"encrypted,omitempty" doc:"the cluster requires encrypted bricks"`
 }
 
 // Health describes whether a disk can be used, and which failures would interrupt it or lose data.
@@ -95,7 +96,9 @@ type NodeBrick struct {
 	Links  int        `json:"links" doc:"number of links for which it stores a copy or shards"`
 	Shards int        `json:"shards,omitempty" doc:"number of those links for which it stores shards"`
 
-	Draining bool `json:"draining,omitempty" doc:"its data is moving to other bricks, and it receives no new data"`
+	Draining  bool `json:"draining,omitempty" doc:"its data is moving to other bricks, and it receives no new data"`
+	Encrypted bool `json:"encrypted" doc:"all its drives are encrypted with dm-crypt; false until all nodes run petal 0.3"`
+	Locked    bool `json:"locked,omitempty" doc:"it is missing because its drive has not been unlocked"`
 }
 
 // Moves lists the data that is moving between nodes, or will move.

@@ -13,12 +13,13 @@ type TimeScale struct {
 // Changing reports whether a change of the scale is in progress.
 func (t TimeScale) Changing() bool { return t.Next != 0 || t.Former != 0 }
 
-// ClusterChange is a request to change the settings of the cluster.
+// ClusterChange is a request to change the settings of the cluster. It must set at least one field.
 type ClusterChange struct {
-	TimeScale float64 `json:"time_scale" doc:"from 0.1 to 100; it is rounded to thousandths"`
+	TimeScale float64 `json:"time_scale,omitempty" doc:"from 0.1 to 100; it is rounded to thousandths"`
+	Encrypted *bool   `json:"encrypted,omitempty" doc:"whether the cluster requires encrypted bricks"`
 }
 
-// ChangeCluster begins a change of the cluster's settings. The change continues in the background, and Status
+// ChangeCluster changes the cluster's settings. A change of the time scale continues in the background, and Status
 // shows its progress.
 func (c *Client) ChangeCluster(ctx context.Context, change ClusterChange) (Cluster, error) {
 	return get[Cluster](ctx, c, "PATCH", "/v1/cluster", change)

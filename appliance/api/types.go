@@ -211,6 +211,8 @@ type Brick struct {
 	State           string `json:"state" enum:"ok,failed"`
 	Error           string `json:"error,omitempty" doc:"why it has failed"`
 	Opening         bool   `json:"opening,omitempty" doc:"it is still being opened, and its state is failed until then"`
+	Encrypted       bool   `json:"encrypted,omitempty" doc:"it is open, and all its drives are encrypted with dm-crypt"`
+	Locked          bool   `json:"locked,omitempty" doc:"its drive has not been unlocked, and its state is failed until then"`
 	Direct          bool   `json:"direct" doc:"reads and writes bypass the page cache"`
 	Used            uint64 `json:"used" doc:"bytes"`
 	Available       uint64 `json:"available" doc:"bytes"`

@@ -50,6 +50,9 @@ func showBricks(w io.Writer, list []listedBrick) {
 		case b.Draining:
 			state += ", drained"
 		}
+		if b.Locked {
+			state += ", locked"
+		}
 		if b.Full > 0 {
 			state += fmt.Sprintf(", more than %d %% full", b.Full)
 		}
@@ -57,9 +60,13 @@ func showBricks(w io.Writer, list []listedBrick) {
 		if b.Total > 0 {
 			total = size(b.Total)
 		}
-		rows[i] = []string{b.Node, fmt.Sprint(b.Number), orDash(b.Path), state, total, fmt.Sprint(b.Links)}
+		encrypted := "no"
+		if b.Encrypted {
+			encrypted = "yes"
+		}
+		rows[i] = []string{b.Node, fmt.Sprint(b.Number), orDash(b.Path), state, total, fmt.Sprint(b.Links), encrypted}
 	}
-	columns(w, []string{"node", ">number", "path", "state", ">size", ">links"}, rows)
+	columns(w, []string{"node", ">number", "path", "state", ">size", ">links", "encrypted"}, rows)
 }
 
 var brickCheckCommand = spec{

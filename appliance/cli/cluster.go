@@ -106,6 +106,9 @@ func showCluster(w io.Writer, r clusterReport) {
 	if t := r.Cluster.TimeScale; t != nil && (t.Scale != 1 || t.Changing()) {
 		about = append(about, "time scale", timeScaleText(*t))
 	}
+	if r.Cluster.Encrypted {
+		about = append(about, "encryption", "required")
+	}
 	about = append(about, spaceFacts(r.Space)...)
 	if r.Scrub != nil {
 		about = append(about, "scrub", scrubProgress(*r.Scrub))

@@ -10,10 +10,11 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"petal/appliance/api"
+	"petal/cluster/phrase"
 )
 
 var clusterSetCommand = spec{
-	name: "set", usage: "change the time scale of the cluster", must: "--time-scale N",
+	name: "set", usage: "change the time scale of the cluster, or require encrypted bricks",
 	description: `The time scale multiplies the cluster's leases and timeouts. Raise it if slow or busy
 machines lose their leases. A failover then takes longer by the same factor.
 
@@ -24,18 +25,28 @@ lower the timeouts only after the change is complete.
 
 The disks stay in use. The change takes up to 17 seconds times the old scale, and
 continues if this command is interrupted. Nodes that are down or join later adopt the
-new scale, whatever their petal.toml says.`,
+new scale, whatever their petal.toml says.
+
+With --encrypted, new disks use only encrypted bricks, and the status reports each clear
+brick. A clear brick keeps its data and serves it until you drain or replace it. It also
+receives a missing copy if no encrypted brick can.`,
 	flags: nodeFlags(
 		&cli.StringFlag{Name: "time-scale", Usage: "multiply the default leases and timeouts by `N`, from 0.1 to 100"},
 		&cli.BoolFlag{Name: "wait", Usage: "wait until the change is complete"},
+		&cli.BoolFlag{Name: "encrypted", Usage: "require encrypted bricks; --encrypted=false ends the requirement"},
 	),
 	run: runClusterSet,
 }
 
 func runClusterSet(c *call) error {
 	const hint = "give a number from 0.1 to 100, such as --time-scale 2"
-	if !c.IsSet("time-scale") {
-		return c.misuse("--time-scale is missing", hint)
+	switch {
+	case c.IsSet("encrypted") && (c.IsSet("time-scale") || c.IsSet("wait")):
+		return c.misuse("--encrypted cannot be combined with --time-scale or --wait", "change one setting at a time")
+	case c.IsSet("encrypted"):
+		return requireEncryption(c, c.Bool("encrypted"))
+	case !c.IsSet("time-scale"):
+		return c.misuse("--time-scale is missing", hint+", or give --encrypted")
 	}
 	scale, err := strconv.ParseFloat(c.String("time-scale"), 64)
 	if err != nil || math.IsNaN(scale) || math.IsInf(scale, 0) {
@@ -55,6 +66,28 @@ func runClusterSet(c *call) error {
 		})
 	}
 	return c.line(t, err, "time scale %s", timeScaleText(t))
+}
+
+// requireEncryption turns the requirement of encrypted bricks on or off.
+func requireEncryption(c *call, on bool) error {
+	node, result := c.node(), map[string]bool{"encrypted": on}
+	if _, err := node.ChangeCluster(c.ctx(), api.ClusterChange{Encrypted: &on}); err != nil || !on {
+		return c.line(result, err, "the cluster does not require encrypted bricks")
+	}
+	nodes, err := brickNodes(c.ctx(), node)
+	unencrypted := 0
+	for _, n := range nodes {
+		for _, b := range n.Bricks {
+			if !b.Encrypted {
+				unencrypted++
+			}
+		}
+	}
+	if unencrypted > 0 {
+		c.say("petal: %s %s not encrypted, and a new disk is refused if too few nodes have an encrypted brick; `petal status` shows what to do",
+			phrase.Count(unencrypted, "brick"), phrase.Pick(unencrypted, "is", "are"))
+	}
+	return c.line(result, err, "the cluster requires encrypted bricks")
 }
 
 // timeScaleText describes a time scale, and what it requires of hosts.

@@ -27,6 +27,8 @@ func brickFixes(s *meta.State, brick api.Subject) []api.Fix {
 	remove := fixOn(node.Name, "the node needs no data from this brick, so it can be removed",
 		fmt.Sprintf("petal brick remove %s %s", phrase.ShellWord(node.Name), path))
 	switch {
+	case b.Locked:
+		return []api.Fix{unlock(node.Name)}
 	case !known:
 		return []api.Fix{restart, remove, replace}
 	case len(s.PartsOn(node.ID, b.Number)) > 0 || len(s.Disks()) == 0:

@@ -43,6 +43,11 @@ var (
 	resyncLacksSpace = declare("resync-no-space", warning, recordedByNode)
 	drainBlocked     = declare("drain-blocked", warning, recorded)
 
+	BrickLocked       = declare("brick-locked", critical, recorded) // the delay spares an alert if the key is only late
+	brickNotEncrypted = declare("brick-not-encrypted", warning, recorded)
+	keysNotEncrypted  = declare("keys-not-encrypted", warning, recordedByNode)
+	encryptionOff     = declare("encryption-off", warning, onlyEvent)
+
 	diskLacksCopies = declare("disk-missing-copies", warning, noAlert) // the failure that caused it already alerts
 	diskLacksShards = declare("disk-missing-shards", warning, noAlert)
 	diskUnavailable = declare("disk-unavailable", critical, recorded)

@@ -168,6 +168,9 @@ func viewLinks(s *meta.State, gmap uint32) []linkView {
 		}
 		if awaited := meta.AwaitedBy(s, v.id); len(awaited) > 0 && s.Supports(meta.ExactLoss) {
 			v.giveUp = acceptLoss(s, awaited)
+			if at := slices.IndexFunc(awaited, func(b placement.Brick) bool { return isLocked(s, b) }); at >= 0 {
+				v.giveUp = unlock(s.NameOf(awaited[at].Server))
+			}
 		}
 		v.spare = slices.ContainsFunc(destinations, func(h *meta.Node) bool { return !slices.Contains(l.Nodes, h.ID) })
 	}

@@ -46,21 +46,29 @@ func roomFor(s *meta.State, node *meta.Node, add api.Fix) api.Fix {
 
 // BrickDrainObstacle returns why the data of a brick has nowhere to go, or "" if it can move.
 func BrickDrainObstacle(s *meta.State, node *meta.Node, brick uint32, now time.Time) string {
-	if slices.ContainsFunc(node.AllBricks(), func(b meta.Brick) bool { return b.Number != brick && node.Takes(&b) }) {
+	takes := func(b meta.Brick) bool {
+		return b.Number != brick && node.Takes(&b) && !(meta.Barred(s, b) && node.Brick(brick).Encrypted)
+	}
+	if slices.ContainsFunc(node.AllBricks(), takes) {
 		return ""
 	}
 	return DrainObstacle(s, node, DestinationsWithout(s, node, now))
 }
 
-// DestinationsWithout returns the nodes, other than the given one, that can accept new data.
+// DestinationsWithout returns the nodes, other than the given one, that can accept its data.
 func DestinationsWithout(s *meta.State, but *meta.Node, now time.Time) []*meta.Node {
-	return slices.DeleteFunc(s.Destinations(now), func(v *meta.Node) bool { return v.ID == but.ID })
+	encrypted := needsEncrypted(s, but)
+	return slices.DeleteFunc(s.Destinations(now), func(v *meta.Node) bool { return v.ID == but.ID || encrypted && !meta.CanEncrypt(s, v) })
 }
 
 // DrainObstacle returns why the given destinations are too few to take a node's data, or "" if there are enough.
 func DrainObstacle(s *meta.State, node *meta.Node, destinations []*meta.Node) string {
+	var note string
+	if needsEncrypted(s, node) {
+		note = " (the cluster requires encryption, so only encrypted bricks count)"
+	}
 	if len(destinations) == 0 {
-		return "no other node could take its data"
+		return "no other node could take its data" + note
 	}
 	held := map[uint32]bool{}
 	for _, l := range s.PartsOf(node.ID) {
@@ -97,5 +105,5 @@ func DrainObstacle(s *meta.State, node *meta.Node, destinations []*meta.Node) st
 		left = append(left, h.Name)
 	}
 	return fmt.Sprintf("%s %s %s for the %s, but without %s, only %s %s left", phrase.Named("disk", disks), phrase.Pick(len(disks), "needs", "need"),
-		phrase.Count(widest.Width(), "node"), parts, node.Name, phrase.Some(left), phrase.Pick(len(left), "is", "are"))
+		phrase.Count(widest.Width(), "node"), parts, node.Name, phrase.Some(left), phrase.Pick(len(left), "is", "are")) + note
 }

@@ -51,6 +51,7 @@ var alerts = map[meta.EventCode]alert{
 	meta.StartRefused:        {raises, nodeStartFailed, ""},
 	meta.ClockJumped:         {raises, clockJumped, ""},
 	meta.BrickNotOpened:      {raises, BrickFailed, ""},
+	meta.EncryptionOff:       {raises, encryptionOff, ""},
 	meta.ScrubRepaired:       {raises, scrubRepaired, ""},
 	meta.ScrubRepairFailed:   {raises, scrubRepairFailed, ""},
 	meta.ScrubFoundDiffering: {raises, scrubCopiesDiffer, ""},

@@ -57,6 +57,7 @@ type memberView struct {
 	replace   string      // the command that puts another machine in its place; empty if it is up
 	lost      bool        // the node is no longer a member of the cluster
 	failed    time.Time   // when the brick failed; zero if it works
+	locked    bool        // the brick has failed only because its drive is locked
 	brick     api.Subject // set only if the brick has failed, so that views of working bricks are equal
 	brickName string      // also set only if the brick has failed
 	state     *meta.State // also set only if the brick has failed
@@ -85,7 +86,7 @@ func viewBrick(s *meta.State, b placement.Brick) memberView {
 	if view.lost {
 		return view
 	}
-	view.down, view.failed = node.Down, node.Brick(b.Number).Failed
+	view.down, view.failed, view.locked = node.Down, node.Brick(b.Number).Failed, isLocked(s, b)
 	if !node.Down.IsZero() {
 		view.replace = meta.ReplaceCommand(node)
 	}
@@ -107,6 +108,9 @@ func replaced(s *meta.State, node *meta.Node) time.Time {
 // true if other members have the same data. The parameter spare is true if another node could store a copy of
 // that data.
 func (m memberView) outage(source, spare bool) api.Condition {
+	if m.down.IsZero() && m.locked {
+		return lockedBrick(m.brick)
+	}
 	if m.down.IsZero() {
 		return BrickFailed.of(m.brick, m.brickName+" failed at "+localTime(m.failed)+": the node is up, but does not serve the data on that brick",
 			brickFixes(m.state, m.brick)...)

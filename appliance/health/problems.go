@@ -33,6 +33,7 @@ type Facts struct {
 	NotServed  []string           // a sentence for each disk or target that could not be exported
 	Unoffered  []string           // targets whose chosen nodes or portal groups no longer exist
 
+	KeysExposed   bool   // the node's drive holds its keys in clear
 	Certificate   error  // why admin.certificate is not valid
 	ReloadRefused string // why the last reload was refused
 	ConfigIgnored string // why a part of petal.toml has no effect
@@ -62,6 +63,8 @@ func Problems(s *meta.State, f Facts) []api.Condition {
 	c.checkAwaited()
 	c.checkSpace()
 	c.checkBricks()
+	c.checkEncryption()
+	c.checkKeys()
 	c.checkSnapshots()
 	c.checkDrains()
 	c.checkVotes()
@@ -80,6 +83,7 @@ func Own(s *meta.State, f Facts) []api.Condition {
 	c.checkMembership()
 	c.checkExports()
 	c.checkBricks()
+	c.checkKeys()
 	c.checkResync()
 	c.checkConfig()
 	own := slices.DeleteFunc(c.found, func(x api.Condition) bool { return x.Subject != c.self && x.Subject.Node != c.self.Name })
@@ -190,7 +194,9 @@ func (c *checker) checkBricks() {
 			}
 		}
 		subject := subjectOf(c.s, meta.AboutBrick(c.Self, b.Number, b.Path))
-		if b.Failed != nil {
+		if errors.Is(b.Failed, meta.ErrDriveLocked) {
+			c.found = append(c.found, lockedBrick(subject))
+		} else if b.Failed != nil {
 			fixes := brickFixes(c.s, subject)
 			hint := meta.HintOf(b.Failed)
 			if errors.Is(b.Failed, meta.ErrNotFound) { // the refusal's own hint has a command that omits --accept-loss; brickFixes has the right one

@@ -85,6 +85,7 @@ var modelOps = []modelOp{
 	{"disk copy on full bricks", 2, opCopyOnFull},
 
 	{"refused: write to a read-only disk", 1, opRefuseWrite},
+	{"refused: a new disk on clear bricks", 1, opRequireEncryption},
 	{"refused: copy that overlaps", 1, opRefuseOverlap},
 	{"refused: token shorter than the range", 1, opRefuseShortToken},
 	{"refused: export of a lost block", 1, opRefuseExportOfLoss},

@@ -33,6 +33,7 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 
 var (
 	descBrickUp         = desc("petal_brick_up", "1 while the brick is in service, 0 when it has failed.", "brick")
+	descBrickEncrypted  = desc("petal_brick_encrypted", "1 if all drives of the brick are encrypted; absent while it is out of service.", "brick")
 	descBrickUsed       = desc("petal_brick_used_bytes", "Space that holds data.", "brick")
 	descBrickTotal      = desc("petal_brick_total_bytes", "Space of the brick.", "brick")
 	descBrickErrors     = desc("petal_brick_checksum_errors_total", "Blocks that failed their checksum when they were read.", "brick")
@@ -101,6 +102,9 @@ func (c nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	c.collectWork(counter)
 	for _, b := range st.Bricks {
 		gauge(descBrickUp, one(b.State == "ok"), b.Path)
+		if b.State == "ok" {
+			gauge(descBrickEncrypted, one(b.Encrypted), b.Path)
+		}
 		gauge(descBrickUsed, float64(b.Used), b.Path)
 		gauge(descBrickTotal, float64(b.Total), b.Path)
 		counter(descBrickErrors, b.ChecksumErrors, b.Path)

@@ -83,6 +83,7 @@ var nodeHeadlines = []struct {
 	{health.NodeSilent, "does not answer", "do not answer", bad},
 	{health.NodeInMaintenance, "is off for maintenance", "are off for maintenance", warning},
 	{health.BrickFailed, "has a brick that has failed", "have bricks that have failed", warning},
+	{health.BrickLocked, "has a drive that is not unlocked", "have drives that are not unlocked", warning},
 	{health.BrickMissing, "has a brick that is not open", "have bricks that are not open", warning},
 }
 

@@ -238,7 +238,7 @@ func brickFor(s *State, but []placement.Brick, held map[placement.Brick]int) (be
 	bestTakes := false
 	for _, v := range s.DataNodes() {
 		for _, b := range v.AllBricks() {
-			at, takes := placement.Brick{Server: v.ID, Number: b.Number}, v.Takes(&b)
+			at, takes := placement.Brick{Server: v.ID, Number: b.Number}, v.Takes(&b) && !Barred(s, b)
 			if v.Leaving || !s.Serves(at) || slices.Contains(but, at) {
 				continue
 			}

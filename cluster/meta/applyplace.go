@@ -27,8 +27,11 @@ func (s *State) NewLinks() uint32 {
 // The default scheme is mirror if the cluster has more than one data node, whether or not they are up. A disk
 // must not silently get a single copy because a node was down when the disk was created.
 func (n *State) placementFor(scheme string, links int) (*placement.GMap, error) {
-	nodes := n.destinations(n.now)
 	kind, err := parseScheme(n, scheme)
+	if err != nil {
+		return nil, err
+	}
+	nodes, err := nodesForNewDisk(n, kind)
 	if err != nil {
 		return nil, err
 	}
@@ -36,7 +39,7 @@ func (n *State) placementFor(scheme string, links int) (*placement.GMap, error) 
 		return nil, n.tooFewNodes(kind, nodes)
 	}
 	for _, g := range slices.Backward(n.GMaps()) {
-		if g.Scheme == kind && g.Home == 0 && n.fits(g, nodes, links) {
+		if g.Scheme == kind && g.Home == 0 && n.fits(g, nodes, links) && !usesBarred(n, g.ID) {
 			return g, nil
 		}
 	}
@@ -122,7 +125,7 @@ func (n *State) existingPlacement(kind placement.Scheme, links int) (*placement.
 		return !slices.ContainsFunc(n.DataNodes(), func(v *Node) bool { return v.Down.IsZero() && l.whole()&l.On(v.ID) != 0 })
 	}
 	for _, g := range slices.Backward(n.GMaps()) {
-		if g.Scheme == kind && g.Uniform && g.Home == 0 && !slices.ContainsFunc(n.LinksIn(g.ID), lost) {
+		if g.Scheme == kind && g.Uniform && g.Home == 0 && !slices.ContainsFunc(n.LinksIn(g.ID), lost) && !usesBarred(n, g.ID) {
 			return g, nil
 		}
 	}

@@ -26,7 +26,7 @@ func (n *State) placeShards(g *placement.GMap) {
 	for _, id := range n.LinksIn(g.ID) {
 		x := &Shards{Ver: 1}
 		for _, node := range g.ShardServers(id.Position) {
-			x.Places = append(x.Places, ShardPlace{At: placement.Brick{Server: node, Number: n.nodes[node].brickForNextLink(held)}})
+			x.Places = append(x.Places, ShardPlace{At: placement.Brick{Server: node, Number: n.nodes[node].brickForNextLink(n, held)}})
 		}
 		n.shards.set(id, x)
 	}

@@ -50,10 +50,10 @@ func (n *State) start(c *metapb.Start) error {
 		}
 	}
 	node.Incarnation++
-	node.Failed, node.FirstDraining = unixMs(0), node.FirstDraining && past != empty
+	node.Failed, node.FirstLocked, node.FirstDraining = unixMs(0), false, node.FirstDraining && past != empty
 	node.Further = slices.Clone(node.Further)
 	for i := range node.Further {
-		node.Further[i].Failed = unixMs(0)
+		node.Further[i].Failed, node.Further[i].Locked = unixMs(0), false
 	}
 	if node.BricksFollow = c.BricksFollow; !c.BricksFollow {
 		node.Bricks, node.NoFirst = bricks, node.NoFirst && len(bricks) == 0
@@ -207,6 +207,11 @@ func (n *State) confirm(c *metapb.Confirm) error {
 	if err != nil {
 		return err
 	}
+	if c.Encrypted != nil && node.has(c.Brick) {
+		b := node.Brick(c.Brick)
+		b.Encrypted = *c.Encrypted
+		node.setBrick(b)
+	}
 	if c.Brick != 0 || node.BricksFollow {
 		return n.confirmBrick(node, c.Brick)
 	}
@@ -223,12 +228,16 @@ func (n *State) brickFailed(c *metapb.BrickFailed) error {
 		return err
 	}
 	b, err := node.knownBrick(c.Brick)
-	if err != nil || !b.Failed.IsZero() {
+	if err != nil || !b.Failed.IsZero() && b.Locked == c.Locked {
 		return err
 	}
-	b.Failed = unixMs(max(n.now, 1))
+	b.Failed, b.Locked = cmp.Or(b.Failed, unixMs(max(n.now, 1))), c.Locked
 	node.setBrick(b)
 	n.nodes[node.ID] = node
+	if c.Locked {
+		n.event("brick.locked", AboutBrick(node.ID, b.Number, b.Path), "%s is missing: %v", brickThing(node, &b), ErrDriveLocked)
+		return nil
+	}
 	until := "the node is restarted"
 	if c.Stalled {
 		until = "its drive responds normally"
@@ -260,6 +269,9 @@ func (n *State) brickSpace(c *metapb.BrickSpace) error {
 	}
 	was := b.Full
 	b.Full, b.Capacity = int(c.FullPercent), c.Bytes
+	if c.Encrypted != nil {
+		b.Encrypted = *c.Encrypted
+	}
 	node.setBrick(b)
 	n.nodes[node.ID] = node
 	about, which := AboutBrick(node.ID, b.Number, b.Path), node.inEvent(&b)

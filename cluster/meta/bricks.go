@@ -22,6 +22,8 @@ type Brick struct {
 	Full      int       // highest warning threshold, in percent, that its usage exceeds; 0 if none
 	Capacity  uint64    // in bytes, as last reported; 0 if unknown
 	Draining  bool      // its data is moving to other bricks, and it receives none
+	Encrypted bool      // all its drives were encrypted when it was last open
+	Locked    bool      // Failed is set because its drive has not been unlocked
 }
 
 const (
@@ -42,7 +44,8 @@ func (v *Node) AllBricks() []Brick {
 }
 
 func (v *Node) firstBrick() Brick {
-	first := Brick{Path: v.BrickPath, Confirmed: v.Confirmed, Failed: v.Failed, Full: v.Full, Capacity: v.Capacity, Draining: v.FirstDraining}
+	first := Brick{Path: v.BrickPath, Confirmed: v.Confirmed, Failed: v.Failed, Full: v.Full, Capacity: v.Capacity, Draining: v.FirstDraining,
+		Encrypted: v.FirstEncrypted, Locked: v.FirstLocked}
 	if len(v.Bricks) > 0 {
 		first.ID = v.Bricks[0]
 	}
@@ -126,6 +129,7 @@ func (v *Node) setBrick(b Brick) {
 		return
 	}
 	v.BrickPath, v.Confirmed, v.Failed, v.Full, v.Capacity, v.FirstDraining = b.Path, b.Confirmed, b.Failed, b.Full, b.Capacity, b.Draining
+	v.FirstEncrypted, v.FirstLocked = b.Encrypted, b.Locked
 	if b.ID != v.firstBrick().ID {
 		v.Bricks = []ID{b.ID}
 	}
@@ -235,7 +239,7 @@ func (n *State) openBrick(c *metapb.OpenBrick) error {
 	case c.Witnessed < b.Confirmed:
 		past = setBack
 	}
-	b.ID, b.Path, b.Failed = id, c.Path, unixMs(0)
+	b.ID, b.Path, b.Failed, b.Locked = id, c.Path, unixMs(0), false
 	node.setBrick(b)
 	if past != asKnown {
 		if err := n.blankBrick(node, b.Number, past, c.AcceptLoss); err != nil {
@@ -286,12 +290,15 @@ func (n *State) confirmBrick(node *Node, number uint32) error {
 
 // brickForNextLink chooses which of the node's bricks gets one more link of a placement. It chooses the brick with the
 // fewest links for its size. The argument "held" has the number of links on each brick, and brickForNextLink increments
-// the number for the chosen brick.
-func (v *Node) brickForNextLink(held map[placement.Brick]int) uint32 {
+// the number for the chosen brick. It avoids barred bricks.
+func (v *Node) brickForNextLink(s *State, held map[placement.Brick]int) uint32 {
 	if len(v.Further) == 0 {
 		return 0
 	}
 	bricks := v.AllBricks()
+	if CanEncrypt(s, v) {
+		bricks = slices.DeleteFunc(bricks, func(b Brick) bool { return Barred(s, b) })
+	}
 	least, most := uint64(math.MaxUint64), uint64(0)
 	for _, b := range bricks {
 		least, most = min(least, b.Capacity), max(most, b.Capacity)
@@ -354,7 +361,7 @@ func (n *State) assignLinksToBricks(gmap uint32) {
 	for _, id := range n.LinksIn(gmap) {
 		l := n.LinkInfo(id)
 		for m, node := range l.Members() {
-			l.Bricks[m] = n.nodes[node].brickForNextLink(held)
+			l.Bricks[m] = n.nodes[node].brickForNextLink(n, held)
 		}
 		if !n.hasInitialMembers(&l) {
 			n.links.set(id, &l)
@@ -370,7 +377,7 @@ func (n *State) onAllBricks(gmap uint32, nodes []*Node) bool {
 	held := n.linksPerBrick(gmap)
 	for _, v := range nodes {
 		for _, b := range v.AllBricks() {
-			if v.unsuitability(b) == 0 && held[placement.Brick{Server: v.ID, Number: b.Number}] == 0 {
+			if v.unsuitability(b) == 0 && !Barred(n, b) && held[placement.Brick{Server: v.ID, Number: b.Number}] == 0 {
 				return false
 			}
 		}
@@ -380,13 +387,13 @@ func (n *State) onAllBricks(gmap uint32, nodes []*Node) bool {
 
 func (b Brick) encode() *metapb.Brick {
 	return &metapb.Brick{Number: b.Number, Id: b.ID[:], Path: b.Path, Confirmed: b.Confirmed, FailedMs: toMs(b.Failed),
-		FullPercent: uint32(b.Full), Bytes: b.Capacity, Draining: b.Draining}
+		FullPercent: uint32(b.Full), Bytes: b.Capacity, Draining: b.Draining, Encrypted: b.Encrypted, Locked: b.Locked}
 }
 
 func brickOf(p *metapb.Brick) (Brick, error) {
 	id, err := idOf(p.Id, "brick id")
 	return Brick{Number: p.Number, ID: id, Path: p.Path, Confirmed: p.Confirmed, Failed: unixMs(p.FailedMs),
-		Full: int(p.FullPercent), Capacity: p.Bytes, Draining: p.Draining}, err
+		Full: int(p.FullPercent), Capacity: p.Bytes, Draining: p.Draining, Encrypted: p.Encrypted, Locked: p.Locked}, err
 }
 
 // absent reports whether a member's node is live but has not opened the member's brick.

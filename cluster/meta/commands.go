@@ -97,6 +97,7 @@ var commands = commandTable(
 	row(4, recordRewrites),
 	row(4, replaceBrick),
 	row(4, brickResponds),
+	row(4, requireEncryption),
 	row(4, (*State).renameSnapshot),
 	row(4, replaceNode),
 	row(4, advanceConversion),
@@ -128,7 +129,11 @@ func releaseOfFields(msg proto.Message) uint32 {
 	case *metapb.RemoveBrick:
 		in4 = c.MayBeFirst
 	case *metapb.BrickFailed:
-		in4 = c.Stalled
+		in4 = c.Stalled || c.Locked
+	case *metapb.Confirm:
+		in4 = c.Encrypted != nil
+	case *metapb.BrickSpace:
+		in4 = c.Encrypted != nil
 	case *metapb.BumpVVer:
 		in3 = c.Hard
 	case *metapb.UpdateNode:

@@ -15,6 +15,7 @@ import (
 func (s *State) encodeCluster(p *metapb.State) {
 	p.Name, p.TimesPermille, p.NextNode, p.NextGmap, p.NextEvent = s.name, s.times, uint32(s.nextNode), s.nextGMap, s.nextEvent
 	p.NextTimesPermille, p.FormerTimesPermille, p.TimesStep = uint32(s.scale.next), uint32(s.scale.former), s.scale.step
+	p.Encrypted = s.encrypted
 	p.CaCertificate, p.EncryptedCaKey = s.caCert, s.caKey
 	p.Conf, p.Trust, p.NoRebalance, p.Rebalancing = s.conf.encode(), s.trust.encode(), s.noRebalance, s.rebalancing
 	for _, r := range s.recovered {
@@ -31,6 +32,7 @@ func (s *State) encodeCluster(p *metapb.State) {
 			BrickBytes: v.Capacity, BrickPath: v.BrickPath, FirstDraining: v.FirstDraining, Numbered: v.Numbered, Hosts: v.Hosts}
 		node.Generation, node.Evicting = v.Generation, v.Evicting
 		node.BricksFollow, node.NoFirst = v.BricksFollow, v.NoFirst
+		node.FirstEncrypted, node.FirstLocked = v.FirstEncrypted, v.FirstLocked
 		p.Nodes = append(p.Nodes, node)
 	}
 	for _, g := range s.GMaps() {
@@ -78,6 +80,7 @@ func (s *State) encodeCluster(p *metapb.State) {
 func (s *State) decodeCluster(p *metapb.State) error {
 	s.name, s.times, s.nextNode, s.nextGMap, s.nextEvent = p.Name, p.TimesPermille, placement.NodeID(p.NextNode), p.NextGmap, p.NextEvent
 	s.scale = scaleChange{times.Permille(p.NextTimesPermille), times.Permille(p.FormerTimesPermille), p.TimesStep}
+	s.encrypted = p.Encrypted
 	s.caCert, s.caKey, s.conf = p.CaCertificate, p.EncryptedCaKey, confOf(p.Conf)
 	for _, r := range p.Recovered {
 		s.recovered = append(s.recovered, Recovered{Term: r.Term, Index: r.Index, Time: unixMs(r.UnixMs)})
@@ -94,6 +97,7 @@ func (s *State) decodeCluster(p *metapb.State) error {
 			BrickPath: v.BrickPath, FirstDraining: v.FirstDraining, Numbered: v.Numbered, Hosts: v.Hosts}
 		node.Generation, node.Evicting = v.Generation, v.Evicting
 		node.BricksFollow, node.NoFirst = v.BricksFollow, v.NoFirst
+		node.FirstEncrypted, node.FirstLocked = v.FirstEncrypted, v.FirstLocked
 		var err error
 		if node.Bricks, err = idsOf(v.Bricks, "brick id"); err != nil {
 			return err

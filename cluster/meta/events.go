@@ -53,6 +53,7 @@ const (
 	BrickReplaced       EventCode = "brick.replaced"
 	BrickRemoved        EventCode = "brick.removed"
 	BrickNotOpened      EventCode = "brick.not-opened"
+	EncryptionOff       EventCode = "cluster.encryption-off"
 	SpaceLow            EventCode = "space.low"
 	SpaceRecovered      EventCode = "space.recovered"
 	ReplicationFailed   EventCode = "snapshot.replication-failed"

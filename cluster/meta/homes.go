@@ -53,13 +53,13 @@ func AutoHome(s *State, d *Disk, now time.Time) placement.NodeID {
 		return 0
 	}
 	return slices.MinFunc(nodes, func(a, b *Node) int {
-		return cmp.Or(cmp.Compare(unfitness(a), unfitness(b)), cmp.Compare(disks[a.ID], disks[b.ID]), cmp.Compare(bytes[a.ID], bytes[b.ID]))
+		return cmp.Or(cmp.Compare(unfitness(s, a), unfitness(s, b)), cmp.Compare(disks[a.ID], disks[b.ID]), cmp.Compare(bytes[a.ID], bytes[b.ID]))
 	}).ID
 }
 
 // unfitness is 0 if a node is in service and has a brick that accepts data, and otherwise 1.
-func unfitness(v *Node) int {
-	if v.Down.IsZero() && !v.Maintenance && slices.ContainsFunc(v.AllBricks(), func(b Brick) bool { return v.Takes(&b) }) {
+func unfitness(s *State, v *Node) int {
+	if v.Down.IsZero() && !v.Maintenance && slices.ContainsFunc(v.AllBricks(), func(b Brick) bool { return v.Takes(&b) && !Barred(s, b) }) {
 		return 0
 	}
 	return 1
@@ -99,9 +99,17 @@ func placementAtHome(n *State, scheme string, home placement.NodeID) (*placement
 			"it cannot be a home, because it is a witness, is being drained or removed, or has been down for a long time",
 			"choose another node with --home NODE or --home auto, or use --home none")
 	}
+	if nodes, err = nodesForNewDisk(n, kind); err != nil {
+		return nil, err
+	}
+	if !accepts(home) {
+		return nil, refuse(ErrInvalid, namedNodeThing(n.NameOf(home)), "it cannot be a home, because it has no encrypted brick in service",
+			"choose another node with --home NODE or --home auto, or use --home none")
+	}
 	links := placement.HomeLinks
 	for _, g := range slices.Backward(n.GMaps()) {
-		if g.Home == home && g.Scheme == kind && !slices.ContainsFunc(n.Holders(g.ID), func(id placement.NodeID) bool { return !accepts(id) }) {
+		if g.Home == home && g.Scheme == kind && !usesBarred(n, g.ID) &&
+			!slices.ContainsFunc(n.Holders(g.ID), func(id placement.NodeID) bool { return !accepts(id) }) {
 			return g, nil
 		}
 		links += g.NumLinks
@@ -111,7 +119,7 @@ func placementAtHome(n *State, scheme string, home placement.NodeID) (*placement
 			fmt.Sprintf("the cluster has no room for another home (%d links are in use)", links-placement.HomeLinks),
 			"choose a home and a scheme that another disk already has (see `petal disk list`), or use --home none")
 	}
-	if fit := slices.DeleteFunc(slices.Clone(nodes), func(v *Node) bool { return v.ID != home && unfitness(v) > 0 }); len(fit) >= kind.Copies() {
+	if fit := slices.DeleteFunc(slices.Clone(nodes), func(v *Node) bool { return v.ID != home && unfitness(n, v) > 0 }); len(fit) >= kind.Copies() {
 		nodes = fit
 	}
 	g, err := placement.NewAtHome(n.nextGMap, kind, placesOf(nodes), home)

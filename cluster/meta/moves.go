@@ -90,6 +90,7 @@ func (s *State) rooms(now int64) (rooms []placement.Room) {
 
 // plan returns where all links should be.
 func (s *State) plan(rooms []placement.Room) []want {
+	rooms, reserve := barRooms(s, rooms)
 	var links []placement.Holding
 	for _, id := range s.Links() {
 		l := s.LinkInfo(id)
@@ -117,6 +118,7 @@ func (s *State) plan(rooms []placement.Room) []want {
 		}
 	}
 	s.planShards(rooms, wants)
+	planReserve(s, rooms, reserve, wants)
 	return wants
 }
 
@@ -127,10 +129,13 @@ func (s *State) plan(rooms []placement.Room) []want {
 func (c *Controller) wants(s *State, unixMs int64) []want {
 	p := &c.plan
 	rooms, gmaps := s.rooms(unixMs), [3]uint32{s.nextGMap, uint32(len(s.gmaps)), uint32(len(s.nodes))}
+	_, reserve := barRooms(s, rooms)
 	began := c.Clock()
 	stepped := p.links != s.links.root || p.shards != s.shards.root
-	if p.wants == nil || stepped && began >= p.again || p.gmaps != gmaps || p.even != s.rebalancing || !slices.Equal(p.rooms, rooms) {
-		*p = cachedPlan{links: s.links.root, shards: s.shards.root, gmaps: gmaps, even: s.rebalancing, rooms: rooms, wants: s.plan(rooms)}
+	if p.wants == nil || stepped && began >= p.again || p.gmaps != gmaps || p.even != s.rebalancing ||
+		!slices.Equal(p.rooms, rooms) || !slices.Equal(p.reserve, reserve) {
+		*p = cachedPlan{links: s.links.root, shards: s.shards.root, gmaps: gmaps, even: s.rebalancing, rooms: rooms, reserve: reserve,
+			wants: s.plan(rooms)}
 		now := c.Clock()
 		p.again = now + 10*(now-began)
 	}
@@ -139,13 +144,14 @@ func (c *Controller) wants(s *State, unixMs int64) []want {
 
 // cachedPlan is the controller's last plan, and what it was computed from.
 type cachedPlan struct {
-	links  *treeNode[placement.LinkID, *Link]
-	shards *treeNode[placement.LinkID, *Shards]
-	gmaps  [3]uint32 // the next placement number, the number of placements, and the number of nodes, on which homes depend
-	even   bool
-	rooms  []placement.Room
-	wants  []want
-	again  time.Duration // earliest time at which changed links alone cause a new plan
+	links   *treeNode[placement.LinkID, *Link]
+	shards  *treeNode[placement.LinkID, *Shards]
+	gmaps   [3]uint32 // the next placement number, the number of placements, and the number of nodes, on which homes depend
+	even    bool
+	rooms   []placement.Room
+	reserve []placement.Room // see barRooms
+	wants   []want
+	again   time.Duration // earliest time at which changed links alone cause a new plan
 }
 
 // need is the reason why a link must change its members. Higher values are more urgent.

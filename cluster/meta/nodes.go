@@ -51,6 +51,9 @@ type Node struct {
 	BrickPath   string    // Brick.Path of its first brick
 	Further     []Brick   // its other bricks, sorted by number; replaced, not modified
 
+	FirstEncrypted bool // Brick.Encrypted of its first brick
+	FirstLocked    bool // Brick.Locked of its first brick
+
 	FirstDraining bool   // Brick.Draining of its first brick
 	Numbered      uint32 // highest number of any removed brick
 

@@ -87,6 +87,7 @@ const (
 	Replacements       Feature = 4 // another machine can take the place of a dead node
 	Checkups           Feature = 4 // a node examines its machine on request, and accepts probes of the network
 	EqualBricks        Feature = 4 // a node starts without its first brick, and any brick can be removed or replaced
+	EncryptedBricks    Feature = 4 // the state records which bricks are encrypted or locked, and can require encryption
 	SlowDrives         Feature = 4 // a node sets a slow drive aside, and answers whether its drives lag
 	DiskHomes          Feature = 4 // one node can head all links of a disk
 	JobLists           Feature = 4 // a node answers which background jobs it runs

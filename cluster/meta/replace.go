@@ -257,7 +257,7 @@ func putBrick(n *State, node *Node, a adoption) error {
 		} else if err := n.blankBrick(node, b.Number, setBack, true); err != nil {
 			return err
 		}
-		b.Confirmed, b.Full, b.Draining = 0, 0, false
+		b.Confirmed, b.Full, b.Draining, b.Encrypted = 0, 0, false, false
 	}
 	b.ID, b.Path = ID(a.found.Id), a.found.Path
 	node.setBrick(b)

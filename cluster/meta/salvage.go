@@ -196,5 +196,7 @@ func (n *State) likelyPlacement() (*placement.GMap, error) {
 	if all := n.GMaps(); len(all) > 0 {
 		return all[len(all)-1], nil
 	}
+	defer func(was bool) { n.encrypted = was }(n.encrypted)
+	n.encrypted = false // the data exists already, on whichever bricks
 	return n.placementFor("stripe", int(n.NewLinks()))
 }

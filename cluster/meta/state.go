@@ -51,6 +51,7 @@ type State struct {
 	trust       trust
 	noRebalance bool
 	rebalancing bool // a requested rebalancing is in progress
+	encrypted   bool // bricks must be encrypted
 
 	clock            Clock
 	lockLimit        *time.Duration // nil means DefaultLockLimit

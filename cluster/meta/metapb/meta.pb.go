@@ -676,6 +676,7 @@ type State struct {
 	Troubles            []*Trouble             `protobuf:"bytes,260,rep,name=troubles,proto3" json:"troubles,omitempty"`                                         // by kind and subject
 	Guards              []*Guard               `protobuf:"bytes,261,rep,name=guards,proto3" json:"guards,omitempty"`                                             // by disk
 	LostBlocks          []*LostBlocks          `protobuf:"bytes,320,rep,name=lost_blocks,json=lostBlocks,proto3" json:"lost_blocks,omitempty"`                   // by link
+	Encrypted           bool                   `protobuf:"varint,440,opt,name=encrypted,proto3" json:"encrypted,omitempty"`                                      // bricks must be encrypted
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -1044,6 +1045,13 @@ func (x *State) GetLostBlocks() []*LostBlocks {
 		return x.LostBlocks
 	}
 	return nil
+}
+
+func (x *State) GetEncrypted() bool {
+	if x != nil {
+		return x.Encrypted
+	}
+	return false
 }
 
 // Delivery records which events have been sent to a receiver of notifications. As a command it replaces the
@@ -1768,36 +1776,38 @@ func (x *Session) GetNumbers() []uint64 {
 }
 
 type Node struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	Incarnation   uint64                 `protobuf:"varint,3,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
-	Bricks        [][]byte               `protobuf:"bytes,4,rep,name=bricks,proto3" json:"bricks,omitempty"` // uuids
-	Site          string                 `protobuf:"bytes,5,opt,name=site,proto3" json:"site,omitempty"`
-	Kind          NodeKind               `protobuf:"varint,6,opt,name=kind,proto3,enum=petal.meta.NodeKind" json:"kind,omitempty"`
-	Addresses     []string               `protobuf:"bytes,7,rep,name=addresses,proto3" json:"addresses,omitempty"`  // of the peer protocol
-	Portals       []string               `protobuf:"bytes,8,rep,name=portals,proto3" json:"portals,omitempty"`      // of iSCSI
-	Confirmed     uint64                 `protobuf:"varint,9,opt,name=confirmed,proto3" json:"confirmed,omitempty"` // latest incarnation that its first brick has stored
-	Release       uint32                 `protobuf:"varint,10,opt,name=release,proto3" json:"release,omitempty"`
-	DownSinceMs   int64                  `protobuf:"varint,11,opt,name=down_since_ms,json=downSinceMs,proto3" json:"down_since_ms,omitempty"` // unix; 0: up
-	Leaving       bool                   `protobuf:"varint,12,opt,name=leaving,proto3" json:"leaving,omitempty"`
-	JoinedMs      int64                  `protobuf:"varint,13,opt,name=joined_ms,json=joinedMs,proto3" json:"joined_ms,omitempty"`
-	FailedMs      int64                  `protobuf:"varint,14,opt,name=failed_ms,json=failedMs,proto3" json:"failed_ms,omitempty"`                // when its first brick failed, in Unix time; 0 if it has not
-	FullPercent   uint32                 `protobuf:"varint,40,opt,name=full_percent,json=fullPercent,proto3" json:"full_percent,omitempty"`       // highest usage threshold that its first brick exceeds; 0 if none
-	Draining      bool                   `protobuf:"varint,70,opt,name=draining,proto3" json:"draining,omitempty"`                                // its data is moving to other nodes, and it receives none
-	BrickBytes    uint64                 `protobuf:"varint,71,opt,name=brick_bytes,json=brickBytes,proto3" json:"brick_bytes,omitempty"`          // approximate capacity of its first brick; 0 if unknown
-	Further       []*Brick               `protobuf:"bytes,90,rep,name=further,proto3" json:"further,omitempty"`                                   // all bricks except the first
-	BrickPath     string                 `protobuf:"bytes,91,opt,name=brick_path,json=brickPath,proto3" json:"brick_path,omitempty"`              // of its first brick
-	Maintenance   bool                   `protobuf:"varint,92,opt,name=maintenance,proto3" json:"maintenance,omitempty"`                          // its copies are not rebuilt while it is down
-	FirstDraining bool                   `protobuf:"varint,93,opt,name=first_draining,json=firstDraining,proto3" json:"first_draining,omitempty"` // its first brick is draining
-	Numbered      uint32                 `protobuf:"varint,94,opt,name=numbered,proto3" json:"numbered,omitempty"`                                // highest number of any removed brick
-	Hosts         []string               `protobuf:"bytes,110,rep,name=hosts,proto3" json:"hosts,omitempty"`                                      // initiators located at its site
-	Generation    uint64                 `protobuf:"varint,300,opt,name=generation,proto3" json:"generation,omitempty"`                           // its incarnation when another machine last took its place; 0 if none has
-	Evicting      bool                   `protobuf:"varint,301,opt,name=evicting,proto3" json:"evicting,omitempty"`                               // raft's members still include the previous machine
-	BricksFollow  bool                   `protobuf:"varint,310,opt,name=bricks_follow,json=bricksFollow,proto3" json:"bricks_follow,omitempty"`   // of its latest Start
-	NoFirst       bool                   `protobuf:"varint,311,opt,name=no_first,json=noFirst,proto3" json:"no_first,omitempty"`                  // its first brick was removed
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Id             uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Name           string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Incarnation    uint64                 `protobuf:"varint,3,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	Bricks         [][]byte               `protobuf:"bytes,4,rep,name=bricks,proto3" json:"bricks,omitempty"` // uuids
+	Site           string                 `protobuf:"bytes,5,opt,name=site,proto3" json:"site,omitempty"`
+	Kind           NodeKind               `protobuf:"varint,6,opt,name=kind,proto3,enum=petal.meta.NodeKind" json:"kind,omitempty"`
+	Addresses      []string               `protobuf:"bytes,7,rep,name=addresses,proto3" json:"addresses,omitempty"`  // of the peer protocol
+	Portals        []string               `protobuf:"bytes,8,rep,name=portals,proto3" json:"portals,omitempty"`      // of iSCSI
+	Confirmed      uint64                 `protobuf:"varint,9,opt,name=confirmed,proto3" json:"confirmed,omitempty"` // latest incarnation that its first brick has stored
+	Release        uint32                 `protobuf:"varint,10,opt,name=release,proto3" json:"release,omitempty"`
+	DownSinceMs    int64                  `protobuf:"varint,11,opt,name=down_since_ms,json=downSinceMs,proto3" json:"down_since_ms,omitempty"` // unix; 0: up
+	Leaving        bool                   `protobuf:"varint,12,opt,name=leaving,proto3" json:"leaving,omitempty"`
+	JoinedMs       int64                  `protobuf:"varint,13,opt,name=joined_ms,json=joinedMs,proto3" json:"joined_ms,omitempty"`
+	FailedMs       int64                  `protobuf:"varint,14,opt,name=failed_ms,json=failedMs,proto3" json:"failed_ms,omitempty"`                    // when its first brick failed, in Unix time; 0 if it has not
+	FullPercent    uint32                 `protobuf:"varint,40,opt,name=full_percent,json=fullPercent,proto3" json:"full_percent,omitempty"`           // highest usage threshold that its first brick exceeds; 0 if none
+	Draining       bool                   `protobuf:"varint,70,opt,name=draining,proto3" json:"draining,omitempty"`                                    // its data is moving to other nodes, and it receives none
+	BrickBytes     uint64                 `protobuf:"varint,71,opt,name=brick_bytes,json=brickBytes,proto3" json:"brick_bytes,omitempty"`              // approximate capacity of its first brick; 0 if unknown
+	Further        []*Brick               `protobuf:"bytes,90,rep,name=further,proto3" json:"further,omitempty"`                                       // all bricks except the first
+	BrickPath      string                 `protobuf:"bytes,91,opt,name=brick_path,json=brickPath,proto3" json:"brick_path,omitempty"`                  // of its first brick
+	Maintenance    bool                   `protobuf:"varint,92,opt,name=maintenance,proto3" json:"maintenance,omitempty"`                              // its copies are not rebuilt while it is down
+	FirstDraining  bool                   `protobuf:"varint,93,opt,name=first_draining,json=firstDraining,proto3" json:"first_draining,omitempty"`     // its first brick is draining
+	Numbered       uint32                 `protobuf:"varint,94,opt,name=numbered,proto3" json:"numbered,omitempty"`                                    // highest number of any removed brick
+	Hosts          []string               `protobuf:"bytes,110,rep,name=hosts,proto3" json:"hosts,omitempty"`                                          // initiators located at its site
+	Generation     uint64                 `protobuf:"varint,300,opt,name=generation,proto3" json:"generation,omitempty"`                               // its incarnation when another machine last took its place; 0 if none has
+	Evicting       bool                   `protobuf:"varint,301,opt,name=evicting,proto3" json:"evicting,omitempty"`                                   // raft's members still include the previous machine
+	BricksFollow   bool                   `protobuf:"varint,310,opt,name=bricks_follow,json=bricksFollow,proto3" json:"bricks_follow,omitempty"`       // of its latest Start
+	NoFirst        bool                   `protobuf:"varint,311,opt,name=no_first,json=noFirst,proto3" json:"no_first,omitempty"`                      // its first brick was removed
+	FirstEncrypted bool                   `protobuf:"varint,440,opt,name=first_encrypted,json=firstEncrypted,proto3" json:"first_encrypted,omitempty"` // Brick.encrypted of its first brick
+	FirstLocked    bool                   `protobuf:"varint,441,opt,name=first_locked,json=firstLocked,proto3" json:"first_locked,omitempty"`          // Brick.locked of its first brick
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Node) Reset() {
@@ -2019,6 +2029,20 @@ func (x *Node) GetNoFirst() bool {
 	return false
 }
 
+func (x *Node) GetFirstEncrypted() bool {
+	if x != nil {
+		return x.FirstEncrypted
+	}
+	return false
+}
+
+func (x *Node) GetFirstLocked() bool {
+	if x != nil {
+		return x.FirstLocked
+	}
+	return false
+}
+
 // Brick is a node's brick other than the first.
 type Brick struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2029,7 +2053,9 @@ type Brick struct {
 	FailedMs      int64                  `protobuf:"varint,5,opt,name=failed_ms,json=failedMs,proto3" json:"failed_ms,omitempty"`
 	FullPercent   uint32                 `protobuf:"varint,6,opt,name=full_percent,json=fullPercent,proto3" json:"full_percent,omitempty"`
 	Bytes         uint64                 `protobuf:"varint,7,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	Draining      bool                   `protobuf:"varint,8,opt,name=draining,proto3" json:"draining,omitempty"` // its data is moving to other bricks, and it receives none
+	Draining      bool                   `protobuf:"varint,8,opt,name=draining,proto3" json:"draining,omitempty"`     // its data is moving to other bricks, and it receives none
+	Encrypted     bool                   `protobuf:"varint,440,opt,name=encrypted,proto3" json:"encrypted,omitempty"` // all its drives are encrypted
+	Locked        bool                   `protobuf:"varint,441,opt,name=locked,proto3" json:"locked,omitempty"`       // it has failed because its drive was not unlocked
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2116,6 +2142,20 @@ func (x *Brick) GetBytes() uint64 {
 func (x *Brick) GetDraining() bool {
 	if x != nil {
 		return x.Draining
+	}
+	return false
+}
+
+func (x *Brick) GetEncrypted() bool {
+	if x != nil {
+		return x.Encrypted
+	}
+	return false
+}
+
+func (x *Brick) GetLocked() bool {
+	if x != nil {
+		return x.Locked
 	}
 	return false
 }
@@ -5947,6 +5987,7 @@ type Command struct {
 	//	*Command_SealsRestored
 	//	*Command_SetTrouble
 	//	*Command_SetGuard
+	//	*Command_RequireEncryption
 	//	*Command_SetTimeScale
 	//	*Command_AdvanceTimeScale
 	//	*Command_RenameSnapshot
@@ -6700,6 +6741,15 @@ func (x *Command) GetSetGuard() *Guard {
 	return nil
 }
 
+func (x *Command) GetRequireEncryption() *RequireEncryption {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_RequireEncryption); ok {
+			return x.RequireEncryption
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetSetTimeScale() *SetTimeScale {
 	if x != nil {
 		if x, ok := x.Kind.(*Command_SetTimeScale); ok {
@@ -7075,6 +7125,10 @@ type Command_SetGuard struct {
 	SetGuard *Guard `protobuf:"bytes,261,opt,name=set_guard,json=setGuard,proto3,oneof"`
 }
 
+type Command_RequireEncryption struct {
+	RequireEncryption *RequireEncryption `protobuf:"bytes,440,opt,name=require_encryption,json=requireEncryption,proto3,oneof"`
+}
+
 type Command_SetTimeScale struct {
 	SetTimeScale *SetTimeScale `protobuf:"bytes,330,opt,name=set_time_scale,json=setTimeScale,proto3,oneof"`
 }
@@ -7250,6 +7304,8 @@ func (*Command_SealsRestored) isCommand_Kind() {}
 func (*Command_SetTrouble) isCommand_Kind() {}
 
 func (*Command_SetGuard) isCommand_Kind() {}
+
+func (*Command_RequireEncryption) isCommand_Kind() {}
 
 func (*Command_SetTimeScale) isCommand_Kind() {}
 
@@ -7899,7 +7955,8 @@ type Confirm struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
 	Incarnation   uint64                 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
-	Brick         uint32                 `protobuf:"varint,90,opt,name=brick,proto3" json:"brick,omitempty"` // its number; 0: the first
+	Brick         uint32                 `protobuf:"varint,90,opt,name=brick,proto3" json:"brick,omitempty"`                // its number; 0: the first
+	Encrypted     *bool                  `protobuf:"varint,440,opt,name=encrypted,proto3,oneof" json:"encrypted,omitempty"` // absent: as before
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7953,6 +8010,13 @@ func (x *Confirm) GetBrick() uint32 {
 		return x.Brick
 	}
 	return 0
+}
+
+func (x *Confirm) GetEncrypted() bool {
+	if x != nil && x.Encrypted != nil {
+		return *x.Encrypted
+	}
+	return false
 }
 
 // OpenBrick reports that a node is about to serve a brick. An unknown brick gets a number.
@@ -10790,6 +10854,51 @@ func (x *SetTimeScale) GetPermille() uint32 {
 	return 0
 }
 
+// RequireEncryption keeps new data off bricks that are not encrypted.
+type RequireEncryption struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Off           bool                   `protobuf:"varint,1,opt,name=off,proto3" json:"off,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RequireEncryption) Reset() {
+	*x = RequireEncryption{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RequireEncryption) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RequireEncryption) ProtoMessage() {}
+
+func (x *RequireEncryption) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RequireEncryption.ProtoReflect.Descriptor instead.
+func (*RequireEncryption) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
+}
+
+func (x *RequireEncryption) GetOff() bool {
+	if x != nil {
+		return x.Off
+	}
+	return false
+}
+
 // AdvanceTimeScale takes the next step of that change. The leader proposes it.
 type AdvanceTimeScale struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -10800,7 +10909,7 @@ type AdvanceTimeScale struct {
 
 func (x *AdvanceTimeScale) Reset() {
 	*x = AdvanceTimeScale{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10812,7 +10921,7 @@ func (x *AdvanceTimeScale) String() string {
 func (*AdvanceTimeScale) ProtoMessage() {}
 
 func (x *AdvanceTimeScale) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10825,7 +10934,7 @@ func (x *AdvanceTimeScale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceTimeScale.ProtoReflect.Descriptor instead.
 func (*AdvanceTimeScale) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *AdvanceTimeScale) GetStep() uint64 {
@@ -10845,7 +10954,7 @@ type Hosts struct {
 
 func (x *Hosts) Reset() {
 	*x = Hosts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10857,7 +10966,7 @@ func (x *Hosts) String() string {
 func (*Hosts) ProtoMessage() {}
 
 func (x *Hosts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10870,7 +10979,7 @@ func (x *Hosts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hosts.ProtoReflect.Descriptor instead.
 func (*Hosts) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *Hosts) GetNames() []string {
@@ -10888,13 +10997,14 @@ type BrickFailed struct {
 	Why           string                 `protobuf:"bytes,3,opt,name=why,proto3" json:"why,omitempty"`
 	Brick         uint32                 `protobuf:"varint,90,opt,name=brick,proto3" json:"brick,omitempty"`      // its number; 0: the first
 	Stalled       bool                   `protobuf:"varint,310,opt,name=stalled,proto3" json:"stalled,omitempty"` // its drive hangs or is far too slow, and may recover
+	Locked        bool                   `protobuf:"varint,440,opt,name=locked,proto3" json:"locked,omitempty"`   // its drive is encrypted and has not been unlocked
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *BrickFailed) Reset() {
 	*x = BrickFailed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10906,7 +11016,7 @@ func (x *BrickFailed) String() string {
 func (*BrickFailed) ProtoMessage() {}
 
 func (x *BrickFailed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10919,7 +11029,7 @@ func (x *BrickFailed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickFailed.ProtoReflect.Descriptor instead.
 func (*BrickFailed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *BrickFailed) GetNode() uint32 {
@@ -10957,6 +11067,13 @@ func (x *BrickFailed) GetStalled() bool {
 	return false
 }
 
+func (x *BrickFailed) GetLocked() bool {
+	if x != nil {
+		return x.Locked
+	}
+	return false
+}
+
 // BrickSpace reports the capacity of a brick, and that its usage has crossed a threshold.
 type BrickSpace struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -10966,13 +11083,14 @@ type BrickSpace struct {
 	Bytes         uint64                 `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`                                // capacity
 	Brick         uint32                 `protobuf:"varint,90,opt,name=brick,proto3" json:"brick,omitempty"`                               // its number; 0: the first
 	Path          string                 `protobuf:"bytes,91,opt,name=path,proto3" json:"path,omitempty"`                                  // of its directory; empty: as before
+	Encrypted     *bool                  `protobuf:"varint,440,opt,name=encrypted,proto3,oneof" json:"encrypted,omitempty"`                // absent: as before
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *BrickSpace) Reset() {
 	*x = BrickSpace{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10984,7 +11102,7 @@ func (x *BrickSpace) String() string {
 func (*BrickSpace) ProtoMessage() {}
 
 func (x *BrickSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10997,7 +11115,7 @@ func (x *BrickSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickSpace.ProtoReflect.Descriptor instead.
 func (*BrickSpace) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *BrickSpace) GetNode() uint32 {
@@ -11042,6 +11160,13 @@ func (x *BrickSpace) GetPath() string {
 	return ""
 }
 
+func (x *BrickSpace) GetEncrypted() bool {
+	if x != nil && x.Encrypted != nil {
+		return *x.Encrypted
+	}
+	return false
+}
+
 // Note adds an event.
 type Note struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -11057,7 +11182,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11069,7 +11194,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11082,7 +11207,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *Note) GetKind() string {
@@ -11159,7 +11284,7 @@ type CreateDisk struct {
 
 func (x *CreateDisk) Reset() {
 	*x = CreateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11171,7 +11296,7 @@ func (x *CreateDisk) String() string {
 func (*CreateDisk) ProtoMessage() {}
 
 func (x *CreateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11184,7 +11309,7 @@ func (x *CreateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateDisk.ProtoReflect.Descriptor instead.
 func (*CreateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *CreateDisk) GetId() []byte {
@@ -11372,7 +11497,7 @@ type StepCopy struct {
 
 func (x *StepCopy) Reset() {
 	*x = StepCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11384,7 +11509,7 @@ func (x *StepCopy) String() string {
 func (*StepCopy) ProtoMessage() {}
 
 func (x *StepCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11397,7 +11522,7 @@ func (x *StepCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepCopy.ProtoReflect.Descriptor instead.
 func (*StepCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *StepCopy) GetDisk() []byte {
@@ -11468,7 +11593,7 @@ type AdvanceConversion struct {
 
 func (x *AdvanceConversion) Reset() {
 	*x = AdvanceConversion{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11480,7 +11605,7 @@ func (x *AdvanceConversion) String() string {
 func (*AdvanceConversion) ProtoMessage() {}
 
 func (x *AdvanceConversion) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11493,7 +11618,7 @@ func (x *AdvanceConversion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceConversion.ProtoReflect.Descriptor instead.
 func (*AdvanceConversion) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *AdvanceConversion) GetDisk() []byte {
@@ -11527,7 +11652,7 @@ type ReleaseHold struct {
 
 func (x *ReleaseHold) Reset() {
 	*x = ReleaseHold{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11539,7 +11664,7 @@ func (x *ReleaseHold) String() string {
 func (*ReleaseHold) ProtoMessage() {}
 
 func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11552,7 +11677,7 @@ func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseHold.ProtoReflect.Descriptor instead.
 func (*ReleaseHold) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *ReleaseHold) GetCut() []byte {
@@ -11577,7 +11702,7 @@ type Cut struct {
 
 func (x *Cut) Reset() {
 	*x = Cut{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11589,7 +11714,7 @@ func (x *Cut) String() string {
 func (*Cut) ProtoMessage() {}
 
 func (x *Cut) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11602,7 +11727,7 @@ func (x *Cut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cut.ProtoReflect.Descriptor instead.
 func (*Cut) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *Cut) GetCut() []byte {
@@ -11656,7 +11781,7 @@ type CutDisk struct {
 
 func (x *CutDisk) Reset() {
 	*x = CutDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11668,7 +11793,7 @@ func (x *CutDisk) String() string {
 func (*CutDisk) ProtoMessage() {}
 
 func (x *CutDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11681,7 +11806,7 @@ func (x *CutDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutDisk.ProtoReflect.Descriptor instead.
 func (*CutDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *CutDisk) GetDisk() []byte {
@@ -11750,7 +11875,7 @@ type GMapVersions struct {
 
 func (x *GMapVersions) Reset() {
 	*x = GMapVersions{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11762,7 +11887,7 @@ func (x *GMapVersions) String() string {
 func (*GMapVersions) ProtoMessage() {}
 
 func (x *GMapVersions) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11775,7 +11900,7 @@ func (x *GMapVersions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GMapVersions.ProtoReflect.Descriptor instead.
 func (*GMapVersions) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *GMapVersions) GetGmap() uint32 {
@@ -11801,7 +11926,7 @@ type RemoveSchedule struct {
 
 func (x *RemoveSchedule) Reset() {
 	*x = RemoveSchedule{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11813,7 +11938,7 @@ func (x *RemoveSchedule) String() string {
 func (*RemoveSchedule) ProtoMessage() {}
 
 func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11826,7 +11951,7 @@ func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSchedule.ProtoReflect.Descriptor instead.
 func (*RemoveSchedule) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *RemoveSchedule) GetName() string {
@@ -11845,7 +11970,7 @@ type RemoveReplication struct {
 
 func (x *RemoveReplication) Reset() {
 	*x = RemoveReplication{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11857,7 +11982,7 @@ func (x *RemoveReplication) String() string {
 func (*RemoveReplication) ProtoMessage() {}
 
 func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11870,7 +11995,7 @@ func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplication.ProtoReflect.Descriptor instead.
 func (*RemoveReplication) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *RemoveReplication) GetDisk() []byte {
@@ -11892,7 +12017,7 @@ type NoteReplicated struct {
 
 func (x *NoteReplicated) Reset() {
 	*x = NoteReplicated{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11904,7 +12029,7 @@ func (x *NoteReplicated) String() string {
 func (*NoteReplicated) ProtoMessage() {}
 
 func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11917,7 +12042,7 @@ func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteReplicated.ProtoReflect.Descriptor instead.
 func (*NoteReplicated) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *NoteReplicated) GetDisk() []byte {
@@ -11954,7 +12079,7 @@ type MergeEpoch struct {
 
 func (x *MergeEpoch) Reset() {
 	*x = MergeEpoch{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11966,7 +12091,7 @@ func (x *MergeEpoch) String() string {
 func (*MergeEpoch) ProtoMessage() {}
 
 func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11979,7 +12104,7 @@ func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeEpoch.ProtoReflect.Descriptor instead.
 func (*MergeEpoch) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{129}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *MergeEpoch) GetFamily() uint32 {
@@ -12020,7 +12145,7 @@ type DeleteSnapshot struct {
 
 func (x *DeleteSnapshot) Reset() {
 	*x = DeleteSnapshot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12032,7 +12157,7 @@ func (x *DeleteSnapshot) String() string {
 func (*DeleteSnapshot) ProtoMessage() {}
 
 func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12045,7 +12170,7 @@ func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshot.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{130}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *DeleteSnapshot) GetDisk() string {
@@ -12080,7 +12205,7 @@ type UpdateDisk struct {
 
 func (x *UpdateDisk) Reset() {
 	*x = UpdateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12092,7 +12217,7 @@ func (x *UpdateDisk) String() string {
 func (*UpdateDisk) ProtoMessage() {}
 
 func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12105,7 +12230,7 @@ func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateDisk.ProtoReflect.Descriptor instead.
 func (*UpdateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{131}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *UpdateDisk) GetName() string {
@@ -12189,7 +12314,7 @@ type DeleteDisk struct {
 
 func (x *DeleteDisk) Reset() {
 	*x = DeleteDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12201,7 +12326,7 @@ func (x *DeleteDisk) String() string {
 func (*DeleteDisk) ProtoMessage() {}
 
 func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12214,7 +12339,7 @@ func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteDisk.ProtoReflect.Descriptor instead.
 func (*DeleteDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{132}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *DeleteDisk) GetName() string {
@@ -12249,7 +12374,7 @@ type FamilyFreed struct {
 
 func (x *FamilyFreed) Reset() {
 	*x = FamilyFreed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12261,7 +12386,7 @@ func (x *FamilyFreed) String() string {
 func (*FamilyFreed) ProtoMessage() {}
 
 func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12274,7 +12399,7 @@ func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FamilyFreed.ProtoReflect.Descriptor instead.
 func (*FamilyFreed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{133}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *FamilyFreed) GetFamily() uint32 {
@@ -12307,7 +12432,7 @@ type CreateTarget struct {
 
 func (x *CreateTarget) Reset() {
 	*x = CreateTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12319,7 +12444,7 @@ func (x *CreateTarget) String() string {
 func (*CreateTarget) ProtoMessage() {}
 
 func (x *CreateTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12332,7 +12457,7 @@ func (x *CreateTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTarget.ProtoReflect.Descriptor instead.
 func (*CreateTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{134}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *CreateTarget) GetName() string {
@@ -12352,7 +12477,7 @@ type DeleteTarget struct {
 
 func (x *DeleteTarget) Reset() {
 	*x = DeleteTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12364,7 +12489,7 @@ func (x *DeleteTarget) String() string {
 func (*DeleteTarget) ProtoMessage() {}
 
 func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12377,7 +12502,7 @@ func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTarget.ProtoReflect.Descriptor instead.
 func (*DeleteTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{135}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *DeleteTarget) GetName() string {
@@ -12411,7 +12536,7 @@ type MapLun struct {
 
 func (x *MapLun) Reset() {
 	*x = MapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12423,7 +12548,7 @@ func (x *MapLun) String() string {
 func (*MapLun) ProtoMessage() {}
 
 func (x *MapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12436,7 +12561,7 @@ func (x *MapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapLun.ProtoReflect.Descriptor instead.
 func (*MapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{136}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *MapLun) GetTarget() string {
@@ -12513,7 +12638,7 @@ type UnmapLun struct {
 
 func (x *UnmapLun) Reset() {
 	*x = UnmapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12525,7 +12650,7 @@ func (x *UnmapLun) String() string {
 func (*UnmapLun) ProtoMessage() {}
 
 func (x *UnmapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12538,7 +12663,7 @@ func (x *UnmapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmapLun.ProtoReflect.Descriptor instead.
 func (*UnmapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{137}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *UnmapLun) GetTarget() string {
@@ -12573,7 +12698,7 @@ type SetAcl struct {
 
 func (x *SetAcl) Reset() {
 	*x = SetAcl{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12585,7 +12710,7 @@ func (x *SetAcl) String() string {
 func (*SetAcl) ProtoMessage() {}
 
 func (x *SetAcl) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12598,7 +12723,7 @@ func (x *SetAcl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAcl.ProtoReflect.Descriptor instead.
 func (*SetAcl) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{138}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *SetAcl) GetTarget() string {
@@ -12634,7 +12759,7 @@ type SetChap struct {
 
 func (x *SetChap) Reset() {
 	*x = SetChap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12646,7 +12771,7 @@ func (x *SetChap) String() string {
 func (*SetChap) ProtoMessage() {}
 
 func (x *SetChap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12659,7 +12784,7 @@ func (x *SetChap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChap.ProtoReflect.Descriptor instead.
 func (*SetChap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{139}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *SetChap) GetTarget() string {
@@ -12688,7 +12813,7 @@ type SwapReservation struct {
 
 func (x *SwapReservation) Reset() {
 	*x = SwapReservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12700,7 +12825,7 @@ func (x *SwapReservation) String() string {
 func (*SwapReservation) ProtoMessage() {}
 
 func (x *SwapReservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12713,7 +12838,7 @@ func (x *SwapReservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwapReservation.ProtoReflect.Descriptor instead.
 func (*SwapReservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{140}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *SwapReservation) GetDisk() []byte {
@@ -12768,7 +12893,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12780,7 +12905,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12793,7 +12918,7 @@ func (x *Message) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Message.ProtoReflect.Descriptor instead.
 func (*Message) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{141}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *Message) GetKind() isMessage_Kind {
@@ -12989,7 +13114,7 @@ type Forgot struct {
 
 func (x *Forgot) Reset() {
 	*x = Forgot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13001,7 +13126,7 @@ func (x *Forgot) String() string {
 func (*Forgot) ProtoMessage() {}
 
 func (x *Forgot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13014,7 +13139,7 @@ func (x *Forgot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forgot.ProtoReflect.Descriptor instead.
 func (*Forgot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{142}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *Forgot) GetLast() uint64 {
@@ -13038,7 +13163,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13050,7 +13175,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13063,7 +13188,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{143}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *Renew) GetSentNs() int64 {
@@ -13118,7 +13243,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13130,7 +13255,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13143,7 +13268,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{144}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *Grant) GetSentNs() int64 {
@@ -13212,7 +13337,7 @@ type Propose struct {
 
 func (x *Propose) Reset() {
 	*x = Propose{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13224,7 +13349,7 @@ func (x *Propose) String() string {
 func (*Propose) ProtoMessage() {}
 
 func (x *Propose) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13237,7 +13362,7 @@ func (x *Propose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Propose.ProtoReflect.Descriptor instead.
 func (*Propose) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{145}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *Propose) GetProposal() []byte {
@@ -13262,7 +13387,7 @@ type Refused struct {
 
 func (x *Refused) Reset() {
 	*x = Refused{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13274,7 +13399,7 @@ func (x *Refused) String() string {
 func (*Refused) ProtoMessage() {}
 
 func (x *Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13287,7 +13412,7 @@ func (x *Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refused.ProtoReflect.Descriptor instead.
 func (*Refused) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{146}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *Refused) GetSession() uint64 {
@@ -13347,7 +13472,7 @@ type Piece struct {
 
 func (x *Piece) Reset() {
 	*x = Piece{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13359,7 +13484,7 @@ func (x *Piece) String() string {
 func (*Piece) ProtoMessage() {}
 
 func (x *Piece) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13372,7 +13497,7 @@ func (x *Piece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Piece.ProtoReflect.Descriptor instead.
 func (*Piece) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{147}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *Piece) GetId() uint64 {
@@ -13427,7 +13552,7 @@ type PieceAck struct {
 
 func (x *PieceAck) Reset() {
 	*x = PieceAck{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13439,7 +13564,7 @@ func (x *PieceAck) String() string {
 func (*PieceAck) ProtoMessage() {}
 
 func (x *PieceAck) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13452,7 +13577,7 @@ func (x *PieceAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PieceAck.ProtoReflect.Descriptor instead.
 func (*PieceAck) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{148}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *PieceAck) GetId() uint64 {
@@ -13484,7 +13609,7 @@ type Complaint struct {
 
 func (x *Complaint) Reset() {
 	*x = Complaint{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13496,7 +13621,7 @@ func (x *Complaint) String() string {
 func (*Complaint) ProtoMessage() {}
 
 func (x *Complaint) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13509,7 +13634,7 @@ func (x *Complaint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complaint.ProtoReflect.Descriptor instead.
 func (*Complaint) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{149}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *Complaint) GetGmap() uint32 {
@@ -13564,7 +13689,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13576,7 +13701,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13589,7 +13714,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{150}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *Release) GetIncarnation() uint64 {
@@ -13610,7 +13735,7 @@ type Death struct {
 
 func (x *Death) Reset() {
 	*x = Death{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13622,7 +13747,7 @@ func (x *Death) String() string {
 func (*Death) ProtoMessage() {}
 
 func (x *Death) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13635,7 +13760,7 @@ func (x *Death) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Death.ProtoReflect.Descriptor instead.
 func (*Death) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{151}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *Death) GetNode() uint32 {
@@ -13661,7 +13786,7 @@ type LimitTarget_Texts struct {
 
 func (x *LimitTarget_Texts) Reset() {
 	*x = LimitTarget_Texts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13673,7 +13798,7 @@ func (x *LimitTarget_Texts) String() string {
 func (*LimitTarget_Texts) ProtoMessage() {}
 
 func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13705,7 +13830,7 @@ type LimitTarget_Numbers struct {
 
 func (x *LimitTarget_Numbers) Reset() {
 	*x = LimitTarget_Numbers{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13717,7 +13842,7 @@ func (x *LimitTarget_Numbers) String() string {
 func (*LimitTarget_Numbers) ProtoMessage() {}
 
 func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13774,7 +13899,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12'\n" +
-	"\x05state\x18\x04 \x01(\v2\x11.petal.meta.StateR\x05state\"\x80\x11\n" +
+	"\x05state\x18\x04 \x01(\v2\x11.petal.meta.StateR\x05state\"\x9f\x11\n" +
 	"\x05State\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12\x1f\n" +
@@ -13835,7 +13960,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\btroubles\x18\x84\x02 \x03(\v2\x13.petal.meta.TroubleR\btroubles\x12*\n" +
 	"\x06guards\x18\x85\x02 \x03(\v2\x11.petal.meta.GuardR\x06guards\x128\n" +
 	"\vlost_blocks\x18\xc0\x02 \x03(\v2\x16.petal.meta.LostBlocksR\n" +
-	"lostBlocksB\x0f\n" +
+	"lostBlocks\x12\x1d\n" +
+	"\tencrypted\x18\xb8\x03 \x01(\bR\tencryptedB\x0f\n" +
 	"\r_lock_limit_s\"\xb6\x01\n" +
 	"\bDelivery\x12\x1a\n" +
 	"\breceiver\x18\x01 \x01(\tR\breceiver\x12\x12\n" +
@@ -13892,7 +14018,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x14\n" +
 	"\x05floor\x18\x03 \x01(\x04R\x05floor\x12\x18\n" +
-	"\anumbers\x18\x04 \x03(\x04R\anumbers\"\xb1\x06\n" +
+	"\anumbers\x18\x04 \x03(\x04R\anumbers\"\xff\x06\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -13925,7 +14051,9 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"generation\x12\x1b\n" +
 	"\bevicting\x18\xad\x02 \x01(\bR\bevicting\x12$\n" +
 	"\rbricks_follow\x18\xb6\x02 \x01(\bR\fbricksFollow\x12\x1a\n" +
-	"\bno_first\x18\xb7\x02 \x01(\bR\anoFirst\"\xd3\x01\n" +
+	"\bno_first\x18\xb7\x02 \x01(\bR\anoFirst\x12(\n" +
+	"\x0ffirst_encrypted\x18\xb8\x03 \x01(\bR\x0efirstEncrypted\x12\"\n" +
+	"\ffirst_locked\x18\xb9\x03 \x01(\bR\vfirstLocked\"\x8b\x02\n" +
 	"\x05Brick\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x12\n" +
@@ -13934,7 +14062,9 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\tfailed_ms\x18\x05 \x01(\x03R\bfailedMs\x12!\n" +
 	"\ffull_percent\x18\x06 \x01(\rR\vfullPercent\x12\x14\n" +
 	"\x05bytes\x18\a \x01(\x04R\x05bytes\x12\x1a\n" +
-	"\bdraining\x18\b \x01(\bR\bdraining\"\xff\x02\n" +
+	"\bdraining\x18\b \x01(\bR\bdraining\x12\x1d\n" +
+	"\tencrypted\x18\xb8\x03 \x01(\bR\tencrypted\x12\x17\n" +
+	"\x06locked\x18\xb9\x03 \x01(\bR\x06locked\"\xff\x02\n" +
 	"\x04Link\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\rR\bposition\x12\x10\n" +
@@ -14273,7 +14403,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\aRetired\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\rR\x06number\x12\x12\n" +
-	"\x04disk\x18\x03 \x01(\fR\x04disk\"\xd4&\n" +
+	"\x04disk\x18\x03 \x01(\fR\x04disk\"\xa5'\n" +
 	"\aCommand\x12&\n" +
 	"\x04init\x18\x01 \x01(\v2\x10.petal.meta.InitH\x00R\x04init\x12)\n" +
 	"\x05start\x18\x02 \x01(\v2\x11.petal.meta.StartH\x00R\x05start\x129\n" +
@@ -14368,7 +14498,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x0eseals_restored\x18\xc2\x02 \x01(\v2\x19.petal.meta.SealsRestoredH\x00R\rsealsRestored\x127\n" +
 	"\vset_trouble\x18\x84\x02 \x01(\v2\x13.petal.meta.TroubleH\x00R\n" +
 	"setTrouble\x121\n" +
-	"\tset_guard\x18\x85\x02 \x01(\v2\x11.petal.meta.GuardH\x00R\bsetGuard\x12A\n" +
+	"\tset_guard\x18\x85\x02 \x01(\v2\x11.petal.meta.GuardH\x00R\bsetGuard\x12O\n" +
+	"\x12require_encryption\x18\xb8\x03 \x01(\v2\x1d.petal.meta.RequireEncryptionH\x00R\x11requireEncryption\x12A\n" +
 	"\x0eset_time_scale\x18\xca\x02 \x01(\v2\x18.petal.meta.SetTimeScaleH\x00R\fsetTimeScale\x12M\n" +
 	"\x12advance_time_scale\x18\xcb\x02 \x01(\v2\x1c.petal.meta.AdvanceTimeScaleH\x00R\x10advanceTimeScale\x12F\n" +
 	"\x0frename_snapshot\x18\x86\x02 \x01(\v2\x1a.petal.meta.RenameSnapshotH\x00R\x0erenameSnapshot\x12=\n" +
@@ -14440,11 +14571,14 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\n" +
 	"holds_data\x18\x04 \x01(\bR\tholdsData\"\x1b\n" +
 	"\x05Leave\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"U\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\x87\x01\n" +
 	"\aConfirm\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x14\n" +
-	"\x05brick\x18Z \x01(\rR\x05brick\"\xd0\x01\n" +
+	"\x05brick\x18Z \x01(\rR\x05brick\x12\"\n" +
+	"\tencrypted\x18\xb8\x03 \x01(\bH\x00R\tencrypted\x88\x01\x01B\f\n" +
+	"\n" +
+	"_encrypted\"\xd0\x01\n" +
 	"\tOpenBrick\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x0e\n" +
@@ -14680,17 +14814,20 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05hosts\x18n \x01(\v2\x11.petal.meta.HostsR\x05hostsB\a\n" +
 	"\x05_site\"*\n" +
 	"\fSetTimeScale\x12\x1a\n" +
-	"\bpermille\x18\x01 \x01(\rR\bpermille\"&\n" +
+	"\bpermille\x18\x01 \x01(\rR\bpermille\"%\n" +
+	"\x11RequireEncryption\x12\x10\n" +
+	"\x03off\x18\x01 \x01(\bR\x03off\"&\n" +
 	"\x10AdvanceTimeScale\x12\x12\n" +
 	"\x04step\x18\x01 \x01(\x04R\x04step\"\x1d\n" +
 	"\x05Hosts\x12\x14\n" +
-	"\x05names\x18\x01 \x03(\tR\x05names\"\x86\x01\n" +
+	"\x05names\x18\x01 \x03(\tR\x05names\"\x9f\x01\n" +
 	"\vBrickFailed\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x10\n" +
 	"\x03why\x18\x03 \x01(\tR\x03why\x12\x14\n" +
 	"\x05brick\x18Z \x01(\rR\x05brick\x12\x19\n" +
-	"\astalled\x18\xb6\x02 \x01(\bR\astalled\"\xa5\x01\n" +
+	"\astalled\x18\xb6\x02 \x01(\bR\astalled\x12\x17\n" +
+	"\x06locked\x18\xb8\x03 \x01(\bR\x06locked\"\xd7\x01\n" +
 	"\n" +
 	"BrickSpace\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
@@ -14698,7 +14835,10 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\ffull_percent\x18\x03 \x01(\rR\vfullPercent\x12\x14\n" +
 	"\x05bytes\x18\x04 \x01(\x04R\x05bytes\x12\x14\n" +
 	"\x05brick\x18Z \x01(\rR\x05brick\x12\x12\n" +
-	"\x04path\x18[ \x01(\tR\x04path\"\xa9\x01\n" +
+	"\x04path\x18[ \x01(\tR\x04path\x12\"\n" +
+	"\tencrypted\x18\xb8\x03 \x01(\bH\x00R\tencrypted\x88\x01\x01B\f\n" +
+	"\n" +
+	"_encrypted\"\xa9\x01\n" +
 	"\x04Note\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x12\x12\n" +
@@ -14946,7 +15086,7 @@ func file_cluster_meta_metapb_meta_proto_rawDescGZIP() []byte {
 }
 
 var file_cluster_meta_metapb_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 154)
+var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 155)
 var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(NodeKind)(0),               // 0: petal.meta.NodeKind
 	(ScrubFindingKind)(0),       // 1: petal.meta.ScrubFindingKind
@@ -15066,46 +15206,47 @@ var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(*SetCA)(nil),               // 115: petal.meta.SetCA
 	(*UpdateNode)(nil),          // 116: petal.meta.UpdateNode
 	(*SetTimeScale)(nil),        // 117: petal.meta.SetTimeScale
-	(*AdvanceTimeScale)(nil),    // 118: petal.meta.AdvanceTimeScale
-	(*Hosts)(nil),               // 119: petal.meta.Hosts
-	(*BrickFailed)(nil),         // 120: petal.meta.BrickFailed
-	(*BrickSpace)(nil),          // 121: petal.meta.BrickSpace
-	(*Note)(nil),                // 122: petal.meta.Note
-	(*CreateDisk)(nil),          // 123: petal.meta.CreateDisk
-	(*StepCopy)(nil),            // 124: petal.meta.StepCopy
-	(*AdvanceConversion)(nil),   // 125: petal.meta.AdvanceConversion
-	(*ReleaseHold)(nil),         // 126: petal.meta.ReleaseHold
-	(*Cut)(nil),                 // 127: petal.meta.Cut
-	(*CutDisk)(nil),             // 128: petal.meta.CutDisk
-	(*GMapVersions)(nil),        // 129: petal.meta.GMapVersions
-	(*RemoveSchedule)(nil),      // 130: petal.meta.RemoveSchedule
-	(*RemoveReplication)(nil),   // 131: petal.meta.RemoveReplication
-	(*NoteReplicated)(nil),      // 132: petal.meta.NoteReplicated
-	(*MergeEpoch)(nil),          // 133: petal.meta.MergeEpoch
-	(*DeleteSnapshot)(nil),      // 134: petal.meta.DeleteSnapshot
-	(*UpdateDisk)(nil),          // 135: petal.meta.UpdateDisk
-	(*DeleteDisk)(nil),          // 136: petal.meta.DeleteDisk
-	(*FamilyFreed)(nil),         // 137: petal.meta.FamilyFreed
-	(*CreateTarget)(nil),        // 138: petal.meta.CreateTarget
-	(*DeleteTarget)(nil),        // 139: petal.meta.DeleteTarget
-	(*MapLun)(nil),              // 140: petal.meta.MapLun
-	(*UnmapLun)(nil),            // 141: petal.meta.UnmapLun
-	(*SetAcl)(nil),              // 142: petal.meta.SetAcl
-	(*SetChap)(nil),             // 143: petal.meta.SetChap
-	(*SwapReservation)(nil),     // 144: petal.meta.SwapReservation
-	(*Message)(nil),             // 145: petal.meta.Message
-	(*Forgot)(nil),              // 146: petal.meta.Forgot
-	(*Renew)(nil),               // 147: petal.meta.Renew
-	(*Grant)(nil),               // 148: petal.meta.Grant
-	(*Propose)(nil),             // 149: petal.meta.Propose
-	(*Refused)(nil),             // 150: petal.meta.Refused
-	(*Piece)(nil),               // 151: petal.meta.Piece
-	(*PieceAck)(nil),            // 152: petal.meta.PieceAck
-	(*Complaint)(nil),           // 153: petal.meta.Complaint
-	(*Release)(nil),             // 154: petal.meta.Release
-	(*Death)(nil),               // 155: petal.meta.Death
-	(*LimitTarget_Texts)(nil),   // 156: petal.meta.LimitTarget.Texts
-	(*LimitTarget_Numbers)(nil), // 157: petal.meta.LimitTarget.Numbers
+	(*RequireEncryption)(nil),   // 118: petal.meta.RequireEncryption
+	(*AdvanceTimeScale)(nil),    // 119: petal.meta.AdvanceTimeScale
+	(*Hosts)(nil),               // 120: petal.meta.Hosts
+	(*BrickFailed)(nil),         // 121: petal.meta.BrickFailed
+	(*BrickSpace)(nil),          // 122: petal.meta.BrickSpace
+	(*Note)(nil),                // 123: petal.meta.Note
+	(*CreateDisk)(nil),          // 124: petal.meta.CreateDisk
+	(*StepCopy)(nil),            // 125: petal.meta.StepCopy
+	(*AdvanceConversion)(nil),   // 126: petal.meta.AdvanceConversion
+	(*ReleaseHold)(nil),         // 127: petal.meta.ReleaseHold
+	(*Cut)(nil),                 // 128: petal.meta.Cut
+	(*CutDisk)(nil),             // 129: petal.meta.CutDisk
+	(*GMapVersions)(nil),        // 130: petal.meta.GMapVersions
+	(*RemoveSchedule)(nil),      // 131: petal.meta.RemoveSchedule
+	(*RemoveReplication)(nil),   // 132: petal.meta.RemoveReplication
+	(*NoteReplicated)(nil),      // 133: petal.meta.NoteReplicated
+	(*MergeEpoch)(nil),          // 134: petal.meta.MergeEpoch
+	(*DeleteSnapshot)(nil),      // 135: petal.meta.DeleteSnapshot
+	(*UpdateDisk)(nil),          // 136: petal.meta.UpdateDisk
+	(*DeleteDisk)(nil),          // 137: petal.meta.DeleteDisk
+	(*FamilyFreed)(nil),         // 138: petal.meta.FamilyFreed
+	(*CreateTarget)(nil),        // 139: petal.meta.CreateTarget
+	(*DeleteTarget)(nil),        // 140: petal.meta.DeleteTarget
+	(*MapLun)(nil),              // 141: petal.meta.MapLun
+	(*UnmapLun)(nil),            // 142: petal.meta.UnmapLun
+	(*SetAcl)(nil),              // 143: petal.meta.SetAcl
+	(*SetChap)(nil),             // 144: petal.meta.SetChap
+	(*SwapReservation)(nil),     // 145: petal.meta.SwapReservation
+	(*Message)(nil),             // 146: petal.meta.Message
+	(*Forgot)(nil),              // 147: petal.meta.Forgot
+	(*Renew)(nil),               // 148: petal.meta.Renew
+	(*Grant)(nil),               // 149: petal.meta.Grant
+	(*Propose)(nil),             // 150: petal.meta.Propose
+	(*Refused)(nil),             // 151: petal.meta.Refused
+	(*Piece)(nil),               // 152: petal.meta.Piece
+	(*PieceAck)(nil),            // 153: petal.meta.PieceAck
+	(*Complaint)(nil),           // 154: petal.meta.Complaint
+	(*Release)(nil),             // 155: petal.meta.Release
+	(*Death)(nil),               // 156: petal.meta.Death
+	(*LimitTarget_Texts)(nil),   // 157: petal.meta.LimitTarget.Texts
+	(*LimitTarget_Numbers)(nil), // 158: petal.meta.LimitTarget.Numbers
 }
 var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	5,   // 0: petal.meta.Record.hard:type_name -> petal.meta.Hard
@@ -15175,25 +15316,25 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	57,  // 64: petal.meta.Target.chap:type_name -> petal.meta.Chap
 	60,  // 65: petal.meta.Target.users:type_name -> petal.meta.ChapUser
 	57,  // 66: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
-	156, // 67: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
-	157, // 68: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
-	157, // 69: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
+	157, // 67: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
+	158, // 68: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
+	158, // 69: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
 	60,  // 70: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
 	67,  // 71: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
 	67,  // 72: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
 	71,  // 73: petal.meta.Command.init:type_name -> petal.meta.Init
 	72,  // 74: petal.meta.Command.start:type_name -> petal.meta.Start
-	123, // 75: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
-	135, // 76: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
-	136, // 77: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
-	137, // 78: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
-	138, // 79: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
-	139, // 80: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
-	140, // 81: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
-	141, // 82: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
-	142, // 83: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
-	143, // 84: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
-	144, // 85: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
+	124, // 75: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
+	136, // 76: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
+	137, // 77: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
+	138, // 78: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
+	139, // 79: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
+	140, // 80: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
+	141, // 81: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
+	142, // 82: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
+	143, // 83: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
+	144, // 84: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
+	145, // 85: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
 	74,  // 86: petal.meta.Command.join:type_name -> petal.meta.Join
 	77,  // 87: petal.meta.Command.leave:type_name -> petal.meta.Leave
 	78,  // 88: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
@@ -15210,9 +15351,9 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	113, // 99: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
 	115, // 100: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
 	116, // 101: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
-	122, // 102: petal.meta.Command.note:type_name -> petal.meta.Note
-	120, // 103: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
-	121, // 104: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
+	123, // 102: petal.meta.Command.note:type_name -> petal.meta.Note
+	121, // 103: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
+	122, // 104: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
 	97,  // 105: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
 	98,  // 106: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
 	105, // 107: petal.meta.Command.drain:type_name -> petal.meta.Drain
@@ -15226,22 +15367,22 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	30,  // 115: petal.meta.Command.create_access:type_name -> petal.meta.Access
 	114, // 116: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
 	51,  // 117: petal.meta.Command.hold:type_name -> petal.meta.Hold
-	126, // 118: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
-	127, // 119: petal.meta.Command.cut:type_name -> petal.meta.Cut
-	134, // 120: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
-	133, // 121: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
+	127, // 118: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
+	128, // 119: petal.meta.Command.cut:type_name -> petal.meta.Cut
+	135, // 120: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
+	134, // 121: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
 	37,  // 122: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
 	39,  // 123: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
-	130, // 124: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
+	131, // 124: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
 	42,  // 125: petal.meta.Command.advance_clock:type_name -> petal.meta.AdvanceClock
 	43,  // 126: petal.meta.Command.lock_snapshot:type_name -> petal.meta.LockSnapshot
 	44,  // 127: petal.meta.Command.set_lock_limit:type_name -> petal.meta.SetLockLimit
 	47,  // 128: petal.meta.Command.set_auto_lock:type_name -> petal.meta.SetAutoLock
 	48,  // 129: petal.meta.Command.record_rewrites:type_name -> petal.meta.RecordRewrites
 	49,  // 130: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
-	131, // 131: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
-	132, // 132: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
-	124, // 133: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
+	132, // 131: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
+	133, // 132: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
+	125, // 133: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
 	99,  // 134: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
 	100, // 135: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
 	101, // 136: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
@@ -15259,63 +15400,64 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	86,  // 148: petal.meta.Command.seals_restored:type_name -> petal.meta.SealsRestored
 	12,  // 149: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
 	13,  // 150: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
-	117, // 151: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
-	118, // 152: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
-	14,  // 153: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
-	75,  // 154: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
-	125, // 155: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
-	0,   // 156: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
-	73,  // 157: petal.meta.Start.links:type_name -> petal.meta.SeenLink
-	0,   // 158: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
-	74,  // 159: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
-	76,  // 160: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
-	73,  // 161: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
-	24,  // 162: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
-	88,  // 163: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
-	89,  // 164: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
-	90,  // 165: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
-	92,  // 166: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
-	93,  // 167: petal.meta.Fence.more:type_name -> petal.meta.Fence
-	94,  // 168: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
-	95,  // 169: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
-	96,  // 170: petal.meta.Filled.more:type_name -> petal.meta.Filled
-	97,  // 171: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
-	98,  // 172: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
-	24,  // 173: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
-	99,  // 174: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
-	28,  // 175: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
-	104, // 176: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
-	1,   // 177: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
-	111, // 178: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
-	18,  // 179: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
-	119, // 180: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
-	73,  // 181: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
-	32,  // 182: petal.meta.Note.about:type_name -> petal.meta.About
-	3,   // 183: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
-	13,  // 184: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
-	128, // 185: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
-	129, // 186: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
-	2,   // 187: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
-	50,  // 188: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
-	53,  // 189: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
-	3,   // 190: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
-	13,  // 191: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
-	57,  // 192: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
-	147, // 193: petal.meta.Message.renew:type_name -> petal.meta.Renew
-	148, // 194: petal.meta.Message.grant:type_name -> petal.meta.Grant
-	149, // 195: petal.meta.Message.propose:type_name -> petal.meta.Propose
-	150, // 196: petal.meta.Message.refused:type_name -> petal.meta.Refused
-	151, // 197: petal.meta.Message.piece:type_name -> petal.meta.Piece
-	152, // 198: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
-	153, // 199: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
-	154, // 200: petal.meta.Message.release:type_name -> petal.meta.Release
-	155, // 201: petal.meta.Message.death:type_name -> petal.meta.Death
-	146, // 202: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
-	203, // [203:203] is the sub-list for method output_type
-	203, // [203:203] is the sub-list for method input_type
-	203, // [203:203] is the sub-list for extension type_name
-	203, // [203:203] is the sub-list for extension extendee
-	0,   // [0:203] is the sub-list for field type_name
+	118, // 151: petal.meta.Command.require_encryption:type_name -> petal.meta.RequireEncryption
+	117, // 152: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
+	119, // 153: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
+	14,  // 154: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
+	75,  // 155: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
+	126, // 156: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
+	0,   // 157: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
+	73,  // 158: petal.meta.Start.links:type_name -> petal.meta.SeenLink
+	0,   // 159: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
+	74,  // 160: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
+	76,  // 161: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
+	73,  // 162: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
+	24,  // 163: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
+	88,  // 164: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
+	89,  // 165: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
+	90,  // 166: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
+	92,  // 167: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
+	93,  // 168: petal.meta.Fence.more:type_name -> petal.meta.Fence
+	94,  // 169: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
+	95,  // 170: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
+	96,  // 171: petal.meta.Filled.more:type_name -> petal.meta.Filled
+	97,  // 172: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
+	98,  // 173: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
+	24,  // 174: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
+	99,  // 175: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
+	28,  // 176: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
+	104, // 177: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
+	1,   // 178: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
+	111, // 179: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
+	18,  // 180: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
+	120, // 181: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
+	73,  // 182: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
+	32,  // 183: petal.meta.Note.about:type_name -> petal.meta.About
+	3,   // 184: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
+	13,  // 185: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
+	129, // 186: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
+	130, // 187: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
+	2,   // 188: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
+	50,  // 189: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
+	53,  // 190: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
+	3,   // 191: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
+	13,  // 192: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
+	57,  // 193: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
+	148, // 194: petal.meta.Message.renew:type_name -> petal.meta.Renew
+	149, // 195: petal.meta.Message.grant:type_name -> petal.meta.Grant
+	150, // 196: petal.meta.Message.propose:type_name -> petal.meta.Propose
+	151, // 197: petal.meta.Message.refused:type_name -> petal.meta.Refused
+	152, // 198: petal.meta.Message.piece:type_name -> petal.meta.Piece
+	153, // 199: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
+	154, // 200: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
+	155, // 201: petal.meta.Message.release:type_name -> petal.meta.Release
+	156, // 202: petal.meta.Message.death:type_name -> petal.meta.Death
+	147, // 203: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
+	204, // [204:204] is the sub-list for method output_type
+	204, // [204:204] is the sub-list for method input_type
+	204, // [204:204] is the sub-list for extension type_name
+	204, // [204:204] is the sub-list for extension extendee
+	0,   // [0:204] is the sub-list for field type_name
 }
 
 func init() { file_cluster_meta_metapb_meta_proto_init() }
@@ -15404,18 +15546,21 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_SealsRestored)(nil),
 		(*Command_SetTrouble)(nil),
 		(*Command_SetGuard)(nil),
+		(*Command_RequireEncryption)(nil),
 		(*Command_SetTimeScale)(nil),
 		(*Command_AdvanceTimeScale)(nil),
 		(*Command_RenameSnapshot)(nil),
 		(*Command_ReplaceNode)(nil),
 		(*Command_AdvanceConversion)(nil),
 	}
+	file_cluster_meta_metapb_meta_proto_msgTypes[74].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[93].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[94].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[98].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[112].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[131].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[141].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[118].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[132].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[142].OneofWrappers = []any{
 		(*Message_Raft)(nil),
 		(*Message_Renew)(nil),
 		(*Message_Grant)(nil),
@@ -15434,7 +15579,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_meta_metapb_meta_proto_rawDesc), len(file_cluster_meta_metapb_meta_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   154,
+			NumMessages:   155,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
