@@ -79,6 +79,8 @@ appliance/api             > appliance/api/internal/protocol
 appliance/api/server      > appliance/api, appliance/api/internal/protocol
 appliance/stream
 appliance/image           > appliance/stream
+appliance/backup          > appliance/api, appliance/stream
+appliance/backup/s3test
 appliance/health          > appliance/api, appliance/config, cluster/meta, cluster/meta/metapb, cluster/times, placement
 appliance/notify          > cluster/job, appliance/api, appliance/config, appliance/health
 appliance/web             > appliance/api, appliance/config, appliance/health
@@ -104,7 +106,7 @@ appliance/setup           > appliance/api, appliance/config, appliance/offline
 appliance/demo            > appliance/api, appliance/config, target/initiator
 appliance/cli             > appliance/doctor, appliance/setup, appliance/demo, cluster/meta, target/initiator, target/initiator/load, target/iscsi
                           > appliance, appliance/api, appliance/config
-                          > appliance/health, appliance/image, appliance/offline, appliance/stream, appliance/transfer
+                          > appliance/health, appliance/image, appliance/offline, appliance/stream, appliance/transfer, appliance/backup
 appliance/cmd/petal       > appliance/cli
 appliance/benchtab        > target/initiator, target/initiator/load, appliance/api, appliance/config
 appliance/operator        > appliance/api, cluster/brick, cluster/slab, journal/vfs
@@ -137,6 +139,7 @@ var walls = []struct{ from, to, reason string }{
 	{"target/scsi", "*", "it holds only the formats of the standard"},
 	{"appliance/config", "*", "config check runs anywhere"},
 	{"appliance/stream", "*", "its files must stay readable by every version"},
+	{"appliance/cmd", "appliance/backup/s3test", "it is only for tests"},
 	{"appliance/api", "*", "the API's types are a library for other programs"},
 }
 
@@ -152,6 +155,10 @@ var purity = map[string][]string{
 
 // modules lists the external modules that petal uses, each with its purpose.
 var modules = map[string]string{
+	"filippo.io/age":                      "encrypts backups",
+	"github.com/johannesboyne/gofakes3":   "an S3 server for tests; not in the binary petal",
+	"github.com/minio/minio-go/v7":        "the S3 client for backups",
+	"golang.org/x/sync":                   "groups of concurrent requests to a backup store",
 	"github.com/BurntSushi/toml":          "petal.toml",
 	"github.com/anishathalye/porcupine":   "checks histories in tests; not in the binary petal",
 	"github.com/cespare/xxhash/v2":        "digests by which a token for copy offload notices changed data; Pebble brings it anyway",

@@ -39,6 +39,8 @@ import (
 //	get IQN        print the text at the beginning of LUN 0
 //	corrupt FILE   overwrite all of FILE with garbage
 //	newer FILE     change the superblock FILE to format 99, with correct checksums
+//	backup DIR DISK@SNAPSHOT  back the snapshot up to the store DIR, and set ORIGIN
+//	flip PATTERN   invert the last byte of the matching files
 //	occupy PORT    listen on PORT
 //	status ARGS    print the exit status of petal ARGS
 func TestScripts(t *testing.T) {
@@ -54,7 +56,7 @@ func TestScripts(t *testing.T) {
 		Cmds: map[string]func(ts *testscript.TestScript, neg bool, args []string){
 			"start": cmdStart, "halt": cmdStop(syscall.SIGTERM), "crash": cmdStop(syscall.SIGKILL),
 			"luns": cmdLUNs, "login": cmdLogin, "logout": cmdLogout, "put": cmdPut, "get": cmdGet, "wwid": cmdWWID,
-			"corrupt": cmdCorrupt, "newer": cmdNewer, "occupy": cmdOccupy, "status": cmdStatus,
+			"corrupt": cmdCorrupt, "newer": cmdNewer, "occupy": cmdOccupy, "status": cmdStatus, "backup": cmdBackUp, "flip": cmdFlip,
 		}})
 }
 

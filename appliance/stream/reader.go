@@ -158,6 +158,9 @@ func (s *Reader) fill(b []byte, f Frame) error {
 	return err
 }
 
+// Packed returns the body of an extent frame, which a Writer can add to another stream.
+func (f Frame) Packed() Packed { return Packed{f.Offset, f.body} }
+
 var decoder = sync.OnceValue(func() *zstd.Decoder {
 	return must(zstd.NewReader(nil, zstd.WithDecoderConcurrency(0), zstd.WithDecodeAllCapLimit(true), zstd.WithDecoderMaxWindow(maxPlain)))
 })

@@ -163,7 +163,7 @@ func writeStream(ctx context.Context, v *volume.Volume, s *stream.Reader, earlie
 		defer check.stop()
 		write = check.write
 	}
-	err := inOrder(ctx, framesAhead, frames(s), stream.Frame.Extents, func(list []stream.Extent) error {
+	err := stream.InOrder(ctx, framesAhead, frames(s), stream.Frame.Extents, func(list []stream.Extent) error {
 		for _, x := range list {
 			if x.Lost && !marksLost {
 				return errCannotLose

@@ -60,7 +60,7 @@ func Send(ctx context.Context, node *cluster.Node, disk string, of api.Contents,
 		}
 		return c.pack(ctx, batch)
 	}
-	err = inOrder(ctx, framesAhead, batches(c.changed(ctx, from)), pack, func(p *stream.Packed) error {
+	err = stream.InOrder(ctx, framesAhead, batches(c.changed(ctx, from)), pack, func(p *stream.Packed) error {
 		if p == nil {
 			return nil
 		}

@@ -1,4 +1,4 @@
-package transfer
+package stream
 
 import (
 	"errors"
@@ -27,7 +27,7 @@ func TestInOrder(t *testing.T) {
 			return i, nil
 		}
 		next := 0
-		err := inOrder(t.Context(), 4, numbers, slow, func(i int) error {
+		err := InOrder(t.Context(), 4, numbers, slow, func(i int) error {
 			if i != next {
 				t.Errorf("%d came instead of %d", i, next)
 			}
@@ -39,7 +39,7 @@ func TestInOrder(t *testing.T) {
 		}
 		failed := errors.New("failed")
 		next = 0
-		err = inOrder(t.Context(), 4, numbers, slow, func(i int) error {
+		err = InOrder(t.Context(), 4, numbers, slow, func(i int) error {
 			if next = i; i == 10 {
 				return failed
 			}

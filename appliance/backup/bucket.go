@@ -1,0 +1,242 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/base64"
+	"encoding/hex"
+	"errors"
+	"io"
+	"iter"
+	"net"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
+	"github.com/minio/minio-go/v7/pkg/s3utils"
+
+	"petal/appliance/api"
+)
+
+const (
+	stallTimeout = 2 * time.Minute  // a request fails if no data moves for this long
+	maxSkew      = 15 * time.Minute // between the clocks of this machine and the store; S3 has the same limit for signatures
+	maxResponse  = 2 * maxObject    // bytes
+)
+
+// bucket is a backend in S3.
+type bucket struct {
+	url, name, prefix string
+	client            minio.Core
+	transport         *transport
+}
+
+func openBucket(c Config) (*bucket, error) {
+	endpoint, err := c.endpoint()
+	if err != nil {
+		return nil, err
+	}
+	parts := validBucket.FindStringSubmatch(c.URL)
+	b := &bucket{url: c.URL, name: parts[1], prefix: strings.TrimPrefix(parts[2]+"/", "/"), transport: newTransport(endpoint, c.CA)}
+	b.client.Client, err = minio.New(endpoint.Host, &minio.Options{
+		Creds:  credentials.NewStaticV4(c.AccessKey, c.SecretKey, ""),
+		Secure: endpoint.Scheme == "https", Transport: b.transport,
+		Region:       cmp.Or(c.Region, s3utils.GetRegionFromURL(*endpoint), "us-east-1"),
+		BucketLookup: minio.BucketLookupPath, // the alternative puts the bucket into the host name
+		MaxRetries:   1,                      // Store.retry repeats requests
+	})
+	if err != nil {
+		return nil, refuse(api.Invalid, "check --endpoint", "the endpoint of %s cannot be used: %v", c.URL, err)
+	}
+	b.client.SetS3EnableDualstack(strings.Contains(endpoint.Host, ".dualstack."))
+	return b, nil
+}
+
+func (b *bucket) close() { b.transport.CloseIdleConnections() }
+
+func (b *bucket) put(ctx context.Context, f file, body io.Reader) error {
+	options := minio.PutObjectOptions{DisableContentSha256: true} // the hash is already known
+	if !f.lockedUntil.IsZero() {
+		// Nobody can shorten the lock, so a clock that is years ahead would be an expensive mistake.
+		if skew := time.Duration(b.transport.skew.Load()).Abs(); skew > maxSkew {
+			return refuse(api.Invalid, hintClock, "backups cannot be locked, because the clocks of this machine and %s differ by %v",
+				b.url, skew.Round(time.Minute))
+		}
+		sum, _ := hex.DecodeString(f.sha256)
+		options.Mode, options.RetainUntilDate = minio.Compliance, f.lockedUntil.UTC()
+		options.UserMetadata = map[string]string{"X-Amz-Checksum-Sha256": base64.StdEncoding.EncodeToString(sum)} // a lock requires a checksum header
+	}
+	_, err := b.client.PutObject(ctx, b.name, b.prefix+f.key, body, f.size, "", f.sha256, options)
+	if code := responseOf(err).Code; options.Mode != "" && (code == "InvalidRequest" || code == "InvalidBucketState") {
+		return refuse(api.Invalid, hintLocks, "%s refuses to lock a file: %s", b.url, textOf(err))
+	}
+	return b.explain("writing", err)
+}
+
+func (b *bucket) get(ctx context.Context, v version) (io.ReadCloser, error) {
+	body, _, _, err := b.client.GetObject(ctx, b.name, b.prefix+v.key, minio.GetObjectOptions{VersionID: v.id})
+	if isGone(err) {
+		return nil, errGone
+	}
+	return body, b.explain("reading", err)
+}
+
+func (b *bucket) list(ctx context.Context, prefix string) iter.Seq2[version, error] {
+	return func(yield func(version, error) bool) {
+		options := minio.ListObjectsOptions{Prefix: b.prefix + prefix, Recursive: true, WithVersions: true}
+		for again := true; again; options.WithVersions = false {
+			again = false
+			for o := range b.client.ListObjectsIter(ctx, b.name, options) {
+				if options.WithVersions && responseOf(o.Err).StatusCode == http.StatusNotImplemented { // this service has no versions
+					again = true
+					break
+				}
+				if o.Err != nil {
+					yield(version{}, b.explain("listing", o.Err))
+					return
+				}
+				v := version{key: strings.TrimPrefix(o.Key, b.prefix), id: o.VersionID, size: o.Size, stored: o.LastModified}
+				if o.IsDeleteMarker {
+					v.size = -1
+				}
+				if strings.HasPrefix(o.Key, options.Prefix) && !yield(v, nil) {
+					return
+				}
+			}
+		}
+	}
+}
+
+func (b *bucket) remove(ctx context.Context, v version) error {
+	err := b.client.RemoveObject(ctx, b.name, b.prefix+v.key, minio.RemoveObjectOptions{VersionID: v.id})
+	if err == nil || isGone(err) {
+		return nil
+	}
+	// Services report a lock with different codes, most of them with the code for a missing permission.
+	if responseOf(err).StatusCode/100 == 4 {
+		_, until, failed := b.client.GetObjectRetention(ctx, b.name, b.prefix+v.key, v.id)
+		if failed == nil && until != nil && time.Until(*until) > -maxSkew {
+			return errLocked
+		}
+	}
+	return b.explain("deleting", err)
+}
+
+func responseOf(err error) minio.ErrorResponse {
+	response, _ := errors.AsType[minio.ErrorResponse](err)
+	return response
+}
+
+func isGone(err error) bool {
+	code := responseOf(err).Code
+	return code == "NoSuchKey" || code == "NoSuchVersion"
+}
+
+// textOf returns the text of an error, which a server may have supplied, as one short line.
+func textOf(err error) string {
+	if failed, ok := errors.AsType[*url.Error](err); ok {
+		err = failed.Err
+	}
+	text := err.Error()
+	return api.OneLine(strings.ToValidUTF8(text[:min(len(text), 300)], ""))
+}
+
+const hintClock = "set the clocks of this machine and of the store correctly"
+
+// explain gives the error of a request its kind and a hint.
+func (b *bucket) explain(action string, err error) error {
+	if err == nil {
+		return nil
+	}
+	if refused, ok := errors.AsType[*api.Error](err); ok {
+		return refused
+	}
+	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
+	kind, hint := api.Invalid, "check the URL, --endpoint and --region"
+	switch r := responseOf(err); {
+	case untrusted:
+		hint = "if a private authority has issued the certificate, give its certificate with --ca-file"
+	case r.StatusCode == 0:
+		kind, hint = api.Unreachable, "check --endpoint, the store and the network"
+	case r.Code == "RequestTimeTooSkewed":
+		hint = hintClock
+	case r.StatusCode == http.StatusInsufficientStorage || r.Code == "QuotaExceeded":
+		kind, hint = api.NoSpace, "free some space in the store, or raise the quota of the bucket"
+	case r.StatusCode >= 500 || r.StatusCode == http.StatusTooManyRequests || transientCodes[r.Code]:
+		kind, hint = api.Unavailable, "check the store, and try again"
+	case r.StatusCode == http.StatusForbidden || r.StatusCode == http.StatusUnauthorized:
+		kind, hint = api.Forbidden, "check the credentials, and that they may list, read, write, lock and delete object versions in the bucket"
+	case r.StatusCode == http.StatusNotFound:
+		kind, hint = api.NotFound, "create the bucket, or check the URL and --endpoint"
+	}
+	return refuse(kind, hint, "backup store %s: %s has failed: %s", b.url, action, textOf(err))
+}
+
+// transientCodes are the errors of S3 for a request that was delayed or damaged in transit.
+var transientCodes = map[string]bool{"RequestTimeout": true, "IncompleteBody": true, "BadDigest": true, "XAmzContentSHA256Mismatch": true}
+
+// transport sends requests to one host. It uses no proxy, and refuses any other host that the S3 library or a redirect selects.
+type transport struct {
+	http.Transport
+	endpoint *url.URL
+	skew     atomic.Int64 // the time.Duration by which the store's clock was ahead in the last response
+}
+
+func newTransport(endpoint *url.URL, ca []byte) *transport {
+	t := &transport{endpoint: endpoint, Transport: http.Transport{
+		MaxIdleConnsPerHost: 2 * parallel, IdleConnTimeout: 30 * time.Second, DisableCompression: true,
+		TLSClientConfig: &tls.Config{MinVersion: tls.VersionTLS12},
+		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+			conn, err := (&net.Dialer{Timeout: 10 * time.Second}).DialContext(ctx, network, address)
+			if err != nil {
+				return nil, err
+			}
+			return watchedConn{conn}, nil
+		},
+	}}
+	if len(ca) > 0 {
+		t.TLSClientConfig.RootCAs = x509.NewCertPool()
+		t.TLSClientConfig.RootCAs.AppendCertsFromPEM(ca)
+	}
+	return t
+}
+
+func addressOf(u *url.URL) string {
+	port := map[string]string{"http": "80", "https": "443"}[u.Scheme]
+	return u.Scheme + "://" + net.JoinHostPort(strings.ToLower(u.Hostname()), cmp.Or(u.Port(), port))
+}
+
+func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
+	if addressOf(r.URL) != addressOf(t.endpoint) {
+		return nil, refuse(api.Invalid, "if the bucket is there, give that address as --endpoint",
+			"a request would go to %s://%s, but the endpoint is %s", r.URL.Scheme, r.URL.Host, t.endpoint)
+	}
+	response, err := t.Transport.RoundTrip(r)
+	if err != nil {
+		return nil, err
+	}
+	if date, err := http.ParseTime(response.Header.Get("Date")); err == nil {
+		t.skew.Store(int64(time.Until(date)))
+	}
+	response.Body = http.MaxBytesReader(nil, response.Body, maxResponse)
+	return response, nil
+}
+
+// watchedConn is a connection that fails when no data has moved in either direction for stallTimeout.
+type watchedConn struct{ net.Conn }
+
+func (c watchedConn) Read(b []byte) (int, error) {
+	c.SetDeadline(time.Now().Add(stallTimeout))
+	return c.Conn.Read(b)
+}
+
+func (c watchedConn) Write(b []byte) (int, error) {
+	c.SetDeadline(time.Now().Add(stallTimeout))
+	return c.Conn.Write(b)
+}

@@ -1,0 +1,183 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"petal/appliance/api"
+	"petal/cluster/phrase"
+)
+
+// Filter selects backups. Its zero value selects all.
+type Filter struct {
+	Origin string    // an origin, or its first digits
+	DiskID string    // requires a complete Origin
+	Before time.Time // selects the backups that the store received before this time
+}
+
+// Catalog is the list of the backups in a store.
+type Catalog struct {
+	Backups []Backup // ordered by origin and disk ID, and then from oldest to newest
+
+	// Ignored maps the keys of damaged or forged manifests to the reason. It has at most 100 entries.
+	Ignored map[string]string
+
+	byID map[string]int
+}
+
+const (
+	maxIgnored = 100
+	maxCatalog = 64 << 20 // estimated bytes of memory, enough for about 65,000 backups
+)
+
+// List reads the manifests of a store. It needs no private key.
+func (s *Store) List(ctx context.Context, f Filter) (*Catalog, error) {
+	if len(f.Origin) > 32 || !isHex(f.Origin, len(f.Origin)) {
+		return nil, refuse(api.Invalid, "`petal backup list` shows the origins", "%q is not an origin", f.Origin)
+	}
+	prefix := manifestsTree + f.Origin
+	if f.DiskID != "" {
+		prefix += "/" + f.DiskID + "/"
+	}
+	l := &listing{found: map[string]Backup{}, ignored: map[string]string{}}
+	pick := func(v version) (bool, error) {
+		return v.size >= 0 && manifestKey.MatchString(v.key) && (f.Before.IsZero() || v.stored.Before(f.Before)), nil
+	}
+	err := s.scanParallel(ctx, prefix, pick, func(ctx context.Context, v version) error {
+		if v.size > maxManifest {
+			return l.add(v, nil, errMismatch)
+		}
+		data, err := s.get(ctx, v, manifestKey.FindStringSubmatch(v.key)[2])
+		if err == errGone { // it was pruned after the listing
+			return nil
+		} else if err != nil && err != errMismatch {
+			return err
+		}
+		m, err := parseManifest(v.key, data)
+		return l.add(v, m, err)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return newCatalog(slices.Collect(maps.Values(l.found)), l.ignored), nil
+}
+
+// listing collects manifests concurrently.
+type listing struct {
+	mu      sync.Mutex
+	found   map[string]Backup // by key
+	ignored map[string]string
+	memory  int
+}
+
+// add records one version of a manifest, or the reason why it is invalid.
+func (l *listing) add(v version, m *manifest, invalid error) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch known, ok := l.found[v.key]; {
+	case invalid != nil:
+		if !ok && len(l.ignored) < maxIgnored {
+			l.ignored[v.key] = invalid.Error()
+		}
+	case ok && !v.stored.Before(known.Stored):
+	default:
+		m.Stored = v.stored
+		l.found[v.key] = m.Backup
+		delete(l.ignored, v.key)
+		if !ok {
+			l.memory += 1024 + 16*len(m.With) + len(strings.Join(m.With, ""))
+		}
+	}
+	if l.memory > maxCatalog {
+		return refuse(api.Invalid, "select some with --origin or --before", "the store has more than %s backups, too many to list",
+			phrase.Number(len(l.found)-1))
+	}
+	return nil
+}
+
+func newCatalog(all []Backup, ignored map[string]string) *Catalog {
+	slices.SortFunc(all, func(a, b Backup) int {
+		return cmp.Or(cmp.Compare(a.Origin, b.Origin), cmp.Compare(a.DiskID, b.DiskID), cmp.Compare(a.Sequence, b.Sequence),
+			a.Written.Compare(b.Written), cmp.Compare(a.ID, b.ID))
+	})
+	c := &Catalog{Backups: all, Ignored: ignored, byID: map[string]int{}}
+	for i, b := range all {
+		if b.Parent != "" {
+			parent, ok := c.byID[b.Parent]
+			all[i].Broken = !ok || all[parent].Broken || !b.follows(all[parent])
+		}
+		c.byID[b.ID] = i
+	}
+	return c
+}
+
+func (b Backup) follows(parent Backup) bool {
+	return b.Origin == parent.Origin && b.DiskID == parent.DiskID && b.Chain == parent.Chain && b.Since == parent.Contents
+}
+
+// Chain returns the backups that are needed to restore b, from the full backup up to b. The error is a *Damage.
+func (c *Catalog) Chain(b Backup) ([]Backup, error) {
+	if i, ok := c.byID[b.ID]; !ok || c.Backups[i].Broken {
+		return nil, &Damage{b, b.manifestKey(), "the manifest of an earlier backup of its chain is missing or damaged"}
+	}
+	chain := []Backup{b}
+	for b.Parent != "" {
+		b = c.Backups[c.byID[b.Parent]]
+		chain = append(chain, b)
+	}
+	slices.Reverse(chain)
+	return chain, nil
+}
+
+// Of returns the backups of the disks that have the given name or ID, or all backups if disk is empty.
+func (c *Catalog) Of(disk string) []Backup {
+	return only(c.Backups, func(b Backup) bool { return disk == "" || b.Disk == disk || b.DiskID == disk })
+}
+
+func only(list []Backup, keep func(Backup) bool) []Backup {
+	return slices.DeleteFunc(slices.Clone(list), func(b Backup) bool { return !keep(b) })
+}
+
+// Find returns the newest backup of a disk that matches name, which is an ID or its first 12 or more digits, the name
+// of a snapshot, or empty to match all. If none matches and at is not zero, Find returns the backup of the last
+// snapshot that was taken up to that time. It refuses to choose between disks of the same name, and between origins,
+// because anybody who can write to the store can add an origin.
+func (c *Catalog) Find(disk, name string, at time.Time) (Backup, error) {
+	const hint = "`petal backup list` shows the backups"
+	all := c.Of(disk)
+	if len(all) == 0 {
+		return Backup{}, refuse(api.NotFound, hint, "the store has no backup of disk %q", disk)
+	}
+	list := only(all, func(b Backup) bool { return len(name) >= 12 && strings.HasPrefix(b.ID, name) })
+	if len(list) == 0 {
+		list = only(all, func(b Backup) bool { return name == "" || b.Snapshot == name })
+	}
+	if len(list) == 0 && !at.IsZero() {
+		list = only(all, func(b Backup) bool { return !b.Created.Truncate(time.Second).After(at) })
+	}
+	if len(list) == 0 {
+		return Backup{}, refuse(api.NotFound, hint, "disk %q has no backup that matches %q", disk, name)
+	}
+	switch first, last := list[0], list[len(list)-1]; {
+	case first.Origin != last.Origin:
+		return Backup{}, refuse(api.Invalid, "`petal backup list` shows the origins; choose your cluster's with --origin",
+			"the backups of disk %q come from several origins: either several clusters use this store, or somebody has added forged backups", disk)
+	case first.DiskID != last.DiskID:
+		return Backup{}, refuse(api.Invalid, hint+"; name one as DISK@ID", "several different disks had the name %q", disk)
+	default:
+		return last, nil
+	}
+}
+
+// MissingWith returns the disks that were to be backed up together with b, but have no backup of the same moment.
+func (c *Catalog) MissingWith(b Backup) []string {
+	cut := only(c.Backups, func(x Backup) bool { return x.Origin == b.Origin && x.Cut == b.Cut && !x.Broken })
+	return slices.DeleteFunc(slices.Clone(b.With), func(disk string) bool {
+		return slices.ContainsFunc(cut, func(x Backup) bool { return x.Disk == disk })
+	})
+}

@@ -1,0 +1,201 @@
+package backup
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/ed25519"
+	"crypto/rand"
+	"fmt"
+	"io"
+	"sync"
+	"time"
+
+	"filippo.io/age"
+
+	"petal/appliance/stream"
+)
+
+const (
+	// objectSize is the size in bytes at which an object is closed. An upload holds parallel+1 objects in memory.
+	objectSize = 8 << 20
+	// checkpointInterval is the time after which a batch is closed, so that an interruption loses little work.
+	checkpointInterval = time.Minute
+)
+
+// upload is one attempt at a backup. It encrypts the frames of a stream into objects, while other goroutines hash and
+// store the previous objects.
+type upload struct {
+	*Writer
+	m          manifest
+	key        ed25519.PrivateKey
+	recipients []age.Recipient
+	header     stream.Header
+	at         uint64 // disk offset at which the open object, or else the next one, begins
+
+	object  *object // nil between objects
+	batch   *index  // nil between batches
+	began   time.Time
+	buffers chan *bytes.Buffer // those that no object uses
+	storing sync.WaitGroup
+	fail    context.CancelCauseFunc
+}
+
+// object is an object that is being filled. Its plain text is a stream without the end frame, so that it cannot be
+// mistaken for a whole disk.
+type object struct {
+	buffer    *bytes.Buffer
+	encrypted io.WriteCloser
+	stream    *stream.Writer
+	frames    int
+	size      int // of the frames, in bytes
+}
+
+// run stores the rest of the stream, and adds the indexes to the manifest. It passes the errors of its goroutines to fail.
+func (u *upload) run(ctx context.Context, fail context.CancelCauseFunc, s *stream.Reader) (err error) {
+	h := s.Header
+	if h.ID != u.m.Contents || h.SinceID != u.m.Since || h.From != u.at || h.Unsized {
+		return fmt.Errorf("the stream of %s does not have the contents that the backup has requested", h)
+	}
+	u.header, u.m.Disk, u.m.Snapshot, u.m.Cut, u.m.Size, u.m.Created = h, h.Disk, h.Snapshot, h.Cut, h.Size, h.Created.UTC()
+	if !u.m.valid() {
+		return fmt.Errorf("%q cannot be backed up: a name or number does not fit into a manifest", h)
+	}
+	u.fail, u.buffers = fail, make(chan *bytes.Buffer, parallel+1)
+	for range cap(u.buffers) {
+		u.buffers <- new(bytes.Buffer)
+	}
+	defer func() {
+		if err != nil {
+			fail(err)
+		}
+		u.storing.Wait()
+	}()
+	if _, err := s.Next(); err != nil { // the header frame
+		return err
+	}
+	for {
+		f, err := s.Next()
+		switch {
+		case err != nil:
+			return err
+		case f.Last && u.at == h.Size: // an earlier attempt has stored everything except the manifest
+			return nil
+		case f.Last:
+			return u.closeObject(ctx, h.Size)
+		}
+		if err := u.add(ctx, f); err != nil {
+			return err
+		}
+	}
+}
+
+// add appends a frame to the open object or, if that is full, to a new one.
+func (u *upload) add(ctx context.Context, f stream.Frame) error {
+	packed, offset := f.Packed(), f.Offset
+	if offset < u.header.From { // a resumed stream begins at a chunk boundary, and so repeats some data
+		list, err := f.Extents()
+		if list = clip(list, u.header.From); err != nil || len(list) == 0 {
+			return err
+		}
+		packed, offset = stream.Pack(list), list[0].Offset
+	}
+	if u.object != nil && u.object.size >= cmp.Or(u.objectSize, objectSize) {
+		if err := u.closeObject(ctx, offset); err != nil {
+			return err
+		}
+	}
+	if err := u.openObject(ctx); err != nil {
+		return err
+	}
+	u.object.frames++
+	u.object.size += len(f.Raw)
+	return u.object.stream.Add(packed)
+}
+
+// clip returns the parts of the extents that lie at or after an offset.
+func clip(list []stream.Extent, from uint64) []stream.Extent {
+	for len(list) > 0 && list[0].Offset+list[0].Length <= from {
+		list = list[1:]
+	}
+	if len(list) > 0 && list[0].Offset < from {
+		x := &list[0]
+		if x.Data != nil {
+			x.Data = x.Data[from-x.Offset:]
+		}
+		x.Offset, x.Length = from, x.Offset+x.Length-from
+	}
+	return list
+}
+
+// openObject begins an object, unless one is open. It waits for a free buffer.
+func (u *upload) openObject(ctx context.Context) (err error) {
+	if u.object != nil {
+		return nil
+	}
+	if u.batch == nil {
+		// The slice has its full capacity, because goroutines fill in its elements while others are appended.
+		u.batch = &index{Directory: u.m.directory(), Batch: rand.Text(), LockedUntil: u.m.LockedUntil, Objects: make([]part, 0, maxBatch)}
+		u.began = time.Now()
+	}
+	o := new(object)
+	select {
+	case o.buffer = <-u.buffers:
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	o.buffer.Reset()
+	o.buffer.Grow(cmp.Or(u.objectSize, objectSize) * 5 / 4) // with room for the frame that fills it
+	if o.encrypted, err = age.Encrypt(o.buffer, u.recipients...); err != nil {
+		return err
+	}
+	h := u.header
+	h.From = u.at
+	u.object = o
+	o.stream, err = stream.NewWriter(o.encrypted, h)
+	return err
+}
+
+// closeObject starts to store the object that ends at a disk offset, and closes the batch if that is due.
+func (u *upload) closeObject(ctx context.Context, to uint64) error {
+	if err := u.openObject(ctx); err != nil { // even a backup without data has an object, for the header
+		return err
+	}
+	o, x := u.object, u.batch
+	if err := o.encrypted.Close(); err != nil {
+		return err
+	}
+	x.Objects = append(x.Objects, part{From: u.at, Bytes: uint64(o.buffer.Len()), Frames: o.frames})
+	p := &x.Objects[len(x.Objects)-1]
+	u.object, u.at = nil, to
+	u.storing.Go(func() {
+		p.SHA256 = hash(o.buffer.Bytes())
+		if err := u.Store.put(ctx, x.objectKey(*p), p.SHA256, o.buffer.Bytes(), x.LockedUntil); err != nil {
+			u.fail(err)
+			return
+		}
+		u.buffers <- o.buffer
+	})
+	overdue := time.Since(u.began) >= checkpointInterval && len(u.m.Indexes) < maxIndexes/2
+	if overdue || to == u.m.Size || len(x.Objects) == cmp.Or(u.batchSize, maxBatch) {
+		return u.closeBatch(ctx)
+	}
+	return nil
+}
+
+// closeBatch waits until the objects of the batch are stored, and then stores their index.
+func (u *upload) closeBatch(ctx context.Context) error {
+	u.storing.Wait()
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	x := u.batch
+	x.To, u.batch = u.at, nil
+	data, err := sign(u.key, kindIndex, x)
+	if err != nil {
+		return err
+	}
+	p := x.asPart(hash(data))
+	u.m.Indexes = append(u.m.Indexes, p)
+	return u.Store.put(ctx, u.m.indexKey(p.SHA256), p.SHA256, data, x.LockedUntil)
+}

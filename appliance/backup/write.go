@@ -1,0 +1,280 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"petal/appliance/api"
+	"petal/appliance/stream"
+)
+
+// Policy determines when a new chain begins, and how long backups are kept.
+type Policy struct {
+	Keep  time.Duration // every backup is kept at least this long
+	Every time.Duration // planned interval between backups; 0 if there is none
+	Lock  bool          // lock all files in compliance mode until the planned end of their chain plus Keep
+	Chain time.Duration // how long a chain is continued; 0 means Keep, but at least 1 day and at most 30
+}
+
+const (
+	day            = 24 * time.Hour
+	maxChainLength = 1000     // backups
+	smallChanges   = 64 << 20 // bytes of increments that never justify a new chain
+)
+
+func (p Policy) chain() time.Duration { return cmp.Or(p.Chain, min(max(p.Keep, day), 30*day)) }
+
+// Writer adds backups to a store and deletes expired ones. It keeps no state between calls. It is safe for concurrent
+// use, but the calls for one disk must not overlap.
+type Writer struct {
+	Store      *Store
+	Secret     []byte   // at least 32 bytes, from which the signing key is derived
+	Recipients []string // public keys of age; each of the private keys can decrypt the backups
+	Policy     Policy
+	Now        func() time.Time // nil means time.Now
+
+	objectSize, batchSize int // replace the defaults in tests
+}
+
+func (w *Writer) now() time.Time {
+	if w.Now != nil {
+		return w.Now().Round(0).UTC()
+	}
+	return time.Now().Round(0).UTC()
+}
+
+// Source is a snapshot to back up.
+type Source struct {
+	DiskID   string   // 1 to 64 letters, digits and '-'
+	Contents string   // the ID in the header of the snapshot's stream
+	With     []string // names of the other disks whose snapshots of the same moment are backed up
+
+	// HasBase reports whether Send can write the changes since the snapshot with the given contents ID.
+	HasBase func(contents string) bool
+	// Send writes the stream of the snapshot, from a disk offset or somewhat before it. The argument since is empty, or
+	// an ID that HasBase has accepted. Send must return when ctx ends or a write fails.
+	Send func(ctx context.Context, since string, from uint64, to io.Writer) error
+}
+
+// list returns the writer's own backups of a disk.
+func (w *Writer) list(ctx context.Context, diskID string) (*Catalog, error) {
+	if len(w.Secret) < minSecret || !validID.MatchString(diskID) {
+		return nil, fmt.Errorf("a backup needs a secret of %d bytes and a valid disk ID, but has %d bytes and %q", minSecret, len(w.Secret), diskID)
+	}
+	return w.Store.List(ctx, Filter{Origin: OriginOf(w.Secret), DiskID: diskID})
+}
+
+// Write backs up a snapshot, incrementally if it can. The backup is durable on return. If Write fails or the process
+// is killed, the next call for the same snapshot resumes at the last checkpoint, on any machine, and a call for
+// another snapshot deletes what was left. If the snapshot is already the newest backup, Write only returns that backup.
+func (w *Writer) Write(ctx context.Context, src Source) (Backup, error) {
+	recipients, err := parseRecipients(w.Recipients)
+	if err != nil {
+		return Backup{}, err
+	}
+	catalog, err := w.list(ctx, src.DiskID)
+	if err != nil {
+		return Backup{}, err
+	}
+	b, err := w.plan(ctx, catalog, src)
+	if err != nil || b.ID != "" {
+		return b, err
+	}
+	u := &upload{Writer: w, m: manifest{Backup: b}, key: signingKey(w.Secret), recipients: recipients}
+	if err := u.resume(ctx); err != nil {
+		return Backup{}, err
+	}
+	if err := u.send(ctx, src); err != nil {
+		return Backup{}, err
+	}
+	return u.finish(ctx)
+}
+
+// plan returns the existing backup of the snapshot, or else describes the next backup, which has no ID yet.
+func (w *Writer) plan(ctx context.Context, c *Catalog, src Source) (Backup, error) {
+	b := Backup{Origin: OriginOf(w.Secret), DiskID: src.DiskID, Contents: src.Contents, With: src.With[:min(len(src.With), maxWith)],
+		Sequence: 1, Recipients: fingerprintOf(w.Recipients)}
+	if n := len(c.Backups); n > 0 {
+		b.Sequence = c.Backups[n-1].Sequence + 1
+	}
+	base, usable := w.baseOf(c.Backups, src)
+	if usable { // an increment is worthless if files of its chain have disappeared, for example by a lifecycle rule
+		chain, err := c.Chain(base)
+		if err == nil {
+			err = w.Store.checkPresent(ctx, chain)
+		}
+		if err != nil && !isDamage(err) {
+			return Backup{}, err
+		}
+		usable = err == nil
+	}
+	switch {
+	case usable && base.Contents == src.Contents:
+		return base, nil
+	case usable:
+		b.Chain, b.Parent, b.Since, b.LockedUntil = base.Chain, base.ID, base.Contents, base.LockedUntil
+	default:
+		b.Chain, b.LockedUntil = b.Sequence, w.now().Add(w.Policy.chain()+w.Policy.Keep).Truncate(time.Second)
+	}
+	if !w.Policy.Lock {
+		b.LockedUntil = time.Time{}
+	}
+	b.Attempt = shortHash(fmt.Appendln(nil, b.Contents, b.Parent, b.Recipients))
+	return b, nil
+}
+
+// baseOf returns the last backup if it already holds the snapshot. Otherwise it returns the newest backup of the last
+// chain on which an increment can build. It returns false if a new chain must begin.
+func (w *Writer) baseOf(all []Backup, src Source) (Backup, bool) {
+	if len(all) == 0 {
+		return Backup{}, false
+	}
+	last := all[len(all)-1]
+	switch {
+	case last.Broken || last.Recipients != fingerprintOf(w.Recipients) || w.Policy.Lock && last.LockedUntil.IsZero():
+		return Backup{}, false
+	case last.Contents == src.Contents:
+		return last, true
+	}
+	chain := only(all, func(b Backup) bool { return b.Chain == last.Chain })
+	changes := uint64(0)
+	for _, b := range chain[1:] {
+		changes += b.Bytes
+	}
+	if len(chain) >= maxChainLength || changes > max(chain[0].Bytes, smallChanges) || w.now().Sub(chain[0].Written) >= w.Policy.chain() {
+		return Backup{}, false
+	}
+	for _, b := range slices.Backward(chain) {
+		if b.Contents != src.Contents && w.lockSuffices(b.LockedUntil) && src.HasBase(b.Contents) {
+			return b, true
+		}
+	}
+	return Backup{}, false
+}
+
+// lockSuffices reports whether files with this lock can be part of a backup that is made now.
+func (w *Writer) lockSuffices(until time.Time) bool {
+	return !w.Policy.Lock || until.After(w.now().Add(w.Policy.Keep))
+}
+
+// resume adopts the batches that earlier attempts at the same backup have completed. It deletes all other files with
+// the backup's sequence number, which failed attempts have left.
+func (u *upload) resume(ctx context.Context) error {
+	found, err := u.checkpoints(ctx)
+	if err != nil {
+		return err
+	}
+	keep := map[string]bool{} // keys of indexes, and directories of batches
+	for _, c := range found {
+		if c.From != u.at || u.at > 0 && !c.lockedUntil.Equal(u.m.LockedUntil) {
+			continue
+		}
+		x, _, err := u.Store.openIndex(ctx, u.m.Backup, c.part, c.to)
+		if isDamage(err) {
+			continue
+		} else if err != nil {
+			return err
+		}
+		u.m.Indexes, u.m.LockedUntil, u.at = append(u.m.Indexes, c.part), c.lockedUntil, c.to
+		keep[u.m.indexKey(c.SHA256)], keep[x.prefix()] = true, true
+	}
+	_, err = u.Store.removeAll(ctx, u.m.prefixIn(dataTree), func(v version) (bool, error) { return !keep[v.key] && !keep[path.Dir(v.key)+"/"], nil })
+	if api.IsKind(err, api.Forbidden) { // a store that forbids deletion can still receive backups
+		return nil
+	}
+	return err
+}
+
+// checkpoint summarizes an index that an earlier attempt has written.
+type checkpoint struct {
+	part
+	to          uint64
+	lockedUntil time.Time
+}
+
+// checkpoints returns the writer's own indexes of the backup whose locks suffice, ordered by offset.
+func (u *upload) checkpoints(ctx context.Context) ([]checkpoint, error) {
+	var found []checkpoint
+	seen, prefix := map[string]bool{}, u.m.indexKey("")
+	err := u.Store.scan(ctx, prefix, func(v version) error {
+		sum := strings.TrimPrefix(v.key, prefix)
+		if seen[sum] || !isHex(sum, 64) || v.size <= 0 || v.size > maxIndex {
+			return nil
+		}
+		data, err := u.Store.get(ctx, v, sum)
+		if err != nil && err != errGone && err != errMismatch {
+			return err
+		}
+		if x, err := parseIndex(u.m.Backup, data); err == nil && u.lockSuffices(x.LockedUntil) && x.LockedUntil.IsZero() != u.Policy.Lock {
+			found, seen[sum] = append(found, checkpoint{x.asPart(sum), x.To, x.LockedUntil}), true
+		}
+		return nil
+	})
+	slices.SortFunc(found, func(a, b checkpoint) int {
+		return cmp.Or(cmp.Compare(a.From, b.From), b.lockedUntil.Compare(a.lockedUntil))
+	})
+	return found, err
+}
+
+// send runs the source and uploads its stream.
+func (u *upload) send(ctx context.Context, src Source) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	r, w := io.Pipe()
+	defer context.AfterFunc(ctx, func() { r.CloseWithError(context.Cause(ctx)) })()
+	sent := make(chan struct{})
+	since, from := u.m.Since, u.at
+	go func() {
+		defer close(sent)
+		if err := src.Send(ctx, since, from, w); err != nil {
+			cancel(err)
+		}
+		w.Close()
+	}()
+	s, err := stream.NewReader(r)
+	if err == nil {
+		err = u.run(ctx, cancel, s)
+	}
+	if err == nil { // wait until the source has finished
+		_, err = io.Copy(io.Discard, r)
+	}
+	if err != nil {
+		cancel(err)
+	}
+	r.Close()
+	<-sent
+	return context.Cause(ctx) // the first failure, of which the others are consequences
+}
+
+// finish writes the manifest.
+func (u *upload) finish(ctx context.Context) (Backup, error) {
+	m := u.m
+	m.Written = u.now()
+	for _, p := range m.Indexes {
+		m.Bytes += p.Bytes
+	}
+	stored := m
+	stored.Origin = ""
+	data, err := sign(u.key, kindManifest, stored)
+	if err != nil {
+		return Backup{}, err
+	}
+	m.ID = shortHash(data)
+	if _, err := parseManifest(m.manifestKey(), data); err != nil {
+		return Backup{}, fmt.Errorf("the manifest of %s@%s would be unreadable: %w", m.Disk, m.Snapshot, err)
+	}
+	// Files can disappear during a long backup, for example if a node that has lost its quorum starts the same backup.
+	if err := u.Store.checkIndexes(ctx, &m); err != nil {
+		return Backup{}, err
+	}
+	if err := u.Store.put(ctx, m.manifestKey(), hash(data), data, m.LockedUntil); err != nil {
+		return Backup{}, err
+	}
+	return m.Backup, nil
+}

@@ -1,0 +1,339 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"petal/appliance/api"
+	"petal/appliance/backup"
+	"petal/appliance/config"
+	"petal/cluster/phrase"
+)
+
+var backupCommand = group("backup", "back up disks to S3 or a directory, and restore them",
+	backupKeygenCommand, backupListCommand, backupVerifyCommand, backupRestoreCommand)
+
+// storeFlags returns the flags that describe how to reach a store, followed by the given ones.
+func storeFlags(more ...cli.Flag) []cli.Flag {
+	return append([]cli.Flag{
+		&cli.StringFlag{Name: "endpoint", Usage: "the `URL` of the S3 service, such as https://s3.eu-central-1.amazonaws.com"},
+		&cli.StringFlag{Name: "region", Usage: "the `REGION` of the bucket", DefaultText: "the one in the endpoint, or us-east-1"},
+		&cli.StringFlag{Name: "key-file", Usage: "read the S3 credentials from `FILE`, which contains ACCESS-KEY:SECRET-KEY"},
+		&cli.StringFlag{Name: "ca-file", Usage: "trust only the certificate authorities in `FILE` for the endpoint"},
+		&cli.StringFlag{Name: "limit", Usage: "transfer at most `SIZE` per second, such as 50MiB", DefaultText: "no limit"},
+	}, more...)
+}
+
+// catalogFlags returns the flags of the commands that read a store, followed by the given ones.
+func catalogFlags(more ...cli.Flag) []cli.Flag {
+	return append(storeFlags(
+		&cli.StringFlag{Name: "origin", Usage: "use only the backups of the cluster with this `ORIGIN`, which \"petal backup list\" shows"},
+		&cli.StringFlag{Name: "before", Usage: "ignore the backups that the store received at or after `TIME`, such as that of a break-in"},
+	), more...)
+}
+
+var identityFlag = &cli.StringFlag{Name: "identity", Usage: "read the private key from `FILE`"}
+
+const storeHelp = `URL is s3://BUCKET/PATH, which requires --endpoint and --key-file, or the absolute path
+of a directory. The cluster that made the backups is not needed.`
+
+// storeConfig returns the settings of a store, given its URL and the flags of storeFlags.
+func storeConfig(c *call, url string) (cfg backup.Config, err error) {
+	cfg = backup.Config{URL: url, Endpoint: c.String("endpoint"), Region: c.String("region")}
+	if c.IsSet("limit") {
+		if cfg.Limit, err = c.size("--limit", strings.TrimSuffix(c.String("limit"), "/s")); err != nil {
+			return cfg, err
+		}
+	}
+	if cfg.CA, err = smallFile(c, "ca-file"); err != nil {
+		return cfg, err
+	}
+	text, err := smallFile(c, "key-file")
+	if err != nil {
+		return cfg, err
+	}
+	if c.IsSet("key-file") {
+		cfg.Credentials, err = backup.ParseCredentials(text)
+	}
+	return cfg, asMisuse(c, cmp.Or(err, cfg.Check()))
+}
+
+// asMisuse converts an error with a hint to a usage error.
+func asMisuse(c *call, err error) error {
+	if err == nil {
+		return nil
+	}
+	return c.misuse(err.Error(), config.HintOf(err))
+}
+
+// smallFile returns the contents of the file that a flag names, or nil if the flag is not set.
+func smallFile(c *call, flag string) ([]byte, error) {
+	const limit = 1 << 20
+	if !c.IsSet(flag) {
+		return nil, nil
+	}
+	var text []byte
+	f, err := os.Open(c.String(flag))
+	if err == nil {
+		defer f.Close()
+		text, err = io.ReadAll(io.LimitReader(f, limit+1))
+	}
+	if failed, ok := errors.AsType[*fs.PathError](err); ok { // omit the path, which may be a secret that was given in place of a file
+		return nil, c.misuse(fmt.Sprintf("the file of --%s cannot be read: %v", flag, failed.Err), "name a file that you may read")
+	}
+	if err == nil && (len(text) == 0 || len(text) > limit) {
+		return nil, c.misuse(fmt.Sprintf("the file of --%s is empty or larger than 1 MiB", flag), helpHint(c.Command.HelpName))
+	}
+	return text, err
+}
+
+// identityOf returns the keys of --identity, or nil if the flag is not set.
+func identityOf(c *call) (backup.Keys, error) {
+	text, err := smallFile(c, identityFlag.Name)
+	if text == nil {
+		return nil, err
+	}
+	keys, err := backup.ParseKeys(text)
+	return keys, asMisuse(c, err)
+}
+
+// parseMoment parses a time in the local zone, or one with a zone. A date alone means the beginning of that day.
+func parseMoment(text string) (time.Time, bool) {
+	for _, layout := range []string{time.RFC3339, "2006-01-02T15:04Z07:00", "2006-01-02T15:04:05", "2006-01-02T15:04", time.DateOnly} {
+		if t, err := time.ParseInLocation(layout, strings.Replace(text, " ", "T", 1), time.Local); err == nil {
+			return t, true
+		}
+	}
+	return time.Time{}, false
+}
+
+// withCatalog opens the store that the first argument names, lists it, and calls use.
+func withCatalog(c *call, use func(context.Context, *backup.Store, *backup.Catalog) error) error {
+	cfg, err := storeConfig(c, c.arg(0))
+	if err != nil {
+		return err
+	}
+	filter, ok := backup.Filter{Origin: c.String("origin")}, false
+	if filter.Before, ok = parseMoment(c.String("before")); !ok && c.IsSet("before") {
+		return c.misuse(fmt.Sprintf("--before %q is not a time", c.String("before")), "write a time such as 2026-12-24T18:00 or 2026-12-24T17:00:00Z")
+	}
+	store, err := backup.Open(cfg)
+	if err != nil {
+		return err
+	}
+	defer store.Close()
+	ctx, cancel := c.untilSignalOrHangup()
+	defer cancel()
+	catalog, err := store.List(ctx, filter)
+	if err == nil {
+		for _, key := range slices.Sorted(maps.Keys(catalog.Ignored)) {
+			c.say("petal: warning: ignoring %s: %s", key, catalog.Ignored[key])
+		}
+		err = use(ctx, store, catalog)
+	}
+	if err != nil && ctx.Err() != nil {
+		return c.interrupted()
+	}
+	if _, damaged := errors.AsType[*backup.Damage](err); damaged {
+		return fmt.Errorf("%w: %w", errDamage, err)
+	}
+	return err
+}
+
+// findBackup returns the chain that ends with the backup DISK[@BACKUP].
+func findBackup(catalog *backup.Catalog, arg string) ([]backup.Backup, error) {
+	disk, name, named := strings.Cut(arg, "@")
+	if disk == "" || named && name == "" {
+		return nil, config.Usage(fmt.Sprintf("%q does not name a backup", arg), "write DISK, DISK@ID, DISK@SNAPSHOT or DISK@TIME")
+	}
+	at, _ := parseMoment(name)
+	b, err := catalog.Find(disk, name, at)
+	if err != nil {
+		return nil, err
+	}
+	return catalog.Chain(b)
+}
+
+var backupKeygenCommand = spec{
+	name: "keygen", usage: "create the key pair that encrypts backups", args: "FILE",
+	description: `Writes the private key (the identity) to the new file FILE, and prints the public key (the
+recipient). The cluster needs only the public key. Keep copies of FILE outside the
+cluster, because the backups cannot be restored without it. The keys have the format of
+the program age.`,
+	flags: []cli.Flag{jsonFlag},
+	run: func(c *call) error {
+		if c.arg(0) == "-" {
+			return c.misuse("the private key cannot be written to standard output", "name a new file")
+		}
+		identity, recipient, err := backup.NewKey()
+		if err == nil {
+			err = c.writeTo(c.ctx(), c.arg(0), func(out *destination) error {
+				_, err := fmt.Fprintf(out, "# The private key for backups of petal.\n# public key: %s\n%s\n", recipient, identity)
+				return err
+			})
+		}
+		if err == nil {
+			c.say("petal: keep copies of %s outside the cluster; backups cannot be restored without it", c.arg(0))
+		}
+		return c.line(map[string]string{"recipient": recipient}, err, "%s", recipient)
+	},
+}
+
+var backupListCommand = spec{
+	name: "list", usage: "list the backups in a store", args: "URL [DISK]",
+	description: storeHelp + `
+
+TAKEN is the time of the snapshot. STORED is when the store received the backup, by its
+own clock. SIZE is the space that this backup adds to its chain. ORIGIN identifies the
+cluster that has signed the backup. A backup is "broken" if an earlier one of its chain
+is missing.`,
+	flags: catalogFlags(jsonFlag),
+	run: func(c *call) error {
+		return withCatalog(c, func(_ context.Context, _ *backup.Store, catalog *backup.Catalog) error {
+			list := append([]backup.Backup{}, catalog.Of(c.arg(1))...)
+			slices.SortStableFunc(list, func(a, b backup.Backup) int { return cmp.Compare(a.Disk, b.Disk) })
+			return show(c, list, nil, showBackups)
+		})
+	},
+}
+
+func showBackups(w io.Writer, list []backup.Backup) {
+	rows := make([][]string, len(list))
+	for i, b := range list {
+		kind, locked := "incremental", "-"
+		if b.Broken {
+			kind = "broken"
+		} else if b.Parent == "" {
+			kind = "full"
+		}
+		if !b.LockedUntil.IsZero() {
+			locked = b.LockedUntil.Local().Format(time.DateTime)
+		}
+		rows[i] = []string{b.String(), b.Snapshot, b.Created.Local().Format(time.DateTime), kind, size(b.Bytes),
+			b.Stored.Local().Format(time.DateTime), locked, b.Origin[:16]}
+	}
+	columns(w, []string{"backup", "snapshot", "taken", "kind", ">size", "stored", "locked until", "origin"}, rows)
+}
+
+var backupVerifyCommand = spec{
+	name: "verify", usage: "check that the backups in a store are intact", args: "URL [DISK[@BACKUP]]",
+	description: `Reads the backups and compares them with their checksums. With --identity it also
+decrypts and decompresses them, which shows that the key fits. Given DISK@BACKUP, it
+checks that backup and those that it builds on. The exit status is 6 if a backup cannot
+be restored.
+
+` + storeHelp,
+	flags: catalogFlags(identityFlag, &cli.BoolFlag{Name: "quick", Usage: "check only that all files exist and have the right size"}, jsonFlag),
+	run:   runBackupVerify,
+}
+
+// verified is the result of verifying one backup.
+type verified struct {
+	Backup  string `json:"backup"`
+	Intact  bool   `json:"intact"`
+	Problem string `json:"problem,omitempty"`
+}
+
+func runBackupVerify(c *call) error {
+	if c.Bool("quick") && c.IsSet(identityFlag.Name) {
+		return c.misuse("--quick contradicts --identity", "leave one of them out")
+	}
+	keys, err := identityOf(c)
+	if err != nil {
+		return err
+	}
+	return withCatalog(c, func(ctx context.Context, store *backup.Store, catalog *backup.Catalog) error {
+		list, ignored := catalog.Of(c.arg(1)), len(catalog.Ignored)
+		if strings.Contains(c.arg(1), "@") {
+			if list, err = findBackup(catalog, c.arg(1)); err != nil {
+				return err
+			}
+			ignored = 0
+		}
+		if len(list) == 0 && ignored == 0 {
+			return &api.Error{Kind: api.NotFound, Message: "there are no backups to verify", Advice: "check the URL and the name of the disk"}
+		}
+		bar := newProgressBar(c, "verifying", list)
+		results, damaged, err := verifyAll(ctx, store, list, backup.VerifyOptions{Quick: c.Bool("quick"), Keys: keys, Progress: bar.add})
+		bar.line.clear()
+		if err := show(c, results, err, showVerified); err != nil || damaged+ignored == 0 {
+			return err
+		}
+		return config.WithHint(fmt.Errorf("%w: %s cannot be restored", errDamage, phrase.Count(damaged+ignored, "backup")),
+			"make a new full backup, and find out what has changed the files of the store")
+	})
+}
+
+// verifyAll verifies a list in which each backup comes after its parent.
+func verifyAll(ctx context.Context, store *backup.Store, list []backup.Backup, o backup.VerifyOptions) (results []verified, damaged int, err error) {
+	results, bad := []verified{}, map[string]bool{}
+	for _, b := range list {
+		problem := ""
+		err := store.Verify(ctx, b, o)
+		switch damage, ok := errors.AsType[*backup.Damage](err); {
+		case ok:
+			problem = damage.Key + ": " + api.OneLine(damage.What)
+		case err != nil:
+			return nil, 0, err
+		case b.Broken || bad[b.Parent]:
+			problem = "it builds on a backup that is damaged or missing"
+		}
+		if problem != "" {
+			bad[b.ID] = true
+		}
+		results = append(results, verified{b.String(), problem == "", problem})
+	}
+	return results, len(bad), nil
+}
+
+func showVerified(w io.Writer, results []verified) {
+	rows := make([][]string, len(results))
+	for i, r := range results {
+		rows[i] = []string{r.Backup, cmp.Or(r.Problem, "intact")}
+	}
+	columns(w, []string{"backup", "result"}, rows)
+}
+
+// progressBar shows how much of some backups has been read.
+type progressBar struct {
+	line         progressLine
+	action       string
+	done, total  uint64 // bytes
+	began, shown time.Time
+	skipped      uint64 // the part of done that an earlier run has transferred
+}
+
+func newProgressBar(c *call, action string, list []backup.Backup) *progressBar {
+	p := &progressBar{line: progressLine{c: c, at: time.Now()}, action: action, began: time.Now()}
+	for _, b := range list {
+		p.total += b.Bytes
+	}
+	return p
+}
+
+func (p *progressBar) add(bytes uint64) {
+	if p.done += bytes; time.Since(p.shown) >= pollInterval {
+		p.shown = time.Now()
+		p.line.say(p.text(time.Since(p.began)))
+	}
+}
+
+func (p *progressBar) text(elapsed time.Duration) string {
+	const width = 20
+	share := min(1, float64(p.done)/float64(max(p.total, 1)))
+	rate := max(1, float64(p.done-p.skipped)/max(elapsed.Seconds(), 0.001))
+	left := time.Duration(min(float64(p.total)*(1-share)/rate, 1e9)) * time.Second
+	return fmt.Sprintf("%s [%-*s] %d%% of %s, %s/s, %v left", p.action, width, strings.Repeat("=", int(share*width)), int(share*100),
+		size(p.total), size(uint64(rate)), left)
+}
