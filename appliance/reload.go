@@ -29,7 +29,7 @@ type Reload struct {
 
 // restartKeys lists the prefixes of the keys in petal.toml that take effect only at the next start.
 var restartKeys = []string{"node.dir", "cluster.listen", "cluster.advertise", "cluster.peers", "cluster.plain",
-	"cluster.witness", "cluster.certificate_life", "cluster.cold_after", "time.", "cache."}
+	"cluster.witness", "cluster.certificate_life", "cluster.cold_after", "cluster.initial_trash", "time.", "cache."}
 
 // introduceRetry is the pause between attempts to report the node's configuration to the cluster.
 const introduceRetry = time.Second

@@ -124,9 +124,9 @@ func (n *Node) trim(ctx context.Context, d *meta.Disk) error {
 	return await(ctx, v.TrimBeyondEnd)
 }
 
-// DeleteDisk removes a disk from all targets and frees its space in the background. inUse means that hosts
-// may be logged in, so the disk's LUN numbers should not be given to other disks. A disk that has snapshots
-// is deleted only if the argument snapshots is true.
+// DeleteDisk removes a disk from all targets. It moves the disk into the trash if that is on, and otherwise frees its
+// space in the background. inUse means that hosts may be logged in, so the disk's LUN numbers should not be given to
+// other disks. A disk that has snapshots is deleted only if the argument snapshots is true.
 func (n *Node) DeleteDisk(ctx context.Context, name string, inUse, snapshots bool) error {
 	return n.Submit(ctx, &metapb.DeleteDisk{Name: name, InUse: inUse && n.State().Supports(meta.LUNReuse), Snapshots: snapshots})
 }

@@ -206,7 +206,7 @@ func (r *Recovery) inspect(opt *Options, self placement.NodeID, keep []string, b
 			absent = append(absent, placement.Brick{Server: id, Number: b.Number})
 		}
 	}
-	for _, d := range s.Disks() {
+	for _, d := range meta.AllDisks(s) {
 		r.Disks = append(r.Disks, outlook(s, d, left, absent))
 	}
 	r.change.Now, r.change.NewID = r.env.Wall(), r.env.newID

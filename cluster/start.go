@@ -144,7 +144,9 @@ func (n *Node) serve(incarnation uint64, bricks []*openingBrick) {
 			}
 		}
 	}
+	n.proposeIfAny(meta.InitialTrash(n.State(), n.opt.InitialTrash)) // the next start tries again
 	n.jobs.Add(spaceJob(n))
+	n.jobs.Add(trashJob(n))
 	n.snapshots.Start()
 	n.run(n.reclaimer.resume) // in the background, because it reads the map of every brick
 	n.resumeTrims()

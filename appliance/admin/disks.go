@@ -181,10 +181,17 @@ func (a disks) ChangeDisk(ctx context.Context, name string, c api.DiskChange) (a
 		}
 		change.Name = *c.Name
 	}
+	before := a.node.State()
+	if c.Size != nil && *c.Size < d.Size && c.Shrink {
+		if err := a.api.trash.keepBeforeShrink(ctx, d, *c.Size); err != nil {
+			return api.Disk{}, err
+		}
+	}
 	d, err := a.node.UpdateDisk(ctx, name, change)
 	if err := a.publish(ctx, err); err != nil {
 		return api.Disk{}, err
 	}
+	a.api.trash.warnTrashed(ctx, before, d.ID)
 	if err := a.rewrite(ctx, d, c); err != nil {
 		return api.Disk{}, err
 	}
@@ -193,7 +200,8 @@ func (a disks) ChangeDisk(ctx context.Context, name string, c api.DiskChange) (a
 }
 
 func (a disks) DeleteDisk(ctx context.Context, name string, o api.DeleteDisk) error {
-	d := a.node.State().Disk(name)
+	before := a.node.State()
+	d := before.Disk(name)
 	if d == nil {
 		return apierr.NoDisk(name)
 	}
@@ -210,6 +218,7 @@ func (a disks) DeleteDisk(ctx context.Context, name string, o api.DeleteDisk) er
 	if err := a.commit(ctx, a.node.DeleteDisk(ctx, name, inUse, o.Snapshots), "disk deleted", "disk", name, "force", o.Force); err != nil {
 		return err
 	}
+	a.api.trash.warnTrashed(ctx, before, d.ID)
 	return a.dropDefaultTarget(ctx, name)
 }
 
@@ -319,7 +328,8 @@ func (a disks) checkCopySpace(ctx context.Context, from, scheme string, home pla
 }
 
 // freeSpace returns how many bytes are available for copying a disk, summed over the nodes that accept new
-// data. If the copy has a home, the space is limited by the fullest of the nodes that would hold it.
+// data. If the copy has a home, the space is limited by the fullest of the nodes that would hold it. The
+// space of the trash counts as available, because the trash gives way.
 func (a disks) freeSpace(ctx context.Context, s *meta.State, kind placement.Scheme, home placement.NodeID) (free uint64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, copyingTimeout)
 	defer cancel()
@@ -327,8 +337,9 @@ func (a disks) freeSpace(ctx context.Context, s *meta.State, kind placement.Sche
 	for _, v := range s.Destinations(time.Now()) {
 		free += usableSpace(space[v.ID])
 	}
+	inTrash := a.api.trash.reclaimable(ctx, s)
 	if home == 0 {
-		return free, nil
+		return free + inTrash, nil
 	}
 	holders, err := meta.HomeHolders(s, kind.String(), home, time.Now())
 	for _, id := range holders {
@@ -336,5 +347,5 @@ func (a disks) freeSpace(ctx context.Context, s *meta.State, kind placement.Sche
 			free = min(free, usableSpace(answer)*uint64(kind.Copies()))
 		}
 	}
-	return free, apierr.From(err)
+	return free + inTrash, apierr.From(err)
 }

@@ -36,7 +36,7 @@ func (t tree) including(f *meta.Family, at placement.Epoch) base {
 	b, known := t.upTo[epoch{f.ID, at}]
 	if !known && at != 0 {
 		b = t.including(f, f.Epoch(at).Parent)
-		b = base{cmp.Or(snapshotAt(t.state, f, at), b.snapshot), b.bytes + t.stored(f.ID, at)}
+		b = base{cmp.Or(liveSnapshotAt(t.state, f, at), b.snapshot), b.bytes + t.stored(f.ID, at)}
 		t.upTo[epoch{f.ID, at}] = b
 	}
 	return b
@@ -54,11 +54,19 @@ func snapshotAt(s *meta.State, f *meta.Family, at placement.Epoch) string {
 	return ""
 }
 
+// liveSnapshotAt is like snapshotAt, but treats a snapshot in the trash as deleted.
+func liveSnapshotAt(s *meta.State, f *meta.Family, at placement.Epoch) string {
+	if x := f.SnapshotAt(s, at); x != nil && s.DiskByID(x.Disk).Trash != nil {
+		return ""
+	}
+	return snapshotAt(s, f, at)
+}
+
 // clonesOf returns the sorted names of the disks that were cloned from a snapshot.
 func clonesOf(s *meta.State, x *meta.Snapshot) []string {
 	names, f := []string{}, s.Family(x.Family)
 	for child := range f.Children(x.Epoch) {
-		if d := f.DiskFrom(s, child.ID); d != nil && d.ID != x.Disk {
+		if d := f.DiskFrom(s, child.ID); d != nil && d.ID != x.Disk && d.Trash == nil {
 			names = append(names, d.Name)
 		}
 	}
@@ -76,7 +84,7 @@ func originOf(s *meta.State, d *meta.Disk) (snapshot string, clone bool) {
 	}
 	parent := f.Epoch(d.FirstEpoch).Parent
 	if x := f.SnapshotAt(s, parent); x != nil && x.Disk != d.ID {
-		snapshot = snapshotAt(s, f, parent)
+		snapshot = liveSnapshotAt(s, f, parent)
 	}
 	return snapshot, parent != 0
 }

@@ -145,7 +145,7 @@ func (a moves) checkDrain(ctx context.Context, s *meta.State, member *meta.Node)
 	}
 	ctx, cancel := context.WithTimeout(ctx, copyingTimeout)
 	defer cancel()
-	if why := spaceObstacle(member, destinations, a.node.Copying(ctx)); why != "" {
+	if why := spaceObstacle(member, destinations, a.node.Copying(ctx), a.api.trash.reclaimable(ctx, s)); why != "" {
 		return &api.Error{Kind: api.NoSpace, Message: fmt.Sprintf("node %q cannot be drained: %s", member.Name, why),
 			Advice: "add space to the other nodes, add a node (`petal cluster token`), or delete or discard unneeded data"}
 	}
@@ -153,8 +153,8 @@ func (a moves) checkDrain(ctx context.Context, s *meta.State, member *meta.Node)
 }
 
 // spaceObstacle returns a message if the other nodes lack the space for a node's data. It returns "" if they
-// have enough, or if some node has not reported its space.
-func spaceObstacle(member *meta.Node, destinations []*meta.Node, space map[placement.NodeID]query.CopyProgress) string {
+// have enough, or if some node has not reported its space. inTrash is the space that the trash would give up.
+func spaceObstacle(member *meta.Node, destinations []*meta.Node, space map[placement.NodeID]query.CopyProgress, inTrash uint64) string {
 	own, known := space[member.ID]
 	var free uint64
 	var names []string
@@ -164,7 +164,7 @@ func spaceObstacle(member *meta.Node, destinations []*meta.Node, space map[place
 		known = known && ok
 		free += usableSpace(c)
 	}
-	if !known || own.Used <= free {
+	if !known || own.Used <= free+inTrash {
 		return ""
 	}
 	return fmt.Sprintf("it holds %s, but only %s is free on %s", phrase.Size(own.Used), phrase.Size(free), phrase.Some(names))

@@ -122,8 +122,12 @@ func (a parity) Space(ctx context.Context) (out api.Space, _ error) {
 			addSpace(out.Parity, x)
 		}
 	}
+	trash, err := a.api.Trash(ctx)
+	if trash.Keep > 0 || trash.Entries > 0 {
+		out.Trash = &trash
+	}
 	wg.Wait()
-	return out, nil
+	return out, err
 }
 
 // capacities returns the usable space under each scheme. It ignores nodes that have not reported their space.

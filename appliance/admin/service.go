@@ -74,6 +74,7 @@ type Service struct {
 	targets
 	tokens
 	transfers
+	trash
 
 	// Notifier sends events by webhook and mail.
 	Notifier *notify.Notifier
@@ -89,6 +90,7 @@ var _ interface {
 	api.MonitorService
 	api.ReplicationService
 	api.SyncService
+	api.TrashService
 } = (*Service)(nil)
 
 // New returns the operations of a running node.
@@ -98,7 +100,7 @@ func New(c Config) *Service {
 	k.notifier = notify.New(notifiedNode{status{k}}, func() time.Duration { return c.Node.Times().Longest().Lease }, c.Log)
 	k.api = &Service{audit{k}, &checkups{core: k}, control{k}, disks{k}, groups{k}, links{k}, moves{k}, nodes{k},
 		parity{k}, replications{k}, schedules{k}, scrubs{k}, sessions{k, c.Monitor}, shares{k}, snapshots{k},
-		status{k}, targets{k}, tokens{k}, transfers{k}, k.notifier}
+		status{k}, targets{k}, tokens{k}, transfers{k}, trash{k}, k.notifier}
 	k.receiver = &transfer.Receiver{Node: c.Node, Log: c.Log, Publish: k.publish, Cut: k.cutDisks,
 		WithSnapshot: k.withSnapshot, Scheme: k.scheme, Home: resolveHome, DeleteDisk: k.api.DeleteDisk,
 		CheckUnused: func(ctx context.Context, d *meta.Disk) (bool, error) { return k.checkDiskUnused(ctx, d, harmOfRemoval) }}

@@ -187,6 +187,7 @@ func (a snapshots) RollBack(ctx context.Context, disk string, r api.Rollback) (a
 		return api.Disk{}, err
 	}
 	a.log.Info("disk rolled back", "disk", disk, "snapshot", r.Snapshot, "kept as", r.KeepAs, "force", r.Force)
+	a.api.trash.warnTrashed(ctx, state, d.ID)
 	return a.api.Disk(ctx, disk)
 }
 

@@ -221,7 +221,7 @@ func (c *Client) ChangeDisk(ctx context.Context, name string, change DiskChange)
 	return get[Disk](ctx, c, "PATCH", diskPath(name), change)
 }
 
-// DeleteDisk deletes a disk and all its data. It refuses a disk that sessions use, unless d.Force is set.
+// DeleteDisk deletes a disk, or moves it into the trash if that is on. It refuses a disk that sessions use, unless d.Force is set.
 func (c *Client) DeleteDisk(ctx context.Context, name string, d DeleteDisk) error {
 	return c.call(ctx, "DELETE", fmt.Sprintf("%s?force=%t&snapshots=%t", diskPath(name), d.Force, d.Snapshots), nil, nil)
 }

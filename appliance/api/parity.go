@@ -25,6 +25,7 @@ type Sealing struct {
 // Space describes the used and the available space of the cluster.
 type Space struct {
 	Parity   *Parity    `json:"parity,omitempty" doc:"total of all parity disks; absent if there are none"`
+	Trash    *Trash     `json:"trash,omitempty" doc:"absent if the trash is off and empty; its space does not count as available"`
 	Capacity []Capacity `json:"capacity" doc:"one entry for each scheme that is possible with the responding data nodes"`
 }
 

@@ -11,8 +11,8 @@ import (
 // methods may be called concurrently. A change is durable when its method returns nil. If a request is
 // refused, the error is an *Error.
 //
-// ConditionService, ContentsService, DoctorService, JobService, MonitorService, ReplicationService and
-// SyncService are optional. The server offers their routes if the Service implements them.
+// ConditionService, ContentsService, DoctorService, JobService, MonitorService, ReplicationService, SyncService and
+// TrashService are optional. The server offers their routes if the Service implements them.
 type Service interface {
 	AccessService
 	ActivityService

@@ -158,6 +158,10 @@ func valuesOf(path, name string, node endpoint) []string {
 	switch path + " " + name {
 	case "disk create NAME", "target create IQN", "access create NAME":
 		return nil // the argument is a new name, so there is nothing to suggest
+	case "trash restore ENTRY", "trash empty ENTRY":
+		return namesOf(node, (*api.Client).TrashEntries, func(x api.TrashEntry) string { return x.Name })
+	case "trash set keep":
+		return []string{"24h", "7d", "off"}
 	case "scrub set every":
 		return []string{"7d", "14d", "30d", "off"}
 	case "scrub set between":

@@ -156,9 +156,10 @@ target that was created for the disk keeps its old name.`,
 
 var diskDeleteCommand = spec{
 	name: "delete", usage: "delete a disk and all its data", args: "NAME",
-	description: `This cannot be undone. The target that was created for the disk is deleted too, unless
-it is also used for something else. Clones of the disk are not affected. A disk that has
-snapshots is deleted only with --snapshots.
+	description: `If the trash is on, "petal trash restore" brings the disk back for a limited time.
+Otherwise this cannot be undone. The target that was created for the disk is deleted too,
+unless it is also used for something else. Clones of the disk are not affected. A disk
+that has snapshots is deleted only with --snapshots.
 
 The command is refused while initiators are logged in to the disk at any node. It is also
 refused if a node that may have such sessions does not respond. With --force, the disk is

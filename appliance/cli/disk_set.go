@@ -147,7 +147,7 @@ var diskResizeCommand = spec{
 Initiators are notified immediately (CAPACITY DATA HAS CHANGED), but most use the new
 size only after a rescan.`,
 	flags: nodeFlags(
-		&cli.BoolFlag{Name: "shrink", Usage: "allow a smaller SIZE; the data beyond it is lost"},
+		&cli.BoolFlag{Name: "shrink", Usage: "allow a smaller SIZE; the data beyond it is lost, unless the trash is on"},
 		&cli.BoolFlag{Name: "force", Usage: "shrink it even if initiators use it"},
 	),
 	run: runDiskResize,

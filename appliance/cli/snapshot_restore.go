@@ -56,8 +56,8 @@ To end the export, run "petal disk delete NEW". The snapshot remains.`,
 var snapshotRollbackCommand = spec{
 	name: "rollback", usage: "restore a disk to the state of a snapshot", args: "DISK@NAME",
 	description: `The disk gets the contents and the size of the snapshot. All later writes are lost,
-unless --keep-as saves them in another snapshot. All snapshots remain, including later
-ones. At a terminal the command asks for confirmation.
+unless --keep-as saves them in another snapshot, or the trash is on. All snapshots remain,
+including later ones. At a terminal the command asks for confirmation.
 
 First unmount the disk on its hosts and log them out. While a host is logged in at any
 node, the command is refused without --force. A host that has the disk mounted still
@@ -84,6 +84,8 @@ func runSnapshotRollback(c *call) error {
 		what := "is lost"
 		if keep != "" {
 			what = "is kept as " + disk + "@" + keep
+		} else if trash, err := node.Trash(c.ctx()); err == nil && trash.Keep > 0 {
+			what = "is kept in the trash for " + formatSeconds(trash.Keep)
 		}
 		if !c.confirm(fmt.Sprintf("Disk %s will be restored to its state of %s ago. Data written since then %s. Type yes to continue: ",
 			disk, age(s.Created), what)) {

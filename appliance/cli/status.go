@@ -3,6 +3,7 @@ package cli
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -138,15 +139,18 @@ func parityFacts(p *api.Parity) []string {
 	return []string{"parity", text}
 }
 
-// spaceFacts returns the status lines about a cluster's space. It returns nil for a single node, because the
-// lines about its bricks have the same information.
+// spaceFacts returns the status lines about a cluster's space. For a single node it returns only the line about
+// the trash, because the lines about its bricks have the other information.
 func spaceFacts(s *api.Space) []string {
-	if s == nil || len(s.Capacity) < 2 {
+	if s == nil {
 		return nil
+	}
+	if len(s.Capacity) < 2 {
+		return trashFacts(s.Trash)
 	}
 	var room []string
 	for _, x := range s.Capacity {
 		room = append(room, size(x.Available)+" as "+x.Scheme)
 	}
-	return append(parityFacts(s.Parity), "room", strings.Join(room, ", "))
+	return slices.Concat(parityFacts(s.Parity), []string{"room", strings.Join(room, ", ")}, trashFacts(s.Trash))
 }

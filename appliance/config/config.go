@@ -123,6 +123,7 @@ type Cluster struct {
 	CertificateLife time.Duration // the lifetime of certificates that this node signs
 	ResyncRate      int64         // limit in bytes per second for copying data that the node has missed
 	ColdAfter       time.Duration // how often the node erasure-codes the data that was written to parity disks
+	InitialTrash    time.Duration // how long the trash of a new cluster keeps its entries; 0 leaves the trash off
 }
 
 // MakeWitness makes the node a witness, which only votes: it has no portals and no bricks.

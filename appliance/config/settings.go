@@ -46,6 +46,7 @@ var groups = []group{
 		duration("certificate_life", func(c *Config) *time.Duration { return &c.Cluster.CertificateLife }, shortestCertificate, longestCertificate),
 		size("resync_rate", func(c *Config) *int64 { return &c.Cluster.ResyncRate }, 1<<20, 1<<40),
 		duration("cold_after", func(c *Config) *time.Duration { return &c.Cluster.ColdAfter }, time.Second, 365*24*time.Hour),
+		duration("initial_trash", func(c *Config) *time.Duration { return &c.Cluster.InitialTrash }, 0, 366*24*time.Hour),
 	}},
 	{"time", nil, append([]row{scale}, timeRows()...)},
 	{"portal", addPortal, []row{

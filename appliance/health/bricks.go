@@ -31,7 +31,7 @@ func brickFixes(s *meta.State, brick api.Subject) []api.Fix {
 		return []api.Fix{unlock(node.Name)}
 	case !known:
 		return []api.Fix{restart, remove, replace}
-	case len(s.PartsOn(node.ID, b.Number)) > 0 || len(s.Disks()) == 0:
+	case len(s.PartsOn(node.ID, b.Number)) > 0 || len(meta.AllDisks(s)) == 0:
 	case len(node.AllBricks()) > 1: // the brick's data was given up or rebuilt elsewhere, so a restart would bring nothing back
 		replace.Description = "or replace its drive"
 		return []api.Fix{remove, replace}

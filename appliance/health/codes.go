@@ -62,6 +62,10 @@ var (
 	snapshotUnavailable = declare("snapshot-unavailable", warning, recorded)
 	snapshotLost        = declare("snapshot-lost", critical, recorded)
 
+	trashDamaged   = declare("trash-damaged", warning, noAlert) // the failure that caused it already alerts
+	trashGaveWay   = declare("trash-gave-way", warning, onlyEvent)
+	trashShortened = declare("trash-shortened", warning, onlyEvent)
+
 	scrubDataLost     = declare("scrub-data-lost", critical, byEvent)
 	scrubCopiesDiffer = declare("scrub-copies-differ", critical, byEvent)
 	scrubRepairFailed = declare("scrub-repair-failed", warning, byEvent)

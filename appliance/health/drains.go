@@ -85,12 +85,17 @@ func DrainObstacle(s *meta.State, node *meta.Node, destinations []*meta.Node) st
 			widest = g.Scheme
 		}
 	}
-	for _, d := range s.Disks() {
+	advice := ""
+	for _, d := range meta.AllDisks(s) {
+		before := len(disks)
 		needsMore(d.Name, d.Family)
 		for _, x := range s.Snapshots(d.ID) {
 			if x.Family != d.Family { // the snapshot keeps the disk's earlier scheme
 				needsMore(d.Name+"@"+x.Name, x.Family)
 			}
+		}
+		if d.Trash != nil && len(disks) > before {
+			advice = fmt.Sprintf(" (%s is in the trash, and `petal trash empty %[1]s` deletes it)", d.Name)
 		}
 	}
 	if len(disks) == 0 {
@@ -105,5 +110,5 @@ func DrainObstacle(s *meta.State, node *meta.Node, destinations []*meta.Node) st
 		left = append(left, h.Name)
 	}
 	return fmt.Sprintf("%s %s %s for the %s, but without %s, only %s %s left", phrase.Named("disk", disks), phrase.Pick(len(disks), "needs", "need"),
-		phrase.Count(widest.Width(), "node"), parts, node.Name, phrase.Some(left), phrase.Pick(len(left), "is", "are")) + note
+		phrase.Count(widest.Width(), "node"), parts, node.Name, phrase.Some(left), phrase.Pick(len(left), "is", "are")) + note + advice
 }

@@ -49,6 +49,8 @@ var alerts = map[meta.EventCode]alert{
 	meta.ReplicationRemoved:  {mayResolve, replicationFailing, "replication"},
 	meta.NodeStateLost:       {raises, nodeStateLost, ""},
 	meta.StartRefused:        {raises, nodeStartFailed, ""},
+	meta.TrashGaveWayEvent:   {raises, trashGaveWay, ""},
+	meta.TrashShortenedEvent: {raises, trashShortened, ""},
 	meta.ClockJumped:         {raises, clockJumped, ""},
 	meta.BrickNotOpened:      {raises, BrickFailed, ""},
 	meta.EncryptionOff:       {raises, encryptionOff, ""},

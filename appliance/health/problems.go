@@ -66,6 +66,7 @@ func Problems(s *meta.State, f Facts) []api.Condition {
 	c.checkEncryption()
 	c.checkKeys()
 	c.checkSnapshots()
+	checkTrash(c)
 	c.checkDrains()
 	c.checkVotes()
 	c.checkResync()

@@ -20,6 +20,7 @@ import (
 //	modelhost_test.go      operations of hosts
 //	modeldisks_test.go     operations on disks and snapshots
 //	modeltransfer_test.go  operations that move contents out of a cluster and into one
+//	modeltrash_test.go     operations on the trash
 //	modelfaults_test.go    the conditions under which the operations run
 //	modelcheck_test.go     the checks after a phase and at the end
 //
@@ -67,6 +68,10 @@ var modelOps = []modelOp{
 	{"snapshot rollback --keep-as", 2, opRollbackKeeping},
 	{"snapshot diff", 4, opDiff},
 	{"snapshot schedule", 0, opSchedule},
+
+	{"trash restore of a deleted disk", 2, opRestoreDeleted},
+	{"trash restore after a rollback or shrink", 2, opRestoreEarlier},
+	{"trash empty", 1, opEmptyTrash},
 
 	{"disk import of a file", 1, opImportFile},
 	{"disk import of a LUN", 1, opImportLUN},

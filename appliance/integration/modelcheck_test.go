@@ -178,6 +178,7 @@ func (m *modelRun) scrub() (lost uint64) {
 // awaitUsed waits until the bricks of each cluster hold at most the given number of bytes in total, and until no disk without parity
 // uses more than its last block. The figures of disks with parity lag too long to wait for them.
 func (m *modelRun) awaitUsed(most uint64) {
+	opEmptyTrash(m)
 	m.logf("wait until the bricks hold at most %d bytes", most)
 	for _, site := range m.sites() {
 		m.await("the space of "+site.name+" comes back", func() error {

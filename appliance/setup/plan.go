@@ -251,6 +251,12 @@ func (o *Options) toml(f *facts, bricks []config.Brick) string {
 		fmt.Fprintf(&b, "name = %q\n", o.Name)
 	}
 	table("[cluster]", "listen", o.Nodes)
+	if o.Role != RoleJoin && !f.member {
+		if o.Nodes == "" {
+			b.WriteString("\n[cluster]\n")
+		}
+		b.WriteString("initial_trash = \"24h\"\n")
+	}
 	for _, p := range o.Hosts {
 		table("[[portal]]", "listen", p)
 	}

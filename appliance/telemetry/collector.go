@@ -21,6 +21,7 @@ type Source struct {
 	Node     *cluster.Node
 	Status   func(context.Context) (api.Status, error)
 	Disks    func(context.Context) ([]api.Disk, error)
+	Trash    func(context.Context) (api.Trash, error)
 	Sessions func() map[string]int // export.Exporter.SessionCounts
 	Notified func() []api.Notified // the last outcome for each receiver of notifications
 }
@@ -152,6 +153,7 @@ func (c nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 	collectScrub(gauge, st.Scrub)
 	c.collectDisks(gauge)
+	collectTrash(c.Source, gauge, counter)
 	c.collectLimits(ch)
 }
 

@@ -107,7 +107,7 @@ func resizeDisk(_ *view, d api.Disk) form {
 
 func deleteDisk(_ *view, d api.Disk) form {
 	f := form{title: "Delete " + d.Name, Button: "Delete the disk", Confirm: d.Name, Fields: []field{forceField},
-		About: []string{fmt.Sprintf("This deletes the disk (%s) and all its data from every node. This can't be undone.", size(d.Size))},
+		About: []string{fmt.Sprintf("This deletes the disk (%s) and all its data from every node. This can't be undone unless the trash is on.", size(d.Size))},
 		do: func(ctx context.Context, c *api.Client, in entries) (string, string, error) {
 			err := c.DeleteDisk(ctx, d.Name, api.DeleteDisk{Force: in.ticked("force"), Snapshots: in.ticked("snapshots")})
 			return "Disk " + d.Name + " was deleted.", link("disks"), err

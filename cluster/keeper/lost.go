@@ -120,7 +120,7 @@ func readersOf(w *work, f *meta.Family) (readers []*reader, unusedBound bool) {
 		readers = append(readers, r)
 		return true
 	}
-	for _, d := range w.state.Disks() {
+	for _, d := range meta.AllDisks(w.state) {
 		if d.Family == f.ID {
 			add(d, d.ID, meta.ID{}, true)
 		}

@@ -334,7 +334,7 @@ func forecastGaps(s *State, links []placement.LinkID, why string) (out Forecast)
 		positions := lost[g.ID]
 		return BlocksIn(g, family, size, positions.Has) * placement.BlockSize
 	}
-	for _, d := range s.Disks() {
+	for _, d := range AllDisks(s) {
 		var parts []string
 		if n := min(bytes(d.Family, d.Size), d.Size); n > 0 {
 			parts = append(parts, fmt.Sprintf("%s of disk %s (%s)", phrase.Size(n), d.Name, phrase.Size(d.Size)))
@@ -356,7 +356,7 @@ func forecastGaps(s *State, links []placement.LinkID, why string) (out Forecast)
 // bytesIn returns the total size of the parts of all disks that belong to the given links.
 func bytesIn(s *State, links []placement.LinkID) (bytes uint64) {
 	byGMap := positionsByGMap(links)
-	for _, d := range s.Disks() {
+	for _, d := range AllDisks(s) {
 		g := s.gmaps[s.families.get(d.Family).GMap]
 		if positions, some := byGMap[g.ID]; some {
 			bytes += min(BlocksIn(g, d.Family, d.Size, positions.Has)*placement.BlockSize, d.Size, math.MaxUint64-bytes)

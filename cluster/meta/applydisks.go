@@ -2,6 +2,7 @@ package meta
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -167,7 +168,7 @@ func (n *State) renameDisk(d *Disk, name string) error {
 	if name == "" || name == d.Name {
 		return nil
 	}
-	if err := CheckDiskName(name); err != nil {
+	if err := cmp.Or(CheckDiskName(name), checkKeepsTrash(n, d, name)); err != nil {
 		return err
 	}
 	if n.Disk(name) != nil {
@@ -219,7 +220,10 @@ func (n *State) deleteDisk(c *metapb.DeleteDisk) error {
 	if !c.Snapshots && slices.ContainsFunc(snaps, func(x *Snapshot) bool { return !x.Internal() }) {
 		return refuse(ErrInUse, diskThing(c.Name), "it has snapshots", "to delete the snapshots together with the disk, add --snapshots")
 	}
-	n.unexport(d, c.InUse)
+	if n.unexport(d, c.InUse); usesTrash(n, d) {
+		trashDisk(n, d)
+		return nil
+	}
 	n.dropSnapshots(append(snaps, d.asSnapshot())...)
 	if err := n.checkUnreferenced(d, snaps); err != nil {
 		return err

@@ -284,7 +284,7 @@ func (n *State) disksOn(links []placement.LinkID) (names []string) {
 		gmaps[l.GMap] = true
 	}
 	on := func(f placement.Family) bool { return gmaps[n.families.get(f).GMap] }
-	for _, d := range n.Disks() {
+	for _, d := range AllDisks(n) {
 		if on(d.Family) || slices.ContainsFunc(n.Snapshots(d.ID), func(x *Snapshot) bool { return on(x.Family) }) {
 			names = append(names, d.Name)
 		}

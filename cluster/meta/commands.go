@@ -2,6 +2,7 @@ package meta
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
@@ -83,6 +84,10 @@ var commands = commandTable(
 	row(3, (*State).renameTarget),
 	row(3, (*State).reencrypt),
 
+	row(4, setTrash),
+	row(4, shortenTrash),
+	row(4, restoreTrash),
+	row(4, emptyTrash),
 	row(4, acceptLoss),
 	row(4, setLostBlocks),
 	row(4, sealsRestored),
@@ -124,6 +129,8 @@ func releaseOfFields(msg proto.Message) uint32 {
 		in4 = c.Revoke || len(c.AccessCertificate)+len(c.EncryptedAccessKey) > 0
 	case *metapb.Start:
 		in4 = c.TakeAddresses || c.BricksFollow || c.FirstPath != ""
+	case *metapb.Cut:
+		in4 = slices.ContainsFunc(c.Disks, (*metapb.CutDisk).GetBeforeShrink)
 	case *metapb.Scrubbed:
 		in4 = c.Awaited > 0
 	case *metapb.RemoveBrick:

@@ -44,14 +44,14 @@ func (x *Snapshot) CommonEpoch(s *State, other *Snapshot) placement.Epoch {
 }
 
 // Unconverted returns the snapshots that have lost data or that are in another family than their disk. The
-// result is sorted by disk and name, and omits internal snapshots.
+// result is sorted by disk and name, and omits internal snapshots and the trash.
 func Unconverted(s *State) (out []*Snapshot) {
 	var d *Disk
 	for _, x := range s.snapshots.all() {
 		if d == nil || d.ID != x.Disk {
 			d = s.disks.get(x.Disk)
 		}
-		if (x.Family != d.Family || !x.LostSince.IsZero()) && !x.Internal() {
+		if (x.Family != d.Family || !x.LostSince.IsZero()) && !x.Internal() && d.Trash == nil {
 			out = append(out, x)
 		}
 	}

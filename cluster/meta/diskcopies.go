@@ -393,10 +393,18 @@ func (n *State) forgetDisk(d *Disk) {
 		n.endCopy(d.Copy.Of)
 	}
 	removeAutoLock(n, d, "the disk was deleted")
+	if d.Trash != nil {
+		n.trash.entries.remove(d.Trash.Number)
+	}
 	n.disks.remove(d.ID)
-	n.diskNames.remove(d.Name)
 	n.reservations.remove(d.ID)
 	n.guards.remove(d.ID)
+	detachDisk(n, d)
+}
+
+// detachDisk removes the name of a disk that is deleted or goes into the trash, and ends all work that uses the disk.
+func detachDisk(n *State, d *Disk) {
+	n.diskNames.remove(d.Name)
 	n.unschedule(d.ID)
 	n.unreplicate(d.ID)
 	for i, h := range n.holds {

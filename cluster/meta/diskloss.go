@@ -34,7 +34,7 @@ func (n *State) recordLoss(links ...placement.LinkID) {
 		}
 		return now
 	}
-	for _, old := range n.Disks() {
+	for _, old := range AllDisks(n) {
 		if now := with(old.Loss, old.Family); now != old.Loss {
 			d := *old
 			d.Loss = now

@@ -18,7 +18,7 @@ func (s *State) encode() *metapb.State {
 	s.encodeShards(p)
 	s.encodeScrubs(p)
 	encodeLocks(s, p)
-	p.LostBlocks = s.lostBlocks.values()
+	p.LostBlocks, p.Trash = s.lostBlocks.values(), encodeTrash(s)
 	for _, f := range s.Families() {
 		fam := &metapb.Family{Id: uint32(f.ID), Gmap: f.GMap, NextEpoch: uint32(f.NextEpoch), Dropped: f.Dropped,
 			Freed: encodeNodes(f.Freed), FrozenMs: toMs(f.Frozen)}
@@ -28,13 +28,13 @@ func (s *State) encode() *metapb.State {
 		encodeLosses(f, fam)
 		p.Families = append(p.Families, fam)
 	}
-	for _, d := range s.Disks() {
+	for _, d := range AllDisks(s) {
 		disk := &metapb.Disk{Id: d.ID[:], Name: d.Name, Size: d.Size, BlockSize: uint32(d.BlockSize), WriteBack: d.WriteBack,
 			ReadOnly: d.ReadOnly, Family: uint32(d.Family), Epoch: uint32(d.Epoch), FirstEpoch: firstEpochOf(d),
 			Vver: d.VVer, Revoked: d.Revoked, Resets: d.Resets, HardResets: d.HardResets, CreatedUnix: d.Created.Unix(),
 			Replica: d.Replica, Copy: d.Copy.encode(), SlowedUs: uint64(d.Slowed.Microseconds()), Limits: d.Limits.encode(), ByMap: d.ByMap}
 		disk.Lost, disk.LostMs = d.Loss.encode()
-		disk.Gaps = d.Gaps.encode()
+		disk.Gaps, disk.Trash = d.Gaps.encode(), d.Trash.encode()
 		p.Disks = append(p.Disks, disk)
 	}
 	for _, t := range s.Targets() {
@@ -121,6 +121,7 @@ func decode(p *metapb.State) (*State, error) {
 }
 
 func (s *State) decodeDisks(p *metapb.State) error {
+	s.trash = trashOf(p.Trash)
 	for _, d := range p.Disks {
 		id, err := idOf(d.Id, "disk id")
 		if err != nil {
@@ -139,8 +140,10 @@ func (s *State) decodeDisks(p *metapb.State) error {
 		if err := s.decodeCopy(disk, d.Copy); err != nil {
 			return err
 		}
+		if err := indexDisk(s, disk, d.Trash); err != nil {
+			return err
+		}
 		s.disks.set(id, disk)
-		s.diskNames.set(d.Name, id)
 	}
 	for _, r := range p.Reservations {
 		id, err := idOf(r.Disk, "disk id")

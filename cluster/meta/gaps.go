@@ -106,7 +106,7 @@ func addGaps(n *State, links []placement.LinkID) (names []string) {
 		}
 		return old.without(positions, Gap{positions, f.NextEpoch, size})
 	}
-	for _, old := range n.Disks() {
+	for _, old := range AllDisks(n) {
 		d := *old
 		if d.Gaps = with(&d, d.Gaps, d.Family, d.Size); d.Gaps != old.Gaps {
 			n.disks.set(d.ID, &d)

@@ -43,7 +43,7 @@ func AutoHome(s *State, d *Disk, now time.Time) placement.NodeID {
 		home := HomeOf(s, other)
 		if d != nil && id == d.ID {
 			present = home
-		} else if s.replacement(id) == nil { // otherwise its copy is counted
+		} else if other.Trash == nil && s.replacement(id) == nil { // the copy of a disk that is being replaced is counted instead
 			disks[home], bytes[home] = disks[home]+1, bytes[home]+float64(other.Size)
 		}
 	}

@@ -91,7 +91,7 @@ func (n *State) setReplication(c *metapb.Replication) error {
 	}
 	for _, id := range x.Disks {
 		d := n.disks.get(id)
-		if d == nil {
+		if d == nil || d.Trash != nil {
 			return noDiskWithID(id)
 		}
 		if d.Replica && x.Every > 0 {

@@ -58,7 +58,7 @@ type Salvage struct {
 func (n *State) salvage(r *Recovery) (out Salvage, err error) {
 	unknown := n.Unknown(r.Holdings)
 	newFamilies := slices.ContainsFunc(slices.Collect(maps.Keys(unknown)), func(f placement.Family) bool { return n.families.get(f) == nil })
-	disks := n.Disks()
+	disks := AllDisks(n)
 	for _, old := range disks {
 		d := *old
 		last := r.Holdings[placement.Key{Family: d.Family, Node: d.Epoch}]
@@ -137,7 +137,8 @@ func (n *State) adopt(family placement.Family, epochs []placement.Epoch, r *Reco
 	f.NextEpoch = epochs[len(epochs)-1] + 1
 	origin, from := n.likelyOrigin(family)
 	if from != nil {
-		parent, d.Name, d.Size, d.BlockSize = from.Epoch, origin.Name[:min(len(origin.Name), 50)]+"-found", from.Size, origin.BlockSize
+		name := origin.FormerName()
+		parent, d.Name, d.Size, d.BlockSize = from.Epoch, name[:min(len(name), 50)]+"-found", from.Size, origin.BlockSize
 	}
 	for _, id := range epochs {
 		f.set(Epoch{ID: id, Parent: parent, Frozen: id != epochs[len(epochs)-1]})
@@ -179,7 +180,7 @@ func (n *State) likelyOrigin(family placement.Family) (origin *Disk, from *Snaps
 		}
 		return d.FirstEpoch
 	}
-	if disks := slices.DeleteFunc(n.Disks(), func(d *Disk) bool { return d.Family != family }); len(disks) > 0 {
+	if disks := slices.DeleteFunc(AllDisks(n), func(d *Disk) bool { return d.Family != family }); len(disks) > 0 {
 		origin = slices.MinFunc(disks, func(a, b *Disk) int { return cmp.Compare(rank(a), rank(b)) })
 		return origin, &Snapshot{Epoch: origin.Epoch, Size: origin.Size}
 	}

@@ -89,7 +89,7 @@ func (n *State) setSchedule(c *metapb.Schedule) error {
 	var names []string
 	for _, id := range x.Disks {
 		d := n.disks.get(id)
-		if d == nil {
+		if d == nil || d.Trash != nil {
 			return noDiskWithID(id)
 		}
 		if d.Replica {

@@ -121,7 +121,14 @@ func (s *State) Snapshots(disk ID) (out []*Snapshot) {
 	return out
 }
 
-func (s *State) SnapshotCount() int { return s.snapshots.len() }
+// SnapshotCount returns the number of snapshots, without those in the trash.
+func (s *State) SnapshotCount() int {
+	count := s.snapshots.len()
+	for _, id := range s.trash.entries.all() {
+		count -= s.snapshots.counts.get(id)
+	}
+	return count
+}
 
 // Snapshot returns a disk's snapshot of that name, or nil.
 func (s *State) Snapshot(disk ID, name string) *Snapshot {
@@ -302,6 +309,9 @@ func (n *State) reportCut(disks []*Disk, c *metapb.Cut) {
 // CheckCut returns an error unless a cut of disk d is allowed. The cut would create a snapshot with the given
 // name, and roll d back to the snapshot backTo. Either name may be empty, to leave out that step.
 func (n *State) CheckCut(d *Disk, snapshot, backTo string) error {
+	if d.Trash != nil && snapshot+backTo != "" {
+		return NoDisk(d.FormerName())
+	}
 	if backTo != "" {
 		switch back := n.Snapshot(d.ID, backTo); {
 		case back == nil:
@@ -347,6 +357,9 @@ func (n *State) cutDisk(d *Disk, c *metapb.CutDisk, cut ID, labels []string) err
 			return err
 		}
 	}
+	if cause := discardedBy(n, d, c); cause != "" {
+		return endEpochIntoTrash(n, d, c, cut, cause)
+	}
 	return endEpoch(n, d, c, cut, labels)
 }
 
@@ -387,7 +400,7 @@ func (n *State) adoptSnapshot(d *Disk, c *metapb.CutDisk) error {
 		return err
 	}
 	old := n.Snapshot(id, c.BackTo)
-	if old == nil || old.Family != d.Family || n.disks.get(id).Copy != nil || n.CopyOf(id).converts(id) {
+	if old == nil || old.Family != d.Family || n.disks.get(id).Copy != nil || n.disks.get(id).Trash != nil || n.CopyOf(id).converts(id) {
 		return refuse(ErrNotFound, fmt.Sprintf("snapshot %q for disk %q", c.BackTo, d.Name), "", "")
 	}
 	if err := n.CheckCut(d, c.BackTo, ""); err != nil {
@@ -421,6 +434,11 @@ func (n *State) cloneDisk(c *metapb.CreateDisk) (*Disk, error) {
 
 func (n *State) deleteSnapshot(c *metapb.DeleteSnapshot) error {
 	d, snap, err := n.namedSnapshot(c.Disk, c.Name)
+	if d = DiskOrEntry(n, c.Disk); d != nil && d.Trash != nil { // of a disk in the trash, only internal snapshots can be deleted
+		if snap = n.Snapshot(d.ID, c.Name); snap != nil && snap.Internal() {
+			err = nil
+		}
+	}
 	if err != nil {
 		return err
 	}

@@ -63,7 +63,8 @@ type State struct {
 	families     table[placement.Family, *Family, byNumber]
 	dropped      table[placement.Family, *Family, byNumber] // families that are dropped or have a dropped epoch; derived by setFamily
 	disks        diskTable
-	diskNames    table[string, ID, byText]
+	diskNames    table[string, ID, byText] // without the disks in the trash
+	trash        trash
 	targets      table[string, *Target, byText]
 	exports      table[ID, []Export, byID] // derived by setTarget
 	discovery    CHAP
@@ -117,6 +118,7 @@ type Disk struct {
 	Replica    bool          // follows a disk in another cluster; only replication changes it, and it is in no target
 	Slowed     time.Duration // delay of each write while the disk is written faster than it is copied
 	Copy       *DiskCopy     // set while the disk is an unfinished copy; replaced, not modified
+	Trash      *TrashEntry   // set while the disk is in the trash
 	Limits     Limits
 	ByMap      bool // an offloaded copy from or to this disk may be stored as a Reference instead of copying the data
 	Loss
@@ -182,7 +184,7 @@ func (s *State) Term() uint64 { return s.term }
 // ClusterID returns the cluster's identity, or zero before the first command.
 func (s *State) ClusterID() ID { return s.clusterID }
 
-// Disks returns all disks, sorted by name.
+// Disks returns the disks that are not in the trash, sorted by name. See also AllDisks.
 func (s *State) Disks() []*Disk {
 	out := make([]*Disk, 0, s.disks.len())
 	for _, id := range s.diskNames.all() {
@@ -200,7 +202,7 @@ func (s *State) Disk(name string) *Disk {
 	return s.disks.get(id)
 }
 
-// DiskByID returns the disk with that id, or nil.
+// DiskByID returns the disk with that id, or nil. The disk may be in the trash.
 func (s *State) DiskByID(id ID) *Disk { return s.disks.get(id) }
 
 // Family returns a family, or nil.

@@ -119,7 +119,7 @@ func checkSnapshots(t *rapid.T, s *State) {
 			needed[place{f, x}] = true
 		}
 	}
-	for _, d := range s.Disks() {
+	for _, d := range AllDisks(s) {
 		name(d.Family, d.Epoch, d.Name)
 		f := s.Family(d.Family)
 		if x := f.Epoch(d.Epoch); x.Frozen || x.Unnamed || f.DiskAt(s, d.Epoch) != d || f.DiskFrom(s, d.FirstEpoch) != d {

@@ -16,7 +16,11 @@ import (
 // Apply installs a new cluster state. States must arrive in the order of their raft index, and the first
 // state must already record the start of this process. Calls of Apply, SetLease, Up, Down and Add must not
 // overlap.
-func (s *Server) Apply(st *meta.State) { s.apply(viewOf(st, s.view.Load(), s.c.Self)) }
+func (s *Server) Apply(st *meta.State) {
+	old := s.view.Load()
+	noteEmptiedTrash(s, old.state, st)
+	s.apply(viewOf(st, old, s.c.Self))
+}
 
 // viewOf builds a node's view of the cluster state. It examines only the disks and families that have changed
 // since the old view.

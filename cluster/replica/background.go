@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"slices"
 
 	"petal/cluster/brick"
 	"petal/cluster/meta"
@@ -89,11 +88,19 @@ func (v *view) mergesInto(k placement.Key) bool {
 	return f != nil && f.Has(k.Node) && f.Epoch(k.Node).Unnamed
 }
 
-// nearlyFull reports whether any brick of the link is so full that background work must leave the remaining
+// nearlyFull returns the members whose bricks are so full that background work must leave the remaining
 // space to hosts. It measures this node's brick directly, because the cluster state lags by up to a second.
-func (l *linkMember) nearlyFull() bool {
+func (l *linkMember) nearlyFull() (full placement.Members) {
 	s := l.s.view.Load().state
-	return l.store.nearlyFull(s) || slices.ContainsFunc(s.LinkBricks(l.id), s.NearlyFull)
+	if l.store.nearlyFull(s) {
+		full = full.With(l.self)
+	}
+	for m, b := range s.LinkBricks(l.id) {
+		if s.NearlyFull(b) {
+			full = full.With(placement.Member(m))
+		}
+	}
+	return full
 }
 
 func (st *store) nearlyFull(s *meta.State) bool {

@@ -184,9 +184,11 @@ func (t *task) submit(kind brick.Kind, buf *slab.Buf) {
 	r.Kind, r.Buf, r.Key, r.Mask, r.Link, r.Bucket, r.Op = kind, buf, op.Key, op.mask(), t.l.id, t.bucket, op.ID
 	r.Key.Node, r.Merge = t.d.target(), t.d.merges && meta.MovingMerges.In(t.s.view.Load().release)
 	r.Ahead = aheadOnBrick(t)
-	if kind == brick.Write && t.d.lowPriority && t.l.nearlyFull() && !t.hasSpace() {
-		t.reply(wire.NoSpace)
-		return
+	if kind == brick.Write && t.d.lowPriority {
+		if full := t.l.nearlyFull(); full != 0 && !t.hasSpace() {
+			t.reply(noSpaceStatus(t, full))
+			return
+		}
 	}
 	t.admit()
 }
@@ -201,7 +203,10 @@ func (t *task) admit() {
 		return
 	}
 	l.lock()
-	st := t.admitLocked(now)
+	st, low := t.admitLocked(now), placement.Members(0)
+	if st == lowOnSpace {
+		low = l.peersLowOnSpace(t.rec.Merge)
+	}
 	l.unlockAndRun()
 	switch st {
 	case admitted:
@@ -213,7 +218,7 @@ func (t *task) admit() {
 		t.reply(wire.OK)
 	case lowOnSpace:
 		if t.mapped = t.hasSpace(); !t.mapped {
-			t.reply(wire.NoSpace)
+			t.reply(noSpaceStatus(t, low))
 			return
 		}
 		t.admit()
@@ -250,7 +255,7 @@ func (t *task) admitLocked(now time.Duration) wire.Status {
 	if op.Again && l.store.history.tookEffect(op.ID) {
 		return tookEffect
 	}
-	if t.rec.Kind == brick.Write && !t.mapped && l.peerLowOnSpace(t.rec.Merge) {
+	if t.rec.Kind == brick.Write && !t.mapped && l.peersLowOnSpace(t.rec.Merge) != 0 {
 		return lowOnSpace
 	}
 	if t.watch != nil && t.childChanged() {
@@ -270,6 +275,9 @@ func (t *task) admitLocked(now time.Duration) wire.Status {
 		}
 		if err == syscall.ENOSPC && l.store.Freeing() && l.park(t, (*task).admit, now) == admitted {
 			return admitted // wait for space to be freed; an operation that has waited too long gets NoSpace
+		}
+		if err == syscall.ENOSPC {
+			return noSpaceStatus(t, placement.Members(0).With(l.self))
 		}
 		return s.statusOf(err)
 	}

@@ -23,6 +23,8 @@ type CutDisk struct {
 
 	Replica metapb.ReplicaRule // with the zero value, a disk that is rolled back must not be a replica
 
+	BeforeShrink bool // the disk's contents go into the trash, if that is on; a rollback does so without being asked
+
 	// OfCut and Created identify the cut that originally created the snapshot, if the snapshot was received
 	// from another disk or cluster. They are zero for a new snapshot.
 	OfCut   meta.ID
@@ -99,14 +101,14 @@ func (c *cut) begin(disks []CutDisk) {
 
 // encode checks x against the state, and converts it for the Cut command.
 func (x CutDisk) encode(s *meta.State) (*metapb.CutDisk, error) {
-	d := s.Disk(x.Disk)
-	if d == nil {
+	d := meta.DiskOrEntry(s, x.Disk)
+	if d == nil || d.Trash != nil && x != (CutDisk{Disk: x.Disk}) { // a disk in the trash can only get a new epoch
 		return nil, meta.NoDisk(x.Disk)
 	}
 	if err := s.CheckCut(d, x.Snapshot, ""); err != nil {
 		return nil, err
 	}
-	p, owner := &metapb.CutDisk{Disk: d.ID[:], Snapshot: x.Snapshot, BackTo: x.BackTo, Replica: x.Replica}, d
+	p, owner := &metapb.CutDisk{Disk: d.ID[:], Snapshot: x.Snapshot, BackTo: x.BackTo, Replica: x.Replica, BeforeShrink: x.BeforeShrink}, d
 	if x.TakenFrom != "" {
 		if owner = s.Disk(x.TakenFrom); owner == nil {
 			return nil, meta.NoDisk(x.TakenFrom)

@@ -109,8 +109,8 @@ func TestRoles(t *testing.T) {
 			"MapLUN", "UnmapLUN", "SetACL", "SetCHAP", "SetDiscoveryCHAP", "KillSession",
 			"MaskLUN", "LimitTarget", "RenameTarget", "SetCHAPUser", "ClearCHAP", "ChangeGroup", "DeleteGroup", "ShareDisk",
 			"SetSchedule", "DeleteSchedule", "CreateSnapshots", "DeleteSnapshot", "RollBack", "MaintainNode",
-			"Rebalance", "RebalanceNow", "Throttle", "ScrubNow", "SealDisk"},
-		api.Admin: {"RemoveNode", "DrainNode", "DrainBrick", "RemoveBrick", "ReplaceBrick", "Reload",
+			"Rebalance", "RebalanceNow", "Throttle", "ScrubNow", "RestoreTrash", "SealDisk"},
+		api.Admin: {"RemoveNode", "DrainNode", "DrainBrick", "RemoveBrick", "ReplaceBrick", "Reload", "SetTrash", "EmptyTrash",
 			"ChangeCluster", "CreateToken", "CreateAccess", "RemoveAccess", "ForceLink", "AcceptLoss", "ChangeScrub"},
 		onSocket: {"ReportEnd", "Cut", "Revoke"},
 	}

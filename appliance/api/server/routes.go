@@ -23,7 +23,8 @@ const viewer, operator, admin = api.Viewer, api.Operator, api.Admin
 func routes(s api.Service) []route {
 	return slices.Concat(diskRoutes(s), snapshotRoutes(s), targetRoutes(s), hostRoutes(s), nodeRoutes(s), clusterRoutes(s),
 		optional(s, contentsRoutes), optional(s, replicationRoutes), optional(s, monitorRoutes), optional(s, syncRoutes),
-		optional(s, jobRoutes), optional(s, conditionRoutes), optional(s, doctorRoutes))
+		optional(s, jobRoutes), optional(s, conditionRoutes), optional(s, doctorRoutes),
+		optional(s, trashRoutes))
 }
 
 // optional returns the routes of the interface S, or none if s does not implement it.

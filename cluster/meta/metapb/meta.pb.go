@@ -223,6 +223,55 @@ func (LunRule) EnumDescriptor() ([]byte, []int) {
 	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{3}
 }
 
+type EmptyTrash_Reason int32
+
+const (
+	EmptyTrash_REQUESTED EmptyTrash_Reason = 0
+	EmptyTrash_EXPIRED   EmptyTrash_Reason = 1
+	EmptyTrash_SPACE     EmptyTrash_Reason = 2
+)
+
+// Enum value maps for EmptyTrash_Reason.
+var (
+	EmptyTrash_Reason_name = map[int32]string{
+		0: "REQUESTED",
+		1: "EXPIRED",
+		2: "SPACE",
+	}
+	EmptyTrash_Reason_value = map[string]int32{
+		"REQUESTED": 0,
+		"EXPIRED":   1,
+		"SPACE":     2,
+	}
+)
+
+func (x EmptyTrash_Reason) Enum() *EmptyTrash_Reason {
+	p := new(EmptyTrash_Reason)
+	*p = x
+	return p
+}
+
+func (x EmptyTrash_Reason) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (EmptyTrash_Reason) Descriptor() protoreflect.EnumDescriptor {
+	return file_cluster_meta_metapb_meta_proto_enumTypes[4].Descriptor()
+}
+
+func (EmptyTrash_Reason) Type() protoreflect.EnumType {
+	return &file_cluster_meta_metapb_meta_proto_enumTypes[4]
+}
+
+func (x EmptyTrash_Reason) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use EmptyTrash_Reason.Descriptor instead.
+func (EmptyTrash_Reason) EnumDescriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{139, 0}
+}
+
 // Record is one record of the log. Its parts become durable together.
 type Record struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -674,6 +723,7 @@ type State struct {
 	Scrubbed            []*Scrubbed            `protobuf:"bytes,152,rep,name=scrubbed,proto3" json:"scrubbed,omitempty"`                                         // by link
 	Deliveries          []*Delivery            `protobuf:"bytes,170,rep,name=deliveries,proto3" json:"deliveries,omitempty"`                                     // by receiver
 	Troubles            []*Trouble             `protobuf:"bytes,260,rep,name=troubles,proto3" json:"troubles,omitempty"`                                         // by kind and subject
+	Trash               *Trash                 `protobuf:"bytes,410,opt,name=trash,proto3" json:"trash,omitempty"`                                               // absent if it has never been set
 	Guards              []*Guard               `protobuf:"bytes,261,rep,name=guards,proto3" json:"guards,omitempty"`                                             // by disk
 	LostBlocks          []*LostBlocks          `protobuf:"bytes,320,rep,name=lost_blocks,json=lostBlocks,proto3" json:"lost_blocks,omitempty"`                   // by link
 	Encrypted           bool                   `protobuf:"varint,440,opt,name=encrypted,proto3" json:"encrypted,omitempty"`                                      // bricks must be encrypted
@@ -1029,6 +1079,13 @@ func (x *State) GetDeliveries() []*Delivery {
 func (x *State) GetTroubles() []*Trouble {
 	if x != nil {
 		return x.Troubles
+	}
+	return nil
+}
+
+func (x *State) GetTrash() *Trash {
+	if x != nil {
+		return x.Trash
 	}
 	return nil
 }
@@ -4565,6 +4622,7 @@ type Disk struct {
 	SlowedUs      uint64                 `protobuf:"varint,133,opt,name=slowed_us,json=slowedUs,proto3" json:"slowed_us,omitempty"`       // delay of each write while the disk is written faster than it is copied
 	Limits        *Limits                `protobuf:"bytes,150,opt,name=limits,proto3" json:"limits,omitempty"`                            // absent: none
 	ByMap         bool                   `protobuf:"varint,151,opt,name=by_map,json=byMap,proto3" json:"by_map,omitempty"`                // offloaded copies may use references
+	Trash         *TrashEntry            `protobuf:"bytes,410,opt,name=trash,proto3" json:"trash,omitempty"`                              // present while the disk is in the trash
 	HardResets    uint64                 `protobuf:"varint,160,opt,name=hard_resets,json=hardResets,proto3" json:"hard_resets,omitempty"` // number of resets that were of a whole target
 	Gaps          []*Gap                 `protobuf:"bytes,320,rep,name=gaps,proto3" json:"gaps,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -4739,6 +4797,13 @@ func (x *Disk) GetByMap() bool {
 		return x.ByMap
 	}
 	return false
+}
+
+func (x *Disk) GetTrash() *TrashEntry {
+	if x != nil {
+		return x.Trash
+	}
+	return nil
 }
 
 func (x *Disk) GetHardResets() uint64 {
@@ -5990,6 +6055,10 @@ type Command struct {
 	//	*Command_RequireEncryption
 	//	*Command_SetTimeScale
 	//	*Command_AdvanceTimeScale
+	//	*Command_SetTrash
+	//	*Command_ShortenTrash
+	//	*Command_RestoreTrash
+	//	*Command_EmptyTrash
 	//	*Command_RenameSnapshot
 	//	*Command_ReplaceNode
 	//	*Command_AdvanceConversion
@@ -6768,6 +6837,42 @@ func (x *Command) GetAdvanceTimeScale() *AdvanceTimeScale {
 	return nil
 }
 
+func (x *Command) GetSetTrash() *SetTrash {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_SetTrash); ok {
+			return x.SetTrash
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetShortenTrash() *ShortenTrash {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_ShortenTrash); ok {
+			return x.ShortenTrash
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetRestoreTrash() *RestoreTrash {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_RestoreTrash); ok {
+			return x.RestoreTrash
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetEmptyTrash() *EmptyTrash {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_EmptyTrash); ok {
+			return x.EmptyTrash
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetRenameSnapshot() *RenameSnapshot {
 	if x != nil {
 		if x, ok := x.Kind.(*Command_RenameSnapshot); ok {
@@ -7137,6 +7242,22 @@ type Command_AdvanceTimeScale struct {
 	AdvanceTimeScale *AdvanceTimeScale `protobuf:"bytes,331,opt,name=advance_time_scale,json=advanceTimeScale,proto3,oneof"`
 }
 
+type Command_SetTrash struct {
+	SetTrash *SetTrash `protobuf:"bytes,410,opt,name=set_trash,json=setTrash,proto3,oneof"`
+}
+
+type Command_ShortenTrash struct {
+	ShortenTrash *ShortenTrash `protobuf:"bytes,411,opt,name=shorten_trash,json=shortenTrash,proto3,oneof"`
+}
+
+type Command_RestoreTrash struct {
+	RestoreTrash *RestoreTrash `protobuf:"bytes,412,opt,name=restore_trash,json=restoreTrash,proto3,oneof"`
+}
+
+type Command_EmptyTrash struct {
+	EmptyTrash *EmptyTrash `protobuf:"bytes,413,opt,name=empty_trash,json=emptyTrash,proto3,oneof"`
+}
+
 type Command_RenameSnapshot struct {
 	RenameSnapshot *RenameSnapshot `protobuf:"bytes,262,opt,name=rename_snapshot,json=renameSnapshot,proto3,oneof"`
 }
@@ -7310,6 +7431,14 @@ func (*Command_RequireEncryption) isCommand_Kind() {}
 func (*Command_SetTimeScale) isCommand_Kind() {}
 
 func (*Command_AdvanceTimeScale) isCommand_Kind() {}
+
+func (*Command_SetTrash) isCommand_Kind() {}
+
+func (*Command_ShortenTrash) isCommand_Kind() {}
+
+func (*Command_RestoreTrash) isCommand_Kind() {}
+
+func (*Command_EmptyTrash) isCommand_Kind() {}
 
 func (*Command_RenameSnapshot) isCommand_Kind() {}
 
@@ -11773,8 +11902,9 @@ type CutDisk struct {
 	TakenFrom     []byte                 `protobuf:"bytes,4,opt,name=taken_from,json=takenFrom,proto3" json:"taken_from,omitempty"` // another disk of the family from which the snapshot back_to is transferred
 	Become        []byte                 `protobuf:"bytes,5,opt,name=become,proto3" json:"become,omitempty"`                        // switch to the data of this other disk, which is deleted
 	Replica       ReplicaRule            `protobuf:"varint,140,opt,name=replica,proto3,enum=petal.meta.ReplicaRule" json:"replica,omitempty"`
-	OfCut         []byte                 `protobuf:"bytes,141,opt,name=of_cut,json=ofCut,proto3" json:"of_cut,omitempty"`              // for a snapshot from another cluster, its original cut
-	CreatedMs     int64                  `protobuf:"varint,142,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"` // and its original time
+	OfCut         []byte                 `protobuf:"bytes,141,opt,name=of_cut,json=ofCut,proto3" json:"of_cut,omitempty"`                       // for a snapshot from another cluster, its original cut
+	CreatedMs     int64                  `protobuf:"varint,142,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"`          // and its original time
+	BeforeShrink  bool                   `protobuf:"varint,410,opt,name=before_shrink,json=beforeShrink,proto3" json:"before_shrink,omitempty"` // the epoch that ends goes into the trash, if that is on
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -11863,6 +11993,13 @@ func (x *CutDisk) GetCreatedMs() int64 {
 		return x.CreatedMs
 	}
 	return 0
+}
+
+func (x *CutDisk) GetBeforeShrink() bool {
+	if x != nil {
+		return x.BeforeShrink
+	}
+	return false
 }
 
 type GMapVersions struct {
@@ -12363,6 +12500,368 @@ func (x *DeleteDisk) GetSnapshots() bool {
 	return false
 }
 
+// Trash holds the settings and counters of the trash. Its entries are disks.
+type Trash struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	KeepS         uint64                 `protobuf:"varint,1,opt,name=keep_s,json=keepS,proto3" json:"keep_s,omitempty"`         // 0: the trash is off
+	NextS         uint64                 `protobuf:"varint,2,opt,name=next_s,json=nextS,proto3" json:"next_s,omitempty"`         // replaces keep_s when next_from has passed
+	NextFrom      *Deadline              `protobuf:"bytes,3,opt,name=next_from,json=nextFrom,proto3" json:"next_from,omitempty"` // absent if no change is pending
+	Last          uint64                 `protobuf:"varint,4,opt,name=last,proto3" json:"last,omitempty"`                        // number of the latest entry
+	GaveWay       uint64                 `protobuf:"varint,5,opt,name=gave_way,json=gaveWay,proto3" json:"gave_way,omitempty"`   // entries that were removed early for lack of space
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Trash) Reset() {
+	*x = Trash{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Trash) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Trash) ProtoMessage() {}
+
+func (x *Trash) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Trash.ProtoReflect.Descriptor instead.
+func (*Trash) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{134}
+}
+
+func (x *Trash) GetKeepS() uint64 {
+	if x != nil {
+		return x.KeepS
+	}
+	return 0
+}
+
+func (x *Trash) GetNextS() uint64 {
+	if x != nil {
+		return x.NextS
+	}
+	return 0
+}
+
+func (x *Trash) GetNextFrom() *Deadline {
+	if x != nil {
+		return x.NextFrom
+	}
+	return nil
+}
+
+func (x *Trash) GetLast() uint64 {
+	if x != nil {
+		return x.Last
+	}
+	return 0
+}
+
+func (x *Trash) GetGaveWay() uint64 {
+	if x != nil {
+		return x.GaveWay
+	}
+	return 0
+}
+
+type TrashEntry struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Number        uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	Cause         string                 `protobuf:"bytes,2,opt,name=cause,proto3" json:"cause,omitempty"`
+	Of            []byte                 `protobuf:"bytes,3,opt,name=of,proto3" json:"of,omitempty"` // the disk that was rolled back or shrunk, or 16 zeros
+	SinceMs       int64                  `protobuf:"varint,4,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
+	Expires       *Deadline              `protobuf:"bytes,5,opt,name=expires,proto3" json:"expires,omitempty"`
+	Ending        bool                   `protobuf:"varint,6,opt,name=ending,proto3" json:"ending,omitempty"` // it has been removed, and remains while other disks refer to its data
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TrashEntry) Reset() {
+	*x = TrashEntry{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TrashEntry) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TrashEntry) ProtoMessage() {}
+
+func (x *TrashEntry) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TrashEntry.ProtoReflect.Descriptor instead.
+func (*TrashEntry) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{135}
+}
+
+func (x *TrashEntry) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *TrashEntry) GetCause() string {
+	if x != nil {
+		return x.Cause
+	}
+	return ""
+}
+
+func (x *TrashEntry) GetOf() []byte {
+	if x != nil {
+		return x.Of
+	}
+	return nil
+}
+
+func (x *TrashEntry) GetSinceMs() int64 {
+	if x != nil {
+		return x.SinceMs
+	}
+	return 0
+}
+
+func (x *TrashEntry) GetExpires() *Deadline {
+	if x != nil {
+		return x.Expires
+	}
+	return nil
+}
+
+func (x *TrashEntry) GetEnding() bool {
+	if x != nil {
+		return x.Ending
+	}
+	return false
+}
+
+type SetTrash struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	KeepS         uint64                 `protobuf:"varint,1,opt,name=keep_s,json=keepS,proto3" json:"keep_s,omitempty"` // 0 turns the trash off
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetTrash) Reset() {
+	*x = SetTrash{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetTrash) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetTrash) ProtoMessage() {}
+
+func (x *SetTrash) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetTrash.ProtoReflect.Descriptor instead.
+func (*SetTrash) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{136}
+}
+
+func (x *SetTrash) GetKeepS() uint64 {
+	if x != nil {
+		return x.KeepS
+	}
+	return 0
+}
+
+// ShortenTrash makes the pending change of the trash's settings take effect.
+type ShortenTrash struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShortenTrash) Reset() {
+	*x = ShortenTrash{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShortenTrash) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShortenTrash) ProtoMessage() {}
+
+func (x *ShortenTrash) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShortenTrash.ProtoReflect.Descriptor instead.
+func (*ShortenTrash) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{137}
+}
+
+type RestoreTrash struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Entry         uint64                 `protobuf:"varint,1,opt,name=entry,proto3" json:"entry,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`         // of the restored disk
+	Snapshot      string                 `protobuf:"bytes,3,opt,name=snapshot,proto3" json:"snapshot,omitempty"` // if set, the entry instead becomes this snapshot of the disk that it was taken from
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestoreTrash) Reset() {
+	*x = RestoreTrash{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoreTrash) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoreTrash) ProtoMessage() {}
+
+func (x *RestoreTrash) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoreTrash.ProtoReflect.Descriptor instead.
+func (*RestoreTrash) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{138}
+}
+
+func (x *RestoreTrash) GetEntry() uint64 {
+	if x != nil {
+		return x.Entry
+	}
+	return 0
+}
+
+func (x *RestoreTrash) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RestoreTrash) GetSnapshot() string {
+	if x != nil {
+		return x.Snapshot
+	}
+	return ""
+}
+
+type EmptyTrash struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Entries       []uint64               `protobuf:"varint,1,rep,packed,name=entries,proto3" json:"entries,omitempty"`
+	Reason        EmptyTrash_Reason      `protobuf:"varint,2,opt,name=reason,proto3,enum=petal.meta.EmptyTrash_Reason" json:"reason,omitempty"`
+	Node          uint32                 `protobuf:"varint,3,opt,name=node,proto3" json:"node,omitempty"` // with SPACE, the node whose brick is short of space
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EmptyTrash) Reset() {
+	*x = EmptyTrash{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EmptyTrash) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EmptyTrash) ProtoMessage() {}
+
+func (x *EmptyTrash) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EmptyTrash.ProtoReflect.Descriptor instead.
+func (*EmptyTrash) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{139}
+}
+
+func (x *EmptyTrash) GetEntries() []uint64 {
+	if x != nil {
+		return x.Entries
+	}
+	return nil
+}
+
+func (x *EmptyTrash) GetReason() EmptyTrash_Reason {
+	if x != nil {
+		return x.Reason
+	}
+	return EmptyTrash_REQUESTED
+}
+
+func (x *EmptyTrash) GetNode() uint32 {
+	if x != nil {
+		return x.Node
+	}
+	return 0
+}
+
 type FamilyFreed struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Family        uint32                 `protobuf:"varint,1,opt,name=family,proto3" json:"family,omitempty"`
@@ -12374,7 +12873,7 @@ type FamilyFreed struct {
 
 func (x *FamilyFreed) Reset() {
 	*x = FamilyFreed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12386,7 +12885,7 @@ func (x *FamilyFreed) String() string {
 func (*FamilyFreed) ProtoMessage() {}
 
 func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12399,7 +12898,7 @@ func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FamilyFreed.ProtoReflect.Descriptor instead.
 func (*FamilyFreed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{134}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *FamilyFreed) GetFamily() uint32 {
@@ -12432,7 +12931,7 @@ type CreateTarget struct {
 
 func (x *CreateTarget) Reset() {
 	*x = CreateTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12444,7 +12943,7 @@ func (x *CreateTarget) String() string {
 func (*CreateTarget) ProtoMessage() {}
 
 func (x *CreateTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12457,7 +12956,7 @@ func (x *CreateTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTarget.ProtoReflect.Descriptor instead.
 func (*CreateTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{135}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *CreateTarget) GetName() string {
@@ -12477,7 +12976,7 @@ type DeleteTarget struct {
 
 func (x *DeleteTarget) Reset() {
 	*x = DeleteTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12489,7 +12988,7 @@ func (x *DeleteTarget) String() string {
 func (*DeleteTarget) ProtoMessage() {}
 
 func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12502,7 +13001,7 @@ func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTarget.ProtoReflect.Descriptor instead.
 func (*DeleteTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{136}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *DeleteTarget) GetName() string {
@@ -12536,7 +13035,7 @@ type MapLun struct {
 
 func (x *MapLun) Reset() {
 	*x = MapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12548,7 +13047,7 @@ func (x *MapLun) String() string {
 func (*MapLun) ProtoMessage() {}
 
 func (x *MapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12561,7 +13060,7 @@ func (x *MapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapLun.ProtoReflect.Descriptor instead.
 func (*MapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{137}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *MapLun) GetTarget() string {
@@ -12638,7 +13137,7 @@ type UnmapLun struct {
 
 func (x *UnmapLun) Reset() {
 	*x = UnmapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12650,7 +13149,7 @@ func (x *UnmapLun) String() string {
 func (*UnmapLun) ProtoMessage() {}
 
 func (x *UnmapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12663,7 +13162,7 @@ func (x *UnmapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmapLun.ProtoReflect.Descriptor instead.
 func (*UnmapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{138}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *UnmapLun) GetTarget() string {
@@ -12698,7 +13197,7 @@ type SetAcl struct {
 
 func (x *SetAcl) Reset() {
 	*x = SetAcl{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12710,7 +13209,7 @@ func (x *SetAcl) String() string {
 func (*SetAcl) ProtoMessage() {}
 
 func (x *SetAcl) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12723,7 +13222,7 @@ func (x *SetAcl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAcl.ProtoReflect.Descriptor instead.
 func (*SetAcl) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{139}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *SetAcl) GetTarget() string {
@@ -12759,7 +13258,7 @@ type SetChap struct {
 
 func (x *SetChap) Reset() {
 	*x = SetChap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12771,7 +13270,7 @@ func (x *SetChap) String() string {
 func (*SetChap) ProtoMessage() {}
 
 func (x *SetChap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12784,7 +13283,7 @@ func (x *SetChap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChap.ProtoReflect.Descriptor instead.
 func (*SetChap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{140}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *SetChap) GetTarget() string {
@@ -12813,7 +13312,7 @@ type SwapReservation struct {
 
 func (x *SwapReservation) Reset() {
 	*x = SwapReservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12825,7 +13324,7 @@ func (x *SwapReservation) String() string {
 func (*SwapReservation) ProtoMessage() {}
 
 func (x *SwapReservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12838,7 +13337,7 @@ func (x *SwapReservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwapReservation.ProtoReflect.Descriptor instead.
 func (*SwapReservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{141}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *SwapReservation) GetDisk() []byte {
@@ -12893,7 +13392,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12905,7 +13404,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12918,7 +13417,7 @@ func (x *Message) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Message.ProtoReflect.Descriptor instead.
 func (*Message) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{142}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *Message) GetKind() isMessage_Kind {
@@ -13114,7 +13613,7 @@ type Forgot struct {
 
 func (x *Forgot) Reset() {
 	*x = Forgot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13126,7 +13625,7 @@ func (x *Forgot) String() string {
 func (*Forgot) ProtoMessage() {}
 
 func (x *Forgot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13139,7 +13638,7 @@ func (x *Forgot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forgot.ProtoReflect.Descriptor instead.
 func (*Forgot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{143}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *Forgot) GetLast() uint64 {
@@ -13163,7 +13662,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13175,7 +13674,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13188,7 +13687,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{144}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *Renew) GetSentNs() int64 {
@@ -13243,7 +13742,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13255,7 +13754,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13268,7 +13767,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{145}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *Grant) GetSentNs() int64 {
@@ -13337,7 +13836,7 @@ type Propose struct {
 
 func (x *Propose) Reset() {
 	*x = Propose{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13349,7 +13848,7 @@ func (x *Propose) String() string {
 func (*Propose) ProtoMessage() {}
 
 func (x *Propose) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13362,7 +13861,7 @@ func (x *Propose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Propose.ProtoReflect.Descriptor instead.
 func (*Propose) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{146}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *Propose) GetProposal() []byte {
@@ -13387,7 +13886,7 @@ type Refused struct {
 
 func (x *Refused) Reset() {
 	*x = Refused{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13399,7 +13898,7 @@ func (x *Refused) String() string {
 func (*Refused) ProtoMessage() {}
 
 func (x *Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13412,7 +13911,7 @@ func (x *Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refused.ProtoReflect.Descriptor instead.
 func (*Refused) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{147}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *Refused) GetSession() uint64 {
@@ -13472,7 +13971,7 @@ type Piece struct {
 
 func (x *Piece) Reset() {
 	*x = Piece{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13484,7 +13983,7 @@ func (x *Piece) String() string {
 func (*Piece) ProtoMessage() {}
 
 func (x *Piece) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13497,7 +13996,7 @@ func (x *Piece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Piece.ProtoReflect.Descriptor instead.
 func (*Piece) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{148}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *Piece) GetId() uint64 {
@@ -13552,7 +14051,7 @@ type PieceAck struct {
 
 func (x *PieceAck) Reset() {
 	*x = PieceAck{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13564,7 +14063,7 @@ func (x *PieceAck) String() string {
 func (*PieceAck) ProtoMessage() {}
 
 func (x *PieceAck) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13577,7 +14076,7 @@ func (x *PieceAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PieceAck.ProtoReflect.Descriptor instead.
 func (*PieceAck) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{149}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *PieceAck) GetId() uint64 {
@@ -13609,7 +14108,7 @@ type Complaint struct {
 
 func (x *Complaint) Reset() {
 	*x = Complaint{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13621,7 +14120,7 @@ func (x *Complaint) String() string {
 func (*Complaint) ProtoMessage() {}
 
 func (x *Complaint) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13634,7 +14133,7 @@ func (x *Complaint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complaint.ProtoReflect.Descriptor instead.
 func (*Complaint) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{150}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *Complaint) GetGmap() uint32 {
@@ -13689,7 +14188,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13701,7 +14200,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13714,7 +14213,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{151}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{157}
 }
 
 func (x *Release) GetIncarnation() uint64 {
@@ -13735,7 +14234,7 @@ type Death struct {
 
 func (x *Death) Reset() {
 	*x = Death{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13747,7 +14246,7 @@ func (x *Death) String() string {
 func (*Death) ProtoMessage() {}
 
 func (x *Death) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13760,7 +14259,7 @@ func (x *Death) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Death.ProtoReflect.Descriptor instead.
 func (*Death) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{152}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *Death) GetNode() uint32 {
@@ -13786,7 +14285,7 @@ type LimitTarget_Texts struct {
 
 func (x *LimitTarget_Texts) Reset() {
 	*x = LimitTarget_Texts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13798,7 +14297,7 @@ func (x *LimitTarget_Texts) String() string {
 func (*LimitTarget_Texts) ProtoMessage() {}
 
 func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13830,7 +14329,7 @@ type LimitTarget_Numbers struct {
 
 func (x *LimitTarget_Numbers) Reset() {
 	*x = LimitTarget_Numbers{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13842,7 +14341,7 @@ func (x *LimitTarget_Numbers) String() string {
 func (*LimitTarget_Numbers) ProtoMessage() {}
 
 func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13899,7 +14398,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12'\n" +
-	"\x05state\x18\x04 \x01(\v2\x11.petal.meta.StateR\x05state\"\x9f\x11\n" +
+	"\x05state\x18\x04 \x01(\v2\x11.petal.meta.StateR\x05state\"\xc9\x11\n" +
 	"\x05State\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12\x1f\n" +
@@ -13957,7 +14456,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\n" +
 	"deliveries\x18\xaa\x01 \x03(\v2\x14.petal.meta.DeliveryR\n" +
 	"deliveries\x120\n" +
-	"\btroubles\x18\x84\x02 \x03(\v2\x13.petal.meta.TroubleR\btroubles\x12*\n" +
+	"\btroubles\x18\x84\x02 \x03(\v2\x13.petal.meta.TroubleR\btroubles\x12(\n" +
+	"\x05trash\x18\x9a\x03 \x01(\v2\x11.petal.meta.TrashR\x05trash\x12*\n" +
 	"\x06guards\x18\x85\x02 \x03(\v2\x11.petal.meta.GuardR\x06guards\x128\n" +
 	"\vlost_blocks\x18\xc0\x02 \x03(\v2\x16.petal.meta.LostBlocksR\n" +
 	"lostBlocks\x12\x1d\n" +
@@ -14278,7 +14778,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04Hold\x12\x10\n" +
 	"\x03cut\x18\x01 \x01(\fR\x03cut\x12\x14\n" +
 	"\x05disks\x18\x02 \x03(\fR\x05disks\x12\x14\n" +
-	"\x05reads\x18\x03 \x01(\bR\x05reads\"\xf1\x04\n" +
+	"\x05reads\x18\x03 \x01(\bR\x05reads\"\xa0\x05\n" +
 	"\x04Disk\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -14303,7 +14803,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04copy\x18\x84\x01 \x01(\v2\x14.petal.meta.DiskCopyR\x04copy\x12\x1c\n" +
 	"\tslowed_us\x18\x85\x01 \x01(\x04R\bslowedUs\x12+\n" +
 	"\x06limits\x18\x96\x01 \x01(\v2\x12.petal.meta.LimitsR\x06limits\x12\x16\n" +
-	"\x06by_map\x18\x97\x01 \x01(\bR\x05byMap\x12 \n" +
+	"\x06by_map\x18\x97\x01 \x01(\bR\x05byMap\x12-\n" +
+	"\x05trash\x18\x9a\x03 \x01(\v2\x16.petal.meta.TrashEntryR\x05trash\x12 \n" +
 	"\vhard_resets\x18\xa0\x01 \x01(\x04R\n" +
 	"hardResets\x12$\n" +
 	"\x04gaps\x18\xc0\x02 \x03(\v2\x0f.petal.meta.GapR\x04gaps\"\x88\x01\n" +
@@ -14403,7 +14904,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\aRetired\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\rR\x06number\x12\x12\n" +
-	"\x04disk\x18\x03 \x01(\fR\x04disk\"\xa5'\n" +
+	"\x04disk\x18\x03 \x01(\fR\x04disk\"\x9b)\n" +
 	"\aCommand\x12&\n" +
 	"\x04init\x18\x01 \x01(\v2\x10.petal.meta.InitH\x00R\x04init\x12)\n" +
 	"\x05start\x18\x02 \x01(\v2\x11.petal.meta.StartH\x00R\x05start\x129\n" +
@@ -14501,7 +15002,12 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\tset_guard\x18\x85\x02 \x01(\v2\x11.petal.meta.GuardH\x00R\bsetGuard\x12O\n" +
 	"\x12require_encryption\x18\xb8\x03 \x01(\v2\x1d.petal.meta.RequireEncryptionH\x00R\x11requireEncryption\x12A\n" +
 	"\x0eset_time_scale\x18\xca\x02 \x01(\v2\x18.petal.meta.SetTimeScaleH\x00R\fsetTimeScale\x12M\n" +
-	"\x12advance_time_scale\x18\xcb\x02 \x01(\v2\x1c.petal.meta.AdvanceTimeScaleH\x00R\x10advanceTimeScale\x12F\n" +
+	"\x12advance_time_scale\x18\xcb\x02 \x01(\v2\x1c.petal.meta.AdvanceTimeScaleH\x00R\x10advanceTimeScale\x124\n" +
+	"\tset_trash\x18\x9a\x03 \x01(\v2\x14.petal.meta.SetTrashH\x00R\bsetTrash\x12@\n" +
+	"\rshorten_trash\x18\x9b\x03 \x01(\v2\x18.petal.meta.ShortenTrashH\x00R\fshortenTrash\x12@\n" +
+	"\rrestore_trash\x18\x9c\x03 \x01(\v2\x18.petal.meta.RestoreTrashH\x00R\frestoreTrash\x12:\n" +
+	"\vempty_trash\x18\x9d\x03 \x01(\v2\x16.petal.meta.EmptyTrashH\x00R\n" +
+	"emptyTrash\x12F\n" +
 	"\x0frename_snapshot\x18\x86\x02 \x01(\v2\x1a.petal.meta.RenameSnapshotH\x00R\x0erenameSnapshot\x12=\n" +
 	"\freplace_node\x18\xac\x02 \x01(\v2\x17.petal.meta.ReplaceNodeH\x00R\vreplaceNode\x12O\n" +
 	"\x12advance_conversion\x18\xd4\x02 \x01(\v2\x1d.petal.meta.AdvanceConversionH\x00R\x11advanceConversion\x12\x17\n" +
@@ -14895,7 +15401,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05disks\x18\x02 \x03(\v2\x13.petal.meta.CutDiskR\x05disks\x124\n" +
 	"\bversions\x18\x03 \x03(\v2\x18.petal.meta.GMapVersionsR\bversions\x12\x16\n" +
 	"\x06labels\x18\x04 \x03(\tR\x06labels\x12\x17\n" +
-	"\ahold_on\x18\x05 \x01(\bR\x06holdOn\"\xf5\x01\n" +
+	"\ahold_on\x18\x05 \x01(\bR\x06holdOn\"\x9b\x02\n" +
 	"\aCutDisk\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x1a\n" +
 	"\bsnapshot\x18\x02 \x01(\tR\bsnapshot\x12\x17\n" +
@@ -14906,7 +15412,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\areplica\x18\x8c\x01 \x01(\x0e2\x17.petal.meta.ReplicaRuleR\areplica\x12\x16\n" +
 	"\x06of_cut\x18\x8d\x01 \x01(\fR\x05ofCut\x12\x1e\n" +
 	"\n" +
-	"created_ms\x18\x8e\x01 \x01(\x03R\tcreatedMs\"4\n" +
+	"created_ms\x18\x8e\x01 \x01(\x03R\tcreatedMs\x12$\n" +
+	"\rbefore_shrink\x18\x9a\x03 \x01(\bR\fbeforeShrink\"4\n" +
 	"\fGMapVersions\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x10\n" +
 	"\x03sum\x18\x02 \x01(\x04R\x03sum\"$\n" +
@@ -14952,7 +15459,37 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"DeleteDisk\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x15\n" +
 	"\x06in_use\x18\x02 \x01(\bR\x05inUse\x12\x1c\n" +
-	"\tsnapshots\x18x \x01(\bR\tsnapshots\"S\n" +
+	"\tsnapshots\x18x \x01(\bR\tsnapshots\"\x97\x01\n" +
+	"\x05Trash\x12\x15\n" +
+	"\x06keep_s\x18\x01 \x01(\x04R\x05keepS\x12\x15\n" +
+	"\x06next_s\x18\x02 \x01(\x04R\x05nextS\x121\n" +
+	"\tnext_from\x18\x03 \x01(\v2\x14.petal.meta.DeadlineR\bnextFrom\x12\x12\n" +
+	"\x04last\x18\x04 \x01(\x04R\x04last\x12\x19\n" +
+	"\bgave_way\x18\x05 \x01(\x04R\agaveWay\"\xad\x01\n" +
+	"\n" +
+	"TrashEntry\x12\x16\n" +
+	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x14\n" +
+	"\x05cause\x18\x02 \x01(\tR\x05cause\x12\x0e\n" +
+	"\x02of\x18\x03 \x01(\fR\x02of\x12\x19\n" +
+	"\bsince_ms\x18\x04 \x01(\x03R\asinceMs\x12.\n" +
+	"\aexpires\x18\x05 \x01(\v2\x14.petal.meta.DeadlineR\aexpires\x12\x16\n" +
+	"\x06ending\x18\x06 \x01(\bR\x06ending\"!\n" +
+	"\bSetTrash\x12\x15\n" +
+	"\x06keep_s\x18\x01 \x01(\x04R\x05keepS\"\x0e\n" +
+	"\fShortenTrash\"T\n" +
+	"\fRestoreTrash\x12\x14\n" +
+	"\x05entry\x18\x01 \x01(\x04R\x05entry\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1a\n" +
+	"\bsnapshot\x18\x03 \x01(\tR\bsnapshot\"\xa2\x01\n" +
+	"\n" +
+	"EmptyTrash\x12\x18\n" +
+	"\aentries\x18\x01 \x03(\x04R\aentries\x125\n" +
+	"\x06reason\x18\x02 \x01(\x0e2\x1d.petal.meta.EmptyTrash.ReasonR\x06reason\x12\x12\n" +
+	"\x04node\x18\x03 \x01(\rR\x04node\"/\n" +
+	"\x06Reason\x12\r\n" +
+	"\tREQUESTED\x10\x00\x12\v\n" +
+	"\aEXPIRED\x10\x01\x12\t\n" +
+	"\x05SPACE\x10\x02\"S\n" +
 	"\vFamilyFreed\x12\x16\n" +
 	"\x06family\x18\x01 \x01(\rR\x06family\x12\x16\n" +
 	"\x06holder\x18\x02 \x01(\rR\x06holder\x12\x14\n" +
@@ -15085,379 +15622,395 @@ func file_cluster_meta_metapb_meta_proto_rawDescGZIP() []byte {
 	return file_cluster_meta_metapb_meta_proto_rawDescData
 }
 
-var file_cluster_meta_metapb_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 155)
+var file_cluster_meta_metapb_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
+var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 161)
 var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(NodeKind)(0),               // 0: petal.meta.NodeKind
 	(ScrubFindingKind)(0),       // 1: petal.meta.ScrubFindingKind
 	(ReplicaRule)(0),            // 2: petal.meta.ReplicaRule
 	(LunRule)(0),                // 3: petal.meta.LunRule
-	(*Record)(nil),              // 4: petal.meta.Record
-	(*Hard)(nil),                // 5: petal.meta.Hard
-	(*LogEntry)(nil),            // 6: petal.meta.LogEntry
-	(*Mark)(nil),                // 7: petal.meta.Mark
-	(*Proposal)(nil),            // 8: petal.meta.Proposal
-	(*Snapshot)(nil),            // 9: petal.meta.Snapshot
-	(*State)(nil),               // 10: petal.meta.State
-	(*Delivery)(nil),            // 11: petal.meta.Delivery
-	(*Trouble)(nil),             // 12: petal.meta.Trouble
-	(*Guard)(nil),               // 13: petal.meta.Guard
-	(*RenameSnapshot)(nil),      // 14: petal.meta.RenameSnapshot
-	(*Recovered)(nil),           // 15: petal.meta.Recovered
-	(*Former)(nil),              // 16: petal.meta.Former
-	(*Trust)(nil),               // 17: petal.meta.Trust
-	(*NodeKey)(nil),             // 18: petal.meta.NodeKey
-	(*Conf)(nil),                // 19: petal.meta.Conf
-	(*Session)(nil),             // 20: petal.meta.Session
-	(*Node)(nil),                // 21: petal.meta.Node
-	(*Brick)(nil),               // 22: petal.meta.Brick
-	(*Link)(nil),                // 23: petal.meta.Link
-	(*LinkMember)(nil),          // 24: petal.meta.LinkMember
-	(*Shards)(nil),              // 25: petal.meta.Shards
-	(*ShardPlace)(nil),          // 26: petal.meta.ShardPlace
-	(*Scrub)(nil),               // 27: petal.meta.Scrub
-	(*ScrubWindow)(nil),         // 28: petal.meta.ScrubWindow
-	(*Token)(nil),               // 29: petal.meta.Token
-	(*Access)(nil),              // 30: petal.meta.Access
-	(*Event)(nil),               // 31: petal.meta.Event
-	(*About)(nil),               // 32: petal.meta.About
-	(*GMap)(nil),                // 33: petal.meta.GMap
-	(*Family)(nil),              // 34: petal.meta.Family
-	(*Epoch)(nil),               // 35: petal.meta.Epoch
-	(*Reference)(nil),           // 36: petal.meta.Reference
-	(*AddReference)(nil),        // 37: petal.meta.AddReference
-	(*DiskSnapshot)(nil),        // 38: petal.meta.DiskSnapshot
-	(*Schedule)(nil),            // 39: petal.meta.Schedule
-	(*Clock)(nil),               // 40: petal.meta.Clock
-	(*Deadline)(nil),            // 41: petal.meta.Deadline
-	(*AdvanceClock)(nil),        // 42: petal.meta.AdvanceClock
-	(*LockSnapshot)(nil),        // 43: petal.meta.LockSnapshot
-	(*SetLockLimit)(nil),        // 44: petal.meta.SetLockLimit
-	(*PendingSchedule)(nil),     // 45: petal.meta.PendingSchedule
-	(*AutoLock)(nil),            // 46: petal.meta.AutoLock
-	(*SetAutoLock)(nil),         // 47: petal.meta.SetAutoLock
-	(*RecordRewrites)(nil),      // 48: petal.meta.RecordRewrites
-	(*Replication)(nil),         // 49: petal.meta.Replication
-	(*Replicated)(nil),          // 50: petal.meta.Replicated
-	(*Hold)(nil),                // 51: petal.meta.Hold
-	(*Disk)(nil),                // 52: petal.meta.Disk
-	(*Limits)(nil),              // 53: petal.meta.Limits
-	(*DiskCopy)(nil),            // 54: petal.meta.DiskCopy
-	(*Conversion)(nil),          // 55: petal.meta.Conversion
-	(*Lun)(nil),                 // 56: petal.meta.Lun
-	(*Chap)(nil),                // 57: petal.meta.Chap
-	(*Target)(nil),              // 58: petal.meta.Target
-	(*InitiatorGroup)(nil),      // 59: petal.meta.InitiatorGroup
-	(*ChapUser)(nil),            // 60: petal.meta.ChapUser
-	(*ChangeGroup)(nil),         // 61: petal.meta.ChangeGroup
-	(*LimitTarget)(nil),         // 62: petal.meta.LimitTarget
-	(*MaskLun)(nil),             // 63: petal.meta.MaskLun
-	(*SetChapUser)(nil),         // 64: petal.meta.SetChapUser
-	(*RenameTarget)(nil),        // 65: petal.meta.RenameTarget
-	(*Reencrypt)(nil),           // 66: petal.meta.Reencrypt
-	(*Reencrypted)(nil),         // 67: petal.meta.Reencrypted
-	(*Reservation)(nil),         // 68: petal.meta.Reservation
-	(*Retired)(nil),             // 69: petal.meta.Retired
-	(*Command)(nil),             // 70: petal.meta.Command
-	(*Init)(nil),                // 71: petal.meta.Init
-	(*Start)(nil),               // 72: petal.meta.Start
-	(*SeenLink)(nil),            // 73: petal.meta.SeenLink
-	(*Join)(nil),                // 74: petal.meta.Join
-	(*ReplaceNode)(nil),         // 75: petal.meta.ReplaceNode
-	(*FoundBrick)(nil),          // 76: petal.meta.FoundBrick
-	(*Leave)(nil),               // 77: petal.meta.Leave
-	(*Confirm)(nil),             // 78: petal.meta.Confirm
-	(*OpenBrick)(nil),           // 79: petal.meta.OpenBrick
-	(*DrainBrick)(nil),          // 80: petal.meta.DrainBrick
-	(*RemoveBrick)(nil),         // 81: petal.meta.RemoveBrick
-	(*ReplaceBrick)(nil),        // 82: petal.meta.ReplaceBrick
-	(*BrickResponds)(nil),       // 83: petal.meta.BrickResponds
-	(*Gap)(nil),                 // 84: petal.meta.Gap
-	(*AcceptLoss)(nil),          // 85: petal.meta.AcceptLoss
-	(*SealsRestored)(nil),       // 86: petal.meta.SealsRestored
-	(*LostBlocks)(nil),          // 87: petal.meta.LostBlocks
-	(*LostPart)(nil),            // 88: petal.meta.LostPart
-	(*OverwrittenGap)(nil),      // 89: petal.meta.OverwrittenGap
-	(*Reopen)(nil),              // 90: petal.meta.Reopen
-	(*Reconfigure)(nil),         // 91: petal.meta.Reconfigure
-	(*LinkChange)(nil),          // 92: petal.meta.LinkChange
-	(*Fence)(nil),               // 93: petal.meta.Fence
-	(*FenceConfirm)(nil),        // 94: petal.meta.FenceConfirm
-	(*Rejoined)(nil),            // 95: petal.meta.Rejoined
-	(*Filled)(nil),              // 96: petal.meta.Filled
-	(*AddMember)(nil),           // 97: petal.meta.AddMember
-	(*DropMember)(nil),          // 98: petal.meta.DropMember
-	(*MoveShards)(nil),          // 99: petal.meta.MoveShards
-	(*ShardsChecked)(nil),       // 100: petal.meta.ShardsChecked
-	(*Freeze)(nil),              // 101: petal.meta.Freeze
-	(*SetScrub)(nil),            // 102: petal.meta.SetScrub
-	(*Scrubbed)(nil),            // 103: petal.meta.Scrubbed
-	(*ScrubFinding)(nil),        // 104: petal.meta.ScrubFinding
-	(*Drain)(nil),               // 105: petal.meta.Drain
-	(*Maintain)(nil),            // 106: petal.meta.Maintain
-	(*Rebalance)(nil),           // 107: petal.meta.Rebalance
-	(*ForceLink)(nil),           // 108: petal.meta.ForceLink
-	(*BumpVVer)(nil),            // 109: petal.meta.BumpVVer
-	(*CompleteBarrier)(nil),     // 110: petal.meta.CompleteBarrier
-	(*BarrierAnswer)(nil),       // 111: petal.meta.BarrierAnswer
-	(*CreateToken)(nil),         // 112: petal.meta.CreateToken
-	(*DeleteToken)(nil),         // 113: petal.meta.DeleteToken
-	(*RemoveAccess)(nil),        // 114: petal.meta.RemoveAccess
-	(*SetCA)(nil),               // 115: petal.meta.SetCA
-	(*UpdateNode)(nil),          // 116: petal.meta.UpdateNode
-	(*SetTimeScale)(nil),        // 117: petal.meta.SetTimeScale
-	(*RequireEncryption)(nil),   // 118: petal.meta.RequireEncryption
-	(*AdvanceTimeScale)(nil),    // 119: petal.meta.AdvanceTimeScale
-	(*Hosts)(nil),               // 120: petal.meta.Hosts
-	(*BrickFailed)(nil),         // 121: petal.meta.BrickFailed
-	(*BrickSpace)(nil),          // 122: petal.meta.BrickSpace
-	(*Note)(nil),                // 123: petal.meta.Note
-	(*CreateDisk)(nil),          // 124: petal.meta.CreateDisk
-	(*StepCopy)(nil),            // 125: petal.meta.StepCopy
-	(*AdvanceConversion)(nil),   // 126: petal.meta.AdvanceConversion
-	(*ReleaseHold)(nil),         // 127: petal.meta.ReleaseHold
-	(*Cut)(nil),                 // 128: petal.meta.Cut
-	(*CutDisk)(nil),             // 129: petal.meta.CutDisk
-	(*GMapVersions)(nil),        // 130: petal.meta.GMapVersions
-	(*RemoveSchedule)(nil),      // 131: petal.meta.RemoveSchedule
-	(*RemoveReplication)(nil),   // 132: petal.meta.RemoveReplication
-	(*NoteReplicated)(nil),      // 133: petal.meta.NoteReplicated
-	(*MergeEpoch)(nil),          // 134: petal.meta.MergeEpoch
-	(*DeleteSnapshot)(nil),      // 135: petal.meta.DeleteSnapshot
-	(*UpdateDisk)(nil),          // 136: petal.meta.UpdateDisk
-	(*DeleteDisk)(nil),          // 137: petal.meta.DeleteDisk
-	(*FamilyFreed)(nil),         // 138: petal.meta.FamilyFreed
-	(*CreateTarget)(nil),        // 139: petal.meta.CreateTarget
-	(*DeleteTarget)(nil),        // 140: petal.meta.DeleteTarget
-	(*MapLun)(nil),              // 141: petal.meta.MapLun
-	(*UnmapLun)(nil),            // 142: petal.meta.UnmapLun
-	(*SetAcl)(nil),              // 143: petal.meta.SetAcl
-	(*SetChap)(nil),             // 144: petal.meta.SetChap
-	(*SwapReservation)(nil),     // 145: petal.meta.SwapReservation
-	(*Message)(nil),             // 146: petal.meta.Message
-	(*Forgot)(nil),              // 147: petal.meta.Forgot
-	(*Renew)(nil),               // 148: petal.meta.Renew
-	(*Grant)(nil),               // 149: petal.meta.Grant
-	(*Propose)(nil),             // 150: petal.meta.Propose
-	(*Refused)(nil),             // 151: petal.meta.Refused
-	(*Piece)(nil),               // 152: petal.meta.Piece
-	(*PieceAck)(nil),            // 153: petal.meta.PieceAck
-	(*Complaint)(nil),           // 154: petal.meta.Complaint
-	(*Release)(nil),             // 155: petal.meta.Release
-	(*Death)(nil),               // 156: petal.meta.Death
-	(*LimitTarget_Texts)(nil),   // 157: petal.meta.LimitTarget.Texts
-	(*LimitTarget_Numbers)(nil), // 158: petal.meta.LimitTarget.Numbers
+	(EmptyTrash_Reason)(0),      // 4: petal.meta.EmptyTrash.Reason
+	(*Record)(nil),              // 5: petal.meta.Record
+	(*Hard)(nil),                // 6: petal.meta.Hard
+	(*LogEntry)(nil),            // 7: petal.meta.LogEntry
+	(*Mark)(nil),                // 8: petal.meta.Mark
+	(*Proposal)(nil),            // 9: petal.meta.Proposal
+	(*Snapshot)(nil),            // 10: petal.meta.Snapshot
+	(*State)(nil),               // 11: petal.meta.State
+	(*Delivery)(nil),            // 12: petal.meta.Delivery
+	(*Trouble)(nil),             // 13: petal.meta.Trouble
+	(*Guard)(nil),               // 14: petal.meta.Guard
+	(*RenameSnapshot)(nil),      // 15: petal.meta.RenameSnapshot
+	(*Recovered)(nil),           // 16: petal.meta.Recovered
+	(*Former)(nil),              // 17: petal.meta.Former
+	(*Trust)(nil),               // 18: petal.meta.Trust
+	(*NodeKey)(nil),             // 19: petal.meta.NodeKey
+	(*Conf)(nil),                // 20: petal.meta.Conf
+	(*Session)(nil),             // 21: petal.meta.Session
+	(*Node)(nil),                // 22: petal.meta.Node
+	(*Brick)(nil),               // 23: petal.meta.Brick
+	(*Link)(nil),                // 24: petal.meta.Link
+	(*LinkMember)(nil),          // 25: petal.meta.LinkMember
+	(*Shards)(nil),              // 26: petal.meta.Shards
+	(*ShardPlace)(nil),          // 27: petal.meta.ShardPlace
+	(*Scrub)(nil),               // 28: petal.meta.Scrub
+	(*ScrubWindow)(nil),         // 29: petal.meta.ScrubWindow
+	(*Token)(nil),               // 30: petal.meta.Token
+	(*Access)(nil),              // 31: petal.meta.Access
+	(*Event)(nil),               // 32: petal.meta.Event
+	(*About)(nil),               // 33: petal.meta.About
+	(*GMap)(nil),                // 34: petal.meta.GMap
+	(*Family)(nil),              // 35: petal.meta.Family
+	(*Epoch)(nil),               // 36: petal.meta.Epoch
+	(*Reference)(nil),           // 37: petal.meta.Reference
+	(*AddReference)(nil),        // 38: petal.meta.AddReference
+	(*DiskSnapshot)(nil),        // 39: petal.meta.DiskSnapshot
+	(*Schedule)(nil),            // 40: petal.meta.Schedule
+	(*Clock)(nil),               // 41: petal.meta.Clock
+	(*Deadline)(nil),            // 42: petal.meta.Deadline
+	(*AdvanceClock)(nil),        // 43: petal.meta.AdvanceClock
+	(*LockSnapshot)(nil),        // 44: petal.meta.LockSnapshot
+	(*SetLockLimit)(nil),        // 45: petal.meta.SetLockLimit
+	(*PendingSchedule)(nil),     // 46: petal.meta.PendingSchedule
+	(*AutoLock)(nil),            // 47: petal.meta.AutoLock
+	(*SetAutoLock)(nil),         // 48: petal.meta.SetAutoLock
+	(*RecordRewrites)(nil),      // 49: petal.meta.RecordRewrites
+	(*Replication)(nil),         // 50: petal.meta.Replication
+	(*Replicated)(nil),          // 51: petal.meta.Replicated
+	(*Hold)(nil),                // 52: petal.meta.Hold
+	(*Disk)(nil),                // 53: petal.meta.Disk
+	(*Limits)(nil),              // 54: petal.meta.Limits
+	(*DiskCopy)(nil),            // 55: petal.meta.DiskCopy
+	(*Conversion)(nil),          // 56: petal.meta.Conversion
+	(*Lun)(nil),                 // 57: petal.meta.Lun
+	(*Chap)(nil),                // 58: petal.meta.Chap
+	(*Target)(nil),              // 59: petal.meta.Target
+	(*InitiatorGroup)(nil),      // 60: petal.meta.InitiatorGroup
+	(*ChapUser)(nil),            // 61: petal.meta.ChapUser
+	(*ChangeGroup)(nil),         // 62: petal.meta.ChangeGroup
+	(*LimitTarget)(nil),         // 63: petal.meta.LimitTarget
+	(*MaskLun)(nil),             // 64: petal.meta.MaskLun
+	(*SetChapUser)(nil),         // 65: petal.meta.SetChapUser
+	(*RenameTarget)(nil),        // 66: petal.meta.RenameTarget
+	(*Reencrypt)(nil),           // 67: petal.meta.Reencrypt
+	(*Reencrypted)(nil),         // 68: petal.meta.Reencrypted
+	(*Reservation)(nil),         // 69: petal.meta.Reservation
+	(*Retired)(nil),             // 70: petal.meta.Retired
+	(*Command)(nil),             // 71: petal.meta.Command
+	(*Init)(nil),                // 72: petal.meta.Init
+	(*Start)(nil),               // 73: petal.meta.Start
+	(*SeenLink)(nil),            // 74: petal.meta.SeenLink
+	(*Join)(nil),                // 75: petal.meta.Join
+	(*ReplaceNode)(nil),         // 76: petal.meta.ReplaceNode
+	(*FoundBrick)(nil),          // 77: petal.meta.FoundBrick
+	(*Leave)(nil),               // 78: petal.meta.Leave
+	(*Confirm)(nil),             // 79: petal.meta.Confirm
+	(*OpenBrick)(nil),           // 80: petal.meta.OpenBrick
+	(*DrainBrick)(nil),          // 81: petal.meta.DrainBrick
+	(*RemoveBrick)(nil),         // 82: petal.meta.RemoveBrick
+	(*ReplaceBrick)(nil),        // 83: petal.meta.ReplaceBrick
+	(*BrickResponds)(nil),       // 84: petal.meta.BrickResponds
+	(*Gap)(nil),                 // 85: petal.meta.Gap
+	(*AcceptLoss)(nil),          // 86: petal.meta.AcceptLoss
+	(*SealsRestored)(nil),       // 87: petal.meta.SealsRestored
+	(*LostBlocks)(nil),          // 88: petal.meta.LostBlocks
+	(*LostPart)(nil),            // 89: petal.meta.LostPart
+	(*OverwrittenGap)(nil),      // 90: petal.meta.OverwrittenGap
+	(*Reopen)(nil),              // 91: petal.meta.Reopen
+	(*Reconfigure)(nil),         // 92: petal.meta.Reconfigure
+	(*LinkChange)(nil),          // 93: petal.meta.LinkChange
+	(*Fence)(nil),               // 94: petal.meta.Fence
+	(*FenceConfirm)(nil),        // 95: petal.meta.FenceConfirm
+	(*Rejoined)(nil),            // 96: petal.meta.Rejoined
+	(*Filled)(nil),              // 97: petal.meta.Filled
+	(*AddMember)(nil),           // 98: petal.meta.AddMember
+	(*DropMember)(nil),          // 99: petal.meta.DropMember
+	(*MoveShards)(nil),          // 100: petal.meta.MoveShards
+	(*ShardsChecked)(nil),       // 101: petal.meta.ShardsChecked
+	(*Freeze)(nil),              // 102: petal.meta.Freeze
+	(*SetScrub)(nil),            // 103: petal.meta.SetScrub
+	(*Scrubbed)(nil),            // 104: petal.meta.Scrubbed
+	(*ScrubFinding)(nil),        // 105: petal.meta.ScrubFinding
+	(*Drain)(nil),               // 106: petal.meta.Drain
+	(*Maintain)(nil),            // 107: petal.meta.Maintain
+	(*Rebalance)(nil),           // 108: petal.meta.Rebalance
+	(*ForceLink)(nil),           // 109: petal.meta.ForceLink
+	(*BumpVVer)(nil),            // 110: petal.meta.BumpVVer
+	(*CompleteBarrier)(nil),     // 111: petal.meta.CompleteBarrier
+	(*BarrierAnswer)(nil),       // 112: petal.meta.BarrierAnswer
+	(*CreateToken)(nil),         // 113: petal.meta.CreateToken
+	(*DeleteToken)(nil),         // 114: petal.meta.DeleteToken
+	(*RemoveAccess)(nil),        // 115: petal.meta.RemoveAccess
+	(*SetCA)(nil),               // 116: petal.meta.SetCA
+	(*UpdateNode)(nil),          // 117: petal.meta.UpdateNode
+	(*SetTimeScale)(nil),        // 118: petal.meta.SetTimeScale
+	(*RequireEncryption)(nil),   // 119: petal.meta.RequireEncryption
+	(*AdvanceTimeScale)(nil),    // 120: petal.meta.AdvanceTimeScale
+	(*Hosts)(nil),               // 121: petal.meta.Hosts
+	(*BrickFailed)(nil),         // 122: petal.meta.BrickFailed
+	(*BrickSpace)(nil),          // 123: petal.meta.BrickSpace
+	(*Note)(nil),                // 124: petal.meta.Note
+	(*CreateDisk)(nil),          // 125: petal.meta.CreateDisk
+	(*StepCopy)(nil),            // 126: petal.meta.StepCopy
+	(*AdvanceConversion)(nil),   // 127: petal.meta.AdvanceConversion
+	(*ReleaseHold)(nil),         // 128: petal.meta.ReleaseHold
+	(*Cut)(nil),                 // 129: petal.meta.Cut
+	(*CutDisk)(nil),             // 130: petal.meta.CutDisk
+	(*GMapVersions)(nil),        // 131: petal.meta.GMapVersions
+	(*RemoveSchedule)(nil),      // 132: petal.meta.RemoveSchedule
+	(*RemoveReplication)(nil),   // 133: petal.meta.RemoveReplication
+	(*NoteReplicated)(nil),      // 134: petal.meta.NoteReplicated
+	(*MergeEpoch)(nil),          // 135: petal.meta.MergeEpoch
+	(*DeleteSnapshot)(nil),      // 136: petal.meta.DeleteSnapshot
+	(*UpdateDisk)(nil),          // 137: petal.meta.UpdateDisk
+	(*DeleteDisk)(nil),          // 138: petal.meta.DeleteDisk
+	(*Trash)(nil),               // 139: petal.meta.Trash
+	(*TrashEntry)(nil),          // 140: petal.meta.TrashEntry
+	(*SetTrash)(nil),            // 141: petal.meta.SetTrash
+	(*ShortenTrash)(nil),        // 142: petal.meta.ShortenTrash
+	(*RestoreTrash)(nil),        // 143: petal.meta.RestoreTrash
+	(*EmptyTrash)(nil),          // 144: petal.meta.EmptyTrash
+	(*FamilyFreed)(nil),         // 145: petal.meta.FamilyFreed
+	(*CreateTarget)(nil),        // 146: petal.meta.CreateTarget
+	(*DeleteTarget)(nil),        // 147: petal.meta.DeleteTarget
+	(*MapLun)(nil),              // 148: petal.meta.MapLun
+	(*UnmapLun)(nil),            // 149: petal.meta.UnmapLun
+	(*SetAcl)(nil),              // 150: petal.meta.SetAcl
+	(*SetChap)(nil),             // 151: petal.meta.SetChap
+	(*SwapReservation)(nil),     // 152: petal.meta.SwapReservation
+	(*Message)(nil),             // 153: petal.meta.Message
+	(*Forgot)(nil),              // 154: petal.meta.Forgot
+	(*Renew)(nil),               // 155: petal.meta.Renew
+	(*Grant)(nil),               // 156: petal.meta.Grant
+	(*Propose)(nil),             // 157: petal.meta.Propose
+	(*Refused)(nil),             // 158: petal.meta.Refused
+	(*Piece)(nil),               // 159: petal.meta.Piece
+	(*PieceAck)(nil),            // 160: petal.meta.PieceAck
+	(*Complaint)(nil),           // 161: petal.meta.Complaint
+	(*Release)(nil),             // 162: petal.meta.Release
+	(*Death)(nil),               // 163: petal.meta.Death
+	(*LimitTarget_Texts)(nil),   // 164: petal.meta.LimitTarget.Texts
+	(*LimitTarget_Numbers)(nil), // 165: petal.meta.LimitTarget.Numbers
 }
 var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
-	5,   // 0: petal.meta.Record.hard:type_name -> petal.meta.Hard
-	6,   // 1: petal.meta.Record.entries:type_name -> petal.meta.LogEntry
-	7,   // 2: petal.meta.Record.snapshot:type_name -> petal.meta.Mark
-	70,  // 3: petal.meta.Proposal.command:type_name -> petal.meta.Command
-	10,  // 4: petal.meta.Snapshot.state:type_name -> petal.meta.State
-	21,  // 5: petal.meta.State.nodes:type_name -> petal.meta.Node
-	33,  // 6: petal.meta.State.gmaps:type_name -> petal.meta.GMap
-	34,  // 7: petal.meta.State.families:type_name -> petal.meta.Family
-	52,  // 8: petal.meta.State.disks:type_name -> petal.meta.Disk
-	58,  // 9: petal.meta.State.targets:type_name -> petal.meta.Target
-	57,  // 10: petal.meta.State.discovery:type_name -> petal.meta.Chap
-	68,  // 11: petal.meta.State.reservations:type_name -> petal.meta.Reservation
-	69,  // 12: petal.meta.State.retired:type_name -> petal.meta.Retired
-	23,  // 13: petal.meta.State.links:type_name -> petal.meta.Link
-	19,  // 14: petal.meta.State.conf:type_name -> petal.meta.Conf
-	20,  // 15: petal.meta.State.sessions:type_name -> petal.meta.Session
-	29,  // 16: petal.meta.State.tokens:type_name -> petal.meta.Token
-	31,  // 17: petal.meta.State.events:type_name -> petal.meta.Event
-	17,  // 18: petal.meta.State.trust:type_name -> petal.meta.Trust
-	15,  // 19: petal.meta.State.recovered:type_name -> petal.meta.Recovered
-	16,  // 20: petal.meta.State.former:type_name -> petal.meta.Former
-	69,  // 21: petal.meta.State.remembered:type_name -> petal.meta.Retired
-	30,  // 22: petal.meta.State.access:type_name -> petal.meta.Access
-	59,  // 23: petal.meta.State.initiator_groups:type_name -> petal.meta.InitiatorGroup
-	38,  // 24: petal.meta.State.snapshots:type_name -> petal.meta.DiskSnapshot
-	51,  // 25: petal.meta.State.holds:type_name -> petal.meta.Hold
-	39,  // 26: petal.meta.State.schedules:type_name -> petal.meta.Schedule
-	40,  // 27: petal.meta.State.clock:type_name -> petal.meta.Clock
-	45,  // 28: petal.meta.State.pending_schedules:type_name -> petal.meta.PendingSchedule
-	46,  // 29: petal.meta.State.auto_locks:type_name -> petal.meta.AutoLock
-	49,  // 30: petal.meta.State.replications:type_name -> petal.meta.Replication
-	25,  // 31: petal.meta.State.shards:type_name -> petal.meta.Shards
-	27,  // 32: petal.meta.State.scrub:type_name -> petal.meta.Scrub
-	103, // 33: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
-	11,  // 34: petal.meta.State.deliveries:type_name -> petal.meta.Delivery
-	12,  // 35: petal.meta.State.troubles:type_name -> petal.meta.Trouble
-	13,  // 36: petal.meta.State.guards:type_name -> petal.meta.Guard
-	87,  // 37: petal.meta.State.lost_blocks:type_name -> petal.meta.LostBlocks
-	32,  // 38: petal.meta.Trouble.about:type_name -> petal.meta.About
-	58,  // 39: petal.meta.Guard.target:type_name -> petal.meta.Target
-	18,  // 40: petal.meta.Trust.keys:type_name -> petal.meta.NodeKey
-	0,   // 41: petal.meta.Node.kind:type_name -> petal.meta.NodeKind
-	22,  // 42: petal.meta.Node.further:type_name -> petal.meta.Brick
-	24,  // 43: petal.meta.Link.members:type_name -> petal.meta.LinkMember
-	26,  // 44: petal.meta.Shards.places:type_name -> petal.meta.ShardPlace
-	24,  // 45: petal.meta.ShardPlace.at:type_name -> petal.meta.LinkMember
-	24,  // 46: petal.meta.ShardPlace.to:type_name -> petal.meta.LinkMember
-	28,  // 47: petal.meta.Scrub.window:type_name -> petal.meta.ScrubWindow
-	32,  // 48: petal.meta.Event.about:type_name -> petal.meta.About
-	35,  // 49: petal.meta.Family.epochs:type_name -> petal.meta.Epoch
-	36,  // 50: petal.meta.Epoch.references:type_name -> petal.meta.Reference
-	36,  // 51: petal.meta.AddReference.reference:type_name -> petal.meta.Reference
-	41,  // 52: petal.meta.DiskSnapshot.lock:type_name -> petal.meta.Deadline
-	84,  // 53: petal.meta.DiskSnapshot.gaps:type_name -> petal.meta.Gap
-	39,  // 54: petal.meta.PendingSchedule.to:type_name -> petal.meta.Schedule
-	41,  // 55: petal.meta.PendingSchedule.due:type_name -> petal.meta.Deadline
-	41,  // 56: petal.meta.AutoLock.due:type_name -> petal.meta.Deadline
-	41,  // 57: petal.meta.AutoLock.alarm_until:type_name -> petal.meta.Deadline
-	50,  // 58: petal.meta.Replication.now:type_name -> petal.meta.Replicated
-	54,  // 59: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
-	53,  // 60: petal.meta.Disk.limits:type_name -> petal.meta.Limits
-	84,  // 61: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
-	55,  // 62: petal.meta.DiskCopy.conversion:type_name -> petal.meta.Conversion
-	56,  // 63: petal.meta.Target.luns:type_name -> petal.meta.Lun
-	57,  // 64: petal.meta.Target.chap:type_name -> petal.meta.Chap
-	60,  // 65: petal.meta.Target.users:type_name -> petal.meta.ChapUser
-	57,  // 66: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
-	157, // 67: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
-	158, // 68: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
-	158, // 69: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
-	60,  // 70: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
-	67,  // 71: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
-	67,  // 72: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
-	71,  // 73: petal.meta.Command.init:type_name -> petal.meta.Init
-	72,  // 74: petal.meta.Command.start:type_name -> petal.meta.Start
-	124, // 75: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
-	136, // 76: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
-	137, // 77: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
-	138, // 78: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
-	139, // 79: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
-	140, // 80: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
-	141, // 81: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
-	142, // 82: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
-	143, // 83: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
-	144, // 84: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
-	145, // 85: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
-	74,  // 86: petal.meta.Command.join:type_name -> petal.meta.Join
-	77,  // 87: petal.meta.Command.leave:type_name -> petal.meta.Leave
-	78,  // 88: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
-	90,  // 89: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
-	91,  // 90: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
-	93,  // 91: petal.meta.Command.fence:type_name -> petal.meta.Fence
-	94,  // 92: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
-	95,  // 93: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
-	96,  // 94: petal.meta.Command.filled:type_name -> petal.meta.Filled
-	108, // 95: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
-	109, // 96: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
-	110, // 97: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
-	112, // 98: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
-	113, // 99: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
-	115, // 100: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
-	116, // 101: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
-	123, // 102: petal.meta.Command.note:type_name -> petal.meta.Note
-	121, // 103: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
-	122, // 104: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
-	97,  // 105: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
-	98,  // 106: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
-	105, // 107: petal.meta.Command.drain:type_name -> petal.meta.Drain
-	107, // 108: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
-	106, // 109: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
-	79,  // 110: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
-	80,  // 111: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
-	81,  // 112: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
-	82,  // 113: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
-	83,  // 114: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
-	30,  // 115: petal.meta.Command.create_access:type_name -> petal.meta.Access
-	114, // 116: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
-	51,  // 117: petal.meta.Command.hold:type_name -> petal.meta.Hold
-	127, // 118: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
-	128, // 119: petal.meta.Command.cut:type_name -> petal.meta.Cut
-	135, // 120: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
-	134, // 121: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
-	37,  // 122: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
-	39,  // 123: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
-	131, // 124: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
-	42,  // 125: petal.meta.Command.advance_clock:type_name -> petal.meta.AdvanceClock
-	43,  // 126: petal.meta.Command.lock_snapshot:type_name -> petal.meta.LockSnapshot
-	44,  // 127: petal.meta.Command.set_lock_limit:type_name -> petal.meta.SetLockLimit
-	47,  // 128: petal.meta.Command.set_auto_lock:type_name -> petal.meta.SetAutoLock
-	48,  // 129: petal.meta.Command.record_rewrites:type_name -> petal.meta.RecordRewrites
-	49,  // 130: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
-	132, // 131: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
-	133, // 132: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
-	125, // 133: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
-	99,  // 134: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
-	100, // 135: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
-	101, // 136: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
-	102, // 137: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
-	103, // 138: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
-	61,  // 139: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
-	62,  // 140: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
-	63,  // 141: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
-	64,  // 142: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
-	65,  // 143: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
-	66,  // 144: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
-	11,  // 145: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
-	85,  // 146: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
-	87,  // 147: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
-	86,  // 148: petal.meta.Command.seals_restored:type_name -> petal.meta.SealsRestored
-	12,  // 149: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
-	13,  // 150: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
-	118, // 151: petal.meta.Command.require_encryption:type_name -> petal.meta.RequireEncryption
-	117, // 152: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
-	119, // 153: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
-	14,  // 154: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
-	75,  // 155: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
-	126, // 156: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
-	0,   // 157: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
-	73,  // 158: petal.meta.Start.links:type_name -> petal.meta.SeenLink
-	0,   // 159: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
-	74,  // 160: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
-	76,  // 161: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
-	73,  // 162: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
-	24,  // 163: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
-	88,  // 164: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
-	89,  // 165: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
-	90,  // 166: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
-	92,  // 167: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
-	93,  // 168: petal.meta.Fence.more:type_name -> petal.meta.Fence
-	94,  // 169: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
-	95,  // 170: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
-	96,  // 171: petal.meta.Filled.more:type_name -> petal.meta.Filled
-	97,  // 172: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
-	98,  // 173: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
-	24,  // 174: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
-	99,  // 175: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
-	28,  // 176: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
-	104, // 177: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
-	1,   // 178: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
-	111, // 179: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
-	18,  // 180: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
-	120, // 181: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
-	73,  // 182: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
-	32,  // 183: petal.meta.Note.about:type_name -> petal.meta.About
-	3,   // 184: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
-	13,  // 185: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
-	129, // 186: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
-	130, // 187: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
-	2,   // 188: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
-	50,  // 189: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
-	53,  // 190: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
-	3,   // 191: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
-	13,  // 192: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
-	57,  // 193: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
-	148, // 194: petal.meta.Message.renew:type_name -> petal.meta.Renew
-	149, // 195: petal.meta.Message.grant:type_name -> petal.meta.Grant
-	150, // 196: petal.meta.Message.propose:type_name -> petal.meta.Propose
-	151, // 197: petal.meta.Message.refused:type_name -> petal.meta.Refused
-	152, // 198: petal.meta.Message.piece:type_name -> petal.meta.Piece
-	153, // 199: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
-	154, // 200: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
-	155, // 201: petal.meta.Message.release:type_name -> petal.meta.Release
-	156, // 202: petal.meta.Message.death:type_name -> petal.meta.Death
-	147, // 203: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
-	204, // [204:204] is the sub-list for method output_type
-	204, // [204:204] is the sub-list for method input_type
-	204, // [204:204] is the sub-list for extension type_name
-	204, // [204:204] is the sub-list for extension extendee
-	0,   // [0:204] is the sub-list for field type_name
+	6,   // 0: petal.meta.Record.hard:type_name -> petal.meta.Hard
+	7,   // 1: petal.meta.Record.entries:type_name -> petal.meta.LogEntry
+	8,   // 2: petal.meta.Record.snapshot:type_name -> petal.meta.Mark
+	71,  // 3: petal.meta.Proposal.command:type_name -> petal.meta.Command
+	11,  // 4: petal.meta.Snapshot.state:type_name -> petal.meta.State
+	22,  // 5: petal.meta.State.nodes:type_name -> petal.meta.Node
+	34,  // 6: petal.meta.State.gmaps:type_name -> petal.meta.GMap
+	35,  // 7: petal.meta.State.families:type_name -> petal.meta.Family
+	53,  // 8: petal.meta.State.disks:type_name -> petal.meta.Disk
+	59,  // 9: petal.meta.State.targets:type_name -> petal.meta.Target
+	58,  // 10: petal.meta.State.discovery:type_name -> petal.meta.Chap
+	69,  // 11: petal.meta.State.reservations:type_name -> petal.meta.Reservation
+	70,  // 12: petal.meta.State.retired:type_name -> petal.meta.Retired
+	24,  // 13: petal.meta.State.links:type_name -> petal.meta.Link
+	20,  // 14: petal.meta.State.conf:type_name -> petal.meta.Conf
+	21,  // 15: petal.meta.State.sessions:type_name -> petal.meta.Session
+	30,  // 16: petal.meta.State.tokens:type_name -> petal.meta.Token
+	32,  // 17: petal.meta.State.events:type_name -> petal.meta.Event
+	18,  // 18: petal.meta.State.trust:type_name -> petal.meta.Trust
+	16,  // 19: petal.meta.State.recovered:type_name -> petal.meta.Recovered
+	17,  // 20: petal.meta.State.former:type_name -> petal.meta.Former
+	70,  // 21: petal.meta.State.remembered:type_name -> petal.meta.Retired
+	31,  // 22: petal.meta.State.access:type_name -> petal.meta.Access
+	60,  // 23: petal.meta.State.initiator_groups:type_name -> petal.meta.InitiatorGroup
+	39,  // 24: petal.meta.State.snapshots:type_name -> petal.meta.DiskSnapshot
+	52,  // 25: petal.meta.State.holds:type_name -> petal.meta.Hold
+	40,  // 26: petal.meta.State.schedules:type_name -> petal.meta.Schedule
+	41,  // 27: petal.meta.State.clock:type_name -> petal.meta.Clock
+	46,  // 28: petal.meta.State.pending_schedules:type_name -> petal.meta.PendingSchedule
+	47,  // 29: petal.meta.State.auto_locks:type_name -> petal.meta.AutoLock
+	50,  // 30: petal.meta.State.replications:type_name -> petal.meta.Replication
+	26,  // 31: petal.meta.State.shards:type_name -> petal.meta.Shards
+	28,  // 32: petal.meta.State.scrub:type_name -> petal.meta.Scrub
+	104, // 33: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
+	12,  // 34: petal.meta.State.deliveries:type_name -> petal.meta.Delivery
+	13,  // 35: petal.meta.State.troubles:type_name -> petal.meta.Trouble
+	139, // 36: petal.meta.State.trash:type_name -> petal.meta.Trash
+	14,  // 37: petal.meta.State.guards:type_name -> petal.meta.Guard
+	88,  // 38: petal.meta.State.lost_blocks:type_name -> petal.meta.LostBlocks
+	33,  // 39: petal.meta.Trouble.about:type_name -> petal.meta.About
+	59,  // 40: petal.meta.Guard.target:type_name -> petal.meta.Target
+	19,  // 41: petal.meta.Trust.keys:type_name -> petal.meta.NodeKey
+	0,   // 42: petal.meta.Node.kind:type_name -> petal.meta.NodeKind
+	23,  // 43: petal.meta.Node.further:type_name -> petal.meta.Brick
+	25,  // 44: petal.meta.Link.members:type_name -> petal.meta.LinkMember
+	27,  // 45: petal.meta.Shards.places:type_name -> petal.meta.ShardPlace
+	25,  // 46: petal.meta.ShardPlace.at:type_name -> petal.meta.LinkMember
+	25,  // 47: petal.meta.ShardPlace.to:type_name -> petal.meta.LinkMember
+	29,  // 48: petal.meta.Scrub.window:type_name -> petal.meta.ScrubWindow
+	33,  // 49: petal.meta.Event.about:type_name -> petal.meta.About
+	36,  // 50: petal.meta.Family.epochs:type_name -> petal.meta.Epoch
+	37,  // 51: petal.meta.Epoch.references:type_name -> petal.meta.Reference
+	37,  // 52: petal.meta.AddReference.reference:type_name -> petal.meta.Reference
+	42,  // 53: petal.meta.DiskSnapshot.lock:type_name -> petal.meta.Deadline
+	85,  // 54: petal.meta.DiskSnapshot.gaps:type_name -> petal.meta.Gap
+	40,  // 55: petal.meta.PendingSchedule.to:type_name -> petal.meta.Schedule
+	42,  // 56: petal.meta.PendingSchedule.due:type_name -> petal.meta.Deadline
+	42,  // 57: petal.meta.AutoLock.due:type_name -> petal.meta.Deadline
+	42,  // 58: petal.meta.AutoLock.alarm_until:type_name -> petal.meta.Deadline
+	51,  // 59: petal.meta.Replication.now:type_name -> petal.meta.Replicated
+	55,  // 60: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
+	54,  // 61: petal.meta.Disk.limits:type_name -> petal.meta.Limits
+	140, // 62: petal.meta.Disk.trash:type_name -> petal.meta.TrashEntry
+	85,  // 63: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
+	56,  // 64: petal.meta.DiskCopy.conversion:type_name -> petal.meta.Conversion
+	57,  // 65: petal.meta.Target.luns:type_name -> petal.meta.Lun
+	58,  // 66: petal.meta.Target.chap:type_name -> petal.meta.Chap
+	61,  // 67: petal.meta.Target.users:type_name -> petal.meta.ChapUser
+	58,  // 68: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
+	164, // 69: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
+	165, // 70: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
+	165, // 71: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
+	61,  // 72: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
+	68,  // 73: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
+	68,  // 74: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
+	72,  // 75: petal.meta.Command.init:type_name -> petal.meta.Init
+	73,  // 76: petal.meta.Command.start:type_name -> petal.meta.Start
+	125, // 77: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
+	137, // 78: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
+	138, // 79: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
+	145, // 80: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
+	146, // 81: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
+	147, // 82: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
+	148, // 83: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
+	149, // 84: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
+	150, // 85: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
+	151, // 86: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
+	152, // 87: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
+	75,  // 88: petal.meta.Command.join:type_name -> petal.meta.Join
+	78,  // 89: petal.meta.Command.leave:type_name -> petal.meta.Leave
+	79,  // 90: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
+	91,  // 91: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
+	92,  // 92: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
+	94,  // 93: petal.meta.Command.fence:type_name -> petal.meta.Fence
+	95,  // 94: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
+	96,  // 95: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
+	97,  // 96: petal.meta.Command.filled:type_name -> petal.meta.Filled
+	109, // 97: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
+	110, // 98: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
+	111, // 99: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
+	113, // 100: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
+	114, // 101: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
+	116, // 102: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
+	117, // 103: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
+	124, // 104: petal.meta.Command.note:type_name -> petal.meta.Note
+	122, // 105: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
+	123, // 106: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
+	98,  // 107: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
+	99,  // 108: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
+	106, // 109: petal.meta.Command.drain:type_name -> petal.meta.Drain
+	108, // 110: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
+	107, // 111: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
+	80,  // 112: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
+	81,  // 113: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
+	82,  // 114: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
+	83,  // 115: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
+	84,  // 116: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
+	31,  // 117: petal.meta.Command.create_access:type_name -> petal.meta.Access
+	115, // 118: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
+	52,  // 119: petal.meta.Command.hold:type_name -> petal.meta.Hold
+	128, // 120: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
+	129, // 121: petal.meta.Command.cut:type_name -> petal.meta.Cut
+	136, // 122: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
+	135, // 123: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
+	38,  // 124: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
+	40,  // 125: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
+	132, // 126: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
+	43,  // 127: petal.meta.Command.advance_clock:type_name -> petal.meta.AdvanceClock
+	44,  // 128: petal.meta.Command.lock_snapshot:type_name -> petal.meta.LockSnapshot
+	45,  // 129: petal.meta.Command.set_lock_limit:type_name -> petal.meta.SetLockLimit
+	48,  // 130: petal.meta.Command.set_auto_lock:type_name -> petal.meta.SetAutoLock
+	49,  // 131: petal.meta.Command.record_rewrites:type_name -> petal.meta.RecordRewrites
+	50,  // 132: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
+	133, // 133: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
+	134, // 134: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
+	126, // 135: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
+	100, // 136: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
+	101, // 137: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
+	102, // 138: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
+	103, // 139: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
+	104, // 140: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
+	62,  // 141: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
+	63,  // 142: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
+	64,  // 143: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
+	65,  // 144: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
+	66,  // 145: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
+	67,  // 146: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
+	12,  // 147: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
+	86,  // 148: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
+	88,  // 149: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
+	87,  // 150: petal.meta.Command.seals_restored:type_name -> petal.meta.SealsRestored
+	13,  // 151: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
+	14,  // 152: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
+	119, // 153: petal.meta.Command.require_encryption:type_name -> petal.meta.RequireEncryption
+	118, // 154: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
+	120, // 155: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
+	141, // 156: petal.meta.Command.set_trash:type_name -> petal.meta.SetTrash
+	142, // 157: petal.meta.Command.shorten_trash:type_name -> petal.meta.ShortenTrash
+	143, // 158: petal.meta.Command.restore_trash:type_name -> petal.meta.RestoreTrash
+	144, // 159: petal.meta.Command.empty_trash:type_name -> petal.meta.EmptyTrash
+	15,  // 160: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
+	76,  // 161: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
+	127, // 162: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
+	0,   // 163: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
+	74,  // 164: petal.meta.Start.links:type_name -> petal.meta.SeenLink
+	0,   // 165: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
+	75,  // 166: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
+	77,  // 167: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
+	74,  // 168: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
+	25,  // 169: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
+	89,  // 170: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
+	90,  // 171: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
+	91,  // 172: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
+	93,  // 173: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
+	94,  // 174: petal.meta.Fence.more:type_name -> petal.meta.Fence
+	95,  // 175: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
+	96,  // 176: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
+	97,  // 177: petal.meta.Filled.more:type_name -> petal.meta.Filled
+	98,  // 178: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
+	99,  // 179: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
+	25,  // 180: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
+	100, // 181: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
+	29,  // 182: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
+	105, // 183: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
+	1,   // 184: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
+	112, // 185: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
+	19,  // 186: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
+	121, // 187: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
+	74,  // 188: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
+	33,  // 189: petal.meta.Note.about:type_name -> petal.meta.About
+	3,   // 190: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
+	14,  // 191: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
+	130, // 192: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
+	131, // 193: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
+	2,   // 194: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
+	51,  // 195: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
+	54,  // 196: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
+	42,  // 197: petal.meta.Trash.next_from:type_name -> petal.meta.Deadline
+	42,  // 198: petal.meta.TrashEntry.expires:type_name -> petal.meta.Deadline
+	4,   // 199: petal.meta.EmptyTrash.reason:type_name -> petal.meta.EmptyTrash.Reason
+	3,   // 200: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
+	14,  // 201: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
+	58,  // 202: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
+	155, // 203: petal.meta.Message.renew:type_name -> petal.meta.Renew
+	156, // 204: petal.meta.Message.grant:type_name -> petal.meta.Grant
+	157, // 205: petal.meta.Message.propose:type_name -> petal.meta.Propose
+	158, // 206: petal.meta.Message.refused:type_name -> petal.meta.Refused
+	159, // 207: petal.meta.Message.piece:type_name -> petal.meta.Piece
+	160, // 208: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
+	161, // 209: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
+	162, // 210: petal.meta.Message.release:type_name -> petal.meta.Release
+	163, // 211: petal.meta.Message.death:type_name -> petal.meta.Death
+	154, // 212: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
+	213, // [213:213] is the sub-list for method output_type
+	213, // [213:213] is the sub-list for method input_type
+	213, // [213:213] is the sub-list for extension type_name
+	213, // [213:213] is the sub-list for extension extendee
+	0,   // [0:213] is the sub-list for field type_name
 }
 
 func init() { file_cluster_meta_metapb_meta_proto_init() }
@@ -15549,6 +16102,10 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_RequireEncryption)(nil),
 		(*Command_SetTimeScale)(nil),
 		(*Command_AdvanceTimeScale)(nil),
+		(*Command_SetTrash)(nil),
+		(*Command_ShortenTrash)(nil),
+		(*Command_RestoreTrash)(nil),
+		(*Command_EmptyTrash)(nil),
 		(*Command_RenameSnapshot)(nil),
 		(*Command_ReplaceNode)(nil),
 		(*Command_AdvanceConversion)(nil),
@@ -15560,7 +16117,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 	file_cluster_meta_metapb_meta_proto_msgTypes[112].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[118].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[132].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[142].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[148].OneofWrappers = []any{
 		(*Message_Raft)(nil),
 		(*Message_Renew)(nil),
 		(*Message_Grant)(nil),
@@ -15578,8 +16135,8 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_meta_metapb_meta_proto_rawDesc), len(file_cluster_meta_metapb_meta_proto_rawDesc)),
-			NumEnums:      4,
-			NumMessages:   155,
+			NumEnums:      5,
+			NumMessages:   161,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

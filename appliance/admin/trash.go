@@ -1,0 +1,172 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"petal/appliance/api"
+	"petal/appliance/apierr"
+	"petal/appliance/health"
+	"petal/cluster"
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/cluster/phrase"
+)
+
+// trash lists, restores and deletes the entries of the trash.
+type trash struct{ *core }
+
+func (a trash) Trash(ctx context.Context) (api.Trash, error) {
+	s := a.node.State()
+	settings := meta.TrashSettingsOf(s)
+	out := api.Trash{Keep: uint64(settings.Keep / time.Second), GaveWay: meta.TrashGaveWay(s)}
+	if !settings.NextFrom.IsZero() {
+		out.Next = &api.PendingKeep{Keep: uint64(settings.Next / time.Second), From: settings.NextFrom.Expected(s, a.node.Now())}
+	}
+	for d, size := range a.sizes(ctx, s) {
+		out.Entries, out.Used = out.Entries+1, out.Used+size
+		if meta.HasLocks(s, d.ID) {
+			out.Locked += size
+		}
+	}
+	return out, nil
+}
+
+// sizes returns the bytes of data that each entry holds. Data that several entries share counts for the one that is
+// removed last.
+func (a trash) sizes(ctx context.Context, s *meta.State) map[*meta.Disk]uint64 {
+	var removable, others []*meta.Disk
+	for _, d := range meta.Trash(s) {
+		if meta.Removable(s, d) {
+			removable = append(removable, d)
+		} else {
+			others = append(others, d)
+		}
+	}
+	all, out := append(removable, others...), map[*meta.Disk]uint64{}
+	for i, size := range meta.TrashSizes(s, all, a.stored(ctx, 0)) {
+		out[all[i]] = size
+	}
+	return out
+}
+
+// reclaimable estimates the bytes on all bricks that the trash gives up when other data needs them.
+func (a trash) reclaimable(ctx context.Context, s *meta.State) (bytes uint64) {
+	for d, size := range a.sizes(ctx, s) {
+		scheme := gmapOf(s, d).Scheme
+		switch k, m := scheme.Shards(); {
+		case !meta.Removable(s, d):
+		case k > 0:
+			bytes += size / uint64(k) * uint64(k+m)
+		default:
+			bytes += size * uint64(scheme.Copies())
+		}
+	}
+	return bytes
+}
+
+func (a trash) SetTrash(ctx context.Context, c api.TrashChange) (api.Trash, error) {
+	if err := a.commit(ctx, a.node.Submit(ctx, &metapb.SetTrash{KeepS: c.Keep}), "trash set", "keep_seconds", c.Keep); err != nil {
+		return api.Trash{}, err
+	}
+	return a.Trash(ctx)
+}
+
+func (a trash) TrashEntries(ctx context.Context) ([]api.TrashEntry, error) {
+	s, now, out := a.node.State(), a.node.Now(), []api.TrashEntry{}
+	sizes, states := a.sizes(ctx, s), health.NewDisks(s, a.hasQuorum())
+	for _, d := range meta.Trash(s) {
+		out = append(out, api.TrashEntry{Name: d.Name, Disk: d.FormerName(), ID: meta.UUID(d.ID), Cause: string(d.Trash.Cause), Size: d.Size, Used: sizes[d],
+			Snapshots: len(slices.DeleteFunc(s.Snapshots(d.ID), (*meta.Snapshot).Internal)), Health: states.Of(d).State,
+			Since: d.Trash.Since, Expires: expiryOf(s, d, now), Locked: meta.HasLocks(s, d.ID), Deleting: d.Trash.Ending})
+	}
+	return out, nil
+}
+
+// expiryOf returns when an entry is expected to leave the trash.
+func expiryOf(s *meta.State, d *meta.Disk, now time.Time) time.Time {
+	return slices.MaxFunc([]time.Time{d.Trash.Expires.Expected(s, now), meta.LocksEnd(s, d.ID, now)}, time.Time.Compare)
+}
+
+func (a trash) RestoreTrash(ctx context.Context, entry string, r api.Restore) (api.Restored, error) {
+	s := a.node.State()
+	d, err := meta.FindInTrash(s, entry)
+	if err != nil {
+		return api.Restored{}, apierr.From(err)
+	}
+	out := api.Restored{Disk: cmp.Or(r.As, d.FormerName())}
+	if to := meta.RestoreTarget(s, d); to != nil && r.As == "" {
+		out.Snapshot = s.UnusedSnapshotName("before-"+string(d.Trash.Cause), to.ID)
+	}
+	err = a.node.Submit(ctx, &metapb.RestoreTrash{Entry: uint64(d.Trash.Number), Name: out.Disk, Snapshot: out.Snapshot})
+	if err := a.commit(ctx, err, "trash entry restored", "entry", d.Name, "disk", out.Disk, "snapshot", out.Snapshot); err != nil {
+		return api.Restored{}, err
+	}
+	return out, nil
+}
+
+func (a trash) EmptyTrash(ctx context.Context, entry string) (api.Emptied, error) {
+	s := a.node.State()
+	var entries []*meta.Disk
+	var locked []string
+	if entry == "" {
+		for _, d := range meta.Trash(s) {
+			if meta.HasLocks(s, d.ID) {
+				locked = append(locked, d.Name)
+			} else {
+				entries = append(entries, d)
+			}
+		}
+	} else if d, err := meta.FindInTrash(s, entry); err != nil {
+		return api.Emptied{}, apierr.From(err)
+	} else {
+		entries = append(entries, d)
+	}
+	out := api.Emptied{Deleted: []string{}}
+	for _, d := range entries {
+		out.Deleted = append(out.Deleted, d.Name)
+	}
+	err := a.node.Submit(ctx, meta.EmptyTrash(metapb.EmptyTrash_REQUESTED, entries))
+	if err := a.commit(ctx, err, "trash emptied", "entries", len(entries)); err != nil {
+		return api.Emptied{}, err
+	}
+	if len(locked) > 0 {
+		api.Warn(ctx, fmt.Sprintf("%s %s in the trash until the locks of %s snapshots end", phrase.Some(locked),
+			phrase.Pick(len(locked), "stays", "stay"), phrase.Pick(len(locked), "its", "their")))
+	}
+	return out, nil
+}
+
+// keepBeforeShrink puts the present contents of a disk into the trash if the trash is on. It skips a shrink that
+// the cluster is going to refuse.
+func (a trash) keepBeforeShrink(ctx context.Context, d *meta.Disk, size uint64) error {
+	s := a.node.State()
+	replaced := s.CopyOf(d.ID) != nil && s.CopyOf(d.ID).Copy.Replaces
+	if meta.TrashSettingsOf(s).Keep == 0 || meta.CheckSize(size, d.BlockSize) != nil || d.Replica || d.Copy != nil || replaced {
+		return nil
+	}
+	_, err := a.cutDisks(ctx, []cluster.CutDisk{{Disk: d.Name, BeforeShrink: true}}, nil)
+	return err
+}
+
+// warnTrashed reports to the caller what has gone into the trash for a disk since the given state.
+func (a trash) warnTrashed(ctx context.Context, before *meta.State, disk meta.ID) {
+	s := a.node.State()
+	s.DisksSince(before, func(then, d *meta.Disk) {
+		if d == nil || d.Trash == nil || then != nil && then.Trash != nil || d.ID != disk && d.Trash.Of != disk {
+			return
+		}
+		what := "disk " + d.FormerName() + " is"
+		if d.Trash.Cause != meta.ByDeletion {
+			what = "the earlier contents of disk " + d.FormerName() + " are"
+		}
+		text := fmt.Sprintf("%s in the trash until %s (`petal trash restore %s`)", what, expiryOf(s, d, a.node.Now()).Format(time.RFC3339), d.Name)
+		if cluster.Fullest(s)[gmapOf(s, d).ID] > 0 && !meta.HasLocks(s, d.ID) {
+			text += fmt.Sprintf("; space is short, and the trash gives way as soon as a brick is %d%% full", meta.TrashPercent)
+		}
+		api.Warn(ctx, text)
+	})
+}

@@ -1,0 +1,34 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+
+	"petal/appliance/api"
+	"petal/cluster/meta"
+)
+
+// checkTrash reports the entries of the trash that cannot be restored whole. The other conditions of disks and snapshots
+// leave out the trash, so that deleting a damaged disk ends them.
+func checkTrash(c *checker) {
+	if !c.Cluster.Quorum { // the state may be outdated
+		return
+	}
+	j := NewDisks(c.s, true)
+	damaged := func(x *meta.Snapshot) bool {
+		state := j.OfSnapshot(x)
+		return state == api.SnapshotLost || state == api.DiskUnavailable
+	}
+	for _, d := range meta.Trash(c.s) {
+		if d.Trash.Ending || !damaged(&meta.Snapshot{Family: d.Family, Loss: d.Loss}) && !slices.ContainsFunc(c.s.Snapshots(d.ID), damaged) {
+			continue
+		}
+		fixes := []api.Fix{look("if you need the data, bring back the nodes and drives that are out of service, or restore the entry to see what is lost",
+			"petal trash restore "+d.Name+" --as NEW")}
+		if meta.Removable(c.s, d) {
+			fixes = append(fixes, lossyFix("if nobody needs it, delete the entry", "petal trash empty "+d.Name))
+		}
+		c.add(trashDamaged, subjectOf(c.s, meta.AboutDisk(d)),
+			fmt.Sprintf("a part of %s in the trash is lost or unavailable: hosts are not affected, but it cannot be restored whole", d.Name), fixes...)
+	}
+}

@@ -1,0 +1,125 @@
+package cluster
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"syscall"
+	"testing"
+	"time"
+
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/cluster/volume"
+	"petal/cluster/volume/volumetest"
+	"petal/placement"
+)
+
+// trashCluster is a cluster whose trash is on.
+type trashCluster struct{ *memCluster }
+
+func newTrashCluster(t *testing.T, nodes int, keep time.Duration, capacity int64) trashCluster {
+	return trashCluster{newMemClusterWith(t, nodes, 1, func(_ int, o *Options) { o.InitialTrash, o.Bricks[0].Capacity = keep, capacity })}
+}
+
+func (c trashCluster) must(err error) {
+	c.t.Helper()
+	if err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+// fill creates a disk, and writes chunks to it until it holds the given bytes or a write fails.
+func (c trashCluster) fill(name string, bytes uint64) (written uint64, err error) {
+	_, err = c.nodes[0].CreateDisk(c.t.Context(), DiskSpec{Name: name, Size: 1 << 30, BlockSize: 4096})
+	c.must(err)
+	for v := c.volume(0, name); written < bytes; written += placement.ChunkSize {
+		<-time.After(2 * time.Millisecond)
+		if err := <-volumetest.Write(v, written, volumetest.Pattern(written, placement.ChunkSize), false); err != nil {
+			return written, err
+		}
+	}
+	return written, nil
+}
+
+func (c trashCluster) entries() (names []string) {
+	for _, d := range meta.Trash(c.nodes[0].State()) {
+		names = append(names, d.Name)
+	}
+	return names
+}
+
+// TestTrashGivesWay checks that a writer who fills the bricks faster than the trash is removed sees no error, that only
+// the oldest entries are lost, and that writes fail once the trash is empty and the bricks are full.
+func TestTrashGivesWay(t *testing.T) {
+	for nodes, capacity := range map[int]int64{1: 48 << 20, 2: 112 << 20} { // with two nodes, 64 MiB are reserved
+		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {
+			virtual(t, func(t *testing.T) {
+				c := newTrashCluster(t, nodes, time.Hour, capacity)
+				n := c.nodes[0]
+				room := n.Status().Bricks[0].Total - n.Status().Bricks[0].Kept
+				for _, name := range []string{"a", "b", "c"} {
+					_, err := c.fill(name, room/4)
+					c.must(errors.Join(err, n.DeleteDisk(t.Context(), name, false, false)))
+				}
+				<-time.After(time.Second) // until the data is destaged
+				_, err := c.fill("fast", room*55/100)
+				c.must(err)
+				<-time.After(time.Minute)
+				if got := fmt.Sprint(c.entries()); got != "[c~3]" || meta.TrashGaveWay(n.State()) != 2 {
+					t.Errorf("the trash holds %s", got)
+				}
+				written, err := c.fill("rest", 2*room)
+				for errors.Is(err, volume.ErrBusy) { // a host retries
+					err = <-volumetest.Write(c.volume(0, "rest"), written, make([]byte, placement.ChunkSize), false)
+				}
+				if !errors.Is(err, syscall.ENOSPC) || written < room*4/10 || len(c.entries()) > 0 {
+					t.Errorf("after %d of %d bytes: %v; the trash holds %s", written, room, err, c.entries())
+				}
+			})
+		})
+	}
+}
+
+// TestTrashOutlivesRestarts checks that the contents before a rollback and a deleted disk survive a power failure, and that
+// the entries expire.
+func TestTrashOutlivesRestarts(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		c := newTrashCluster(t, 3, time.Minute, 256<<20)
+		_, err := c.fill("data", placement.ChunkSize)
+		c.must(err)
+		cut := func(x CutDisk) {
+			_, err := c.nodes[0].Snapshots().Take(t.Context(), []CutDisk{x}, nil)
+			c.must(err)
+		}
+		first, second := volumetest.Pattern(0, placement.ChunkSize), volumetest.Pattern(7, placement.ChunkSize)
+		cut(CutDisk{Disk: "data", Snapshot: "s"})
+		c.must(<-volumetest.Write(c.volume(0, "data"), 0, second, false))
+		cut(CutDisk{Disk: "data", BackTo: "s"})
+		c.must(c.nodes[0].DeleteDisk(t.Context(), "data", false, true))
+		for i := range c.nodes {
+			c.kill(i)
+		}
+		for i := range c.nodes {
+			c.open(i)
+		}
+		for i := range c.nodes {
+			c.leased(i)
+		}
+		c.settled()
+		for i, want := range [][]byte{second, first} {
+			name := fmt.Sprint("restored", i)
+			c.must(c.nodes[0].Submit(t.Context(), &metapb.RestoreTrash{Entry: uint64(i + 1), Name: name}))
+			if got := <-volumetest.Read(c.volume(0, name), 0, len(want)); got.Err != nil || !bytes.Equal(got.Data, want) {
+				t.Errorf("%s has other contents (%v)", name, got.Err)
+			}
+			c.must(c.nodes[0].DeleteDisk(t.Context(), name, false, true))
+		}
+		if <-time.After(55 * time.Second); len(c.entries()) != 2 {
+			t.Errorf("before the time has ended, the trash holds %s", c.entries())
+		}
+		if <-time.After(70 * time.Second); len(c.entries())+len(c.nodes[0].State().Families()) > 0 {
+			t.Errorf("after the time has ended, the trash holds %s", c.entries())
+		}
+	})
+}
