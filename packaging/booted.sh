@@ -1,17 +1,18 @@
 #!/bin/bash
 # booted.sh: tests petal's packages on a Debian booted by systemd, with its own kernel and
-# drives (User-mode Linux, see guest.sh). TestSystemd has the steps.
+# drives (User-mode Linux, see guest.sh). TestSystemd and TestEncryption have the steps.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 if [ "$(id -u)" != 0 ] || ! command -v debootstrap >/dev/null; then
 	echo "SKIPPED: the trial with systemd needs root and debootstrap (apt install debootstrap)" >&2
 	exit 0
 fi
-packaging/guest.sh fetch >/dev/null
+guest=$(packaging/guest.sh fetch)
 dir=$(mktemp -d "${TMPDIR:-/tmp}/petal-booted.XXXXXX")
 trap 'rm -rf --one-file-system "$dir"' EXIT
 mkdir "$dir/root"
-packaging/debian.sh "$dir/root" systemd-sysv,udev,xfsprogs,rpm
+packaging/debian.sh "$dir/root" systemd-sysv,udev,xfsprogs,rpm,cryptsetup-bin,clevis,clevis-tpm2,tang,swtpm,libtss2-tcti-swtpm0
+cp -a "$guest/usr/lib/uml/modules" "$dir/root/usr/lib/" # for dm-crypt
 cp bin/petal_*.deb "$dir/root/root/petal.deb"
 cp bin/petal-*.rpm "$dir/root/root/petal.rpm"
 echo petal-1 >"$dir/root/etc/hostname"
@@ -30,4 +31,4 @@ WantedBy=graphical.target
 chroot "$dir/root" systemctl enable shell.service
 chroot "$dir/root" systemctl mask getty.target systemd-logind.service # nobody logs in
 mkfs.ext4 -q -d "$dir/root" "$dir/image" 4G
-PETAL_MACHINE=$dir/image PETAL_BIN=$PWD/bin/petal go test -count=1 -timeout 1h -v -run 'TestSystemd$' ./appliance/integration
+PETAL_MACHINE=$dir/image PETAL_BIN=$PWD/bin/petal go test -count=1 -timeout 1h -v -run 'TestSystemd$|TestEncryption$' ./appliance/integration

@@ -20,8 +20,10 @@ for dir in site-functions vendor-completions; do # the second is Debian's
 done
 "$PETAL" completion fish | made 644 "$PREFIX/share/fish/vendor_completions.d/petal.fish"
 
-sed -e "s|/usr/bin/petal|$PREFIX/bin/petal|" -e "s|/usr/share/doc/petal|$doc|" packaging/petal.service |
-	made 644 "$PREFIX/lib/systemd/system/petal.service"
+for unit in petal.service petal-unlock.service; do
+	sed -e "s|/usr/bin/petal|$PREFIX/bin/petal|" -e "s|/usr/share/doc/petal|$doc|" "packaging/$unit" |
+		made 644 "$PREFIX/lib/systemd/system/$unit"
+done
 put 644 packaging/sysusers.conf "$PREFIX/lib/sysusers.d/petal.conf"
 put 644 packaging/tmpfiles.conf "$PREFIX/lib/tmpfiles.d/petal.conf"
 put 644 packaging/firewalld.xml "$PREFIX/lib/firewalld/services/petal.xml"

@@ -35,5 +35,9 @@ rpm:
 overrides:
   deb:
     depends: [systemd | systemd-standalone-sysusers, systemd | systemd-standalone-tmpfiles]
+    recommends: [cryptsetup-bin] # for petal setup --encrypt
+    suggests: [clevis, clevis-tpm2] # for a key at a Tang server or in the TPM
   rpm:
     depends: [/usr/bin/systemd-sysusers, /usr/bin/systemd-tmpfiles]
+    recommends: [cryptsetup]
+    suggests: [clevis, tpm2-tools]

@@ -14,7 +14,7 @@ import (
 )
 
 var brickCommand = group("brick", "manage bricks, the directories on drives where nodes store data",
-	brickListCommand, brickAddCommand, brickReplaceCommand, brickDrainCommand, brickRemoveCommand, brickCheckCommand)
+	brickListCommand, brickAddCommand, brickReplaceCommand, brickDrainCommand, brickRemoveCommand, brickEraseCommand, brickUnlockCommand, brickCheckCommand)
 
 type listedBrick struct {
 	Node string `json:"node"`

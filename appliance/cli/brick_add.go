@@ -25,6 +25,9 @@ var brickAddCommand = spec{
 and mounts it, as "petal setup" does. Otherwise PATH is an empty directory on a drive that
 you have mounted, and is created if it does not exist.
 
+The drive is encrypted if the node has a key. --encrypt gives the node a key if it has
+none; "petal setup --help" lists the sources.
+
 The command adds a [[brick]] table to the node's petal.toml, and the node starts to use
 the brick without a restart. Data from other bricks then moves to it.
 
@@ -38,6 +41,7 @@ the command also allows the service to write there.`,
 func newBrickFlags(more ...cli.Flag) []cli.Flag {
 	return nodeFlags(append(more,
 		&cli.StringFlag{Name: "drive", Usage: "the empty `DRIVE` for the new brick: a path such as /dev/sdb, or a serial number"},
+		encryptFlag, dryRunFlag,
 		&cli.StringFlag{Name: "journal", Usage: "`SIZE` of the brick's journal", DefaultText: "1GiB"},
 		&cli.StringFlag{Name: "capacity", Usage: "maximum `SIZE` of the brick, including its journal", DefaultText: "the whole file system"},
 		&cli.BoolFlag{Name: "force", Usage: "add the brick even if it shares a file system with another brick, or if no drive is mounted there"},
@@ -52,7 +56,9 @@ func runBrickAdd(c *call) error {
 	if err != nil {
 		return err
 	}
-	err = x.add()
+	if err = x.add(); x.machine.DryRun {
+		return x.machine.showPlan(err)
+	}
 	return c.line(map[string]string{"added": x.Path}, err, "%s is in use; data moves there in the background, as `petal cluster status` shows", x.Path)
 }
 
@@ -61,6 +67,8 @@ type newBrick struct {
 	config.Brick
 	c        *call
 	node     *api.Client
+	machine  *localMachine
+	source   setup.KeySource
 	file     *configFile
 	conf     *config.Config // the contents of file
 	replaces string         // path of the brick that it replaces, if any
@@ -68,8 +76,14 @@ type newBrick struct {
 
 // beginNewBrick reads the flags and the node's configuration, and changes nothing. --drive overrides dir.
 func beginNewBrick(c *call, dir string) (x *newBrick, err error) {
-	x = &newBrick{c: c, node: c.node()}
+	x = &newBrick{c: c, node: c.node(), machine: newLocalMachine(c)}
+	if x.source, err = keySource(c); err != nil {
+		return nil, err
+	}
 	if c.String("drive") == "" {
+		if x.source != "" {
+			return nil, c.misuse("--encrypt needs --drive, because it cannot encrypt a directory", "name an empty drive with --drive")
+		}
 		if x.Path, err = filepath.Abs(dir); err != nil {
 			return nil, err
 		}
@@ -103,6 +117,10 @@ func (x *newBrick) add() error {
 	if x.Path == x.replaces {
 		return config.WithHint(fmt.Errorf("that is the old drive, which holds the brick %s", x.Path), "name the new drive")
 	}
+	if x.machine.DryRun {
+		x.machine.progress("add the brick " + x.Path + " to " + x.file.name)
+		return nil
+	}
 	edited, err := x.list()
 	if err != nil {
 		return err
@@ -135,7 +153,7 @@ func (x *newBrick) mount(drive string) error {
 	if node.User, err = offline.NodeUser(x.conf); err != nil {
 		return err
 	}
-	x.Path, err = setup.Local().MountDrive(x.c.ctx(), setup.RealPath(drive), node, func(step string) { x.c.say("petal: %s", step) })
+	x.Path, err = x.machine.MountDrive(x.c.ctx(), setup.RealPath(drive), x.source, node, x.machine.progress)
 	return err
 }
 

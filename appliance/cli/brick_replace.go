@@ -27,6 +27,9 @@ the new brick rebuilds the data from the other nodes. The command is refused if 
 drive has the only copy of some data. If the old drive works, the command waits while its
 data is moved.
 
+The new drive is encrypted if the node has a key, or with --encrypt. So this command also
+converts a brick that is not encrypted; then run "petal brick erase" on the old drive.
+
 The command updates petal.toml, and unmounts the old drive if petal has mounted it. Run it
 as root on the node's machine. If it is interrupted, run it again.`,
 	flags: newBrickFlags(
@@ -68,6 +71,10 @@ func runBrickReplace(c *call) error {
 	} else {
 		err = x.add()
 	}
+	if x.machine.DryRun {
+		x.machine.progress("move the data of the old brick " + old + " to " + x.Path + ", and remove the old brick")
+		return x.machine.showPlan(err)
+	}
 	if err == nil && !removed {
 		r.New, r.Check = x.Path, false
 		err = awaitBrickReplaced(c, x.node, r)
@@ -85,6 +92,9 @@ func runBrickReplace(c *call) error {
 func (x *newBrick) prepareInPlace() error {
 	if _, err := os.Stat(filepath.Join(x.Path, "super")); err == nil {
 		return config.WithHint(fmt.Errorf("%s still holds a brick", x.Path), "name a new drive with --drive, or an empty directory with --with")
+	}
+	if x.machine.DryRun {
+		return nil
 	}
 	_, err := x.list()
 	return err

@@ -3,9 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
-	"errors"
 	"io"
-	"os"
 	"path/filepath"
 	"strings"
 	"time"
@@ -40,6 +38,17 @@ with their data. The node then copies only what those drives lack. With --disk o
 setup uses only the drives or the directory that you name. To replace a node of a cluster,
 add --token. To restore a standalone node from its drives, leave --token out.
 
+--encrypt encrypts new drives with LUKS2, and the node's own keys. It shows a recovery key
+once. At boot, the node gets its key from SOURCE without a person:
+
+  tpm               this machine's TPM
+  tang=URL          a Tang server
+  file=PATH         a file of at least 32 bytes, on another device
+  command=PROGRAM   the output of a program, which may ask a key management service
+
+On a machine that is already set up, --encrypt without other options gives the node a key
+and restarts it, or changes the source of its key. It does not convert existing bricks.
+
 --undo removes the service, the mounts and petal.toml, and keeps the data. To take a
 node out of a cluster permanently, first use "petal node drain" and "petal node remove".`,
 	flags: []cli.Flag{
@@ -49,6 +58,7 @@ node out of a cluster permanently, first use "petal node drain" and "petal node 
 		&cli.BoolFlag{Name: "single", Usage: "set up a standalone node; it can become a cluster later"},
 		&cli.StringSliceFlag{Name: "disk", Usage: "store data on the drive with this `PATH` or serial number (may be repeated)"},
 		&cli.StringFlag{Name: "dir", Usage: "store data in `DIR`, on an existing file system"},
+		encryptFlag, recoveryKeyFlag,
 		&cli.StringFlag{Name: "hosts", Usage: "`ADDRESS` that hosts connect to"},
 		&cli.StringFlag{Name: "nodes", Usage: "`ADDRESS` that other nodes connect to"},
 		&cli.StringFlag{Name: "dashboard", Usage: "serve the dashboard and the API at `ADDRESS`; both need a token", DefaultText: "not served"},
@@ -57,18 +67,19 @@ node out of a cluster permanently, first use "petal node drain" and "petal node 
 		&cli.BoolFlag{Name: "undo", Usage: "undo the setup, but keep the data"},
 		&cli.StringFlag{Name: "destroy-data", Usage: "with --undo: also destroy the data; `NAME` must be the name of this node"},
 		&cli.StringFlag{Name: "unused-node", Usage: "`ACTION`, check or discard, for a node that was never used", Hidden: true},
-		jsonFlag,
+		dryRunFlag, jsonFlag,
 	},
 	run: runSetup,
 }
 
 func runSetup(c *call) error {
-	if os.Geteuid() != 0 {
-		return config.WithHint(errors.New("petal setup: this command needs root"), "run it with sudo")
+	if err := requireRoot(c); err != nil {
+		return err
 	}
 	ctx, cancel := c.within(setupTimeout)
 	defer cancel()
-	dialog := setup.Dialog{Defaults: c.Bool("yes"), Progress: func(step string) { c.say("petal: %s", step) }}
+	m := newLocalMachine(c)
+	dialog := setup.Dialog{Defaults: c.Bool("yes"), Progress: m.progress}
 	switch {
 	case c.IsSet("unused-node"): // setup runs this in a second process
 		conf, err := config.Load(config.DefaultFile)
@@ -77,9 +88,9 @@ func runSetup(c *call) error {
 		}
 		return offline.CheckUnused(ctx, conf, c.String("unused-node") == "discard", c.err)
 	case c.Bool("undo"):
-		undone, err := setup.Local().Undo(ctx, c.String("destroy-data"), dialog.Progress)
-		if err != nil {
-			return err
+		undone, err := m.Undo(ctx, c.String("destroy-data"), dialog.Progress)
+		if err != nil || m.DryRun {
+			return m.showPlan(err)
 		}
 		return c.result(map[string][]string{"undone": undone}, func(io.Writer) {})
 	case c.terminal() != nil && !c.Bool("yes"):
@@ -89,9 +100,9 @@ func runSetup(c *call) error {
 	if err != nil {
 		return err
 	}
-	r, err := setup.Local().Setup(ctx, options, dialog)
-	if err != nil {
-		return err
+	r, err := m.Setup(ctx, options, dialog)
+	if err != nil || m.DryRun {
+		return m.showPlan(err)
 	}
 	return c.result(r, r.Print)
 }
@@ -130,6 +141,12 @@ func (c *call) setupOptions(ctx context.Context) (o *setup.Options, err error) {
 		o.Role = setup.RoleNew
 	case o.Replace != "":
 		o.Role = setup.RoleSingle
+	}
+	if o.Source, err = keySource(c); err != nil {
+		return nil, err
+	}
+	if o.RecoveryKey, err = recoveryKey(c); err != nil {
+		return nil, err
 	}
 	return o, o.Check()
 }

@@ -7,15 +7,17 @@ import (
 	"testing"
 )
 
-// TestSystemd installs the package on a Debian booted by systemd, with its own kernel and drives, and runs
-// the service. PETAL_MACHINE is the image of the root file system, which `make trial` creates.
-func TestSystemd(t *testing.T) {
+// bootMachine boots a Debian with systemd, its own kernel and two empty drives. It returns the image files of the system
+// drive and of those two. PETAL_MACHINE is the image of the root file system, which `make trial` creates.
+func bootMachine(t *testing.T) (m *guest, drives []string) {
 	image := os.Getenv("PETAL_MACHINE")
 	if image == "" {
 		t.Skip("needs a machine with systemd: make trial")
 	}
 	root, dir, log := needGuests(t), t.TempDir(), new(syncBuffer)
-	args := []string{"mem=768M", "root=/dev/ubda", "rw", "ubd0=" + image, "con0=null,fd:2", "con1=fd:0,fd:1", "systemd.show_status=0",
+	drives = []string{filepath.Join(dir, "system")}
+	must(t, bootLimit, "cp", "--sparse=always", image, drives[0])
+	args := []string{"mem=768M", "root=/dev/ubda", "rw", "ubd0=" + drives[0], "con0=null,fd:2", "con1=fd:0,fd:1", "systemd.show_status=0",
 		"nohz=off"} // an idle kernel may miss that something was read, until its next tick
 	for i, name := range []string{"one", "two"} {
 		file := filepath.Join(dir, name)
@@ -26,8 +28,9 @@ func TestSystemd(t *testing.T) {
 			t.Fatal(err)
 		}
 		args = append(args, "ubd"+string(rune('1'+i))+"="+file)
+		drives = append(drives, file)
 	}
-	m := &guest{shell: shell{name: "petal-1"}}
+	m = &guest{shell: shell{name: "petal-1"}}
 	m.boot(t, root, log, args...)
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -36,6 +39,12 @@ func TestSystemd(t *testing.T) {
 		}
 		m.kill()
 	})
+	return m, drives
+}
+
+// TestSystemd installs the package on a Debian booted by systemd, and runs the service.
+func TestSystemd(t *testing.T) {
+	m, _ := bootMachine(t)
 	for _, step := range []struct{ name, script string }{
 		{"install", `dpkg -i /root/petal.deb | grep "petal setup"
 test -s /usr/share/doc/petal/docs/administration.md

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,21 +21,14 @@ type RunningNode struct {
 
 // MountDrive creates a file system on an empty drive, adds it to fstab and mounts it, as Setup does. It returns
 // the mount point once the node sees it. It never erases anything, and continues where an earlier call was
-// interrupted. It needs root.
-func (m *Machine) MountDrive(ctx context.Context, name string, node RunningNode, progress func(string)) (string, error) {
-	all, err := m.listDevices(ctx)
+// interrupted. The drive is encrypted if the node has a key, or if a source for a new key is given. MountDrive needs root.
+func (m *Machine) MountDrive(ctx context.Context, name string, source KeySource, node RunningNode, progress func(string)) (string, error) {
+	d, err := m.oneDevice(ctx, name)
 	if err != nil {
 		return "", err
 	}
-	found, err := findDevice(all, name)
-	if err != nil {
-		return "", err
-	}
-	only := []device{*found} // examine only this drive, because reading another one could hang
-	m.readSignatures(ctx, only)
-	d := &only[0]
 	switch {
-	case d.brick() != nil || d.user() != "": // planDrives handles these cases
+	case d.brick() != nil || d.volume(unfinishedLabel) != nil || d.user() != "": // planDrives handles these cases
 	case !d.empty():
 		return "", config.WithHint(fmt.Errorf("%s is not empty: %s", d, d.contents()),
 			"choose another drive; if the contents of this one are not needed, erase it with `wipefs --all "+d.Path+"`")
@@ -46,14 +40,37 @@ func (m *Machine) MountDrive(ctx context.Context, name string, node RunningNode,
 		return "", err
 	}
 	_, noXFS := exec.LookPath("mkfs.xfs")
-	f := &facts{user: node.User, uuid: newUUID, xfs: noXFS == nil, systemd: m.exists("/run/systemd/system"), devices: only,
+	f := &facts{user: node.User, uuid: newUUID, xfs: noXFS == nil, systemd: m.exists("/run/systemd/system"), devices: []device{*d},
 		fstab: "# " + strings.Join(node.Bricks, " ") + "\n" + table} // a comment line with the bricks' paths makes freeMountPoint skip them
+	for _, path := range node.Bricks {
+		f.bricks = append(f.bricks, config.Brick{Path: path})
+	}
+	e := Encryption{Source: source}
+	if err := m.inspectKey(f, e); err != nil {
+		return "", err
+	}
+	if f.key != nil {
+		if source != "" && source != f.key.Source {
+			return "", config.WithHint(fmt.Errorf("this node gets its key from %s, and all its drives use that key", f.key.Source),
+				"leave --encrypt out; `petal setup --encrypt SOURCE` changes the source for the whole node")
+		}
+		e.Source = ""
+	}
+	if !f.encrypts && d.volume(unfinishedLabel) != nil {
+		return "", config.WithHint(fmt.Errorf("%s is not empty: %s", d, d.contents()), "add --encrypt, or run `petal brick erase "+d.Path+"`")
+	}
 	steps, places, err := planDrives(f, []string{name})
 	if err != nil {
 		return "", err
 	}
-	if err := m.runSteps(ctx, steps, progress); err != nil {
-		return "", config.WithHint(err, "run the same command again as root; it continues from this step")
+	if err := m.runSteps(ctx, append(planKey(f, e, []string{name}), steps...), progress); err != nil {
+		return "", addHint(err, "run the same command again as root; it continues from this step")
+	}
+	if m.DryRun {
+		return places[0], nil
+	}
+	if f.encrypts && !f.keyLoaded {
+		progress("the node encrypts its own keys at its next start; run `systemctl restart petal` when this command has finished")
 	}
 	return places[0], m.showMount(ctx, places[0], node.PID)
 }
@@ -78,7 +95,7 @@ func (m *Machine) showMount(ctx context.Context, place string, pid int) error {
 		"check that the drive is mounted there, run `systemctl restart petal`, and then run this command again")
 }
 
-// UnmountDrive takes the drive of a removed brick out of fstab and unmounts it. The unmount is lazy, so it does not
+// UnmountDrive takes the drive of a removed brick out of fstab, unmounts it and locks it. Both are lazy, so it does not
 // wait for the drive to respond. If neither Setup nor MountDrive has added the drive to fstab, UnmountDrive changes
 // nothing and returns false.
 func (m *Machine) UnmountDrive(ctx context.Context, place string, progress func(string)) (bool, error) {
@@ -86,31 +103,39 @@ func (m *Machine) UnmountDrive(ctx context.Context, place string, progress func(
 	if err != nil {
 		return false, err
 	}
-	for line := range strings.Lines(table) {
-		words := strings.Fields(line)
-		if len(words) < 4 || words[1] != place || !strings.HasPrefix(words[0], "UUID=") || !slices.Contains(strings.Split(words[3], ","), setupMark) {
-			continue
-		}
-		var steps []step
-		if _, err := m.run(ctx, "", "findmnt", "--nocanonicalize", "--mountpoint", place); err == nil {
-			steps = append(steps, step{description: "unmount " + place, run: []string{"umount", "--lazy", "--no-canonicalize", place}})
-		}
-		steps = append(steps, step{description: "remove " + place + " from " + fstab, run: []string{"sed", "-i", "/^" + words[0] + "[[:space:]]/d", fstab}})
-		if m.exists("/run/systemd/system") {
-			steps = append(steps, step{run: []string{"systemctl", "daemon-reload"}})
-		}
-		return true, m.runSteps(ctx, steps, progress)
+	entries := setupMounts(table)
+	at := slices.IndexFunc(entries, func(e mountEntry) bool { return e.place == place })
+	if at < 0 {
+		return false, nil
 	}
-	return false, nil
+	var steps []step
+	if m.isMounted(ctx, place) {
+		steps = append(steps, step{description: "unmount " + place, run: []string{"umount", "--lazy", "--no-canonicalize", place}})
+	}
+	if source := entries[at].source; strings.HasPrefix(source, mapperPrefix) && m.exists(source) {
+		steps = append(steps, step{run: []string{"cryptsetup", "close", "--deferred", filepath.Base(source)}})
+	}
+	return true, m.runSteps(ctx, append(steps, forgetMount(entries[at], m.exists("/run/systemd/system"))...), progress)
+}
+
+func (m *Machine) isMounted(ctx context.Context, place string) bool {
+	_, err := m.run(ctx, "", "findmnt", "--nocanonicalize", "--mountpoint", place)
+	return err == nil
+}
+
+// forgetMount returns the steps that remove a line from fstab.
+func forgetMount(e mountEntry, systemd bool) []step {
+	steps := []step{{description: "remove " + e.place + " from " + fstab, run: []string{"sed", "-i", `\|^` + e.source + "[[:space:]]|d", fstab}}}
+	if systemd {
+		steps = append(steps, step{run: []string{"systemctl", "daemon-reload"}})
+	}
+	return steps
 }
 
 // runSteps is like apply, for steps that leave the node running.
 func (m *Machine) runSteps(ctx context.Context, steps []step, progress func(string)) error {
 	for _, s := range steps {
-		if s.description != "" {
-			progress(s.description)
-		}
-		if _, err := m.run(ctx, s.input, s.run...); err != nil {
+		if err := m.runStep(ctx, s, progress); err != nil {
 			return err
 		}
 	}

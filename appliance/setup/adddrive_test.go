@@ -73,10 +73,10 @@ func TestMountDrive(t *testing.T) {
 	for _, failing := range []string{"tee", "install", "mount", "findmnt"} {
 		r, m := newDriveRig(t)
 		r.failing = failing
-		if _, err := m.MountDrive(t.Context(), "/dev/sdb", node, quiet); err == nil {
+		if _, err := m.MountDrive(t.Context(), "/dev/sdb", "", node, quiet); err == nil {
 			t.Errorf("the failure of %s goes unnoticed", failing)
 		}
-		place, err := m.MountDrive(t.Context(), "/dev/sdb", node, quiet)
+		place, err := m.MountDrive(t.Context(), "/dev/sdb", "", node, quiet)
 		if err != nil || place != "/var/lib/petal/disk2" || r.mounted != place || r.formats != 1 || strings.Count(r.table(), "\n") != 1 {
 			t.Errorf("after %s has failed: %s, %v, %+v, fstab %q", failing, place, err, r, r.table())
 		}
@@ -91,7 +91,7 @@ func TestMountDriveErasesNothing(t *testing.T) {
 	for _, name := range []string{"/dev/sdb", "S2"} {
 		r, m := newDriveRig(t)
 		r.signatures = `{"signatures": [{"type": "ext4", "label": "photos"}]}`
-		_, err := m.MountDrive(t.Context(), name, RunningNode{}, func(string) {})
+		_, err := m.MountDrive(t.Context(), name, "", RunningNode{}, func(string) {})
 		if err == nil || !strings.Contains(err.Error(), "is not empty") || r.formats > 0 {
 			t.Errorf("%s: %v", name, err)
 		}

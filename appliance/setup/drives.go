@@ -38,8 +38,11 @@ type signature struct {
 
 func (d *device) empty() bool { return len(d.signatures) == 0 && d.user() == "" }
 
-// brick returns the file system that setup has created on the device, or nil.
+// brick returns the file system or the encrypted volume that setup has created on the device, or nil.
 func (d *device) brick() *signature {
+	if v := d.volume(brickLabel); v != nil {
+		return v
+	}
 	if len(d.signatures) == 1 && d.signatures[0].Label == brickLabel && slices.Contains([]string{"xfs", "ext4"}, d.signatures[0].Type) {
 		return &d.signatures[0]
 	}
@@ -108,43 +111,34 @@ func planDrives(f *facts, names []string) (steps []step, places []string, err er
 		if err != nil {
 			return nil, nil, err
 		}
-		fs := d.brick()
-		if fs == nil {
-			if use := d.user(); use != "" {
-				return nil, nil, config.WithHint(fmt.Errorf("%s is in use: %s", d, use), "choose another drive")
-			}
-			if !d.empty() && name != d.Serial {
-				hint := "if its contents are not needed, erase it with wipefs"
-				if d.Serial != "" {
-					hint = fmt.Sprintf("to erase it, name the drive by its serial number: --disk %s", d.Serial)
-				}
-				return nil, nil, config.WithHint(fmt.Errorf("%s is not empty: %s", d, d.contents()), hint)
-			}
-			fs = &signature{Type: "ext4", UUID: f.uuid()}
-			if f.xfs {
-				fs.Type = "xfs"
-			}
-			steps = append(steps, makeFS(d, fs)...)
+		fs, prepare, err := planFileSystem(f, d, name, table)
+		if err != nil {
+			return nil, nil, err
 		}
-		place := mountPoint(table, fs.UUID)
+		steps = append(steps, prepare...)
+		place := mountPoint(table, fs.source())
 		if place == "" {
 			place = freeMountPoint(table)
-			// With these options, the machine boots even if the drive is missing, and the node starts only
-			// after the drive is mounted.
-			line := fmt.Sprintf("UUID=%s %s %s noatime,nofail,x-systemd.before=petal.service,%s 0 0\n", fs.UUID, place, fs.Type, setupMark)
+			// With nofail, the machine boots even if the drive is missing. With x-systemd.before, the node starts
+			// only after the drive is mounted, and stops before it is unmounted.
+			kind, boot := fs.Type, "nofail"
+			if fs.encrypted() { // petal-unlock.service mounts it, so that the boot does not wait for a missing key
+				kind, boot = "auto", "noauto"
+			}
+			line := fmt.Sprintf("%s %s %s noatime,%s,x-systemd.before=petal.service,%s 0 0\n", fs.source(), place, kind, boot, setupMark)
 			if table != "" && !strings.HasSuffix(table, "\n") {
 				line = "\n" + line
 			}
 			table += line
 			steps = append(steps,
 				step{description: fmt.Sprintf("mount %s at %s and add it to %s", d.Path, place, fstab),
-					run: []string{"tee", "-a", fstab}, input: line})
+					run: []string{"tee", "-a", fstab}, input: line}, step{run: []string{"sync", fstab}})
 			if f.systemd {
 				steps = append(steps, step{run: []string{"systemctl", "daemon-reload"}})
 			}
 		}
-		if d.Mounted == "" { // root owns the bare mount point, so that the node cannot write there while the drive is not mounted
-			steps = append(steps, step{run: []string{"install", "-d", "-m", "700", place}}, step{run: []string{"mount", place}})
+		if d.mountedAt() == "" {
+			steps = append(steps, mountSteps(place)...)
 		}
 		steps = append(steps, step{run: []string{"install", "-d", "-o", f.user, "-g", f.user, "-m", "700", place}})
 		places = append(places, place)
@@ -152,18 +146,64 @@ func planDrives(f *facts, names []string) (steps []step, places []string, err er
 	return steps, places, nil
 }
 
-// makeFS returns the steps that create a file system. They erase the drive first, because mkfs.xfs refuses one
-// that is not empty.
-func makeFS(d *device, fs *signature) (steps []step) {
-	if !d.empty() {
-		steps = append(steps, step{description: fmt.Sprintf("ERASE %s, which contains %s", d, d.contents()),
-			erases: true, run: []string{"wipefs", "--all", d.Path}})
+// mountSteps returns the steps that mount a drive that fstab lists. Root owns the bare mount point, so that the
+// node cannot write there while the drive is not mounted.
+func mountSteps(place string) []step {
+	return []step{{run: []string{"install", "-d", "-m", "700", place}}, {run: []string{"mount", place}}}
+}
+
+// planFileSystem returns the steps after which the drive can be mounted, and the signature that the drive then has.
+// The user has named the drive by the given name.
+func planFileSystem(f *facts, d *device, name, table string) (fs *signature, steps []step, err error) {
+	switch fs = d.brick(); {
+	case fs == nil:
+	case fs.encrypted() && !f.encrypts:
+		return nil, nil, config.WithHint(fmt.Errorf("%s holds an encrypted brick, and this machine does not have its key", d),
+			"add --encrypt with the source of its key; if its data is not needed, use `petal brick erase "+d.Path+"`")
+	case fs.encrypted() && d.mapping() == nil:
+		open := openVolume(d.Path, fs.source())
+		open.description, open.hint = "unlock "+d.String(), "if the drive comes from another node and its data is not needed, use `petal brick erase "+d.Path+"`"
+		return fs, append([]step{open}, storeToken(d.Path)...), nil
+	case !fs.encrypted() && f.encrypts && !f.adopts && !f.hasBrick(mountPoint(table, fs.source())):
+		return nil, nil, config.WithHint(fmt.Errorf("%s holds a brick that is not encrypted", d),
+			"if its data is not needed, run `petal brick erase "+d.Path+"` first")
+	default:
+		return fs, nil, nil
 	}
-	mkfs := []string{"mkfs.ext4", "-q", "-m", "0", "-L", brickLabel, "-U", fs.UUID, d.Path}
+	if unfinished := f.encrypts && d.volume(unfinishedLabel) != nil && d.mountedAt() == ""; !unfinished {
+		if use := d.user(); use != "" {
+			return nil, nil, config.WithHint(fmt.Errorf("%s is in use: %s", d, use), "choose another drive")
+		}
+		if !d.empty() && name != d.Serial {
+			hint := "if its contents are not needed, erase it with wipefs"
+			if d.Serial != "" {
+				hint = fmt.Sprintf("to erase it, name the drive by its serial number: --disk %s", d.Serial)
+			}
+			return nil, nil, config.WithHint(fmt.Errorf("%s is not empty: %s", d, d.contents()), hint)
+		}
+		if !d.empty() { // mkfs.xfs refuses a drive that is not empty
+			steps = append(steps, step{description: fmt.Sprintf("ERASE %s, which contains %s", d, d.contents()),
+				erases: true, run: []string{"wipefs", "--all", d.Path}})
+		}
+	}
+	fs = &signature{Type: "ext4", Label: brickLabel, UUID: f.uuid()}
+	if f.xfs {
+		fs.Type = "xfs"
+	}
+	if f.encrypts {
+		volume := &signature{Type: luksType, UUID: f.uuid()}
+		fs.Label = innerLabel
+		return volume, append(steps, makeVolume(d, volume.UUID, fs)...), nil
+	}
+	return fs, append(steps, step{description: fmt.Sprintf("create an %s file system on %s", fs.Type, d), run: mkfs(fs, d.Path)}), nil
+}
+
+// mkfs returns the command that creates a file system on a device.
+func mkfs(fs *signature, path string) []string {
 	if fs.Type == "xfs" {
-		mkfs = []string{"mkfs.xfs", "-q", "-L", brickLabel, "-m", "uuid=" + fs.UUID, d.Path}
+		return []string{"mkfs.xfs", "-q", "-L", fs.Label, "-m", "uuid=" + fs.UUID, path}
 	}
-	return append(steps, step{description: fmt.Sprintf("create an %s file system on %s", fs.Type, d), run: mkfs})
+	return []string{"mkfs.ext4", "-q", "-m", "0", "-L", fs.Label, "-U", fs.UUID, path}
 }
 
 // findDevice returns the device with the given path or serial number.
@@ -189,10 +229,10 @@ func findDevice(all []device, name string) (found *device, err error) {
 	return found, err
 }
 
-// mountPoint returns the directory where fstab mounts the file system with the given UUID, or "".
-func mountPoint(table, uuid string) string {
+// mountPoint returns the directory where fstab mounts the given source, or "".
+func mountPoint(table, source string) string {
 	for line := range strings.Lines(table) {
-		if words := strings.Fields(line); len(words) > 1 && words[0] == "UUID="+uuid {
+		if words := strings.Fields(line); len(words) > 1 && words[0] == source {
 			return words[1]
 		}
 	}

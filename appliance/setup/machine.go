@@ -23,6 +23,8 @@ import (
 // Machine is the computer to set up. Setup changes the machine only by running programs. It runs them through the
 // function in the field run, so that tests can substitute their own function.
 type Machine struct {
+	DryRun bool // report the steps as progress, but do not run them
+
 	root string // prefix for the paths of files that setup reads; empty except in tests
 	run  func(ctx context.Context, input string, words ...string) (output string, err error)
 }
@@ -41,11 +43,12 @@ func runProgram(ctx context.Context, input string, words ...string) (string, err
 		}
 		name = self
 	}
-	var out, stderr strings.Builder
+	var out, stderr boundedText
 	cmd := exec.CommandContext(ctx, name, words[1:]...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(input), &out, &stderr
 	cmd.Env = append(os.Environ(), "LC_ALL=C")
-	if err := cmd.Run(); err != nil {
+	cmd.WaitDelay = time.Second // a child of the program may keep the output open
+	if err := cmd.Run(); err != nil && !errors.Is(err, exec.ErrWaitDelay) {
 		text := strings.TrimSpace(stderr.String())
 		if words[0] != "petal" {
 			return "", fmt.Errorf("%s: %s", strings.Join(words, " "), cmp.Or(text, err.Error()))
@@ -57,9 +60,19 @@ func runProgram(ctx context.Context, input string, words ...string) (string, err
 	return out.String(), nil
 }
 
+// boundedText collects the output of a program, and fails if the program prints without end.
+type boundedText struct{ strings.Builder }
+
+func (b *boundedText) Write(p []byte) (int, error) {
+	if b.Len() > 16<<20 {
+		return 0, errors.New("the output is too long")
+	}
+	return b.Builder.Write(p)
+}
+
 // inspect collects the facts that are relevant for the options.
 func (m *Machine) inspect(ctx context.Context, o *Options) (*facts, error) {
-	f := &facts{user: "petal", uuid: newUUID, member: offline.Member(m.root + config.DefaultDir)}
+	f := &facts{user: "petal", uuid: newUUID, adopts: o.Replace != "", member: offline.Member(m.root + config.DefaultDir)}
 	if _, err := m.run(ctx, "", "id", "-u", f.user); err != nil {
 		return nil, config.WithHint(errors.New("there is no user petal"), "install petal's package first, or see `Install` in docs/administration.md")
 	}
@@ -73,6 +86,9 @@ func (m *Machine) inspect(ctx context.Context, o *Options) (*facts, error) {
 		return nil, err
 	}
 	f.systemd, f.kept = m.exists("/run/systemd/system"), m.exists(keptConfig)
+	if err := m.inspectKey(f, o.Encryption); err != nil {
+		return nil, err
+	}
 	if conf, err := config.Parse(config.DefaultFile, f.config); err == nil {
 		f.bricks = slices.DeleteFunc(conf.Bricks, func(b config.Brick) bool {
 			return !strings.HasPrefix(f.config, headerPrefix) && !m.exists(filepath.Join(b.Path, "super"))
@@ -146,6 +162,21 @@ func (m *Machine) listDevices(ctx context.Context) ([]device, error) {
 	return all, nil
 }
 
+// oneDevice returns the device with the given path or serial number. It reads from no other device, because that could hang.
+func (m *Machine) oneDevice(ctx context.Context, name string) (*device, error) {
+	all, err := m.listDevices(ctx)
+	if err != nil {
+		return nil, err
+	}
+	found, err := findDevice(all, name)
+	if err != nil {
+		return nil, err
+	}
+	only := []device{*found}
+	m.readSignatures(ctx, only)
+	return &only[0], nil
+}
+
 // readSignatures fills in the signatures of devices. An unreadable device is treated as not empty.
 func (m *Machine) readSignatures(ctx context.Context, all []device) {
 	for i := range all {
@@ -169,28 +200,48 @@ func (m *Machine) readSignatures(ctx context.Context, all []device) {
 func (m *Machine) apply(ctx context.Context, steps []step, progress func(string)) error {
 	stopped := false
 	for _, s := range steps {
-		if s.description != "" {
-			progress(s.description)
-		}
 		stopped = stopped || slices.Equal(s.run, stopNode)
-		output, err := m.run(ctx, s.input, s.run...)
-		if err != nil {
+		if err := m.runStep(ctx, s, progress); err != nil {
 			if stopped {
 				m.run(context.WithoutCancel(ctx), "", "systemctl", "start", "petal") // if this fails, the node's log has the reason
 			}
-			hint := "then run the same `petal setup` command again; it continues from this step"
-			if first := config.HintOf(err); first != "" {
-				hint = first + "; " + hint
-			}
-			return config.WithHint(err, hint)
-		}
-		if s.reports {
-			for line := range strings.Lines(output) {
-				progress(strings.TrimSpace(line))
-			}
+			return addHint(err, "then run the same `petal setup` command again; it continues from this step")
 		}
 	}
 	return nil
+}
+
+// runStep reports a step and runs it. The function progress may be nil if the step has nothing to report.
+func (m *Machine) runStep(ctx context.Context, s step, progress func(string)) error {
+	if s.description != "" {
+		progress(s.description)
+	}
+	switch {
+	case m.DryRun:
+		return nil
+	case s.call != nil:
+		return s.call(ctx, m, progress)
+	}
+	output, err := m.run(ctx, s.input, s.run...)
+	switch {
+	case err != nil && s.hint != "":
+		return config.WithHint(err, s.hint)
+	case err != nil && !s.mayFail:
+		return err
+	case s.reports:
+		for line := range strings.Lines(output) {
+			progress(strings.TrimSpace(line))
+		}
+	}
+	return nil
+}
+
+// addHint appends a hint to the one that the error may already have.
+func addHint(err error, hint string) error {
+	if first := config.HintOf(err); first != "" {
+		hint = first + "; " + hint
+	}
+	return config.WithHint(err, hint)
 }
 
 // readFile returns the contents of a file, or "" if it does not exist.

@@ -22,6 +22,7 @@ type Options struct {
 	Admin string   // ADDRESS:PORT of the dashboard and the API
 	Disks []string // paths or serial numbers of drives for the data
 	Dir   string   // directory for the data, instead of drives
+	Encryption
 
 	ReplaceConfig bool   // replace a petal.toml that was edited by hand
 	Replace       string // name of the dead node whose place the machine takes
@@ -202,6 +203,10 @@ func (o *Options) Check() error {
 	}
 	if o.Dir != "" && len(o.Disks) > 0 {
 		return config.Usage("petal setup: --dir contradicts --disk", "choose drives or a directory; `petal brick add` can add more of either later")
+	}
+	if o.Dir != "" && o.Source != "" {
+		return config.Usage("petal setup: --encrypt needs drives, because it cannot encrypt a directory",
+			"use --disk; if the directory is already on an encrypted drive, leave --encrypt out, and run `petal setup --encrypt SOURCE` afterwards")
 	}
 	for _, h := range o.Hosts {
 		if err := config.CheckPortal(h); err != nil {

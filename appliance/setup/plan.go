@@ -2,6 +2,7 @@ package setup
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -42,6 +43,10 @@ type facts struct {
 	inaccessible string         // an ancestor of the data directory that the user cannot enter
 	entries      []string       // names in the data directory
 	uuid         func() string  // returns a new UUID
+	key          *wrappedKey    // nil if the node has no key yet
+	keyLoaded    bool           // the running service has received the key
+	encrypts     bool           // the node has a key or gets one, so new drives are encrypted
+	adopts       bool           // the machine takes over the bricks of a dead node, encrypted or not
 }
 
 func (f *facts) defaultAddress() string {
@@ -60,8 +65,12 @@ type step struct {
 	description string // empty if the step is a part of the previous one
 	erases      bool   // the step destroys data
 	reports     bool   // the lines of its output are shown to the user
+	mayFail     bool   // a failure is ignored
+	hint        string // for the user, if the step fails
 	run         []string
 	input       string
+	// call is used in place of run by a step that handles the node key, which must not appear in a plan.
+	call func(ctx context.Context, m *Machine, say func(string)) error
 }
 
 // recall fills in unspecified options from the petal.toml of an earlier setup.
@@ -152,7 +161,8 @@ func planSetup(f *facts, o *Options) (steps []step, err error) {
 	if replaces {
 		membership = o.planReplace(f, bricks)
 	}
-	if write || len(membership) > 0 { // if the node is discarded, its bricks change, so the variable write is true
+	stops := write || len(membership) > 0
+	if stops { // if the node is discarded, its bricks change, so the variable write is true
 		if f.running && !f.systemd {
 			return nil, config.WithHint(errors.New("the node is running"), "stop it, then run `petal setup` again")
 		}
@@ -165,8 +175,16 @@ func planSetup(f *facts, o *Options) (steps []step, err error) {
 		return steps, nil
 	}
 	steps = append(steps, planDropIn(bricks)...)
-	add("start the node, now and at every boot", "systemctl", "enable", "--now", "petal")
-	return steps, nil
+	// The key comes first, so that a source that fails changes nothing.
+	return slices.Concat(planKey(f, o.Encryption, o.Disks), steps, f.planStart(stops)), nil
+}
+
+// planStart returns the steps that start the node. The argument stopped reports whether an earlier step stops it.
+func (f *facts) planStart(stopped bool) (steps []step) {
+	if f.encrypts && f.running && !f.keyLoaded && !stopped {
+		steps = append(steps, step{description: "stop the node, which encrypts its own keys when it starts again", run: stopNode})
+	}
+	return append(steps, step{description: "start the node, now and at every boot", run: []string{"systemctl", "enable", "--now", "petal"}})
 }
 
 // planMembership returns the step that joins or creates a cluster, if one is needed.

@@ -31,7 +31,7 @@ func brickDrives(all []device) (paths []string) {
 	walk = func(list []device) {
 		for i := range list {
 			d := &list[i]
-			if fs := d.brick(); fs != nil && len(d.Children) == 0 && !seen[fs.UUID] {
+			if fs := d.brick(); fs != nil && (len(d.Children) == 0 || d.mapping() != nil) && !seen[fs.UUID] {
 				seen[fs.UUID], paths = true, append(paths, d.Path)
 			}
 			walk(d.Children)

@@ -4,6 +4,8 @@
 // program and may be repeated, so an interrupted setup continues when it is run again. Planning changes
 // nothing, so tests cover it without root.
 //
+// It also encrypts, unlocks and erases drives; docs/internals/encryption.md has the design.
+//
 // The questions that setup asks the user are in this package, because they depend on the drives and addresses
 // that it finds. Package cli provides the flags and the terminal.
 package setup
@@ -58,35 +60,32 @@ type Result struct {
 	members  []api.Node
 	onSystem []string // bricks on the system drive
 	empty    []string // unused drives
+	clear    []string // bricks of an encrypted node whose drives petal has not encrypted
+	onlyKey  bool     // setup has changed nothing but the node's key
 }
 
 // Setup makes the machine the node that o describes, and waits until the node serves. It needs root.
+// A dry run returns no Result.
 func (m *Machine) Setup(ctx context.Context, o *Options, dialog Dialog) (*Result, error) {
 	f, err := m.inspect(ctx, o)
 	if err != nil {
 		return nil, err
 	}
-	o.adopt(f)
-	o.recall(f)
-	if dialog.Ask != nil {
-		err = o.interview(f, dialog.Ask)
-	} else {
-		err = o.assume(f, dialog.Defaults)
+	plan, onlyKey := planEncrypt, o.onlyEncrypts(f)
+	if !onlyKey {
+		plan = planSetup
+		if err := o.complete(f, dialog); err != nil {
+			return nil, err
+		}
 	}
+	steps, err := m.confirmedPlan(ctx, o, plan, dialog.Ask)
 	if err != nil {
 		return nil, err
 	}
-	if err := o.Check(); err != nil {
+	if err := m.apply(ctx, steps, dialog.Progress); err != nil || m.DryRun {
 		return nil, err
 	}
-	steps, err := m.confirmedPlan(ctx, o, dialog.Ask)
-	if err != nil {
-		return nil, err
-	}
-	if err := m.apply(ctx, steps, dialog.Progress); err != nil {
-		return nil, err
-	}
-	r, err := m.result(ctx)
+	r, err := m.result(ctx, onlyKey)
 	if err != nil {
 		return nil, err
 	}
@@ -97,18 +96,33 @@ func (m *Machine) Setup(ctx context.Context, o *Options, dialog Dialog) (*Result
 	return r, nil
 }
 
+// complete fills in the options that the user has not specified, and checks them.
+func (o *Options) complete(f *facts, dialog Dialog) (err error) {
+	o.adopt(f)
+	o.recall(f)
+	if dialog.Ask != nil {
+		err = o.interview(f, dialog.Ask)
+	} else {
+		err = o.assume(f, dialog.Defaults)
+	}
+	if err != nil {
+		return err
+	}
+	return o.Check()
+}
+
 // confirmedPlan returns the steps, after the user has confirmed them if ask is not nil. It inspects
 // the machine again after the answer, because a drive may have come into use in the meantime.
-func (m *Machine) confirmedPlan(ctx context.Context, o *Options, ask Asker) ([]step, error) {
+func (m *Machine) confirmedPlan(ctx context.Context, o *Options, planner func(*facts, *Options) ([]step, error), ask Asker) ([]step, error) {
 	plan := func() ([]step, error) {
 		f, err := m.inspect(ctx, o)
 		if err != nil {
 			return nil, err
 		}
-		return planSetup(f, o)
+		return planner(f, o)
 	}
 	steps, err := plan()
-	if err != nil || ask == nil {
+	if err != nil || ask == nil || m.DryRun {
 		return steps, err
 	}
 	shown, answers := descriptions(steps), []string{"yes", "no"}
@@ -139,14 +153,22 @@ func descriptions(steps []step) []string {
 }
 
 // result waits until the node serves, and creates a join token for further nodes. Without systemd
-// it does not wait for a stopped node, because the user has to start it.
-func (m *Machine) result(ctx context.Context) (*Result, error) {
+// it does not wait for a stopped node, because the user has to start it. If setup has changed only the node's
+// key, it creates no token.
+func (m *Machine) result(ctx context.Context, onlyKey bool) (*Result, error) {
 	conf, err := config.Load(config.DefaultFile)
 	if err != nil {
 		return nil, err
 	}
-	r := &Result{Node: conf.Node.Name, Config: config.DefaultFile, Nodes: conf.Cluster.Listen, Admin: conf.Admin.Listen}
+	r := &Result{Node: conf.Node.Name, Config: config.DefaultFile, Nodes: conf.Cluster.Listen, Admin: conf.Admin.Listen, onlyKey: onlyKey}
+	table, err := m.readFile(fstab)
+	if err != nil {
+		return nil, err
+	}
 	for _, b := range conf.Bricks {
+		if m.exists(keyFile) && !slices.ContainsFunc(encryptedMounts(table), func(e mountEntry) bool { return e.place == b.Path }) {
+			r.clear = append(r.clear, b.Path)
+		}
 		r.Bricks = append(r.Bricks, b.Path)
 		if m.onSystemDisk(b.Path) {
 			r.onSystem = append(r.onSystem, b.Path)
@@ -166,7 +188,7 @@ func (m *Machine) result(ctx context.Context) (*Result, error) {
 		return nil, err
 	}
 	r.Serving = true
-	if r.Nodes == "" {
+	if r.Nodes == "" || onlyKey {
 		return r, nil
 	}
 	if r.members, err = node.Nodes(ctx); err != nil {
@@ -182,6 +204,14 @@ func (m *Machine) result(ctx context.Context) (*Result, error) {
 
 // Print writes a summary and the next steps for the user.
 func (r *Result) Print(w io.Writer) {
+	if len(r.clear) > 0 {
+		fmt.Fprintf(w, "\nPetal has NOT encrypted the data in %s.\n`petal brick replace PATH --drive DRIVE` moves a brick to an encrypted drive.\n",
+			strings.Join(r.clear, ", "))
+	}
+	if r.onlyKey {
+		fmt.Fprintf(w, "\n%s is running. Its own keys are encrypted, and so is every drive that you add.\n", r.Node)
+		return
+	}
 	fmt.Fprintf(w, "\nThe data is in %s.\n", describeBricks(r.Bricks, r.onSystem))
 	if len(r.onSystem) > 0 && len(r.empty) > 0 {
 		fmt.Fprintf(w, "These drives are empty and not used: %s. `petal setup --disk PATH` adds one.\n", strings.Join(r.empty, ", "))

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"petal/appliance/config"
 )
@@ -47,32 +46,43 @@ func planUndo(f *facts, exists func(string) bool, destroy string) (steps []step,
 		add("stop and disable the node", "systemctl", "disable", "--now", "petal")
 	}
 	var places []string // mount points that setup has added
-	dropped := exists(dropIn)
-	for line := range strings.Lines(f.fstab) {
-		words := strings.Fields(line)
-		if len(words) < 4 || !slices.Contains(strings.Split(words[3], ","), setupMark) {
+	if exists(keyDropIn) && f.systemd {
+		add("", "systemctl", "stop", unlockUnit)
+	}
+	for _, e := range setupMounts(f.fstab) {
+		places = append(places, e.place)
+		d := deviceOf(f.devices, e.source)
+		if d == nil {
 			continue
 		}
-		places = append(places, words[1])
-		d := deviceOf(f.devices, strings.TrimPrefix(words[0], "UUID="))
-		if d != nil && d.Mounted != "" {
-			add("unmount "+words[1], "umount", words[1])
+		if d.mountedAt() != "" {
+			add("unmount "+e.place, "umount", e.place)
 		}
-		if d != nil && destroy != "" {
+		steps = append(steps, closeVolume(d)...)
+		if destroy != "" && d.brick().encrypted() {
+			steps = append(steps, eraseVolume(d)...)
+		} else if destroy != "" {
 			add("ERASE "+d.String(), "wipefs", "--all", d.Path)
 		}
 	}
 	if len(places) > 0 {
 		add("", "sed", "-i", "/[ ,]"+setupMark+"[ ,]/d", fstab)
 	}
+	dropped := exists(dropIn) || exists(keyDropIn)
 	if dropped {
-		add("", "rm", "-f", dropIn)
+		add("", "rm", "-f", dropIn, keyDropIn)
+	}
+	if f.key != nil {
+		add("", "rm", "-f", credentialFile)
 	}
 	if f.systemd && (len(places) > 0 || dropped) {
 		add("", "systemctl", "daemon-reload")
 	}
 	if destroy != "" {
 		steps = append(steps, eraseDirs(conf, places, exists)...)
+		if f.key != nil { // otherwise the file stays, because the data needs it
+			add("ERASE the node's key", "shred", "--remove", keyFile)
+		}
 	}
 	if f.kept || writtenBySetup(f.config) {
 		add("keep petal.toml as "+undoneConfig, "mv", "-f", config.DefaultFile, undoneConfig)
@@ -107,14 +117,14 @@ func eraseDirs(conf *config.Config, places []string, exists func(string) bool) (
 	return steps
 }
 
-// deviceOf returns the device whose file system has the given UUID, or nil.
-func deviceOf(all []device, uuid string) *device {
+// deviceOf returns the device that fstab mounts by the given source, or nil.
+func deviceOf(all []device, source string) *device {
 	for i := range all {
 		d := &all[i]
-		if fs := d.brick(); fs != nil && fs.UUID == uuid {
+		if fs := d.brick(); fs != nil && fs.source() == source {
 			return d
 		}
-		if d := deviceOf(d.Children, uuid); d != nil {
+		if d := deviceOf(d.Children, source); d != nil {
 			return d
 		}
 	}

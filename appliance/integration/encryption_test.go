@@ -1,0 +1,285 @@
+package integration
+
+import (
+	"bytes"
+	"crypto/rand"
+	"encoding/hex"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"petal/cluster/credential"
+)
+
+// encryptionTools defines the functions that the steps of TestEncryption use. The secrets stay in the guest's memory.
+const encryptionTools = `
+refused() { if petal "${@:2}" >/run/said 2>&1; then false; else grep "$1" /run/said || { cat /run/said; false; }; fi; }
+await() { local last=$((SECONDS + 200)); until eval "$1" >/run/awaited 2>&1; do ((SECONDS < last)) || { cat /run/awaited; return 1; }; sleep 2; done; }
+pattern() { head -c 4M < <(yes "$pattern"); }
+intact() { await 'petal disk export data - | cmp - <(pattern)'; }
+configure() { # configure LINES: writes a petal.toml with a small journal, and long leases for a busy machine
+	printf '[node]\nname = "petal-1"\n[time]\nscale = 10\n[[portal]]\nlisten = "127.0.0.1:3260"\n%b\n' "$1" >/etc/petal/petal.toml
+	printf '[[brick]]\npath = "/var/lib/petal/disk1"\njournal = "256MiB"\n' >>/etc/petal/petal.toml
+}
+fill() {
+	pattern | petal disk import - data "$@"
+	echo "$chap" | petal target chap iqn.2026-11.petal:data --user host1 --secret-file -
+}
+lock() { umount /var/lib/petal/disk?; for m in /dev/mapper/petal-*; do cryptsetup close $m; done; }
+forget() { systemctl stop petal petal-unlock; lock; rm /run/credstore/petal.node-key; } # as a reboot does
+encrypted() { petal brick list --json | tr -d ' \n' | grep -o '"encrypted":true' | wc -l; }
+tang=tang=http://127.0.0.1
+`
+
+// TestEncryption encrypts a node under real systemd with each source of keys, and searches its raw drives for secrets.
+// The Tang server and the software TPM run inside the guest.
+func TestEncryption(t *testing.T) {
+	m, drives := bootMachine(t)
+	pattern, chap, recovery := "pattern-"+rand.Text(), "chap-"+rand.Text(), ""
+	step := func(name, script string) {
+		t.Helper()
+		m.step(t, name, fmt.Sprintf("pattern=%s chap=%s recovery=%s\n%s%s", pattern, chap, recovery, encryptionTools, script))
+	}
+	reboot := func() {
+		fmt.Fprintln(m.input, "systemctl reboot")
+		m.started(t)
+	}
+	// exposed returns the names of the secrets that are on the raw drives, each with the name of its drive.
+	exposed := func() (found []string) {
+		t.Helper()
+		m.must(t, "sync")
+		secrets := nodeSecrets(t, m)
+		secrets["pattern"], secrets["CHAP secret"] = []byte(pattern), []byte(chap)
+		for i, drive := range drives {
+			for _, name := range searchImage(t, drive, secrets) {
+				found = append(found, fmt.Sprintf("%s on ubd%c", name, 'a'+i))
+			}
+		}
+		return found
+	}
+
+	step("a setup that cannot work changes nothing", `dpkg -i /root/petal.deb
+dpkg-query -W -f '${Recommends}' petal | grep cryptsetup
+systemd-analyze verify --man=no petal-unlock.service
+configure '[cluster]\nlisten = "127.0.0.1:3259"'
+setup="setup --yes --name petal-1 --nodes 127.0.0.1 --hosts 127.0.0.1 --disk /dev/ubdb"
+mv /usr/sbin/cryptsetup /root
+refused 'apt install cryptsetup-bin' $setup --encrypt $tang
+mv /root/cryptsetup /usr/sbin
+refused 'not a source' $setup --encrypt ''
+refused 'cannot protect' $setup --encrypt $tang:81
+refused 'cannot protect' $setup --encrypt $tang#wrongthumbprint
+petal $setup --encrypt $tang --dry-run | grep 'encrypt /dev/ubdb'
+[ -z "$(wipefs /dev/ubdb)" ]
+fails ls /etc/petal/node-key.json`)
+	step("setup with Tang is interrupted and repeated", `mkdir /run/broken
+ln -s /bin/false /run/broken/mkfs.xfs
+setup="setup --yes --name petal-1 --nodes 127.0.0.1 --hosts 127.0.0.1 --disk /dev/ubdb --encrypt $tang"
+PATH=/run/broken:$PATH refused 'recovery key of this node' $setup
+grep -E '^    [0-9a-f-]{71}$' /run/said >/run/recovery
+petal $setup >/run/said 2>&1 || { cat /run/said; false; }
+fails grep -f /run/recovery /run/said
+cryptsetup luksDump /dev/ubdb | grep 'sector: 4096'
+await '[ $(encrypted) = 1 ]'
+fill`)
+	recovery = m.must(t, "cat /run/recovery")
+	step("the node stops", "systemctl restart petal; intact")
+	if found := exposed(); len(found) > 0 {
+		t.Fatalf("the raw drives have %q", found)
+	}
+
+	reboot()
+	step("the node returns after a reboot", `systemctl is-active petal
+intact
+journalctl -b -1 -o cat >/run/before
+fails grep 'Failed unmounting' /run/before
+systemctl mask tangd.socket`)
+	reboot()
+	step("the machine boots without the key, and the node returns with it", `fails systemctl is-active petal
+systemctl status petal-unlock | grep 'key is not available from tang='
+await 'systemctl is-failed petal'
+journalctl -b -u petal | grep 'petal brick unlock'
+[ -z "$(ls -A /var/lib/petal/disk1)" ]
+refused 'not available' brick unlock
+systemctl unmask tangd.socket
+systemctl start tangd.socket
+intact`)
+	step("a locked brick is missing, and not blank", `systemctl stop petal
+lock
+systemctl start petal
+await 'grep brick-locked <(petal status --json)'
+[ -z "$(ls -A /var/lib/petal/disk1)" ]
+refused 'still holds the brick' brick erase /dev/ubdb --yes
+node=$(main)
+petal brick unlock
+intact
+[ $node = $(main) ]`)
+
+	step("the source changes to a file, a program and a TPM", `mkdir /run/stick /run/tpm
+head -c 64 /dev/urandom >/run/stick/key
+printf '#!/bin/sh\nexec base64 /run/stick/key\n' >/root/program
+chmod 700 /root/program
+systemd-run --unit swtpm swtpm socket --tpm2 --tpmstate dir=/run/tpm --flags not-need-init,startup-clear \
+	--server type=tcp,bindaddr=127.0.0.1,port=2321 --ctrl type=tcp,bindaddr=127.0.0.1,port=2322
+export TPM2TOOLS_TCTI=swtpm:host=127.0.0.1,port=2321
+systemctl set-environment TPM2TOOLS_TCTI=$TPM2TOOLS_TCTI
+systemctl stop tangd.socket
+for source in file=/run/stick/key command=/root/program tpm; do
+	petal setup --encrypt $source
+	cryptsetup token export --token-id 0 /dev/ubdb | tr -d '\\' | grep -F "\"$source\"" >/dev/null
+	forget
+	systemctl start petal
+	intact
+done`)
+	step("the recovery key replaces a TPM that has failed", `systemctl stop swtpm
+forget
+refused 'not available from tpm' brick unlock
+refused 'not available from tpm' setup --encrypt file=/run/stick/key
+printf %064d 0 | refused 'not the recovery key' brick unlock --recovery-key -
+echo $recovery | petal brick unlock --recovery-key -
+systemctl start petal
+intact
+forget
+echo $recovery | petal setup --encrypt file=/run/stick/key --recovery-key -
+intact`)
+	step("a drive is replaced and erased", `petal brick replace /var/lib/petal/disk1 --drive /dev/ubdc --dry-run | grep 'encrypt /dev/ubdc'
+[ -z "$(wipefs /dev/ubdc)" ]
+petal brick replace /var/lib/petal/disk1 --drive /dev/ubdc
+await '[ $(encrypted) = 1 ]'
+refused 'in use' brick erase /dev/ubda --yes
+refused 'still holds the brick' brick erase /dev/ubdc --yes
+refused 'did not confirm' brick erase /dev/ubdb
+petal brick erase /dev/ubdb --dry-run
+echo $recovery | cryptsetup open --test-passphrase /dev/ubdb
+petal brick erase /dev/ubdb --yes
+echo $recovery | fails cryptsetup open --test-passphrase /dev/ubdb
+cmp -n 16M /dev/ubdb /dev/zero
+intact`)
+	if found := exposed(); len(found) > 0 {
+		t.Fatalf("the raw drives have %q", found)
+	}
+
+	step("undo keeps the data, and a reinstalled machine finds its key on the drive", `petal setup --undo --dry-run
+systemctl is-active petal
+petal setup --undo
+fails ls /dev/mapper/petal-* /run/credstore/*
+rm -rf /var/lib/petal/* /etc/petal/*
+refused 'does not have its key' setup --yes --hosts 127.0.0.1 --replace petal-1
+configure ''
+petal setup --yes --hosts 127.0.0.1 --replace petal-1 --encrypt file=/run/stick/key
+intact
+petal setup --undo --destroy-data petal-1
+cmp -n 16M /dev/ubdc /dev/zero
+fails ls /etc/petal/node-key.json`)
+
+	step("a node is set up without encryption", `configure '[cluster]\nlisten = "127.0.0.1:3259"'
+petal setup --yes --name petal-1 --nodes 127.0.0.1 --hosts 127.0.0.1 --disk /dev/ubdb
+fill
+systemctl restart petal
+intact`)
+	// This shows that the search can find the secrets.
+	if found, want := exposed(), []string{"TLS key on ubda", "cluster key on ubda", "pattern on ubdb"}; !slices.Equal(found, want) {
+		t.Fatalf("the raw drives have %q, want %q", found, want)
+	}
+	step("the node is converted while it serves", `petal setup --encrypt file=/run/stick/key 2>/dev/null | grep 'NOT encrypted the data in /var/lib/petal/disk1'
+petal cluster set --encrypted
+await 'grep brick-not-encrypted <(petal status --json)'
+petal cluster revoke --yes
+node=$(main)
+petal disk create busy --size 16MiB
+petal bench iscsi://127.0.0.1/iqn.2026-11.petal:busy/0 --quiet --state state --time 10s &
+petal brick replace /var/lib/petal/disk1 --drive /dev/ubdc
+wait $!
+refused 'not encrypted' brick add --drive /dev/ubdb
+petal brick erase /dev/ubdb --yes
+petal brick add --drive /dev/ubdb --journal 256MiB
+await '[ $(encrypted) = 2 ]'
+[ $node = $(main) ]
+petal bench iscsi://127.0.0.1/iqn.2026-11.petal:busy/0 --quiet --state state --check
+intact`)
+	if found := exposed(); len(found) > 0 {
+		t.Fatalf("the raw drives have %q", found)
+	}
+
+	step("the node leaves its cluster, and joins it again with a new key", `petal cluster set --encrypted=false
+other="--dir /root/n2 --name n2 --listen 127.0.0.2:3259" admin="--admin /root/n2/admin.sock"
+petal cluster token | petal node join $other --token -
+systemd-run --unit n2 petal serve $other --portal 127.0.0.2:3260
+await 'petal node drain petal-1 --wait'
+petal node remove petal-1 $admin
+old=$(cat /run/credstore/petal.node-key)
+petal setup --undo --destroy-data petal-1
+blkdiscard --zeroout /dev/ubdb
+configure '[cluster]\nlisten = "127.0.0.1:3259"'
+await 'petal cluster token $admin >/run/token'
+petal setup --yes --name petal-1 --nodes 127.0.0.1 --hosts 127.0.0.1 --token /run/token --disk /dev/ubdb --encrypt command=/root/program
+[ $old != $(cat /run/credstore/petal.node-key) ]
+await '[ $(encrypted) = 1 ]'
+intact`)
+}
+
+// nodeSecrets returns the keys of a guest's node in clear, by name.
+func nodeSecrets(t *testing.T, m *guest) map[string][]byte {
+	t.Helper()
+	read := func(file string) []byte {
+		content, err := hex.DecodeString(m.must(t, "[ ! -e "+file+" ] || od -An -v -tx1 "+file+` | tr -d ' \n'`))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return content
+	}
+	secrets := map[string][]byte{}
+	var key *credential.Key
+	if secret := read("/run/credstore/petal.node-key"); len(secret) > 0 {
+		secrets["node key"] = secret
+		key, _ = credential.New(secret) // without a key, Unwrap fails
+	}
+	seal, errSeal := key.Unwrap(read("/var/lib/petal/seal.key"))
+	rest, errTLS := key.Unwrap(read("/var/lib/petal/tls/node.pem"))
+	secrets["cluster key"] = seal
+	for block := new(pem.Block); block != nil; block, rest = pem.Decode(rest) {
+		if strings.HasSuffix(block.Type, "PRIVATE KEY") {
+			secrets["TLS key"] = pem.EncodeToMemory(block)
+		}
+	}
+	if err := errors.Join(errSeal, errTLS); err != nil || len(seal) == 0 || secrets["TLS key"] == nil {
+		t.Fatalf("the node's keys cannot be read: %v", err)
+	}
+	return secrets
+}
+
+// searchImage returns the sorted names of the secrets that a sparse file contains.
+func searchImage(t *testing.T, image string, secrets map[string][]byte) (names []string) {
+	t.Helper()
+	f, err := os.Open(image)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	const stride, overlap = 1 << 20, 4096
+	buffer := make([]byte, stride+overlap)
+	for at := int64(0); ; at += stride {
+		if at, err = f.Seek(at, unix.SEEK_DATA); errors.Is(err, unix.ENXIO) {
+			slices.Sort(names)
+			return slices.Compact(names)
+		} else if err != nil {
+			t.Fatal(err)
+		}
+		n, err := f.ReadAt(buffer, at)
+		if err != nil && err != io.EOF {
+			t.Fatal(err)
+		}
+		for name, secret := range secrets {
+			if bytes.Contains(buffer[:n], secret) {
+				names = append(names, name)
+			}
+		}
+	}
+}
