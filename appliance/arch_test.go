@@ -102,7 +102,7 @@ appliance/admin           > cluster, cluster/job, cluster/meta, cluster/meta/met
 appliance                 > cluster, cluster/meta, target, appliance/admin, appliance/api, appliance/api/server, appliance/config
                           > appliance/export, appliance/keypair, appliance/logging, appliance/offline, appliance/telemetry, appliance/transfer
                           > appliance/web, cluster/loop
-appliance/setup           > appliance/api, appliance/config, appliance/offline
+appliance/setup           > appliance/api, appliance/config, appliance/offline, cluster/credential
 appliance/demo            > appliance/api, appliance/config, target/initiator
 appliance/cli             > appliance/doctor, appliance/setup, appliance/demo, cluster/meta, target/initiator, target/initiator/load, target/iscsi
                           > appliance, appliance/api, appliance/config

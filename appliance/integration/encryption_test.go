@@ -3,7 +3,7 @@ package integration
 import (
 	"bytes"
 	"crypto/rand"
-	"encoding/hex"
+	"encoding/base64"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -229,7 +229,7 @@ intact`)
 func nodeSecrets(t *testing.T, m *guest) map[string][]byte {
 	t.Helper()
 	read := func(file string) []byte {
-		content, err := hex.DecodeString(m.must(t, "[ ! -e "+file+" ] || od -An -v -tx1 "+file+` | tr -d ' \n'`))
+		content, err := base64.StdEncoding.DecodeString(m.must(t, "[ ! -e "+file+" ] || base64 "+file))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -14,6 +14,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/config"
+	"petal/cluster/credential"
 )
 
 const (
@@ -265,6 +266,19 @@ func TestKeyFromDrive(t *testing.T) {
 	os.Remove(r.m.root + fstab)
 	if err := r.add(aKeyFile); err != nil || r.mounted != aPlace || r.formats > 0 || len(r.shownKeys()) != 1 {
 		t.Errorf("%v, %+v", err, r)
+	}
+}
+
+// TestWrappedNodeGetsNoNewKey checks that a node without drives, whose own keys are wrapped, accepts only its existing key.
+func TestWrappedNodeGetsNoNewKey(t *testing.T) {
+	r, key := newLUKSRig(t), newNodeKey()
+	wrapping, _ := credential.New([]byte(key))
+	r.write(config.DefaultDir+"/seal.key", string(wrapping.Wrap([]byte("secret"))))
+	for _, given := range []NodeKey{"", newNodeKey(), key} {
+		err := r.m.provideKey(t.Context(), &facts{}, Encryption{aKeyFile, given}, nil, r.say)
+		if (err == nil) != (given == key) || r.m.exists(keyFile) != (given == key) {
+			t.Errorf("with the recovery key %q: %v", given, err)
+		}
 	}
 }
 

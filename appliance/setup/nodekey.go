@@ -14,6 +14,8 @@ import (
 	"strings"
 
 	"petal/appliance/config"
+	"petal/appliance/offline"
+	"petal/cluster/credential"
 )
 
 // NodeKey is the one secret of an encrypted node. It is the LUKS passphrase of all the node's drives, and the
@@ -22,7 +24,7 @@ import (
 type NodeKey string
 
 const (
-	credentialName = "petal.node-key"
+	credentialName = offline.CredentialName
 	credentialFile = "/run/credstore/" + credentialName                 // the node key in clear, in memory
 	loadedFile     = "/run/credentials/petal.service/" + credentialName // the running service's copy of credentialFile
 	keyFile        = "/etc/petal/node-key.json"                         // a wrappedKey
@@ -274,11 +276,28 @@ func (m *Machine) existingKey(ctx context.Context, f *facts, e Encryption, drive
 			return "", config.WithHint(fmt.Errorf("the key does not open %s: %w", path, err), "check the recovery key, and name only drives of one node")
 		}
 	}
-	if key == "" && err == nil && len(encryptedMounts(f.fstab)) > 0 {
-		err = config.WithHint(fmt.Errorf("%s lists encrypted drives, but their key is not on this machine", fstab),
+	if err != nil {
+		return "", err
+	}
+	if key == "" && len(encryptedMounts(f.fstab)) > 0 {
+		return "", config.WithHint(fmt.Errorf("%s lists encrypted drives, but their key is not on this machine", fstab),
 			"connect one of these drives, or add `--recovery-key -` and enter the node's recovery key")
 	}
-	return key, err
+	return key, m.checkOpensNode(key)
+}
+
+// checkOpensNode returns an error if the node's own keys are wrapped, and the given key, which may be empty, does not unwrap them.
+func (m *Machine) checkOpensNode(key NodeKey) error {
+	stored, err := m.readFile(config.DefaultDir + "/seal.key")
+	if err != nil {
+		return err
+	}
+	wrapping, _ := credential.New([]byte(key)) // nil for an empty key
+	if _, err := wrapping.Unwrap([]byte(stored)); errors.Is(err, credential.ErrMissing) || errors.Is(err, credential.ErrWrong) {
+		return config.WithHint(fmt.Errorf("the node in %s is encrypted with a key that this command does not have", config.DefaultDir),
+			"add `--recovery-key -` and enter that node's recovery key")
+	}
+	return nil
 }
 
 // keyFromToken unwraps the copy of the key in a drive's header.
