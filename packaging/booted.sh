@@ -11,7 +11,7 @@ guest=$(packaging/guest.sh fetch)
 dir=$(mktemp -d "${TMPDIR:-/tmp}/petal-booted.XXXXXX")
 trap 'rm -rf --one-file-system "$dir"' EXIT
 mkdir "$dir/root"
-packaging/debian.sh "$dir/root" systemd-sysv,udev,xfsprogs,rpm,cryptsetup-bin,clevis,clevis-tpm2,tang,swtpm,libtss2-tcti-swtpm0
+packaging/debian.sh "$dir/root" systemd-sysv,udev,kmod,xfsprogs,rpm,cryptsetup-bin,clevis,clevis-tpm2,tang,swtpm,libtss2-tcti-swtpm0
 cp -a "$guest/usr/lib/uml/modules" "$dir/root/usr/lib/" # for dm-crypt
 cp bin/petal_*.deb "$dir/root/root/petal.deb"
 cp bin/petal-*.rpm "$dir/root/root/petal.rpm"

@@ -83,6 +83,7 @@ fails ls /etc/petal/node-key.json`)
 ln -s /bin/false /run/broken/mkfs.xfs
 setup="setup --yes --name petal-1 --nodes 127.0.0.1 --hosts 127.0.0.1 --disk /dev/ubdb --encrypt $tang"
 PATH=/run/broken:$PATH refused 'recovery key of this node' $setup
+grep 'mkfs.xfs.*exit status 1' /run/said
 grep -E '^    [0-9a-f-]{71}$' /run/said >/run/recovery
 petal $setup >/run/said 2>&1 || { cat /run/said; false; }
 fails grep -f /run/recovery /run/said
