@@ -22,7 +22,7 @@ import (
 const encryptionTools = `
 refused() { if petal "${@:2}" >/run/said 2>&1; then false; else grep "$1" /run/said || { cat /run/said; false; }; fi; }
 await() { local last=$((SECONDS + 200)); until eval "$1" >/run/awaited 2>&1; do ((SECONDS < last)) || { cat /run/awaited; return 1; }; sleep 2; done; }
-pattern() { head -c 4M < <(yes "$pattern"); }
+pattern() { head -c 4M < <(yes "$pattern" 2>/dev/null); }
 intact() { await 'petal disk export data - | cmp - <(pattern)'; }
 configure() { # configure LINES: writes a petal.toml with a small journal, and long leases for a busy machine
 	printf '[node]\nname = "petal-1"\n[time]\nscale = 10\n[[portal]]\nlisten = "127.0.0.1:3260"\n%b\n' "$1" >/etc/petal/petal.toml
@@ -36,6 +36,7 @@ lock() { umount /var/lib/petal/disk?; for m in /dev/mapper/petal-*; do cryptsetu
 forget() { systemctl stop petal petal-unlock; lock; rm /run/credstore/petal.node-key; } # as a reboot does
 encrypted() { petal brick list --json | tr -d ' \n' | grep -o '"encrypted":true' | wc -l; }
 tang=tang=http://127.0.0.1
+export TPM2TOOLS_TCTI=swtpm:host=127.0.0.1,port=2321
 `
 
 // TestEncryption encrypts a node under real systemd with each source of keys, and searches its raw drives for secrets.
@@ -101,14 +102,16 @@ fill`)
 intact
 journalctl -b -1 -o cat >/run/before
 fails grep 'Failed unmounting' /run/before
+printf '[Service]\nRestart=no\n' >/etc/systemd/system/petal.service.d/once.conf # a slow guest may never reach the limit of restarts
 systemctl mask tangd.socket`)
 	reboot()
 	step("the machine boots without the key, and the node returns with it", `fails systemctl is-active petal
 systemctl status petal-unlock | grep 'key is not available from tang='
 await 'systemctl is-failed petal'
-journalctl -b -u petal | grep 'petal brick unlock'
+await "journalctl -b -u petal | grep 'hint.*petal brick unlock'"
 [ -z "$(ls -A /var/lib/petal/disk1)" ]
 refused 'not available' brick unlock
+rm /etc/systemd/system/petal.service.d/once.conf
 systemctl unmask tangd.socket
 systemctl start tangd.socket
 intact`)
@@ -129,7 +132,6 @@ printf '#!/bin/sh\nexec base64 /run/stick/key\n' >/root/program
 chmod 700 /root/program
 systemd-run --unit swtpm swtpm socket --tpm2 --tpmstate dir=/run/tpm --flags not-need-init,startup-clear \
 	--server type=tcp,bindaddr=127.0.0.1,port=2321 --ctrl type=tcp,bindaddr=127.0.0.1,port=2322
-export TPM2TOOLS_TCTI=swtpm:host=127.0.0.1,port=2321
 systemctl set-environment TPM2TOOLS_TCTI=$TPM2TOOLS_TCTI
 systemctl stop tangd.socket
 for source in file=/run/stick/key command=/root/program tpm; do
