@@ -62,6 +62,9 @@ func Run(ctx context.Context, conf *config.Config, reload Reload, logTo io.Write
 	for _, j := range append(a.service.NotifyJobs(), transfer.ReplicationJob(a.node, a.log)) {
 		stopWhenDone(a.node.Jobs().Add(j))
 	}
+	for _, j := range transfer.BackupJobs(a.node, a.log, a.monitor.HostLoad) {
+		stopWhenDone(a.node.Jobs().Add(j))
+	}
 	a.node.WatchClocks()
 	defer func() { cancel(); background.Wait() }()
 	if err := a.wait(ctx); err != nil {

@@ -18,6 +18,7 @@ type LostSecrets struct {
 	Targets      []string // targets that refuse all logins until their CHAP secrets are set again
 	Discovery    bool     // discovery refuses logins until its CHAP secret is set again
 	Replications []string // replications that fail until they get a new token, each named by its first disk
+	BackupStores []string // stores that receive no backups until they get their credentials again
 	Authority    bool     // the certificate authority is replaced, which invalidates all tokens
 }
 
@@ -84,6 +85,11 @@ func lostSecrets(s *meta.State, ring *keyring) (lost LostSecrets) {
 	for _, x := range s.Replications() {
 		if _, err := ring.decrypt(tokenOwner, x.Token); err != nil {
 			lost.Replications = append(lost.Replications, s.DiskByID(x.Disks[0]).Name)
+		}
+	}
+	for _, x := range meta.BackupStores(s) {
+		if _, err := ring.decrypt(storeOwner, x.Secrets); err != nil {
+			lost.BackupStores = append(lost.BackupStores, x.Name)
 		}
 	}
 	return lost

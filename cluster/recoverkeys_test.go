@@ -16,7 +16,7 @@ func TestRecoverKeys(t *testing.T) {
 	const target, secret, token = "iqn.2026-11.petal:data", "a secret of the host", "a token of another cluster"
 	for name, want := range map[string]LostSecrets{
 		"with the key": {},
-		"without it":   {Targets: []string{target}, Discovery: true, Replications: []string{"data"}, Authority: true},
+		"without it":   {Targets: []string{target}, Discovery: true, Replications: []string{"data"}, BackupStores: []string{"s"}, Authority: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			must := func(err error) {
@@ -34,6 +34,8 @@ func TestRecoverKeys(t *testing.T) {
 			must(n.Targets.SetCHAP(ctx, target, Account{User: "u", Secret: secret}))
 			must(n.Targets.SetCHAP(ctx, "", Account{User: "u", Secret: secret}))
 			must(n.SetReplication(ctx, meta.Replication{Disks: []meta.ID{d.ID}, Names: []string{"data"}, To: []string{"127.0.0.1:1"}, Keep: 1}, token))
+			store := &meta.BackupStore{Name: "s", URL: "/b", Recipients: []string{"age1"}, Secrets: EncryptStoreSecrets(n.Trust, []byte(token))}
+			must(n.Submit(ctx, store.Command(nil)))
 			access, _, err := n.Trust.CreateAccess(ctx, "alice", "admin", 0)
 			must(err)
 			must(n.Close(ctx))

@@ -316,8 +316,8 @@ func (x *Trust) renewNow(own *pki.Identity) error {
 // reencryptBatch is the maximum number of secrets in one command.
 const reencryptBatch = 256
 
-// reencrypt encrypts with the current key all CHAP secrets and replication tokens that still use a former
-// key, so that a removed node cannot decrypt any secret in the cluster state. Only the leader does this.
+// reencrypt encrypts with the current key all CHAP secrets, replication tokens and secrets of backup stores that
+// still use a former key, so that a removed node cannot decrypt any secret in the cluster state. Only the leader does this.
 func (x *Trust) reencrypt() {
 	s, keys := x.State(), x.ring.now.Load()
 	if len(keys.ciphers) == 1 || x.ctx.Err() != nil || x.group.Status().Leader != x.self || !x.reencrypting.CompareAndSwap(false, true) {
@@ -340,13 +340,19 @@ func (x *Trust) reencrypt() {
 		add(t, nil)
 	}
 	s.StoredGuards(func(disk meta.ID, g *meta.Guard) { add(&g.Target, disk[:]) })
+	addToken := func(owner string, was []byte) {
+		if _, err := keys.ciphers[0].Decrypt(owner, was); err == nil || len(cmd.Secrets) == reencryptBatch {
+			return
+		}
+		if token, err := x.ring.decrypt(owner, was); err == nil {
+			cmd.Secrets = append(cmd.Secrets, &metapb.Reencrypted{Token: true, Was: was, Now: x.ring.encrypt(owner, token)})
+		}
+	}
 	for _, r := range s.Replications() {
-		if _, err := keys.ciphers[0].Decrypt(tokenOwner, r.Token); err == nil || len(cmd.Secrets) == reencryptBatch {
-			continue
-		}
-		if token, err := x.ring.decrypt(tokenOwner, r.Token); err == nil {
-			cmd.Secrets = append(cmd.Secrets, &metapb.Reencrypted{Token: true, Was: r.Token, Now: x.ring.encrypt(tokenOwner, token)})
-		}
+		addToken(tokenOwner, r.Token)
+	}
+	for _, store := range meta.BackupStores(s) {
+		addToken(storeOwner, store.Secrets)
 	}
 	if len(cmd.Secrets) == 0 {
 		x.reencrypting.Store(false)

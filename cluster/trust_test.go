@@ -204,7 +204,8 @@ func TestRemovedWhileAway(t *testing.T) {
 	}
 }
 
-// TestTokensAreReencrypted checks that the token of a replication is encrypted again when the key changes.
+// TestTokensAreReencrypted checks that the token of a replication and the secrets of a backup store are encrypted
+// again when the key changes.
 func TestTokensAreReencrypted(t *testing.T) { virtual(t, tokensAreReencrypted) }
 
 func tokensAreReencrypted(t *testing.T) {
@@ -212,6 +213,10 @@ func tokensAreReencrypted(t *testing.T) {
 	d := testDisk(t, n, "data", 1<<20)
 	replication := meta.Replication{Disks: []meta.ID{d.ID}, Names: []string{"data"}, To: []string{"there"}, Keep: 1}
 	if err := n.SetReplication(t.Context(), replication, "its token"); err != nil {
+		t.Fatal(err)
+	}
+	store := &meta.BackupStore{Name: "s", URL: "/b", Recipients: []string{"age1"}, Secrets: EncryptStoreSecrets(n.Trust, []byte("its keys"))}
+	if err := n.Submit(t.Context(), store.Command(nil)); err != nil {
 		t.Fatal(err)
 	}
 	former := n.Trust.ring.now.Load().ciphers[0]
@@ -225,5 +230,9 @@ func tokensAreReencrypted(t *testing.T) {
 	})
 	if token, err := n.ReplicationToken(n.State().Replication(d.ID)); err != nil || token != "its token" {
 		t.Errorf("under the new key: %q, %v", token, err)
+	}
+	secrets, err := n.Trust.ring.now.Load().ciphers[0].Decrypt(storeOwner, meta.BackupStoreNamed(n.State(), "s").Secrets)
+	if err != nil || string(secrets) != "its keys" {
+		t.Errorf("the store's secrets under the new key: %q, %v", secrets, err)
 	}
 }

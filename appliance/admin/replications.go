@@ -108,17 +108,7 @@ func (a replications) ReplicateNow(ctx context.Context, disk string) (api.Snapsh
 	if err != nil {
 		return api.Snapshot{}, err
 	}
-	state := a.node.State()
-	names := health.DiskNames(state, x.Disks)
-	name := timestampName(state, meta.ReplicationSchedule+"-", names, time.Now())
-	var cut []cluster.CutDisk
-	for _, d := range names {
-		cut = append(cut, cluster.CutDisk{Disk: d, Snapshot: name})
-	}
-	if _, err := a.cutDisks(ctx, cut, []string{meta.ScheduleLabel + meta.ReplicationSchedule}); err != nil {
-		return api.Snapshot{}, err
-	}
-	return a.api.Snapshot(ctx, disk, name)
+	return a.snapshotAsScheduled(ctx, a.node.State(), meta.ReplicationSchedule, x.Disks, disk)
 }
 
 // Yield turns disks into replicas atomically.

@@ -53,6 +53,9 @@ func (a tokens) describeRevocation(s *meta.State) api.Revocation {
 	for _, r := range s.Replications() {
 		out.Replications = append(out.Replications, s.DiskByID(r.Disks[0]).Name)
 	}
+	for _, x := range meta.BackupStores(s) {
+		out.BackupStores = append(out.BackupStores, x.Name)
+	}
 	for _, node := range s.Nodes() {
 		if node.Incarnation == 0 || node.Awaited() || !node.Down.IsZero() || a.node.Silent(node.ID) {
 			out.Absent = append(out.Absent, node.Name)

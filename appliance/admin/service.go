@@ -56,6 +56,7 @@ type Process struct {
 // It is safe for concurrent use.
 type Service struct {
 	audit
+	backups
 	*checkups
 	control
 	disks
@@ -83,6 +84,7 @@ type Service struct {
 var _ interface {
 	api.Service
 	server.Attributor
+	api.BackupService
 	api.ConditionService
 	api.ContentsService
 	api.DoctorService
@@ -98,7 +100,7 @@ func New(c Config) *Service {
 	k := &core{node: c.Node, exports: c.Exports, server: c.Exports.Server(), monitor: c.Monitor,
 		log: c.Log, auditLog: logging.Audit(c.Log), process: c.Process, conf: c.Process.Config()}
 	k.notifier = notify.New(notifiedNode{status{k}}, func() time.Duration { return c.Node.Times().Longest().Lease }, c.Log)
-	k.api = &Service{audit{k}, &checkups{core: k}, control{k}, disks{k}, groups{k}, links{k}, moves{k}, nodes{k},
+	k.api = &Service{audit{k}, backups{k}, &checkups{core: k}, control{k}, disks{k}, groups{k}, links{k}, moves{k}, nodes{k},
 		parity{k}, replications{k}, schedules{k}, scrubs{k}, sessions{k, c.Monitor}, shares{k}, snapshots{k},
 		status{k}, targets{k}, tokens{k}, transfers{k}, trash{k}, k.notifier}
 	k.receiver = &transfer.Receiver{Node: c.Node, Log: c.Log, Publish: k.publish, Cut: k.cutDisks,
@@ -107,6 +109,7 @@ func New(c Config) *Service {
 	query.Jobs.Answer(c.Node.Queries(), status{k}.answerJobs)
 	query.Conditions.Answer(c.Node.Queries(), status{k}.answerConditions)
 	query.Checkup.Handle(c.Node.Queries(), k.api.checkups.answer)
+	transfer.AnswerDirectory(c.Node)
 	return k.api
 }
 

@@ -241,9 +241,7 @@ func (a schedules) Schedules(context.Context) ([]api.Schedule, error) {
 
 func describeSchedule(s *meta.State, x *meta.Schedule, started time.Time) api.Schedule {
 	out := api.Schedule{Name: x.Name, Disks: health.DiskNames(s, x.Disks), Every: uint64(x.Every / time.Second), Zone: x.Zone, Keep: api.Keep(x.Keep)}
-	if x.At != 0 || x.Zone != "" {
-		out.At = time.Time{}.Add(x.At).Format(timeOfDay)
-	}
+	out.At = health.TimeOfDay(x)
 	if last := s.LastScheduled(x); !last.IsZero() {
 		out.Last = &last
 	}

@@ -234,7 +234,7 @@ func describeJob(node string, s job.Status) api.Job {
 			if it.State != state || len(j.Items) == maxJobItems {
 				continue
 			}
-			x := api.JobItem{Name: api.Excerpt(it.Name, maxJobText), State: string(state), Hint: api.Excerpt(it.Hint, maxJobText)}
+			x := api.JobItem{Subject: it.Subject, Name: api.Excerpt(it.Name, maxJobText), State: string(state), Hint: api.Excerpt(it.Hint, maxJobText)}
 			if it.Total > 0 {
 				x.Percent = int(100 * it.Done / it.Total)
 			}

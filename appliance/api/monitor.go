@@ -100,6 +100,7 @@ type Job struct {
 
 // JobItem is one thing that a job works on, such as the copy of a disk.
 type JobItem struct {
+	Subject string `json:"subject,omitempty" doc:"identifies what the item works on, also after a rename"`
 	Name    string `json:"name"`
 	State   string `json:"state" enum:"failing,waiting-for-space,running,paused"`
 	Percent int    `json:"percent,omitempty" doc:"progress of the latest attempt; absent if it is 0 or unknown"`

@@ -17,6 +17,7 @@ type Revocation struct {
 	CHAPDisks    []string `json:"chap_disks" doc:"unexported disks that still store the CHAP secrets of their last target"`
 	Discovery    bool     `json:"discovery_chap" doc:"the CHAP secret of discovery must be changed"`
 	Replications []string `json:"replications" doc:"the first disk of each replication whose token must be replaced in the other cluster"`
+	BackupStores []string `json:"backup_stores,omitempty" doc:"stores whose credentials and signing key must be replaced"`
 	Absent       []string `json:"absent_nodes" doc:"members that are not up; they get the new keys when they return"`
 }
 

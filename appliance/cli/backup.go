@@ -22,13 +22,20 @@ import (
 )
 
 var backupCommand = group("backup", "back up disks to S3 or a directory, and restore them",
-	backupKeygenCommand, backupListCommand, backupVerifyCommand, backupRestoreCommand)
+	backupKeygenCommand, backupStoreCommand, backupSetCommand, backupShowCommand, backupNowCommand, backupDeleteCommand,
+	backupListCommand, backupVerifyCommand, backupRestoreCommand)
 
 // storeFlags returns the flags that describe how to reach a store, followed by the given ones.
 func storeFlags(more ...cli.Flag) []cli.Flag {
 	return append([]cli.Flag{
 		&cli.StringFlag{Name: "endpoint", Usage: "the `URL` of the S3 service, such as https://s3.eu-central-1.amazonaws.com"},
 		&cli.StringFlag{Name: "region", Usage: "the `REGION` of the bucket", DefaultText: "the one in the endpoint, or us-east-1"},
+	}, storeAccessFlags(more...)...)
+}
+
+// storeAccessFlags is like storeFlags, without the flags that determine where the store is.
+func storeAccessFlags(more ...cli.Flag) []cli.Flag {
+	return append([]cli.Flag{
 		&cli.StringFlag{Name: "key-file", Usage: "read the S3 credentials from `FILE`, which contains ACCESS-KEY:SECRET-KEY"},
 		&cli.StringFlag{Name: "ca-file", Usage: "trust only the certificate authorities in `FILE` for the endpoint"},
 		&cli.StringFlag{Name: "limit", Usage: "transfer at most `SIZE` per second, such as 50MiB", DefaultText: "no limit"},
@@ -49,8 +56,17 @@ const storeHelp = `URL is s3://BUCKET/PATH, which requires --endpoint and --key-
 of a directory. The cluster that made the backups is not needed.`
 
 // storeConfig returns the settings of a store, given its URL and the flags of storeFlags.
-func storeConfig(c *call, url string) (cfg backup.Config, err error) {
-	cfg = backup.Config{URL: url, Endpoint: c.String("endpoint"), Region: c.String("region")}
+func storeConfig(c *call, url string) (backup.Config, error) {
+	cfg, err := storeAccess(c)
+	if err != nil {
+		return cfg, err
+	}
+	cfg.URL, cfg.Endpoint, cfg.Region = url, c.String("endpoint"), c.String("region")
+	return cfg, asMisuse(c, cfg.Check())
+}
+
+// storeAccess returns the settings that the flags of storeAccessFlags give.
+func storeAccess(c *call) (cfg backup.Config, err error) {
 	if c.IsSet("limit") {
 		if cfg.Limit, err = c.size("--limit", strings.TrimSuffix(c.String("limit"), "/s")); err != nil {
 			return cfg, err
@@ -66,7 +82,7 @@ func storeConfig(c *call, url string) (cfg backup.Config, err error) {
 	if c.IsSet("key-file") {
 		cfg.Credentials, err = backup.ParseCredentials(text)
 	}
-	return cfg, asMisuse(c, cmp.Or(err, cfg.Check()))
+	return cfg, asMisuse(c, err)
 }
 
 // asMisuse converts an error with a hint to a usage error.

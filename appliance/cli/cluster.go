@@ -32,6 +32,7 @@ type clusterReport struct {
 
 	Conditions   []api.Condition   `json:"conditions,omitempty"`
 	Replications []api.Replication `json:"replications,omitempty"`
+	Backups      []api.BackupPlan  `json:"backups,omitempty"`
 	Space        *api.Space        `json:"space,omitempty"`
 	Lost         []api.LostData    `json:"lost,omitempty"`
 	Scrub        *api.Scrub        `json:"scrub,omitempty"`
@@ -60,6 +61,9 @@ func runClusterStatus(c *call) error {
 	}
 	if list, err := node.Replications(ctx); err == nil { // petal 0.1 has none
 		r.Replications = list
+	}
+	if list, err := node.BackupPlans(ctx); err == nil { // petal 0.2 has none
+		r.Backups = list
 	}
 	if err := c.result(r, func(w io.Writer) { showCluster(w, r) }); err != nil {
 		return err
@@ -138,6 +142,10 @@ func showCluster(w io.Writer, r clusterReport) {
 	if len(r.Replications) > 0 {
 		fmt.Fprintln(w)
 		showReplications(w, r.Replications)
+	}
+	if len(r.Backups) > 0 {
+		fmt.Fprintln(w)
+		showBackupPlans(w, r.Backups)
 	}
 	if r.Moves != nil {
 		showMoves(w, r.Moves)

@@ -72,6 +72,7 @@ func showRevocation(w io.Writer, r api.Revocation) {
 		fmt.Fprintln(w, "  the CHAP secret of discovery (`petal target chap --discovery`)")
 	}
 	list("the tokens for the replication of %s: replace them in the other cluster, and repeat `petal replicate set`", r.Replications)
+	list("the credentials and signing keys of the backup stores %s: get new credentials, remove each store, and add it again", r.BackupStores)
 	fmt.Fprintln(w, "  the webhook URL, the mail password and the key of admin.certificate, if petal.toml has them")
 	fmt.Fprintln(w, "\nThen check `petal node list`, `petal access list` and `petal replicate list` for entries that you do not recognize,\n"+
 		"and make a new backup of each node's directory.")

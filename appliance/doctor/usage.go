@@ -59,6 +59,11 @@ func (r *report) checkProtection(s *meta.State, now time.Time) {
 			replicated[id] = now.Sub(x.SentAt) < recent
 		}
 	}
+	for _, x := range meta.BackupPlans(s) { // a backup also survives the loss of the cluster
+		for _, id := range x.Disks {
+			replicated[id] = replicated[id] || now.Sub(x.SentAt) < recent
+		}
+	}
 	var withoutSnapshot, withoutReplica []string
 	for _, d := range s.Disks() {
 		if d.Replica || d.ReadOnly || d.Copy != nil || now.Sub(d.Created) < 24*time.Hour {
@@ -78,8 +83,9 @@ func (r *report) checkProtection(s *meta.State, now time.Time) {
 			phrase.Named("disk", all), phrase.Pick(len(all), "has", "have"))
 	}
 	if all := withoutReplica; len(all) > 0 {
-		r.add(noReplica, advice("see `petal replicate set --help`, or back up the data in another way"),
-			"%s %s not been replicated to another cluster in the last 8 days", phrase.Named("disk", all), phrase.Pick(len(all), "has", "have"))
+		r.add(noReplica, advice("see `petal backup set --help` and `petal replicate set --help`, or back up the data in another way"),
+			"%s %s not been backed up or replicated to another cluster in the last 8 days",
+			phrase.Named("disk", all), phrase.Pick(len(all), "has", "have"))
 	}
 }
 

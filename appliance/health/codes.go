@@ -80,6 +80,10 @@ var (
 	replicationFailing = declare("replication-failing", warning, byEvent)
 	replicationLate    = declare("replication-late", warning, recorded)
 
+	backupFailing  = declare("backup-failing", warning, byEvent)
+	backupLate     = declare("backup-late", warning, recorded)
+	backupWeakened = declare("backup-weakened", warning, onlyEvent)
+
 	notServed          = declare("not-served", critical, recordedByNode)
 	targetNotOffered   = declare("target-not-offered", critical, recorded)
 	certificateInvalid = declare("certificate-invalid", warning, recordedByNode)

@@ -72,6 +72,7 @@ func Problems(s *meta.State, f Facts) []api.Condition {
 	c.checkResync()
 	c.checkJobs()
 	c.checkReplications()
+	checkBackups(c)
 	c.checkScrub()
 	c.checkConfig()
 	return c.found

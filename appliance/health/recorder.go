@@ -23,7 +23,8 @@ const (
 
 // worsensTo maps a condition to the worse condition that can replace it. When that happens, the alert for the
 // first condition stays open.
-var worsensTo = map[Code]Code{replicationLate: replicationFailing, diskUnavailable: diskPartLost, snapshotUnavailable: snapshotLost}
+var worsensTo = map[Code]Code{replicationLate: replicationFailing, backupLate: backupFailing,
+	diskUnavailable: diskPartLost, snapshotUnavailable: snapshotLost}
 
 // Recorder records lasting conditions as troubles in the cluster state, so that they alert. It handles only
 // the conditions that have no event of their own. Each node has one Recorder. The zero value is ready for

@@ -97,6 +97,17 @@ func (all snapshotSet) deletion(s *meta.State) api.Fix {
 	if len(ended) > 0 {
 		description += ", and the replication that depends on " + phrase.Pick(len(all), "it", "them")
 	}
+	var plans []*meta.BackupPlan
+	for _, x := range all {
+		for _, plan := range meta.BackupPlansNeeding(s, x) {
+			if !slices.Contains(plans, plan) {
+				plans, command = append(plans, plan), command+fmt.Sprintf("petal backup delete %s --to %s && ", s.DiskByID(x.Disk).Name, plan.Store)
+			}
+		}
+	}
+	if len(plans) > 0 {
+		description += "; this stops backups, so repeat `petal backup set` afterwards"
+	}
 	return lossyFix(description, command+"petal snapshot delete "+strings.Join(all.names(s), " "))
 }
 

@@ -21,6 +21,7 @@ import (
 //	modeldisks_test.go     operations on disks and snapshots
 //	modeltransfer_test.go  operations that move contents out of a cluster and into one
 //	modeltrash_test.go     operations on the trash
+//	modelbackup_test.go    backups
 //	modelfaults_test.go    the conditions under which the operations run
 //	modelcheck_test.go     the checks after a phase and at the end
 //
@@ -84,6 +85,7 @@ var modelOps = []modelOp{
 	{"replicate takeover", 1, opTakeOver},
 	{"replicate yield", 0, opFailBack},
 	{"replicate delete", 0, opEndReplication},
+	{"backup and restore", 0, opBackUp},
 
 	{"fill the bricks again", 10, opFillAgain},
 	{"disk import on full bricks", 2, opImportOnFull},
@@ -155,6 +157,7 @@ type modelRun struct {
 	far   *modelSite // one node
 	disks []*shadowDisk
 	pairs []*shadowPair
+	vault *vault // nil until the first backup
 	modelFaults
 	interruptions atomic.Int64 // counts when sessions lose their connections or get them back
 

@@ -20,6 +20,7 @@ import (
 	"github.com/prometheus/common/model"
 
 	"petal/appliance/api"
+	"petal/appliance/backup/s3test"
 	"petal/target/initiator"
 )
 
@@ -95,6 +96,9 @@ func plantSecrets(t *testing.T, n *node) (secrets []string) {
 		t.Fatal(err)
 	}
 	n.ask(t, "replicate", "set", "data", "--to", there, "--to-token-file", file(other.ask(t, "access", "create", "r", "--role", "operator")))
+
+	n.ask(t, newVault(t, s3test.Start(t)).add("offsite")...)
+	secrets = append(secrets, s3test.SecretKey)
 
 	h, here := startHook(t), fmt.Sprintf("127.0.0.1:%d", freePort(t))
 	h.away.Store(true)

@@ -101,6 +101,15 @@ func (s processScript) replicate(disks string) *processMachine {
 	return other
 }
 
+// backUp backs up disk a to a new directory, which it returns.
+func (s processScript) backUp(options string) string {
+	v := newVault(s.w.t, nil)
+	s.Petal(strings.Join(v.add("s"), " "))
+	s.Petal("backup set a --to s " + options)
+	s.Petal("backup now a")
+	return v.store[0]
+}
+
 var processScenarios = map[string]func(processScript){
 	"reload-refused": func(s processScript) { s.misconfigure("[cache]", "[cash]", "systemctl reload petal") },
 	"config-ignored": func(s processScript) { s.misconfigure(`name = "n2"`, `name = "n1"`, "systemctl reload petal") },
@@ -160,6 +169,24 @@ var processScenarios = map[string]func(processScript){
 		s.Petal("node drain n3 --wait")
 		s.Petal("node remove n3")
 		s.Await(s.code)
+	},
+	"backup-failing": func(s processScript) { // the share is unmounted
+		dir := s.backUp("--every 366d")
+		s.Do(func() error { return os.Rename(dir, dir+".share") })
+		s.Petal("backup now a --no-wait")
+		s.Await(s.code)
+		s.Do(func() error { return os.Rename(dir+".share", dir) })
+	},
+	"backup-late": func(s processScript) { // the limit is too low for the data
+		s.backUp("--every 1m")
+		s.Petal("disk create log --size 32MiB")
+		s.Petal("bench iscsi://" + s.w.machines["n1"].portal + "/iqn.2026-11.petal:log/0 --fill --read 100 --time 10ms")
+		s.Petal("backup set a,log --to s --every 1m")
+		s.Petal("backup now a")
+		s.Petal("backup store set s --limit 64KiB")
+		s.Petal("backup now a --full --no-wait")
+		s.Await(s.code)
+		s.Petal("backup store set s --limit 0")
 	},
 	"replication-failing": func(s processScript) {
 		other := s.replicate("a")

@@ -130,6 +130,8 @@ func TestPrometheus(t *testing.T) {
 	}
 	d.well("replicate", "set", "demo", "--to", there, "--to-token-file", token)
 	d.well("snapshot", "create", "demo")
+	d.well(newVault(t, nil).add("s")...)
+	d.well("backup", "set", "demo", "--to", "s")
 
 	alerts := func(want ...string) {
 		t.Helper()

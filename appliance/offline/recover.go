@@ -187,6 +187,9 @@ func secretWarnings(lost cluster.LostSecrets) (out []string) {
 	if len(lost.Replications) > 0 {
 		out = append(out, "the replication of these disks fails until `petal replicate set` gets a token again: "+strings.Join(lost.Replications, ", "))
 	}
+	if len(lost.BackupStores) > 0 {
+		out = append(out, "backups to these stores fail until you run `petal backup store set` for each: "+strings.Join(lost.BackupStores, ", "))
+	}
 	if lost.Authority {
 		out = append(out, "the cluster gets a new certificate authority, and all access tokens and join tokens have to be created again")
 	}

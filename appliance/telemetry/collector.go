@@ -68,6 +68,9 @@ var (
 	descReplicaLag      = desc("petal_replication_lag_seconds", "Age of the latest replicated snapshot; absent if there is none.", "disk")
 	descReplicaFails    = desc("petal_replication_failures", "Failed attempts to replicate since the last success.", "disk")
 	descReplicaLate     = desc("petal_replication_late", "1 while the latest replicated snapshot is older than its schedule allows.", "disk")
+	descBackupAge       = desc("petal_backup_age_seconds", "Age of the snapshot in a disk's newest backup; absent if there is none.", "disk", "store")
+	descBackupFails     = desc("petal_backup_failures", "Failed attempts to back up since the last success.", "disk", "store")
+	descBackupLate      = desc("petal_backup_late", "1 while the newest backup is older than its plan allows.", "disk", "store")
 	descSchedule        = desc("petal_schedule_failing", "1 while a schedule cannot create or delete snapshots, or is late.", "schedule")
 	descNodeClock       = desc("petal_node_clock_wrong", "1 while the clock of a node differs from those of the others.", "node")
 	descScrubLinks      = desc("petal_scrub_links", "Links whose scrub is due, is overdue, or was partial because a node was down.", "state")
@@ -124,6 +127,16 @@ func (c nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	state := c.Node.State()
 	c.collectNodes(gauge, st, state)
 	gauge(descMoves, float64(len(state.Moves(time.Now()))))
+	for _, x := range meta.BackupPlans(state) {
+		b := health.BackupPlan(state, x, time.Now())
+		for _, disk := range b.Disks {
+			gauge(descBackupFails, float64(b.Failures), disk, b.Store)
+			gauge(descBackupLate, one(b.Late), disk, b.Store)
+			if b.Made != nil {
+				gauge(descBackupAge, b.Age, disk, b.Store)
+			}
+		}
+	}
 	for _, r := range health.Replications(state, time.Now()) {
 		for _, disk := range r.Disks {
 			gauge(descReplicaFails, float64(r.Failures), disk)

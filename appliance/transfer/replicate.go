@@ -77,18 +77,6 @@ func canResume(err error) bool {
 	return kind == "" || kind == api.Unreachable || kind == api.Unavailable
 }
 
-// cutsOf returns the snapshots of disks that belong to a cut, or nil if a disk has none.
-func cutsOf(s *meta.State, disks []meta.ID, cut meta.ID) (out []*meta.Snapshot) {
-	for _, id := range disks {
-		x := health.SnapshotOfCut(s, id, cut)
-		if x == nil {
-			return nil
-		}
-		out = append(out, x)
-	}
-	return out
-}
-
 // run sends one cut, and records the outcome in the cluster state.
 func (r replicator) run(t *job.Task, listed *meta.Replication) error {
 	ctx, state := t.Context(), r.node.State()
@@ -96,35 +84,21 @@ func (r replicator) run(t *job.Task, listed *meta.Replication) error {
 	if x == nil || settingsOf(x) != settingsOf(listed) {
 		return job.ErrInterrupted
 	}
-	cut := unsentCut(state, x)
-	if cut == nil {
-		return job.ErrInterrupted
+	work := shipment{progress: x.Replicated, latest: unsentCut(state, x)}
+	if work.latest != nil && canResume(t.LastError()) {
+		work.begun = cutsOf(state, x.Disks, x.Sending)
 	}
-	if begun := cutsOf(state, x.Disks, x.Sending); begun != nil && canResume(t.LastError()) {
-		cut = begun
-	}
-	now := x.Replicated
-	if now.Sending != cut[0].Cut { // record it first, so that retention keeps the snapshots
-		now.Sending = cut[0].Cut
-		if err := r.node.Submit(ctx, x.Note(now)); err != nil {
-			return err
+	work.record = func(now meta.Replicated) error { return r.node.Submit(ctx, x.Note(now)) }
+	work.send = func(cut []*meta.Snapshot) error {
+		err := r.send(t, x, cut)
+		if err == nil {
+			r.log.Info("replicated", "disks", x.Names, "snapshot", cut[0].Name, "to", x.To)
+		} else if ctx.Err() == nil {
+			r.log.Warn("not replicated; trying again", "disks", x.Names, "snapshot", cut[0].Name, "to", x.To, "error", err)
 		}
+		return err
 	}
-	err := r.send(t, x, cut)
-	switch {
-	case ctx.Err() != nil:
-		return job.ErrInterrupted // another node continues
-	case err == nil:
-		now = meta.Replicated{Sent: cut[0].Cut, SentAt: time.Now()}
-		r.log.Info("replicated", "disks", x.Names, "snapshot", cut[0].Name, "to", x.To)
-	default:
-		now.Failed, now.Advice, now.Failures = err.Error(), meta.HintOf(err), now.Failures+1
-		if now.Since.IsZero() {
-			now.Since = time.Now()
-		}
-		r.log.Warn("not replicated; trying again", "disks", x.Names, "snapshot", cut[0].Name, "to", x.To, "error", err)
-	}
-	return cmp.Or(err, r.node.Submit(ctx, x.Note(now)))
+	return work.attempt(t)
 }
 
 // send sends all snapshots of a cut, and then deletes the surplus snapshots of the replicas.
@@ -135,8 +109,7 @@ func (r replicator) send(t *job.Task, x *meta.Replication, cut []*meta.Snapshot)
 		return err
 	}
 	for i, snapshot := range cut {
-		// Each disk counts as an equal share of the progress.
-		progress := func(offset uint64) { t.Progress(uint64(i)*snapshot.Size+offset, uint64(len(cut))*snapshot.Size) }
+		progress := progressOf(t, cut, i)
 		if err := sendSnapshot(ctx, r.node, remote, snapshot, x.Names[i], x.Scheme, progress); err != nil {
 			return err
 		}

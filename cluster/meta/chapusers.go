@@ -106,6 +106,7 @@ func (n *State) reencrypt(c *metapb.Reencrypt) error {
 	for i, r := range c.Secrets {
 		if r.Token {
 			n.reencryptToken(r)
+			reencryptBackupStore(n, r)
 		} else if len(r.GuardOf) > 0 {
 			n.reencryptGuard(r)
 		} else if r.Target == "" {

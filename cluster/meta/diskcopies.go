@@ -396,10 +396,10 @@ func (n *State) forgetDisk(d *Disk) {
 	if d.Trash != nil {
 		n.trash.entries.remove(d.Trash.Number)
 	}
+	detachDisk(n, d)
 	n.disks.remove(d.ID)
 	n.reservations.remove(d.ID)
 	n.guards.remove(d.ID)
-	detachDisk(n, d)
 }
 
 // detachDisk removes the name of a disk that is deleted or goes into the trash, and ends all work that uses the disk.
@@ -407,6 +407,7 @@ func detachDisk(n *State, d *Disk) {
 	n.diskNames.remove(d.Name)
 	n.unschedule(d.ID)
 	n.unreplicate(d.ID)
+	unplanBackups(n, d.ID)
 	for i, h := range n.holds {
 		if slices.Contains(h.Disks, d.ID) {
 			n.holds = slices.Clone(n.holds)

@@ -86,6 +86,7 @@ const (
 	NoDowngrade        Feature = 4 // a node cannot join or start with an older release than the cluster has
 	Replacements       Feature = 4 // another machine can take the place of a dead node
 	Trashes            Feature = 4 // deleted disks, and the contents before a rollback or shrink, can go into a trash
+	Backups            Feature = 4 // disks are backed up to stores
 	Checkups           Feature = 4 // a node examines its machine on request, and accepts probes of the network
 	EqualBricks        Feature = 4 // a node starts without its first brick, and any brick can be removed or replaced
 	EncryptedBricks    Feature = 4 // the state records which bricks are encrypted or locked, and can require encryption

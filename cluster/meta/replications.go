@@ -23,9 +23,9 @@ type Replication struct {
 	Replicated
 }
 
-// Replicated is the progress of a replication. Sent and Sending each identify a cut, whose snapshots must be
-// kept. The snapshots of Sent are the base of the next increment. Those of Sending are needed until they have
-// arrived completely.
+// Replicated is the progress of a replication or a backup plan. Sent and Sending each identify a cut, whose
+// snapshots must be kept. The snapshots of Sent are the base of the next increment. Those of Sending are needed
+// until they have arrived completely.
 type Replicated struct {
 	Sent     ID // latest cut that has arrived; zero if none
 	SentAt   time.Time
@@ -69,7 +69,14 @@ func (x *Replication) Schedule() *Schedule {
 // Replicates reports whether a replication still needs a snapshot.
 func (s *State) Replicates(snap *Snapshot) bool {
 	x := s.Replication(snap.Disk)
-	return x != nil && (snap.Cut == x.Sent || snap.Cut == x.Sending)
+	return x != nil && x.holds(snap)
+}
+
+func (r Replicated) holds(snap *Snapshot) bool { return snap.Cut == r.Sent || snap.Cut == r.Sending }
+
+// IsBeingSent reports whether a replication or a backup plan still needs a snapshot, so that it cannot be deleted.
+func IsBeingSent(s *State, snap *Snapshot) bool {
+	return s.Replicates(snap) || len(BackupPlansNeeding(s, snap)) > 0
 }
 
 var partName = regexp.MustCompile(`\.part-[0-9a-f]{16}$`)

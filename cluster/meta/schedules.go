@@ -38,7 +38,7 @@ const (
 // Schedules returns the schedules that administrators have made, sorted by name.
 func (s *State) Schedules() []*Schedule { return s.schedules.values() }
 
-// AllSchedules returns the schedules that administrators have made, and those that replications need.
+// AllSchedules returns the schedules that administrators have made, and those that replications and backup plans need.
 func (s *State) AllSchedules() []*Schedule {
 	all := s.Schedules()
 	for _, x := range s.Replications() {
@@ -46,13 +46,19 @@ func (s *State) AllSchedules() []*Schedule {
 			all = append(all, needed)
 		}
 	}
+	for _, x := range BackupPlans(s) {
+		if !x.Follows(s) {
+			all = append(all, x.Schedule)
+		}
+	}
 	return all
 }
 
 // ScheduleSubject returns a unique name for a schedule. The schedules of all replications have the same Name,
-// so for them it appends the name of the first disk, as in "replicate/data".
+// so for them it appends the name of the first disk, as in "replicate/data". The same applies to the backup plans
+// of one store.
 func (s *State) ScheduleSubject(x *Schedule) string {
-	if x.Name == ReplicationSchedule {
+	if x.Name == ReplicationSchedule || IsBackupSchedule(s, x.Name) {
 		return x.Name + "/" + s.disks.get(x.Disks[0]).Name
 	}
 	return x.Name
@@ -74,6 +80,8 @@ func (n *State) setSchedule(c *metapb.Schedule) error {
 	switch {
 	case x.Name == ReplicationSchedule:
 		return refuse(ErrInvalid, scheduleThing(x.Name), "the name is reserved for `petal replicate`", "choose another name")
+	case IsBackupSchedule(n, x.Name):
+		return refuse(ErrInvalid, scheduleThing(x.Name), "the name is reserved for `petal backup`", "choose another name")
 	case len(x.Disks) == 0 || len(x.Disks) > MaxCutDisks:
 		return refuse(ErrInvalid, scheduleThing(x.Name), fmt.Sprintf("it has %d disks", len(x.Disks)), fmt.Sprintf("name 1 to %d disks", MaxCutDisks))
 	case x.Every < MinEvery || x.Every > maxEvery:

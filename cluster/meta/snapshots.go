@@ -446,6 +446,9 @@ func (n *State) deleteSnapshot(c *metapb.DeleteSnapshot) error {
 		return refuse(ErrInUse, snapshotThing(d.Name, c.Name), "the replication to "+x.To[0]+" needs it as the base for sending the next snapshot",
 			"wait until a later snapshot has been replicated, or run `petal replicate delete "+d.Name+"`")
 	}
+	if err := checkNotBackedUp(n, d, snap); err != nil {
+		return err
+	}
 	switch x := n.CopyOf(d.ID); {
 	case d.Copy != nil: // the snapshot is a twin
 		return d.checkWhole()
@@ -496,6 +499,7 @@ func (s *State) encodeSnapshots(p *metapb.State) {
 	}
 	p.Schedules = mapAll(s.Schedules(), (*Schedule).Command)
 	p.Replications = mapAll(s.Replications(), (*Replication).encode)
+	encodeBackups(s, p)
 	for _, h := range s.holds {
 		p.Holds = append(p.Holds, &metapb.Hold{Cut: h.Cut[:], Reads: h.Reads, Disks: encodeIDs(h.Disks)})
 	}
@@ -548,7 +552,7 @@ func (s *State) decodeSnapshots(p *metapb.State) error {
 		}
 		s.setHold(h)
 	}
-	return nil
+	return decodeBackups(s, p)
 }
 
 // renameSnapshot changes the name of a snapshot. Clones and replications do not refer to a snapshot by name,

@@ -74,7 +74,9 @@ type State struct {
 	remembered   []remembered // oldest first, at most MaxRemembered; replaced, not modified
 	snapshots    snapshotTable
 	schedules    table[string, *Schedule, byText]
-	replications table[ID, *Replication, byID]   // the key is the ID of the replication's first disk
+	replications table[ID, *Replication, byID] // the key is the ID of the replication's first disk
+	backupStores table[string, *BackupStore, byText]
+	backupPlans  table[ID, *BackupPlan, byID]
 	guards       table[ID, *Guard, byID]         // of disks that are in no target
 	troubles     table[string, *Trouble, byText] // by kind and subject
 	holds        []Hold                          // oldest first; replaced, not modified

@@ -90,6 +90,12 @@ var (
 		timeout:  func(t times.Times) time.Duration { return ClockTimeout(t) + 5*time.Second },
 		argument: extensible[None](), answer: raw[[]byte]()}
 
+	// Directory asks a node whether it sees a file that the asking node has just created in the directory of a backup
+	// store, and can write beside it. The argument is the file's path. The answer is empty, or an api.Error in JSON.
+	Directory = Question[string, []byte]{kind: wire.Ask, code: 143, feature: meta.Backups, inContact: true,
+		timeout:  func(times.Times) time.Duration { return 10 * time.Second },
+		argument: raw[string](), answer: raw[[]byte]()}
+
 	// Clock asks for the wall clock, in Unix milliseconds.
 	Clock = Question[None, int64]{kind: wire.Ask, code: 190, feature: meta.Questions, inContact: true, timeout: ClockTimeout,
 		argument: extensible[None](), answer: fixed[int64]()}

@@ -11,8 +11,9 @@ import (
 // idleSchedules remembers the schedules that had no work. Finding the work of a schedule visits all snapshots of
 // its disks, which is too slow to repeat every few seconds for thousands of disks.
 type idleSchedules struct {
-	state   *meta.State
-	changed map[meta.ID]bool // disks whose snapshots or automatic locks have changed since the previous round
+	state    *meta.State
+	changed  map[meta.ID]bool // disks whose snapshots or automatic locks have changed since the previous round
+	backedUp map[meta.ID]bool // disks that have a backup plan
 
 	// These map each idle schedule to the start of the period in which it had no work, for the previous round
 	// and for the current one. A pointer can serve as the key because a schedule is never modified, only
@@ -22,7 +23,12 @@ type idleSchedules struct {
 
 // follow prepares for a round of calls to the method work, which will use the state s.
 func (c *idleSchedules) follow(s *meta.State) {
-	c.changed = map[meta.ID]bool{}
+	c.changed, c.backedUp = map[meta.ID]bool{}, map[meta.ID]bool{}
+	for _, x := range meta.BackupPlans(s) {
+		for _, id := range x.Disks {
+			c.backedUp[id] = true
+		}
+	}
 	if len(c.now) > 0 {
 		s.SnapshotsSince(c.state, func(then, now *meta.Snapshot) { c.changed[cmp.Or(now, then).Disk] = true })
 		meta.AutoLocksSince(s, c.state, func(then, now *meta.AutoLock) { c.changed[cmp.Or(now, then).Disk] = true })
@@ -39,9 +45,9 @@ func (c *idleSchedules) work(x *meta.Schedule, zone *time.Location, now time.Tim
 		_, due = dueAt(s, x, zone, now)
 		prunes = len(prunable(s, x, zone)) > 0
 	}
-	// An expired snapshot is kept while a replication or a copy reads it. The replication or copy can stop needing
+	// An expired snapshot is kept while a replication, a backup or a copy reads it. These can stop needing
 	// it without a change to any snapshot, so the schedules of such disks are never remembered as idle.
-	retains := func(id meta.ID) bool { return s.Replication(id) != nil || s.CopyOf(id) != nil }
+	retains := func(id meta.ID) bool { return s.Replication(id) != nil || s.CopyOf(id) != nil || c.backedUp[id] }
 	if !due && !prunes && !slices.ContainsFunc(x.Disks, retains) {
 		c.now[x] = at
 	}

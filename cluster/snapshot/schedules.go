@@ -122,7 +122,7 @@ func except(refusal meta.Kind, err error) error {
 }
 
 // prunable returns the expired snapshots of a schedule, except those that are locked, and those that a
-// replication, a running copy or an automatic lock still reads.
+// replication, a backup, a running copy or an automatic lock still reads.
 func prunable(s *meta.State, x *meta.Schedule, zone *time.Location) (out []*meta.Snapshot) {
 	for _, id := range x.Disks {
 		to, held := s.CopyOf(id), meta.AutoLockHeld(s, id)
@@ -130,7 +130,7 @@ func prunable(s *meta.State, x *meta.Schedule, zone *time.Location) (out []*meta
 			if snap.Locked() || slices.Contains(held, snap) {
 				return true
 			}
-			return s.Replicates(snap) || to != nil && to.Copy.Snapshot == snap.Name && to.Copy.Waits == ""
+			return meta.IsBeingSent(s, snap) || to != nil && to.Copy.Snapshot == snap.Name && to.Copy.Waits == ""
 		})...)
 	}
 	return out

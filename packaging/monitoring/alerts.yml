@@ -175,6 +175,24 @@ groups:
           summary: "Disks of {{ $labels.job }} whose newest snapshot at the other cluster is older than promised: {{ $value }}."
           description: "`petal replicate list` shows how old it is, and whether snapshots are created and sent."
 
+      - alert: PetalBackupFailing
+        expr: count by (job, store) (max by (job, store, disk) (petal_backup_failures and on (job, instance) petal_quorum == 1) > 0)
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Disks of {{ $labels.job }} whose backups to {{ $labels.store }} fail: {{ $value }}."
+          description: "`petal backup show` says why, and what to do."
+
+      - alert: PetalBackupLate
+        expr: |
+          count by (job, store) (max by (job, store, disk) (petal_backup_late and on (job, instance) petal_quorum == 1) == 1
+            unless max by (job, store, disk) (petal_backup_failures and on (job, instance) petal_quorum == 1) > 0)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Disks of {{ $labels.job }} whose newest backup in {{ $labels.store }} is older than planned: {{ $value }}."
+          description: "`petal backup show` shows how old it is, and whether a backup is running."
+
       - alert: PetalScheduleFailing
         expr: max by (job, schedule) (petal_schedule_failing and on (job, instance) petal_quorum == 1) == 1
         for: 5m

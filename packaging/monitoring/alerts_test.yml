@@ -395,6 +395,21 @@ tests:
           - {labels: 'ALERTS{alertname="PetalReplicationFailing", alertstate="firing", severity="warning", job="petal"}', value: 1}
           - {labels: 'ALERTS{alertname="PetalNotificationsFailing", alertstate="firing", severity="warning", job="petal", receiver="mail"}', value: 1}
 
+  - name: the backups to one store fail, and those to another are late
+    interval: 1m
+    input_series:
+      - {series: 'petal_quorum{job="petal", instance="a"}', values: 1x30}
+      - {series: 'petal_backup_failures{job="petal", instance="a", disk="d", store="s"}', values: 1+1x30}
+      - {series: 'petal_backup_late{job="petal", instance="a", disk="d", store="s"}', values: 1x30}
+      - {series: 'petal_backup_failures{job="petal", instance="a", disk="d", store="t"}', values: 0x30}
+      - {series: 'petal_backup_late{job="petal", instance="a", disk="d", store="t"}', values: 1x30}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="PetalBackupFailing", alertstate="firing", severity="warning", job="petal", store="s"}', value: 1}
+          - {labels: 'ALERTS{alertname="PetalBackupLate", alertstate="firing", severity="warning", job="petal", store="t"}', value: 1}
+
   - name: a schedule fails, a replication is late and a clock is wrong, for ten minutes
     interval: 1m
     input_series:

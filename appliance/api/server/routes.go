@@ -24,7 +24,7 @@ func routes(s api.Service) []route {
 	return slices.Concat(diskRoutes(s), snapshotRoutes(s), targetRoutes(s), hostRoutes(s), nodeRoutes(s), clusterRoutes(s),
 		optional(s, contentsRoutes), optional(s, replicationRoutes), optional(s, monitorRoutes), optional(s, syncRoutes),
 		optional(s, jobRoutes), optional(s, conditionRoutes), optional(s, doctorRoutes),
-		optional(s, trashRoutes))
+		optional(s, trashRoutes), optional(s, backupRoutes))
 }
 
 // optional returns the routes of the interface S, or none if s does not implement it.

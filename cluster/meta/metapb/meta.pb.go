@@ -269,7 +269,7 @@ func (x EmptyTrash_Reason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EmptyTrash_Reason.Descriptor instead.
 func (EmptyTrash_Reason) EnumDescriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{139, 0}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{146, 0}
 }
 
 // Record is one record of the log. Its parts become durable together.
@@ -718,6 +718,8 @@ type State struct {
 	PendingSchedules    []*PendingSchedule     `protobuf:"bytes,422,rep,name=pending_schedules,json=pendingSchedules,proto3" json:"pending_schedules,omitempty"` // by name
 	AutoLocks           []*AutoLock            `protobuf:"bytes,423,rep,name=auto_locks,json=autoLocks,proto3" json:"auto_locks,omitempty"`                      // by disk
 	Replications        []*Replication         `protobuf:"bytes,140,rep,name=replications,proto3" json:"replications,omitempty"`                                 // by their first disks
+	BackupStores        []*BackupStore         `protobuf:"bytes,430,rep,name=backup_stores,json=backupStores,proto3" json:"backup_stores,omitempty"`             // by name
+	BackupPlans         []*BackupPlan          `protobuf:"bytes,431,rep,name=backup_plans,json=backupPlans,proto3" json:"backup_plans,omitempty"`                // by id
 	Shards              []*Shards              `protobuf:"bytes,150,rep,name=shards,proto3" json:"shards,omitempty"`                                             // of all links with parity
 	Scrub               *Scrub                 `protobuf:"bytes,151,opt,name=scrub,proto3" json:"scrub,omitempty"`                                               // absent: the defaults
 	Scrubbed            []*Scrubbed            `protobuf:"bytes,152,rep,name=scrubbed,proto3" json:"scrubbed,omitempty"`                                         // by link
@@ -1044,6 +1046,20 @@ func (x *State) GetAutoLocks() []*AutoLock {
 func (x *State) GetReplications() []*Replication {
 	if x != nil {
 		return x.Replications
+	}
+	return nil
+}
+
+func (x *State) GetBackupStores() []*BackupStore {
+	if x != nil {
+		return x.BackupStores
+	}
+	return nil
+}
+
+func (x *State) GetBackupPlans() []*BackupPlan {
+	if x != nil {
+		return x.BackupPlans
 	}
 	return nil
 }
@@ -4446,7 +4462,7 @@ func (x *Replication) GetScheme() string {
 	return ""
 }
 
-// Replicated is the progress of a replication.
+// Replicated is the progress of a replication or a backup plan.
 type Replicated struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Sent          []byte                 `protobuf:"bytes,1,opt,name=sent,proto3" json:"sent,omitempty"`                          // latest cut that has arrived; empty if none
@@ -4539,6 +4555,504 @@ func (x *Replicated) GetAdvice() string {
 	return ""
 }
 
+// BackupStore is a bucket or a directory that receives backups. Since petal 0.3.
+type BackupStore struct {
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Name             string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Url              string                 `protobuf:"bytes,2,opt,name=url,proto3" json:"url,omitempty"` // s3://BUCKET/PATH, or the absolute path of a directory
+	Endpoint         string                 `protobuf:"bytes,3,opt,name=endpoint,proto3" json:"endpoint,omitempty"`
+	Region           string                 `protobuf:"bytes,4,opt,name=region,proto3" json:"region,omitempty"`
+	Ca               []byte                 `protobuf:"bytes,5,opt,name=ca,proto3" json:"ca,omitempty"`                                                     // certificates in PEM that verify the endpoint; empty means those of the system
+	Recipients       []string               `protobuf:"bytes,6,rep,name=recipients,proto3" json:"recipients,omitempty"`                                     // public keys for which backups are encrypted
+	EncryptedSecrets []byte                 `protobuf:"bytes,7,opt,name=encrypted_secrets,json=encryptedSecrets,proto3" json:"encrypted_secrets,omitempty"` // credentials and signing key; the additional data is "backup"
+	Origin           string                 `protobuf:"bytes,8,opt,name=origin,proto3" json:"origin,omitempty"`                                             // fingerprint of the signing key
+	Limit            uint64                 `protobuf:"varint,9,opt,name=limit,proto3" json:"limit,omitempty"`                                              // bytes per second; 0 means none
+	Locks            bool                   `protobuf:"varint,10,opt,name=locks,proto3" json:"locks,omitempty"`                                             // the bucket can lock objects
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *BackupStore) Reset() {
+	*x = BackupStore{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BackupStore) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BackupStore) ProtoMessage() {}
+
+func (x *BackupStore) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BackupStore.ProtoReflect.Descriptor instead.
+func (*BackupStore) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{47}
+}
+
+func (x *BackupStore) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *BackupStore) GetUrl() string {
+	if x != nil {
+		return x.Url
+	}
+	return ""
+}
+
+func (x *BackupStore) GetEndpoint() string {
+	if x != nil {
+		return x.Endpoint
+	}
+	return ""
+}
+
+func (x *BackupStore) GetRegion() string {
+	if x != nil {
+		return x.Region
+	}
+	return ""
+}
+
+func (x *BackupStore) GetCa() []byte {
+	if x != nil {
+		return x.Ca
+	}
+	return nil
+}
+
+func (x *BackupStore) GetRecipients() []string {
+	if x != nil {
+		return x.Recipients
+	}
+	return nil
+}
+
+func (x *BackupStore) GetEncryptedSecrets() []byte {
+	if x != nil {
+		return x.EncryptedSecrets
+	}
+	return nil
+}
+
+func (x *BackupStore) GetOrigin() string {
+	if x != nil {
+		return x.Origin
+	}
+	return ""
+}
+
+func (x *BackupStore) GetLimit() uint64 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *BackupStore) GetLocks() bool {
+	if x != nil {
+		return x.Locks
+	}
+	return false
+}
+
+// SetBackupStore adds a store, or changes an existing one.
+type SetBackupStore struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Store         *BackupStore           `protobuf:"bytes,1,opt,name=store,proto3" json:"store,omitempty"`
+	Replaces      []byte                 `protobuf:"bytes,2,opt,name=replaces,proto3" json:"replaces,omitempty"` // encrypted_secrets of the store to change; empty to add a store
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetBackupStore) Reset() {
+	*x = SetBackupStore{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetBackupStore) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetBackupStore) ProtoMessage() {}
+
+func (x *SetBackupStore) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetBackupStore.ProtoReflect.Descriptor instead.
+func (*SetBackupStore) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{48}
+}
+
+func (x *SetBackupStore) GetStore() *BackupStore {
+	if x != nil {
+		return x.Store
+	}
+	return nil
+}
+
+func (x *SetBackupStore) GetReplaces() []byte {
+	if x != nil {
+		return x.Replaces
+	}
+	return nil
+}
+
+type RemoveBackupStore struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveBackupStore) Reset() {
+	*x = RemoveBackupStore{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveBackupStore) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveBackupStore) ProtoMessage() {}
+
+func (x *RemoveBackupStore) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveBackupStore.ProtoReflect.Descriptor instead.
+func (*RemoveBackupStore) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{49}
+}
+
+func (x *RemoveBackupStore) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+// BackupPlan backs up some disks to a store. Since petal 0.3.
+type BackupPlan struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Id     []byte                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Disks  [][]byte               `protobuf:"bytes,2,rep,name=disks,proto3" json:"disks,omitempty"` // backed up as of the same moment
+	Store  string                 `protobuf:"bytes,3,opt,name=store,proto3" json:"store,omitempty"`
+	EveryS uint64                 `protobuf:"varint,4,opt,name=every_s,json=everyS,proto3" json:"every_s,omitempty"`
+	AtS    uint32                 `protobuf:"varint,5,opt,name=at_s,json=atS,proto3" json:"at_s,omitempty"` // as in Schedule
+	Zone   string                 `protobuf:"bytes,6,opt,name=zone,proto3" json:"zone,omitempty"`
+	KeepS  uint64                 `protobuf:"varint,7,opt,name=keep_s,json=keepS,proto3" json:"keep_s,omitempty"`
+	Lock   bool                   `protobuf:"varint,8,opt,name=lock,proto3" json:"lock,omitempty"`
+	// The command ignores the remaining fields.
+	CreatedMs     int64         `protobuf:"varint,9,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"`
+	Now           *Replicated   `protobuf:"bytes,10,opt,name=now,proto3" json:"now,omitempty"`
+	Last          *BackupResult `protobuf:"bytes,11,opt,name=last,proto3" json:"last,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BackupPlan) Reset() {
+	*x = BackupPlan{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BackupPlan) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BackupPlan) ProtoMessage() {}
+
+func (x *BackupPlan) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BackupPlan.ProtoReflect.Descriptor instead.
+func (*BackupPlan) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{50}
+}
+
+func (x *BackupPlan) GetId() []byte {
+	if x != nil {
+		return x.Id
+	}
+	return nil
+}
+
+func (x *BackupPlan) GetDisks() [][]byte {
+	if x != nil {
+		return x.Disks
+	}
+	return nil
+}
+
+func (x *BackupPlan) GetStore() string {
+	if x != nil {
+		return x.Store
+	}
+	return ""
+}
+
+func (x *BackupPlan) GetEveryS() uint64 {
+	if x != nil {
+		return x.EveryS
+	}
+	return 0
+}
+
+func (x *BackupPlan) GetAtS() uint32 {
+	if x != nil {
+		return x.AtS
+	}
+	return 0
+}
+
+func (x *BackupPlan) GetZone() string {
+	if x != nil {
+		return x.Zone
+	}
+	return ""
+}
+
+func (x *BackupPlan) GetKeepS() uint64 {
+	if x != nil {
+		return x.KeepS
+	}
+	return 0
+}
+
+func (x *BackupPlan) GetLock() bool {
+	if x != nil {
+		return x.Lock
+	}
+	return false
+}
+
+func (x *BackupPlan) GetCreatedMs() int64 {
+	if x != nil {
+		return x.CreatedMs
+	}
+	return 0
+}
+
+func (x *BackupPlan) GetNow() *Replicated {
+	if x != nil {
+		return x.Now
+	}
+	return nil
+}
+
+func (x *BackupPlan) GetLast() *BackupResult {
+	if x != nil {
+		return x.Last
+	}
+	return nil
+}
+
+// BackupResult describes the backups of one cut.
+type BackupResult struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Bytes         uint64                 `protobuf:"varint,1,opt,name=bytes,proto3" json:"bytes,omitempty"` // stored for all disks
+	Full          bool                   `protobuf:"varint,2,opt,name=full,proto3" json:"full,omitempty"`   // at least one disk began a new chain
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BackupResult) Reset() {
+	*x = BackupResult{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BackupResult) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BackupResult) ProtoMessage() {}
+
+func (x *BackupResult) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BackupResult.ProtoReflect.Descriptor instead.
+func (*BackupResult) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{51}
+}
+
+func (x *BackupResult) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *BackupResult) GetFull() bool {
+	if x != nil {
+		return x.Full
+	}
+	return false
+}
+
+type RemoveBackupPlan struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            []byte                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveBackupPlan) Reset() {
+	*x = RemoveBackupPlan{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveBackupPlan) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveBackupPlan) ProtoMessage() {}
+
+func (x *RemoveBackupPlan) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveBackupPlan.ProtoReflect.Descriptor instead.
+func (*RemoveBackupPlan) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{52}
+}
+
+func (x *RemoveBackupPlan) GetId() []byte {
+	if x != nil {
+		return x.Id
+	}
+	return nil
+}
+
+// NoteBackup records the progress of a backup plan.
+type NoteBackup struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            []byte                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Now           *Replicated            `protobuf:"bytes,2,opt,name=now,proto3" json:"now,omitempty"`
+	Result        *BackupResult          `protobuf:"bytes,3,opt,name=result,proto3" json:"result,omitempty"` // used if now.sent has changed
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NoteBackup) Reset() {
+	*x = NoteBackup{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NoteBackup) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NoteBackup) ProtoMessage() {}
+
+func (x *NoteBackup) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NoteBackup.ProtoReflect.Descriptor instead.
+func (*NoteBackup) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{53}
+}
+
+func (x *NoteBackup) GetId() []byte {
+	if x != nil {
+		return x.Id
+	}
+	return nil
+}
+
+func (x *NoteBackup) GetNow() *Replicated {
+	if x != nil {
+		return x.Now
+	}
+	return nil
+}
+
+func (x *NoteBackup) GetResult() *BackupResult {
+	if x != nil {
+		return x.Result
+	}
+	return nil
+}
+
 // Hold makes new writes to some disks wait while the barriers before a cut complete.
 type Hold struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4551,7 +5065,7 @@ type Hold struct {
 
 func (x *Hold) Reset() {
 	*x = Hold{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4563,7 +5077,7 @@ func (x *Hold) String() string {
 func (*Hold) ProtoMessage() {}
 
 func (x *Hold) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4576,7 +5090,7 @@ func (x *Hold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hold.ProtoReflect.Descriptor instead.
 func (*Hold) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{47}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Hold) GetCut() []byte {
@@ -4631,7 +5145,7 @@ type Disk struct {
 
 func (x *Disk) Reset() {
 	*x = Disk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4643,7 +5157,7 @@ func (x *Disk) String() string {
 func (*Disk) ProtoMessage() {}
 
 func (x *Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4656,7 +5170,7 @@ func (x *Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Disk.ProtoReflect.Descriptor instead.
 func (*Disk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{48}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Disk) GetId() []byte {
@@ -4832,7 +5346,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4844,7 +5358,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4857,7 +5371,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{49}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Limits) GetIops() uint64 {
@@ -4899,7 +5413,7 @@ type DiskCopy struct {
 
 func (x *DiskCopy) Reset() {
 	*x = DiskCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4911,7 +5425,7 @@ func (x *DiskCopy) String() string {
 func (*DiskCopy) ProtoMessage() {}
 
 func (x *DiskCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4924,7 +5438,7 @@ func (x *DiskCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskCopy.ProtoReflect.Descriptor instead.
 func (*DiskCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{50}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *DiskCopy) GetOf() []byte {
@@ -5001,7 +5515,7 @@ type Conversion struct {
 
 func (x *Conversion) Reset() {
 	*x = Conversion{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5013,7 +5527,7 @@ func (x *Conversion) String() string {
 func (*Conversion) ProtoMessage() {}
 
 func (x *Conversion) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5026,7 +5540,7 @@ func (x *Conversion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Conversion.ProtoReflect.Descriptor instead.
 func (*Conversion) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{51}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Conversion) GetBase() string {
@@ -5054,7 +5568,7 @@ type Lun struct {
 
 func (x *Lun) Reset() {
 	*x = Lun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5066,7 +5580,7 @@ func (x *Lun) String() string {
 func (*Lun) ProtoMessage() {}
 
 func (x *Lun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5079,7 +5593,7 @@ func (x *Lun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lun.ProtoReflect.Descriptor instead.
 func (*Lun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{52}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Lun) GetNumber() uint32 {
@@ -5117,7 +5631,7 @@ type Chap struct {
 
 func (x *Chap) Reset() {
 	*x = Chap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5129,7 +5643,7 @@ func (x *Chap) String() string {
 func (*Chap) ProtoMessage() {}
 
 func (x *Chap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5142,7 +5656,7 @@ func (x *Chap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Chap.ProtoReflect.Descriptor instead.
 func (*Chap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{53}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Chap) GetUser() string {
@@ -5190,7 +5704,7 @@ type Target struct {
 
 func (x *Target) Reset() {
 	*x = Target{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5202,7 +5716,7 @@ func (x *Target) String() string {
 func (*Target) ProtoMessage() {}
 
 func (x *Target) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5215,7 +5729,7 @@ func (x *Target) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Target.ProtoReflect.Descriptor instead.
 func (*Target) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{54}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Target) GetName() string {
@@ -5291,7 +5805,7 @@ type InitiatorGroup struct {
 
 func (x *InitiatorGroup) Reset() {
 	*x = InitiatorGroup{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5303,7 +5817,7 @@ func (x *InitiatorGroup) String() string {
 func (*InitiatorGroup) ProtoMessage() {}
 
 func (x *InitiatorGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5316,7 +5830,7 @@ func (x *InitiatorGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitiatorGroup.ProtoReflect.Descriptor instead.
 func (*InitiatorGroup) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{55}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *InitiatorGroup) GetName() string {
@@ -5344,7 +5858,7 @@ type ChapUser struct {
 
 func (x *ChapUser) Reset() {
 	*x = ChapUser{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5356,7 +5870,7 @@ func (x *ChapUser) String() string {
 func (*ChapUser) ProtoMessage() {}
 
 func (x *ChapUser) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5369,7 +5883,7 @@ func (x *ChapUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChapUser.ProtoReflect.Descriptor instead.
 func (*ChapUser) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{56}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ChapUser) GetWho() string {
@@ -5399,7 +5913,7 @@ type ChangeGroup struct {
 
 func (x *ChangeGroup) Reset() {
 	*x = ChangeGroup{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5411,7 +5925,7 @@ func (x *ChangeGroup) String() string {
 func (*ChangeGroup) ProtoMessage() {}
 
 func (x *ChangeGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5424,7 +5938,7 @@ func (x *ChangeGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeGroup.ProtoReflect.Descriptor instead.
 func (*ChangeGroup) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{57}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ChangeGroup) GetName() string {
@@ -5468,7 +5982,7 @@ type LimitTarget struct {
 
 func (x *LimitTarget) Reset() {
 	*x = LimitTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5480,7 +5994,7 @@ func (x *LimitTarget) String() string {
 func (*LimitTarget) ProtoMessage() {}
 
 func (x *LimitTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5493,7 +6007,7 @@ func (x *LimitTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget.ProtoReflect.Descriptor instead.
 func (*LimitTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{58}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *LimitTarget) GetTarget() string {
@@ -5536,7 +6050,7 @@ type MaskLun struct {
 
 func (x *MaskLun) Reset() {
 	*x = MaskLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5548,7 +6062,7 @@ func (x *MaskLun) String() string {
 func (*MaskLun) ProtoMessage() {}
 
 func (x *MaskLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5561,7 +6075,7 @@ func (x *MaskLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MaskLun.ProtoReflect.Descriptor instead.
 func (*MaskLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{59}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *MaskLun) GetTarget() string {
@@ -5603,7 +6117,7 @@ type SetChapUser struct {
 
 func (x *SetChapUser) Reset() {
 	*x = SetChapUser{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5615,7 +6129,7 @@ func (x *SetChapUser) String() string {
 func (*SetChapUser) ProtoMessage() {}
 
 func (x *SetChapUser) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5628,7 +6142,7 @@ func (x *SetChapUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChapUser.ProtoReflect.Descriptor instead.
 func (*SetChapUser) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{60}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *SetChapUser) GetTarget() string {
@@ -5665,7 +6179,7 @@ type RenameTarget struct {
 
 func (x *RenameTarget) Reset() {
 	*x = RenameTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5677,7 +6191,7 @@ func (x *RenameTarget) String() string {
 func (*RenameTarget) ProtoMessage() {}
 
 func (x *RenameTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5690,7 +6204,7 @@ func (x *RenameTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameTarget.ProtoReflect.Descriptor instead.
 func (*RenameTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{61}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *RenameTarget) GetName() string {
@@ -5738,7 +6252,7 @@ type Reencrypt struct {
 
 func (x *Reencrypt) Reset() {
 	*x = Reencrypt{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5750,7 +6264,7 @@ func (x *Reencrypt) String() string {
 func (*Reencrypt) ProtoMessage() {}
 
 func (x *Reencrypt) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5763,7 +6277,7 @@ func (x *Reencrypt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reencrypt.ProtoReflect.Descriptor instead.
 func (*Reencrypt) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{62}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Reencrypt) GetSecrets() []*Reencrypted {
@@ -5778,7 +6292,7 @@ type Reencrypted struct {
 	Target        string                 `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"` // empty: discovery
 	Was           []byte                 `protobuf:"bytes,2,opt,name=was,proto3" json:"was,omitempty"`
 	Now           []byte                 `protobuf:"bytes,3,opt,name=now,proto3" json:"now,omitempty"`
-	Token         bool                   `protobuf:"varint,160,opt,name=token,proto3" json:"token,omitempty"`                   // the secret is the token of a replication; target is ignored
+	Token         bool                   `protobuf:"varint,160,opt,name=token,proto3" json:"token,omitempty"`                   // the secret belongs to a replication or a backup store; target is ignored
 	GuardOf       []byte                 `protobuf:"bytes,260,opt,name=guard_of,json=guardOf,proto3" json:"guard_of,omitempty"` // the secret is in the stored guard of this disk; target is ignored
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5786,7 +6300,7 @@ type Reencrypted struct {
 
 func (x *Reencrypted) Reset() {
 	*x = Reencrypted{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5798,7 +6312,7 @@ func (x *Reencrypted) String() string {
 func (*Reencrypted) ProtoMessage() {}
 
 func (x *Reencrypted) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5811,7 +6325,7 @@ func (x *Reencrypted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reencrypted.ProtoReflect.Descriptor instead.
 func (*Reencrypted) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{63}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Reencrypted) GetTarget() string {
@@ -5860,7 +6374,7 @@ type Reservation struct {
 
 func (x *Reservation) Reset() {
 	*x = Reservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5872,7 +6386,7 @@ func (x *Reservation) String() string {
 func (*Reservation) ProtoMessage() {}
 
 func (x *Reservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5885,7 +6399,7 @@ func (x *Reservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reservation.ProtoReflect.Descriptor instead.
 func (*Reservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{64}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Reservation) GetDisk() []byte {
@@ -5921,7 +6435,7 @@ type Retired struct {
 
 func (x *Retired) Reset() {
 	*x = Retired{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5933,7 +6447,7 @@ func (x *Retired) String() string {
 func (*Retired) ProtoMessage() {}
 
 func (x *Retired) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5946,7 +6460,7 @@ func (x *Retired) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retired.ProtoReflect.Descriptor instead.
 func (*Retired) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{65}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Retired) GetTarget() string {
@@ -6034,6 +6548,11 @@ type Command struct {
 	//	*Command_SetReplication
 	//	*Command_RemoveReplication
 	//	*Command_NoteReplicated
+	//	*Command_SetBackupStore
+	//	*Command_RemoveBackupStore
+	//	*Command_SetBackupPlan
+	//	*Command_RemoveBackupPlan
+	//	*Command_NoteBackup
 	//	*Command_StepCopy
 	//	*Command_MoveShards
 	//	*Command_ShardsChecked
@@ -6073,7 +6592,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6085,7 +6604,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6098,7 +6617,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{66}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Command) GetKind() isCommand_Kind {
@@ -6648,6 +7167,51 @@ func (x *Command) GetNoteReplicated() *NoteReplicated {
 	return nil
 }
 
+func (x *Command) GetSetBackupStore() *SetBackupStore {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_SetBackupStore); ok {
+			return x.SetBackupStore
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetRemoveBackupStore() *RemoveBackupStore {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_RemoveBackupStore); ok {
+			return x.RemoveBackupStore
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetSetBackupPlan() *BackupPlan {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_SetBackupPlan); ok {
+			return x.SetBackupPlan
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetRemoveBackupPlan() *RemoveBackupPlan {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_RemoveBackupPlan); ok {
+			return x.RemoveBackupPlan
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetNoteBackup() *NoteBackup {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_NoteBackup); ok {
+			return x.NoteBackup
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetStepCopy() *StepCopy {
 	if x != nil {
 		if x, ok := x.Kind.(*Command_StepCopy); ok {
@@ -7158,6 +7722,26 @@ type Command_NoteReplicated struct {
 	NoteReplicated *NoteReplicated `protobuf:"bytes,142,opt,name=note_replicated,json=noteReplicated,proto3,oneof"`
 }
 
+type Command_SetBackupStore struct {
+	SetBackupStore *SetBackupStore `protobuf:"bytes,430,opt,name=set_backup_store,json=setBackupStore,proto3,oneof"`
+}
+
+type Command_RemoveBackupStore struct {
+	RemoveBackupStore *RemoveBackupStore `protobuf:"bytes,431,opt,name=remove_backup_store,json=removeBackupStore,proto3,oneof"`
+}
+
+type Command_SetBackupPlan struct {
+	SetBackupPlan *BackupPlan `protobuf:"bytes,432,opt,name=set_backup_plan,json=setBackupPlan,proto3,oneof"`
+}
+
+type Command_RemoveBackupPlan struct {
+	RemoveBackupPlan *RemoveBackupPlan `protobuf:"bytes,433,opt,name=remove_backup_plan,json=removeBackupPlan,proto3,oneof"`
+}
+
+type Command_NoteBackup struct {
+	NoteBackup *NoteBackup `protobuf:"bytes,434,opt,name=note_backup,json=noteBackup,proto3,oneof"`
+}
+
 type Command_StepCopy struct {
 	StepCopy *StepCopy `protobuf:"bytes,132,opt,name=step_copy,json=stepCopy,proto3,oneof"`
 }
@@ -7390,6 +7974,16 @@ func (*Command_RemoveReplication) isCommand_Kind() {}
 
 func (*Command_NoteReplicated) isCommand_Kind() {}
 
+func (*Command_SetBackupStore) isCommand_Kind() {}
+
+func (*Command_RemoveBackupStore) isCommand_Kind() {}
+
+func (*Command_SetBackupPlan) isCommand_Kind() {}
+
+func (*Command_RemoveBackupPlan) isCommand_Kind() {}
+
+func (*Command_NoteBackup) isCommand_Kind() {}
+
 func (*Command_StepCopy) isCommand_Kind() {}
 
 func (*Command_MoveShards) isCommand_Kind() {}
@@ -7463,7 +8057,7 @@ type Init struct {
 
 func (x *Init) Reset() {
 	*x = Init{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7475,7 +8069,7 @@ func (x *Init) String() string {
 func (*Init) ProtoMessage() {}
 
 func (x *Init) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7488,7 +8082,7 @@ func (x *Init) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Init.ProtoReflect.Descriptor instead.
 func (*Init) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{67}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Init) GetClusterId() []byte {
@@ -7576,7 +8170,7 @@ type Start struct {
 
 func (x *Start) Reset() {
 	*x = Start{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7588,7 +8182,7 @@ func (x *Start) String() string {
 func (*Start) ProtoMessage() {}
 
 func (x *Start) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7601,7 +8195,7 @@ func (x *Start) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Start.ProtoReflect.Descriptor instead.
 func (*Start) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{68}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Start) GetNode() uint32 {
@@ -7706,7 +8300,7 @@ type SeenLink struct {
 
 func (x *SeenLink) Reset() {
 	*x = SeenLink{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7718,7 +8312,7 @@ func (x *SeenLink) String() string {
 func (*SeenLink) ProtoMessage() {}
 
 func (x *SeenLink) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7731,7 +8325,7 @@ func (x *SeenLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeenLink.ProtoReflect.Descriptor instead.
 func (*SeenLink) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{69}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *SeenLink) GetGmap() uint32 {
@@ -7773,7 +8367,7 @@ type Join struct {
 
 func (x *Join) Reset() {
 	*x = Join{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7785,7 +8379,7 @@ func (x *Join) String() string {
 func (*Join) ProtoMessage() {}
 
 func (x *Join) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7798,7 +8392,7 @@ func (x *Join) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Join.ProtoReflect.Descriptor instead.
 func (*Join) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{70}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Join) GetTokenHash() []byte {
@@ -7881,7 +8475,7 @@ type ReplaceNode struct {
 
 func (x *ReplaceNode) Reset() {
 	*x = ReplaceNode{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7893,7 +8487,7 @@ func (x *ReplaceNode) String() string {
 func (*ReplaceNode) ProtoMessage() {}
 
 func (x *ReplaceNode) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7906,7 +8500,7 @@ func (x *ReplaceNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceNode.ProtoReflect.Descriptor instead.
 func (*ReplaceNode) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{71}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ReplaceNode) GetName() string {
@@ -7978,7 +8572,7 @@ type FoundBrick struct {
 
 func (x *FoundBrick) Reset() {
 	*x = FoundBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7990,7 +8584,7 @@ func (x *FoundBrick) String() string {
 func (*FoundBrick) ProtoMessage() {}
 
 func (x *FoundBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8003,7 +8597,7 @@ func (x *FoundBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundBrick.ProtoReflect.Descriptor instead.
 func (*FoundBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{72}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *FoundBrick) GetId() []byte {
@@ -8044,7 +8638,7 @@ type Leave struct {
 
 func (x *Leave) Reset() {
 	*x = Leave{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8056,7 +8650,7 @@ func (x *Leave) String() string {
 func (*Leave) ProtoMessage() {}
 
 func (x *Leave) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8069,7 +8663,7 @@ func (x *Leave) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leave.ProtoReflect.Descriptor instead.
 func (*Leave) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{73}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Leave) GetName() string {
@@ -8092,7 +8686,7 @@ type Confirm struct {
 
 func (x *Confirm) Reset() {
 	*x = Confirm{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8104,7 +8698,7 @@ func (x *Confirm) String() string {
 func (*Confirm) ProtoMessage() {}
 
 func (x *Confirm) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8117,7 +8711,7 @@ func (x *Confirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Confirm.ProtoReflect.Descriptor instead.
 func (*Confirm) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{74}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Confirm) GetNode() uint32 {
@@ -8164,7 +8758,7 @@ type OpenBrick struct {
 
 func (x *OpenBrick) Reset() {
 	*x = OpenBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8176,7 +8770,7 @@ func (x *OpenBrick) String() string {
 func (*OpenBrick) ProtoMessage() {}
 
 func (x *OpenBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8189,7 +8783,7 @@ func (x *OpenBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenBrick.ProtoReflect.Descriptor instead.
 func (*OpenBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{75}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *OpenBrick) GetNode() uint32 {
@@ -8253,7 +8847,7 @@ type DrainBrick struct {
 
 func (x *DrainBrick) Reset() {
 	*x = DrainBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8265,7 +8859,7 @@ func (x *DrainBrick) String() string {
 func (*DrainBrick) ProtoMessage() {}
 
 func (x *DrainBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8278,7 +8872,7 @@ func (x *DrainBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainBrick.ProtoReflect.Descriptor instead.
 func (*DrainBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{76}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *DrainBrick) GetNode() string {
@@ -8314,7 +8908,7 @@ type RemoveBrick struct {
 
 func (x *RemoveBrick) Reset() {
 	*x = RemoveBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8326,7 +8920,7 @@ func (x *RemoveBrick) String() string {
 func (*RemoveBrick) ProtoMessage() {}
 
 func (x *RemoveBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8339,7 +8933,7 @@ func (x *RemoveBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBrick.ProtoReflect.Descriptor instead.
 func (*RemoveBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{77}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *RemoveBrick) GetNode() string {
@@ -8378,7 +8972,7 @@ type ReplaceBrick struct {
 
 func (x *ReplaceBrick) Reset() {
 	*x = ReplaceBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8390,7 +8984,7 @@ func (x *ReplaceBrick) String() string {
 func (*ReplaceBrick) ProtoMessage() {}
 
 func (x *ReplaceBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8403,7 +8997,7 @@ func (x *ReplaceBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceBrick.ProtoReflect.Descriptor instead.
 func (*ReplaceBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ReplaceBrick) GetNode() uint32 {
@@ -8453,7 +9047,7 @@ type BrickResponds struct {
 
 func (x *BrickResponds) Reset() {
 	*x = BrickResponds{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8465,7 +9059,7 @@ func (x *BrickResponds) String() string {
 func (*BrickResponds) ProtoMessage() {}
 
 func (x *BrickResponds) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8478,7 +9072,7 @@ func (x *BrickResponds) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickResponds.ProtoReflect.Descriptor instead.
 func (*BrickResponds) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{79}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *BrickResponds) GetNode() uint32 {
@@ -8514,7 +9108,7 @@ type Gap struct {
 
 func (x *Gap) Reset() {
 	*x = Gap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8526,7 +9120,7 @@ func (x *Gap) String() string {
 func (*Gap) ProtoMessage() {}
 
 func (x *Gap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8539,7 +9133,7 @@ func (x *Gap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gap.ProtoReflect.Descriptor instead.
 func (*Gap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{80}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Gap) GetLinks() []byte {
@@ -8574,7 +9168,7 @@ type AcceptLoss struct {
 
 func (x *AcceptLoss) Reset() {
 	*x = AcceptLoss{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8586,7 +9180,7 @@ func (x *AcceptLoss) String() string {
 func (*AcceptLoss) ProtoMessage() {}
 
 func (x *AcceptLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8599,7 +9193,7 @@ func (x *AcceptLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptLoss.ProtoReflect.Descriptor instead.
 func (*AcceptLoss) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{81}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *AcceptLoss) GetBricks() []*LinkMember {
@@ -8628,7 +9222,7 @@ type SealsRestored struct {
 
 func (x *SealsRestored) Reset() {
 	*x = SealsRestored{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8640,7 +9234,7 @@ func (x *SealsRestored) String() string {
 func (*SealsRestored) ProtoMessage() {}
 
 func (x *SealsRestored) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8653,7 +9247,7 @@ func (x *SealsRestored) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SealsRestored.ProtoReflect.Descriptor instead.
 func (*SealsRestored) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{82}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *SealsRestored) GetGmap() uint32 {
@@ -8693,7 +9287,7 @@ type LostBlocks struct {
 
 func (x *LostBlocks) Reset() {
 	*x = LostBlocks{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8705,7 +9299,7 @@ func (x *LostBlocks) String() string {
 func (*LostBlocks) ProtoMessage() {}
 
 func (x *LostBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8718,7 +9312,7 @@ func (x *LostBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostBlocks.ProtoReflect.Descriptor instead.
 func (*LostBlocks) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{83}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *LostBlocks) GetGmap() uint32 {
@@ -8782,7 +9376,7 @@ type LostPart struct {
 
 func (x *LostPart) Reset() {
 	*x = LostPart{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8794,7 +9388,7 @@ func (x *LostPart) String() string {
 func (*LostPart) ProtoMessage() {}
 
 func (x *LostPart) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8807,7 +9401,7 @@ func (x *LostPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostPart.ProtoReflect.Descriptor instead.
 func (*LostPart) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{84}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *LostPart) GetDisk() []byte {
@@ -8850,7 +9444,7 @@ type OverwrittenGap struct {
 
 func (x *OverwrittenGap) Reset() {
 	*x = OverwrittenGap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8862,7 +9456,7 @@ func (x *OverwrittenGap) String() string {
 func (*OverwrittenGap) ProtoMessage() {}
 
 func (x *OverwrittenGap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8875,7 +9469,7 @@ func (x *OverwrittenGap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverwrittenGap.ProtoReflect.Descriptor instead.
 func (*OverwrittenGap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{85}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *OverwrittenGap) GetDisk() []byte {
@@ -8915,7 +9509,7 @@ type Reopen struct {
 
 func (x *Reopen) Reset() {
 	*x = Reopen{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8927,7 +9521,7 @@ func (x *Reopen) String() string {
 func (*Reopen) ProtoMessage() {}
 
 func (x *Reopen) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8940,7 +9534,7 @@ func (x *Reopen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reopen.ProtoReflect.Descriptor instead.
 func (*Reopen) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{86}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Reopen) GetNode() uint32 {
@@ -8998,7 +9592,7 @@ type Reconfigure struct {
 
 func (x *Reconfigure) Reset() {
 	*x = Reconfigure{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9010,7 +9604,7 @@ func (x *Reconfigure) String() string {
 func (*Reconfigure) ProtoMessage() {}
 
 func (x *Reconfigure) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9023,7 +9617,7 @@ func (x *Reconfigure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reconfigure.ProtoReflect.Descriptor instead.
 func (*Reconfigure) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{87}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Reconfigure) GetLinks() []*LinkChange {
@@ -9061,7 +9655,7 @@ type LinkChange struct {
 
 func (x *LinkChange) Reset() {
 	*x = LinkChange{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9073,7 +9667,7 @@ func (x *LinkChange) String() string {
 func (*LinkChange) ProtoMessage() {}
 
 func (x *LinkChange) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9086,7 +9680,7 @@ func (x *LinkChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkChange.ProtoReflect.Descriptor instead.
 func (*LinkChange) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *LinkChange) GetGmap() uint32 {
@@ -9149,7 +9743,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9161,7 +9755,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9174,7 +9768,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *Fence) GetGmap() uint32 {
@@ -9240,7 +9834,7 @@ type FenceConfirm struct {
 
 func (x *FenceConfirm) Reset() {
 	*x = FenceConfirm{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9252,7 +9846,7 @@ func (x *FenceConfirm) String() string {
 func (*FenceConfirm) ProtoMessage() {}
 
 func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9265,7 +9859,7 @@ func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceConfirm.ProtoReflect.Descriptor instead.
 func (*FenceConfirm) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *FenceConfirm) GetGmap() uint32 {
@@ -9317,7 +9911,7 @@ type Rejoined struct {
 
 func (x *Rejoined) Reset() {
 	*x = Rejoined{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9329,7 +9923,7 @@ func (x *Rejoined) String() string {
 func (*Rejoined) ProtoMessage() {}
 
 func (x *Rejoined) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9342,7 +9936,7 @@ func (x *Rejoined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rejoined.ProtoReflect.Descriptor instead.
 func (*Rejoined) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *Rejoined) GetGmap() uint32 {
@@ -9395,7 +9989,7 @@ type Filled struct {
 
 func (x *Filled) Reset() {
 	*x = Filled{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9407,7 +10001,7 @@ func (x *Filled) String() string {
 func (*Filled) ProtoMessage() {}
 
 func (x *Filled) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9420,7 +10014,7 @@ func (x *Filled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filled.ProtoReflect.Descriptor instead.
 func (*Filled) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *Filled) GetGmap() uint32 {
@@ -9481,7 +10075,7 @@ type AddMember struct {
 
 func (x *AddMember) Reset() {
 	*x = AddMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9493,7 +10087,7 @@ func (x *AddMember) String() string {
 func (*AddMember) ProtoMessage() {}
 
 func (x *AddMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9506,7 +10100,7 @@ func (x *AddMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMember.ProtoReflect.Descriptor instead.
 func (*AddMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *AddMember) GetGmap() uint32 {
@@ -9567,7 +10161,7 @@ type DropMember struct {
 
 func (x *DropMember) Reset() {
 	*x = DropMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9579,7 +10173,7 @@ func (x *DropMember) String() string {
 func (*DropMember) ProtoMessage() {}
 
 func (x *DropMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9592,7 +10186,7 @@ func (x *DropMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropMember.ProtoReflect.Descriptor instead.
 func (*DropMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *DropMember) GetGmap() uint32 {
@@ -9651,7 +10245,7 @@ type MoveShards struct {
 
 func (x *MoveShards) Reset() {
 	*x = MoveShards{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9663,7 +10257,7 @@ func (x *MoveShards) String() string {
 func (*MoveShards) ProtoMessage() {}
 
 func (x *MoveShards) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9676,7 +10270,7 @@ func (x *MoveShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShards.ProtoReflect.Descriptor instead.
 func (*MoveShards) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *MoveShards) GetGmap() uint32 {
@@ -9730,7 +10324,7 @@ type ShardsChecked struct {
 
 func (x *ShardsChecked) Reset() {
 	*x = ShardsChecked{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9742,7 +10336,7 @@ func (x *ShardsChecked) String() string {
 func (*ShardsChecked) ProtoMessage() {}
 
 func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9755,7 +10349,7 @@ func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardsChecked.ProtoReflect.Descriptor instead.
 func (*ShardsChecked) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *ShardsChecked) GetGmap() uint32 {
@@ -9817,7 +10411,7 @@ type Freeze struct {
 
 func (x *Freeze) Reset() {
 	*x = Freeze{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9829,7 +10423,7 @@ func (x *Freeze) String() string {
 func (*Freeze) ProtoMessage() {}
 
 func (x *Freeze) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9842,7 +10436,7 @@ func (x *Freeze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freeze.ProtoReflect.Descriptor instead.
 func (*Freeze) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *Freeze) GetFamily() uint32 {
@@ -9865,7 +10459,7 @@ type SetScrub struct {
 
 func (x *SetScrub) Reset() {
 	*x = SetScrub{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9877,7 +10471,7 @@ func (x *SetScrub) String() string {
 func (*SetScrub) ProtoMessage() {}
 
 func (x *SetScrub) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9890,7 +10484,7 @@ func (x *SetScrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScrub.ProtoReflect.Descriptor instead.
 func (*SetScrub) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *SetScrub) GetEveryS() uint32 {
@@ -9943,7 +10537,7 @@ type Scrubbed struct {
 
 func (x *Scrubbed) Reset() {
 	*x = Scrubbed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9955,7 +10549,7 @@ func (x *Scrubbed) String() string {
 func (*Scrubbed) ProtoMessage() {}
 
 func (x *Scrubbed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9968,7 +10562,7 @@ func (x *Scrubbed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scrubbed.ProtoReflect.Descriptor instead.
 func (*Scrubbed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *Scrubbed) GetGmap() uint32 {
@@ -10077,7 +10671,7 @@ type ScrubFinding struct {
 
 func (x *ScrubFinding) Reset() {
 	*x = ScrubFinding{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10089,7 +10683,7 @@ func (x *ScrubFinding) String() string {
 func (*ScrubFinding) ProtoMessage() {}
 
 func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10102,7 +10696,7 @@ func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubFinding.ProtoReflect.Descriptor instead.
 func (*ScrubFinding) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *ScrubFinding) GetKind() ScrubFindingKind {
@@ -10165,7 +10759,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10177,7 +10771,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10190,7 +10784,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *Drain) GetName() string {
@@ -10218,7 +10812,7 @@ type Maintain struct {
 
 func (x *Maintain) Reset() {
 	*x = Maintain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10230,7 +10824,7 @@ func (x *Maintain) String() string {
 func (*Maintain) ProtoMessage() {}
 
 func (x *Maintain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10243,7 +10837,7 @@ func (x *Maintain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Maintain.ProtoReflect.Descriptor instead.
 func (*Maintain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *Maintain) GetName() string {
@@ -10272,7 +10866,7 @@ type Rebalance struct {
 
 func (x *Rebalance) Reset() {
 	*x = Rebalance{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10284,7 +10878,7 @@ func (x *Rebalance) String() string {
 func (*Rebalance) ProtoMessage() {}
 
 func (x *Rebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10297,7 +10891,7 @@ func (x *Rebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rebalance.ProtoReflect.Descriptor instead.
 func (*Rebalance) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *Rebalance) GetOff() bool {
@@ -10337,7 +10931,7 @@ type ForceLink struct {
 
 func (x *ForceLink) Reset() {
 	*x = ForceLink{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10349,7 +10943,7 @@ func (x *ForceLink) String() string {
 func (*ForceLink) ProtoMessage() {}
 
 func (x *ForceLink) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10362,7 +10956,7 @@ func (x *ForceLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceLink.ProtoReflect.Descriptor instead.
 func (*ForceLink) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *ForceLink) GetGmap() uint32 {
@@ -10418,7 +11012,7 @@ type BumpVVer struct {
 
 func (x *BumpVVer) Reset() {
 	*x = BumpVVer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10430,7 +11024,7 @@ func (x *BumpVVer) String() string {
 func (*BumpVVer) ProtoMessage() {}
 
 func (x *BumpVVer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10443,7 +11037,7 @@ func (x *BumpVVer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BumpVVer.ProtoReflect.Descriptor instead.
 func (*BumpVVer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *BumpVVer) GetDisk() []byte {
@@ -10473,7 +11067,7 @@ type CompleteBarrier struct {
 
 func (x *CompleteBarrier) Reset() {
 	*x = CompleteBarrier{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10485,7 +11079,7 @@ func (x *CompleteBarrier) String() string {
 func (*CompleteBarrier) ProtoMessage() {}
 
 func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10498,7 +11092,7 @@ func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteBarrier.ProtoReflect.Descriptor instead.
 func (*CompleteBarrier) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *CompleteBarrier) GetDisk() []byte {
@@ -10541,7 +11135,7 @@ type BarrierAnswer struct {
 
 func (x *BarrierAnswer) Reset() {
 	*x = BarrierAnswer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10553,7 +11147,7 @@ func (x *BarrierAnswer) String() string {
 func (*BarrierAnswer) ProtoMessage() {}
 
 func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10566,7 +11160,7 @@ func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BarrierAnswer.ProtoReflect.Descriptor instead.
 func (*BarrierAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *BarrierAnswer) GetGmap() uint32 {
@@ -10608,7 +11202,7 @@ type CreateToken struct {
 
 func (x *CreateToken) Reset() {
 	*x = CreateToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10620,7 +11214,7 @@ func (x *CreateToken) String() string {
 func (*CreateToken) ProtoMessage() {}
 
 func (x *CreateToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10633,7 +11227,7 @@ func (x *CreateToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateToken.ProtoReflect.Descriptor instead.
 func (*CreateToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *CreateToken) GetHash() []byte {
@@ -10666,7 +11260,7 @@ type DeleteToken struct {
 
 func (x *DeleteToken) Reset() {
 	*x = DeleteToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10678,7 +11272,7 @@ func (x *DeleteToken) String() string {
 func (*DeleteToken) ProtoMessage() {}
 
 func (x *DeleteToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10691,7 +11285,7 @@ func (x *DeleteToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteToken.ProtoReflect.Descriptor instead.
 func (*DeleteToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *DeleteToken) GetHash() []byte {
@@ -10710,7 +11304,7 @@ type RemoveAccess struct {
 
 func (x *RemoveAccess) Reset() {
 	*x = RemoveAccess{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10722,7 +11316,7 @@ func (x *RemoveAccess) String() string {
 func (*RemoveAccess) ProtoMessage() {}
 
 func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10735,7 +11329,7 @@ func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveAccess.ProtoReflect.Descriptor instead.
 func (*RemoveAccess) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *RemoveAccess) GetName() string {
@@ -10762,7 +11356,7 @@ type SetCA struct {
 
 func (x *SetCA) Reset() {
 	*x = SetCA{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10774,7 +11368,7 @@ func (x *SetCA) String() string {
 func (*SetCA) ProtoMessage() {}
 
 func (x *SetCA) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10787,7 +11381,7 @@ func (x *SetCA) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCA.ProtoReflect.Descriptor instead.
 func (*SetCA) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *SetCA) GetCertificate() []byte {
@@ -10861,7 +11455,7 @@ type UpdateNode struct {
 
 func (x *UpdateNode) Reset() {
 	*x = UpdateNode{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10873,7 +11467,7 @@ func (x *UpdateNode) String() string {
 func (*UpdateNode) ProtoMessage() {}
 
 func (x *UpdateNode) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10886,7 +11480,7 @@ func (x *UpdateNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateNode.ProtoReflect.Descriptor instead.
 func (*UpdateNode) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *UpdateNode) GetNode() uint32 {
@@ -10948,7 +11542,7 @@ type SetTimeScale struct {
 
 func (x *SetTimeScale) Reset() {
 	*x = SetTimeScale{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10960,7 +11554,7 @@ func (x *SetTimeScale) String() string {
 func (*SetTimeScale) ProtoMessage() {}
 
 func (x *SetTimeScale) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10973,7 +11567,7 @@ func (x *SetTimeScale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeScale.ProtoReflect.Descriptor instead.
 func (*SetTimeScale) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *SetTimeScale) GetPermille() uint32 {
@@ -10993,7 +11587,7 @@ type RequireEncryption struct {
 
 func (x *RequireEncryption) Reset() {
 	*x = RequireEncryption{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11005,7 +11599,7 @@ func (x *RequireEncryption) String() string {
 func (*RequireEncryption) ProtoMessage() {}
 
 func (x *RequireEncryption) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11018,7 +11612,7 @@ func (x *RequireEncryption) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequireEncryption.ProtoReflect.Descriptor instead.
 func (*RequireEncryption) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *RequireEncryption) GetOff() bool {
@@ -11038,7 +11632,7 @@ type AdvanceTimeScale struct {
 
 func (x *AdvanceTimeScale) Reset() {
 	*x = AdvanceTimeScale{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11050,7 +11644,7 @@ func (x *AdvanceTimeScale) String() string {
 func (*AdvanceTimeScale) ProtoMessage() {}
 
 func (x *AdvanceTimeScale) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11063,7 +11657,7 @@ func (x *AdvanceTimeScale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceTimeScale.ProtoReflect.Descriptor instead.
 func (*AdvanceTimeScale) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *AdvanceTimeScale) GetStep() uint64 {
@@ -11083,7 +11677,7 @@ type Hosts struct {
 
 func (x *Hosts) Reset() {
 	*x = Hosts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11095,7 +11689,7 @@ func (x *Hosts) String() string {
 func (*Hosts) ProtoMessage() {}
 
 func (x *Hosts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11108,7 +11702,7 @@ func (x *Hosts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hosts.ProtoReflect.Descriptor instead.
 func (*Hosts) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *Hosts) GetNames() []string {
@@ -11133,7 +11727,7 @@ type BrickFailed struct {
 
 func (x *BrickFailed) Reset() {
 	*x = BrickFailed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11145,7 +11739,7 @@ func (x *BrickFailed) String() string {
 func (*BrickFailed) ProtoMessage() {}
 
 func (x *BrickFailed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11158,7 +11752,7 @@ func (x *BrickFailed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickFailed.ProtoReflect.Descriptor instead.
 func (*BrickFailed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *BrickFailed) GetNode() uint32 {
@@ -11219,7 +11813,7 @@ type BrickSpace struct {
 
 func (x *BrickSpace) Reset() {
 	*x = BrickSpace{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11231,7 +11825,7 @@ func (x *BrickSpace) String() string {
 func (*BrickSpace) ProtoMessage() {}
 
 func (x *BrickSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11244,7 +11838,7 @@ func (x *BrickSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickSpace.ProtoReflect.Descriptor instead.
 func (*BrickSpace) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *BrickSpace) GetNode() uint32 {
@@ -11311,7 +11905,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11323,7 +11917,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11336,7 +11930,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *Note) GetKind() string {
@@ -11413,7 +12007,7 @@ type CreateDisk struct {
 
 func (x *CreateDisk) Reset() {
 	*x = CreateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11425,7 +12019,7 @@ func (x *CreateDisk) String() string {
 func (*CreateDisk) ProtoMessage() {}
 
 func (x *CreateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11438,7 +12032,7 @@ func (x *CreateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateDisk.ProtoReflect.Descriptor instead.
 func (*CreateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *CreateDisk) GetId() []byte {
@@ -11626,7 +12220,7 @@ type StepCopy struct {
 
 func (x *StepCopy) Reset() {
 	*x = StepCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11638,7 +12232,7 @@ func (x *StepCopy) String() string {
 func (*StepCopy) ProtoMessage() {}
 
 func (x *StepCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11651,7 +12245,7 @@ func (x *StepCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepCopy.ProtoReflect.Descriptor instead.
 func (*StepCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *StepCopy) GetDisk() []byte {
@@ -11722,7 +12316,7 @@ type AdvanceConversion struct {
 
 func (x *AdvanceConversion) Reset() {
 	*x = AdvanceConversion{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11734,7 +12328,7 @@ func (x *AdvanceConversion) String() string {
 func (*AdvanceConversion) ProtoMessage() {}
 
 func (x *AdvanceConversion) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11747,7 +12341,7 @@ func (x *AdvanceConversion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceConversion.ProtoReflect.Descriptor instead.
 func (*AdvanceConversion) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *AdvanceConversion) GetDisk() []byte {
@@ -11781,7 +12375,7 @@ type ReleaseHold struct {
 
 func (x *ReleaseHold) Reset() {
 	*x = ReleaseHold{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11793,7 +12387,7 @@ func (x *ReleaseHold) String() string {
 func (*ReleaseHold) ProtoMessage() {}
 
 func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11806,7 +12400,7 @@ func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseHold.ProtoReflect.Descriptor instead.
 func (*ReleaseHold) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *ReleaseHold) GetCut() []byte {
@@ -11831,7 +12425,7 @@ type Cut struct {
 
 func (x *Cut) Reset() {
 	*x = Cut{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11843,7 +12437,7 @@ func (x *Cut) String() string {
 func (*Cut) ProtoMessage() {}
 
 func (x *Cut) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11856,7 +12450,7 @@ func (x *Cut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cut.ProtoReflect.Descriptor instead.
 func (*Cut) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *Cut) GetCut() []byte {
@@ -11911,7 +12505,7 @@ type CutDisk struct {
 
 func (x *CutDisk) Reset() {
 	*x = CutDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11923,7 +12517,7 @@ func (x *CutDisk) String() string {
 func (*CutDisk) ProtoMessage() {}
 
 func (x *CutDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11936,7 +12530,7 @@ func (x *CutDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutDisk.ProtoReflect.Descriptor instead.
 func (*CutDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *CutDisk) GetDisk() []byte {
@@ -12012,7 +12606,7 @@ type GMapVersions struct {
 
 func (x *GMapVersions) Reset() {
 	*x = GMapVersions{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12024,7 +12618,7 @@ func (x *GMapVersions) String() string {
 func (*GMapVersions) ProtoMessage() {}
 
 func (x *GMapVersions) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12037,7 +12631,7 @@ func (x *GMapVersions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GMapVersions.ProtoReflect.Descriptor instead.
 func (*GMapVersions) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *GMapVersions) GetGmap() uint32 {
@@ -12063,7 +12657,7 @@ type RemoveSchedule struct {
 
 func (x *RemoveSchedule) Reset() {
 	*x = RemoveSchedule{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12075,7 +12669,7 @@ func (x *RemoveSchedule) String() string {
 func (*RemoveSchedule) ProtoMessage() {}
 
 func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12088,7 +12682,7 @@ func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSchedule.ProtoReflect.Descriptor instead.
 func (*RemoveSchedule) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *RemoveSchedule) GetName() string {
@@ -12107,7 +12701,7 @@ type RemoveReplication struct {
 
 func (x *RemoveReplication) Reset() {
 	*x = RemoveReplication{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12119,7 +12713,7 @@ func (x *RemoveReplication) String() string {
 func (*RemoveReplication) ProtoMessage() {}
 
 func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12132,7 +12726,7 @@ func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplication.ProtoReflect.Descriptor instead.
 func (*RemoveReplication) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *RemoveReplication) GetDisk() []byte {
@@ -12154,7 +12748,7 @@ type NoteReplicated struct {
 
 func (x *NoteReplicated) Reset() {
 	*x = NoteReplicated{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12166,7 +12760,7 @@ func (x *NoteReplicated) String() string {
 func (*NoteReplicated) ProtoMessage() {}
 
 func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12179,7 +12773,7 @@ func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteReplicated.ProtoReflect.Descriptor instead.
 func (*NoteReplicated) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{129}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *NoteReplicated) GetDisk() []byte {
@@ -12216,7 +12810,7 @@ type MergeEpoch struct {
 
 func (x *MergeEpoch) Reset() {
 	*x = MergeEpoch{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12228,7 +12822,7 @@ func (x *MergeEpoch) String() string {
 func (*MergeEpoch) ProtoMessage() {}
 
 func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12241,7 +12835,7 @@ func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeEpoch.ProtoReflect.Descriptor instead.
 func (*MergeEpoch) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{130}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *MergeEpoch) GetFamily() uint32 {
@@ -12282,7 +12876,7 @@ type DeleteSnapshot struct {
 
 func (x *DeleteSnapshot) Reset() {
 	*x = DeleteSnapshot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12294,7 +12888,7 @@ func (x *DeleteSnapshot) String() string {
 func (*DeleteSnapshot) ProtoMessage() {}
 
 func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12307,7 +12901,7 @@ func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshot.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{131}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *DeleteSnapshot) GetDisk() string {
@@ -12342,7 +12936,7 @@ type UpdateDisk struct {
 
 func (x *UpdateDisk) Reset() {
 	*x = UpdateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12354,7 +12948,7 @@ func (x *UpdateDisk) String() string {
 func (*UpdateDisk) ProtoMessage() {}
 
 func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12367,7 +12961,7 @@ func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateDisk.ProtoReflect.Descriptor instead.
 func (*UpdateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{132}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *UpdateDisk) GetName() string {
@@ -12451,7 +13045,7 @@ type DeleteDisk struct {
 
 func (x *DeleteDisk) Reset() {
 	*x = DeleteDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12463,7 +13057,7 @@ func (x *DeleteDisk) String() string {
 func (*DeleteDisk) ProtoMessage() {}
 
 func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12476,7 +13070,7 @@ func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteDisk.ProtoReflect.Descriptor instead.
 func (*DeleteDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{133}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *DeleteDisk) GetName() string {
@@ -12514,7 +13108,7 @@ type Trash struct {
 
 func (x *Trash) Reset() {
 	*x = Trash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12526,7 +13120,7 @@ func (x *Trash) String() string {
 func (*Trash) ProtoMessage() {}
 
 func (x *Trash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12539,7 +13133,7 @@ func (x *Trash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trash.ProtoReflect.Descriptor instead.
 func (*Trash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{134}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *Trash) GetKeepS() uint64 {
@@ -12591,7 +13185,7 @@ type TrashEntry struct {
 
 func (x *TrashEntry) Reset() {
 	*x = TrashEntry{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12603,7 +13197,7 @@ func (x *TrashEntry) String() string {
 func (*TrashEntry) ProtoMessage() {}
 
 func (x *TrashEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12616,7 +13210,7 @@ func (x *TrashEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrashEntry.ProtoReflect.Descriptor instead.
 func (*TrashEntry) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{135}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *TrashEntry) GetNumber() uint64 {
@@ -12670,7 +13264,7 @@ type SetTrash struct {
 
 func (x *SetTrash) Reset() {
 	*x = SetTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12682,7 +13276,7 @@ func (x *SetTrash) String() string {
 func (*SetTrash) ProtoMessage() {}
 
 func (x *SetTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12695,7 +13289,7 @@ func (x *SetTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTrash.ProtoReflect.Descriptor instead.
 func (*SetTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{136}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *SetTrash) GetKeepS() uint64 {
@@ -12714,7 +13308,7 @@ type ShortenTrash struct {
 
 func (x *ShortenTrash) Reset() {
 	*x = ShortenTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12726,7 +13320,7 @@ func (x *ShortenTrash) String() string {
 func (*ShortenTrash) ProtoMessage() {}
 
 func (x *ShortenTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12739,7 +13333,7 @@ func (x *ShortenTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShortenTrash.ProtoReflect.Descriptor instead.
 func (*ShortenTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{137}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{144}
 }
 
 type RestoreTrash struct {
@@ -12753,7 +13347,7 @@ type RestoreTrash struct {
 
 func (x *RestoreTrash) Reset() {
 	*x = RestoreTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12765,7 +13359,7 @@ func (x *RestoreTrash) String() string {
 func (*RestoreTrash) ProtoMessage() {}
 
 func (x *RestoreTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12778,7 +13372,7 @@ func (x *RestoreTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTrash.ProtoReflect.Descriptor instead.
 func (*RestoreTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{138}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *RestoreTrash) GetEntry() uint64 {
@@ -12813,7 +13407,7 @@ type EmptyTrash struct {
 
 func (x *EmptyTrash) Reset() {
 	*x = EmptyTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12825,7 +13419,7 @@ func (x *EmptyTrash) String() string {
 func (*EmptyTrash) ProtoMessage() {}
 
 func (x *EmptyTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12838,7 +13432,7 @@ func (x *EmptyTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EmptyTrash.ProtoReflect.Descriptor instead.
 func (*EmptyTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{139}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *EmptyTrash) GetEntries() []uint64 {
@@ -12873,7 +13467,7 @@ type FamilyFreed struct {
 
 func (x *FamilyFreed) Reset() {
 	*x = FamilyFreed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12885,7 +13479,7 @@ func (x *FamilyFreed) String() string {
 func (*FamilyFreed) ProtoMessage() {}
 
 func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12898,7 +13492,7 @@ func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FamilyFreed.ProtoReflect.Descriptor instead.
 func (*FamilyFreed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{140}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *FamilyFreed) GetFamily() uint32 {
@@ -12931,7 +13525,7 @@ type CreateTarget struct {
 
 func (x *CreateTarget) Reset() {
 	*x = CreateTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12943,7 +13537,7 @@ func (x *CreateTarget) String() string {
 func (*CreateTarget) ProtoMessage() {}
 
 func (x *CreateTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12956,7 +13550,7 @@ func (x *CreateTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTarget.ProtoReflect.Descriptor instead.
 func (*CreateTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{141}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *CreateTarget) GetName() string {
@@ -12976,7 +13570,7 @@ type DeleteTarget struct {
 
 func (x *DeleteTarget) Reset() {
 	*x = DeleteTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12988,7 +13582,7 @@ func (x *DeleteTarget) String() string {
 func (*DeleteTarget) ProtoMessage() {}
 
 func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13001,7 +13595,7 @@ func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTarget.ProtoReflect.Descriptor instead.
 func (*DeleteTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{142}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *DeleteTarget) GetName() string {
@@ -13035,7 +13629,7 @@ type MapLun struct {
 
 func (x *MapLun) Reset() {
 	*x = MapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13047,7 +13641,7 @@ func (x *MapLun) String() string {
 func (*MapLun) ProtoMessage() {}
 
 func (x *MapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13060,7 +13654,7 @@ func (x *MapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapLun.ProtoReflect.Descriptor instead.
 func (*MapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{143}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *MapLun) GetTarget() string {
@@ -13137,7 +13731,7 @@ type UnmapLun struct {
 
 func (x *UnmapLun) Reset() {
 	*x = UnmapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13149,7 +13743,7 @@ func (x *UnmapLun) String() string {
 func (*UnmapLun) ProtoMessage() {}
 
 func (x *UnmapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13162,7 +13756,7 @@ func (x *UnmapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmapLun.ProtoReflect.Descriptor instead.
 func (*UnmapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{144}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *UnmapLun) GetTarget() string {
@@ -13197,7 +13791,7 @@ type SetAcl struct {
 
 func (x *SetAcl) Reset() {
 	*x = SetAcl{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13209,7 +13803,7 @@ func (x *SetAcl) String() string {
 func (*SetAcl) ProtoMessage() {}
 
 func (x *SetAcl) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13222,7 +13816,7 @@ func (x *SetAcl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAcl.ProtoReflect.Descriptor instead.
 func (*SetAcl) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{145}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *SetAcl) GetTarget() string {
@@ -13258,7 +13852,7 @@ type SetChap struct {
 
 func (x *SetChap) Reset() {
 	*x = SetChap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13270,7 +13864,7 @@ func (x *SetChap) String() string {
 func (*SetChap) ProtoMessage() {}
 
 func (x *SetChap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13283,7 +13877,7 @@ func (x *SetChap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChap.ProtoReflect.Descriptor instead.
 func (*SetChap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{146}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *SetChap) GetTarget() string {
@@ -13312,7 +13906,7 @@ type SwapReservation struct {
 
 func (x *SwapReservation) Reset() {
 	*x = SwapReservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13324,7 +13918,7 @@ func (x *SwapReservation) String() string {
 func (*SwapReservation) ProtoMessage() {}
 
 func (x *SwapReservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13337,7 +13931,7 @@ func (x *SwapReservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwapReservation.ProtoReflect.Descriptor instead.
 func (*SwapReservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{147}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *SwapReservation) GetDisk() []byte {
@@ -13392,7 +13986,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13404,7 +13998,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13417,7 +14011,7 @@ func (x *Message) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Message.ProtoReflect.Descriptor instead.
 func (*Message) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{148}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *Message) GetKind() isMessage_Kind {
@@ -13613,7 +14207,7 @@ type Forgot struct {
 
 func (x *Forgot) Reset() {
 	*x = Forgot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13625,7 +14219,7 @@ func (x *Forgot) String() string {
 func (*Forgot) ProtoMessage() {}
 
 func (x *Forgot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13638,7 +14232,7 @@ func (x *Forgot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forgot.ProtoReflect.Descriptor instead.
 func (*Forgot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{149}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *Forgot) GetLast() uint64 {
@@ -13662,7 +14256,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13674,7 +14268,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13687,7 +14281,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{150}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{157}
 }
 
 func (x *Renew) GetSentNs() int64 {
@@ -13742,7 +14336,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13754,7 +14348,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13767,7 +14361,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{151}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *Grant) GetSentNs() int64 {
@@ -13836,7 +14430,7 @@ type Propose struct {
 
 func (x *Propose) Reset() {
 	*x = Propose{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13848,7 +14442,7 @@ func (x *Propose) String() string {
 func (*Propose) ProtoMessage() {}
 
 func (x *Propose) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13861,7 +14455,7 @@ func (x *Propose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Propose.ProtoReflect.Descriptor instead.
 func (*Propose) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{152}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *Propose) GetProposal() []byte {
@@ -13886,7 +14480,7 @@ type Refused struct {
 
 func (x *Refused) Reset() {
 	*x = Refused{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13898,7 +14492,7 @@ func (x *Refused) String() string {
 func (*Refused) ProtoMessage() {}
 
 func (x *Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13911,7 +14505,7 @@ func (x *Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refused.ProtoReflect.Descriptor instead.
 func (*Refused) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{153}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{160}
 }
 
 func (x *Refused) GetSession() uint64 {
@@ -13971,7 +14565,7 @@ type Piece struct {
 
 func (x *Piece) Reset() {
 	*x = Piece{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13983,7 +14577,7 @@ func (x *Piece) String() string {
 func (*Piece) ProtoMessage() {}
 
 func (x *Piece) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13996,7 +14590,7 @@ func (x *Piece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Piece.ProtoReflect.Descriptor instead.
 func (*Piece) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{154}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *Piece) GetId() uint64 {
@@ -14051,7 +14645,7 @@ type PieceAck struct {
 
 func (x *PieceAck) Reset() {
 	*x = PieceAck{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14063,7 +14657,7 @@ func (x *PieceAck) String() string {
 func (*PieceAck) ProtoMessage() {}
 
 func (x *PieceAck) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14076,7 +14670,7 @@ func (x *PieceAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PieceAck.ProtoReflect.Descriptor instead.
 func (*PieceAck) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{155}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *PieceAck) GetId() uint64 {
@@ -14108,7 +14702,7 @@ type Complaint struct {
 
 func (x *Complaint) Reset() {
 	*x = Complaint{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14120,7 +14714,7 @@ func (x *Complaint) String() string {
 func (*Complaint) ProtoMessage() {}
 
 func (x *Complaint) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14133,7 +14727,7 @@ func (x *Complaint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complaint.ProtoReflect.Descriptor instead.
 func (*Complaint) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{156}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{163}
 }
 
 func (x *Complaint) GetGmap() uint32 {
@@ -14188,7 +14782,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14200,7 +14794,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14213,7 +14807,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{157}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *Release) GetIncarnation() uint64 {
@@ -14234,7 +14828,7 @@ type Death struct {
 
 func (x *Death) Reset() {
 	*x = Death{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14246,7 +14840,7 @@ func (x *Death) String() string {
 func (*Death) ProtoMessage() {}
 
 func (x *Death) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14259,7 +14853,7 @@ func (x *Death) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Death.ProtoReflect.Descriptor instead.
 func (*Death) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{158}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *Death) GetNode() uint32 {
@@ -14285,7 +14879,7 @@ type LimitTarget_Texts struct {
 
 func (x *LimitTarget_Texts) Reset() {
 	*x = LimitTarget_Texts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14297,7 +14891,7 @@ func (x *LimitTarget_Texts) String() string {
 func (*LimitTarget_Texts) ProtoMessage() {}
 
 func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14310,7 +14904,7 @@ func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget_Texts.ProtoReflect.Descriptor instead.
 func (*LimitTarget_Texts) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{58, 0}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{65, 0}
 }
 
 func (x *LimitTarget_Texts) GetAll() []string {
@@ -14329,7 +14923,7 @@ type LimitTarget_Numbers struct {
 
 func (x *LimitTarget_Numbers) Reset() {
 	*x = LimitTarget_Numbers{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14341,7 +14935,7 @@ func (x *LimitTarget_Numbers) String() string {
 func (*LimitTarget_Numbers) ProtoMessage() {}
 
 func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14354,7 +14948,7 @@ func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget_Numbers.ProtoReflect.Descriptor instead.
 func (*LimitTarget_Numbers) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{58, 1}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{65, 1}
 }
 
 func (x *LimitTarget_Numbers) GetAll() []uint32 {
@@ -14398,7 +14992,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12'\n" +
-	"\x05state\x18\x04 \x01(\v2\x11.petal.meta.StateR\x05state\"\xc9\x11\n" +
+	"\x05state\x18\x04 \x01(\v2\x11.petal.meta.StateR\x05state\"\xc4\x12\n" +
 	"\x05State\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12\x1f\n" +
@@ -14449,7 +15043,9 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x11pending_schedules\x18\xa6\x03 \x03(\v2\x1b.petal.meta.PendingScheduleR\x10pendingSchedules\x124\n" +
 	"\n" +
 	"auto_locks\x18\xa7\x03 \x03(\v2\x14.petal.meta.AutoLockR\tautoLocks\x12<\n" +
-	"\freplications\x18\x8c\x01 \x03(\v2\x17.petal.meta.ReplicationR\freplications\x12+\n" +
+	"\freplications\x18\x8c\x01 \x03(\v2\x17.petal.meta.ReplicationR\freplications\x12=\n" +
+	"\rbackup_stores\x18\xae\x03 \x03(\v2\x17.petal.meta.BackupStoreR\fbackupStores\x12:\n" +
+	"\fbackup_plans\x18\xaf\x03 \x03(\v2\x16.petal.meta.BackupPlanR\vbackupPlans\x12+\n" +
 	"\x06shards\x18\x96\x01 \x03(\v2\x12.petal.meta.ShardsR\x06shards\x12(\n" +
 	"\x05scrub\x18\x97\x01 \x01(\v2\x11.petal.meta.ScrubR\x05scrub\x121\n" +
 	"\bscrubbed\x18\x98\x01 \x03(\v2\x14.petal.meta.ScrubbedR\bscrubbed\x125\n" +
@@ -14774,7 +15370,51 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06failed\x18\x04 \x01(\tR\x06failed\x12\x1b\n" +
 	"\tfailed_ms\x18\x05 \x01(\x03R\bfailedMs\x12\x1a\n" +
 	"\bfailures\x18\x06 \x01(\rR\bfailures\x12\x16\n" +
-	"\x06advice\x18\a \x01(\tR\x06advice\"D\n" +
+	"\x06advice\x18\a \x01(\tR\x06advice\"\x88\x02\n" +
+	"\vBackupStore\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
+	"\x03url\x18\x02 \x01(\tR\x03url\x12\x1a\n" +
+	"\bendpoint\x18\x03 \x01(\tR\bendpoint\x12\x16\n" +
+	"\x06region\x18\x04 \x01(\tR\x06region\x12\x0e\n" +
+	"\x02ca\x18\x05 \x01(\fR\x02ca\x12\x1e\n" +
+	"\n" +
+	"recipients\x18\x06 \x03(\tR\n" +
+	"recipients\x12+\n" +
+	"\x11encrypted_secrets\x18\a \x01(\fR\x10encryptedSecrets\x12\x16\n" +
+	"\x06origin\x18\b \x01(\tR\x06origin\x12\x14\n" +
+	"\x05limit\x18\t \x01(\x04R\x05limit\x12\x14\n" +
+	"\x05locks\x18\n" +
+	" \x01(\bR\x05locks\"[\n" +
+	"\x0eSetBackupStore\x12-\n" +
+	"\x05store\x18\x01 \x01(\v2\x17.petal.meta.BackupStoreR\x05store\x12\x1a\n" +
+	"\breplaces\x18\x02 \x01(\fR\breplaces\"'\n" +
+	"\x11RemoveBackupStore\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\xaa\x02\n" +
+	"\n" +
+	"BackupPlan\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\fR\x02id\x12\x14\n" +
+	"\x05disks\x18\x02 \x03(\fR\x05disks\x12\x14\n" +
+	"\x05store\x18\x03 \x01(\tR\x05store\x12\x17\n" +
+	"\aevery_s\x18\x04 \x01(\x04R\x06everyS\x12\x11\n" +
+	"\x04at_s\x18\x05 \x01(\rR\x03atS\x12\x12\n" +
+	"\x04zone\x18\x06 \x01(\tR\x04zone\x12\x15\n" +
+	"\x06keep_s\x18\a \x01(\x04R\x05keepS\x12\x12\n" +
+	"\x04lock\x18\b \x01(\bR\x04lock\x12\x1d\n" +
+	"\n" +
+	"created_ms\x18\t \x01(\x03R\tcreatedMs\x12(\n" +
+	"\x03now\x18\n" +
+	" \x01(\v2\x16.petal.meta.ReplicatedR\x03now\x12,\n" +
+	"\x04last\x18\v \x01(\v2\x18.petal.meta.BackupResultR\x04last\"8\n" +
+	"\fBackupResult\x12\x14\n" +
+	"\x05bytes\x18\x01 \x01(\x04R\x05bytes\x12\x12\n" +
+	"\x04full\x18\x02 \x01(\bR\x04full\"\"\n" +
+	"\x10RemoveBackupPlan\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\fR\x02id\"x\n" +
+	"\n" +
+	"NoteBackup\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\fR\x02id\x12(\n" +
+	"\x03now\x18\x02 \x01(\v2\x16.petal.meta.ReplicatedR\x03now\x120\n" +
+	"\x06result\x18\x03 \x01(\v2\x18.petal.meta.BackupResultR\x06result\"D\n" +
 	"\x04Hold\x12\x10\n" +
 	"\x03cut\x18\x01 \x01(\fR\x03cut\x12\x14\n" +
 	"\x05disks\x18\x02 \x03(\fR\x05disks\x12\x14\n" +
@@ -14904,7 +15544,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\aRetired\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\rR\x06number\x12\x12\n" +
-	"\x04disk\x18\x03 \x01(\fR\x04disk\"\x9b)\n" +
+	"\x04disk\x18\x03 \x01(\fR\x04disk\"\x84,\n" +
 	"\aCommand\x12&\n" +
 	"\x04init\x18\x01 \x01(\v2\x10.petal.meta.InitH\x00R\x04init\x12)\n" +
 	"\x05start\x18\x02 \x01(\v2\x11.petal.meta.StartH\x00R\x05start\x129\n" +
@@ -14977,7 +15617,13 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x0frecord_rewrites\x18\xa8\x03 \x01(\v2\x1a.petal.meta.RecordRewritesH\x00R\x0erecordRewrites\x12C\n" +
 	"\x0fset_replication\x18\x8c\x01 \x01(\v2\x17.petal.meta.ReplicationH\x00R\x0esetReplication\x12O\n" +
 	"\x12remove_replication\x18\x8d\x01 \x01(\v2\x1d.petal.meta.RemoveReplicationH\x00R\x11removeReplication\x12F\n" +
-	"\x0fnote_replicated\x18\x8e\x01 \x01(\v2\x1a.petal.meta.NoteReplicatedH\x00R\x0enoteReplicated\x124\n" +
+	"\x0fnote_replicated\x18\x8e\x01 \x01(\v2\x1a.petal.meta.NoteReplicatedH\x00R\x0enoteReplicated\x12G\n" +
+	"\x10set_backup_store\x18\xae\x03 \x01(\v2\x1a.petal.meta.SetBackupStoreH\x00R\x0esetBackupStore\x12P\n" +
+	"\x13remove_backup_store\x18\xaf\x03 \x01(\v2\x1d.petal.meta.RemoveBackupStoreH\x00R\x11removeBackupStore\x12A\n" +
+	"\x0fset_backup_plan\x18\xb0\x03 \x01(\v2\x16.petal.meta.BackupPlanH\x00R\rsetBackupPlan\x12M\n" +
+	"\x12remove_backup_plan\x18\xb1\x03 \x01(\v2\x1c.petal.meta.RemoveBackupPlanH\x00R\x10removeBackupPlan\x12:\n" +
+	"\vnote_backup\x18\xb2\x03 \x01(\v2\x16.petal.meta.NoteBackupH\x00R\n" +
+	"noteBackup\x124\n" +
 	"\tstep_copy\x18\x84\x01 \x01(\v2\x14.petal.meta.StepCopyH\x00R\bstepCopy\x12:\n" +
 	"\vmove_shards\x18\x96\x01 \x01(\v2\x16.petal.meta.MoveShardsH\x00R\n" +
 	"moveShards\x12C\n" +
@@ -15623,7 +16269,7 @@ func file_cluster_meta_metapb_meta_proto_rawDescGZIP() []byte {
 }
 
 var file_cluster_meta_metapb_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 161)
+var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 168)
 var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(NodeKind)(0),               // 0: petal.meta.NodeKind
 	(ScrubFindingKind)(0),       // 1: petal.meta.ScrubFindingKind
@@ -15677,135 +16323,142 @@ var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(*RecordRewrites)(nil),      // 49: petal.meta.RecordRewrites
 	(*Replication)(nil),         // 50: petal.meta.Replication
 	(*Replicated)(nil),          // 51: petal.meta.Replicated
-	(*Hold)(nil),                // 52: petal.meta.Hold
-	(*Disk)(nil),                // 53: petal.meta.Disk
-	(*Limits)(nil),              // 54: petal.meta.Limits
-	(*DiskCopy)(nil),            // 55: petal.meta.DiskCopy
-	(*Conversion)(nil),          // 56: petal.meta.Conversion
-	(*Lun)(nil),                 // 57: petal.meta.Lun
-	(*Chap)(nil),                // 58: petal.meta.Chap
-	(*Target)(nil),              // 59: petal.meta.Target
-	(*InitiatorGroup)(nil),      // 60: petal.meta.InitiatorGroup
-	(*ChapUser)(nil),            // 61: petal.meta.ChapUser
-	(*ChangeGroup)(nil),         // 62: petal.meta.ChangeGroup
-	(*LimitTarget)(nil),         // 63: petal.meta.LimitTarget
-	(*MaskLun)(nil),             // 64: petal.meta.MaskLun
-	(*SetChapUser)(nil),         // 65: petal.meta.SetChapUser
-	(*RenameTarget)(nil),        // 66: petal.meta.RenameTarget
-	(*Reencrypt)(nil),           // 67: petal.meta.Reencrypt
-	(*Reencrypted)(nil),         // 68: petal.meta.Reencrypted
-	(*Reservation)(nil),         // 69: petal.meta.Reservation
-	(*Retired)(nil),             // 70: petal.meta.Retired
-	(*Command)(nil),             // 71: petal.meta.Command
-	(*Init)(nil),                // 72: petal.meta.Init
-	(*Start)(nil),               // 73: petal.meta.Start
-	(*SeenLink)(nil),            // 74: petal.meta.SeenLink
-	(*Join)(nil),                // 75: petal.meta.Join
-	(*ReplaceNode)(nil),         // 76: petal.meta.ReplaceNode
-	(*FoundBrick)(nil),          // 77: petal.meta.FoundBrick
-	(*Leave)(nil),               // 78: petal.meta.Leave
-	(*Confirm)(nil),             // 79: petal.meta.Confirm
-	(*OpenBrick)(nil),           // 80: petal.meta.OpenBrick
-	(*DrainBrick)(nil),          // 81: petal.meta.DrainBrick
-	(*RemoveBrick)(nil),         // 82: petal.meta.RemoveBrick
-	(*ReplaceBrick)(nil),        // 83: petal.meta.ReplaceBrick
-	(*BrickResponds)(nil),       // 84: petal.meta.BrickResponds
-	(*Gap)(nil),                 // 85: petal.meta.Gap
-	(*AcceptLoss)(nil),          // 86: petal.meta.AcceptLoss
-	(*SealsRestored)(nil),       // 87: petal.meta.SealsRestored
-	(*LostBlocks)(nil),          // 88: petal.meta.LostBlocks
-	(*LostPart)(nil),            // 89: petal.meta.LostPart
-	(*OverwrittenGap)(nil),      // 90: petal.meta.OverwrittenGap
-	(*Reopen)(nil),              // 91: petal.meta.Reopen
-	(*Reconfigure)(nil),         // 92: petal.meta.Reconfigure
-	(*LinkChange)(nil),          // 93: petal.meta.LinkChange
-	(*Fence)(nil),               // 94: petal.meta.Fence
-	(*FenceConfirm)(nil),        // 95: petal.meta.FenceConfirm
-	(*Rejoined)(nil),            // 96: petal.meta.Rejoined
-	(*Filled)(nil),              // 97: petal.meta.Filled
-	(*AddMember)(nil),           // 98: petal.meta.AddMember
-	(*DropMember)(nil),          // 99: petal.meta.DropMember
-	(*MoveShards)(nil),          // 100: petal.meta.MoveShards
-	(*ShardsChecked)(nil),       // 101: petal.meta.ShardsChecked
-	(*Freeze)(nil),              // 102: petal.meta.Freeze
-	(*SetScrub)(nil),            // 103: petal.meta.SetScrub
-	(*Scrubbed)(nil),            // 104: petal.meta.Scrubbed
-	(*ScrubFinding)(nil),        // 105: petal.meta.ScrubFinding
-	(*Drain)(nil),               // 106: petal.meta.Drain
-	(*Maintain)(nil),            // 107: petal.meta.Maintain
-	(*Rebalance)(nil),           // 108: petal.meta.Rebalance
-	(*ForceLink)(nil),           // 109: petal.meta.ForceLink
-	(*BumpVVer)(nil),            // 110: petal.meta.BumpVVer
-	(*CompleteBarrier)(nil),     // 111: petal.meta.CompleteBarrier
-	(*BarrierAnswer)(nil),       // 112: petal.meta.BarrierAnswer
-	(*CreateToken)(nil),         // 113: petal.meta.CreateToken
-	(*DeleteToken)(nil),         // 114: petal.meta.DeleteToken
-	(*RemoveAccess)(nil),        // 115: petal.meta.RemoveAccess
-	(*SetCA)(nil),               // 116: petal.meta.SetCA
-	(*UpdateNode)(nil),          // 117: petal.meta.UpdateNode
-	(*SetTimeScale)(nil),        // 118: petal.meta.SetTimeScale
-	(*RequireEncryption)(nil),   // 119: petal.meta.RequireEncryption
-	(*AdvanceTimeScale)(nil),    // 120: petal.meta.AdvanceTimeScale
-	(*Hosts)(nil),               // 121: petal.meta.Hosts
-	(*BrickFailed)(nil),         // 122: petal.meta.BrickFailed
-	(*BrickSpace)(nil),          // 123: petal.meta.BrickSpace
-	(*Note)(nil),                // 124: petal.meta.Note
-	(*CreateDisk)(nil),          // 125: petal.meta.CreateDisk
-	(*StepCopy)(nil),            // 126: petal.meta.StepCopy
-	(*AdvanceConversion)(nil),   // 127: petal.meta.AdvanceConversion
-	(*ReleaseHold)(nil),         // 128: petal.meta.ReleaseHold
-	(*Cut)(nil),                 // 129: petal.meta.Cut
-	(*CutDisk)(nil),             // 130: petal.meta.CutDisk
-	(*GMapVersions)(nil),        // 131: petal.meta.GMapVersions
-	(*RemoveSchedule)(nil),      // 132: petal.meta.RemoveSchedule
-	(*RemoveReplication)(nil),   // 133: petal.meta.RemoveReplication
-	(*NoteReplicated)(nil),      // 134: petal.meta.NoteReplicated
-	(*MergeEpoch)(nil),          // 135: petal.meta.MergeEpoch
-	(*DeleteSnapshot)(nil),      // 136: petal.meta.DeleteSnapshot
-	(*UpdateDisk)(nil),          // 137: petal.meta.UpdateDisk
-	(*DeleteDisk)(nil),          // 138: petal.meta.DeleteDisk
-	(*Trash)(nil),               // 139: petal.meta.Trash
-	(*TrashEntry)(nil),          // 140: petal.meta.TrashEntry
-	(*SetTrash)(nil),            // 141: petal.meta.SetTrash
-	(*ShortenTrash)(nil),        // 142: petal.meta.ShortenTrash
-	(*RestoreTrash)(nil),        // 143: petal.meta.RestoreTrash
-	(*EmptyTrash)(nil),          // 144: petal.meta.EmptyTrash
-	(*FamilyFreed)(nil),         // 145: petal.meta.FamilyFreed
-	(*CreateTarget)(nil),        // 146: petal.meta.CreateTarget
-	(*DeleteTarget)(nil),        // 147: petal.meta.DeleteTarget
-	(*MapLun)(nil),              // 148: petal.meta.MapLun
-	(*UnmapLun)(nil),            // 149: petal.meta.UnmapLun
-	(*SetAcl)(nil),              // 150: petal.meta.SetAcl
-	(*SetChap)(nil),             // 151: petal.meta.SetChap
-	(*SwapReservation)(nil),     // 152: petal.meta.SwapReservation
-	(*Message)(nil),             // 153: petal.meta.Message
-	(*Forgot)(nil),              // 154: petal.meta.Forgot
-	(*Renew)(nil),               // 155: petal.meta.Renew
-	(*Grant)(nil),               // 156: petal.meta.Grant
-	(*Propose)(nil),             // 157: petal.meta.Propose
-	(*Refused)(nil),             // 158: petal.meta.Refused
-	(*Piece)(nil),               // 159: petal.meta.Piece
-	(*PieceAck)(nil),            // 160: petal.meta.PieceAck
-	(*Complaint)(nil),           // 161: petal.meta.Complaint
-	(*Release)(nil),             // 162: petal.meta.Release
-	(*Death)(nil),               // 163: petal.meta.Death
-	(*LimitTarget_Texts)(nil),   // 164: petal.meta.LimitTarget.Texts
-	(*LimitTarget_Numbers)(nil), // 165: petal.meta.LimitTarget.Numbers
+	(*BackupStore)(nil),         // 52: petal.meta.BackupStore
+	(*SetBackupStore)(nil),      // 53: petal.meta.SetBackupStore
+	(*RemoveBackupStore)(nil),   // 54: petal.meta.RemoveBackupStore
+	(*BackupPlan)(nil),          // 55: petal.meta.BackupPlan
+	(*BackupResult)(nil),        // 56: petal.meta.BackupResult
+	(*RemoveBackupPlan)(nil),    // 57: petal.meta.RemoveBackupPlan
+	(*NoteBackup)(nil),          // 58: petal.meta.NoteBackup
+	(*Hold)(nil),                // 59: petal.meta.Hold
+	(*Disk)(nil),                // 60: petal.meta.Disk
+	(*Limits)(nil),              // 61: petal.meta.Limits
+	(*DiskCopy)(nil),            // 62: petal.meta.DiskCopy
+	(*Conversion)(nil),          // 63: petal.meta.Conversion
+	(*Lun)(nil),                 // 64: petal.meta.Lun
+	(*Chap)(nil),                // 65: petal.meta.Chap
+	(*Target)(nil),              // 66: petal.meta.Target
+	(*InitiatorGroup)(nil),      // 67: petal.meta.InitiatorGroup
+	(*ChapUser)(nil),            // 68: petal.meta.ChapUser
+	(*ChangeGroup)(nil),         // 69: petal.meta.ChangeGroup
+	(*LimitTarget)(nil),         // 70: petal.meta.LimitTarget
+	(*MaskLun)(nil),             // 71: petal.meta.MaskLun
+	(*SetChapUser)(nil),         // 72: petal.meta.SetChapUser
+	(*RenameTarget)(nil),        // 73: petal.meta.RenameTarget
+	(*Reencrypt)(nil),           // 74: petal.meta.Reencrypt
+	(*Reencrypted)(nil),         // 75: petal.meta.Reencrypted
+	(*Reservation)(nil),         // 76: petal.meta.Reservation
+	(*Retired)(nil),             // 77: petal.meta.Retired
+	(*Command)(nil),             // 78: petal.meta.Command
+	(*Init)(nil),                // 79: petal.meta.Init
+	(*Start)(nil),               // 80: petal.meta.Start
+	(*SeenLink)(nil),            // 81: petal.meta.SeenLink
+	(*Join)(nil),                // 82: petal.meta.Join
+	(*ReplaceNode)(nil),         // 83: petal.meta.ReplaceNode
+	(*FoundBrick)(nil),          // 84: petal.meta.FoundBrick
+	(*Leave)(nil),               // 85: petal.meta.Leave
+	(*Confirm)(nil),             // 86: petal.meta.Confirm
+	(*OpenBrick)(nil),           // 87: petal.meta.OpenBrick
+	(*DrainBrick)(nil),          // 88: petal.meta.DrainBrick
+	(*RemoveBrick)(nil),         // 89: petal.meta.RemoveBrick
+	(*ReplaceBrick)(nil),        // 90: petal.meta.ReplaceBrick
+	(*BrickResponds)(nil),       // 91: petal.meta.BrickResponds
+	(*Gap)(nil),                 // 92: petal.meta.Gap
+	(*AcceptLoss)(nil),          // 93: petal.meta.AcceptLoss
+	(*SealsRestored)(nil),       // 94: petal.meta.SealsRestored
+	(*LostBlocks)(nil),          // 95: petal.meta.LostBlocks
+	(*LostPart)(nil),            // 96: petal.meta.LostPart
+	(*OverwrittenGap)(nil),      // 97: petal.meta.OverwrittenGap
+	(*Reopen)(nil),              // 98: petal.meta.Reopen
+	(*Reconfigure)(nil),         // 99: petal.meta.Reconfigure
+	(*LinkChange)(nil),          // 100: petal.meta.LinkChange
+	(*Fence)(nil),               // 101: petal.meta.Fence
+	(*FenceConfirm)(nil),        // 102: petal.meta.FenceConfirm
+	(*Rejoined)(nil),            // 103: petal.meta.Rejoined
+	(*Filled)(nil),              // 104: petal.meta.Filled
+	(*AddMember)(nil),           // 105: petal.meta.AddMember
+	(*DropMember)(nil),          // 106: petal.meta.DropMember
+	(*MoveShards)(nil),          // 107: petal.meta.MoveShards
+	(*ShardsChecked)(nil),       // 108: petal.meta.ShardsChecked
+	(*Freeze)(nil),              // 109: petal.meta.Freeze
+	(*SetScrub)(nil),            // 110: petal.meta.SetScrub
+	(*Scrubbed)(nil),            // 111: petal.meta.Scrubbed
+	(*ScrubFinding)(nil),        // 112: petal.meta.ScrubFinding
+	(*Drain)(nil),               // 113: petal.meta.Drain
+	(*Maintain)(nil),            // 114: petal.meta.Maintain
+	(*Rebalance)(nil),           // 115: petal.meta.Rebalance
+	(*ForceLink)(nil),           // 116: petal.meta.ForceLink
+	(*BumpVVer)(nil),            // 117: petal.meta.BumpVVer
+	(*CompleteBarrier)(nil),     // 118: petal.meta.CompleteBarrier
+	(*BarrierAnswer)(nil),       // 119: petal.meta.BarrierAnswer
+	(*CreateToken)(nil),         // 120: petal.meta.CreateToken
+	(*DeleteToken)(nil),         // 121: petal.meta.DeleteToken
+	(*RemoveAccess)(nil),        // 122: petal.meta.RemoveAccess
+	(*SetCA)(nil),               // 123: petal.meta.SetCA
+	(*UpdateNode)(nil),          // 124: petal.meta.UpdateNode
+	(*SetTimeScale)(nil),        // 125: petal.meta.SetTimeScale
+	(*RequireEncryption)(nil),   // 126: petal.meta.RequireEncryption
+	(*AdvanceTimeScale)(nil),    // 127: petal.meta.AdvanceTimeScale
+	(*Hosts)(nil),               // 128: petal.meta.Hosts
+	(*BrickFailed)(nil),         // 129: petal.meta.BrickFailed
+	(*BrickSpace)(nil),          // 130: petal.meta.BrickSpace
+	(*Note)(nil),                // 131: petal.meta.Note
+	(*CreateDisk)(nil),          // 132: petal.meta.CreateDisk
+	(*StepCopy)(nil),            // 133: petal.meta.StepCopy
+	(*AdvanceConversion)(nil),   // 134: petal.meta.AdvanceConversion
+	(*ReleaseHold)(nil),         // 135: petal.meta.ReleaseHold
+	(*Cut)(nil),                 // 136: petal.meta.Cut
+	(*CutDisk)(nil),             // 137: petal.meta.CutDisk
+	(*GMapVersions)(nil),        // 138: petal.meta.GMapVersions
+	(*RemoveSchedule)(nil),      // 139: petal.meta.RemoveSchedule
+	(*RemoveReplication)(nil),   // 140: petal.meta.RemoveReplication
+	(*NoteReplicated)(nil),      // 141: petal.meta.NoteReplicated
+	(*MergeEpoch)(nil),          // 142: petal.meta.MergeEpoch
+	(*DeleteSnapshot)(nil),      // 143: petal.meta.DeleteSnapshot
+	(*UpdateDisk)(nil),          // 144: petal.meta.UpdateDisk
+	(*DeleteDisk)(nil),          // 145: petal.meta.DeleteDisk
+	(*Trash)(nil),               // 146: petal.meta.Trash
+	(*TrashEntry)(nil),          // 147: petal.meta.TrashEntry
+	(*SetTrash)(nil),            // 148: petal.meta.SetTrash
+	(*ShortenTrash)(nil),        // 149: petal.meta.ShortenTrash
+	(*RestoreTrash)(nil),        // 150: petal.meta.RestoreTrash
+	(*EmptyTrash)(nil),          // 151: petal.meta.EmptyTrash
+	(*FamilyFreed)(nil),         // 152: petal.meta.FamilyFreed
+	(*CreateTarget)(nil),        // 153: petal.meta.CreateTarget
+	(*DeleteTarget)(nil),        // 154: petal.meta.DeleteTarget
+	(*MapLun)(nil),              // 155: petal.meta.MapLun
+	(*UnmapLun)(nil),            // 156: petal.meta.UnmapLun
+	(*SetAcl)(nil),              // 157: petal.meta.SetAcl
+	(*SetChap)(nil),             // 158: petal.meta.SetChap
+	(*SwapReservation)(nil),     // 159: petal.meta.SwapReservation
+	(*Message)(nil),             // 160: petal.meta.Message
+	(*Forgot)(nil),              // 161: petal.meta.Forgot
+	(*Renew)(nil),               // 162: petal.meta.Renew
+	(*Grant)(nil),               // 163: petal.meta.Grant
+	(*Propose)(nil),             // 164: petal.meta.Propose
+	(*Refused)(nil),             // 165: petal.meta.Refused
+	(*Piece)(nil),               // 166: petal.meta.Piece
+	(*PieceAck)(nil),            // 167: petal.meta.PieceAck
+	(*Complaint)(nil),           // 168: petal.meta.Complaint
+	(*Release)(nil),             // 169: petal.meta.Release
+	(*Death)(nil),               // 170: petal.meta.Death
+	(*LimitTarget_Texts)(nil),   // 171: petal.meta.LimitTarget.Texts
+	(*LimitTarget_Numbers)(nil), // 172: petal.meta.LimitTarget.Numbers
 }
 var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	6,   // 0: petal.meta.Record.hard:type_name -> petal.meta.Hard
 	7,   // 1: petal.meta.Record.entries:type_name -> petal.meta.LogEntry
 	8,   // 2: petal.meta.Record.snapshot:type_name -> petal.meta.Mark
-	71,  // 3: petal.meta.Proposal.command:type_name -> petal.meta.Command
+	78,  // 3: petal.meta.Proposal.command:type_name -> petal.meta.Command
 	11,  // 4: petal.meta.Snapshot.state:type_name -> petal.meta.State
 	22,  // 5: petal.meta.State.nodes:type_name -> petal.meta.Node
 	34,  // 6: petal.meta.State.gmaps:type_name -> petal.meta.GMap
 	35,  // 7: petal.meta.State.families:type_name -> petal.meta.Family
-	53,  // 8: petal.meta.State.disks:type_name -> petal.meta.Disk
-	59,  // 9: petal.meta.State.targets:type_name -> petal.meta.Target
-	58,  // 10: petal.meta.State.discovery:type_name -> petal.meta.Chap
-	69,  // 11: petal.meta.State.reservations:type_name -> petal.meta.Reservation
-	70,  // 12: petal.meta.State.retired:type_name -> petal.meta.Retired
+	60,  // 8: petal.meta.State.disks:type_name -> petal.meta.Disk
+	66,  // 9: petal.meta.State.targets:type_name -> petal.meta.Target
+	65,  // 10: petal.meta.State.discovery:type_name -> petal.meta.Chap
+	76,  // 11: petal.meta.State.reservations:type_name -> petal.meta.Reservation
+	77,  // 12: petal.meta.State.retired:type_name -> petal.meta.Retired
 	24,  // 13: petal.meta.State.links:type_name -> petal.meta.Link
 	20,  // 14: petal.meta.State.conf:type_name -> petal.meta.Conf
 	21,  // 15: petal.meta.State.sessions:type_name -> petal.meta.Session
@@ -15814,203 +16467,215 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	18,  // 18: petal.meta.State.trust:type_name -> petal.meta.Trust
 	16,  // 19: petal.meta.State.recovered:type_name -> petal.meta.Recovered
 	17,  // 20: petal.meta.State.former:type_name -> petal.meta.Former
-	70,  // 21: petal.meta.State.remembered:type_name -> petal.meta.Retired
+	77,  // 21: petal.meta.State.remembered:type_name -> petal.meta.Retired
 	31,  // 22: petal.meta.State.access:type_name -> petal.meta.Access
-	60,  // 23: petal.meta.State.initiator_groups:type_name -> petal.meta.InitiatorGroup
+	67,  // 23: petal.meta.State.initiator_groups:type_name -> petal.meta.InitiatorGroup
 	39,  // 24: petal.meta.State.snapshots:type_name -> petal.meta.DiskSnapshot
-	52,  // 25: petal.meta.State.holds:type_name -> petal.meta.Hold
+	59,  // 25: petal.meta.State.holds:type_name -> petal.meta.Hold
 	40,  // 26: petal.meta.State.schedules:type_name -> petal.meta.Schedule
 	41,  // 27: petal.meta.State.clock:type_name -> petal.meta.Clock
 	46,  // 28: petal.meta.State.pending_schedules:type_name -> petal.meta.PendingSchedule
 	47,  // 29: petal.meta.State.auto_locks:type_name -> petal.meta.AutoLock
 	50,  // 30: petal.meta.State.replications:type_name -> petal.meta.Replication
-	26,  // 31: petal.meta.State.shards:type_name -> petal.meta.Shards
-	28,  // 32: petal.meta.State.scrub:type_name -> petal.meta.Scrub
-	104, // 33: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
-	12,  // 34: petal.meta.State.deliveries:type_name -> petal.meta.Delivery
-	13,  // 35: petal.meta.State.troubles:type_name -> petal.meta.Trouble
-	139, // 36: petal.meta.State.trash:type_name -> petal.meta.Trash
-	14,  // 37: petal.meta.State.guards:type_name -> petal.meta.Guard
-	88,  // 38: petal.meta.State.lost_blocks:type_name -> petal.meta.LostBlocks
-	33,  // 39: petal.meta.Trouble.about:type_name -> petal.meta.About
-	59,  // 40: petal.meta.Guard.target:type_name -> petal.meta.Target
-	19,  // 41: petal.meta.Trust.keys:type_name -> petal.meta.NodeKey
-	0,   // 42: petal.meta.Node.kind:type_name -> petal.meta.NodeKind
-	23,  // 43: petal.meta.Node.further:type_name -> petal.meta.Brick
-	25,  // 44: petal.meta.Link.members:type_name -> petal.meta.LinkMember
-	27,  // 45: petal.meta.Shards.places:type_name -> petal.meta.ShardPlace
-	25,  // 46: petal.meta.ShardPlace.at:type_name -> petal.meta.LinkMember
-	25,  // 47: petal.meta.ShardPlace.to:type_name -> petal.meta.LinkMember
-	29,  // 48: petal.meta.Scrub.window:type_name -> petal.meta.ScrubWindow
-	33,  // 49: petal.meta.Event.about:type_name -> petal.meta.About
-	36,  // 50: petal.meta.Family.epochs:type_name -> petal.meta.Epoch
-	37,  // 51: petal.meta.Epoch.references:type_name -> petal.meta.Reference
-	37,  // 52: petal.meta.AddReference.reference:type_name -> petal.meta.Reference
-	42,  // 53: petal.meta.DiskSnapshot.lock:type_name -> petal.meta.Deadline
-	85,  // 54: petal.meta.DiskSnapshot.gaps:type_name -> petal.meta.Gap
-	40,  // 55: petal.meta.PendingSchedule.to:type_name -> petal.meta.Schedule
-	42,  // 56: petal.meta.PendingSchedule.due:type_name -> petal.meta.Deadline
-	42,  // 57: petal.meta.AutoLock.due:type_name -> petal.meta.Deadline
-	42,  // 58: petal.meta.AutoLock.alarm_until:type_name -> petal.meta.Deadline
-	51,  // 59: petal.meta.Replication.now:type_name -> petal.meta.Replicated
-	55,  // 60: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
-	54,  // 61: petal.meta.Disk.limits:type_name -> petal.meta.Limits
-	140, // 62: petal.meta.Disk.trash:type_name -> petal.meta.TrashEntry
-	85,  // 63: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
-	56,  // 64: petal.meta.DiskCopy.conversion:type_name -> petal.meta.Conversion
-	57,  // 65: petal.meta.Target.luns:type_name -> petal.meta.Lun
-	58,  // 66: petal.meta.Target.chap:type_name -> petal.meta.Chap
-	61,  // 67: petal.meta.Target.users:type_name -> petal.meta.ChapUser
-	58,  // 68: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
-	164, // 69: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
-	165, // 70: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
-	165, // 71: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
-	61,  // 72: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
-	68,  // 73: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
-	68,  // 74: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
-	72,  // 75: petal.meta.Command.init:type_name -> petal.meta.Init
-	73,  // 76: petal.meta.Command.start:type_name -> petal.meta.Start
-	125, // 77: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
-	137, // 78: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
-	138, // 79: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
-	145, // 80: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
-	146, // 81: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
-	147, // 82: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
-	148, // 83: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
-	149, // 84: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
-	150, // 85: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
-	151, // 86: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
-	152, // 87: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
-	75,  // 88: petal.meta.Command.join:type_name -> petal.meta.Join
-	78,  // 89: petal.meta.Command.leave:type_name -> petal.meta.Leave
-	79,  // 90: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
-	91,  // 91: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
-	92,  // 92: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
-	94,  // 93: petal.meta.Command.fence:type_name -> petal.meta.Fence
-	95,  // 94: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
-	96,  // 95: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
-	97,  // 96: petal.meta.Command.filled:type_name -> petal.meta.Filled
-	109, // 97: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
-	110, // 98: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
-	111, // 99: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
-	113, // 100: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
-	114, // 101: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
-	116, // 102: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
-	117, // 103: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
-	124, // 104: petal.meta.Command.note:type_name -> petal.meta.Note
-	122, // 105: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
-	123, // 106: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
-	98,  // 107: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
-	99,  // 108: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
-	106, // 109: petal.meta.Command.drain:type_name -> petal.meta.Drain
-	108, // 110: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
-	107, // 111: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
-	80,  // 112: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
-	81,  // 113: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
-	82,  // 114: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
-	83,  // 115: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
-	84,  // 116: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
-	31,  // 117: petal.meta.Command.create_access:type_name -> petal.meta.Access
-	115, // 118: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
-	52,  // 119: petal.meta.Command.hold:type_name -> petal.meta.Hold
-	128, // 120: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
-	129, // 121: petal.meta.Command.cut:type_name -> petal.meta.Cut
-	136, // 122: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
-	135, // 123: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
-	38,  // 124: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
-	40,  // 125: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
-	132, // 126: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
-	43,  // 127: petal.meta.Command.advance_clock:type_name -> petal.meta.AdvanceClock
-	44,  // 128: petal.meta.Command.lock_snapshot:type_name -> petal.meta.LockSnapshot
-	45,  // 129: petal.meta.Command.set_lock_limit:type_name -> petal.meta.SetLockLimit
-	48,  // 130: petal.meta.Command.set_auto_lock:type_name -> petal.meta.SetAutoLock
-	49,  // 131: petal.meta.Command.record_rewrites:type_name -> petal.meta.RecordRewrites
-	50,  // 132: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
-	133, // 133: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
-	134, // 134: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
-	126, // 135: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
-	100, // 136: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
-	101, // 137: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
-	102, // 138: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
-	103, // 139: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
-	104, // 140: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
-	62,  // 141: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
-	63,  // 142: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
-	64,  // 143: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
-	65,  // 144: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
-	66,  // 145: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
-	67,  // 146: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
-	12,  // 147: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
-	86,  // 148: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
-	88,  // 149: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
-	87,  // 150: petal.meta.Command.seals_restored:type_name -> petal.meta.SealsRestored
-	13,  // 151: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
-	14,  // 152: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
-	119, // 153: petal.meta.Command.require_encryption:type_name -> petal.meta.RequireEncryption
-	118, // 154: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
-	120, // 155: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
-	141, // 156: petal.meta.Command.set_trash:type_name -> petal.meta.SetTrash
-	142, // 157: petal.meta.Command.shorten_trash:type_name -> petal.meta.ShortenTrash
-	143, // 158: petal.meta.Command.restore_trash:type_name -> petal.meta.RestoreTrash
-	144, // 159: petal.meta.Command.empty_trash:type_name -> petal.meta.EmptyTrash
-	15,  // 160: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
-	76,  // 161: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
-	127, // 162: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
-	0,   // 163: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
-	74,  // 164: petal.meta.Start.links:type_name -> petal.meta.SeenLink
-	0,   // 165: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
-	75,  // 166: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
-	77,  // 167: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
-	74,  // 168: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
-	25,  // 169: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
-	89,  // 170: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
-	90,  // 171: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
-	91,  // 172: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
-	93,  // 173: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
-	94,  // 174: petal.meta.Fence.more:type_name -> petal.meta.Fence
-	95,  // 175: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
-	96,  // 176: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
-	97,  // 177: petal.meta.Filled.more:type_name -> petal.meta.Filled
-	98,  // 178: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
-	99,  // 179: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
-	25,  // 180: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
-	100, // 181: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
-	29,  // 182: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
-	105, // 183: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
-	1,   // 184: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
-	112, // 185: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
-	19,  // 186: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
-	121, // 187: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
-	74,  // 188: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
-	33,  // 189: petal.meta.Note.about:type_name -> petal.meta.About
-	3,   // 190: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
-	14,  // 191: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
-	130, // 192: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
-	131, // 193: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
-	2,   // 194: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
-	51,  // 195: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
-	54,  // 196: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
-	42,  // 197: petal.meta.Trash.next_from:type_name -> petal.meta.Deadline
-	42,  // 198: petal.meta.TrashEntry.expires:type_name -> petal.meta.Deadline
-	4,   // 199: petal.meta.EmptyTrash.reason:type_name -> petal.meta.EmptyTrash.Reason
-	3,   // 200: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
-	14,  // 201: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
-	58,  // 202: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
-	155, // 203: petal.meta.Message.renew:type_name -> petal.meta.Renew
-	156, // 204: petal.meta.Message.grant:type_name -> petal.meta.Grant
-	157, // 205: petal.meta.Message.propose:type_name -> petal.meta.Propose
-	158, // 206: petal.meta.Message.refused:type_name -> petal.meta.Refused
-	159, // 207: petal.meta.Message.piece:type_name -> petal.meta.Piece
-	160, // 208: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
-	161, // 209: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
-	162, // 210: petal.meta.Message.release:type_name -> petal.meta.Release
-	163, // 211: petal.meta.Message.death:type_name -> petal.meta.Death
-	154, // 212: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
-	213, // [213:213] is the sub-list for method output_type
-	213, // [213:213] is the sub-list for method input_type
-	213, // [213:213] is the sub-list for extension type_name
-	213, // [213:213] is the sub-list for extension extendee
-	0,   // [0:213] is the sub-list for field type_name
+	52,  // 31: petal.meta.State.backup_stores:type_name -> petal.meta.BackupStore
+	55,  // 32: petal.meta.State.backup_plans:type_name -> petal.meta.BackupPlan
+	26,  // 33: petal.meta.State.shards:type_name -> petal.meta.Shards
+	28,  // 34: petal.meta.State.scrub:type_name -> petal.meta.Scrub
+	111, // 35: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
+	12,  // 36: petal.meta.State.deliveries:type_name -> petal.meta.Delivery
+	13,  // 37: petal.meta.State.troubles:type_name -> petal.meta.Trouble
+	146, // 38: petal.meta.State.trash:type_name -> petal.meta.Trash
+	14,  // 39: petal.meta.State.guards:type_name -> petal.meta.Guard
+	95,  // 40: petal.meta.State.lost_blocks:type_name -> petal.meta.LostBlocks
+	33,  // 41: petal.meta.Trouble.about:type_name -> petal.meta.About
+	66,  // 42: petal.meta.Guard.target:type_name -> petal.meta.Target
+	19,  // 43: petal.meta.Trust.keys:type_name -> petal.meta.NodeKey
+	0,   // 44: petal.meta.Node.kind:type_name -> petal.meta.NodeKind
+	23,  // 45: petal.meta.Node.further:type_name -> petal.meta.Brick
+	25,  // 46: petal.meta.Link.members:type_name -> petal.meta.LinkMember
+	27,  // 47: petal.meta.Shards.places:type_name -> petal.meta.ShardPlace
+	25,  // 48: petal.meta.ShardPlace.at:type_name -> petal.meta.LinkMember
+	25,  // 49: petal.meta.ShardPlace.to:type_name -> petal.meta.LinkMember
+	29,  // 50: petal.meta.Scrub.window:type_name -> petal.meta.ScrubWindow
+	33,  // 51: petal.meta.Event.about:type_name -> petal.meta.About
+	36,  // 52: petal.meta.Family.epochs:type_name -> petal.meta.Epoch
+	37,  // 53: petal.meta.Epoch.references:type_name -> petal.meta.Reference
+	37,  // 54: petal.meta.AddReference.reference:type_name -> petal.meta.Reference
+	42,  // 55: petal.meta.DiskSnapshot.lock:type_name -> petal.meta.Deadline
+	92,  // 56: petal.meta.DiskSnapshot.gaps:type_name -> petal.meta.Gap
+	40,  // 57: petal.meta.PendingSchedule.to:type_name -> petal.meta.Schedule
+	42,  // 58: petal.meta.PendingSchedule.due:type_name -> petal.meta.Deadline
+	42,  // 59: petal.meta.AutoLock.due:type_name -> petal.meta.Deadline
+	42,  // 60: petal.meta.AutoLock.alarm_until:type_name -> petal.meta.Deadline
+	51,  // 61: petal.meta.Replication.now:type_name -> petal.meta.Replicated
+	52,  // 62: petal.meta.SetBackupStore.store:type_name -> petal.meta.BackupStore
+	51,  // 63: petal.meta.BackupPlan.now:type_name -> petal.meta.Replicated
+	56,  // 64: petal.meta.BackupPlan.last:type_name -> petal.meta.BackupResult
+	51,  // 65: petal.meta.NoteBackup.now:type_name -> petal.meta.Replicated
+	56,  // 66: petal.meta.NoteBackup.result:type_name -> petal.meta.BackupResult
+	62,  // 67: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
+	61,  // 68: petal.meta.Disk.limits:type_name -> petal.meta.Limits
+	147, // 69: petal.meta.Disk.trash:type_name -> petal.meta.TrashEntry
+	92,  // 70: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
+	63,  // 71: petal.meta.DiskCopy.conversion:type_name -> petal.meta.Conversion
+	64,  // 72: petal.meta.Target.luns:type_name -> petal.meta.Lun
+	65,  // 73: petal.meta.Target.chap:type_name -> petal.meta.Chap
+	68,  // 74: petal.meta.Target.users:type_name -> petal.meta.ChapUser
+	65,  // 75: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
+	171, // 76: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
+	172, // 77: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
+	172, // 78: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
+	68,  // 79: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
+	75,  // 80: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
+	75,  // 81: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
+	79,  // 82: petal.meta.Command.init:type_name -> petal.meta.Init
+	80,  // 83: petal.meta.Command.start:type_name -> petal.meta.Start
+	132, // 84: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
+	144, // 85: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
+	145, // 86: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
+	152, // 87: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
+	153, // 88: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
+	154, // 89: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
+	155, // 90: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
+	156, // 91: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
+	157, // 92: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
+	158, // 93: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
+	159, // 94: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
+	82,  // 95: petal.meta.Command.join:type_name -> petal.meta.Join
+	85,  // 96: petal.meta.Command.leave:type_name -> petal.meta.Leave
+	86,  // 97: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
+	98,  // 98: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
+	99,  // 99: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
+	101, // 100: petal.meta.Command.fence:type_name -> petal.meta.Fence
+	102, // 101: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
+	103, // 102: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
+	104, // 103: petal.meta.Command.filled:type_name -> petal.meta.Filled
+	116, // 104: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
+	117, // 105: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
+	118, // 106: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
+	120, // 107: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
+	121, // 108: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
+	123, // 109: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
+	124, // 110: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
+	131, // 111: petal.meta.Command.note:type_name -> petal.meta.Note
+	129, // 112: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
+	130, // 113: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
+	105, // 114: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
+	106, // 115: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
+	113, // 116: petal.meta.Command.drain:type_name -> petal.meta.Drain
+	115, // 117: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
+	114, // 118: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
+	87,  // 119: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
+	88,  // 120: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
+	89,  // 121: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
+	90,  // 122: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
+	91,  // 123: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
+	31,  // 124: petal.meta.Command.create_access:type_name -> petal.meta.Access
+	122, // 125: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
+	59,  // 126: petal.meta.Command.hold:type_name -> petal.meta.Hold
+	135, // 127: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
+	136, // 128: petal.meta.Command.cut:type_name -> petal.meta.Cut
+	143, // 129: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
+	142, // 130: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
+	38,  // 131: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
+	40,  // 132: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
+	139, // 133: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
+	43,  // 134: petal.meta.Command.advance_clock:type_name -> petal.meta.AdvanceClock
+	44,  // 135: petal.meta.Command.lock_snapshot:type_name -> petal.meta.LockSnapshot
+	45,  // 136: petal.meta.Command.set_lock_limit:type_name -> petal.meta.SetLockLimit
+	48,  // 137: petal.meta.Command.set_auto_lock:type_name -> petal.meta.SetAutoLock
+	49,  // 138: petal.meta.Command.record_rewrites:type_name -> petal.meta.RecordRewrites
+	50,  // 139: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
+	140, // 140: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
+	141, // 141: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
+	53,  // 142: petal.meta.Command.set_backup_store:type_name -> petal.meta.SetBackupStore
+	54,  // 143: petal.meta.Command.remove_backup_store:type_name -> petal.meta.RemoveBackupStore
+	55,  // 144: petal.meta.Command.set_backup_plan:type_name -> petal.meta.BackupPlan
+	57,  // 145: petal.meta.Command.remove_backup_plan:type_name -> petal.meta.RemoveBackupPlan
+	58,  // 146: petal.meta.Command.note_backup:type_name -> petal.meta.NoteBackup
+	133, // 147: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
+	107, // 148: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
+	108, // 149: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
+	109, // 150: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
+	110, // 151: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
+	111, // 152: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
+	69,  // 153: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
+	70,  // 154: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
+	71,  // 155: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
+	72,  // 156: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
+	73,  // 157: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
+	74,  // 158: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
+	12,  // 159: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
+	93,  // 160: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
+	95,  // 161: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
+	94,  // 162: petal.meta.Command.seals_restored:type_name -> petal.meta.SealsRestored
+	13,  // 163: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
+	14,  // 164: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
+	126, // 165: petal.meta.Command.require_encryption:type_name -> petal.meta.RequireEncryption
+	125, // 166: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
+	127, // 167: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
+	148, // 168: petal.meta.Command.set_trash:type_name -> petal.meta.SetTrash
+	149, // 169: petal.meta.Command.shorten_trash:type_name -> petal.meta.ShortenTrash
+	150, // 170: petal.meta.Command.restore_trash:type_name -> petal.meta.RestoreTrash
+	151, // 171: petal.meta.Command.empty_trash:type_name -> petal.meta.EmptyTrash
+	15,  // 172: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
+	83,  // 173: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
+	134, // 174: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
+	0,   // 175: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
+	81,  // 176: petal.meta.Start.links:type_name -> petal.meta.SeenLink
+	0,   // 177: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
+	82,  // 178: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
+	84,  // 179: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
+	81,  // 180: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
+	25,  // 181: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
+	96,  // 182: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
+	97,  // 183: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
+	98,  // 184: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
+	100, // 185: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
+	101, // 186: petal.meta.Fence.more:type_name -> petal.meta.Fence
+	102, // 187: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
+	103, // 188: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
+	104, // 189: petal.meta.Filled.more:type_name -> petal.meta.Filled
+	105, // 190: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
+	106, // 191: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
+	25,  // 192: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
+	107, // 193: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
+	29,  // 194: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
+	112, // 195: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
+	1,   // 196: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
+	119, // 197: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
+	19,  // 198: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
+	128, // 199: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
+	81,  // 200: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
+	33,  // 201: petal.meta.Note.about:type_name -> petal.meta.About
+	3,   // 202: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
+	14,  // 203: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
+	137, // 204: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
+	138, // 205: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
+	2,   // 206: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
+	51,  // 207: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
+	61,  // 208: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
+	42,  // 209: petal.meta.Trash.next_from:type_name -> petal.meta.Deadline
+	42,  // 210: petal.meta.TrashEntry.expires:type_name -> petal.meta.Deadline
+	4,   // 211: petal.meta.EmptyTrash.reason:type_name -> petal.meta.EmptyTrash.Reason
+	3,   // 212: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
+	14,  // 213: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
+	65,  // 214: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
+	162, // 215: petal.meta.Message.renew:type_name -> petal.meta.Renew
+	163, // 216: petal.meta.Message.grant:type_name -> petal.meta.Grant
+	164, // 217: petal.meta.Message.propose:type_name -> petal.meta.Propose
+	165, // 218: petal.meta.Message.refused:type_name -> petal.meta.Refused
+	166, // 219: petal.meta.Message.piece:type_name -> petal.meta.Piece
+	167, // 220: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
+	168, // 221: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
+	169, // 222: petal.meta.Message.release:type_name -> petal.meta.Release
+	170, // 223: petal.meta.Message.death:type_name -> petal.meta.Death
+	161, // 224: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
+	225, // [225:225] is the sub-list for method output_type
+	225, // [225:225] is the sub-list for method input_type
+	225, // [225:225] is the sub-list for extension type_name
+	225, // [225:225] is the sub-list for extension extendee
+	0,   // [0:225] is the sub-list for field type_name
 }
 
 func init() { file_cluster_meta_metapb_meta_proto_init() }
@@ -16019,8 +16684,8 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		return
 	}
 	file_cluster_meta_metapb_meta_proto_msgTypes[6].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[49].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[66].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[56].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[73].OneofWrappers = []any{
 		(*Command_Init)(nil),
 		(*Command_Start)(nil),
 		(*Command_CreateDisk)(nil),
@@ -16081,6 +16746,11 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_SetReplication)(nil),
 		(*Command_RemoveReplication)(nil),
 		(*Command_NoteReplicated)(nil),
+		(*Command_SetBackupStore)(nil),
+		(*Command_RemoveBackupStore)(nil),
+		(*Command_SetBackupPlan)(nil),
+		(*Command_RemoveBackupPlan)(nil),
+		(*Command_NoteBackup)(nil),
 		(*Command_StepCopy)(nil),
 		(*Command_MoveShards)(nil),
 		(*Command_ShardsChecked)(nil),
@@ -16110,14 +16780,14 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_ReplaceNode)(nil),
 		(*Command_AdvanceConversion)(nil),
 	}
-	file_cluster_meta_metapb_meta_proto_msgTypes[74].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[93].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[94].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[98].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[112].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[118].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[132].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[148].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[81].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[100].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[101].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[105].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[119].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[125].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[139].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[155].OneofWrappers = []any{
 		(*Message_Raft)(nil),
 		(*Message_Renew)(nil),
 		(*Message_Grant)(nil),
@@ -16136,7 +16806,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_meta_metapb_meta_proto_rawDesc), len(file_cluster_meta_metapb_meta_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   161,
+			NumMessages:   168,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

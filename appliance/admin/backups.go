@@ -1,0 +1,217 @@
+package admin
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"petal/appliance/api"
+	"petal/appliance/apierr"
+	"petal/appliance/backup"
+	"petal/appliance/health"
+	"petal/appliance/transfer"
+	"petal/cluster"
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/cluster/phrase"
+	"petal/cluster/snapshot"
+)
+
+// backups manages backup stores and plans.
+type backups struct{ *core }
+
+func (a backups) BackupStores(context.Context) ([]api.BackupStore, error) {
+	out := []api.BackupStore{}
+	for _, x := range meta.BackupStores(a.node.State()) {
+		out = append(out, describeStore(x))
+	}
+	return out, nil
+}
+
+func describeStore(x *meta.BackupStore) api.BackupStore {
+	return api.BackupStore{Name: x.Name, URL: x.URL, Endpoint: x.Endpoint, Region: x.Region, Recipients: x.Recipients,
+		Origin: x.Origin, Limit: x.Limit, Locks: x.Locks}
+}
+
+func (a backups) AddBackupStore(ctx context.Context, n api.NewBackupStore) (api.BackupStore, error) {
+	if err := meta.CheckNewBackupStore(a.node.State(), n.Name); err != nil {
+		return api.BackupStore{}, apierr.From(err)
+	}
+	x := meta.BackupStore{Name: n.Name, URL: n.URL, Endpoint: n.Endpoint, Region: n.Region}
+	return a.setStore(ctx, nil, x, transfer.NewStoreSecrets(), api.BackupStoreChange{CA: n.CA, Recipients: n.Recipients, Secret: n.Secret, Limit: &n.Limit})
+}
+
+func (a backups) ChangeBackupStore(ctx context.Context, name string, c api.BackupStoreChange) (api.BackupStore, error) {
+	old := meta.BackupStoreNamed(a.node.State(), name)
+	if old == nil {
+		return api.BackupStore{}, apierr.From(meta.NoBackupStore(name))
+	}
+	secrets, err := transfer.SecretsOf(a.node, old)
+	if err != nil {
+		secrets = transfer.NewStoreSecrets()
+		api.Warn(ctx, fmt.Sprintf("the signing key of store %s is lost, so its backups begin again with full ones; "+
+			"the earlier backups, of origin %s, can be restored but do not expire", name, old.Origin))
+	}
+	return a.setStore(ctx, old, *old, secrets, c)
+}
+
+// setStore applies a change to x, checks the result, and stores it in place of old, which is nil for a new store.
+func (a backups) setStore(ctx context.Context, old *meta.BackupStore, x meta.BackupStore, secrets transfer.StoreSecrets,
+	c api.BackupStoreChange) (api.BackupStore, error) {
+	if c.Secret != "" {
+		keys, err := backup.ParseCredentials([]byte(c.Secret))
+		if err != nil {
+			return api.BackupStore{}, apierr.From(err)
+		}
+		secrets.AccessKey, secrets.SecretKey = keys.AccessKey, keys.SecretKey
+	}
+	if len(c.CA) > 0 {
+		x.CA = []byte(strings.Join(c.CA, "\n") + "\n")
+	}
+	if len(c.Recipients) > 0 {
+		x.Recipients = c.Recipients
+	}
+	if c.Limit != nil {
+		x.Limit = *c.Limit
+	}
+	if err := transfer.PrepareStore(ctx, a.node, &x, secrets, old == nil); err != nil {
+		return api.BackupStore{}, apierr.From(err)
+	}
+	own := []string{a.conf.Node.Dir}
+	for _, b := range a.process.Config().Bricks {
+		own = append(own, b.Path)
+	}
+	if transfer.SharesFileSystem(&x, own...) {
+		api.Warn(ctx, x.URL+" is on a file system that also holds this node's data, so one failure can destroy both; "+
+			"if a share belongs there, remove the store, delete its files, mount the share, and add the store again")
+	}
+	return describeStore(&x), a.commit(ctx, a.node.Submit(ctx, x.Command(old)), "backup store set", "name", x.Name, "url", x.URL)
+}
+
+func (a backups) RemoveBackupStore(ctx context.Context, name string) error {
+	return a.commit(ctx, a.node.Submit(ctx, &metapb.RemoveBackupStore{Name: name}), "backup store removed", "name", name)
+}
+
+func (a backups) BackupPlans(ctx context.Context) ([]api.BackupPlan, error) {
+	s, out := a.node.State(), []api.BackupPlan{}
+	var percent map[string]int
+	for _, x := range health.SortedBackupPlans(s) {
+		b := health.BackupPlan(s, x, time.Now())
+		if b.Sending != "" && percent == nil {
+			percent = a.progress(ctx)
+		}
+		b.Percent = percent[transfer.BackupSubject(x)]
+		out = append(out, b)
+	}
+	return out, nil
+}
+
+// progress asks the nodes how far their backups are, and returns the percentages by transfer.BackupSubject.
+func (a backups) progress(ctx context.Context) map[string]int {
+	percent := map[string]int{}
+	list, _ := a.api.Jobs(ctx) // without an answer, the progress is unknown
+	for _, j := range list.Jobs {
+		for _, item := range j.Items {
+			if j.Name == transfer.BackupJob {
+				percent[item.Subject] = item.Percent
+			}
+		}
+	}
+	return percent
+}
+
+func (a backups) SetBackupPlan(ctx context.Context, n api.NewBackupPlan) (api.BackupPlan, error) {
+	disks, err := a.disksNamed(n.Disks)
+	if err != nil {
+		return api.BackupPlan{}, err
+	}
+	x := &meta.BackupPlan{Schedule: &meta.Schedule{Every: time.Duration(n.Every) * time.Second}, Store: n.Store,
+		KeepFor: time.Duration(n.Keep) * time.Second, Lock: n.Lock}
+	rand.Read(x.ID[:])
+	if err := setTimeOfDay(x.Schedule, n.At, n.Zone); err != nil {
+		return api.BackupPlan{}, err
+	}
+	for _, d := range disks {
+		x.Disks = append(x.Disks, d.ID)
+	}
+	if err := a.commit(ctx, a.node.Submit(ctx, x.Command()), "backup plan set", "disks", n.Disks, "store", n.Store); err != nil {
+		return api.BackupPlan{}, err
+	}
+	a.node.Jobs().Wake(snapshot.ScheduleJob) // for the first backup
+	s := a.node.State()
+	if x, err = backupPlanOf(s, disks[0].Name, n.Store); err != nil {
+		return api.BackupPlan{}, err
+	}
+	return health.BackupPlan(s, x, time.Now()), nil
+}
+
+// backupPlanOf returns the plan of a disk for a store. The store may be empty if the disk has only one plan.
+func backupPlanOf(s *meta.State, disk, store string) (*meta.BackupPlan, error) {
+	d := s.Disk(disk)
+	if d == nil {
+		return nil, apierr.NoDisk(disk)
+	}
+	plans := slices.DeleteFunc(meta.BackupPlansOf(s, d.ID), func(x *meta.BackupPlan) bool { return store != "" && x.Store != store })
+	var stores []string
+	for _, x := range plans {
+		stores = append(stores, x.Store)
+	}
+	slices.Sort(stores)
+	switch {
+	case len(plans) == 1:
+		return plans[0], nil
+	case len(plans) > 1:
+		return nil, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("disk %q is backed up to the stores %s", disk, phrase.And(stores)),
+			Advice: "choose one with --to"}
+	case store != "":
+		store = " to store " + store
+	}
+	return nil, &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("disk %q is not backed up%s", disk, store),
+		Advice: "`petal backup show` lists the plans, and `petal backup set` creates one"}
+}
+
+func (a backups) DeleteBackupPlan(ctx context.Context, disk, store string) error {
+	x, err := backupPlanOf(a.node.State(), disk, store)
+	if err != nil {
+		return err
+	}
+	return a.commit(ctx, a.node.Submit(ctx, &metapb.RemoveBackupPlan{Id: x.ID[:]}), "backup plan deleted", "disk", disk, "store", x.Store)
+}
+
+// BackUpNow takes a snapshot as the plan's schedule would. The backup job then finds it.
+func (a backups) BackUpNow(ctx context.Context, disk string, n api.BackupNow) (api.Snapshot, error) {
+	s := a.node.State()
+	x, err := backupPlanOf(s, disk, n.Store)
+	if err != nil {
+		return api.Snapshot{}, err
+	}
+	if x.Follows(s) {
+		return api.Snapshot{}, &api.Error{Kind: api.Invalid,
+			Message: fmt.Sprintf("the plan of disk %q backs up replicas, of which petal cannot create snapshots", disk),
+			Advice:  "wait for the first snapshot that arrives in the next interval; `petal backup set --every` changes the interval"}
+	}
+	var labels []string
+	if n.Full {
+		labels = append(labels, meta.FullBackupLabel)
+	}
+	defer a.node.Jobs().Wake(transfer.BackupJob)
+	return a.snapshotAsScheduled(ctx, s, x.Name, x.Disks, disk, labels...)
+}
+
+// snapshotAsScheduled takes snapshots of some disks, which then count as those of the named schedule. It returns the
+// snapshot of the disk with the name "of".
+func (a *core) snapshotAsScheduled(ctx context.Context, s *meta.State, schedule string, disks []meta.ID, of string, labels ...string) (api.Snapshot, error) {
+	names := health.DiskNames(s, disks)
+	name := timestampName(s, schedule+"-", names, time.Now())
+	var cut []cluster.CutDisk
+	for _, d := range names {
+		cut = append(cut, cluster.CutDisk{Disk: d, Snapshot: name})
+	}
+	if _, err := a.cutDisks(ctx, cut, append(labels, meta.ScheduleLabel+schedule)); err != nil {
+		return api.Snapshot{}, err
+	}
+	return a.api.Snapshot(ctx, of, name)
+}

@@ -1,0 +1,214 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"petal/appliance/api"
+	"petal/appliance/config"
+	"petal/cluster/phrase"
+)
+
+var backupSetCommand = spec{
+	name: "set", usage: "start or change the regular backups of disks", args: "DISK[,DISK...]", must: "--to STORE",
+	description: `The first backup begins immediately and holds all data. Later ones hold the changes, and from
+time to time petal starts again with a full one. Disks that are named together are backed up
+as of the same moment. A disk can be backed up to several stores.
+
+With --lock, nobody can delete a backup from the bucket before its time, not even with the
+bucket's credentials. You then pay for its space until that time.
+
+To change a plan, repeat the whole command.`,
+	flags: nodeFlags(
+		&cli.StringFlag{Name: "to", Usage: "name of the `STORE`; see \"petal backup store list\""},
+		&cli.StringFlag{Name: "every", Usage: "`TIME` between two backups, such as 4h or 1d; at least 1m", Value: "1d"},
+		&cli.StringFlag{Name: "at", Usage: "`TIME` of day of a backup, such as 02:00; the default is midnight"},
+		&cli.StringFlag{Name: "zone", Usage: "time `ZONE` of --at, such as Europe/Berlin; the default is UTC"},
+		&cli.StringFlag{Name: "keep", Usage: "keep each backup for at least this `TIME`", Value: "30d"},
+		&cli.BoolFlag{Name: "lock", Usage: "lock each backup in the bucket for as long as it is kept"},
+	),
+	run: func(c *call) (err error) {
+		req := api.NewBackupPlan{Disks: config.Words(c.Args().Slice()...), Store: c.String("to"),
+			At: c.String("at"), Zone: c.String("zone"), Lock: c.Bool("lock")}
+		if req.Store == "" {
+			return c.misuse("--to is missing", "--to STORE names one of `petal backup store list`")
+		}
+		if req.Every, err = c.seconds("every", time.Minute, "4h or 1d"); err != nil {
+			return err
+		}
+		if req.Keep, err = c.seconds("keep", time.Minute, "7d or 30d"); err != nil {
+			return err
+		}
+		made, err := c.node().SetBackupPlan(c.ctx(), req)
+		return c.line(made, err, "%s: backed up to %s every %s, %s", strings.Join(made.Disks, ","), made.Store, planInterval(made), planRetention(made))
+	},
+}
+
+func planInterval(x api.BackupPlan) string {
+	return intervalText(api.Schedule{Every: x.Every, At: x.At, Zone: x.Zone})
+}
+
+func planRetention(x api.BackupPlan) string {
+	if x.Lock {
+		return "locked for " + formatSeconds(x.Keep)
+	}
+	return "kept for " + formatSeconds(x.Keep)
+}
+
+var backupShowCommand = spec{
+	name: "show", usage: "show the backup plans, and the age of their newest backups", args: "[DISK]",
+	description: `AGE is the age of the snapshot in the newest backup. Later writes are not backed up yet. The
+state is LATE if the age is more than 1.5 times the interval, and exceeds the interval by at
+least a minute. "petal backup list" shows the backups themselves.`,
+	flags: nodeFlags(),
+	run: func(c *call) error {
+		if c.arg(0) == "" {
+			return listing((*api.Client).BackupPlans, showBackupPlans)(c)
+		}
+		list, err := backupPlansOf(c.ctx(), c.node(), c.arg(0), "")
+		return show(c, list, err, func(w io.Writer, list []api.BackupPlan) {
+			for i, x := range list {
+				if i > 0 {
+					fmt.Fprintln(w)
+				}
+				showBackupPlan(w, x)
+			}
+		})
+	},
+}
+
+// backupPlansOf returns at least one plan of a disk. Unless store is empty, it returns only the plan for that store.
+func backupPlansOf(ctx context.Context, node *api.Client, disk, store string) ([]api.BackupPlan, error) {
+	list, err := node.BackupPlans(ctx)
+	list = slices.DeleteFunc(list, func(x api.BackupPlan) bool { return !slices.Contains(x.Disks, disk) || store != "" && x.Store != store })
+	if err == nil && len(list) == 0 {
+		if store != "" {
+			store = " to store " + store
+		}
+		err = &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("disk %q is not backed up%s", disk, store),
+			Advice: "`petal backup show` lists the plans, and `petal backup set` creates one"}
+	}
+	return list, err
+}
+
+func showBackupPlans(w io.Writer, list []api.BackupPlan) {
+	rows := make([][]string, len(list))
+	for i, x := range list {
+		newest := "-"
+		if x.Made != nil {
+			newest = age(*x.Made)
+		}
+		rows[i] = []string{strings.Join(x.Disks, " "), x.Store, planInterval(x), planRetention(x), newest, backupState(x)}
+	}
+	columns(w, []string{"disks", "store", ">every", "backups", ">age", "state"}, rows)
+}
+
+func backupState(x api.BackupPlan) string {
+	switch {
+	case x.Failing != nil:
+		return "FAILING: " + x.Error
+	case x.Late:
+		return "LATE: " + x.Error
+	case x.Sending != "":
+		return fmt.Sprintf("backing up (%d%%)", x.Percent)
+	case x.Snapshot == "":
+		return "no backup yet"
+	}
+	return "ok"
+}
+
+func showBackupPlan(w io.Writer, x api.BackupPlan) {
+	lines := []string{"disks", strings.Join(x.Disks, " "), "store", x.Store,
+		"backups", "every " + planInterval(x) + ", " + planRetention(x), "state", backupState(x)}
+	if x.Made != nil {
+		lines = append(lines, "newest",
+			fmt.Sprintf("%s (%s), created %s ago, complete at %s", x.Snapshot, backupSize(x), ago(*x.Made), x.Sent.Local().Format(time.DateTime)))
+	}
+	if x.Failures > 0 && x.Failing != nil {
+		lines = append(lines, "failing", fmt.Sprintf("since %s, %s", x.Failing.Local().Format(time.DateTime), phrase.Count(x.Failures, "attempt")))
+	}
+	if x.Hint != "" {
+		lines = append(lines, "fix", x.Hint)
+	}
+	facts(w, lines...)
+}
+
+func backupSize(x api.BackupPlan) string {
+	if x.Full {
+		return "full, " + phrase.Size(x.Bytes)
+	}
+	return "incremental, " + phrase.Size(x.Bytes)
+}
+
+func whichStoreFlag() cli.Flag {
+	return &cli.StringFlag{Name: "to", Usage: "name of the `STORE`, if the disk is backed up to several"}
+}
+
+var backupNowCommand = spec{
+	name: "now", usage: "back up a disk now, and wait until the backup is complete", args: "DISK",
+	description: `The other disks of the plan are backed up too. If the backup fails, the command prints the
+reason and exits, and the cluster keeps trying.`,
+	flags: nodeFlags(whichStoreFlag(),
+		&cli.BoolFlag{Name: "full", Usage: "back up all data, so that the backup depends on no earlier one"},
+		&cli.BoolFlag{Name: "no-wait", Usage: "return as soon as the snapshot exists"}),
+	run: runBackupNow,
+}
+
+func runBackupNow(c *call) error {
+	disk, store := c.arg(0), c.String("to")
+	plans, err := backupPlansOf(c.ctx(), c.node(), disk, store)
+	if err != nil {
+		return err
+	}
+	made, err := c.node().BackUpNow(c.ctx(), disk, api.BackupNow{Store: store, Full: c.Bool("full")})
+	if err != nil || c.Bool("no-wait") {
+		return c.line(made, err, "%s will be backed up in the background", made)
+	}
+	// The backup of a later snapshot is as good as that of this one. The order of the list does not depend on clocks.
+	x := plans[0]
+	earlier, err := c.node().Snapshots(c.ctx(), x.Disks[0])
+	if err != nil {
+		return err
+	}
+	if at := slices.IndexFunc(earlier, func(s api.Snapshot) bool { return s.Name == made.Name }); at >= 0 {
+		earlier = earlier[:at]
+	}
+	failures := x.Failures
+	err = c.await("the backup", "`petal backup show` shows its progress", func(ctx context.Context) (string, bool, error) {
+		plans, err := backupPlansOf(ctx, c.node(), disk, x.Store)
+		if err != nil {
+			return "", false, err
+		}
+		switch x = plans[0]; {
+		case x.Snapshot != "" && !slices.ContainsFunc(earlier, func(s api.Snapshot) bool { return s.Name == x.Snapshot }):
+			return "", true, nil
+		case x.Failures > failures:
+			return "", false, &api.Error{Kind: api.Unavailable, Message: fmt.Sprintf("%s is not backed up yet: %s", made, x.Error),
+				Advice: cmp.Or(x.Hint, "the cluster keeps trying; `petal backup show` shows when it has succeeded")}
+		}
+		failures = x.Failures
+		if x.Sending == "" {
+			return "waiting for the backup to begin", false, nil
+		}
+		return fmt.Sprintf("%s %s %d%%", x.Sending, bar(uint64(min(x.Percent, 100)), 100), x.Percent), false, nil
+	})
+	return c.line(x, err, "%s@%s is backed up to %s (%s)", disk, x.Snapshot, x.Store, backupSize(x))
+}
+
+var backupDeleteCommand = spec{
+	name: "delete", usage: "stop backing up a disk and the other disks of its plan", args: "DISK",
+	description: `The backups remain in the store, and do not expire. The plan's last snapshot remains too, so
+that "petal backup set" can continue with an incremental backup. Delete that snapshot if you
+do not need it.`,
+	flags: nodeFlags(whichStoreFlag()),
+	run: func(c *call) error {
+		return c.done("deleted", "the backup plan of "+c.arg(0), c.node().DeleteBackupPlan(c.ctx(), c.arg(0), c.String("to")))
+	},
+}

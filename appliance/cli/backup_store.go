@@ -1,0 +1,103 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"petal/appliance/api"
+	"petal/appliance/backup"
+)
+
+var backupStoreCommand = group("store", "manage the buckets and directories that receive backups",
+	storeAddCommand, storeListCommand, storeSetCommand, storeRemoveCommand)
+
+func recipientFlag() cli.Flag {
+	return &cli.StringSliceFlag{Name: "recipient", Usage: "encrypt the backups for the public `KEY` (age1...); may be repeated"}
+}
+
+var storeAddCommand = spec{
+	name: "add", usage: "check a store and add it to the cluster", args: "NAME URL", must: "--recipient KEY",
+	description: `URL is s3://BUCKET/PATH, or the absolute path of a directory that is the same on all nodes,
+such as a network share. "petal backup keygen" creates a pair of keys. The cluster gets only
+the public key, so it cannot read its own backups. Keep the private key, the URL and the
+credentials outside the cluster: without them, nothing can be restored.`,
+	flags: nodeFlags(storeFlags(recipientFlag())...),
+	run: func(c *call) error {
+		if len(c.list("recipient")) == 0 {
+			return c.misuse("--recipient is missing", "`petal backup keygen FILE` creates a private key, and prints the public key for --recipient")
+		}
+		conf, err := storeConfig(c, c.arg(1))
+		if err != nil {
+			return err
+		}
+		made, err := c.node().AddBackupStore(c.ctx(), api.NewBackupStore{Name: c.arg(0), URL: conf.URL, Endpoint: conf.Endpoint, Region: conf.Region,
+			CA: linesOf(conf.CA), Recipients: c.list("recipient"), Secret: secretOf(conf.Credentials), Limit: conf.Limit})
+		return show(c, made, err, showStore)
+	},
+}
+
+func linesOf(text []byte) []string {
+	return strings.FieldsFunc(string(text), func(r rune) bool { return r == '\n' || r == '\r' })
+}
+
+// secretOf returns credentials in the form of the API.
+func secretOf(keys backup.Credentials) string {
+	if keys == (backup.Credentials{}) {
+		return ""
+	}
+	return keys.AccessKey + ":" + keys.SecretKey
+}
+
+var storeListCommand = spec{
+	name: "list", usage: "list the stores",
+	description: `ORIGIN identifies the key with which the cluster signs its backups in a store. Write it down:
+after a break-in, it distinguishes your backups from forged ones.`,
+	flags: nodeFlags(), run: listing((*api.Client).BackupStores, func(w io.Writer, list []api.BackupStore) {
+		rows := make([][]string, len(list))
+		for i, x := range list {
+			rows[i] = []string{x.Name, x.URL, orDash(x.Endpoint), yesNo(x.Locks), limitText(x), x.Origin}
+		}
+		columns(w, []string{"name", "url", "endpoint", "locks", ">limit", "origin"}, rows)
+	}),
+}
+
+func limitText(x api.BackupStore) string {
+	if x.Limit == 0 {
+		return "none"
+	}
+	return fmt.Sprint(size(x.Limit), "/s")
+}
+
+func showStore(w io.Writer, x api.BackupStore) {
+	facts(w, "store", x.Name, "url", strings.TrimSuffix(x.URL+" at "+x.Endpoint, " at "), "can lock", yesNo(x.Locks), "limit", limitText(x),
+		"recipients", strings.Join(x.Recipients, " "), "origin", x.Origin)
+}
+
+var storeSetCommand = spec{
+	name: "set", usage: "check a store again, and change its credentials, keys or limit", args: "NAME",
+	description: `Without options, the command only repeats the checks. With --recipient, the given keys replace
+the present ones for new backups. Keep the old private key until the older backups have expired.`,
+	flags: nodeFlags(storeAccessFlags(recipientFlag())...),
+	run: func(c *call) error {
+		conf, err := storeAccess(c)
+		if err != nil {
+			return err
+		}
+		change := api.BackupStoreChange{CA: linesOf(conf.CA), Recipients: c.list("recipient"), Secret: secretOf(conf.Credentials)}
+		if c.IsSet("limit") {
+			change.Limit = &conf.Limit
+		}
+		now, err := c.node().ChangeBackupStore(c.ctx(), c.arg(0), change)
+		return show(c, now, err, showStore)
+	},
+}
+
+var storeRemoveCommand = spec{
+	name: "remove", usage: "make the cluster forget a store", args: "NAME",
+	description: `The backups remain in the store, and can still be restored. They do not expire, not even if
+you add the store again.`,
+	flags: nodeFlags(), run: onName("removed", (*api.Client).RemoveBackupStore),
+}

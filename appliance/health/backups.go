@@ -1,0 +1,77 @@
+package health
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"petal/appliance/api"
+	"petal/cluster/meta"
+	"petal/cluster/phrase"
+)
+
+// firstBackupTime is how long the first backup of a plan may take before it is late, unless the interval is longer.
+const firstBackupTime = 24 * time.Hour
+
+// SortedBackupPlans returns all plans, sorted by the name of their first disk and then by their store.
+func SortedBackupPlans(s *meta.State) []*meta.BackupPlan {
+	all := meta.BackupPlans(s)
+	slices.SortFunc(all, func(a, b *meta.BackupPlan) int {
+		return cmp.Or(cmp.Compare(s.DiskByID(a.Disks[0]).Name, s.DiskByID(b.Disks[0]).Name), cmp.Compare(a.Store, b.Store))
+	})
+	return all
+}
+
+// BackupPlan describes a plan, and whether it is late or failing. It does not fill in Percent.
+func BackupPlan(s *meta.State, x *meta.BackupPlan, now time.Time) api.BackupPlan {
+	out := api.BackupPlan{Replicas: x.Follows(s), Error: x.Failed, Hint: x.Advice, Failures: x.Failures,
+		NewBackupPlan: api.NewBackupPlan{Disks: DiskNames(s, x.Disks), Store: x.Store, Every: uint64(x.Every / time.Second),
+			At: TimeOfDay(x.Schedule), Zone: x.Zone, Keep: uint64(x.KeepFor / time.Second), Lock: x.Lock}}
+	lacking := func(id meta.ID) bool { return SnapshotOfCut(s, id, x.Sent) == nil } // a disk may have joined the plan since
+	sent, late := SnapshotOfCut(s, x.Disks[0], x.Sent), "the first backup is not complete"
+	if !slices.ContainsFunc(x.Disks, lacking) {
+		out.Snapshot, out.Made, out.Sent, out.Age = sent.Name, &sent.Created, &x.SentAt, max(0, now.Sub(sent.Created).Seconds())
+		out.Bytes, out.Full = x.Last.Bytes, x.Last.Full
+		out.Late, late = isLate(sent.Created, now, x.Every), "the newest backup is from "+localTime(sent.Created)
+	} else {
+		out.Late = now.Sub(cmp.Or(x.SentAt, x.Created)).Abs() > max(x.Every+x.Every/2, firstBackupTime)
+	}
+	if next := SnapshotOfCut(s, x.Disks[0], x.Sending); next != nil {
+		out.Sending = next.Name
+	}
+	if !x.Since.IsZero() {
+		out.Failing = &x.Since
+	}
+	switch trouble := s.Trouble(meta.ScheduleTrouble, s.ScheduleSubject(x.Schedule)); {
+	case x.Failed != "":
+	case trouble != nil:
+		out.Error, out.Hint, out.Failing = trouble.Text, trouble.Advice, &trouble.Since
+	case out.Late && out.Replicas && out.Sending == "":
+		out.Error, out.Hint = late, "check that the replicas still receive snapshots, all from the same moment: `petal snapshot list`"
+	case out.Late:
+		out.Error, out.Hint = late, "`petal job list` shows the progress; raise the store's limit (`petal backup store set`), or choose a longer interval"
+	}
+	return out
+}
+
+// TimeOfDay returns the time of day of a schedule, such as "02:00", or "" if the schedule has the default.
+func TimeOfDay(x *meta.Schedule) string {
+	if x.At == 0 && x.Zone == "" {
+		return ""
+	}
+	return time.Time{}.Add(x.At).Format("15:04")
+}
+
+func checkBackups(c *checker) {
+	for _, x := range SortedBackupPlans(c.s) {
+		b, subject := BackupPlan(c.s, x, c.Now), subjectOf(c.s, x.About(c.s))
+		opening := fmt.Sprintf("%s %s not backed up to store %s", phrase.Named("disk", b.Disks), phrase.Pick(len(b.Disks), "is", "are"), b.Store)
+		switch {
+		case x.Failed != "": // a failing schedule has its own condition
+			c.add(backupFailing, subject, fmt.Sprintf("%s (since %s): %s", opening, localTime(x.Since), b.Error), advice(b.Hint)...)
+		case b.Late:
+			c.add(backupLate, subject, fmt.Sprintf("%s in time: %s", opening, b.Error), advice(b.Hint)...)
+		}
+	}
+}

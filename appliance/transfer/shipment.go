@@ -1,0 +1,69 @@
+package transfer
+
+import (
+	"cmp"
+	"time"
+
+	"petal/appliance/health"
+	"petal/cluster/job"
+	"petal/cluster/meta"
+)
+
+// shipment is one attempt of a replication or a backup plan to send a cut out of the cluster.
+type shipment struct {
+	progress meta.Replicated
+	begun    []*meta.Snapshot // the cut progress.Sending; nil if there is none, or if it should be given up
+	latest   []*meta.Snapshot // the cut to send otherwise
+
+	send   func(cut []*meta.Snapshot) error
+	record func(meta.Replicated) error // stores the progress in the cluster state
+}
+
+// attempt sends a cut and records the outcome. It records the cut before it sends any data. The snapshots can then not
+// be deleted, and another node continues with the same ones.
+func (x shipment) attempt(t *job.Task) error {
+	cut, now := x.begun, x.progress
+	if cut == nil {
+		cut = x.latest
+	}
+	if cut == nil {
+		return job.ErrInterrupted
+	}
+	if now.Sending != cut[0].Cut {
+		now.Sending = cut[0].Cut
+		if err := x.record(now); err != nil {
+			return err
+		}
+	}
+	err := x.send(cut)
+	switch {
+	case t.Context().Err() != nil:
+		return job.ErrInterrupted // another node continues
+	case err == nil:
+		now = meta.Replicated{Sent: cut[0].Cut, SentAt: time.Now()}
+	default:
+		now.Failed, now.Advice, now.Failures = err.Error(), meta.HintOf(err), now.Failures+1
+		if now.Since.IsZero() {
+			now.Since = time.Now()
+		}
+	}
+	return cmp.Or(err, x.record(now))
+}
+
+// cutsOf returns the snapshots of disks that belong to a cut, or nil if a disk has none.
+func cutsOf(s *meta.State, disks []meta.ID, cut meta.ID) (out []*meta.Snapshot) {
+	for _, id := range disks {
+		x := health.SnapshotOfCut(s, id, cut)
+		if x == nil {
+			return nil
+		}
+		out = append(out, x)
+	}
+	return out
+}
+
+// progressOf returns a function that records how far an attempt has read the snapshot cut[i]. Each disk counts as an
+// equal share of the progress.
+func progressOf(t *job.Task, cut []*meta.Snapshot, i int) func(offset uint64) {
+	return func(offset uint64) { t.Progress(uint64(i)*cut[i].Size+offset, uint64(len(cut))*cut[i].Size) }
+}

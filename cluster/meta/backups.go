@@ -1,0 +1,311 @@
+package meta
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"petal/cluster/meta/metapb"
+)
+
+// BackupPlan backs up some disks to a store at regular times. The work that remains can be derived from this record,
+// the existing snapshots and the contents of the store, so any node can continue it. A disk has at most one plan for
+// each store.
+type BackupPlan struct {
+	// Schedule names the disks, and creates the snapshots that are backed up. It does not run if the plan Follows.
+	*Schedule
+	ID      ID // stays the same when the plan is changed
+	Store   string
+	KeepFor time.Duration // minimum time for which each backup stays in the store
+	Lock    bool          // the store refuses to delete a backup during that time
+	Created time.Time
+	Replicated
+	Last BackupResult // of the cut Sent
+}
+
+// BackupResult describes the backups of one cut.
+type BackupResult struct {
+	Bytes uint64 // stored for all disks
+	Full  bool   // at least one disk began a new chain
+}
+
+const (
+	MaxBackupPlans = 1024
+	maxBackupKeep  = 10 * maxEvery
+
+	backupSchedulePrefix = "backup:"
+
+	// FullBackupLabel marks a snapshot of a plan with which a new chain must begin. The plan keeps the snapshot
+	// until it, or a later one, has been backed up.
+	FullBackupLabel = "backup=full"
+)
+
+// BackupPlans returns all plans, sorted by ID.
+func BackupPlans(s *State) []*BackupPlan { return s.backupPlans.values() }
+
+// BackupPlanByID returns the plan with that ID, or nil.
+func BackupPlanByID(s *State, id ID) *BackupPlan { return s.backupPlans.get(id) }
+
+// BackupPlansOf returns the plans that include a disk.
+func BackupPlansOf(s *State, disk ID) (out []*BackupPlan) {
+	for _, x := range s.backupPlans.all() {
+		if slices.Contains(x.Disks, disk) {
+			out = append(out, x)
+		}
+	}
+	return out
+}
+
+// BackupPlansNeeding returns the plans that prevent the deletion of a snapshot.
+func BackupPlansNeeding(s *State, snap *Snapshot) []*BackupPlan {
+	return slices.DeleteFunc(BackupPlansOf(s, snap.Disk), func(x *BackupPlan) bool { return !x.holds(snap) && !x.AwaitsFull(s, snap) })
+}
+
+// IsBackupSchedule reports whether name is the name of the schedules of some store's plans.
+func IsBackupSchedule(s *State, name string) bool {
+	store, ok := strings.CutPrefix(name, backupSchedulePrefix)
+	return ok && s.backupStores.get(store) != nil
+}
+
+// Follows reports whether the plan includes a replica. petal cannot create snapshots of a replica, so such a plan backs
+// up the snapshots that arrive from the other cluster. A takeover or a yield therefore needs no change of the plan.
+func (x *BackupPlan) Follows(s *State) bool {
+	return slices.ContainsFunc(x.Disks, func(id ID) bool { return s.disks.get(id).Replica })
+}
+
+// Owns reports whether a snapshot was created for the plan.
+func (x *BackupPlan) Owns(snap *Snapshot) bool {
+	return slices.Contains(snap.Labels, ScheduleLabel+x.Name)
+}
+
+// AwaitsFull reports whether a snapshot requests a full backup that the plan has not made yet.
+func (x *BackupPlan) AwaitsFull(s *State, snap *Snapshot) bool {
+	return slices.Contains(snap.Labels, FullBackupLabel) && x.Owns(snap) &&
+		!slices.ContainsFunc(s.Snapshots(snap.Disk), func(sent *Snapshot) bool { return sent.Cut == x.Sent && byCreation(snap, sent) <= 0 })
+}
+
+// About returns the plan as the subject of an event or a condition.
+func (x *BackupPlan) About(s *State) About {
+	return About{Type: "backup", ID: UUID(x.ID), Name: s.disks.get(x.Disks[0]).Name + " to " + x.Store}
+}
+
+// text describes the plan for events, as in "disks data and log to store offsite".
+func (x *BackupPlan) text(s *State) string {
+	noun := "disk "
+	if len(x.Disks) > 1 {
+		noun = "disks "
+	}
+	return noun + someOf(mapAll(x.Disks, func(id ID) string { return s.disks.get(id).Name })) + " to store " + x.Store
+}
+
+func checkNotBackedUp(s *State, d *Disk, snap *Snapshot) error {
+	plans := BackupPlansNeeding(s, snap)
+	if len(plans) == 0 {
+		return nil
+	}
+	return refuse(ErrInUse, snapshotThing(d.Name, snap.Name), "the next backup to store "+plans[0].Store+" needs it",
+		fmt.Sprintf("wait until a later snapshot has been backed up, or run `petal backup delete %s --to %s`", d.Name, plans[0].Store))
+}
+
+// setBackupPlan creates a plan, and replaces the plans that its disks have for the same store. It keeps the identity
+// and the progress of the first of those.
+func setBackupPlan(n *State, c *metapb.BackupPlan) error {
+	x, err := backupPlanOf(c)
+	if err != nil {
+		return err
+	}
+	if err := x.check(n); err != nil {
+		return err
+	}
+	x.Created, x.Replicated, x.Last = unixMs(n.now), Replicated{}, BackupResult{}
+	replaced := slices.DeleteFunc(BackupPlans(n), func(old *BackupPlan) bool {
+		return old.Store != x.Store || !slices.ContainsFunc(old.Disks, func(id ID) bool { return slices.Contains(x.Disks, id) })
+	})
+	for i, old := range replaced {
+		if other := slices.IndexFunc(old.Disks, func(id ID) bool { return !slices.Contains(x.Disks, id) }); other >= 0 {
+			name := n.disks.get(old.Disks[other]).Name
+			return refuse(ErrInUse, "backup plan", "there is already a plan that backs up "+old.text(n),
+				fmt.Sprintf("name disk %s too, or delete that plan first: `petal backup delete %s --to %s`", name, name, x.Store))
+		}
+		if old.Lock && (!x.Lock || x.KeepFor < old.KeepFor || x.Every > old.Every) {
+			n.event(BackupWeakened, old.About(n),
+				"the locked backups of %s are changed: new backups are rarer, kept for a shorter time, or not locked", old.text(n))
+		}
+		if i == 0 {
+			x.ID, x.Created, x.Replicated, x.Last = old.ID, old.Created, old.Replicated, old.Last
+		} else {
+			n.event(BackupPlanRemoved, old.About(n), "the plan that backed up %s is now part of another plan", old.text(n))
+		}
+		n.backupPlans.remove(old.ID)
+	}
+	if n.backupPlans.len() >= MaxBackupPlans {
+		return refuse(ErrInUse, "backup plans", fmt.Sprintf("the limit of %d is reached", MaxBackupPlans), "name several disks in one plan")
+	}
+	if n.backupPlans.get(x.ID) != nil {
+		return refuse(ErrExists, "backup plan "+UUID(x.ID), "", "try again")
+	}
+	n.backupPlans.set(x.ID, x)
+	n.event("backup.plan-set", x.About(n), "set up backups of %s", x.text(n))
+	return nil
+}
+
+func (x *BackupPlan) check(s *State) error {
+	const thing = "backup plan"
+	switch store := s.backupStores.get(x.Store); {
+	case store == nil:
+		return NoBackupStore(x.Store)
+	case len(x.Disks) == 0 || len(x.Disks) > MaxCutDisks:
+		return refuse(ErrInvalid, thing, fmt.Sprintf("it has %d disks", len(x.Disks)), fmt.Sprintf("name 1 to %d disks", MaxCutDisks))
+	case x.Every < MinEvery || x.Every > maxEvery:
+		return refuse(ErrInvalid, thing, fmt.Sprintf("the interval %v is out of range", x.Every), "use a time from 1 minute to 366 days")
+	case x.At >= 24*time.Hour || len(x.Zone) > maxZone:
+		return refuse(ErrInvalid, thing, "its time of day or its time zone is not valid", "write them like 02:00 and Europe/Berlin")
+	case x.KeepFor < MinEvery || x.KeepFor > maxBackupKeep:
+		return refuse(ErrInvalid, thing, "the time to keep backups is out of range", "use a time from 1 minute to 3660 days")
+	case x.Lock && !store.Locks:
+		return refuse(ErrInvalid, storeThing(x.Store), "it cannot lock backups",
+			fmt.Sprintf("use a bucket with S3 Object Lock; if you have enabled that since, run `petal backup store set %s` to check again", x.Store))
+	}
+	for _, id := range x.Disks {
+		d := s.disks.get(id)
+		if d == nil || d.Trash != nil {
+			return noDiskWithID(id)
+		}
+		if err := d.checkWhole(); err != nil {
+			return err
+		}
+		if first := s.disks.get(x.Disks[0]); d.Replica != first.Replica {
+			return refuse(ErrInvalid, thing, fmt.Sprintf("only one of the disks %q and %q is a replica, so they have no snapshots from the same moment",
+				first.Name, d.Name), "give them separate plans")
+		}
+	}
+	return nil
+}
+
+func backupPlanWithID(s *State, id []byte) (*BackupPlan, error) {
+	key, err := idOf(id, "plan id")
+	if err != nil {
+		return nil, err
+	}
+	if x := s.backupPlans.get(key); x != nil {
+		return x, nil
+	}
+	return nil, refuse(ErrNotFound, "backup plan", "", "see `petal backup show`")
+}
+
+func removeBackupPlan(n *State, c *metapb.RemoveBackupPlan) error {
+	x, err := backupPlanWithID(n, c.Id)
+	if err != nil {
+		return err
+	}
+	if x.Lock {
+		n.event(BackupWeakened, x.About(n), "the locked backups of %s are stopped", x.text(n))
+	}
+	dropBackupPlan(n, x)
+	return nil
+}
+
+func dropBackupPlan(n *State, x *BackupPlan) {
+	n.backupPlans.remove(x.ID)
+	n.event(BackupPlanRemoved, x.About(n), "stopped the backups of %s; the existing backups remain", x.text(n))
+}
+
+// unplanBackups removes a disk from its plans, and deletes each plan in which no disk is left. The disk must still be
+// in the state.
+func unplanBackups(n *State, disk ID) {
+	for _, old := range BackupPlansOf(n, disk) {
+		if len(old.Disks) == 1 {
+			dropBackupPlan(n, old)
+			continue
+		}
+		x := *old
+		x.Schedule = new(*old.Schedule)
+		x.Disks = slices.DeleteFunc(slices.Clone(old.Disks), func(id ID) bool { return id == disk })
+		n.backupPlans.set(x.ID, &x)
+	}
+}
+
+func noteBackup(n *State, c *metapb.NoteBackup) error {
+	old, err := backupPlanWithID(n, c.Id)
+	if err != nil {
+		return err
+	}
+	x := *old
+	if x.Replicated, err = replicatedOf(c.Now); err != nil {
+		return err
+	}
+	if x.Sent != old.Sent {
+		x.Last = backupResultOf(c.Result)
+	}
+	n.backupPlans.set(x.ID, &x)
+	switch {
+	case x.Failed != "" && old.Failed == "":
+		n.event(BackupFailed, x.About(n), "the backup of %s has failed: %s", x.text(n), x.Failed)
+	case x.Failed == "" && old.Failed != "":
+		n.event(BackupResumed, x.About(n), "the backup of %s works again", x.text(n))
+	}
+	if x.Sent != old.Sent && x.Last.Full { // increments cause no events, because they would flood the log
+		n.event("backup.full", x.About(n), "completed a full backup of %s", x.text(n))
+	}
+	return nil
+}
+
+// Command returns the command that creates or changes the plan.
+func (x *BackupPlan) Command() *metapb.BackupPlan {
+	return &metapb.BackupPlan{Id: bytes.Clone(x.ID[:]), Disks: encodeIDs(x.Disks), Store: x.Store, EveryS: uint64(x.Every / time.Second),
+		AtS: uint32(x.At / time.Second), Zone: x.Zone, KeepS: uint64(x.KeepFor / time.Second), Lock: x.Lock}
+}
+
+// Note returns the command that records the progress of the plan. The result is recorded only if now.Sent is new.
+func (x *BackupPlan) Note(now Replicated, result BackupResult) *metapb.NoteBackup {
+	return &metapb.NoteBackup{Id: bytes.Clone(x.ID[:]), Now: now.encode(), Result: result.encode()}
+}
+
+func (r BackupResult) encode() *metapb.BackupResult {
+	return &metapb.BackupResult{Bytes: r.Bytes, Full: r.Full}
+}
+
+func backupResultOf(p *metapb.BackupResult) BackupResult {
+	return BackupResult{p.GetBytes(), p.GetFull()}
+}
+
+func backupPlanOf(p *metapb.BackupPlan) (x *BackupPlan, err error) {
+	x = &BackupPlan{Store: p.Store, Lock: p.Lock, Created: unixMs(p.CreatedMs), Last: backupResultOf(p.Last),
+		KeepFor: time.Duration(min(p.KeepS, uint64(2*maxBackupKeep/time.Second))) * time.Second}
+	if x.ID, err = idOf(p.Id, "plan id"); err != nil {
+		return nil, err
+	}
+	if x.Replicated, err = replicatedOf(p.Now); err != nil {
+		return nil, err
+	}
+	x.Schedule, err = scheduleOf(&metapb.Schedule{Name: backupSchedulePrefix + p.Store, Disks: p.Disks, EveryS: p.EveryS, AtS: p.AtS, Zone: p.Zone, Last: 1})
+	return x, err
+}
+
+func encodeBackups(s *State, p *metapb.State) {
+	p.BackupStores = mapAll(BackupStores(s), (*BackupStore).encode)
+	for _, x := range s.backupPlans.all() {
+		m := x.Command()
+		m.CreatedMs, m.Now, m.Last = toMs(x.Created), x.Replicated.encode(), x.Last.encode()
+		p.BackupPlans = append(p.BackupPlans, m)
+	}
+}
+
+func decodeBackups(s *State, p *metapb.State) error {
+	for _, m := range p.BackupStores {
+		s.backupStores.set(m.GetName(), backupStoreOf(m))
+	}
+	for _, m := range p.BackupPlans {
+		x, err := backupPlanOf(m)
+		if err != nil {
+			return err
+		}
+		if s.backupStores.get(x.Store) == nil || len(x.Disks) == 0 || slices.ContainsFunc(x.Disks, func(id ID) bool { return s.disks.get(id) == nil }) {
+			return fmt.Errorf("meta: backup plan %s lacks its store or a disk", UUID(x.ID))
+		}
+		s.backupPlans.set(x.ID, x)
+	}
+	return nil
+}
