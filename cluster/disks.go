@@ -37,7 +37,8 @@ type DiskSpec struct {
 	//   - Without a target, the rules are stored with the disk.
 	Guard *Guard
 
-	Replica bool // the disk is the replica of a disk in another cluster, and changes only through NextOfReplica
+	Replica bool   // the disk is the replica of a disk in another cluster, and changes only through NextOfReplica
+	Sender  string // see meta.Disk.Sender
 
 	// Copy creates an independent copy instead of a clone. FromSnapshot may then be empty, and Scheme
 	// applies. The data is copied in the background; see meta.DiskCopy.
@@ -53,7 +54,7 @@ func (n *Node) CreateDisk(ctx context.Context, spec DiskSpec) (*meta.Disk, error
 	id := n.env.newID()
 	cmd := &metapb.CreateDisk{Id: id[:], Name: spec.Name, Size: spec.Size, BlockSize: uint32(spec.BlockSize), WriteBack: spec.WriteBack,
 		ReadOnly: spec.ReadOnly, CreatedUnix: n.env.Wall().Unix(), Target: spec.Target, AutoLun: spec.LUN == nil,
-		Scheme: spec.Scheme, Links: n.State().NewLinks(), Home: uint32(spec.Home),
+		Scheme: spec.Scheme, Links: n.State().NewLinks(), Home: uint32(spec.Home), Sender: spec.Sender,
 		FromDisk: spec.FromDisk, FromSnapshot: spec.FromSnapshot, Acl: spec.ACL, Replica: spec.Replica, Copy: spec.Copy, Replaces: spec.Replaces}
 	cmd.WithSnapshots = spec.Replaces && n.State().Supports(meta.Conversions)
 	if spec.LUN != nil {
@@ -81,7 +82,8 @@ type DiskChange struct {
 	ReadOnly  *bool
 	ClearLoss bool // clears the record that the disk has lost data
 	Limits    *LimitsChange
-	ByMap     *bool // allows offloaded copies to be stored as references (see meta.Reference)
+	ByMap     *bool   // allows offloaded copies to be stored as references (see meta.Reference)
+	Sender    *string // see meta.Disk.Sender
 }
 
 // LimitsChange lists changes to the limits of a disk. Nil fields are left unchanged.
@@ -100,7 +102,7 @@ func (n *Node) UpdateDisk(ctx context.Context, name string, c DiskChange) (*meta
 		}
 	}
 	cmd := &metapb.UpdateDisk{Name: name, Size: c.Size, WriteBack: c.WriteBack, ReadOnly: c.ReadOnly, AllowShrink: c.Shrink,
-		ClearLoss: c.ClearLoss, Rename: c.Name, Limits: c.Limits, ByMap: c.ByMap}
+		ClearLoss: c.ClearLoss, Rename: c.Name, Limits: c.Limits, ByMap: c.ByMap, Sender: c.Sender}
 	if before != nil && c.Size != nil {
 		cmd.IfSize = &before.Size // otherwise the disk could shrink meanwhile, and then grow over untrimmed data
 	}

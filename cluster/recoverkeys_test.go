@@ -36,7 +36,7 @@ func TestRecoverKeys(t *testing.T) {
 			must(n.SetReplication(ctx, meta.Replication{Disks: []meta.ID{d.ID}, Names: []string{"data"}, To: []string{"127.0.0.1:1"}, Keep: 1}, token))
 			store := &meta.BackupStore{Name: "s", URL: "/b", Recipients: []string{"age1"}, Secrets: EncryptStoreSecrets(n.Trust, []byte(token))}
 			must(n.Submit(ctx, store.Command(nil)))
-			access, _, err := n.Trust.CreateAccess(ctx, "alice", "admin", 0)
+			access, _, err := n.Trust.CreateAccess(ctx, meta.Access{Name: "alice", Role: "admin"}, 0)
 			must(err)
 			must(n.Close(ctx))
 
@@ -73,7 +73,7 @@ func TestRecoverKeys(t *testing.T) {
 			if left := len(n.State().Access()) > 0; left == want.Authority {
 				t.Errorf("the access token is left: %t", left)
 			}
-			_, _, err = n.Trust.CreateAccess(ctx, "bob", "admin", 0) // needs a usable authority
+			_, _, err = n.Trust.CreateAccess(ctx, meta.Access{Name: "bob", Role: "admin"}, 0) // needs a usable authority
 			must(err)
 		})
 	}

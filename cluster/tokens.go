@@ -19,22 +19,22 @@ import (
 
 // CreateAccess creates a token for administering the cluster at any node. The result "secret" authenticates the holder
 // of the token; the cluster stores only a hash of the secret. The result "authority" is the fingerprint by which the
-// client recognizes the cluster. With a ttl of 0 the token does not expire.
+// client recognizes the cluster. The argument a supplies the name, the role and the limits. With a ttl of 0 the token
+// does not expire.
 //
 // The token stays valid when a node is removed, provided that all members support meta.LastingTokens.
-func (x *Trust) CreateAccess(ctx context.Context, name, role string, ttl time.Duration) (secret, authority [32]byte, err error) {
+func (x *Trust) CreateAccess(ctx context.Context, a meta.Access, ttl time.Duration) (secret, authority [32]byte, err error) {
 	x.awaitAuthority(ctx)
 	if _, err := x.ensureAuthority(ctx); err != nil {
 		return secret, authority, err
 	}
 	rand.Read(secret[:]) // never fails
 	authority = x.Authority()
-	hash := sha256.Sum256(secret[:])
-	cmd := &metapb.Access{Name: name, Role: role, Hash: hash[:], Authority: authority[:]}
+	a.Hash, a.Authority = sha256.Sum256(secret[:]), authority
 	if ttl != 0 {
-		cmd.ExpiresMs = x.env.Wall().Add(ttl).UnixMilli()
+		a.Expires = x.env.Wall().Add(ttl)
 	}
-	return secret, authority, x.Submit(ctx, cmd)
+	return secret, authority, x.Submit(ctx, a.Command())
 }
 
 // Authority returns the fingerprint of the authority for access tokens, or zero if there is none.

@@ -13,6 +13,7 @@ import (
 	"petal/appliance/apierr"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/phrase"
 )
 
 // tokens manages access tokens and join tokens.
@@ -20,6 +21,9 @@ type tokens struct{ *core }
 
 // maxAccessLife limits the lifetime of a token, so that its expiry time cannot overflow.
 const maxAccessLife = 100 * 365 * 24 * time.Hour
+
+// defaultKeepFor gives an administrator a week to notice that a sender has replaced a replica's snapshots.
+const defaultKeepFor = 7 * 24 * time.Hour
 
 func (a tokens) AccessTokens(context.Context) ([]api.Access, error) {
 	out := []api.Access{}
@@ -30,7 +34,11 @@ func (a tokens) AccessTokens(context.Context) ([]api.Access, error) {
 }
 
 func (a tokens) describeAccess(t meta.Access) api.Access {
-	out := api.Access{Name: t.Name, Role: api.Role(t.Role), Created: t.Created, State: "good"}
+	out := api.Access{Name: t.Name, Role: api.Role(t.Role), Created: t.Created, State: "good",
+		AccessLimits: api.AccessLimits{Prefix: t.Prefix, Quota: t.Quota, KeepFor: uint64(t.KeepFor / time.Second), FollowRules: t.FollowRules}}
+	if t.Prefix != "" || t.Role == meta.ReplicaRole {
+		out.Used = meta.QuotaUsed(a.node.State(), t)
+	}
 	if !t.Expires.IsZero() {
 		out.Expires = &t.Expires
 	}
@@ -49,21 +57,54 @@ func (a tokens) CreateAccess(ctx context.Context, n api.NewAccess) (api.Access, 
 		return api.Access{}, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("an access token cannot be valid for %d seconds", n.Seconds),
 			Advice: "omit the lifetime to create a token that is valid until it is removed"}
 	}
-	secret, authority, err := a.node.Trust.CreateAccess(ctx, n.Name, string(n.Role), time.Duration(n.Seconds)*time.Second)
+	token := meta.Access{Name: n.Name, Role: string(n.Role), Prefix: n.Prefix, Quota: n.Quota, FollowRules: n.FollowRules,
+		KeepFor: time.Duration(min(n.KeepFor, uint64(maxAccessLife/time.Second))) * time.Second}
+	if n.Role == api.Replica {
+		token.KeepFor = cmp.Or(token.KeepFor, defaultKeepFor)
+	}
+	secret, authority, err := a.node.Trust.CreateAccess(ctx, token, time.Duration(n.Seconds)*time.Second)
 	if err := a.publish(ctx, err); err != nil {
 		return api.Access{}, err
 	}
 	if a.process.Config().Admin.Listen == "" {
 		api.Warn(ctx, "this node cannot be administered over the network: set `listen` under [admin] in petal.toml, and run `systemctl reload petal`")
 	}
-	for _, t := range a.node.State().Access() {
-		if t.Name == n.Name {
-			out := a.describeAccess(t)
-			out.Token = api.AccessToken{Authority: authority, Secret: secret}.String()
-			return out, nil
-		}
+	out, err := a.changedAccess(ctx, n.Name)
+	if err == nil {
+		out.Token = api.AccessToken{Authority: authority, Secret: secret}.String()
 	}
-	return api.Access{}, apierr.NotFound("access token", n.Name, "petal access list") // removed concurrently
+	return out, err
+}
+
+// ChangeAccess changes the limits of a token.
+func (a tokens) ChangeAccess(ctx context.Context, name string, c api.AccessChange) (api.Access, error) {
+	err := a.node.Submit(ctx, &metapb.ChangeAccess{Name: name, Quota: c.Quota, KeepForS: c.KeepFor, FollowRules: c.FollowRules})
+	if err := a.publish(ctx, err); err != nil {
+		return api.Access{}, err
+	}
+	return a.changedAccess(ctx, name)
+}
+
+// changedAccess describes a token that was just created or changed, and warns if its quota is exceeded.
+func (a tokens) changedAccess(ctx context.Context, name string) (api.Access, error) {
+	t, found := meta.AccessNamed(a.node.State(), name)
+	if !found { // removed concurrently
+		return api.Access{}, apierr.NotFound("access token", name, "petal access list")
+	}
+	out := a.describeAccess(t)
+	if out.Quota != 0 && out.Used > out.Quota {
+		api.Warn(ctx, fmt.Sprintf("the disks of token %s already have a total size of %s, which is more than its quota; "+
+			"they keep working, but none can be added or enlarged", name, phrase.Size(out.Used)))
+	}
+	return out, nil
+}
+
+// ownAccess describes the token of the caller. It returns nil if the caller has no token.
+func (a tokens) ownAccess(ctx context.Context) *api.Access {
+	if t, found := meta.AccessNamed(a.node.State(), server.CallerOf(ctx).Access); found {
+		return new(a.describeAccess(t))
+	}
+	return nil
 }
 
 // RemoveAccess removes an access token. On return, all nodes that have a quorum refuse the token, and within

@@ -49,7 +49,7 @@ func (a disks) describeDisk(state *meta.State, d *meta.Disk, sessions map[string
 		Own: stored(d.Family, d.Epoch), BlockSize: d.BlockSize,
 		WriteBack: d.WriteBack, ReadOnly: d.ReadOnly, Created: d.Created, Scheme: gmapOf(state, d).Scheme.String(),
 		Health: disks.Of(d), Earlier: disks.Earlier(d, snapshots), Exports: []api.Export{}, URLs: []string{},
-		Snapshots: len(snapshots), SnapshotsLeft: state.SnapshotsLeft(d), Replica: d.Replica,
+		Snapshots: len(snapshots), SnapshotsLeft: state.SnapshotsLeft(d), Replica: d.Replica, Sender: d.Sender,
 		Part: meta.IsPart(d.Name), Copy: describeCopy(state, d), CopiedTo: copiedTo(state, d)}
 	out.From, out.Clone = originOf(state, d)
 	out.Home, out.ActingHome = describeHome(state, d)
@@ -174,7 +174,7 @@ func (a disks) ChangeDisk(ctx context.Context, name string, c api.DiskChange) (a
 		}
 	}
 	change := cluster.DiskChange{Size: c.Size, Shrink: c.Shrink, WriteBack: c.WriteBack, ReadOnly: c.ReadOnly,
-		ClearLoss: c.ClearLoss, Limits: limitsChange(c.Limits), ByMap: c.OffloadByMap}
+		ClearLoss: c.ClearLoss, Limits: limitsChange(c.Limits), ByMap: c.OffloadByMap, Sender: c.Sender}
 	if c.Name != nil {
 		if err := meta.CheckDiskName(*c.Name); err != nil { // also refuses an empty name
 			return api.Disk{}, apierr.From(err)

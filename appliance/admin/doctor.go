@@ -10,6 +10,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/doctor"
 	"petal/appliance/export"
+	"petal/appliance/transfer"
 	"petal/cluster/meta"
 	"petal/cluster/query"
 	"petal/placement"
@@ -27,10 +28,12 @@ type checkups struct {
 func (a *checkups) Doctor(ctx context.Context) (api.Checkup, error) {
 	own := make(chan []api.Condition, 1)
 	a.examine(func(found []api.Condition) { own <- found })
+	strong := make(chan []*meta.Replication, 1)
+	go func() { strong <- transfer.WithStrongTokens(ctx, a.node) }()
 	answers := query.Checkup.AskAll(ctx, a.node.Queries(), query.None{})
 	state := a.node.State()
 	out := api.Checkup{Checked: []string{a.monitor.NodeName(state)}}
-	all := slices.Concat(<-own, doctor.Review(state, time.Now()))
+	all := slices.Concat(<-own, doctor.Review(state, time.Now()), doctor.StrongTokens(state, <-strong))
 	for _, node := range state.Nodes() {
 		var found []api.Condition
 		if json.Unmarshal(answers[node.ID], &found) == nil {

@@ -50,7 +50,7 @@ func (a replications) SetReplication(ctx context.Context, n api.NewReplication) 
 	}
 	if n.Token == "" {
 		return api.Replication{}, &api.Error{Kind: api.Invalid, Message: "an access token of the other cluster is required",
-			Advice: "`petal access create replication --role operator` creates one there; pass its file with --to-token-file"}
+			Advice: "`petal access create replication --role replica` creates one there; pass its file with --to-token-file"}
 	}
 	if _, err := api.ParseAccessToken(n.Token); err != nil {
 		return api.Replication{}, err

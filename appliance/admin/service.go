@@ -85,6 +85,7 @@ var _ interface {
 	api.Service
 	server.Attributor
 	api.BackupService
+	server.Scoper
 	api.ConditionService
 	api.ContentsService
 	api.DoctorService

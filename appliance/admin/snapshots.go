@@ -107,6 +107,12 @@ func (a snapshots) describeSnapshot(t tree, d *meta.Disk, s *meta.Snapshot) api.
 	if out.Deleting = s.Ending; s.IsSource() { // references can point only to a source
 		out.Referenced = t.referenced()[meta.Source{Disk: s.Disk, Snapshot: s.Name}]
 	}
+	if !s.Arrived.IsZero() {
+		out.Arrived = &s.Arrived
+	}
+	if _, ok := meta.SenderOf(t.state, d); ok && !s.Expires.IsZero() {
+		out.Expires = new(s.Expires.Expected(t.state, time.Now()))
+	}
 	for _, l := range s.Labels {
 		key, value, _ := strings.Cut(l, "=")
 		out.Labels[key] = value
@@ -126,7 +132,7 @@ func (a snapshots) CreateSnapshots(ctx context.Context, n api.NewSnapshots) ([]a
 	}
 	var labels []string
 	for key, value := range n.Labels {
-		if meta.IsAutomatic(key+"=") || key+"=" == transfer.ReceivedLabel { // these labels control retention and incremental streams
+		if meta.IsAutomatic(key+"=") || key+"=" == meta.ReceivedLabel { // these labels control retention and incremental streams
 			return nil, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("label %q: this key is reserved for petal", key), Advice: "choose another key"}
 		}
 		labels = append(labels, key+"="+value)

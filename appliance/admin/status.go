@@ -23,7 +23,7 @@ import (
 type status struct{ *core }
 
 // Status returns the state of the node.
-func (a status) Status(context.Context) (api.Status, error) {
+func (a status) Status(ctx context.Context) (api.Status, error) {
 	state, n := a.node.State(), a.node.Status()
 	agreed := a.clusterStatus(state)
 	out := api.Status{
@@ -33,7 +33,7 @@ func (a status) Status(context.Context) (api.Status, error) {
 		Portals: []api.Portal{}, Bricks: []api.Brick{}, Problems: []string{}, Cluster: agreed, Unhealthy: health.Unwell(state, agreed.Quorum),
 		Cache:  api.Cache{Used: n.Cache.Used, Budget: n.Cache.Budget, Hits: n.Cache.Hits, Misses: n.Cache.Misses},
 		Config: a.conf.Source.File, Disks: len(state.Disks()), Snapshots: state.SnapshotCount(),
-		Targets: len(state.Targets()), Sessions: len(a.server.Sessions()),
+		Targets: len(state.Targets()), Sessions: len(a.server.Sessions()), Access: a.api.ownAccess(ctx),
 	}
 	for _, p := range a.server.Portals() {
 		out.Portals = append(out.Portals, describePortal(p, export.GroupOf(p.TPGT)))

@@ -6,15 +6,18 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"reflect"
 	"slices"
 	"strconv"
 
 	"petal/appliance/api"
+	"petal/appliance/api/server"
 	"petal/appliance/apierr"
 	"petal/appliance/stream"
 	"petal/appliance/transfer"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
 )
 
 // transfers sends and receives the contents of disks.
@@ -42,7 +45,11 @@ func (a transfers) Changes(ctx context.Context, disk string, of api.Contents, ea
 }
 
 func (a transfers) Reached(ctx context.Context, disk string, of api.Reached) (api.Offset, error) {
-	return a.receiver.Reached(ctx, disk, of)
+	sender := ""
+	if who := server.CallerOf(ctx); who.Role == api.Replica {
+		sender = who.Access
+	}
+	return a.receiver.Reached(ctx, disk, sender, of)
 }
 
 // Receive creates or updates a disk from a stream. It validates the options for exporting the disk before it
@@ -59,11 +66,15 @@ func (a transfers) Receive(ctx context.Context, name string, ask api.Receive, fr
 	if _, err := resolveHome(a.node.State(), nil, ask.Home); err != nil { // before the data of an earlier attempt is deleted
 		return api.Disk{}, err
 	}
-	g, err := guardOfStream(a.node, s.Header)
+	who := server.CallerOf(ctx)
+	g, err := guardOfStream(a.node, s.Header, !who.Narrow() || a.api.Scope(who).Includes(server.Disk, s.Header.Disk))
 	if err != nil {
 		return api.Disk{}, err
 	}
-	if err := a.receiver.Receive(ctx, name, ask, g, s); err != nil {
+	if who.Role == api.Replica {
+		return a.receiveFromSender(ctx, name, who.Access, ask, g, s)
+	}
+	if err := a.receiver.Receive(ctx, name, "", ask, g, s); err != nil {
 		return api.Disk{}, err
 	}
 	if err := storeGuard(ctx, a.node, name, g); err != nil {
@@ -73,6 +84,30 @@ func (a transfers) Receive(ctx context.Context, name string, ask api.Receive, fr
 		if err := a.exportDisk(ctx, name, request, cmp.Or(g, a.storedGuard(name))); err != nil {
 			return api.Disk{}, err
 		}
+	}
+	return a.api.Disk(ctx, name)
+}
+
+// receiveFromSender is Receive for a token with the role replica. The stream may add a snapshot to a replica. It
+// changes the access rules of an existing replica only if the token's settings allow that.
+func (a transfers) receiveFromSender(ctx context.Context, name, sender string, ask api.Receive, g *cluster.Guard, s *stream.Reader) (api.Disk, error) {
+	if !reflect.DeepEqual(ask, api.Receive{Replica: true, Scheme: ask.Scheme, Keep: ask.Keep}) || s.Header.Snapshot == "" {
+		return api.Disk{}, &api.Error{Kind: api.Forbidden, Message: "a token with the role replica can only send snapshots to replicas",
+			Advice: "use the token with `petal replicate set`, or use a token with the role operator"}
+	}
+	if err := a.receiver.Receive(ctx, name, sender, ask, g, s); err != nil {
+		return api.Disk{}, err
+	}
+	ctx = context.WithoutCancel(ctx) // the sender must not be able to skip the record of the arrival
+	if token, _ := meta.AccessNamed(a.node.State(), sender); token.FollowRules {
+		if err := storeGuard(ctx, a.node, name, g); err != nil {
+			return api.Disk{}, err
+		}
+	}
+	err := a.node.Submit(ctx, &metapb.NoteArrival{Disk: name, Snapshot: s.Header.Snapshot, Sender: sender,
+		Keep: uint32(cmp.Or(ask.Keep, meta.MaxKeep)), OtherRules: withOtherGuard(a.node, name, g) != nil})
+	if err != nil {
+		return api.Disk{}, apierr.From(err)
 	}
 	return a.api.Disk(ctx, name)
 }
@@ -109,10 +144,10 @@ func (a transfers) storedGuard(disk string) *cluster.Guard {
 
 // guardOfStream returns the access rules for the disk that a stream creates, or nil. If the stream was made
 // from a snapshot in this cluster, the result is the rules of that snapshot's disk, including its CHAP
-// accounts.
-func guardOfStream(node *cluster.Node, h stream.Header) (*cluster.Guard, error) {
+// accounts, provided that mayUseSource is true.
+func guardOfStream(node *cluster.Node, h stream.Header, mayUseSource bool) (*cluster.Guard, error) {
 	x, s := h.Access, node.State()
-	if d := s.Disk(h.Disk); d != nil {
+	if d := s.Disk(h.Disk); d != nil && mayUseSource {
 		if snap := s.Snapshot(d.ID, h.Snapshot); snap != nil && meta.UUID(snap.AsDisk().ID) == h.ID && !d.Replica {
 			if g, _, err := node.Targets.GuardOf(s, d); g != nil && err == nil {
 				return g, nil
@@ -159,19 +194,28 @@ func validAccess(x *stream.Access) bool {
 // storeGuard updates the access rules of an unexported disk that has received a stream. If the stream has no
 // rules, the disk keeps its old ones, so that it never becomes less restricted than its source once was.
 func storeGuard(ctx context.Context, node *cluster.Node, disk string, g *cluster.Guard) error {
-	s := node.State()
-	d := s.Disk(disk)
-	if g == nil || d == nil || len(s.Exports(d.ID)) > 0 {
-		return nil
-	}
-	// Keep the old rules if they are equivalent to the new ones. If the disk was once an ordinary disk of
-	// this cluster, its old rules may name groups and portals. A stream cannot express those, so storing its
-	// rules would lose them.
-	if old, _, err := node.Targets.GuardOf(s, d); err == nil && len(s.Guards(d.ID)) > 0 && (old.Equal(g) || old.Portable(s).Equal(g)) {
+	d := withOtherGuard(node, disk, g)
+	if d == nil {
 		return nil
 	}
 	if err := node.Targets.StoreGuard(ctx, d.ID, g); err != nil {
 		return apierr.From(fmt.Errorf("cannot store the access rules of disk %q: %w", disk, err))
 	}
 	return nil
+}
+
+// withOtherGuard returns the named disk if it is unexported and its access rules differ from g. It returns nil
+// otherwise, and if g is nil.
+func withOtherGuard(node *cluster.Node, disk string, g *cluster.Guard) *meta.Disk {
+	s := node.State()
+	d := s.Disk(disk)
+	if g == nil || d == nil || len(s.Exports(d.ID)) > 0 {
+		return nil
+	}
+	// Equivalent rules do not differ. If the disk was once an ordinary disk of this cluster, its old rules may name
+	// groups and portals. A stream cannot express those, so storing its rules would lose them.
+	if old, _, err := node.Targets.GuardOf(s, d); err == nil && len(s.Guards(d.ID)) > 0 && (old.Equal(g) || old.Portable(s).Equal(g)) {
+		return nil
+	}
+	return d
 }

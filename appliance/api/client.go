@@ -372,6 +372,11 @@ func (c *Client) CreateAccess(ctx context.Context, a NewAccess) (Access, error) 
 	return get[Access](ctx, c, "POST", "/v1/access", a)
 }
 
+// ChangeAccess changes the limits of an access token.
+func (c *Client) ChangeAccess(ctx context.Context, name string, change AccessChange) (Access, error) {
+	return get[Access](ctx, c, "PATCH", "/v1/access/"+url.PathEscape(name), change)
+}
+
 // RemoveAccess revokes an access token.
 func (c *Client) RemoveAccess(ctx context.Context, name string) error {
 	return c.call(ctx, "DELETE", "/v1/access/"+url.PathEscape(name), nil, nil)

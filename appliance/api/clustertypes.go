@@ -217,11 +217,31 @@ type Access struct {
 	Expires *time.Time `json:"expires,omitempty" doc:"absent if it never expires"`
 	State   string     `json:"state" enum:"good,expired,outdated" doc:"outdated: invalidated by the removal of a node while some node ran petal 0.2"`
 	Token   string     `json:"token,omitempty" doc:"the secret; present only in the response that creates the token"`
+
+	AccessLimits
+	Used uint64 `json:"used,omitempty" doc:"sum of the sizes of the disks that count against the quota, in bytes; absent unless the token has a prefix or the role replica"`
+}
+
+// AccessLimits restrict a token to a part of the cluster. They need petal 0.3 on all nodes.
+type AccessLimits struct {
+	Prefix      string `json:"prefix,omitempty" doc:"the token may use only disks, targets, schedules and groups whose names begin with this text"`
+	Quota       uint64 `json:"quota,omitempty" doc:"limit for the sum of the sizes of the disks with the prefix, or of the token's replicas, in bytes; default: none"`
+	KeepFor     uint64 `json:"keep_for_seconds,omitempty" doc:"role replica: how long a snapshot stays after the sender no longer wants it; default: 7 days"`
+	FollowRules bool   `json:"follow_rules,omitempty" doc:"role replica: the sender may change the access rules of existing replicas"`
+}
+
+// AccessChange changes those limits of a token whose fields are not nil.
+type AccessChange struct {
+	Quota       *uint64 `json:"quota,omitempty" doc:"bytes; 0: no quota"`
+	KeepFor     *uint64 `json:"keep_for_seconds,omitempty" doc:"applies to the snapshots that the sender releases afterwards"`
+	FollowRules *bool   `json:"follow_rules,omitempty"`
 }
 
 // NewAccess is a request for an access token.
 type NewAccess struct {
 	Name    string `json:"name"`
-	Role    Role   `json:"role" enum:"viewer,operator,admin"`
+	Role    Role   `json:"role" enum:"viewer,operator,admin,replica"`
 	Seconds int64  `json:"seconds,omitempty" minimum:"0" doc:"seconds until the token expires; default: never"`
+
+	AccessLimits
 }

@@ -42,6 +42,7 @@ type Receive struct {
 	Force  bool   `query:"force" doc:"change a disk even if initiators use it"`
 
 	Replica bool `query:"replica" doc:"create or update a replica"`
+	Keep    int  `query:"keep" minimum:"0" maximum:"256" doc:"for a token with the role replica: how many snapshots the sender wants kept; default: 256"`
 
 	// The remaining fields have the same meaning as in NewDisk.
 	LUN        string   `query:"lun" scope:"-" doc:"LUN of a new disk, 0 to 255; default: the lowest free number"`
@@ -89,6 +90,9 @@ func (c *Client) Receive(ctx context.Context, disk string, r Receive, from io.Re
 		"lun":     {r.LUN}, "initiators": r.Initiators, "write_back": {strconv.FormatBool(r.WriteBack)}, "read_only": {strconv.FormatBool(r.ReadOnly)}}
 	if r.Open {
 		query.Set("open", "true")
+	}
+	if r.Keep != 0 {
+		query.Set("keep", strconv.Itoa(r.Keep))
 	}
 	if r.Home != "" {
 		query.Set("home", r.Home)

@@ -25,7 +25,7 @@ const (
 	Internal    Kind = "internal"    // 500
 
 	Unauthorized Kind = "unauthorized" // 401: the token is missing or unknown
-	Forbidden    Kind = "forbidden"    // 403: the token's role does not allow it
+	Forbidden    Kind = "forbidden"    // 403: the token's role or prefix does not allow it
 )
 
 var kindStatus = map[Kind]int{

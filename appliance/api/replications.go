@@ -13,7 +13,7 @@ type NewReplication struct {
 	To    []string `json:"to" minItems:"1" doc:"admin.listen of nodes of the other cluster; the first that responds is used"`
 	Every uint64   `json:"every_seconds,omitempty" doc:"seconds between snapshots; default: create none, and send the latest existing ones"`
 	Keep  int      `json:"keep" doc:"number of snapshots that the other cluster keeps of each disk"`
-	Token string   `json:"token" doc:"operator token of the other cluster; default: the existing replication's token"`
+	Token string   `json:"token" doc:"token of the other cluster with the role replica; default: the existing replication's token"`
 
 	Scheme string `json:"scheme,omitempty" enum:"stripe,mirror,mirror3,parity,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"for new replicas; default: as for any new disk"`
 }

@@ -96,6 +96,7 @@ type AccessService interface {
 	CreateToken(ctx context.Context, t NewToken) (Token, error)
 	AccessTokens(ctx context.Context) ([]Access, error)
 	CreateAccess(ctx context.Context, a NewAccess) (Access, error)
+	ChangeAccess(ctx context.Context, name string, c AccessChange) (Access, error)
 	RemoveAccess(ctx context.Context, name string) error
 	Revoke(ctx context.Context, r Revoke) (Revocation, error)
 }

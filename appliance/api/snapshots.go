@@ -28,6 +28,9 @@ type Snapshot struct {
 
 	Referenced uint64 `json:"referenced,omitempty" doc:"bytes of the snapshot that offloaded copies refer to"`
 	Deleting   bool   `json:"deleting,omitempty" doc:"the snapshot will be deleted as soon as the offloaded copies have their own data"`
+
+	Arrived *time.Time `json:"arrived,omitempty" doc:"when a token with the role replica delivered it, by the clock of this cluster"`
+	Expires *time.Time `json:"expires,omitempty" doc:"when the cluster will delete it; absent unless the sender of the replica no longer wants it"`
 }
 
 // SnapshotLost is the Snapshot.Health of a snapshot that has permanently lost data. The other values are those

@@ -34,6 +34,8 @@ type Disk struct {
 	Replica bool `json:"replica,omitempty" doc:"the disk is a replica of one in another cluster"`
 	Part    bool `json:"part,omitempty" doc:"the disk holds the received part of an incomplete stream"`
 
+	Sender string `json:"sender,omitempty" doc:"name of the token with the role replica that may update the replica"`
+
 	StoredAccess string `json:"stored_access,omitempty" doc:"for a disk in no target: the access rules that its clones inherit, or that a takeover applies"`
 
 	Copy     *Copy  `json:"copy,omitempty" doc:"present while the disk is being copied from another; hosts see it when it is complete"`
@@ -108,6 +110,8 @@ type DiskChange struct {
 
 	Limits       *LimitsChange `json:"limits,omitempty"`
 	OffloadByMap *bool         `json:"offload_by_map,omitempty" doc:"offloaded copies become references to a snapshot instead of copying data"`
+
+	Sender *string `json:"sender,omitempty" scope:"cluster" doc:"name of the token with the role replica that may update the replica; empty: none"`
 }
 
 // LUN is a disk in a target.

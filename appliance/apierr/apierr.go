@@ -50,6 +50,7 @@ func From(err error) error {
 var kindOf = map[meta.Kind]api.Kind{
 	meta.ErrExists: api.Exists, meta.ErrNotFound: api.NotFound, meta.ErrInvalid: api.Invalid, meta.ErrInUse: api.InUse, meta.ErrStale: api.Unavailable,
 	meta.ErrNoQuorum: api.Unavailable, meta.ErrSlow: api.Unavailable, meta.ErrNotYet: api.Unavailable, meta.ErrOld: api.Invalid,
+	meta.ErrQuota: api.NoSpace,
 }
 
 func NotFound(what, name, list string) error {

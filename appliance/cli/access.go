@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"io"
 	"strings"
 	"time"
@@ -10,7 +11,8 @@ import (
 	"petal/appliance/api"
 )
 
-var accessCommand = group("access", "manage the tokens for administration over the network", accessCreateCommand, accessListCommand, accessRemoveCommand)
+var accessCommand = group("access", "manage the tokens for administration over the network",
+	accessCreateCommand, accessListCommand, accessSetCommand, accessRemoveCommand)
 
 var accessCreateCommand = spec{
 	name: "create", usage: "create an access token for a person or a program", args: "NAME", must: "--role ROLE",
@@ -21,18 +23,57 @@ in its petal.toml. The token also lets petal verify that the node belongs to thi
 cluster.
 
 A viewer can see everything except secrets. An operator can also manage disks, targets,
-sessions and maintenance. An admin can do everything.
+sessions and maintenance. An admin can do everything. The role replica is for another
+cluster that replicates to this one: it can add snapshots to its own replicas, and can
+delete nothing.
+
+A token with --prefix can use only the disks, targets, schedules and groups whose names
+begin with the prefix. Whatever its role, it cannot manage nodes or tokens, read events
+or metrics, or log in to the dashboard.
 
 Tokens stay valid when nodes are removed or replaced. "petal cluster revoke" revokes
 all of them.`,
 	flags: nodeFlags(
-		&cli.StringFlag{Name: "role", Usage: "`ROLE`: viewer, operator or admin"},
+		&cli.StringFlag{Name: "role", Usage: "`ROLE`: viewer, operator, admin or replica"},
+		&cli.StringFlag{Name: "prefix", Usage: "limit the token to names that begin with `TEXT`, such as pve."},
+		quotaFlag, keepForFlag, followRulesFlag,
 		&cli.StringFlag{Name: "expires", Usage: "the token expires after `TIME`, such as 90d or 12h", DefaultText: "never"},
 	),
 	run: runAccessCreate,
 }
 
-var roles = []string{string(api.Viewer), string(api.Operator), string(api.Admin)}
+var roles = []string{string(api.Viewer), string(api.Operator), string(api.Admin), string(api.Replica)}
+
+var (
+	quotaFlag = &cli.StringFlag{Name: "quota",
+		Usage: "limit the sum of the sizes of the disks with the prefix, or of the token's replicas, to `SIZE`, or none"}
+	keepForFlag = &cli.StringFlag{Name: "keep-for",
+		Usage: "role replica: keep each snapshot for `TIME` after the sender no longer wants it; a new token has 7d"}
+	followRulesFlag = &cli.StringFlag{Name: "follow-rules",
+		Usage: "role replica: let the sender change the access rules of existing replicas (`yes|no`); a new token has no"}
+)
+
+// accessChange parses the flags for the limits of a token that can change.
+func accessChange(c *call) (change api.AccessChange, err error) {
+	if c.IsSet("quota") {
+		change.Quota = new(uint64)
+		if c.String("quota") != "none" {
+			if *change.Quota, err = c.diskSize("--quota", c.String("quota")); err != nil {
+				return change, err
+			} else if *change.Quota == 0 {
+				return change, c.misuse("--quota cannot be 0", "write a size such as 20TiB, or none")
+			}
+		}
+	}
+	if c.IsSet("keep-for") {
+		change.KeepFor = new(uint64)
+		if *change.KeepFor, err = c.seconds("keep-for", time.Second, "7d or 12h"); err != nil {
+			return change, err
+		}
+	}
+	change.FollowRules, err = choice(c, "follow-rules", "no", "yes")
+	return change, err
+}
 
 func runAccessCreate(c *call) error {
 	req := api.NewAccess{Name: c.arg(0), Role: api.Role(c.String("role"))}
@@ -49,8 +90,19 @@ func runAccessCreate(c *call) error {
 		}
 		req.Seconds = int64(life)
 	}
+	if req.Prefix = c.String("prefix"); c.IsSet("prefix") && req.Prefix == "" { // an unset variable in a script must not create a wide token
+		return c.misuse("--prefix is empty", "give the text with which the names begin, or omit the option")
+	}
+	limits, err := accessChange(c)
+	if err != nil {
+		return err
+	}
+	req.Quota, req.KeepFor = *cmp.Or(limits.Quota, new(uint64)), *cmp.Or(limits.KeepFor, new(uint64))
+	req.FollowRules = *cmp.Or(limits.FollowRules, new(false))
 	a, err := c.node().CreateAccess(c.ctx(), req)
-	if err == nil {
+	if err == nil && req.Role == api.Replica {
+		c.say("keep this token secret; it is not shown again. Store it in a file in the sending cluster, for: petal replicate set --to-token-file FILE")
+	} else if err == nil {
 		c.say("keep this token secret; it is not shown again. Store it in ~/.config/petal/token (mode 600), then try: petal --node ADDRESS status")
 	}
 	return c.line(a, err, "%s", a.Token)
@@ -66,9 +118,44 @@ func showAccessTokens(w io.Writer, all []api.Access) {
 		if a.Expires != nil {
 			expires = a.Expires.Local().Format(time.DateTime)
 		}
-		rows[i] = []string{a.Name, string(a.Role), a.State, a.Created.Local().Format(time.DateTime), expires}
+		rows[i] = []string{a.Name, string(a.Role), a.State, a.Created.Local().Format(time.DateTime), expires, limitsOfToken(a)}
 	}
-	columns(w, []string{"name", "role", "state", "made", "expires"}, rows)
+	columns(w, []string{"name", "role", "state", "made", "expires", "limits"}, rows)
+}
+
+func limitsOfToken(a api.Access) string {
+	var parts []string
+	if a.Prefix != "" {
+		parts = append(parts, "prefix "+a.Prefix)
+	}
+	if a.Quota != 0 {
+		parts = append(parts, "quota "+size(a.Quota)+" ("+size(a.Used)+" used)")
+	}
+	if a.KeepFor != 0 {
+		parts = append(parts, "keep for "+formatSeconds(a.KeepFor))
+	}
+	if a.FollowRules {
+		parts = append(parts, "follow rules")
+	}
+	return orDash(strings.Join(parts, ", "))
+}
+
+var accessSetCommand = spec{
+	name: "set", usage: "change the limits of an access token", args: "NAME",
+	description: `The role and the prefix of a token cannot change. A new value of --keep-for applies to
+the snapshots that the sender releases afterwards.`,
+	flags: nodeFlags(quotaFlag, keepForFlag, followRulesFlag),
+	run: func(c *call) error {
+		change, err := accessChange(c)
+		if err != nil {
+			return err
+		}
+		if change == (api.AccessChange{}) {
+			return c.misuse("nothing to set", "give --quota, --keep-for or --follow-rules")
+		}
+		a, err := c.node().ChangeAccess(c.ctx(), c.arg(0), change)
+		return show(c, a, err, func(w io.Writer, a api.Access) { showAccessTokens(w, []api.Access{a}) })
+	},
 }
 
 var accessRemoveCommand = spec{name: "remove", usage: "revoke an access token, and end the transfers that use it", args: "NAME", flags: nodeFlags(),

@@ -34,6 +34,9 @@ func showDisk(w io.Writer, d api.Disk) {
 	if d.Home != "" {
 		lines = append(lines, "home", homeText(d))
 	}
+	if d.Sender != "" {
+		lines = append(lines, "sender", "token "+d.Sender)
+	}
 	if d.StoredAccess != "" {
 		lines = append(lines, "access", d.StoredAccess)
 	}

@@ -23,6 +23,7 @@ var diskSetCommand = spec{
 		&cli.StringFlag{Name: "home", Usage: homeUsage + "; the disk is converted as with --scheme"},
 		&cli.StringFlag{Name: "offload",
 			Usage: "how offloaded copies work, `data|map`: data copies the blocks; map shares them through a snapshot, and must be set on both disks"},
+		&cli.StringFlag{Name: "sender", Usage: "let the token `NAME`, which has the role replica, update this replica; \"\" means no such token"},
 		noWaitFlag,
 		&cli.BoolFlag{Name: "clear-loss", Usage: "stop reporting lost data; where it was not restored, hosts then read zeros or older data without an error"},
 	}, limitFlags()...)...),
@@ -41,13 +42,16 @@ func runDiskSet(c *call) error {
 	if c.IsSet("scheme") {
 		change.Scheme = new(c.String("scheme"))
 	}
+	if c.IsSet("sender") {
+		change.Sender = new(c.String("sender"))
+	}
 	if c.IsSet("home") {
 		if change.Home = new(c.String("home")); *change.Home == "" { // an unset variable in a script must not start a conversion
 			return c.misuse("--home is empty", "give the name of a node, auto or none")
 		}
 	}
 	if change == (api.DiskChange{}) {
-		return c.misuse("nothing to set", "give --write, --read-only, --scheme, --home, --offload, --iops, --bandwidth, --burst or --clear-loss")
+		return c.misuse("nothing to set", "give --write, --read-only, --scheme, --home, --offload, --sender, --iops, --bandwidth, --burst or --clear-loss")
 	}
 	d, err := c.node().ChangeDisk(c.ctx(), c.arg(0), change)
 	if err == nil {

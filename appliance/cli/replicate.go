@@ -26,9 +26,9 @@ from one snapshot to the next. Disks that are named together are replicated as o
 same moment. Without --every, petal sends the latest snapshot, whether you or a schedule
 ("petal snapshot schedule") created it.
 
-You need an access token of the other cluster with the role operator. Create it there:
+You need an access token of the other cluster with the role replica. Create it there:
 
-    petal access create replication --role operator
+    petal access create replication --role replica
 
 To change a replication, repeat the whole command. The token may then be omitted.`,
 	flags: nodeFlags(

@@ -63,6 +63,9 @@ func showSnapshots(w io.Writer, list []api.Snapshot, branches map[string]string)
 // clonesOf lists the clones of a snapshot, and the amount of data that offloaded copies read from it.
 func clonesOf(s api.Snapshot) string {
 	words := slices.Clone(s.Clones)
+	if s.Expires != nil {
+		words = append(words, "(expires "+s.Expires.Local().Format(time.DateTime)+")")
+	}
 	switch {
 	case s.Deleting:
 		words = append(words, "(being deleted; first "+size(s.Referenced)+" is copied to the disks that share it)")

@@ -40,7 +40,22 @@ func runStatus(c *call) error {
 	return nil
 }
 
+// showNarrowStatus prints the part of the status that a token with a prefix or the role replica receives.
+func showNarrowStatus(w io.Writer, st statusReport) {
+	facts(w, append([]string{"node", st.Node + ", version " + st.Version, "state", st.State, "cluster", clusterName(st.Cluster),
+		"token", fmt.Sprintf("%s, role %s, %s", st.Access.Name, st.Access.Role, limitsOfToken(*st.Access))}, spaceFacts(st.Space)...)...)
+	if len(st.Unhealthy) > 0 {
+		fmt.Fprintln(w)
+		showHealth(w, st.Unhealthy)
+	}
+	showLost(w, st.Lost)
+}
+
 func showStatus(w io.Writer, st statusReport) {
+	if a := st.Access; a != nil && (api.Caller{Role: a.Role, Prefix: a.Prefix}).Narrow() {
+		showNarrowStatus(w, st)
+		return
+	}
 	lines := []string{
 		"node", fmt.Sprintf("%s, version %s, pid %d", st.Node, st.Version, st.PID),
 		"state", st.State,

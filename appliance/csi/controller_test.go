@@ -20,7 +20,7 @@ import (
 const hostA, hostB = "iqn.2026-11.test:a", "iqn.2026-11.test:b"
 
 // TestController checks what csi-sanity does not cover, against a real cluster. Each subtest has a controller
-// with its own prefix, and must leave nothing behind.
+// with its own prefix and a token that is limited to that prefix, and must leave nothing behind.
 func TestController(t *testing.T) {
 	p := startPetal(t)
 	for _, part := range []struct {
@@ -31,7 +31,8 @@ func TestController(t *testing.T) {
 		{"group", testGroup}, {"changes", testChanges}, {"cut", testCutShort}, {"token", testToken}, {"dead", testDeadNode},
 	} {
 		t.Run(part.prefix, func(t *testing.T) {
-			part.test(t, p, p.serve(t, Config{Prefix: part.prefix, Topology: true}))
+			token := p.tokenOf(t, api.NewAccess{Name: part.prefix, Role: api.Operator, AccessLimits: api.AccessLimits{Prefix: part.prefix + "-"}})
+			part.test(t, p, p.serve(t, Config{Prefix: part.prefix, Topology: true, TokenFile: token}))
 			p.wantNothingOf(t, part.prefix)
 		})
 	}

@@ -76,7 +76,11 @@ func freePort(t *testing.T) int {
 }
 
 func (p *petal) newToken(t *testing.T, role api.Role) (file string) {
-	access, err := p.CreateAccess(t.Context(), api.NewAccess{Name: "csi-" + string(role), Role: role})
+	return p.tokenOf(t, api.NewAccess{Name: "csi-" + string(role), Role: role})
+}
+
+func (p *petal) tokenOf(t *testing.T, a api.NewAccess) (file string) {
+	access, err := p.CreateAccess(t.Context(), a)
 	check(t, err)
 	file = filepath.Join(t.TempDir(), "token")
 	check(t, os.WriteFile(file, []byte(access.Token+"\n"), 0o600))

@@ -47,6 +47,8 @@ var (
 	memorySwapped     = declare("memory-swapped", api.SeverityWarning)
 	certificateExpiry = declare("certificate-expiring", api.SeverityWarning)
 	tokenExpiry       = declare("token-expiring", api.SeverityWarning)
+	tokenTooStrong    = declare("replication-token-too-strong", api.SeverityWarning)
+	noSender          = declare("replica-without-sender", api.SeverityInfo)
 	targetOpen        = declare("target-open", api.SeverityWarning)
 	noSnapshot        = declare("no-recent-snapshot", api.SeverityWarning)
 	noReplica         = declare("no-recent-replica", api.SeverityInfo)

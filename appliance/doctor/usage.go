@@ -17,6 +17,7 @@ func Review(s *meta.State, now time.Time) []api.Condition {
 	r := &report{subject: api.Subject{Kind: "cluster"}}
 	r.checkTargets(s)
 	r.checkTokens(s, now)
+	r.checkSenders(s)
 	r.checkProtection(s, now)
 	r.checkCommitment(s)
 	return r.findings()
@@ -47,6 +48,36 @@ func (r *report) checkTokens(s *meta.State, now time.Time) {
 				Command: "petal access remove " + a.Name},
 				"the access token %s %s on %s", a.Name, verb, a.Expires.Format(time.DateOnly))
 		}
+	}
+}
+
+// StrongTokens returns a finding for each of the given replications, whose tokens can delete disks in the other cluster.
+func StrongTokens(s *meta.State, list []*meta.Replication) []api.Condition {
+	r := &report{subject: api.Subject{Kind: "cluster"}}
+	for _, x := range list {
+		d := s.DiskByID(x.Disks[0])
+		if d == nil { // deleted meanwhile
+			continue
+		}
+		r.add(tokenTooStrong, advice("in the other cluster, which needs petal 0.3, run `petal access create NAME --role replica`, and "+
+			"`petal disk set "+x.Names[0]+" --sender NAME` for each replica; repeat `petal replicate set` here with the new token; remove the old token there"),
+			"the replication of disk %s has a token that can delete disks at %s, so an intruder in this cluster could destroy the replicas too", d.Name, x.To[0])
+	}
+	return r.findings()
+}
+
+// checkSenders reports the replicas that only a token with the role operator can update.
+func (r *report) checkSenders(s *meta.State) {
+	var all []string
+	for _, d := range s.Disks() {
+		if _, ok := meta.SenderOf(s, d); d.Replica && !ok {
+			all = append(all, d.Name)
+		}
+	}
+	if len(all) > 0 {
+		r.add(noSender, api.Fix{Description: "create a token with the role replica for the other cluster, and let it update each replica",
+			Command: "petal disk set " + all[0] + " --sender TOKEN-NAME"},
+			"only a token that can also delete disks can update %s", phrase.Named("replica", all))
 	}
 }
 

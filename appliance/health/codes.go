@@ -80,6 +80,9 @@ var (
 	replicationFailing = declare("replication-failing", warning, byEvent)
 	replicationLate    = declare("replication-late", warning, recorded)
 
+	replicaExpiring = declare("replica-history-expiring", warning, recorded)
+	replicaRules    = declare("replica-rules-differ", warning, recorded)
+
 	backupFailing  = declare("backup-failing", warning, byEvent)
 	backupLate     = declare("backup-late", warning, recorded)
 	backupWeakened = declare("backup-weakened", warning, onlyEvent)

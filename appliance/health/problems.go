@@ -73,6 +73,7 @@ func Problems(s *meta.State, f Facts) []api.Condition {
 	c.checkJobs()
 	c.checkReplications()
 	checkBackups(c)
+	checkSenders(c)
 	c.checkScrub()
 	c.checkConfig()
 	return c.found

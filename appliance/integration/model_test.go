@@ -100,6 +100,7 @@ var modelOps = []modelOp{
 	{"refused: rollback of a disk in use", 1, opRefuseRollbackInUse},
 	{"refused: delete the base of a replication", 1, opRefuseDeleteBase},
 	{"refused: resize a replica", 1, opRefuseResizeReplica},
+	{"refused: rename beyond a quota", 1, opRefuseOverQuota},
 }
 
 // modelCondition is a state of the first cluster under which operations run. Both functions may be nil.

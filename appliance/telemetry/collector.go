@@ -71,6 +71,8 @@ var (
 	descBackupAge       = desc("petal_backup_age_seconds", "Age of the snapshot in a disk's newest backup; absent if there is none.", "disk", "store")
 	descBackupFails     = desc("petal_backup_failures", "Failed attempts to back up since the last success.", "disk", "store")
 	descBackupLate      = desc("petal_backup_late", "1 while the newest backup is older than its plan allows.", "disk", "store")
+	descQuota           = desc("petal_token_quota_bytes", "Quota of an access token.", "token")
+	descQuotaUsed       = desc("petal_token_quota_used_bytes", "Sum of the sizes of the disks that count against the quota of an access token.", "token")
 	descSchedule        = desc("petal_schedule_failing", "1 while a schedule cannot create or delete snapshots, or is late.", "schedule")
 	descNodeClock       = desc("petal_node_clock_wrong", "1 while the clock of a node differs from those of the others.", "node")
 	descScrubLinks      = desc("petal_scrub_links", "Links whose scrub is due, is overdue, or was partial because a node was down.", "state")
@@ -148,6 +150,12 @@ func (c nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 	for _, x := range state.AllSchedules() {
 		gauge(descSchedule, one(health.ScheduleProblem(state, x, st.Started, time.Now()) != ""), state.ScheduleSubject(x))
+	}
+	for _, a := range state.Access() {
+		if a.Quota != 0 {
+			gauge(descQuota, float64(a.Quota), a.Name)
+			gauge(descQuotaUsed, float64(meta.QuotaUsed(state, a)), a.Name)
+		}
 	}
 	gauge(descResynced, float64(c.resynced()))
 	for _, r := range st.Resync {

@@ -3,7 +3,7 @@
 // Send writes a snapshot, or its changes since an earlier one. A Receiver writes a stream to a temporary
 // disk, which is called a part, and changes the requested disk only when the stream is complete. An
 // interrupted stream resumes in the same part. ReplicationJob uses both to keep replicas in other clusters up
-// to date.
+// to date. In the receiving cluster, RetentionJob deletes the snapshots that the sender no longer wants.
 //
 // The package does not export disks or decide who may use them. Package admin does that.
 package transfer

@@ -52,7 +52,8 @@ type receiving struct {
 	base *meta.Snapshot // nil for a full stream
 	ask  api.Receive
 
-	guard *cluster.Guard // access rules of the source, or nil
+	guard  *cluster.Guard // access rules of the source, or nil
+	sender string         // name of the caller's token if that has the role replica; otherwise empty
 }
 
 // completeName names the snapshot that marks a part as complete, if the stream supplies no snapshot name.
@@ -71,9 +72,11 @@ func OpenStream(from io.Reader) (*stream.Reader, error) {
 
 // Receive creates the named disk from a stream, or applies a stream of changes to it. A new disk gets the
 // access rules in guard, which may be nil, and is not exported. The result is durable on return.
-func (r *Receiver) Receive(ctx context.Context, name string, ask api.Receive, guard *cluster.Guard, s *stream.Reader) error {
-	in := &receiving{Receiver: r, name: name, part: PartName(name, s.Header), h: s.Header, ask: ask, guard: guard}
-	if err := in.checkReplica(); err != nil {
+//
+// If sender is not empty, it names a token with the role replica. The stream may then change only that token's disks.
+func (r *Receiver) Receive(ctx context.Context, name, sender string, ask api.Receive, guard *cluster.Guard, s *stream.Reader) error {
+	in := &receiving{Receiver: r, name: name, part: PartName(name, s.Header), h: s.Header, ask: ask, guard: guard, sender: sender}
+	if err := cmp.Or(in.checkReplica(), in.checkParts()); err != nil {
 		return err
 	}
 	if in.alreadyReceived() && r.Node.State().Disk(in.part) == nil {
@@ -104,11 +107,15 @@ func partsOf(disk string) string {
 	return fmt.Sprintf("%s.part-%x", disk[:min(len(disk), 40)], id[:2])
 }
 
+func isPartOf(d *meta.Disk, disk string) bool {
+	return meta.IsPart(d.Name) && strings.HasPrefix(d.Name, partsOf(disk))
+}
+
 // DropParts deletes the parts of a disk that earlier attempts have left, except the part named by the last
 // argument.
 func (r *Receiver) DropParts(ctx context.Context, disk, but string) error {
 	for _, d := range r.Node.State().Disks() {
-		if d.Name != but && meta.IsPart(d.Name) && strings.HasPrefix(d.Name, partsOf(disk)) {
+		if d.Name != but && isPartOf(d, disk) {
 			if err := r.Publish(ctx, r.Node.DeleteDisk(ctx, d.Name, false, true)); err != nil {
 				return err
 			}
@@ -153,12 +160,31 @@ func (in *receiving) alreadyReceived() bool {
 // checkReplica refuses a replication stream for an ordinary disk, and an ordinary stream for a replica.
 func (in *receiving) checkReplica() error {
 	switch d := in.Node.State().Disk(in.name); {
+	case d != nil && in.sender != "" && !d.SentBy(in.sender):
+		return apierr.From(meta.RefuseTaken(in.name))
 	case d == nil || d.Replica == in.ask.Replica:
 		return nil
 	case d.Replica:
 		return apierr.From(meta.RefuseReplica(d))
 	}
 	return apierr.From(meta.RefuseTaken(in.name))
+}
+
+// checkParts refuses the stream of a sender if somebody else has begun a transfer to the same name, because receiving
+// the stream would delete that transfer's data. A sender may replace the leftovers of earlier streams to its own replica.
+func (in *receiving) checkParts() error {
+	s := in.Node.State()
+	if in.sender == "" {
+		return nil
+	}
+	own := s.Disk(in.name)
+	for _, d := range s.Disks() {
+		if isPartOf(d, in.name) && d.Sender != in.sender && (own == nil || d.Family != own.Family) {
+			return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("disk %q: another transfer to this name is incomplete", in.name),
+				Advice: "choose another name, or delete the disk that `petal disk list` shows as NAME.part-... in the receiving cluster"}
+		}
+	}
+	return nil
 }
 
 // checkDisk checks that the stream applies to the disk in its current state, and sets in.base.
@@ -241,7 +267,7 @@ func (in *receiving) finish(ctx context.Context) error {
 	if in.base == nil && in.Node.State().Disk(in.name) == nil {
 		_, err := in.Node.CreateDisk(ctx,
 			cluster.DiskSpec{Name: in.name, FromDisk: in.part, FromSnapshot: snapshot, WriteBack: in.ask.WriteBack,
-				ReadOnly: in.ask.ReadOnly, Replica: in.ask.Replica, Guard: in.guard})
+				ReadOnly: in.ask.ReadOnly, Replica: in.ask.Replica, Guard: in.guard, Sender: in.sender})
 		if err := in.Publish(ctx, err); err != nil {
 			return err
 		}

@@ -27,6 +27,10 @@ import (
 // incomplete.
 const chunksAhead = 512
 
+// A snapshot whose stream names a time in lastYear or later, or before 1970, gets the time of its arrival instead. JSON
+// cannot represent the year 10000, so one such snapshot would break every list of snapshots.
+const lastYear = 9000
+
 // writePart writes the stream to its part and takes a snapshot of the part, unless that snapshot exists.
 func (in *receiving) writePart(ctx context.Context, s *stream.Reader) error {
 	if in.ask.Replica {
@@ -71,20 +75,24 @@ func (in *receiving) writePart(ctx context.Context, s *stream.Reader) error {
 	}
 	whole := cluster.CutDisk{Disk: in.part, Snapshot: cmp.Or(in.h.Snapshot, completeName)}
 	if id, err := hex.DecodeString(strings.ReplaceAll(in.h.Cut, "-", "")); err == nil && len(id) == len(whole.OfCut) {
-		whole.OfCut, whole.Created = meta.ID(id), in.h.Created
+		whole.OfCut = meta.ID(id)
+		if in.h.Created.Year() < lastYear && in.h.Created.Unix() > 0 {
+			whole.Created = in.h.Created
+		}
 	}
-	_, err = in.Cut(ctx, []cluster.CutDisk{whole}, []string{ReceivedLabel + in.h.ID})
+	_, err = in.Cut(ctx, []cluster.CutDisk{whole}, []string{meta.ReceivedLabel + in.h.ID})
 	return err
 }
 
 // mustStartOver reports whether the part that an earlier attempt has left is unusable. part may be nil. There
-// are two possible reasons:
+// are three possible reasons:
+//   - Another sender has written the part, and its data cannot be trusted.
 //   - The base snapshot has moved to another family since the part was cloned from it. The requested disk can
 //     only take over a snapshot from its own family.
 //   - The part has lost data since its creation, and so has a gap. A gap is listed as if it held data, so the
 //     stream would resume at too high an offset.
 func (in *receiving) mustStartOver(part *meta.Disk) bool {
-	return part != nil && (in.base != nil && part.Family != in.base.Family || part.Gaps.Hide(part.FirstEpoch))
+	return part != nil && (part.Sender != in.sender || in.base != nil && part.Family != in.base.Family || part.Gaps.Hide(part.FirstEpoch))
 }
 
 func (in *receiving) resizePart(ctx context.Context, size uint64) error {
@@ -105,9 +113,9 @@ func (in *receiving) partGone() error {
 }
 
 // Reached returns the offset at which the sender of an interrupted stream can resume.
-func (r *Receiver) Reached(ctx context.Context, disk string, of api.Reached) (api.Offset, error) {
+func (r *Receiver) Reached(ctx context.Context, disk, sender string, of api.Reached) (api.Offset, error) {
 	h, state := stream.Header{ID: of.ID, SinceID: of.Since}, r.Node.State()
-	in := &receiving{Receiver: r, name: disk, part: PartName(disk, h), h: h}
+	in := &receiving{Receiver: r, name: disk, sender: sender, part: PartName(disk, h), h: h}
 	part, d := state.Disk(in.part), state.Disk(disk)
 	if of.Since != "" && d != nil {
 		in.base = in.findBase(state, d)
@@ -287,7 +295,7 @@ func (in *receiving) openPart(ctx context.Context) (part *meta.Disk, resumed boo
 		in.Log.Info("resuming a stream", "disk", in.name, "offset", reached)
 		return part, true, nil
 	case in.base != nil:
-		part, err = in.Node.CreateDisk(ctx, cluster.DiskSpec{Name: in.part, FromDisk: in.name, FromSnapshot: in.base.Name})
+		part, err = in.Node.CreateDisk(ctx, cluster.DiskSpec{Name: in.part, FromDisk: in.name, FromSnapshot: in.base.Name, Sender: in.sender})
 		return part, false, err
 	}
 	scheme := in.Scheme(ctx, in.ask.Scheme)
@@ -304,7 +312,8 @@ func (in *receiving) openPart(ctx context.Context) (part *meta.Disk, resumed boo
 	if err != nil {
 		return nil, false, err
 	}
-	part, err = in.Node.CreateDisk(ctx, cluster.DiskSpec{Name: in.part, Size: in.h.Size, BlockSize: in.h.BlockSize, Scheme: scheme, Home: home})
+	part, err = in.Node.CreateDisk(ctx,
+		cluster.DiskSpec{Name: in.part, Size: in.h.Size, BlockSize: in.h.BlockSize, Scheme: scheme, Home: home, Sender: in.sender})
 	return part, false, err
 }
 
@@ -315,7 +324,7 @@ func (in *receiving) cloneEarlierPart(ctx context.Context, scheme string) (part 
 	s := in.Node.State()
 	scheme = cmp.Or(scheme, meta.DefaultScheme(s))
 	for _, d := range s.Disks() {
-		if !meta.IsPart(d.Name) || !strings.HasPrefix(d.Name, partsOf(in.name)) || d.Name == in.part {
+		if !isPartOf(d, in.name) || d.Name == in.part || d.Sender != in.sender {
 			continue
 		}
 		if d.Size != in.h.Size || d.BlockSize != in.h.BlockSize || s.GMap(s.Family(d.Family).GMap).Scheme.String() != scheme || d.Loss != (meta.Loss{}) {

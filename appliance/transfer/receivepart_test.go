@@ -66,7 +66,7 @@ func TestPartWithGapStartsOver(t *testing.T) {
 	if err := node.Submit(ctx, meta.AcceptLoss(meta.AwaitedBricks(node.State()))); err != nil || node.State().Disk(part).Gaps == nil {
 		t.Fatalf("the part has no gap: %v", err)
 	}
-	if at, err := (&Receiver{Node: node}).Reached(ctx, "data", api.Reached{ID: "1"}); err != nil || at.Offset != 0 {
+	if at, err := (&Receiver{Node: node}).Reached(ctx, "data", "", api.Reached{ID: "1"}); err != nil || at.Offset != 0 {
 		t.Errorf("nothing has arrived, but the stream resumes at offset %d: %v", at.Offset, err)
 	}
 }

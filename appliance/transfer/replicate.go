@@ -101,18 +101,23 @@ func (r replicator) run(t *job.Task, listed *meta.Replication) error {
 	return work.attempt(t)
 }
 
-// send sends all snapshots of a cut, and then deletes the surplus snapshots of the replicas.
+// send sends all snapshots of a cut, and then deletes the surplus snapshots of the replicas. With a token that has the
+// role replica, the other cluster deletes them instead.
 func (r replicator) send(t *job.Task, x *meta.Replication, cut []*meta.Snapshot) error {
 	ctx := t.Context()
-	remote, err := connect(ctx, r.node, x)
+	remote, status, err := connect(ctx, r.node, x)
 	if err != nil {
 		return err
 	}
+	ask := api.Receive{Replica: true, Scheme: x.Scheme, Keep: x.Keep}
 	for i, snapshot := range cut {
 		progress := progressOf(t, cut, i)
-		if err := sendSnapshot(ctx, r.node, remote, snapshot, x.Names[i], x.Scheme, progress); err != nil {
+		if err := sendSnapshot(ctx, r.node, remote, snapshot, x.Names[i], ask, progress); err != nil {
 			return err
 		}
+	}
+	if onlyAdds(status) {
+		return nil
 	}
 	for i, name := range x.Names {
 		if err := pruneReplica(ctx, remote, name, x.Keep, ContentsID(cut[i])); err != nil {
@@ -122,29 +127,51 @@ func (r replicator) send(t *job.Task, x *meta.Replication, cut []*meta.Snapshot)
 	return nil
 }
 
-// connect returns a client for the first node of the other cluster that answers.
-func connect(ctx context.Context, node *cluster.Node, x *meta.Replication) (*api.Client, error) {
+// connect returns a client for the first node of the other cluster that answers, and that node's status.
+func connect(ctx context.Context, node *cluster.Node, x *meta.Replication) (*api.Client, api.Status, error) {
 	token, err := node.ReplicationToken(x)
 	if err != nil {
-		return nil, apierr.From(err)
+		return nil, api.Status{}, apierr.From(err)
 	}
 	var first error
 	for _, to := range x.To {
 		remote, err := api.NewRemoteClient(to, token)
 		if err != nil {
-			return nil, err
+			return nil, api.Status{}, err
 		}
-		if _, err = remote.Status(ctx); err == nil {
-			return remote, nil
+		status, err := remote.Status(ctx)
+		if err == nil {
+			return remote, status, nil
 		}
 		first = cmp.Or(first, err)
 	}
-	return nil, first
+	return nil, api.Status{}, first
+}
+
+// onlyAdds reports whether the token with which a status was fetched has the role replica.
+func onlyAdds(s api.Status) bool { return s.Access != nil && s.Access.Role == api.Replica }
+
+// WithStrongTokens returns the replications whose tokens can delete disks in the other cluster. It asks the other
+// clusters, and leaves out those that do not answer within a few seconds.
+func WithStrongTokens(ctx context.Context, node *cluster.Node) []*meta.Replication {
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+	list := node.State().Replications()
+	var all sync.WaitGroup
+	for i, x := range list {
+		all.Go(func() {
+			if _, status, err := connect(ctx, node, x); err != nil || onlyAdds(status) {
+				list[i] = nil
+			}
+		})
+	}
+	all.Wait()
+	return slices.DeleteFunc(list, func(x *meta.Replication) bool { return x == nil })
 }
 
 // sendSnapshot updates a replica to snapshot x. It sends the changes since the latest common snapshot, or all
 // data if the replica does not exist.
-func sendSnapshot(ctx context.Context, node *cluster.Node, remote *api.Client, x *meta.Snapshot, name, scheme string, progress func(uint64)) error {
+func sendSnapshot(ctx context.Context, node *cluster.Node, remote *api.Client, x *meta.Snapshot, name string, ask api.Receive, progress func(uint64)) error {
 	state := node.State()
 	d := state.DiskByID(x.Disk)
 	if d == nil {
@@ -176,7 +203,7 @@ func sendSnapshot(ctx context.Context, node *cluster.Node, remote *api.Client, x
 	send := func(ctx context.Context, w io.Writer) error {
 		return Send(ctx, node, d.Name, of, from.Offset, true, w, progress)
 	}
-	return explainUsedName(pipe(ctx, remote, name, scheme, send), has, x)
+	return explainUsedName(pipe(ctx, remote, name, ask, send), has, x)
 }
 
 // hasReplica reports whether the other cluster has the replica. It fails if the name belongs to an ordinary
@@ -221,7 +248,7 @@ func baseOf(s *meta.State, x *meta.Snapshot, list []api.Snapshot) *meta.Snapshot
 var errRemoteComplete error = &api.Error{Kind: api.Exists, Message: "the other cluster already has the snapshot"}
 
 // pipe calls the function send to produce a stream, and passes that stream to a replica in the other cluster.
-func pipe(ctx context.Context, remote *api.Client, name, scheme string, send func(context.Context, io.Writer) error) error {
+func pipe(ctx context.Context, remote *api.Client, name string, ask api.Receive, send func(context.Context, io.Writer) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	r, w := io.Pipe()
@@ -236,7 +263,7 @@ func pipe(ctx context.Context, remote *api.Client, name, scheme string, send fun
 			Advice: "check its nodes and the network"})
 	})
 	defer silent.Stop()
-	_, err := remote.Receive(ctx, name, api.Receive{Replica: true, Scheme: scheme}, &watchdogReader{r, silent})
+	_, err := remote.Receive(ctx, name, ask, &watchdogReader{r, silent})
 	ended := cmp.Or(err, errRemoteComplete)
 	r.CloseWithError(ended)
 	all.Wait()
@@ -277,13 +304,16 @@ func pruneReplica(ctx context.Context, remote *api.Client, name string, keep int
 
 // CheckReplication checks that the other cluster is reachable and would accept the replicas.
 func CheckReplication(ctx context.Context, node *cluster.Node, x *meta.Replication) error {
-	remote, err := connect(ctx, node, x)
+	remote, status, err := connect(ctx, node, x)
 	if err != nil {
 		return err
 	}
-	if status, err := remote.Status(ctx); err == nil && !meta.Guards.In(status.Cluster.Release) {
+	if !meta.Guards.In(status.Cluster.Release) {
 		api.Warn(ctx, "the other cluster has nodes older than petal 0.3, so its replicas do not get the access rules of these disks: "+
 			"upgrade the other cluster, or set the access rules by hand after a takeover")
+	} else if !onlyAdds(status) {
+		api.Warn(ctx, "this token can delete disks in the other cluster, so an intruder in this cluster could destroy the replicas too: "+
+			"use a token from `petal access create NAME --role replica`")
 	}
 	for _, name := range x.Names {
 		if _, err := hasReplica(ctx, remote, name); err != nil {

@@ -23,13 +23,10 @@ import (
 // framesAhead is how many frames of a stream are processed concurrently. Each takes a few MiB.
 const framesAhead = 4
 
-// ReceivedLabel is the prefix of the label that holds the ContentsID of a received snapshot.
-const ReceivedLabel = "received="
-
 // ContentsID returns an identifier of a snapshot's contents that is the same in every cluster.
 func ContentsID(x *meta.Snapshot) string {
 	for _, l := range x.Labels {
-		if id, ok := strings.CutPrefix(l, ReceivedLabel); ok {
+		if id, ok := strings.CutPrefix(l, meta.ReceivedLabel); ok {
 			return id
 		}
 	}

@@ -1,7 +1,9 @@
 package web
 
 import (
+	"crypto/sha256"
 	"net/http"
+	"net/http/httptest"
 	"net/url"
 	"path"
 	"strings"
@@ -94,4 +96,19 @@ func TestRateLimits(t *testing.T) {
 		<-time.After(time.Second)
 		s.expect(s.get("/ui/"), 200, "Overview") // the login has outlived that
 	})
+}
+
+// TestNarrowTokenCannotLogIn checks that a token which is limited to a part of the cluster gets no login.
+func TestNarrowTokenCannotLogIn(t *testing.T) {
+	s := newSite(t)
+	for i, who := range []api.Caller{{Name: "token pve", Role: api.Admin, Prefix: "pve."}, {Name: "token far", Role: api.Replica}} {
+		token := api.AccessToken{Secret: [32]byte{100, byte(i)}}
+		s.callers[sha256.Sum256(token.Secret[:])] = who
+		w, r := httptest.NewRecorder(), httptest.NewRequest("POST", root+"login", strings.NewReader("token="+token.String()))
+		r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+		s.handler.ServeHTTP(w, r)
+		if w.Code != http.StatusForbidden || len(w.Result().Cookies()) > 0 || !strings.Contains(w.Body.String(), "limited to a part") {
+			t.Errorf("%s: status %d", who.Name, w.Code)
+		}
+	}
 }

@@ -47,7 +47,7 @@ func (n *State) createDisk(c *metapb.CreateDisk) error {
 		return err
 	}
 	d.ID, d.Name, d.VVer, d.Created = id, c.Name, 1, time.Unix(c.CreatedUnix, 0).UTC()
-	d.WriteBack, d.ReadOnly, d.Replica = c.WriteBack, c.ReadOnly && !c.Copy, c.Replica
+	d.WriteBack, d.ReadOnly, d.Replica, d.Sender = c.WriteBack, c.ReadOnly && !c.Copy, c.Replica, c.Sender
 	n.disks.set(id, d)
 	n.diskNames.set(c.Name, id)
 	if d.Copy != nil {
@@ -152,6 +152,11 @@ func (n *State) updateDisk(c *metapb.UpdateDisk) error {
 	}
 	if c.ByMap != nil {
 		n.setByMap(d, *c.ByMap)
+	}
+	if c.Sender != nil {
+		if err := setSender(n, d, *c.Sender); err != nil {
+			return err
+		}
 	}
 	if c.Limits != nil {
 		if err := n.setLimits(d, c.Limits); err != nil {

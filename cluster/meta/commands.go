@@ -100,6 +100,8 @@ var commands = commandTable(
 	row(4, (*State).setGuard),
 	row(4, setTimeScale),
 	row(4, advanceTimeScale),
+	row(4, changeAccess),
+	row(4, noteArrival),
 	row(4, advanceClock),
 	row(4, lockSnapshot),
 	row(4, setLockLimit),
@@ -121,11 +123,14 @@ func releaseOfFields(msg proto.Message) uint32 {
 	switch c := msg.(type) {
 	case *metapb.CreateDisk:
 		in3 = len(c.Acl) > 0 || c.Copy || strings.HasPrefix(c.Scheme, "parity")
-		in4 = c.Guard != nil || len(c.Mask) > 0 || c.TargetExists || c.WithSnapshots || c.Home != 0
+		in4 = c.Guard != nil || len(c.Mask) > 0 || c.TargetExists || c.WithSnapshots || c.Home != 0 || c.Sender != ""
 	case *metapb.MapLun:
 		in3, in4 = c.Make || len(c.Mask) > 0, c.Guard != nil
 	case *metapb.UpdateDisk:
 		in3 = c.Rename != "" || c.Limits != nil || c.ByMap != nil
+		in4 = c.Sender != nil
+	case *metapb.Access:
+		in4 = hasLimits(c) || c.Role == ReplicaRole
 	case *metapb.Schedule:
 		in4 = c.AtS != 0 || c.Zone != "" || c.LockS != 0
 	case *metapb.Note:
@@ -236,6 +241,9 @@ func apply(s *State, cmd *metapb.Command) (*State, error) {
 		return s, err
 	}
 	if err := checkLocks(s, n, unixMs(cmd.UnixMs)); err != nil {
+		return s, err
+	}
+	if err := checkQuotas(s, n, unixMs(cmd.UnixMs)); err != nil {
 		return s, err
 	}
 	return n, nil

@@ -35,6 +35,7 @@ func (s *State) encode() *metapb.State {
 			Replica: d.Replica, Copy: d.Copy.encode(), SlowedUs: uint64(d.Slowed.Microseconds()), Limits: d.Limits.encode(), ByMap: d.ByMap}
 		disk.Lost, disk.LostMs = d.Loss.encode()
 		disk.Gaps, disk.Trash = d.Gaps.encode(), d.Trash.encode()
+		disk.Sender, disk.OtherRules = d.Sender, d.OtherRules
 		p.Disks = append(p.Disks, disk)
 	}
 	for _, t := range s.Targets() {
@@ -131,6 +132,7 @@ func (s *State) decodeDisks(p *metapb.State) error {
 			Family: placement.Family(d.Family), Epoch: placement.Epoch(d.Epoch), FirstEpoch: max(1, placement.Epoch(d.FirstEpoch)),
 			VVer: d.Vver, Revoked: d.Revoked, Resets: d.Resets, HardResets: d.HardResets, Slowed: slowedOf(d.SlowedUs),
 			Created: time.Unix(d.CreatedUnix, 0).UTC(), Replica: d.Replica, Limits: limitsOf(d.Limits), ByMap: d.ByMap}
+		disk.Sender, disk.OtherRules = d.Sender, d.OtherRules
 		if s.families.get(disk.Family) == nil {
 			return fmt.Errorf("meta: disk %q belongs to no family", d.Name)
 		}

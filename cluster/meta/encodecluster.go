@@ -66,10 +66,7 @@ func (s *State) encodeCluster(p *metapb.State) {
 		p.Tokens = append(p.Tokens, &metapb.Token{Hash: bytes.Clone(t.Hash[:]), CreatedMs: toMs(t.Created),
 			ExpiresMs: toMs(t.Expires), UsesLeft: t.UsesLeft, UsedBy: t.UsedBy})
 	}
-	for _, a := range s.access.all() {
-		p.Access = append(p.Access, &metapb.Access{Name: a.Name, Role: a.Role, Hash: bytes.Clone(a.Hash[:]),
-			Authority: bytes.Clone(a.Authority[:]), CreatedMs: toMs(a.Created), ExpiresMs: toMs(a.Expires)})
-	}
+	p.Access = mapAll(s.Access(), Access.Command)
 	p.Deliveries = mapAll(s.deliveries.values(), Delivery.encode)
 	for _, e := range s.events {
 		p.Events = append(p.Events, &metapb.Event{Number: e.Number, UnixMs: toMs(e.Time), Kind: e.Kind, Code: string(e.Code),

@@ -15,6 +15,7 @@ const (
 	ErrNotFound Kind = "not found"
 	ErrInvalid  Kind = "invalid"
 	ErrInUse    Kind = "in use"
+	ErrQuota    Kind = "quota exceeded"
 	ErrStale    Kind = "changed meanwhile"
 	ErrOld      Kind = "out of date"
 	ErrNotYet   Kind = "not yet"
@@ -55,7 +56,7 @@ func (e *Error) Error() string {
 // vague reports whether the kind covers so many cases that its name would mislead next to the exact reason.
 // A limit that is reached, for example, is of the kind ErrInUse.
 func (k Kind) vague() bool {
-	return k == ErrInvalid || k == ErrInUse || k == ErrStale || k == ErrOld || k == ErrNotYet
+	return k == ErrInvalid || k == ErrInUse || k == ErrQuota || k == ErrStale || k == ErrOld || k == ErrNotYet
 }
 
 func (e *Error) Unwrap() error { return e.Kind }

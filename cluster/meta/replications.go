@@ -141,8 +141,8 @@ func (x *Replication) check() error {
 		return refuse(ErrInvalid, thing, "it needs an access token of the other cluster", "create one there with `petal access create`")
 	case x.Every != 0 && (x.Every < MinEvery || x.Every > maxEvery):
 		return refuse(ErrInvalid, thing, fmt.Sprintf("the interval %v is out of range", x.Every), "use a time from 1 minute to 366 days")
-	case x.Keep < 1 || x.Keep > MaxSnapshots/2:
-		return refuse(ErrInvalid, thing, fmt.Sprintf("it would keep %d snapshots in the other cluster", x.Keep), fmt.Sprintf("keep 1 to %d", MaxSnapshots/2))
+	case x.Keep < 1 || x.Keep > MaxKeep:
+		return refuse(ErrInvalid, thing, fmt.Sprintf("it would keep %d snapshots in the other cluster", x.Keep), fmt.Sprintf("keep 1 to %d", MaxKeep))
 	}
 	for i, name := range x.Names {
 		if err := CheckDiskName(name); err != nil {

@@ -37,6 +37,7 @@ type Snapshot struct {
 	Lock      Deadline // zero unless the snapshot is locked
 
 	Loss
+	Receipt
 	Ending bool            // a source that is deleted as soon as nothing refers to it
 	First  placement.Epoch // its original epoch, if that was merged into another; otherwise 0
 }
@@ -492,6 +493,7 @@ func (s *State) encodeSnapshots(p *metapb.State) {
 			CreatedMs: toMs(x.Created), Labels: x.Labels, Cut: x.Cut[:], First: uint32(x.First), Ending: x.Ending}
 		snap.Lost, snap.LostMs = x.Loss.encode()
 		snap.Gaps, snap.Lock = x.Gaps.encode(), x.Lock.encode()
+		snap.ArrivedMs, snap.Expires = toMs(x.Arrived), x.Expires.encode()
 		if x.Family != s.disks.get(x.Disk).Family {
 			snap.Family = uint32(x.Family)
 		}
@@ -528,6 +530,7 @@ func (s *State) decodeSnapshots(p *metapb.State) error {
 			return err
 		}
 		s.snapshots.set(snapshotKey{disk, x.Name}, &Snapshot{Loss: loss, Disk: disk, Name: x.Name, Family: family,
+			Receipt:   Receipt{unixMs(x.ArrivedMs), deadlineOf(x.Expires)},
 			BlockSize: d.BlockSize, Epoch: placement.Epoch(x.Epoch), Size: x.Size, Lock: deadlineOf(x.Lock),
 			Created: unixMs(x.CreatedMs), Labels: x.Labels, Cut: cut, First: placement.Epoch(x.First), Ending: x.Ending})
 	}

@@ -126,6 +126,9 @@ type Disk struct {
 	Loss
 
 	HardResets uint64 // how many of the Resets were resets of a whole target
+
+	Sender     string // name of the token with ReplicaRole that may update the disk; see SentBy
+	OtherRules bool   // the sender's latest stream had different access rules, which were not stored
 }
 
 // LUN maps a number of a target to a disk.

@@ -111,7 +111,7 @@ func TestRoles(t *testing.T) {
 			"SetSchedule", "DeleteSchedule", "CreateSnapshots", "DeleteSnapshot", "RollBack", "MaintainNode",
 			"Rebalance", "RebalanceNow", "Throttle", "ScrubNow", "RestoreTrash", "SealDisk"},
 		api.Admin: {"RemoveNode", "DrainNode", "DrainBrick", "RemoveBrick", "ReplaceBrick", "Reload", "SetTrash", "EmptyTrash",
-			"ChangeCluster", "CreateToken", "CreateAccess", "RemoveAccess", "ForceLink", "AcceptLoss", "ChangeScrub"},
+			"ChangeCluster", "CreateToken", "CreateAccess", "ChangeAccess", "RemoveAccess", "ForceLink", "AcceptLoss", "ChangeScrub"},
 		onSocket: {"ReportEnd", "Cut", "Revoke"},
 	}
 	for _, role := range []api.Role{api.Viewer, api.Operator, api.Admin} {

@@ -178,6 +178,7 @@ func clusterRoutes(s api.Service) []route {
 		{admin, wholeCluster, "POST /v1/tokens", "create token", body(s.CreateToken)},
 		{viewer, wholeCluster, "GET /v1/access", "list access tokens", plain(s.AccessTokens)},
 		{admin, wholeCluster, "POST /v1/access", "create access token", body(s.CreateAccess)},
+		{admin, wholeCluster, "PATCH /v1/access/{name}", "change access token", nameBody(s.ChangeAccess)},
 		{admin, wholeCluster, "DELETE /v1/access/{name}", "remove access token", nameAction(s.RemoveAccess)},
 		{onSocket, wholeCluster, "POST /v1/cluster/revoke", "revoke all tokens and keys", body(s.Revoke)},
 		{admin, wholeCluster, "PATCH /v1/cluster", "change cluster", body(s.ChangeCluster)},

@@ -40,3 +40,24 @@ func TestScopeFaults(t *testing.T) {
 		}
 	}
 }
+
+// someScope includes the names that begin with "my.", and has the neighbours "gold" and "iqn.2026-11.petal:all".
+type someScope struct{}
+
+func (someScope) Scope(api.Caller) Scope            { return someScope{} }
+func (someScope) Includes(_ Kind, name string) bool { return strings.HasPrefix(name, "my.") }
+func (someScope) IsPart(string) bool                { return false }
+func (someScope) Neighbours() []string              { return []string{"gold", "iqn.2026-11.petal:all"} }
+
+// TestNarrowCall checks that a text without a tag is refused, and that errors do not name a token's neighbours.
+func TestNarrowCall(t *testing.T) {
+	c := &call{operation: &operation{router: &router{scoper: someScope{}}, rule: ofNames}, ctx: t.Context(), reached: true}
+	c.Caller = api.Caller{Name: "token my", Role: api.Operator, Prefix: "my."}
+	if err := c.checkNames(&struct{ Forgotten []string }{[]string{"my.a"}}); !api.IsKind(err, api.Forbidden) {
+		t.Errorf("a text without a tag: %v", err)
+	}
+	got := c.end(&api.Error{Message: `disk "my.gold" is copied to "gold"`, Advice: "see gold@v1 or golden at iqn.2026-11.petal:all: it is gold."})
+	if got.Message != `disk "my.gold" is copied to "(hidden)"` || got.Advice != "see (hidden) or golden at (hidden): it is (hidden)." {
+		t.Errorf("%#v", got)
+	}
+}

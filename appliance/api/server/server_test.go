@@ -172,6 +172,9 @@ func (r *recorder) CreateToken(_ context.Context, x api.NewToken) (api.Token, er
 func (r *recorder) AccessTokens(context.Context) ([]api.Access, error) {
 	return []api.Access{anAccess}, r.note("AccessTokens")
 }
+func (r *recorder) ChangeAccess(_ context.Context, n string, c api.AccessChange) (api.Access, error) {
+	return anAccess, r.note("ChangeAccess", n, c)
+}
 func (r *recorder) CreateAccess(_ context.Context, x api.NewAccess) (api.Access, error) {
 	return anAccess, r.note("CreateAccess", x)
 }
@@ -332,6 +335,7 @@ func requests() []invocation {
 		{"CreateToken", []any{api.NewToken{Seconds: 60, Uses: 3}}, aToken},
 		{"CreateToken", []any{api.NewToken{}}, aToken},
 		{"AccessTokens", nil, []api.Access{anAccess}},
+		{"ChangeAccess", []any{"ci", api.AccessChange{Quota: new(uint64(1 << 40))}}, anAccess},
 		{"CreateAccess", []any{api.NewAccess{Name: "ci", Role: api.Operator, Seconds: 60}}, anAccess},
 		{"RemoveAccess", []any{odd}, nil},
 		{"Revoke", []any{api.Revoke{Confirm: true}}, api.Revocation{Revoked: true}},

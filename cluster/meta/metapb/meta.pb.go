@@ -269,7 +269,7 @@ func (x EmptyTrash_Reason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EmptyTrash_Reason.Descriptor instead.
 func (EmptyTrash_Reason) EnumDescriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{146, 0}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{148, 0}
 }
 
 // Record is one record of the log. Its parts become durable together.
@@ -2765,13 +2765,18 @@ func (x *Token) GetUsedBy() string {
 
 // Access is a token for administering the cluster over the network. The state does not contain its secret.
 type Access struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Role          string                 `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`
-	Hash          []byte                 `protobuf:"bytes,3,opt,name=hash,proto3" json:"hash,omitempty"`           // SHA-256 of the secret
-	Authority     []byte                 `protobuf:"bytes,4,opt,name=authority,proto3" json:"authority,omitempty"` // SHA-256 of the CA certificate that the token's holder trusts
-	CreatedMs     int64                  `protobuf:"varint,5,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"`
-	ExpiresMs     int64                  `protobuf:"varint,6,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"` // 0: never
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Name      string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Role      string                 `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`
+	Hash      []byte                 `protobuf:"bytes,3,opt,name=hash,proto3" json:"hash,omitempty"`           // SHA-256 of the secret
+	Authority []byte                 `protobuf:"bytes,4,opt,name=authority,proto3" json:"authority,omitempty"` // SHA-256 of the CA certificate that the token's holder trusts
+	CreatedMs int64                  `protobuf:"varint,5,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"`
+	ExpiresMs int64                  `protobuf:"varint,6,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"` // 0: never
+	// Since petal 0.3. If one of the next four fields is set, hash holds the complement of the hash.
+	Prefix        string `protobuf:"bytes,400,opt,name=prefix,proto3" json:"prefix,omitempty"`                               // the token is limited to names that begin with it
+	Quota         uint64 `protobuf:"varint,401,opt,name=quota,proto3" json:"quota,omitempty"`                                // bytes; 0: none
+	KeepForS      uint64 `protobuf:"varint,402,opt,name=keep_for_s,json=keepForS,proto3" json:"keep_for_s,omitempty"`        // for the role replica: how long a snapshot stays after the sender has released it
+	FollowRules   bool   `protobuf:"varint,403,opt,name=follow_rules,json=followRules,proto3" json:"follow_rules,omitempty"` // for the role replica: streams may change the access rules of existing replicas
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2846,6 +2851,34 @@ func (x *Access) GetExpiresMs() int64 {
 		return x.ExpiresMs
 	}
 	return 0
+}
+
+func (x *Access) GetPrefix() string {
+	if x != nil {
+		return x.Prefix
+	}
+	return ""
+}
+
+func (x *Access) GetQuota() uint64 {
+	if x != nil {
+		return x.Quota
+	}
+	return 0
+}
+
+func (x *Access) GetKeepForS() uint64 {
+	if x != nil {
+		return x.KeepForS
+	}
+	return 0
+}
+
+func (x *Access) GetFollowRules() bool {
+	if x != nil {
+		return x.FollowRules
+	}
+	return false
 }
 
 // Event is an entry of the cluster's event log.
@@ -3514,6 +3547,8 @@ type DiskSnapshot struct {
 	LostMs        int64                  `protobuf:"varint,11,opt,name=lost_ms,json=lostMs,proto3" json:"lost_ms,omitempty"`
 	Ending        bool                   `protobuf:"varint,12,opt,name=ending,proto3" json:"ending,omitempty"` // it is deleted as soon as nothing refers to it
 	Gaps          []*Gap                 `protobuf:"bytes,320,rep,name=gaps,proto3" json:"gaps,omitempty"`
+	ArrivedMs     int64                  `protobuf:"varint,400,opt,name=arrived_ms,json=arrivedMs,proto3" json:"arrived_ms,omitempty"` // when a token with the role replica delivered it
+	Expires       *Deadline              `protobuf:"bytes,401,opt,name=expires,proto3" json:"expires,omitempty"`                       // present if that token has released it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3642,6 +3677,20 @@ func (x *DiskSnapshot) GetEnding() bool {
 func (x *DiskSnapshot) GetGaps() []*Gap {
 	if x != nil {
 		return x.Gaps
+	}
+	return nil
+}
+
+func (x *DiskSnapshot) GetArrivedMs() int64 {
+	if x != nil {
+		return x.ArrivedMs
+	}
+	return 0
+}
+
+func (x *DiskSnapshot) GetExpires() *Deadline {
+	if x != nil {
+		return x.Expires
 	}
 	return nil
 }
@@ -5139,6 +5188,8 @@ type Disk struct {
 	Trash         *TrashEntry            `protobuf:"bytes,410,opt,name=trash,proto3" json:"trash,omitempty"`                              // present while the disk is in the trash
 	HardResets    uint64                 `protobuf:"varint,160,opt,name=hard_resets,json=hardResets,proto3" json:"hard_resets,omitempty"` // number of resets that were of a whole target
 	Gaps          []*Gap                 `protobuf:"bytes,320,rep,name=gaps,proto3" json:"gaps,omitempty"`
+	Sender        string                 `protobuf:"bytes,400,opt,name=sender,proto3" json:"sender,omitempty"`                            // name of the token with the role replica that may update it
+	OtherRules    bool                   `protobuf:"varint,401,opt,name=other_rules,json=otherRules,proto3" json:"other_rules,omitempty"` // the sender's latest stream had other access rules, which were not stored
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5332,6 +5383,20 @@ func (x *Disk) GetGaps() []*Gap {
 		return x.Gaps
 	}
 	return nil
+}
+
+func (x *Disk) GetSender() string {
+	if x != nil {
+		return x.Sender
+	}
+	return ""
+}
+
+func (x *Disk) GetOtherRules() bool {
+	if x != nil {
+		return x.OtherRules
+	}
+	return false
 }
 
 // Limits caps the I/O of a disk, summed over all nodes. In a command, absent fields are left unchanged.
@@ -6532,6 +6597,8 @@ type Command struct {
 	//	*Command_BrickResponds
 	//	*Command_CreateAccess
 	//	*Command_RemoveAccess
+	//	*Command_ChangeAccess
+	//	*Command_NoteArrival
 	//	*Command_Hold
 	//	*Command_ReleaseHold
 	//	*Command_Cut
@@ -7018,6 +7085,24 @@ func (x *Command) GetRemoveAccess() *RemoveAccess {
 	if x != nil {
 		if x, ok := x.Kind.(*Command_RemoveAccess); ok {
 			return x.RemoveAccess
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetChangeAccess() *ChangeAccess {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_ChangeAccess); ok {
+			return x.ChangeAccess
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetNoteArrival() *NoteArrival {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_NoteArrival); ok {
+			return x.NoteArrival
 		}
 	}
 	return nil
@@ -7658,6 +7743,14 @@ type Command_RemoveAccess struct {
 	RemoveAccess *RemoveAccess `protobuf:"bytes,111,opt,name=remove_access,json=removeAccess,proto3,oneof"`
 }
 
+type Command_ChangeAccess struct {
+	ChangeAccess *ChangeAccess `protobuf:"bytes,400,opt,name=change_access,json=changeAccess,proto3,oneof"`
+}
+
+type Command_NoteArrival struct {
+	NoteArrival *NoteArrival `protobuf:"bytes,401,opt,name=note_arrival,json=noteArrival,proto3,oneof"`
+}
+
 type Command_Hold struct {
 	Hold *Hold `protobuf:"bytes,120,opt,name=hold,proto3,oneof"`
 }
@@ -7941,6 +8034,10 @@ func (*Command_BrickResponds) isCommand_Kind() {}
 func (*Command_CreateAccess) isCommand_Kind() {}
 
 func (*Command_RemoveAccess) isCommand_Kind() {}
+
+func (*Command_ChangeAccess) isCommand_Kind() {}
+
+func (*Command_NoteArrival) isCommand_Kind() {}
 
 func (*Command_Hold) isCommand_Kind() {}
 
@@ -11339,6 +11436,152 @@ func (x *RemoveAccess) GetName() string {
 	return ""
 }
 
+// ChangeAccess changes the settings of a token that are present in the command.
+type ChangeAccess struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Quota         *uint64                `protobuf:"varint,2,opt,name=quota,proto3,oneof" json:"quota,omitempty"`
+	KeepForS      *uint64                `protobuf:"varint,3,opt,name=keep_for_s,json=keepForS,proto3,oneof" json:"keep_for_s,omitempty"`
+	FollowRules   *bool                  `protobuf:"varint,4,opt,name=follow_rules,json=followRules,proto3,oneof" json:"follow_rules,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangeAccess) Reset() {
+	*x = ChangeAccess{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeAccess) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeAccess) ProtoMessage() {}
+
+func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeAccess.ProtoReflect.Descriptor instead.
+func (*ChangeAccess) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
+}
+
+func (x *ChangeAccess) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ChangeAccess) GetQuota() uint64 {
+	if x != nil && x.Quota != nil {
+		return *x.Quota
+	}
+	return 0
+}
+
+func (x *ChangeAccess) GetKeepForS() uint64 {
+	if x != nil && x.KeepForS != nil {
+		return *x.KeepForS
+	}
+	return 0
+}
+
+func (x *ChangeAccess) GetFollowRules() bool {
+	if x != nil && x.FollowRules != nil {
+		return *x.FollowRules
+	}
+	return false
+}
+
+// NoteArrival records that a replica has received a snapshot from its sender, and releases the surplus snapshots.
+type NoteArrival struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Disk          string                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"`
+	Snapshot      string                 `protobuf:"bytes,2,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	Sender        string                 `protobuf:"bytes,3,opt,name=sender,proto3" json:"sender,omitempty"`                            // must be the sender of the disk
+	Keep          uint32                 `protobuf:"varint,4,opt,name=keep,proto3" json:"keep,omitempty"`                               // number of received snapshots that the sender still wants, including this one
+	OtherRules    bool                   `protobuf:"varint,5,opt,name=other_rules,json=otherRules,proto3" json:"other_rules,omitempty"` // see Disk
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NoteArrival) Reset() {
+	*x = NoteArrival{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NoteArrival) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NoteArrival) ProtoMessage() {}
+
+func (x *NoteArrival) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NoteArrival.ProtoReflect.Descriptor instead.
+func (*NoteArrival) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
+}
+
+func (x *NoteArrival) GetDisk() string {
+	if x != nil {
+		return x.Disk
+	}
+	return ""
+}
+
+func (x *NoteArrival) GetSnapshot() string {
+	if x != nil {
+		return x.Snapshot
+	}
+	return ""
+}
+
+func (x *NoteArrival) GetSender() string {
+	if x != nil {
+		return x.Sender
+	}
+	return ""
+}
+
+func (x *NoteArrival) GetKeep() uint32 {
+	if x != nil {
+		return x.Keep
+	}
+	return 0
+}
+
+func (x *NoteArrival) GetOtherRules() bool {
+	if x != nil {
+		return x.OtherRules
+	}
+	return false
+}
+
 type SetCA struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	Certificate  []byte                 `protobuf:"bytes,1,opt,name=certificate,proto3" json:"certificate,omitempty"`
@@ -11356,7 +11599,7 @@ type SetCA struct {
 
 func (x *SetCA) Reset() {
 	*x = SetCA{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11368,7 +11611,7 @@ func (x *SetCA) String() string {
 func (*SetCA) ProtoMessage() {}
 
 func (x *SetCA) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11381,7 +11624,7 @@ func (x *SetCA) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCA.ProtoReflect.Descriptor instead.
 func (*SetCA) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *SetCA) GetCertificate() []byte {
@@ -11455,7 +11698,7 @@ type UpdateNode struct {
 
 func (x *UpdateNode) Reset() {
 	*x = UpdateNode{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11467,7 +11710,7 @@ func (x *UpdateNode) String() string {
 func (*UpdateNode) ProtoMessage() {}
 
 func (x *UpdateNode) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11480,7 +11723,7 @@ func (x *UpdateNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateNode.ProtoReflect.Descriptor instead.
 func (*UpdateNode) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *UpdateNode) GetNode() uint32 {
@@ -11542,7 +11785,7 @@ type SetTimeScale struct {
 
 func (x *SetTimeScale) Reset() {
 	*x = SetTimeScale{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11554,7 +11797,7 @@ func (x *SetTimeScale) String() string {
 func (*SetTimeScale) ProtoMessage() {}
 
 func (x *SetTimeScale) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11567,7 +11810,7 @@ func (x *SetTimeScale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTimeScale.ProtoReflect.Descriptor instead.
 func (*SetTimeScale) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *SetTimeScale) GetPermille() uint32 {
@@ -11587,7 +11830,7 @@ type RequireEncryption struct {
 
 func (x *RequireEncryption) Reset() {
 	*x = RequireEncryption{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11599,7 +11842,7 @@ func (x *RequireEncryption) String() string {
 func (*RequireEncryption) ProtoMessage() {}
 
 func (x *RequireEncryption) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11612,7 +11855,7 @@ func (x *RequireEncryption) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequireEncryption.ProtoReflect.Descriptor instead.
 func (*RequireEncryption) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *RequireEncryption) GetOff() bool {
@@ -11632,7 +11875,7 @@ type AdvanceTimeScale struct {
 
 func (x *AdvanceTimeScale) Reset() {
 	*x = AdvanceTimeScale{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11644,7 +11887,7 @@ func (x *AdvanceTimeScale) String() string {
 func (*AdvanceTimeScale) ProtoMessage() {}
 
 func (x *AdvanceTimeScale) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11657,7 +11900,7 @@ func (x *AdvanceTimeScale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceTimeScale.ProtoReflect.Descriptor instead.
 func (*AdvanceTimeScale) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *AdvanceTimeScale) GetStep() uint64 {
@@ -11677,7 +11920,7 @@ type Hosts struct {
 
 func (x *Hosts) Reset() {
 	*x = Hosts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11689,7 +11932,7 @@ func (x *Hosts) String() string {
 func (*Hosts) ProtoMessage() {}
 
 func (x *Hosts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11702,7 +11945,7 @@ func (x *Hosts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hosts.ProtoReflect.Descriptor instead.
 func (*Hosts) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *Hosts) GetNames() []string {
@@ -11727,7 +11970,7 @@ type BrickFailed struct {
 
 func (x *BrickFailed) Reset() {
 	*x = BrickFailed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11739,7 +11982,7 @@ func (x *BrickFailed) String() string {
 func (*BrickFailed) ProtoMessage() {}
 
 func (x *BrickFailed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11752,7 +11995,7 @@ func (x *BrickFailed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickFailed.ProtoReflect.Descriptor instead.
 func (*BrickFailed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *BrickFailed) GetNode() uint32 {
@@ -11813,7 +12056,7 @@ type BrickSpace struct {
 
 func (x *BrickSpace) Reset() {
 	*x = BrickSpace{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11825,7 +12068,7 @@ func (x *BrickSpace) String() string {
 func (*BrickSpace) ProtoMessage() {}
 
 func (x *BrickSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11838,7 +12081,7 @@ func (x *BrickSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickSpace.ProtoReflect.Descriptor instead.
 func (*BrickSpace) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *BrickSpace) GetNode() uint32 {
@@ -11905,7 +12148,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11917,7 +12160,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11930,7 +12173,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *Note) GetKind() string {
@@ -12001,13 +12244,14 @@ type CreateDisk struct {
 	Mask          []string               `protobuf:"bytes,261,rep,name=mask,proto3" json:"mask,omitempty"`                                         // of the LUN
 	TargetExists  bool                   `protobuf:"varint,262,opt,name=target_exists,json=targetExists,proto3" json:"target_exists,omitempty"`    // the target is not created if it is missing
 	Home          uint32                 `protobuf:"varint,405,opt,name=home,proto3" json:"home,omitempty"`                                        // the node that heads all links of a blank disk or a copy; 0 spreads the disk over all nodes
+	Sender        string                 `protobuf:"bytes,400,opt,name=sender,proto3" json:"sender,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CreateDisk) Reset() {
 	*x = CreateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12019,7 +12263,7 @@ func (x *CreateDisk) String() string {
 func (*CreateDisk) ProtoMessage() {}
 
 func (x *CreateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12032,7 +12276,7 @@ func (x *CreateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateDisk.ProtoReflect.Descriptor instead.
 func (*CreateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *CreateDisk) GetId() []byte {
@@ -12203,6 +12447,13 @@ func (x *CreateDisk) GetHome() uint32 {
 	return 0
 }
 
+func (x *CreateDisk) GetSender() string {
+	if x != nil {
+		return x.Sender
+	}
+	return ""
+}
+
 // StepCopy records the start, the progress or the completion of a copy.
 type StepCopy struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -12220,7 +12471,7 @@ type StepCopy struct {
 
 func (x *StepCopy) Reset() {
 	*x = StepCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12232,7 +12483,7 @@ func (x *StepCopy) String() string {
 func (*StepCopy) ProtoMessage() {}
 
 func (x *StepCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12245,7 +12496,7 @@ func (x *StepCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepCopy.ProtoReflect.Descriptor instead.
 func (*StepCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *StepCopy) GetDisk() []byte {
@@ -12316,7 +12567,7 @@ type AdvanceConversion struct {
 
 func (x *AdvanceConversion) Reset() {
 	*x = AdvanceConversion{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12328,7 +12579,7 @@ func (x *AdvanceConversion) String() string {
 func (*AdvanceConversion) ProtoMessage() {}
 
 func (x *AdvanceConversion) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12341,7 +12592,7 @@ func (x *AdvanceConversion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceConversion.ProtoReflect.Descriptor instead.
 func (*AdvanceConversion) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{129}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *AdvanceConversion) GetDisk() []byte {
@@ -12375,7 +12626,7 @@ type ReleaseHold struct {
 
 func (x *ReleaseHold) Reset() {
 	*x = ReleaseHold{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12387,7 +12638,7 @@ func (x *ReleaseHold) String() string {
 func (*ReleaseHold) ProtoMessage() {}
 
 func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12400,7 +12651,7 @@ func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseHold.ProtoReflect.Descriptor instead.
 func (*ReleaseHold) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{130}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *ReleaseHold) GetCut() []byte {
@@ -12425,7 +12676,7 @@ type Cut struct {
 
 func (x *Cut) Reset() {
 	*x = Cut{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12437,7 +12688,7 @@ func (x *Cut) String() string {
 func (*Cut) ProtoMessage() {}
 
 func (x *Cut) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[131]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12450,7 +12701,7 @@ func (x *Cut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cut.ProtoReflect.Descriptor instead.
 func (*Cut) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{131}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *Cut) GetCut() []byte {
@@ -12505,7 +12756,7 @@ type CutDisk struct {
 
 func (x *CutDisk) Reset() {
 	*x = CutDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12517,7 +12768,7 @@ func (x *CutDisk) String() string {
 func (*CutDisk) ProtoMessage() {}
 
 func (x *CutDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[132]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12530,7 +12781,7 @@ func (x *CutDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutDisk.ProtoReflect.Descriptor instead.
 func (*CutDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{132}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *CutDisk) GetDisk() []byte {
@@ -12606,7 +12857,7 @@ type GMapVersions struct {
 
 func (x *GMapVersions) Reset() {
 	*x = GMapVersions{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12618,7 +12869,7 @@ func (x *GMapVersions) String() string {
 func (*GMapVersions) ProtoMessage() {}
 
 func (x *GMapVersions) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[133]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12631,7 +12882,7 @@ func (x *GMapVersions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GMapVersions.ProtoReflect.Descriptor instead.
 func (*GMapVersions) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{133}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *GMapVersions) GetGmap() uint32 {
@@ -12657,7 +12908,7 @@ type RemoveSchedule struct {
 
 func (x *RemoveSchedule) Reset() {
 	*x = RemoveSchedule{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12669,7 +12920,7 @@ func (x *RemoveSchedule) String() string {
 func (*RemoveSchedule) ProtoMessage() {}
 
 func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[134]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12682,7 +12933,7 @@ func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSchedule.ProtoReflect.Descriptor instead.
 func (*RemoveSchedule) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{134}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *RemoveSchedule) GetName() string {
@@ -12701,7 +12952,7 @@ type RemoveReplication struct {
 
 func (x *RemoveReplication) Reset() {
 	*x = RemoveReplication{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12713,7 +12964,7 @@ func (x *RemoveReplication) String() string {
 func (*RemoveReplication) ProtoMessage() {}
 
 func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[135]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12726,7 +12977,7 @@ func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplication.ProtoReflect.Descriptor instead.
 func (*RemoveReplication) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{135}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *RemoveReplication) GetDisk() []byte {
@@ -12748,7 +12999,7 @@ type NoteReplicated struct {
 
 func (x *NoteReplicated) Reset() {
 	*x = NoteReplicated{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12760,7 +13011,7 @@ func (x *NoteReplicated) String() string {
 func (*NoteReplicated) ProtoMessage() {}
 
 func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[136]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12773,7 +13024,7 @@ func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteReplicated.ProtoReflect.Descriptor instead.
 func (*NoteReplicated) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{136}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *NoteReplicated) GetDisk() []byte {
@@ -12810,7 +13061,7 @@ type MergeEpoch struct {
 
 func (x *MergeEpoch) Reset() {
 	*x = MergeEpoch{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12822,7 +13073,7 @@ func (x *MergeEpoch) String() string {
 func (*MergeEpoch) ProtoMessage() {}
 
 func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[137]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12835,7 +13086,7 @@ func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeEpoch.ProtoReflect.Descriptor instead.
 func (*MergeEpoch) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{137}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *MergeEpoch) GetFamily() uint32 {
@@ -12876,7 +13127,7 @@ type DeleteSnapshot struct {
 
 func (x *DeleteSnapshot) Reset() {
 	*x = DeleteSnapshot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12888,7 +13139,7 @@ func (x *DeleteSnapshot) String() string {
 func (*DeleteSnapshot) ProtoMessage() {}
 
 func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[138]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12901,7 +13152,7 @@ func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshot.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{138}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *DeleteSnapshot) GetDisk() string {
@@ -12930,13 +13181,14 @@ type UpdateDisk struct {
 	Rename        string                 `protobuf:"bytes,120,opt,name=rename,proto3" json:"rename,omitempty"`                         // the new name; empty: it keeps its name
 	Limits        *Limits                `protobuf:"bytes,150,opt,name=limits,proto3" json:"limits,omitempty"`
 	ByMap         *bool                  `protobuf:"varint,151,opt,name=by_map,json=byMap,proto3,oneof" json:"by_map,omitempty"`
+	Sender        *string                `protobuf:"bytes,400,opt,name=sender,proto3,oneof" json:"sender,omitempty"` // empty: no token with the role replica may update it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *UpdateDisk) Reset() {
 	*x = UpdateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12948,7 +13200,7 @@ func (x *UpdateDisk) String() string {
 func (*UpdateDisk) ProtoMessage() {}
 
 func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[139]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12961,7 +13213,7 @@ func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateDisk.ProtoReflect.Descriptor instead.
 func (*UpdateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{139}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *UpdateDisk) GetName() string {
@@ -13034,6 +13286,13 @@ func (x *UpdateDisk) GetByMap() bool {
 	return false
 }
 
+func (x *UpdateDisk) GetSender() string {
+	if x != nil && x.Sender != nil {
+		return *x.Sender
+	}
+	return ""
+}
+
 type DeleteDisk struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -13045,7 +13304,7 @@ type DeleteDisk struct {
 
 func (x *DeleteDisk) Reset() {
 	*x = DeleteDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13057,7 +13316,7 @@ func (x *DeleteDisk) String() string {
 func (*DeleteDisk) ProtoMessage() {}
 
 func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[140]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13070,7 +13329,7 @@ func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteDisk.ProtoReflect.Descriptor instead.
 func (*DeleteDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{140}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *DeleteDisk) GetName() string {
@@ -13108,7 +13367,7 @@ type Trash struct {
 
 func (x *Trash) Reset() {
 	*x = Trash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13120,7 +13379,7 @@ func (x *Trash) String() string {
 func (*Trash) ProtoMessage() {}
 
 func (x *Trash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[141]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13133,7 +13392,7 @@ func (x *Trash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trash.ProtoReflect.Descriptor instead.
 func (*Trash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{141}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *Trash) GetKeepS() uint64 {
@@ -13185,7 +13444,7 @@ type TrashEntry struct {
 
 func (x *TrashEntry) Reset() {
 	*x = TrashEntry{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13197,7 +13456,7 @@ func (x *TrashEntry) String() string {
 func (*TrashEntry) ProtoMessage() {}
 
 func (x *TrashEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[142]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13210,7 +13469,7 @@ func (x *TrashEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrashEntry.ProtoReflect.Descriptor instead.
 func (*TrashEntry) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{142}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *TrashEntry) GetNumber() uint64 {
@@ -13264,7 +13523,7 @@ type SetTrash struct {
 
 func (x *SetTrash) Reset() {
 	*x = SetTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13276,7 +13535,7 @@ func (x *SetTrash) String() string {
 func (*SetTrash) ProtoMessage() {}
 
 func (x *SetTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[143]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13289,7 +13548,7 @@ func (x *SetTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTrash.ProtoReflect.Descriptor instead.
 func (*SetTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{143}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *SetTrash) GetKeepS() uint64 {
@@ -13308,7 +13567,7 @@ type ShortenTrash struct {
 
 func (x *ShortenTrash) Reset() {
 	*x = ShortenTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13320,7 +13579,7 @@ func (x *ShortenTrash) String() string {
 func (*ShortenTrash) ProtoMessage() {}
 
 func (x *ShortenTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[144]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13333,7 +13592,7 @@ func (x *ShortenTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShortenTrash.ProtoReflect.Descriptor instead.
 func (*ShortenTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{144}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{146}
 }
 
 type RestoreTrash struct {
@@ -13347,7 +13606,7 @@ type RestoreTrash struct {
 
 func (x *RestoreTrash) Reset() {
 	*x = RestoreTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13359,7 +13618,7 @@ func (x *RestoreTrash) String() string {
 func (*RestoreTrash) ProtoMessage() {}
 
 func (x *RestoreTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[145]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13372,7 +13631,7 @@ func (x *RestoreTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTrash.ProtoReflect.Descriptor instead.
 func (*RestoreTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{145}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *RestoreTrash) GetEntry() uint64 {
@@ -13407,7 +13666,7 @@ type EmptyTrash struct {
 
 func (x *EmptyTrash) Reset() {
 	*x = EmptyTrash{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13419,7 +13678,7 @@ func (x *EmptyTrash) String() string {
 func (*EmptyTrash) ProtoMessage() {}
 
 func (x *EmptyTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[146]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13432,7 +13691,7 @@ func (x *EmptyTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EmptyTrash.ProtoReflect.Descriptor instead.
 func (*EmptyTrash) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{146}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *EmptyTrash) GetEntries() []uint64 {
@@ -13467,7 +13726,7 @@ type FamilyFreed struct {
 
 func (x *FamilyFreed) Reset() {
 	*x = FamilyFreed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13479,7 +13738,7 @@ func (x *FamilyFreed) String() string {
 func (*FamilyFreed) ProtoMessage() {}
 
 func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[147]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13492,7 +13751,7 @@ func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FamilyFreed.ProtoReflect.Descriptor instead.
 func (*FamilyFreed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{147}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *FamilyFreed) GetFamily() uint32 {
@@ -13525,7 +13784,7 @@ type CreateTarget struct {
 
 func (x *CreateTarget) Reset() {
 	*x = CreateTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13537,7 +13796,7 @@ func (x *CreateTarget) String() string {
 func (*CreateTarget) ProtoMessage() {}
 
 func (x *CreateTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[148]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13550,7 +13809,7 @@ func (x *CreateTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTarget.ProtoReflect.Descriptor instead.
 func (*CreateTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{148}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *CreateTarget) GetName() string {
@@ -13570,7 +13829,7 @@ type DeleteTarget struct {
 
 func (x *DeleteTarget) Reset() {
 	*x = DeleteTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13582,7 +13841,7 @@ func (x *DeleteTarget) String() string {
 func (*DeleteTarget) ProtoMessage() {}
 
 func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[149]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13595,7 +13854,7 @@ func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTarget.ProtoReflect.Descriptor instead.
 func (*DeleteTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{149}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *DeleteTarget) GetName() string {
@@ -13629,7 +13888,7 @@ type MapLun struct {
 
 func (x *MapLun) Reset() {
 	*x = MapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13641,7 +13900,7 @@ func (x *MapLun) String() string {
 func (*MapLun) ProtoMessage() {}
 
 func (x *MapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[150]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13654,7 +13913,7 @@ func (x *MapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapLun.ProtoReflect.Descriptor instead.
 func (*MapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{150}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *MapLun) GetTarget() string {
@@ -13731,7 +13990,7 @@ type UnmapLun struct {
 
 func (x *UnmapLun) Reset() {
 	*x = UnmapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13743,7 +14002,7 @@ func (x *UnmapLun) String() string {
 func (*UnmapLun) ProtoMessage() {}
 
 func (x *UnmapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[151]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13756,7 +14015,7 @@ func (x *UnmapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmapLun.ProtoReflect.Descriptor instead.
 func (*UnmapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{151}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *UnmapLun) GetTarget() string {
@@ -13791,7 +14050,7 @@ type SetAcl struct {
 
 func (x *SetAcl) Reset() {
 	*x = SetAcl{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13803,7 +14062,7 @@ func (x *SetAcl) String() string {
 func (*SetAcl) ProtoMessage() {}
 
 func (x *SetAcl) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[152]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13816,7 +14075,7 @@ func (x *SetAcl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAcl.ProtoReflect.Descriptor instead.
 func (*SetAcl) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{152}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *SetAcl) GetTarget() string {
@@ -13852,7 +14111,7 @@ type SetChap struct {
 
 func (x *SetChap) Reset() {
 	*x = SetChap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13864,7 +14123,7 @@ func (x *SetChap) String() string {
 func (*SetChap) ProtoMessage() {}
 
 func (x *SetChap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[153]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13877,7 +14136,7 @@ func (x *SetChap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChap.ProtoReflect.Descriptor instead.
 func (*SetChap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{153}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *SetChap) GetTarget() string {
@@ -13906,7 +14165,7 @@ type SwapReservation struct {
 
 func (x *SwapReservation) Reset() {
 	*x = SwapReservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13918,7 +14177,7 @@ func (x *SwapReservation) String() string {
 func (*SwapReservation) ProtoMessage() {}
 
 func (x *SwapReservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[154]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13931,7 +14190,7 @@ func (x *SwapReservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwapReservation.ProtoReflect.Descriptor instead.
 func (*SwapReservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{154}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *SwapReservation) GetDisk() []byte {
@@ -13986,7 +14245,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13998,7 +14257,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[155]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14011,7 +14270,7 @@ func (x *Message) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Message.ProtoReflect.Descriptor instead.
 func (*Message) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{155}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{157}
 }
 
 func (x *Message) GetKind() isMessage_Kind {
@@ -14207,7 +14466,7 @@ type Forgot struct {
 
 func (x *Forgot) Reset() {
 	*x = Forgot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14219,7 +14478,7 @@ func (x *Forgot) String() string {
 func (*Forgot) ProtoMessage() {}
 
 func (x *Forgot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[156]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14232,7 +14491,7 @@ func (x *Forgot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forgot.ProtoReflect.Descriptor instead.
 func (*Forgot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{156}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *Forgot) GetLast() uint64 {
@@ -14256,7 +14515,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14268,7 +14527,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[157]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14281,7 +14540,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{157}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *Renew) GetSentNs() int64 {
@@ -14336,7 +14595,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14348,7 +14607,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[158]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14361,7 +14620,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{158}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{160}
 }
 
 func (x *Grant) GetSentNs() int64 {
@@ -14430,7 +14689,7 @@ type Propose struct {
 
 func (x *Propose) Reset() {
 	*x = Propose{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14442,7 +14701,7 @@ func (x *Propose) String() string {
 func (*Propose) ProtoMessage() {}
 
 func (x *Propose) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[159]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14455,7 +14714,7 @@ func (x *Propose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Propose.ProtoReflect.Descriptor instead.
 func (*Propose) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{159}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *Propose) GetProposal() []byte {
@@ -14480,7 +14739,7 @@ type Refused struct {
 
 func (x *Refused) Reset() {
 	*x = Refused{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14492,7 +14751,7 @@ func (x *Refused) String() string {
 func (*Refused) ProtoMessage() {}
 
 func (x *Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[160]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14505,7 +14764,7 @@ func (x *Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refused.ProtoReflect.Descriptor instead.
 func (*Refused) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{160}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *Refused) GetSession() uint64 {
@@ -14565,7 +14824,7 @@ type Piece struct {
 
 func (x *Piece) Reset() {
 	*x = Piece{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14577,7 +14836,7 @@ func (x *Piece) String() string {
 func (*Piece) ProtoMessage() {}
 
 func (x *Piece) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[161]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14590,7 +14849,7 @@ func (x *Piece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Piece.ProtoReflect.Descriptor instead.
 func (*Piece) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{161}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{163}
 }
 
 func (x *Piece) GetId() uint64 {
@@ -14645,7 +14904,7 @@ type PieceAck struct {
 
 func (x *PieceAck) Reset() {
 	*x = PieceAck{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14657,7 +14916,7 @@ func (x *PieceAck) String() string {
 func (*PieceAck) ProtoMessage() {}
 
 func (x *PieceAck) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[162]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14670,7 +14929,7 @@ func (x *PieceAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PieceAck.ProtoReflect.Descriptor instead.
 func (*PieceAck) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{162}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *PieceAck) GetId() uint64 {
@@ -14702,7 +14961,7 @@ type Complaint struct {
 
 func (x *Complaint) Reset() {
 	*x = Complaint{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14714,7 +14973,7 @@ func (x *Complaint) String() string {
 func (*Complaint) ProtoMessage() {}
 
 func (x *Complaint) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[163]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14727,7 +14986,7 @@ func (x *Complaint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complaint.ProtoReflect.Descriptor instead.
 func (*Complaint) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{163}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *Complaint) GetGmap() uint32 {
@@ -14782,7 +15041,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14794,7 +15053,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[164]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14807,7 +15066,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{164}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{166}
 }
 
 func (x *Release) GetIncarnation() uint64 {
@@ -14828,7 +15087,7 @@ type Death struct {
 
 func (x *Death) Reset() {
 	*x = Death{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14840,7 +15099,7 @@ func (x *Death) String() string {
 func (*Death) ProtoMessage() {}
 
 func (x *Death) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[165]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14853,7 +15112,7 @@ func (x *Death) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Death.ProtoReflect.Descriptor instead.
 func (*Death) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{165}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{167}
 }
 
 func (x *Death) GetNode() uint32 {
@@ -14879,7 +15138,7 @@ type LimitTarget_Texts struct {
 
 func (x *LimitTarget_Texts) Reset() {
 	*x = LimitTarget_Texts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14891,7 +15150,7 @@ func (x *LimitTarget_Texts) String() string {
 func (*LimitTarget_Texts) ProtoMessage() {}
 
 func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[166]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14923,7 +15182,7 @@ type LimitTarget_Numbers struct {
 
 func (x *LimitTarget_Numbers) Reset() {
 	*x = LimitTarget_Numbers{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14935,7 +15194,7 @@ func (x *LimitTarget_Numbers) String() string {
 func (*LimitTarget_Numbers) ProtoMessage() {}
 
 func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[167]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15208,7 +15467,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\n" +
 	"created_ms\x18\x03 \x01(\x03R\tcreatedMs\x12\x1b\n" +
 	"\tuses_left\x18\x04 \x01(\rR\busesLeft\x12\x17\n" +
-	"\aused_by\x18\x05 \x01(\tR\x06usedBy\"\xa0\x01\n" +
+	"\aused_by\x18\x05 \x01(\tR\x06usedBy\"\x93\x02\n" +
 	"\x06Access\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12\x12\n" +
@@ -15217,7 +15476,12 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\n" +
 	"created_ms\x18\x05 \x01(\x03R\tcreatedMs\x12\x1d\n" +
 	"\n" +
-	"expires_ms\x18\x06 \x01(\x03R\texpiresMs\"\xc9\x01\n" +
+	"expires_ms\x18\x06 \x01(\x03R\texpiresMs\x12\x17\n" +
+	"\x06prefix\x18\x90\x03 \x01(\tR\x06prefix\x12\x15\n" +
+	"\x05quota\x18\x91\x03 \x01(\x04R\x05quota\x12\x1d\n" +
+	"\n" +
+	"keep_for_s\x18\x92\x03 \x01(\x04R\bkeepForS\x12\"\n" +
+	"\ffollow_rules\x18\x93\x03 \x01(\bR\vfollowRules\"\xc9\x01\n" +
 	"\x05Event\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x17\n" +
 	"\aunix_ms\x18\x02 \x01(\x03R\x06unixMs\x12\x12\n" +
@@ -15277,7 +15541,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06family\x18\x02 \x01(\rR\x06family\x12\x14\n" +
 	"\x05epoch\x18\x03 \x01(\rR\x05epoch\x12\x12\n" +
 	"\x04vver\x18\x04 \x01(\x04R\x04vver\x123\n" +
-	"\treference\x18\x05 \x01(\v2\x15.petal.meta.ReferenceR\treference\"\xed\x02\n" +
+	"\treference\x18\x05 \x01(\v2\x15.petal.meta.ReferenceR\treference\"\xbe\x03\n" +
 	"\fDiskSnapshot\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -15294,7 +15558,10 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	" \x01(\fR\x04lost\x12\x17\n" +
 	"\alost_ms\x18\v \x01(\x03R\x06lostMs\x12\x16\n" +
 	"\x06ending\x18\f \x01(\bR\x06ending\x12$\n" +
-	"\x04gaps\x18\xc0\x02 \x03(\v2\x0f.petal.meta.GapR\x04gaps\"\x80\x02\n" +
+	"\x04gaps\x18\xc0\x02 \x03(\v2\x0f.petal.meta.GapR\x04gaps\x12\x1e\n" +
+	"\n" +
+	"arrived_ms\x18\x90\x03 \x01(\x03R\tarrivedMs\x12/\n" +
+	"\aexpires\x18\x91\x03 \x01(\v2\x14.petal.meta.DeadlineR\aexpires\"\x80\x02\n" +
 	"\bSchedule\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05disks\x18\x02 \x03(\fR\x05disks\x12\x17\n" +
@@ -15418,7 +15685,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04Hold\x12\x10\n" +
 	"\x03cut\x18\x01 \x01(\fR\x03cut\x12\x14\n" +
 	"\x05disks\x18\x02 \x03(\fR\x05disks\x12\x14\n" +
-	"\x05reads\x18\x03 \x01(\bR\x05reads\"\xa0\x05\n" +
+	"\x05reads\x18\x03 \x01(\bR\x05reads\"\xdb\x05\n" +
 	"\x04Disk\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -15447,7 +15714,10 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05trash\x18\x9a\x03 \x01(\v2\x16.petal.meta.TrashEntryR\x05trash\x12 \n" +
 	"\vhard_resets\x18\xa0\x01 \x01(\x04R\n" +
 	"hardResets\x12$\n" +
-	"\x04gaps\x18\xc0\x02 \x03(\v2\x0f.petal.meta.GapR\x04gaps\"\x88\x01\n" +
+	"\x04gaps\x18\xc0\x02 \x03(\v2\x0f.petal.meta.GapR\x04gaps\x12\x17\n" +
+	"\x06sender\x18\x90\x03 \x01(\tR\x06sender\x12 \n" +
+	"\vother_rules\x18\x91\x03 \x01(\bR\n" +
+	"otherRules\"\x88\x01\n" +
 	"\x06Limits\x12\x17\n" +
 	"\x04iops\x18\x01 \x01(\x04H\x00R\x04iops\x88\x01\x01\x12!\n" +
 	"\tbandwidth\x18\x02 \x01(\x04H\x01R\tbandwidth\x88\x01\x01\x12\x1e\n" +
@@ -15544,7 +15814,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\aRetired\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\rR\x06number\x12\x12\n" +
-	"\x04disk\x18\x03 \x01(\fR\x04disk\"\x84,\n" +
+	"\x04disk\x18\x03 \x01(\fR\x04disk\"\x85-\n" +
 	"\aCommand\x12&\n" +
 	"\x04init\x18\x01 \x01(\v2\x10.petal.meta.InitH\x00R\x04init\x12)\n" +
 	"\x05start\x18\x02 \x01(\v2\x11.petal.meta.StartH\x00R\x05start\x129\n" +
@@ -15600,7 +15870,9 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\rreplace_brick\x18\xb6\x02 \x01(\v2\x18.petal.meta.ReplaceBrickH\x00R\freplaceBrick\x12C\n" +
 	"\x0ebrick_responds\x18\xb7\x02 \x01(\v2\x19.petal.meta.BrickRespondsH\x00R\rbrickResponds\x129\n" +
 	"\rcreate_access\x18n \x01(\v2\x12.petal.meta.AccessH\x00R\fcreateAccess\x12?\n" +
-	"\rremove_access\x18o \x01(\v2\x18.petal.meta.RemoveAccessH\x00R\fremoveAccess\x12&\n" +
+	"\rremove_access\x18o \x01(\v2\x18.petal.meta.RemoveAccessH\x00R\fremoveAccess\x12@\n" +
+	"\rchange_access\x18\x90\x03 \x01(\v2\x18.petal.meta.ChangeAccessH\x00R\fchangeAccess\x12=\n" +
+	"\fnote_arrival\x18\x91\x03 \x01(\v2\x17.petal.meta.NoteArrivalH\x00R\vnoteArrival\x12&\n" +
 	"\x04hold\x18x \x01(\v2\x10.petal.meta.HoldH\x00R\x04hold\x12<\n" +
 	"\frelease_hold\x18y \x01(\v2\x17.petal.meta.ReleaseHoldH\x00R\vreleaseHold\x12#\n" +
 	"\x03cut\x18z \x01(\v2\x0f.petal.meta.CutH\x00R\x03cut\x12E\n" +
@@ -15943,7 +16215,23 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\vDeleteToken\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\fR\x04hash\"\"\n" +
 	"\fRemoveAccess\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"\xb0\x02\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\xb2\x01\n" +
+	"\fChangeAccess\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
+	"\x05quota\x18\x02 \x01(\x04H\x00R\x05quota\x88\x01\x01\x12!\n" +
+	"\n" +
+	"keep_for_s\x18\x03 \x01(\x04H\x01R\bkeepForS\x88\x01\x01\x12&\n" +
+	"\ffollow_rules\x18\x04 \x01(\bH\x02R\vfollowRules\x88\x01\x01B\b\n" +
+	"\x06_quotaB\r\n" +
+	"\v_keep_for_sB\x0f\n" +
+	"\r_follow_rules\"\x8a\x01\n" +
+	"\vNoteArrival\x12\x12\n" +
+	"\x04disk\x18\x01 \x01(\tR\x04disk\x12\x1a\n" +
+	"\bsnapshot\x18\x02 \x01(\tR\bsnapshot\x12\x16\n" +
+	"\x06sender\x18\x03 \x01(\tR\x06sender\x12\x12\n" +
+	"\x04keep\x18\x04 \x01(\rR\x04keep\x12\x1f\n" +
+	"\vother_rules\x18\x05 \x01(\bR\n" +
+	"otherRules\"\xb0\x02\n" +
 	"\x05SetCA\x12 \n" +
 	"\vcertificate\x18\x01 \x01(\fR\vcertificate\x12#\n" +
 	"\rencrypted_key\x18\x02 \x01(\fR\fencryptedKey\x12\x1a\n" +
@@ -15997,7 +16285,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04text\x18\x03 \x01(\tR\x04text\x12(\n" +
 	"\x04lost\x18\x04 \x03(\v2\x14.petal.meta.SeenLinkR\x04lost\x12\x12\n" +
 	"\x04code\x18\x05 \x01(\tR\x04code\x12'\n" +
-	"\x05about\x18\x06 \x01(\v2\x11.petal.meta.AboutR\x05about\"\xa6\x05\n" +
+	"\x05about\x18\x06 \x01(\v2\x11.petal.meta.AboutR\x05about\"\xbf\x05\n" +
 	"\n" +
 	"CreateDisk\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
@@ -16026,7 +16314,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05guard\x18\x84\x02 \x01(\v2\x11.petal.meta.GuardR\x05guard\x12\x13\n" +
 	"\x04mask\x18\x85\x02 \x03(\tR\x04mask\x12$\n" +
 	"\rtarget_exists\x18\x86\x02 \x01(\bR\ftargetExists\x12\x13\n" +
-	"\x04home\x18\x95\x03 \x01(\rR\x04home\"\xb3\x01\n" +
+	"\x04home\x18\x95\x03 \x01(\rR\x04home\x12\x17\n" +
+	"\x06sender\x18\x90\x03 \x01(\tR\x06sender\"\xb3\x01\n" +
 	"\bStepCopy\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x10\n" +
 	"\x03run\x18\x02 \x01(\x04R\x03run\x12\x14\n" +
@@ -16079,7 +16368,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05round\x18\x04 \x01(\rR\x05round\"8\n" +
 	"\x0eDeleteSnapshot\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\tR\x04disk\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\"\xff\x02\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\"\xa8\x03\n" +
 	"\n" +
 	"UpdateDisk\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x17\n" +
@@ -16093,14 +16382,16 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"clear_loss\x18\x82\x01 \x01(\bR\tclearLoss\x12\x16\n" +
 	"\x06rename\x18x \x01(\tR\x06rename\x12+\n" +
 	"\x06limits\x18\x96\x01 \x01(\v2\x12.petal.meta.LimitsR\x06limits\x12\x1b\n" +
-	"\x06by_map\x18\x97\x01 \x01(\bH\x04R\x05byMap\x88\x01\x01B\a\n" +
+	"\x06by_map\x18\x97\x01 \x01(\bH\x04R\x05byMap\x88\x01\x01\x12\x1c\n" +
+	"\x06sender\x18\x90\x03 \x01(\tH\x05R\x06sender\x88\x01\x01B\a\n" +
 	"\x05_sizeB\r\n" +
 	"\v_write_backB\f\n" +
 	"\n" +
 	"_read_onlyB\n" +
 	"\n" +
 	"\b_if_sizeB\t\n" +
-	"\a_by_map\"U\n" +
+	"\a_by_mapB\t\n" +
+	"\a_sender\"U\n" +
 	"\n" +
 	"DeleteDisk\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x15\n" +
@@ -16269,7 +16560,7 @@ func file_cluster_meta_metapb_meta_proto_rawDescGZIP() []byte {
 }
 
 var file_cluster_meta_metapb_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 168)
+var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 170)
 var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(NodeKind)(0),               // 0: petal.meta.NodeKind
 	(ScrubFindingKind)(0),       // 1: petal.meta.ScrubFindingKind
@@ -16394,56 +16685,58 @@ var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(*CreateToken)(nil),         // 120: petal.meta.CreateToken
 	(*DeleteToken)(nil),         // 121: petal.meta.DeleteToken
 	(*RemoveAccess)(nil),        // 122: petal.meta.RemoveAccess
-	(*SetCA)(nil),               // 123: petal.meta.SetCA
-	(*UpdateNode)(nil),          // 124: petal.meta.UpdateNode
-	(*SetTimeScale)(nil),        // 125: petal.meta.SetTimeScale
-	(*RequireEncryption)(nil),   // 126: petal.meta.RequireEncryption
-	(*AdvanceTimeScale)(nil),    // 127: petal.meta.AdvanceTimeScale
-	(*Hosts)(nil),               // 128: petal.meta.Hosts
-	(*BrickFailed)(nil),         // 129: petal.meta.BrickFailed
-	(*BrickSpace)(nil),          // 130: petal.meta.BrickSpace
-	(*Note)(nil),                // 131: petal.meta.Note
-	(*CreateDisk)(nil),          // 132: petal.meta.CreateDisk
-	(*StepCopy)(nil),            // 133: petal.meta.StepCopy
-	(*AdvanceConversion)(nil),   // 134: petal.meta.AdvanceConversion
-	(*ReleaseHold)(nil),         // 135: petal.meta.ReleaseHold
-	(*Cut)(nil),                 // 136: petal.meta.Cut
-	(*CutDisk)(nil),             // 137: petal.meta.CutDisk
-	(*GMapVersions)(nil),        // 138: petal.meta.GMapVersions
-	(*RemoveSchedule)(nil),      // 139: petal.meta.RemoveSchedule
-	(*RemoveReplication)(nil),   // 140: petal.meta.RemoveReplication
-	(*NoteReplicated)(nil),      // 141: petal.meta.NoteReplicated
-	(*MergeEpoch)(nil),          // 142: petal.meta.MergeEpoch
-	(*DeleteSnapshot)(nil),      // 143: petal.meta.DeleteSnapshot
-	(*UpdateDisk)(nil),          // 144: petal.meta.UpdateDisk
-	(*DeleteDisk)(nil),          // 145: petal.meta.DeleteDisk
-	(*Trash)(nil),               // 146: petal.meta.Trash
-	(*TrashEntry)(nil),          // 147: petal.meta.TrashEntry
-	(*SetTrash)(nil),            // 148: petal.meta.SetTrash
-	(*ShortenTrash)(nil),        // 149: petal.meta.ShortenTrash
-	(*RestoreTrash)(nil),        // 150: petal.meta.RestoreTrash
-	(*EmptyTrash)(nil),          // 151: petal.meta.EmptyTrash
-	(*FamilyFreed)(nil),         // 152: petal.meta.FamilyFreed
-	(*CreateTarget)(nil),        // 153: petal.meta.CreateTarget
-	(*DeleteTarget)(nil),        // 154: petal.meta.DeleteTarget
-	(*MapLun)(nil),              // 155: petal.meta.MapLun
-	(*UnmapLun)(nil),            // 156: petal.meta.UnmapLun
-	(*SetAcl)(nil),              // 157: petal.meta.SetAcl
-	(*SetChap)(nil),             // 158: petal.meta.SetChap
-	(*SwapReservation)(nil),     // 159: petal.meta.SwapReservation
-	(*Message)(nil),             // 160: petal.meta.Message
-	(*Forgot)(nil),              // 161: petal.meta.Forgot
-	(*Renew)(nil),               // 162: petal.meta.Renew
-	(*Grant)(nil),               // 163: petal.meta.Grant
-	(*Propose)(nil),             // 164: petal.meta.Propose
-	(*Refused)(nil),             // 165: petal.meta.Refused
-	(*Piece)(nil),               // 166: petal.meta.Piece
-	(*PieceAck)(nil),            // 167: petal.meta.PieceAck
-	(*Complaint)(nil),           // 168: petal.meta.Complaint
-	(*Release)(nil),             // 169: petal.meta.Release
-	(*Death)(nil),               // 170: petal.meta.Death
-	(*LimitTarget_Texts)(nil),   // 171: petal.meta.LimitTarget.Texts
-	(*LimitTarget_Numbers)(nil), // 172: petal.meta.LimitTarget.Numbers
+	(*ChangeAccess)(nil),        // 123: petal.meta.ChangeAccess
+	(*NoteArrival)(nil),         // 124: petal.meta.NoteArrival
+	(*SetCA)(nil),               // 125: petal.meta.SetCA
+	(*UpdateNode)(nil),          // 126: petal.meta.UpdateNode
+	(*SetTimeScale)(nil),        // 127: petal.meta.SetTimeScale
+	(*RequireEncryption)(nil),   // 128: petal.meta.RequireEncryption
+	(*AdvanceTimeScale)(nil),    // 129: petal.meta.AdvanceTimeScale
+	(*Hosts)(nil),               // 130: petal.meta.Hosts
+	(*BrickFailed)(nil),         // 131: petal.meta.BrickFailed
+	(*BrickSpace)(nil),          // 132: petal.meta.BrickSpace
+	(*Note)(nil),                // 133: petal.meta.Note
+	(*CreateDisk)(nil),          // 134: petal.meta.CreateDisk
+	(*StepCopy)(nil),            // 135: petal.meta.StepCopy
+	(*AdvanceConversion)(nil),   // 136: petal.meta.AdvanceConversion
+	(*ReleaseHold)(nil),         // 137: petal.meta.ReleaseHold
+	(*Cut)(nil),                 // 138: petal.meta.Cut
+	(*CutDisk)(nil),             // 139: petal.meta.CutDisk
+	(*GMapVersions)(nil),        // 140: petal.meta.GMapVersions
+	(*RemoveSchedule)(nil),      // 141: petal.meta.RemoveSchedule
+	(*RemoveReplication)(nil),   // 142: petal.meta.RemoveReplication
+	(*NoteReplicated)(nil),      // 143: petal.meta.NoteReplicated
+	(*MergeEpoch)(nil),          // 144: petal.meta.MergeEpoch
+	(*DeleteSnapshot)(nil),      // 145: petal.meta.DeleteSnapshot
+	(*UpdateDisk)(nil),          // 146: petal.meta.UpdateDisk
+	(*DeleteDisk)(nil),          // 147: petal.meta.DeleteDisk
+	(*Trash)(nil),               // 148: petal.meta.Trash
+	(*TrashEntry)(nil),          // 149: petal.meta.TrashEntry
+	(*SetTrash)(nil),            // 150: petal.meta.SetTrash
+	(*ShortenTrash)(nil),        // 151: petal.meta.ShortenTrash
+	(*RestoreTrash)(nil),        // 152: petal.meta.RestoreTrash
+	(*EmptyTrash)(nil),          // 153: petal.meta.EmptyTrash
+	(*FamilyFreed)(nil),         // 154: petal.meta.FamilyFreed
+	(*CreateTarget)(nil),        // 155: petal.meta.CreateTarget
+	(*DeleteTarget)(nil),        // 156: petal.meta.DeleteTarget
+	(*MapLun)(nil),              // 157: petal.meta.MapLun
+	(*UnmapLun)(nil),            // 158: petal.meta.UnmapLun
+	(*SetAcl)(nil),              // 159: petal.meta.SetAcl
+	(*SetChap)(nil),             // 160: petal.meta.SetChap
+	(*SwapReservation)(nil),     // 161: petal.meta.SwapReservation
+	(*Message)(nil),             // 162: petal.meta.Message
+	(*Forgot)(nil),              // 163: petal.meta.Forgot
+	(*Renew)(nil),               // 164: petal.meta.Renew
+	(*Grant)(nil),               // 165: petal.meta.Grant
+	(*Propose)(nil),             // 166: petal.meta.Propose
+	(*Refused)(nil),             // 167: petal.meta.Refused
+	(*Piece)(nil),               // 168: petal.meta.Piece
+	(*PieceAck)(nil),            // 169: petal.meta.PieceAck
+	(*Complaint)(nil),           // 170: petal.meta.Complaint
+	(*Release)(nil),             // 171: petal.meta.Release
+	(*Death)(nil),               // 172: petal.meta.Death
+	(*LimitTarget_Texts)(nil),   // 173: petal.meta.LimitTarget.Texts
+	(*LimitTarget_Numbers)(nil), // 174: petal.meta.LimitTarget.Numbers
 }
 var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	6,   // 0: petal.meta.Record.hard:type_name -> petal.meta.Hard
@@ -16484,7 +16777,7 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	111, // 35: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
 	12,  // 36: petal.meta.State.deliveries:type_name -> petal.meta.Delivery
 	13,  // 37: petal.meta.State.troubles:type_name -> petal.meta.Trouble
-	146, // 38: petal.meta.State.trash:type_name -> petal.meta.Trash
+	148, // 38: petal.meta.State.trash:type_name -> petal.meta.Trash
 	14,  // 39: petal.meta.State.guards:type_name -> petal.meta.Guard
 	95,  // 40: petal.meta.State.lost_blocks:type_name -> petal.meta.LostBlocks
 	33,  // 41: petal.meta.Trouble.about:type_name -> petal.meta.About
@@ -16503,179 +16796,182 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	37,  // 54: petal.meta.AddReference.reference:type_name -> petal.meta.Reference
 	42,  // 55: petal.meta.DiskSnapshot.lock:type_name -> petal.meta.Deadline
 	92,  // 56: petal.meta.DiskSnapshot.gaps:type_name -> petal.meta.Gap
-	40,  // 57: petal.meta.PendingSchedule.to:type_name -> petal.meta.Schedule
-	42,  // 58: petal.meta.PendingSchedule.due:type_name -> petal.meta.Deadline
-	42,  // 59: petal.meta.AutoLock.due:type_name -> petal.meta.Deadline
-	42,  // 60: petal.meta.AutoLock.alarm_until:type_name -> petal.meta.Deadline
-	51,  // 61: petal.meta.Replication.now:type_name -> petal.meta.Replicated
-	52,  // 62: petal.meta.SetBackupStore.store:type_name -> petal.meta.BackupStore
-	51,  // 63: petal.meta.BackupPlan.now:type_name -> petal.meta.Replicated
-	56,  // 64: petal.meta.BackupPlan.last:type_name -> petal.meta.BackupResult
-	51,  // 65: petal.meta.NoteBackup.now:type_name -> petal.meta.Replicated
-	56,  // 66: petal.meta.NoteBackup.result:type_name -> petal.meta.BackupResult
-	62,  // 67: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
-	61,  // 68: petal.meta.Disk.limits:type_name -> petal.meta.Limits
-	147, // 69: petal.meta.Disk.trash:type_name -> petal.meta.TrashEntry
-	92,  // 70: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
-	63,  // 71: petal.meta.DiskCopy.conversion:type_name -> petal.meta.Conversion
-	64,  // 72: petal.meta.Target.luns:type_name -> petal.meta.Lun
-	65,  // 73: petal.meta.Target.chap:type_name -> petal.meta.Chap
-	68,  // 74: petal.meta.Target.users:type_name -> petal.meta.ChapUser
-	65,  // 75: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
-	171, // 76: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
-	172, // 77: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
-	172, // 78: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
-	68,  // 79: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
-	75,  // 80: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
-	75,  // 81: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
-	79,  // 82: petal.meta.Command.init:type_name -> petal.meta.Init
-	80,  // 83: petal.meta.Command.start:type_name -> petal.meta.Start
-	132, // 84: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
-	144, // 85: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
-	145, // 86: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
-	152, // 87: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
-	153, // 88: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
-	154, // 89: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
-	155, // 90: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
-	156, // 91: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
-	157, // 92: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
-	158, // 93: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
-	159, // 94: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
-	82,  // 95: petal.meta.Command.join:type_name -> petal.meta.Join
-	85,  // 96: petal.meta.Command.leave:type_name -> petal.meta.Leave
-	86,  // 97: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
-	98,  // 98: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
-	99,  // 99: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
-	101, // 100: petal.meta.Command.fence:type_name -> petal.meta.Fence
-	102, // 101: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
-	103, // 102: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
-	104, // 103: petal.meta.Command.filled:type_name -> petal.meta.Filled
-	116, // 104: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
-	117, // 105: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
-	118, // 106: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
-	120, // 107: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
-	121, // 108: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
-	123, // 109: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
-	124, // 110: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
-	131, // 111: petal.meta.Command.note:type_name -> petal.meta.Note
-	129, // 112: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
-	130, // 113: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
-	105, // 114: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
-	106, // 115: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
-	113, // 116: petal.meta.Command.drain:type_name -> petal.meta.Drain
-	115, // 117: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
-	114, // 118: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
-	87,  // 119: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
-	88,  // 120: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
-	89,  // 121: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
-	90,  // 122: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
-	91,  // 123: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
-	31,  // 124: petal.meta.Command.create_access:type_name -> petal.meta.Access
-	122, // 125: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
-	59,  // 126: petal.meta.Command.hold:type_name -> petal.meta.Hold
-	135, // 127: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
-	136, // 128: petal.meta.Command.cut:type_name -> petal.meta.Cut
-	143, // 129: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
-	142, // 130: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
-	38,  // 131: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
-	40,  // 132: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
-	139, // 133: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
-	43,  // 134: petal.meta.Command.advance_clock:type_name -> petal.meta.AdvanceClock
-	44,  // 135: petal.meta.Command.lock_snapshot:type_name -> petal.meta.LockSnapshot
-	45,  // 136: petal.meta.Command.set_lock_limit:type_name -> petal.meta.SetLockLimit
-	48,  // 137: petal.meta.Command.set_auto_lock:type_name -> petal.meta.SetAutoLock
-	49,  // 138: petal.meta.Command.record_rewrites:type_name -> petal.meta.RecordRewrites
-	50,  // 139: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
-	140, // 140: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
-	141, // 141: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
-	53,  // 142: petal.meta.Command.set_backup_store:type_name -> petal.meta.SetBackupStore
-	54,  // 143: petal.meta.Command.remove_backup_store:type_name -> petal.meta.RemoveBackupStore
-	55,  // 144: petal.meta.Command.set_backup_plan:type_name -> petal.meta.BackupPlan
-	57,  // 145: petal.meta.Command.remove_backup_plan:type_name -> petal.meta.RemoveBackupPlan
-	58,  // 146: petal.meta.Command.note_backup:type_name -> petal.meta.NoteBackup
-	133, // 147: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
-	107, // 148: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
-	108, // 149: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
-	109, // 150: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
-	110, // 151: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
-	111, // 152: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
-	69,  // 153: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
-	70,  // 154: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
-	71,  // 155: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
-	72,  // 156: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
-	73,  // 157: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
-	74,  // 158: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
-	12,  // 159: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
-	93,  // 160: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
-	95,  // 161: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
-	94,  // 162: petal.meta.Command.seals_restored:type_name -> petal.meta.SealsRestored
-	13,  // 163: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
-	14,  // 164: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
-	126, // 165: petal.meta.Command.require_encryption:type_name -> petal.meta.RequireEncryption
-	125, // 166: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
-	127, // 167: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
-	148, // 168: petal.meta.Command.set_trash:type_name -> petal.meta.SetTrash
-	149, // 169: petal.meta.Command.shorten_trash:type_name -> petal.meta.ShortenTrash
-	150, // 170: petal.meta.Command.restore_trash:type_name -> petal.meta.RestoreTrash
-	151, // 171: petal.meta.Command.empty_trash:type_name -> petal.meta.EmptyTrash
-	15,  // 172: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
-	83,  // 173: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
-	134, // 174: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
-	0,   // 175: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
-	81,  // 176: petal.meta.Start.links:type_name -> petal.meta.SeenLink
-	0,   // 177: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
-	82,  // 178: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
-	84,  // 179: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
-	81,  // 180: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
-	25,  // 181: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
-	96,  // 182: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
-	97,  // 183: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
-	98,  // 184: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
-	100, // 185: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
-	101, // 186: petal.meta.Fence.more:type_name -> petal.meta.Fence
-	102, // 187: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
-	103, // 188: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
-	104, // 189: petal.meta.Filled.more:type_name -> petal.meta.Filled
-	105, // 190: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
-	106, // 191: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
-	25,  // 192: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
-	107, // 193: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
-	29,  // 194: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
-	112, // 195: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
-	1,   // 196: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
-	119, // 197: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
-	19,  // 198: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
-	128, // 199: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
-	81,  // 200: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
-	33,  // 201: petal.meta.Note.about:type_name -> petal.meta.About
-	3,   // 202: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
-	14,  // 203: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
-	137, // 204: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
-	138, // 205: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
-	2,   // 206: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
-	51,  // 207: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
-	61,  // 208: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
-	42,  // 209: petal.meta.Trash.next_from:type_name -> petal.meta.Deadline
-	42,  // 210: petal.meta.TrashEntry.expires:type_name -> petal.meta.Deadline
-	4,   // 211: petal.meta.EmptyTrash.reason:type_name -> petal.meta.EmptyTrash.Reason
-	3,   // 212: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
-	14,  // 213: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
-	65,  // 214: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
-	162, // 215: petal.meta.Message.renew:type_name -> petal.meta.Renew
-	163, // 216: petal.meta.Message.grant:type_name -> petal.meta.Grant
-	164, // 217: petal.meta.Message.propose:type_name -> petal.meta.Propose
-	165, // 218: petal.meta.Message.refused:type_name -> petal.meta.Refused
-	166, // 219: petal.meta.Message.piece:type_name -> petal.meta.Piece
-	167, // 220: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
-	168, // 221: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
-	169, // 222: petal.meta.Message.release:type_name -> petal.meta.Release
-	170, // 223: petal.meta.Message.death:type_name -> petal.meta.Death
-	161, // 224: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
-	225, // [225:225] is the sub-list for method output_type
-	225, // [225:225] is the sub-list for method input_type
-	225, // [225:225] is the sub-list for extension type_name
-	225, // [225:225] is the sub-list for extension extendee
-	0,   // [0:225] is the sub-list for field type_name
+	42,  // 57: petal.meta.DiskSnapshot.expires:type_name -> petal.meta.Deadline
+	40,  // 58: petal.meta.PendingSchedule.to:type_name -> petal.meta.Schedule
+	42,  // 59: petal.meta.PendingSchedule.due:type_name -> petal.meta.Deadline
+	42,  // 60: petal.meta.AutoLock.due:type_name -> petal.meta.Deadline
+	42,  // 61: petal.meta.AutoLock.alarm_until:type_name -> petal.meta.Deadline
+	51,  // 62: petal.meta.Replication.now:type_name -> petal.meta.Replicated
+	52,  // 63: petal.meta.SetBackupStore.store:type_name -> petal.meta.BackupStore
+	51,  // 64: petal.meta.BackupPlan.now:type_name -> petal.meta.Replicated
+	56,  // 65: petal.meta.BackupPlan.last:type_name -> petal.meta.BackupResult
+	51,  // 66: petal.meta.NoteBackup.now:type_name -> petal.meta.Replicated
+	56,  // 67: petal.meta.NoteBackup.result:type_name -> petal.meta.BackupResult
+	62,  // 68: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
+	61,  // 69: petal.meta.Disk.limits:type_name -> petal.meta.Limits
+	149, // 70: petal.meta.Disk.trash:type_name -> petal.meta.TrashEntry
+	92,  // 71: petal.meta.Disk.gaps:type_name -> petal.meta.Gap
+	63,  // 72: petal.meta.DiskCopy.conversion:type_name -> petal.meta.Conversion
+	64,  // 73: petal.meta.Target.luns:type_name -> petal.meta.Lun
+	65,  // 74: petal.meta.Target.chap:type_name -> petal.meta.Chap
+	68,  // 75: petal.meta.Target.users:type_name -> petal.meta.ChapUser
+	65,  // 76: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
+	173, // 77: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
+	174, // 78: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
+	174, // 79: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
+	68,  // 80: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
+	75,  // 81: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
+	75,  // 82: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
+	79,  // 83: petal.meta.Command.init:type_name -> petal.meta.Init
+	80,  // 84: petal.meta.Command.start:type_name -> petal.meta.Start
+	134, // 85: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
+	146, // 86: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
+	147, // 87: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
+	154, // 88: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
+	155, // 89: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
+	156, // 90: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
+	157, // 91: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
+	158, // 92: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
+	159, // 93: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
+	160, // 94: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
+	161, // 95: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
+	82,  // 96: petal.meta.Command.join:type_name -> petal.meta.Join
+	85,  // 97: petal.meta.Command.leave:type_name -> petal.meta.Leave
+	86,  // 98: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
+	98,  // 99: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
+	99,  // 100: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
+	101, // 101: petal.meta.Command.fence:type_name -> petal.meta.Fence
+	102, // 102: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
+	103, // 103: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
+	104, // 104: petal.meta.Command.filled:type_name -> petal.meta.Filled
+	116, // 105: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
+	117, // 106: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
+	118, // 107: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
+	120, // 108: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
+	121, // 109: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
+	125, // 110: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
+	126, // 111: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
+	133, // 112: petal.meta.Command.note:type_name -> petal.meta.Note
+	131, // 113: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
+	132, // 114: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
+	105, // 115: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
+	106, // 116: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
+	113, // 117: petal.meta.Command.drain:type_name -> petal.meta.Drain
+	115, // 118: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
+	114, // 119: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
+	87,  // 120: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
+	88,  // 121: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
+	89,  // 122: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
+	90,  // 123: petal.meta.Command.replace_brick:type_name -> petal.meta.ReplaceBrick
+	91,  // 124: petal.meta.Command.brick_responds:type_name -> petal.meta.BrickResponds
+	31,  // 125: petal.meta.Command.create_access:type_name -> petal.meta.Access
+	122, // 126: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
+	123, // 127: petal.meta.Command.change_access:type_name -> petal.meta.ChangeAccess
+	124, // 128: petal.meta.Command.note_arrival:type_name -> petal.meta.NoteArrival
+	59,  // 129: petal.meta.Command.hold:type_name -> petal.meta.Hold
+	137, // 130: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
+	138, // 131: petal.meta.Command.cut:type_name -> petal.meta.Cut
+	145, // 132: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
+	144, // 133: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
+	38,  // 134: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
+	40,  // 135: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
+	141, // 136: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
+	43,  // 137: petal.meta.Command.advance_clock:type_name -> petal.meta.AdvanceClock
+	44,  // 138: petal.meta.Command.lock_snapshot:type_name -> petal.meta.LockSnapshot
+	45,  // 139: petal.meta.Command.set_lock_limit:type_name -> petal.meta.SetLockLimit
+	48,  // 140: petal.meta.Command.set_auto_lock:type_name -> petal.meta.SetAutoLock
+	49,  // 141: petal.meta.Command.record_rewrites:type_name -> petal.meta.RecordRewrites
+	50,  // 142: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
+	142, // 143: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
+	143, // 144: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
+	53,  // 145: petal.meta.Command.set_backup_store:type_name -> petal.meta.SetBackupStore
+	54,  // 146: petal.meta.Command.remove_backup_store:type_name -> petal.meta.RemoveBackupStore
+	55,  // 147: petal.meta.Command.set_backup_plan:type_name -> petal.meta.BackupPlan
+	57,  // 148: petal.meta.Command.remove_backup_plan:type_name -> petal.meta.RemoveBackupPlan
+	58,  // 149: petal.meta.Command.note_backup:type_name -> petal.meta.NoteBackup
+	135, // 150: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
+	107, // 151: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
+	108, // 152: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
+	109, // 153: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
+	110, // 154: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
+	111, // 155: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
+	69,  // 156: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
+	70,  // 157: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
+	71,  // 158: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
+	72,  // 159: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
+	73,  // 160: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
+	74,  // 161: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
+	12,  // 162: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
+	93,  // 163: petal.meta.Command.accept_loss:type_name -> petal.meta.AcceptLoss
+	95,  // 164: petal.meta.Command.lost_blocks:type_name -> petal.meta.LostBlocks
+	94,  // 165: petal.meta.Command.seals_restored:type_name -> petal.meta.SealsRestored
+	13,  // 166: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
+	14,  // 167: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
+	128, // 168: petal.meta.Command.require_encryption:type_name -> petal.meta.RequireEncryption
+	127, // 169: petal.meta.Command.set_time_scale:type_name -> petal.meta.SetTimeScale
+	129, // 170: petal.meta.Command.advance_time_scale:type_name -> petal.meta.AdvanceTimeScale
+	150, // 171: petal.meta.Command.set_trash:type_name -> petal.meta.SetTrash
+	151, // 172: petal.meta.Command.shorten_trash:type_name -> petal.meta.ShortenTrash
+	152, // 173: petal.meta.Command.restore_trash:type_name -> petal.meta.RestoreTrash
+	153, // 174: petal.meta.Command.empty_trash:type_name -> petal.meta.EmptyTrash
+	15,  // 175: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
+	83,  // 176: petal.meta.Command.replace_node:type_name -> petal.meta.ReplaceNode
+	136, // 177: petal.meta.Command.advance_conversion:type_name -> petal.meta.AdvanceConversion
+	0,   // 178: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
+	81,  // 179: petal.meta.Start.links:type_name -> petal.meta.SeenLink
+	0,   // 180: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
+	82,  // 181: petal.meta.ReplaceNode.machine:type_name -> petal.meta.Join
+	84,  // 182: petal.meta.ReplaceNode.bricks:type_name -> petal.meta.FoundBrick
+	81,  // 183: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
+	25,  // 184: petal.meta.AcceptLoss.bricks:type_name -> petal.meta.LinkMember
+	96,  // 185: petal.meta.LostBlocks.parts:type_name -> petal.meta.LostPart
+	97,  // 186: petal.meta.LostBlocks.overwritten:type_name -> petal.meta.OverwrittenGap
+	98,  // 187: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
+	100, // 188: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
+	101, // 189: petal.meta.Fence.more:type_name -> petal.meta.Fence
+	102, // 190: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
+	103, // 191: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
+	104, // 192: petal.meta.Filled.more:type_name -> petal.meta.Filled
+	105, // 193: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
+	106, // 194: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
+	25,  // 195: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
+	107, // 196: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
+	29,  // 197: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
+	112, // 198: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
+	1,   // 199: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
+	119, // 200: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
+	19,  // 201: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
+	130, // 202: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
+	81,  // 203: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
+	33,  // 204: petal.meta.Note.about:type_name -> petal.meta.About
+	3,   // 205: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
+	14,  // 206: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
+	139, // 207: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
+	140, // 208: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
+	2,   // 209: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
+	51,  // 210: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
+	61,  // 211: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
+	42,  // 212: petal.meta.Trash.next_from:type_name -> petal.meta.Deadline
+	42,  // 213: petal.meta.TrashEntry.expires:type_name -> petal.meta.Deadline
+	4,   // 214: petal.meta.EmptyTrash.reason:type_name -> petal.meta.EmptyTrash.Reason
+	3,   // 215: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
+	14,  // 216: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
+	65,  // 217: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
+	164, // 218: petal.meta.Message.renew:type_name -> petal.meta.Renew
+	165, // 219: petal.meta.Message.grant:type_name -> petal.meta.Grant
+	166, // 220: petal.meta.Message.propose:type_name -> petal.meta.Propose
+	167, // 221: petal.meta.Message.refused:type_name -> petal.meta.Refused
+	168, // 222: petal.meta.Message.piece:type_name -> petal.meta.Piece
+	169, // 223: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
+	170, // 224: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
+	171, // 225: petal.meta.Message.release:type_name -> petal.meta.Release
+	172, // 226: petal.meta.Message.death:type_name -> petal.meta.Death
+	163, // 227: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
+	228, // [228:228] is the sub-list for method output_type
+	228, // [228:228] is the sub-list for method input_type
+	228, // [228:228] is the sub-list for extension type_name
+	228, // [228:228] is the sub-list for extension extendee
+	0,   // [0:228] is the sub-list for field type_name
 }
 
 func init() { file_cluster_meta_metapb_meta_proto_init() }
@@ -16730,6 +17026,8 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_BrickResponds)(nil),
 		(*Command_CreateAccess)(nil),
 		(*Command_RemoveAccess)(nil),
+		(*Command_ChangeAccess)(nil),
+		(*Command_NoteArrival)(nil),
 		(*Command_Hold)(nil),
 		(*Command_ReleaseHold)(nil),
 		(*Command_Cut)(nil),
@@ -16784,10 +17082,11 @@ func file_cluster_meta_metapb_meta_proto_init() {
 	file_cluster_meta_metapb_meta_proto_msgTypes[100].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[101].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[105].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[119].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[125].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[139].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[155].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[118].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[121].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[127].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[141].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[157].OneofWrappers = []any{
 		(*Message_Raft)(nil),
 		(*Message_Renew)(nil),
 		(*Message_Grant)(nil),
@@ -16806,7 +17105,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_meta_metapb_meta_proto_rawDesc), len(file_cluster_meta_metapb_meta_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   168,
+			NumMessages:   170,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,103 @@
+package admin
+
+import (
+	"slices"
+	"strings"
+
+	"petal/appliance/api"
+	"petal/appliance/api/server"
+	"petal/cluster/meta"
+	"petal/placement"
+)
+
+// scope decides which objects belong to a narrow token. An object that refers to others belongs to the token only if
+// they all do. Otherwise the token could reach a foreign disk through a target or a schedule that has its prefix.
+type scope struct {
+	s       *meta.State
+	who     api.Caller
+	targets string // the text with which the names of the token's targets begin
+}
+
+// Scope returns the part of the cluster that a narrow token may use.
+func (a tokens) Scope(who api.Caller) server.Scope {
+	return scope{a.node.State(), who, targetName(a.defaultTarget(who.Prefix))}
+}
+
+func (scope) IsPart(disk string) bool { return meta.IsPart(disk) }
+
+func (x scope) Includes(kind server.Kind, name string) bool {
+	if x.who.Role == api.Replica {
+		d := x.s.Disk(name)
+		return kind == server.Disk && x.hasPrefix(name) && (d == nil || d.SentBy(x.who.Access))
+	}
+	switch kind {
+	case server.Disk:
+		return x.hasPrefix(name)
+	case server.Exports:
+		d := x.s.Disk(name)
+		return x.hasPrefix(name) && (d == nil || every(exportingTargets(x.s, d.ID), x.ownsTarget))
+	case server.Replication:
+		d := x.s.Disk(name)
+		return x.hasPrefix(name) && (d == nil || x.s.Replication(d.ID) == nil || every(x.s.Replication(d.ID).Disks, x.ownsDisk))
+	case server.Target:
+		return x.ownsTarget(targetName(name))
+	case server.Schedule:
+		return x.hasPrefix(name) && every(x.s.Schedules(), func(y *meta.Schedule) bool { return y.Name != name || every(y.Disks, x.ownsDisk) })
+	case server.Group:
+		name = targetName(name)
+		return x.hasPrefix(name) && every(x.s.TargetsNaming(name), func(t *meta.Target) bool { return x.ownsTarget(t.Name) })
+	case server.Host:
+		return !meta.IsGroupName(targetName(name)) || x.hasPrefix(targetName(name))
+	}
+	return false
+}
+
+func (x scope) hasPrefix(name string) bool { return strings.HasPrefix(name, x.who.Prefix) }
+
+func (x scope) ownsDisk(id meta.ID) bool { return x.Includes(server.Disk, x.s.DiskByID(id).Name) }
+
+func (x scope) ownsTarget(name string) bool {
+	t := x.s.Target(name)
+	return strings.HasPrefix(name, x.targets) && (t == nil || every(t.LUNs, func(l meta.LUN) bool { return x.ownsDisk(l.Disk) }))
+}
+
+func every[T any](list []T, ok func(T) bool) bool {
+	return !slices.ContainsFunc(list, func(v T) bool { return !ok(v) })
+}
+
+// Neighbours returns the foreign disks that share data with the token's disks, are copied from or to them, or are
+// replicated with them. It also returns the foreign targets that export the token's disks.
+func (x scope) Neighbours() (names []string) {
+	families, related := map[placement.Family]bool{}, map[meta.ID]bool{}
+	var foreign []*meta.Disk
+	for _, d := range x.s.Disks() {
+		if !x.ownsDisk(d.ID) {
+			foreign = append(foreign, d)
+			continue
+		}
+		families[d.Family] = true
+		for _, y := range x.s.Snapshots(d.ID) {
+			families[y.Family] = true
+		}
+		if d.Copy != nil {
+			related[d.Copy.Of] = true
+		}
+		if to := x.s.CopyOf(d.ID); to != nil {
+			related[to.ID] = true
+		}
+		names = append(names, slices.DeleteFunc(exportingTargets(x.s, d.ID), func(t string) bool { return strings.HasPrefix(t, x.targets) })...)
+	}
+	for _, r := range x.s.Replications() {
+		if slices.ContainsFunc(r.Disks, x.ownsDisk) {
+			for _, id := range r.Disks {
+				related[id] = true
+			}
+		}
+	}
+	for _, d := range foreign {
+		if families[d.Family] || related[d.ID] {
+			names = append(names, d.Name)
+		}
+	}
+	return names
+}

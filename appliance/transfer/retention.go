@@ -1,0 +1,56 @@
+package transfer
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"petal/cluster"
+	"petal/cluster/job"
+	"petal/cluster/meta"
+)
+
+// RetentionJob returns the job that deletes the surplus snapshots of replicas whose senders have the role replica.
+func RetentionJob(node *cluster.Node) job.Job {
+	items := func() (items []job.Item) {
+		s := node.State()
+		for _, d := range s.Disks() {
+			if len(surplus(s, d, node.Now())) > 0 {
+				items = append(items, job.Item{Subject: meta.UUID(d.ID), Name: fmt.Sprintf("the deletion of old snapshots of replica %s", d.Name),
+					Run: func(t *job.Task) error { return deleteSurplus(t, node, d.ID) }})
+			}
+		}
+		return items
+	}
+	return job.Job{Name: "replica-retention", Items: items, Every: 2 * time.Second, Pause: 5 * time.Second, MaxPause: 10 * time.Minute, ReportAfter: time.Hour}
+}
+
+// surplus is meta.Surplus. It spares the snapshot that holds the replica's current contents, and the snapshots whose
+// deletion the cluster would refuse.
+func surplus(s *meta.State, d *meta.Disk, now time.Time) []*meta.Snapshot {
+	if d == nil || d.Trash != nil || d.Sender == "" || s.CopyOf(d.ID) != nil {
+		return nil
+	}
+	current := s.Family(d.Family).Epoch(d.Epoch).Parent
+	return meta.Surplus(s, d, now, func(x *meta.Snapshot) bool {
+		return x.Family == d.Family && x.Epoch == current || x.Locked() || s.Replicates(x)
+	})
+}
+
+// deleteSurplus deletes one snapshot at a time, each chosen from the latest state, so that it stops promptly after a
+// takeover or the removal of the sender's token.
+func deleteSurplus(t *job.Task, node *cluster.Node, disk meta.ID) error {
+	for {
+		s := node.State()
+		d := s.DiskByID(disk)
+		list := surplus(s, d, node.Now())
+		if len(list) == 0 {
+			return nil
+		}
+		if err := node.Snapshots().Delete(t.Context(), d.Name, list[0].Name); errors.Is(err, meta.ErrNotFound) {
+			return job.ErrInterrupted
+		} else if err != nil {
+			return err
+		}
+	}
+}
