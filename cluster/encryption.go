@@ -21,6 +21,15 @@ func encryptionOf(dir string) func() (bool, error) {
 	}
 }
 
+// peek is like brick.Peek, but the error for a locked drive does not name a file.
+func (e *BrickEnv) peek() (*brick.Super, error) {
+	super, err := brick.Peek(e.FS)
+	if errors.Is(err, meta.ErrDriveLocked) {
+		return nil, meta.ErrDriveLocked
+	}
+	return super, err
+}
+
 // isEncrypted reports whether the brick is known to lie on encrypted drives.
 func (e *BrickEnv) isEncrypted() bool {
 	if e.Encrypted == nil {

@@ -216,7 +216,7 @@ func (n *Node) bootstrap(id *identity) error {
 		return nil
 	}
 	for i, b := range n.env.Bricks {
-		super, err := brick.Peek(b.FS)
+		super, err := b.peek()
 		if err == nil {
 			return fmt.Errorf("brick %s: %w", n.opt.Bricks[i].Path, &meta.Error{Kind: meta.ErrInUse,
 				Thing: fmt.Sprintf("brick %x of cluster %x", super.Brick, super.Cluster),

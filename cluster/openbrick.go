@@ -53,7 +53,7 @@ func examineBricks(n *Node) (list []*openingBrick) {
 }
 
 func (x *openingBrick) examine() {
-	super, err := brick.Peek(x.env.FS)
+	super, err := x.env.peek()
 	if seemsLocked(x.n.State().Node(x.n.self), x.configuredBrick, err) {
 		err = meta.ErrDriveLocked
 	}

@@ -10,13 +10,18 @@ import (
 )
 
 // TestLockedMountPoint checks that a node creates no brick in the bare mount point of an encrypted drive, although it has
-// never used that drive. The node also has a credential, without which it does not start again.
+// never used that drive. The node also gets a credential, without which it does not start again.
 func TestLockedMountPoint(t *testing.T) {
 	if os.Geteuid() != 0 || exec.Command("unshare", "--mount", "true").Run() != nil {
 		t.Skip("SKIPPED: a separate /etc/fstab needs root, and CAP_SYS_ADMIN")
 	}
 	n, bare, credentials := &node{dir: t.TempDir(), log: &syncBuffer{}}, t.TempDir(), t.TempDir()
-	n.writeConfig(t, fmt.Sprintf("[[brick]]\npath = %q\njournal = \"256MiB\"\n[[brick]]\npath = %q\njournal = \"256MiB\"\n", t.TempDir(), bare))
+	const brick = "[[brick]]\npath = %q\njournal = \"256MiB\"\n"
+	first := fmt.Sprintf(brick, t.TempDir())
+	n.writeConfig(t, first)
+	n.start(t)
+	n.stop()
+	n.writeConfig(t, first+fmt.Sprintf(brick, bare))
 	fstab := filepath.Join(t.TempDir(), "fstab")
 	for name, text := range map[string]string{
 		fstab: "/dev/mapper/petal-01234567-89ab-cdef-0123-456789abcdef " + bare + " auto noauto 0 0\n",
