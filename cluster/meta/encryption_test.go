@@ -56,7 +56,8 @@ func TestNewDisksAreEncrypted(t *testing.T) {
 
 	// A placement on the same nodes is not reused either if it includes a clear brick.
 	s = s.with(t, requirement(false), encryptedBrick(4, 0), spreadDisk("g", 9, "mirror"), requirement(true))
-	if s = s.with(t, spreadDisk("h", 10, "mirror")); usesBarred(s, s.Family(s.Disk("h").Family).GMap) {
+	s = s.with(t, spreadDisk("h", 10, "mirror"))
+	if slices.ContainsFunc(s.LinksOn(1, 0), func(l placement.LinkID) bool { return l.GMap == s.Family(s.Disk("h").Family).GMap }) {
 		t.Error("a new disk shares a placement that uses a clear brick")
 	}
 }
