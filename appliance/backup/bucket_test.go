@@ -3,6 +3,7 @@ package backup
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -46,7 +47,7 @@ func TestFaults(t *testing.T) {
 	server := startServer(t)
 	for name, fault := range faults {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t, server, configOf(server, s3test.Bucket, shortHash([]byte(name))))
+			r := newRig(t, server, configOf(server, s3test.Bucket, pathOf(t)))
 			defer server.Intercept(nil)
 			var failed sync.Map
 			server.Intercept(func(w http.ResponseWriter, req *http.Request, next http.Handler) {
@@ -125,7 +126,7 @@ func TestForgedBackups(t *testing.T) {
 	m := must(r.Store.openManifest(t.Context(), forged))
 	data := must(sign(signingKey(r.Secret), kindManifest, m))
 	m.Origin, m.ID = good.Origin, shortHash(data)
-	r.server.Put(t, "site/"+m.manifestKey(), data)
+	r.server.Put(t, pathOf(t)+"/"+m.manifestKey(), data)
 	c := must(r.Store.List(t.Context(), Filter{Origin: good.Origin[:16]}))
 	if len(c.Backups) != 1 || c.Backups[0].ID != good.ID || len(c.Ignored) != 1 {
 		t.Errorf("the genuine origin has %+v", c)
@@ -142,19 +143,31 @@ func TestForgedBackups(t *testing.T) {
 	}
 }
 
-// TestManyVersions checks that a listing continues over several pages, and that newer versions cannot displace the original.
+// TestManyVersions checks that newer versions cannot displace the original.
 func TestManyVersions(t *testing.T) {
 	r := onS3(t)
 	r.daily()
 	for _, v := range r.files("") {
 		for range maxCandidates + 1 {
-			r.server.Put(t, "site/"+v.key, make([]byte, v.size))
+			r.server.Put(t, pathOf(t)+"/"+v.key, make([]byte, v.size))
 		}
 	}
-	if want := len(r.files("")); want != 3*(maxCandidates+2) {
-		t.Errorf("the store has %d versions", want)
+	if n := len(r.files("")); n != 3*(maxCandidates+2) {
+		t.Errorf("the store has %d versions", n)
 	}
 	r.restoreAll()
+}
+
+// TestLongListing checks that a listing of several pages is complete, also while its files are being deleted.
+func TestLongListing(t *testing.T) {
+	r := onS3(t)
+	const files = 1010 // a page has 1000
+	r.ok(forAll(t.Context(), make([]int, files), func(ctx context.Context, i int) error {
+		return r.Store.put(ctx, fmt.Sprint(dataTree, i), hash([]byte{1}), []byte{1}, time.Time{})
+	}))
+	if result := must(r.Store.removeAll(t.Context(), dataTree, nil)); result.Bytes != files || len(r.files("")) > 0 {
+		t.Errorf("deleted %+v", result)
+	}
 }
 
 // TestRefusals checks the errors for a wrong configuration, a wrong clock, and a store that ignores locks.
@@ -170,8 +183,8 @@ func TestRefusals(t *testing.T) {
 	c := r.config
 	c.AccessKey = "nobody"
 	want("wrong credentials", api.Forbidden, c, false)
-	want("a bucket without locks", api.Invalid, configOf(r.server, s3test.PlainBucket, "site"), true)
-	if _, err := open(t, configOf(r.server, "absent", "site")).List(t.Context(), Filter{}); !api.IsKind(err, api.NotFound) {
+	want("a bucket without locks", api.Invalid, configOf(r.server, s3test.PlainBucket, pathOf(t)), true)
+	if _, err := open(t, configOf(r.server, "absent", pathOf(t))).List(t.Context(), Filter{}); !api.IsKind(err, api.NotFound) {
 		t.Errorf("a missing bucket gives %v", err)
 	}
 	c = r.config
@@ -238,7 +251,7 @@ func TestOnlyTheEndpoint(t *testing.T) {
 func TestCancelledListing(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	store := open(t, configOf(s3test.Start(t), s3test.Bucket, "site"))
+	store := open(t, configOf(s3test.Start(t), s3test.Bucket, pathOf(t)))
 	if _, err := store.List(ctx, Filter{}); err != context.Canceled {
 		t.Errorf("got %v", err)
 	}

@@ -2,11 +2,14 @@ package backup
 
 import (
 	"bytes"
+	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/rogpeppe/go-internal/txtar"
 
 	"petal/appliance/api"
 )
@@ -123,4 +126,25 @@ func TestConfig(t *testing.T) {
 			t.Errorf("%s: %v", name, c.Check())
 		}
 	}
+}
+
+// TestFormat1 checks that a store with a full and an incremental backup in the first format can be restored.
+func TestFormat1(t *testing.T) {
+	archive := must(txtar.ParseFile("testdata/format1.txtar"))
+	r := onDirectory(t)
+	r.keys = must(ParseKeys(archive.Comment))
+	for _, f := range archive.Files {
+		data := must(base64.StdEncoding.DecodeString(string(f.Data)))
+		r.ok(r.Store.put(t.Context(), f.Name, hash(data), data, time.Time{}))
+	}
+	r.snapshots = formatSnapshots()
+	r.wantSequences(1, 2)
+	r.restoreAll()
+	if origin := r.catalog().Backups[0].Origin; origin != OriginOf(testSecret) {
+		t.Errorf("the secret gives the origin %s, but gave %s", OriginOf(testSecret), origin)
+	}
+}
+
+func formatSnapshots() [][]byte {
+	return [][]byte{bytes.Repeat([]byte("full"), block), append(bytes.Repeat([]byte("more"), block/2), make([]byte, 3*block)...)}
 }

@@ -7,7 +7,10 @@ import (
 	"io"
 	"math/rand/v2"
 	"os"
+	"path"
 	"path/filepath"
+	"reflect"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -42,13 +45,32 @@ type rig struct {
 	froms     []uint64 // the offsets at which streams were requested
 }
 
-// startServer starts SeaweedFS under PETAL_SOAK, and otherwise a server in this process.
-func startServer(t *testing.T) *s3test.Server {
-	if os.Getenv("PETAL_SOAK") != "" {
-		return s3test.StartSeaweed(t)
+// seaweed is the server of TestSeaweedFS while that test runs.
+var seaweed *s3test.Server
+
+// TestSeaweedFS repeats the tests that use S3 with a real server. They share it, because it is slow to start.
+func TestSeaweedFS(t *testing.T) {
+	if os.Getenv("PETAL_SOAK") == "" {
+		t.Skip("needs PETAL_SOAK=1 and the program weed")
 	}
-	return s3test.Start(t)
+	seaweed = s3test.StartSeaweed(t)
+	defer func() { seaweed = nil }()
+	for _, test := range []func(*testing.T){TestLockedBackups, TestRoundTrip, TestKilledSender, TestDamage, TestRetention, TestKilledPrune,
+		TestFaults, TestForgedBackups, TestManyVersions, TestLongListing, TestRefusals, TestWithoutVersionListing, TestOnlyTheEndpoint} {
+		t.Run(path.Ext(runtime.FuncForPC(reflect.ValueOf(test).Pointer()).Name())[1:], test)
+	}
 }
+
+func startServer(t *testing.T) *s3test.Server {
+	if seaweed == nil {
+		return s3test.Start(t)
+	}
+	t.Cleanup(func() { seaweed.Intercept(nil) })
+	return seaweed
+}
+
+// pathOf returns a path in a bucket that no other test uses.
+func pathOf(t *testing.T) string { return shortHash([]byte(t.Name())) }
 
 func configOf(server *s3test.Server, bucket, path string) Config {
 	return Config{URL: "s3://" + bucket + "/" + path, Endpoint: server.Endpoint, Credentials: Credentials{s3test.AccessKey, s3test.SecretKey}}
@@ -56,7 +78,7 @@ func configOf(server *s3test.Server, bucket, path string) Config {
 
 func onS3(t *testing.T) *rig {
 	server := startServer(t)
-	return newRig(t, server, configOf(server, s3test.Bucket, "site"))
+	return newRig(t, server, configOf(server, s3test.Bucket, pathOf(t)))
 }
 
 func onDirectory(t *testing.T) *rig { return newRig(t, nil, Config{URL: t.TempDir()}) }
@@ -66,7 +88,7 @@ func onAll(t *testing.T, test func(*rig)) {
 	server := startServer(t)
 	t.Run("directory", func(t *testing.T) { test(onDirectory(t)) })
 	for _, bucket := range []string{s3test.Bucket, s3test.PlainBucket} {
-		t.Run(bucket, func(t *testing.T) { test(newRig(t, server, configOf(server, bucket, "site"))) })
+		t.Run(bucket, func(t *testing.T) { test(newRig(t, server, configOf(server, bucket, pathOf(t)))) })
 	}
 }
 
