@@ -61,7 +61,7 @@ func StrongTokens(s *meta.State, list []*meta.Replication) []api.Condition {
 		}
 		r.add(tokenTooStrong, advice("in the other cluster, which needs petal 0.3, run `petal access create NAME --role replica`, and "+
 			"`petal disk set "+x.Names[0]+" --sender NAME` for each replica; repeat `petal replicate set` here with the new token; remove the old token there"),
-			"the replication of disk %s has a token that can delete disks at %s, so an intruder in this cluster could destroy the replicas too", d.Name, x.To[0])
+			"the replication of disk %s has a token that can delete disks at %s, so an intruder here could destroy the replicas too", d.Name, x.To[0])
 	}
 	return r.findings()
 }

@@ -3,6 +3,7 @@ package transfer
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"petal/cluster"
@@ -25,15 +26,15 @@ func RetentionJob(node *cluster.Node) job.Job {
 	return job.Job{Name: "replica-retention", Items: items, Every: 2 * time.Second, Pause: 5 * time.Second, MaxPause: 10 * time.Minute, ReportAfter: time.Hour}
 }
 
-// surplus is meta.Surplus. It spares the snapshot that holds the replica's current contents, and the snapshots whose
-// deletion the cluster would refuse.
+// surplus is meta.Surplus. It spares the snapshot that holds the replica's current contents, and the snapshots that
+// a lock, a replication or a backup needs.
 func surplus(s *meta.State, d *meta.Disk, now time.Time) []*meta.Snapshot {
 	if d == nil || d.Trash != nil || d.Sender == "" || s.CopyOf(d.ID) != nil {
 		return nil
 	}
-	current := s.Family(d.Family).Epoch(d.Epoch).Parent
+	current, held := s.Family(d.Family).Epoch(d.Epoch).Parent, meta.AutoLockHeld(s, d.ID)
 	return meta.Surplus(s, d, now, func(x *meta.Snapshot) bool {
-		return x.Family == d.Family && x.Epoch == current || x.Locked() || s.Replicates(x)
+		return x.Family == d.Family && x.Epoch == current || x.Locked() || meta.IsBeingSent(s, x) || slices.Contains(held, x)
 	})
 }
 
