@@ -1,7 +1,6 @@
 package replica
 
 import (
-
 	"petal/cluster/brick"
 	"petal/cluster/meta"
 	"petal/cluster/wire"

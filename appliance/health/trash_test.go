@@ -1,0 +1,34 @@
+package health
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+)
+
+// TestTrashConditions checks that an entry of the trash is reported only as an entry, and that it is named if it blocks a drain.
+func TestTrashConditions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agree := agreeing(t)
+		s := agree(start(1), join("n2"), start(2), join("n3"), start(3), meta.Command(&metapb.SetTrash{KeepS: 3600}),
+			create("one", 1, "stripe"), create("three", 2, "mirror3"),
+			meta.Command(&metapb.DeleteDisk{Name: "one"}), meta.Command(&metapb.DeleteDisk{Name: "three"}), meta.Command(&metapb.Drain{Name: "n3"}))
+		if found := problemsWith(s, trashDamaged); len(found) > 0 {
+			t.Errorf("while all nodes are up: %v", found)
+		}
+		if found := fmt.Sprint(problemsWith(s, drainBlocked)); !strings.Contains(found, "`petal trash empty three~2`") {
+			t.Errorf("the drain: %s", found)
+		}
+		s = agree(exclude(s, 3), meta.Command(&metapb.Reconfigure{Down: []uint32{3}}))
+		if found := problemsWith(s, trashDamaged); len(found) != 1 || !strings.Contains(fmt.Sprint(found), "`petal trash empty one~1`") {
+			t.Errorf("while a node is down: %v", found)
+		}
+		if unwell := Unwell(s, true); len(unwell) > 0 {
+			t.Errorf("the disks %v are listed", unwell)
+		}
+	})
+}
