@@ -39,7 +39,7 @@ func (a *appliance) adminHandlers() adminHandlers {
 		},
 	}
 	scrape := a.metrics.Handler(telemetry.Source{Node: a.node, Status: service.Status, Disks: service.Disks, Trash: service.Trash,
-		Sessions: a.exports.SessionCounts, Notified: service.Notifier.Outcomes})
+		Locks: service.Locks, Sessions: a.exports.SessionCounts, Notified: service.Notifier.Outcomes})
 	remote := web.New(web.Config{Source: service, API: server.RemoteHandler(service, Version, scrape, gate), Admit: gate.Admit, Current: gate.Current,
 		Log: a.log, Audit: audit})
 	return adminHandlers{server.Handler(service, Version, scrape), scrape, remote, a.node.Trust.AdminTLS()}

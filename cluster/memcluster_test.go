@@ -149,8 +149,13 @@ func (c *memCluster) start(i int) {
 func (c *memCluster) leased(i int) {
 	c.t.Helper()
 	n := c.nodes[i].Node
-	told := make(chan struct{}, 64)
-	n.OnLease(func(bool) { told <- struct{}{} })
+	told := make(chan struct{}, 1)
+	n.OnLease(func(bool) {
+		select {
+		case told <- struct{}{}:
+		default: // nobody waits after this function has returned
+		}
+	})
 	limit := time.After(30 * time.Second)
 	for !n.Leased() {
 		select {

@@ -32,6 +32,9 @@ func (a links) AcceptLoss(ctx context.Context, in api.AcceptLoss) (api.AcceptedL
 	if in.DryRun || len(bricks) == 0 {
 		return out, nil
 	}
+	if err := checkMayLoseData(ctx, s); err != nil {
+		return out, err
+	}
 	return out, a.commit(ctx, a.node.Submit(ctx, meta.AcceptLoss(bricks)), "loss accepted", "nodes", out.Nodes)
 }
 

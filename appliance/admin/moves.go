@@ -197,6 +197,11 @@ func (a moves) RemoveBrick(ctx context.Context, node string, brick uint32) error
 }
 
 func (a moves) ReplaceBrick(ctx context.Context, r api.BrickReplacement) (out api.BrickReplaced, err error) {
+	if r.AcceptLoss {
+		if err := checkMayLoseData(ctx, a.node.State()); err != nil {
+			return out, err
+		}
+	}
 	out.Finished, err = job.Wait(ctx, func(done func(bool, error)) {
 		a.node.ReplaceBrick(cluster.BrickReplacement{Old: r.Old, New: r.New, AcceptLoss: r.AcceptLoss, Check: r.Check, Caller: meta.CallerOf(ctx)}, done)
 	})
@@ -251,6 +256,9 @@ func (a links) ForceLink(ctx context.Context, name string, f api.ForceLink) erro
 	if !f.AcceptLoss {
 		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("if you force the copy on %s into service, the writes that it has missed are lost", f.Node),
 			Advice: "start the nodes that have a current copy, or accept the loss"}
+	}
+	if err := checkMayLoseData(ctx, s); err != nil {
+		return err
 	}
 	if err := a.publish(ctx, a.node.ForceLink(ctx, id, member.ID, true, meta.CallerOf(ctx))); err != nil {
 		return err

@@ -62,6 +62,7 @@ type Service struct {
 	disks
 	groups
 	links
+	locks
 	moves
 	nodes
 	parity
@@ -90,6 +91,7 @@ var _ interface {
 	api.ContentsService
 	api.DoctorService
 	api.JobService
+	api.LockService
 	api.MonitorService
 	api.ReplicationService
 	api.SyncService
@@ -101,7 +103,7 @@ func New(c Config) *Service {
 	k := &core{node: c.Node, exports: c.Exports, server: c.Exports.Server(), monitor: c.Monitor,
 		log: c.Log, auditLog: logging.Audit(c.Log), process: c.Process, conf: c.Process.Config()}
 	k.notifier = notify.New(notifiedNode{status{k}}, func() time.Duration { return c.Node.Times().Longest().Lease }, c.Log)
-	k.api = &Service{audit{k}, backups{k}, &checkups{core: k}, control{k}, disks{k}, groups{k}, links{k}, moves{k}, nodes{k},
+	k.api = &Service{audit{k}, backups{k}, &checkups{core: k}, control{k}, disks{k}, groups{k}, links{k}, locks{k}, moves{k}, nodes{k},
 		parity{k}, replications{k}, schedules{k}, scrubs{k}, sessions{k, c.Monitor}, shares{k}, snapshots{k},
 		status{k}, targets{k}, tokens{k}, transfers{k}, trash{k}, k.notifier}
 	k.receiver = &transfer.Receiver{Node: c.Node, Log: c.Log, Publish: k.publish, Cut: k.cutDisks,

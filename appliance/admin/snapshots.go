@@ -1,9 +1,11 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -112,6 +114,9 @@ func (a snapshots) describeSnapshot(t tree, d *meta.Disk, s *meta.Snapshot) api.
 	}
 	if _, ok := meta.SenderOf(t.state, d); ok && !s.Expires.IsZero() {
 		out.Expires = new(s.Expires.Expected(t.state, time.Now()))
+	}
+	if s.Locked() {
+		out.LockedUntil = new(s.Lock.Expected(t.state, a.node.Now()))
 	}
 	for _, l := range s.Labels {
 		key, value, _ := strings.Cut(l, "=")
@@ -248,6 +253,7 @@ func (a schedules) Schedules(context.Context) ([]api.Schedule, error) {
 func describeSchedule(s *meta.State, x *meta.Schedule, started time.Time) api.Schedule {
 	out := api.Schedule{Name: x.Name, Disks: health.DiskNames(s, x.Disks), Every: uint64(x.Every / time.Second), Zone: x.Zone, Keep: api.Keep(x.Keep)}
 	out.At = health.TimeOfDay(x)
+	out.Lock, out.Pending = uint64(x.Lock/time.Second), pendingChange(s, x.Name, time.Now())
 	if last := s.LastScheduled(x); !last.IsZero() {
 		out.Last = &last
 	}
@@ -278,6 +284,7 @@ func setTimeOfDay(x *meta.Schedule, at, zone string) error {
 func (a schedules) SetSchedule(ctx context.Context, in api.Schedule) (api.Schedule, error) {
 	state := a.node.State()
 	x := &meta.Schedule{Name: in.Name, Every: time.Duration(in.Every) * time.Second, Keep: meta.Keep(in.Keep)}
+	x.Lock = time.Duration(min(in.Lock, math.MaxUint32)) * time.Second
 	if err := setTimeOfDay(x, in.At, in.Zone); err != nil {
 		return api.Schedule{}, err
 	}
@@ -292,10 +299,15 @@ func (a schedules) SetSchedule(ctx context.Context, in api.Schedule) (api.Schedu
 	if err := a.commit(ctx, err, "schedule set", "name", in.Name, "disks", in.Disks, "every", x.Every); err != nil {
 		return api.Schedule{}, err
 	}
-	return describeSchedule(a.node.State(), x, a.process.Started), nil
+	state = a.node.State()
+	warnPending(ctx, state, x.Name, a.node.Now())
+	return describeSchedule(state, cmp.Or(meta.NamedSchedule(state, x.Name), x), a.process.Started), nil
 }
 
 func (a schedules) DeleteSchedule(ctx context.Context, name string) error {
 	_, err := a.node.Propose(ctx, meta.Command(&metapb.RemoveSchedule{Name: name}))
+	if err == nil {
+		warnPending(ctx, a.node.State(), name, a.node.Now())
+	}
 	return a.commit(ctx, err, "schedule deleted", "name", name)
 }

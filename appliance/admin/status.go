@@ -42,6 +42,7 @@ func (a status) Status(ctx context.Context) (api.Status, error) {
 		out.Bricks = append(out.Bricks, describeBrick(b))
 	}
 	facts := a.facts(state, agreed, n)
+	facts.Stored = a.stored(ctx, 0)
 	problems := health.Problems(state, facts)
 	out.Conditions = append(append([]api.Condition{}, problems...), health.Members(state, facts)...)
 	for _, p := range problems {

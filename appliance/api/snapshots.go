@@ -29,8 +29,9 @@ type Snapshot struct {
 	Referenced uint64 `json:"referenced,omitempty" doc:"bytes of the snapshot that offloaded copies refer to"`
 	Deleting   bool   `json:"deleting,omitempty" doc:"the snapshot will be deleted as soon as the offloaded copies have their own data"`
 
-	Arrived *time.Time `json:"arrived,omitempty" doc:"when a token with the role replica delivered it, by the clock of this cluster"`
-	Expires *time.Time `json:"expires,omitempty" doc:"when the cluster will delete it; absent unless the sender of the replica no longer wants it"`
+	Arrived     *time.Time `json:"arrived,omitempty" doc:"when a token with the role replica delivered it, by the clock of this cluster"`
+	Expires     *time.Time `json:"expires,omitempty" doc:"when the cluster will delete it; absent unless the sender of the replica no longer wants it"`
+	LockedUntil *time.Time `json:"locked_until,omitempty" doc:"expected end of its lock; absent if it is not locked"`
 }
 
 // SnapshotLost is the Snapshot.Health of a snapshot that has permanently lost data. The other values are those
@@ -126,6 +127,9 @@ type Schedule struct {
 	Zone  string   `json:"zone,omitempty" scope:"-" doc:"time zone for the fields at and keep, such as Europe/Berlin; absent means UTC"`
 	Keep  Keep     `json:"keep"`
 
+	Lock    uint64       `json:"lock_seconds,omitempty" doc:"each snapshot is locked for this time; a change that weakens such a schedule takes effect after 24 hours"`
+	Pending *PendingLock `json:"pending,omitempty" doc:"a change that has not taken effect yet; ignored in requests"`
+
 	Last *time.Time `json:"last,omitempty" doc:"creation time of the newest snapshot that all disks have"`
 
 	Error string `json:"error,omitempty" scope:"-" doc:"why the schedule is failing or late, and what to do; ignored in requests"`
@@ -159,7 +163,7 @@ func (c *Client) SetSchedule(ctx context.Context, s Schedule) (Schedule, error) 
 	return get[Schedule](ctx, c, "PUT", "/v1/schedules", s)
 }
 
-// DeleteSchedule deletes a schedule. Its snapshots remain.
+// DeleteSchedule deletes a schedule. Its snapshots remain. A schedule that locks its snapshots is deleted after 24 hours.
 func (c *Client) DeleteSchedule(ctx context.Context, name string) error {
 	return c.call(ctx, "DELETE", "/v1/schedules/"+url.PathEscape(name), nil, nil)
 }

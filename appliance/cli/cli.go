@@ -298,7 +298,8 @@ func newApp(stdin io.Reader, stdout, stderr io.Writer) *cli.App {
 		HideHelpCommand: true, OnUsageError: onUsageError,
 		ExitErrHandler: func(*cli.Context, error) {}, // Run reports the error, once
 		Commands: build(
-			setupCommand, serveCommand, demoCommand, statusCommand, doctorCommand, topCommand, diskCommand, snapshotCommand, trashCommand, replicateCommand,
+			setupCommand, serveCommand, demoCommand, statusCommand, doctorCommand, topCommand, diskCommand, snapshotCommand, trashCommand,
+			lockCommand, replicateCommand,
 			backupCommand, targetCommand, sessionCommand, clusterCommand, nodeCommand, linkCommand, scrubCommand, jobCommand,
 			eventsCommand, notifyCommand, accessCommand, witnessCommand, configCommand,
 			brickCommand, benchCommand, debugCommand, versionCommand, completionCommand, manCommand,

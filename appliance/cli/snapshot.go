@@ -15,7 +15,7 @@ import (
 
 var snapshotCommand = group("snapshot", "create, restore, clone and transfer snapshots",
 	snapshotCreateCommand, snapshotListCommand, snapshotShowCommand, snapshotDeleteCommand, snapshotRollbackCommand,
-	snapshotCloneCommand, snapshotExportCommand, snapshotScheduleCommand,
+	snapshotLockCommand, snapshotCloneCommand, snapshotExportCommand, snapshotScheduleCommand,
 	snapshotDiffCommand, snapshotSendCommand, snapshotReceiveCommand)
 
 func snapshotArg(c *call, text string) (disk, name string, err error) {
@@ -24,6 +24,23 @@ func snapshotArg(c *call, text string) (disk, name string, err error) {
 		return "", "", c.misuse(fmt.Sprintf("%q is not a snapshot", text), "a snapshot is written DISK@NAME: `petal snapshot list` shows them")
 	}
 	return disk, name, nil
+}
+
+// existingSnapshots looks up the snapshots that the arguments name. A command calls it first, so that nothing changes
+// if one name is mistyped.
+func existingSnapshots(c *call) (all []api.Snapshot, _ error) {
+	for _, text := range c.Args().Slice() {
+		disk, name, err := snapshotArg(c, text)
+		if err != nil {
+			return nil, err
+		}
+		s, err := c.node().Snapshot(c.ctx(), disk, name)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, s)
+	}
+	return all, nil
 }
 
 func labelsText(labels map[string]string) string {
@@ -57,7 +74,15 @@ func showSnapshots(w io.Writer, list []api.Snapshot, branches map[string]string)
 		rows[i] = []string{branches[s.String()] + s.String(), size(s.Size), size(s.Own),
 			size(s.Shared), age(s.Created), orDash(s.Scheme), orDash(s.Health), moment, labelsText(s.Labels), clonesOf(s)}
 	}
-	columns(w, []string{"snapshot", ">size", ">own", ">shared", ">age", "scheme", "health", "moment", "labels", "clones"}, rows)
+	headers := []string{"snapshot", ">size", ">own", ">shared", ">age", "scheme", "health", "moment", "labels", "clones"}
+	if slices.ContainsFunc(list, func(s api.Snapshot) bool { return s.LockedUntil != nil }) {
+		at := slices.Index(headers, "moment")
+		headers = slices.Insert(headers, at, "locked until")
+		for i, s := range list {
+			rows[i] = slices.Insert(rows[i], at, lockEnd(s.LockedUntil))
+		}
+	}
+	columns(w, headers, rows)
 }
 
 // clonesOf lists the clones of a snapshot, and the amount of data that offloaded copies read from it.
@@ -83,23 +108,14 @@ If offloaded copies ("--offload map") refer to a snapshot, it stays in the list 
 their data has been written out. That takes time and space.`,
 	flags: nodeFlags(),
 	run: func(c *call) error {
-		all := c.Args().Slice()
-		for _, text := range all { // check all names first, so that nothing is deleted if one is mistyped
-			disk, name, err := snapshotArg(c, text)
-			if err == nil {
-				_, err = c.node().Snapshot(c.ctx(), disk, name)
-			}
-			if err != nil {
-				return err
-			}
+		all, err := existingSnapshots(c)
+		for i := 0; i < len(all) && err == nil; i++ {
+			err = c.node().DeleteSnapshot(c.ctx(), all[i].Disk, all[i].Name)
 		}
-		for _, text := range all {
-			disk, name, _ := snapshotArg(c, text)
-			if err := c.node().DeleteSnapshot(c.ctx(), disk, name); err != nil {
-				return err
-			}
+		if err != nil {
+			return err
 		}
-		return c.result(map[string][]string{"deleted": all}, func(io.Writer) {})
+		return c.result(map[string][]string{"deleted": c.Args().Slice()}, func(io.Writer) {})
 	},
 }
 
@@ -161,6 +177,13 @@ func asTree(list []api.Snapshot) (ordered []api.Snapshot, branches map[string]st
 	return ordered, branches
 }
 
+func lockedText(s api.Snapshot) string {
+	if s.LockedUntil == nil {
+		return "no"
+	}
+	return "until " + lockEnd(s.LockedUntil)
+}
+
 var snapshotShowCommand = spec{name: "show", usage: "show the details of a snapshot", args: "DISK@NAME", flags: nodeFlags(), run: runSnapshotShow}
 
 func runSnapshotShow(c *call) error {
@@ -195,6 +218,7 @@ func runSnapshotShow(c *call) error {
 			"health", orDash(s.Health),
 			"builds on", orDash(s.Parent),
 			"created", fmt.Sprintf("%s (%s ago)", s.Created.Local().Format(time.RFC3339), age(s.Created)),
+			"locked", lockedText(s),
 			"labels", labelsText(s.Labels),
 			"same moment", spaced(with),
 			"clones", clonesOf(s))

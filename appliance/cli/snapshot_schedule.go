@@ -25,7 +25,10 @@ All disks get their snapshots at the same moment. The first ones are created imm
 The schedule keeps its newest snapshot and those that a --keep option selects. For
 example, --every 1h --keep-hourly 24 --keep-daily 7 keeps one snapshot for each of the
 last 24 hours and one for each of the last 7 days. It never deletes snapshots that you
-created yourself.`,
+created yourself.
+
+With --lock, nobody can delete a snapshot until it is that old. A change that weakens such
+a schedule, or deletes it, is reported immediately and takes effect after 24 hours.`,
 	flags: nodeFlags(
 		&cli.StringFlag{Name: "every", Usage: "`TIME` between two snapshots, such as 15m, 1h or 1d; at least 1m; with --at, the default is 1d", Value: "1h"},
 		&cli.StringFlag{Name: "at", Usage: "`TIME` of day of a snapshot, such as 02:00; the default is midnight"},
@@ -35,6 +38,7 @@ created yourself.`,
 		&cli.IntFlag{Name: "keep-daily", Usage: "keep one snapshot for each of the last `N` days"},
 		&cli.IntFlag{Name: "keep-weekly", Usage: "keep one snapshot for each of the last `N` weeks"},
 		&cli.IntFlag{Name: "keep-monthly", Usage: "keep one snapshot for each of the last `N` months"},
+		&cli.StringFlag{Name: "lock", Usage: "lock each snapshot for `TIME`, such as 2d"},
 	),
 	run: runScheduleSet,
 }
@@ -52,9 +56,15 @@ func runScheduleSet(c *call) error {
 	if keep == (api.Keep{}) {
 		return c.misuse("say which snapshots to keep", "add --keep-last, --keep-hourly, --keep-daily, --keep-weekly or --keep-monthly")
 	}
+	var lock uint64
+	if c.IsSet("lock") {
+		if lock, err = c.seconds("lock", time.Second, "12h or 2d"); err != nil {
+			return err
+		}
+	}
 	x, err := c.node().SetSchedule(c.ctx(), api.Schedule{Name: c.arg(0), Disks: config.Words(c.Args().Tail()...),
-		Every: every, At: c.String("at"), Zone: c.String("zone"), Keep: keep})
-	return c.line(x, err, "%s: %s every %s, keeps %s", x.Name, strings.Join(x.Disks, ","), intervalText(x), retentionText(x.Keep))
+		Every: every, At: c.String("at"), Zone: c.String("zone"), Keep: keep, Lock: lock})
+	return c.line(x, err, "%s: %s every %s, keeps %s", x.Name, strings.Join(x.Disks, ","), intervalText(x), retentionText(x.Keep)+lockText(x))
 }
 
 var scheduleListCommand = spec{name: "list", usage: "list the snapshot schedules",
@@ -67,19 +77,31 @@ func showSchedules(w io.Writer, list []api.Schedule) {
 		if x.Last != nil {
 			last = age(*x.Last)
 		}
-		rows[i] = []string{x.Name, intervalText(x), last, retentionText(x.Keep), strings.Join(x.Disks, " ")}
+		rows[i] = []string{x.Name, intervalText(x), last, retentionText(x.Keep) + lockText(x), strings.Join(x.Disks, " ")}
 	}
 	columns(w, []string{"name", ">every", ">last", "keeps", "disks"}, rows)
 	for _, x := range list {
 		if x.Error != "" {
 			fmt.Fprintln(w, "PROBLEM:", x.Error)
 		}
+		if x.Pending != nil {
+			fmt.Fprintln(w, pendingNote("schedule "+x.Name, x.Pending))
+		}
 	}
 }
 
 var scheduleDeleteCommand = spec{
-	name: "delete", usage: "delete a schedule", args: "NAME", description: `Its snapshots remain until you delete them.`,
+	name: "delete", usage: "delete a schedule", args: "NAME",
+	description: `Its snapshots remain until you delete them. A schedule that locks its snapshots
+continues for 24 hours.`,
 	flags: nodeFlags(), run: onName("deleted", (*api.Client).DeleteSchedule),
+}
+
+func lockText(x api.Schedule) string {
+	if x.Lock == 0 {
+		return ""
+	}
+	return ", locks for " + formatSeconds(x.Lock)
 }
 
 // intervalText says when a schedule creates snapshots, as in "24h at 02:00 Europe/Berlin".

@@ -66,6 +66,11 @@ var (
 	trashGaveWay   = declare("trash-gave-way", warning, onlyEvent)
 	trashShortened = declare("trash-shortened", warning, onlyEvent)
 
+	diskOverwritten = declare("disk-overwritten", critical, byEvent)
+	lockWeakening   = declare("lock-weakening", warning, byEvent)
+	lockedSpace     = declare("locked-space", warning, recorded)
+	autoLockIdle    = declare("auto-lock-idle", warning, recorded)
+
 	scrubDataLost     = declare("scrub-data-lost", critical, byEvent)
 	scrubCopiesDiffer = declare("scrub-copies-differ", critical, byEvent)
 	scrubRepairFailed = declare("scrub-repair-failed", warning, byEvent)

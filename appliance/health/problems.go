@@ -27,6 +27,8 @@ type Facts struct {
 	Notified []api.Notified
 	Bricks   []Brick
 
+	Stored func(placement.Family, placement.Epoch) uint64 // returns the size of an epoch; called only if a brick is filling up
+
 	Silent     []placement.NodeID // nodes that this node does not hear from
 	Superseded []string           // nodes that know a newer process with this node's identity
 	Removed    []string           // nodes that report that this node is not a member
@@ -67,6 +69,7 @@ func Problems(s *meta.State, f Facts) []api.Condition {
 	c.checkKeys()
 	c.checkSnapshots()
 	checkTrash(c)
+	checkLocks(c)
 	c.checkDrains()
 	c.checkVotes()
 	c.checkResync()

@@ -88,6 +88,9 @@ func (all snapshotSet) conversions(s *meta.State) (fixes []api.Fix) {
 // replication cannot continue without it, so the fix deletes the replication first.
 func (all snapshotSet) deletion(s *meta.State) api.Fix {
 	description, command := "if nobody needs "+phrase.Pick(len(all), "it, delete the snapshot", "them, delete the snapshots"), ""
+	if slices.ContainsFunc(all, (*meta.Snapshot).Locked) {
+		return look("locked snapshots can be deleted only after their locks have ended", "petal lock list")
+	}
 	var ended []*meta.Replication
 	for _, x := range all {
 		if r := s.Replication(x.Disk); s.Replicates(x) && !slices.Contains(ended, r) {

@@ -19,6 +19,7 @@ import (
 //	modelcluster_test.go   the two clusters, and the commands that are sent to them
 //	modelhost_test.go      operations of hosts
 //	modeldisks_test.go     operations on disks and snapshots
+//	modellocks_test.go     operations on locks
 //	modeltransfer_test.go  operations that move contents out of a cluster and into one
 //	modeltrash_test.go     operations on the trash
 //	modelbackup_test.go    backups
@@ -69,6 +70,7 @@ var modelOps = []modelOp{
 	{"snapshot rollback --keep-as", 2, opRollbackKeeping},
 	{"snapshot diff", 4, opDiff},
 	{"snapshot schedule", 0, opSchedule},
+	{"snapshot lock", 0, opLock},
 
 	{"trash restore of a deleted disk", 2, opRestoreDeleted},
 	{"trash restore after a rollback or shrink", 2, opRestoreEarlier},

@@ -22,6 +22,7 @@ type Source struct {
 	Status   func(context.Context) (api.Status, error)
 	Disks    func(context.Context) ([]api.Disk, error)
 	Trash    func(context.Context) (api.Trash, error)
+	Locks    func(context.Context) (api.Locks, error)
 	Sessions func() map[string]int // export.Exporter.SessionCounts
 	Notified func() []api.Notified // the last outcome for each receiver of notifications
 }
@@ -175,6 +176,8 @@ func (c nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	collectScrub(gauge, st.Scrub)
 	c.collectDisks(gauge)
 	collectTrash(c.Source, gauge, counter)
+	locks, _ := c.Locks(context.Background())
+	collectLocks(gauge, locks)
 	c.collectLimits(ch)
 }
 

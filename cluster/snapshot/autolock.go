@@ -31,7 +31,7 @@ func autoLockItems(m *Manager) (items []job.Item) {
 	for _, x := range meta.AutoLocks(s) {
 		d := s.DiskByID(x.Disk)
 		items = append(items, job.Item{
-			Subject: fmt.Sprintf("%x", d.ID), Name: "the automatic lock of disk " + d.Name, Lane: AutoLockJob, Version: d.Epoch,
+			Subject: fmt.Sprintf("%x", d.ID), Name: "the automatic lock of disk " + d.Name, Lane: AutoLockJob, Version: d.Epoch, Idle: d.Trash != nil,
 			Run: func(t *job.Task) error {
 				return explain("the overwritten data could not be measured", examine(m, t, x.Disk))
 			},

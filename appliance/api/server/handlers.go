@@ -94,6 +94,11 @@ type (
 		Name     string `path:"name"`
 		Snapshot string `path:"snapshot" scope:"-"`
 	}
+	byLock struct {
+		Name     string `path:"name"`
+		Snapshot string `path:"snapshot" scope:"-"`
+		Body     api.Lock
+	}
 	byLUN struct {
 		Name  string `path:"name"`
 		LUN   uint16 `path:"lun" maximum:"255"`

@@ -24,7 +24,7 @@ func routes(s api.Service) []route {
 	return slices.Concat(diskRoutes(s), snapshotRoutes(s), targetRoutes(s), hostRoutes(s), nodeRoutes(s), clusterRoutes(s),
 		optional(s, contentsRoutes), optional(s, replicationRoutes), optional(s, monitorRoutes), optional(s, syncRoutes),
 		optional(s, jobRoutes), optional(s, conditionRoutes), optional(s, doctorRoutes),
-		optional(s, trashRoutes), optional(s, backupRoutes))
+		optional(s, trashRoutes), optional(s, lockRoutes), optional(s, backupRoutes))
 }
 
 // optional returns the routes of the interface S, or none if s does not implement it.
@@ -213,6 +213,19 @@ func replicationRoutes(s api.ReplicationService) []route {
 		{viewer, orReplica(ofDisk), "GET /v1/disks/{name}/reached", "show reached", result(func(ctx context.Context, in *byReached) (api.Offset, error) {
 			return s.Reached(ctx, in.Name, in.Reached)
 		})},
+	}
+}
+
+func lockRoutes(s api.LockService) []route {
+	return []route{
+		{viewer, ofNames, "GET /v1/locks", "list locks", plain(s.Locks)},
+		{admin, wholeCluster, "PUT /v1/locks/limit", "set lock limit", bodyAction(s.SetLockLimit)},
+		{operator, ofDisk, "PUT /v1/disks/{name}/snapshots/{snapshot}/lock", "lock snapshot",
+			result(func(ctx context.Context, in *byLock) (api.Snapshot, error) {
+				return s.LockSnapshot(ctx, in.Name, in.Snapshot, in.Body)
+			})},
+		{operator, ofDisk, "PUT /v1/disks/{name}/auto-lock", "set automatic lock", nameBody(s.SetAutoLock)},
+		{operator, ofDisk, "POST /v1/disks/{name}/auto-lock/dismiss", "dismiss alarm", nameBody(s.DismissAlarm)},
 	}
 }
 

@@ -1,0 +1,150 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"petal/appliance/api"
+	"petal/appliance/api/server"
+	"petal/appliance/apierr"
+	"petal/appliance/health"
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/cluster/phrase"
+	"petal/cluster/snapshot"
+)
+
+// locks sets and describes the locks of snapshots. Package meta enforces them.
+type locks struct{ *core }
+
+func (a locks) Locks(ctx context.Context) (api.Locks, error) {
+	s, stored, ids := a.node.State(), a.stored(ctx, 0), map[meta.ID]bool{}
+	for _, x := range meta.AllLockedSnapshots(s) {
+		ids[x.Disk] = true
+	}
+	for _, x := range meta.AutoLocks(s) {
+		ids[x.Disk] = true
+	}
+	out := api.Locks{Limit: uint64(meta.LockLimit(s) / time.Second), Disks: []api.DiskLocks{}}
+	for id := range ids {
+		out.Disks = append(out.Disks, describeLocks(s, s.DiskByID(id), stored, a.node.Now()))
+	}
+	slices.SortFunc(out.Disks, func(a, b api.DiskLocks) int { return strings.Compare(a.Disk, b.Disk) })
+	return out, nil
+}
+
+func describeLocks(s *meta.State, d *meta.Disk, stored epochSizes, now time.Time) api.DiskLocks {
+	locked := meta.LockedSnapshots(s, d.ID)
+	out := api.DiskLocks{Disk: d.Name, Snapshots: len(locked), Bytes: health.KeptBytes(s, locked, stored)}
+	if len(locked) > 0 {
+		out.Until = new(meta.LocksEnd(s, d.ID, now))
+	}
+	if x := meta.AutoLockOf(s, d.ID); x != nil {
+		history := snapshot.DecodeHistory(x.History)
+		latest := history.Latest(x.Examined)
+		out.Auto = &api.AutoLock{For: uint64(x.For / time.Second), Learning: history.Learning(),
+			Rewritten: float64(slices.Max(latest[:])) / 1000, Alarm: x.Alarm}
+		if !x.Due.IsZero() {
+			out.Auto.Pending = &api.PendingLock{Change: "it will " + x.Weakening(), At: x.Due.Expected(s, now)}
+		}
+	}
+	return out
+}
+
+func (a locks) locksOf(ctx context.Context, disk string) (api.DiskLocks, error) {
+	s := a.node.State()
+	d := s.Disk(disk)
+	if d == nil {
+		return api.DiskLocks{}, apierr.NoDisk(disk)
+	}
+	return describeLocks(s, d, a.stored(ctx, d.Family), a.node.Now()), nil
+}
+
+func (a locks) LockSnapshot(ctx context.Context, disk, name string, l api.Lock) (api.Snapshot, error) {
+	err := a.node.Submit(ctx, &metapb.LockSnapshot{Disk: disk, Name: name, ForS: l.For})
+	if err := a.commit(ctx, err, "snapshot locked", "disk", disk, "name", name, "seconds", l.For); err != nil {
+		return api.Snapshot{}, err
+	}
+	return a.api.Snapshot(ctx, disk, name)
+}
+
+func (a locks) SetLockLimit(ctx context.Context, l api.Lock) error {
+	return a.commit(ctx, a.node.Submit(ctx, &metapb.SetLockLimit{LimitS: l.For}), "limit of locks set", "seconds", l.For)
+}
+
+func (a locks) SetAutoLock(ctx context.Context, disk string, l api.Lock) (api.DiskLocks, error) {
+	err := a.node.Submit(ctx, &metapb.SetAutoLock{Disk: disk, ForS: l.For})
+	if err := a.commit(ctx, err, "automatic lock set", "disk", disk, "seconds", l.For); err != nil {
+		return api.DiskLocks{}, err
+	}
+	if s := a.node.State(); l.For > 0 && s.Disk(disk) != nil {
+		if c, idle := health.IdleAutoLock(s, s.Disk(disk), a.node.Now()); idle {
+			api.Warn(ctx, c.String())
+		}
+	}
+	return a.locksOf(ctx, disk)
+}
+
+func (a locks) DismissAlarm(ctx context.Context, disk string, in api.DismissAlarm) (api.DiskLocks, error) {
+	s := a.node.State()
+	d := s.Disk(disk)
+	if d == nil {
+		return api.DiskLocks{}, apierr.NoDisk(disk)
+	}
+	x := meta.AutoLockOf(s, d.ID)
+	if x == nil {
+		return api.DiskLocks{}, apierr.NotFound("automatic lock of disk", disk, "petal lock list")
+	}
+	cmd := &metapb.RecordRewrites{Disk: d.ID[:], Revision: x.Revision, History: x.History, Dismiss: true}
+	if in.Forget {
+		cmd.History = snapshot.DecodeHistory(x.History).Forget().Encode()
+	}
+	if err := a.commit(ctx, a.node.Submit(ctx, cmd), "alarm dismissed", "disk", disk, "forget", in.Forget); err != nil {
+		return api.DiskLocks{}, err
+	}
+	return a.locksOf(ctx, disk)
+}
+
+// pendingChange returns the pending change of the named schedule, or nil.
+func pendingChange(s *meta.State, name string, now time.Time) *api.PendingLock {
+	x := meta.PendingScheduleOf(s, name)
+	if x == nil {
+		return nil
+	}
+	return &api.PendingLock{Change: "it will " + x.Weakening(s), At: x.Due.Expected(s, now)}
+}
+
+// warnPending warns the caller if a change of the named schedule has not taken effect yet.
+func warnPending(ctx context.Context, s *meta.State, name string, now time.Time) {
+	if x := pendingChange(s, name, now); x != nil {
+		api.Warn(ctx, fmt.Sprintf("schedule %s locks its snapshots, so it stays unchanged until %s; then %s",
+			name, x.At.Local().Format(time.DateTime), x.Change))
+	}
+}
+
+// checkMayLoseData refuses a request to give up data if it comes with a token and the cluster is waiting for data of a
+// locked snapshot. A stolen token could otherwise destroy the snapshot while a node restarts. The request is allowed on
+// the admin socket, because it is the only way to bring the disks back into service after a real loss.
+func checkMayLoseData(ctx context.Context, s *meta.State) error {
+	if server.CallerOf(ctx).Role != api.Admin { // the admin socket has a separate role
+		return nil
+	}
+	awaited := map[uint32]bool{}
+	for _, id := range s.Links() {
+		awaited[id.GMap] = awaited[id.GMap] || len(meta.AwaitedBy(s, id)) > 0
+	}
+	var disks []string
+	for _, x := range meta.AllLockedSnapshots(s) {
+		if awaited[s.Family(x.Family).GMap] {
+			disks = append(disks, s.DiskByID(x.Disk).Name)
+		}
+	}
+	if disks = slices.Compact(disks); len(disks) == 0 {
+		return nil
+	}
+	return &api.Error{Kind: api.Forbidden, Message: "an access token cannot give up data that locked snapshots of " + phrase.Named("disk", disks) + " may need",
+		Advice: "bring the missing nodes or drives back; if they are permanently lost, run this command as root on a node"}
+}
