@@ -57,3 +57,37 @@ func TestLate(t *testing.T) {
 		t.Errorf("a node that has just started reports more than the replication: %q", got)
 	}
 }
+
+// TestBackupLate checks when a backup counts as late, before and after the first one.
+func TestBackupLate(t *testing.T) {
+	node, ctx := loneNode(t), t.Context()
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	d, err := node.CreateDisk(ctx, cluster.DiskSpec{Name: "data", Size: 1 << 20, BlockSize: 512})
+	must(err)
+	store := &meta.BackupStore{Name: "far", URL: "/b", Recipients: []string{"age1"}, Secrets: []byte{1}}
+	plan := &meta.BackupPlan{Schedule: &meta.Schedule{Disks: []meta.ID{d.ID}, Every: 2 * time.Hour}, Store: "far", KeepFor: time.Hour}
+	must(node.Submit(ctx, store.Command(nil)))
+	must(node.Submit(ctx, plan.Command()))
+	lateAfter := func(hours time.Duration, want bool) {
+		t.Helper()
+		at := time.Now().Add(hours * time.Hour)
+		got := strings.Join(problemsAt(node.State(), at, at), "\n")
+		if strings.Contains(got, "[backup-late] disk data is not backed up to store far in time") != want {
+			t.Errorf("after %d hours, want late = %v: %q", hours, want, got)
+		}
+	}
+	lateAfter(23, false)
+	lateAfter(25, true)
+
+	s, err := node.Snapshots().Take(ctx, []cluster.CutDisk{{Disk: "data", Snapshot: "sent"}}, nil)
+	must(err)
+	must(node.Submit(ctx, plan.Note(meta.Replicated{Sent: s.Snapshot(d.ID, "sent").Cut, SentAt: time.Now()}, meta.BackupResult{})))
+	lateAfter(2, false)
+	lateAfter(4, true)
+	lateAfter(-4, true) // the clock was set back
+}

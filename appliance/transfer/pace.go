@@ -37,9 +37,11 @@ func (p pace) after(load api.Load) pace {
 	slowed := func(now, usual api.Flow) bool {
 		return min(now.IOPS, usual.IOPS) >= quietIOPS/2 && now.P99 > toleratedRise*usual.P99
 	}
-	switch {
-	case load.Read.IOPS+load.Write.IOPS < quietIOPS && (!p.running || p.samples == 0):
+	switch quiet := load.Read.IOPS+load.Write.IOPS < quietIOPS; {
+	case quiet && (!p.running || p.samples == 0):
 		return pace{running: true}
+	case quiet: // a sample without the backup shows whether the hosts have stopped, or the backup has starved them
+		return pace{gap: min(max(2*p.gap, shortestGap), longestGap), samples: p.samples}
 	case p.samples == 0 && p.running: // hosts have become active
 		return pace{}
 	case p.samples == 0:

@@ -28,6 +28,9 @@ func TestPace(t *testing.T) {
 	if _, reads := run(0, time.Hour); reads < 990 {
 		t.Errorf("without hosts, a backup makes only %.0f reads per second", reads)
 	}
+	if p := (pace{}).after(api.Load{Read: api.Flow{IOPS: 5000}}).after(api.Load{}).after(api.Load{}); p != (pace{running: true}) {
+		t.Errorf("two samples after the hosts have stopped, the pace is %+v", p)
+	}
 	if _, reads := run(5000, 0); reads < 850 {
 		t.Errorf("a backup that hosts do not notice makes only %.0f reads per second", reads)
 	}
