@@ -23,12 +23,17 @@ type RunningNode struct {
 // the mount point once the node sees it. It never erases anything, and continues where an earlier call was
 // interrupted. The drive is encrypted if the node has a key, or if a source for a new key is given. MountDrive needs root.
 func (m *Machine) MountDrive(ctx context.Context, name string, source KeySource, node RunningNode, progress func(string)) (string, error) {
+	unlock, err := lockMachine(m)
+	if err != nil {
+		return "", err
+	}
+	defer unlock()
 	d, err := m.oneDevice(ctx, name)
 	if err != nil {
 		return "", err
 	}
 	switch {
-	case d.brick() != nil || d.volume(unfinishedLabel) != nil || d.user() != "": // planDrives handles these cases
+	case d.brick() != nil || d.unfinished() != nil || d.user() != "": // planDrives handles these cases
 	case !d.empty():
 		return "", config.WithHint(fmt.Errorf("%s is not empty: %s", d, d.contents()),
 			"choose another drive; if the contents of this one are not needed, erase it with `wipefs --all "+d.Path+"`")
@@ -46,7 +51,7 @@ func (m *Machine) MountDrive(ctx context.Context, name string, source KeySource,
 		f.bricks = append(f.bricks, config.Brick{Path: path})
 	}
 	e := Encryption{Source: source}
-	if err := m.inspectKey(f, e); err != nil {
+	if err := keysOf(m).inspectKey(f, e); err != nil {
 		return "", err
 	}
 	if f.key != nil {
@@ -56,7 +61,7 @@ func (m *Machine) MountDrive(ctx context.Context, name string, source KeySource,
 		}
 		e.Source = ""
 	}
-	if !f.encrypts && d.volume(unfinishedLabel) != nil {
+	if !f.encrypts && d.unfinished() != nil {
 		return "", config.WithHint(fmt.Errorf("%s is not empty: %s", d, d.contents()), "add --encrypt, or run `petal brick erase "+d.Path+"`")
 	}
 	steps, places, err := planDrives(f, []string{name})

@@ -162,7 +162,8 @@ func planFileSystem(f *facts, d *device, name, table string) (fs *signature, ste
 			"add --encrypt with the source of its key; if its data is not needed, use `petal brick erase "+d.Path+"`")
 	case fs.encrypted() && d.mapping() == nil:
 		open := openVolume(d.Path, fs.source())
-		open.description, open.hint = "unlock "+d.String(), "if the drive comes from another node and its data is not needed, use `petal brick erase "+d.Path+"`"
+		open.description = "unlock " + d.String()
+		open.hint = "if the drive comes from another node and its data is not needed, use `petal brick erase " + d.Path + "`"
 		return fs, append([]step{open}, storeToken(d.Path)...), nil
 	case !fs.encrypted() && f.encrypts && !f.adopts && !f.hasBrick(mountPoint(table, fs.source())):
 		return nil, nil, config.WithHint(fmt.Errorf("%s holds a brick that is not encrypted", d),
@@ -170,7 +171,7 @@ func planFileSystem(f *facts, d *device, name, table string) (fs *signature, ste
 	default:
 		return fs, nil, nil
 	}
-	if unfinished := f.encrypts && d.volume(unfinishedLabel) != nil && d.mountedAt() == ""; !unfinished {
+	if unfinished := f.encrypts && d.unfinished() != nil && d.mountedAt() == ""; !unfinished {
 		if use := d.user(); use != "" {
 			return nil, nil, config.WithHint(fmt.Errorf("%s is in use: %s", d, use), "choose another drive")
 		}

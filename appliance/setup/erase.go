@@ -16,14 +16,14 @@ import (
 // is in use, or whose brick the node still has. Before it changes anything, it calls confirm with the descriptions of
 // its steps. It continues where an earlier call was interrupted, and needs root.
 func (m *Machine) EraseDrive(ctx context.Context, name string, confirm func(steps []string) error, progress func(string)) error {
-	shown, err := m.inspectAndPlanErase(ctx, name)
+	shown, err := inspectAndPlanErase(ctx, m, name)
 	if err == nil {
 		err = confirm(descriptions(shown))
 	}
 	if err != nil {
 		return err
 	}
-	steps, err := m.inspectAndPlanErase(ctx, name) // the drive may have come into use in the meantime
+	steps, err := inspectAndPlanErase(ctx, m, name) // the drive may have come into use in the meantime
 	if err != nil {
 		return err
 	}
@@ -36,7 +36,7 @@ func (m *Machine) EraseDrive(ctx context.Context, name string, confirm func(step
 	return nil
 }
 
-func (m *Machine) inspectAndPlanErase(ctx context.Context, name string) ([]step, error) {
+func inspectAndPlanErase(ctx context.Context, m *Machine, name string) ([]step, error) {
 	d, err := m.oneDevice(ctx, name)
 	if err != nil {
 		return nil, err
@@ -68,8 +68,8 @@ func (m *Machine) inspectAndPlanErase(ctx context.Context, name string) ([]step,
 		}
 	}
 	steps, err := planErase(f, d, bricks)
-	if err == nil && cmp.Or(d.brick(), d.volume(unfinishedLabel)).encrypted() {
-		err = m.require(cryptsetup)
+	if err == nil && cmp.Or(d.brick(), d.unfinished()).encrypted() {
+		err = sourcesOf(m).require(cryptsetup)
 	}
 	return steps, err
 }
@@ -79,7 +79,7 @@ func planErase(f *facts, d *device, bricks []string) (steps []step, err error) {
 	refuse := func(kind api.Kind, problem, advice string) ([]step, error) {
 		return nil, &api.Error{Kind: kind, Message: fmt.Sprintf("%s %s", d, problem), Advice: advice}
 	}
-	fs := cmp.Or(d.brick(), d.volume(unfinishedLabel))
+	fs := cmp.Or(d.brick(), d.unfinished())
 	switch {
 	case fs != nil:
 	case d.user() != "":

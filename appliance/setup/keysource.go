@@ -84,13 +84,18 @@ func (s KeySource) tools() []tool {
 	return []tool{cryptsetup}
 }
 
+// sourceClient checks the sources of keys, and uses them on a machine.
+type sourceClient struct{ *Machine }
+
+func sourcesOf(m *Machine) sourceClient { return sourceClient{m} }
+
 // require returns an error that names the packages to install if some of the tools are missing.
-func (m *Machine) require(tools ...tool) error {
+func (c sourceClient) require(tools ...tool) error {
 	var programs, debs, rpms []string
 search:
 	for _, t := range tools {
 		for _, dir := range filepath.SplitList(os.Getenv("PATH")) {
-			if m.exists(filepath.Join(dir, t.program)) {
+			if c.exists(filepath.Join(dir, t.program)) {
 				continue search
 			}
 		}
@@ -104,15 +109,15 @@ search:
 }
 
 // checkSource refuses a new source that would not work at the next boot, or that is unsafe.
-func (m *Machine) checkSource(s KeySource) error {
-	if err := m.require(s.tools()...); err != nil || s.usesClevis() {
+func (c sourceClient) checkSource(s KeySource) error {
+	if err := c.require(s.tools()...); err != nil || s.usesClevis() {
 		return err
 	}
 	kind, path := s.split()
 	if within(resolved(path), append([]string{resolved(config.DefaultDir)}, tempDirs...)) {
 		return config.WithHint(fmt.Errorf("%s is in a temporary directory or among the node's data", path), "move it to a permanent place")
 	}
-	info, err := os.Stat(m.root + path)
+	info, err := os.Stat(c.root + path)
 	switch {
 	case err != nil && kind == "file":
 		return config.WithHint(err, "mount the device that holds the key, or create a key: (umask 077; head -c 64 /dev/urandom >FILE)")
@@ -125,10 +130,10 @@ func (m *Machine) checkSource(s KeySource) error {
 }
 
 // wrap encrypts a node key, so that only unwrap with the same source can decrypt it.
-func (m *Machine) wrap(ctx context.Context, s KeySource, key NodeKey) (string, error) {
+func (c sourceClient) wrap(ctx context.Context, s KeySource, key NodeKey) (string, error) {
 	switch kind, value := s.split(); kind {
 	case "tpm":
-		return m.askSource(ctx, string(key), "clevis", "encrypt", "tpm2", "{}")
+		return c.askSource(ctx, string(key), "clevis", "encrypt", "tpm2", "{}")
 	case "tang":
 		address, thumbprint, _ := strings.Cut(value, "#")
 		settings, err := json.Marshal(map[string]string{"url": strings.TrimRight(address, "/"), "thp": thumbprint})
@@ -139,9 +144,9 @@ func (m *Machine) wrap(ctx context.Context, s KeySource, key NodeKey) (string, e
 		if err != nil {
 			return "", err
 		}
-		return m.askSource(ctx, string(key), words...)
+		return c.askSource(ctx, string(key), words...)
 	}
-	aead, err := m.cipherOf(ctx, s)
+	aead, err := c.cipherOf(ctx, s)
 	if err != nil {
 		return "", err
 	}
@@ -149,12 +154,12 @@ func (m *Machine) wrap(ctx context.Context, s KeySource, key NodeKey) (string, e
 }
 
 // unwrap is the inverse of wrap.
-func (m *Machine) unwrap(ctx context.Context, s KeySource, wrapped string) (NodeKey, error) {
+func (c sourceClient) unwrap(ctx context.Context, s KeySource, wrapped string) (NodeKey, error) {
 	if s.usesClevis() {
-		key, err := m.askSource(ctx, wrapped, "clevis", "decrypt")
+		key, err := c.askSource(ctx, wrapped, "clevis", "decrypt")
 		return NodeKey(key), err
 	}
-	aead, err := m.cipherOf(ctx, s)
+	aead, err := c.cipherOf(ctx, s)
 	if err != nil {
 		return "", err
 	}
@@ -167,13 +172,13 @@ func (m *Machine) unwrap(ctx context.Context, s KeySource, wrapped string) (Node
 }
 
 // cipherOf derives a cipher from the contents of a key file or the output of a key program.
-func (m *Machine) cipherOf(ctx context.Context, s KeySource) (cipher.AEAD, error) {
+func (c sourceClient) cipherOf(ctx context.Context, s KeySource) (cipher.AEAD, error) {
 	kind, path := s.split()
 	words := []string{path}
 	if kind == "file" { // a separate process reads the file, so that the timeout applies
 		words = []string{"head", "-c", fmt.Sprint(maxKeyMaterial + 1), path}
 	}
-	text, err := m.askSource(ctx, "", words...)
+	text, err := c.askSource(ctx, "", words...)
 	if err != nil {
 		return nil, err
 	}
@@ -193,10 +198,10 @@ func (m *Machine) cipherOf(ctx context.Context, s KeySource) (cipher.AEAD, error
 }
 
 // askSource runs a program that talks to a source, for at most sourceTimeout.
-func (m *Machine) askSource(ctx context.Context, input string, words ...string) (string, error) {
+func (c sourceClient) askSource(ctx context.Context, input string, words ...string) (string, error) {
 	limited, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
-	output, err := m.run(limited, input, words...)
+	output, err := c.run(limited, input, words...)
 	if err != nil && limited.Err() != nil && ctx.Err() == nil {
 		err = fmt.Errorf("no response within %v", sourceTimeout)
 	}

@@ -37,6 +37,15 @@ func (d *device) volume(label string) *signature {
 	return nil
 }
 
+// unfinished returns the signature of a volume whose creation was interrupted, or nil. It returns nil if the device has
+// other signatures too, because some formats, such as md RAID, can leave an old LUKS header in place.
+func (d *device) unfinished() *signature {
+	if slices.ContainsFunc(d.signatures, func(s signature) bool { return !s.encrypted() }) {
+		return nil
+	}
+	return d.volume(unfinishedLabel)
+}
+
 // mapping returns the decrypted device that petal has opened on d, or nil.
 func (d *device) mapping() *device {
 	if len(d.Children) == 1 && strings.HasPrefix(d.Children[0].Path, mapperPrefix) {

@@ -86,7 +86,7 @@ func (m *Machine) inspect(ctx context.Context, o *Options) (*facts, error) {
 		return nil, err
 	}
 	f.systemd, f.kept = m.exists("/run/systemd/system"), m.exists(keptConfig)
-	if err := m.inspectKey(f, o.Encryption); err != nil {
+	if err := keysOf(m).inspectKey(f, o.Encryption); err != nil {
 		return nil, err
 	}
 	if conf, err := config.Parse(config.DefaultFile, f.config); err == nil {
@@ -258,9 +258,11 @@ func (m *Machine) exists(path string) bool {
 	return err == nil
 }
 
-func (m *Machine) onSystemDisk(dir string) bool {
-	var root, st syscall.Stat_t
-	return syscall.Stat(m.root+"/", &root) == nil && syscall.Stat(m.root+dir, &st) == nil && st.Dev == root.Dev
+func (m *Machine) onSystemDisk(dir string) bool { return m.sameFileSystem("/", dir) }
+
+func (m *Machine) sameFileSystem(a, b string) bool {
+	var x, y syscall.Stat_t
+	return syscall.Stat(m.root+a, &x) == nil && syscall.Stat(m.root+b, &y) == nil && x.Dev == y.Dev
 }
 
 // RealPath resolves symbolic links such as those below /dev/disk. It returns a serial number unchanged.

@@ -91,12 +91,17 @@ func parseWrappedKey(text string) (*wrappedKey, error) {
 	return &w, nil
 }
 
+// keyStore finds, creates and stores the node key of a machine.
+type keyStore struct{ *Machine }
+
+func keysOf(m *Machine) keyStore { return keyStore{m} }
+
 // storedKey reads keyFile. It returns nil if the node is not encrypted.
-func (m *Machine) storedKey() (*wrappedKey, error) {
-	if !m.exists(keyFile) {
+func (k keyStore) storedKey() (*wrappedKey, error) {
+	if !k.exists(keyFile) {
 		return nil, nil
 	}
-	text, err := m.readFile(keyFile)
+	text, err := k.readFile(keyFile)
 	if err != nil {
 		return nil, err
 	}
@@ -110,8 +115,8 @@ func (m *Machine) storedKey() (*wrappedKey, error) {
 
 // fetch asks a source to unwrap the key. The source is a separate argument because a token on a drive must not choose
 // a program for root to run.
-func (m *Machine) fetch(ctx context.Context, source KeySource, w *wrappedKey) (NodeKey, error) {
-	key, err := m.unwrap(ctx, source, w.Wrapped)
+func (k keyStore) fetch(ctx context.Context, source KeySource, w *wrappedKey) (NodeKey, error) {
+	key, err := sourcesOf(k.Machine).unwrap(ctx, source, w.Wrapped)
 	if err == nil && key.fingerprint() != w.Fingerprint {
 		err = errors.New("it has returned a wrong key")
 	}
@@ -123,23 +128,23 @@ func (m *Machine) fetch(ctx context.Context, source KeySource, w *wrappedKey) (N
 }
 
 // obtain returns the key that w wraps: the recovery key if one is given, or the copy in memory, or else the key from the source.
-func (m *Machine) obtain(ctx context.Context, w *wrappedKey, recovery NodeKey) (NodeKey, error) {
+func (k keyStore) obtain(ctx context.Context, w *wrappedKey, recovery NodeKey) (NodeKey, error) {
 	if recovery != "" && recovery.fingerprint() != w.Fingerprint {
 		return "", config.WithHint(errors.New("that is not the recovery key of this node"), "check for a typing error; each node has a different key")
 	}
-	loaded, _ := m.readFile(credentialFile) // the source replaces an unreadable copy
+	loaded, _ := k.readFile(credentialFile) // the source replaces an unreadable copy
 	if key := cmp.Or(recovery, NodeKey(loaded)); key.fingerprint() == w.Fingerprint {
 		return key, nil
 	}
-	return m.fetch(ctx, w.Source, w)
+	return k.fetch(ctx, w.Source, w)
 }
 
 // writeSecret replaces a file that only root may read, atomically and durably.
-func (m *Machine) writeSecret(ctx context.Context, path, text string) error {
-	if old, err := m.readFile(path); err == nil && old == text {
+func (k keyStore) writeSecret(ctx context.Context, path, text string) error {
+	if old, err := k.readFile(path); err == nil && old == text {
 		return nil
 	}
-	return m.runSteps(ctx, []step{
+	return k.runSteps(ctx, []step{
 		{run: []string{"install", "-D", "-m", "600", "/dev/stdin", path + ".new"}, input: text},
 		{run: []string{"sync", path + ".new"}},
 		{run: []string{"mv", "-f", path + ".new", path}},
@@ -155,11 +160,11 @@ type Encryption struct {
 }
 
 // inspectKey adds the facts about encryption, and refuses options that cannot work on this machine.
-func (m *Machine) inspectKey(f *facts, e Encryption) (err error) {
-	if f.key, err = m.storedKey(); err != nil {
+func (k keyStore) inspectKey(f *facts, e Encryption) (err error) {
+	if f.key, err = k.storedKey(); err != nil {
 		return err
 	}
-	loaded, _ := m.readFile(loadedFile) // a stopped service has no such file
+	loaded, _ := k.readFile(loadedFile) // a stopped service has no such file
 	f.keyLoaded = f.key != nil && NodeKey(loaded).fingerprint() == f.key.Fingerprint
 	switch f.encrypts = f.key != nil || e.Source != ""; {
 	case !f.encrypts && e.RecoveryKey != "":
@@ -170,9 +175,9 @@ func (m *Machine) inspectKey(f *facts, e Encryption) (err error) {
 		return config.WithHint(errors.New("encryption needs systemd, which unlocks the node at boot"),
 			"without systemd, encrypt and mount the drives yourself, and name their directories")
 	case e.Source != "":
-		return m.checkSource(e.Source)
+		return sourcesOf(k.Machine).checkSource(e.Source)
 	}
-	return m.require(cryptsetup)
+	return sourcesOf(k.Machine).require(cryptsetup)
 }
 
 // planKey returns the steps that put the node key into keyFile and credentialFile, where the later steps find it.
@@ -193,8 +198,15 @@ func planKey(f *facts, e Encryption, names []string) []step {
 			drives = append(drives, d.Path)
 		}
 	}
+	source := e.Source
+	if source == "" && f.key != nil {
+		source = f.key.Source
+	}
 	steps := []step{{call: func(ctx context.Context, m *Machine, say func(string)) error {
-		return m.provideKey(ctx, f, e, drives, say)
+		if err := sourcesOf(m).checkKeyFileApart(ctx, source, slices.Concat(own, names)); err != nil {
+			return err
+		}
+		return keysOf(m).provideKey(ctx, f, e, drives, say)
 	}}}
 	switch {
 	case e.Source == "":
@@ -214,8 +226,8 @@ func planKey(f *facts, e Encryption, names []string) []step {
 
 // provideKey finds or creates the node key, and stores it. Nothing depends on a new key until the source has proved
 // that it can unwrap the key, and the user has seen the recovery key.
-func (m *Machine) provideKey(ctx context.Context, f *facts, e Encryption, drives []string, say func(string)) error {
-	key, err := m.existingKey(ctx, f, e, drives)
+func (k keyStore) provideKey(ctx context.Context, f *facts, e Encryption, drives []string, say func(string)) error {
+	key, err := k.existingKey(ctx, f, e, drives)
 	if err != nil {
 		return err
 	}
@@ -225,54 +237,52 @@ func (m *Machine) provideKey(ctx context.Context, f *facts, e Encryption, drives
 			key = newNodeKey()
 		}
 		w := &wrappedKey{Type: "petal", Keyslots: []string{}, Source: e.Source, Fingerprint: key.fingerprint()}
-		if w.Wrapped, err = m.wrap(ctx, e.Source, key); err == nil {
-			_, err = m.fetch(ctx, e.Source, w)
+		if w.Wrapped, err = sourcesOf(k.Machine).wrap(ctx, e.Source, key); err == nil {
+			_, err = k.fetch(ctx, e.Source, w)
 		}
 		if err != nil {
 			return config.WithHint(fmt.Errorf("%s cannot protect the node's key: %w", e.Source, err), "make that source work, or choose another")
 		}
-		if kind, path := e.Source.split(); kind == "file" && m.onSystemDisk(path) {
-			say("warning: " + path + " is on the system drive; anyone who has that drive has the node's keys, unless it is encrypted too")
-		}
+		sourcesOf(k.Machine).warnOfKeyFile(e.Source, say)
 		if fresh {
 			say(fmt.Sprintf("the recovery key of this node is\n\n    %s\n\nStore it in a safe place away from this machine; it is not shown again.\n"+
 				"If %s is lost, only this key opens the node's drives.\n", key, e.Source))
 		}
 		text, err := json.Marshal(w)
 		if err == nil {
-			err = m.writeSecret(ctx, keyFile, string(text)+"\n")
+			err = k.writeSecret(ctx, keyFile, string(text)+"\n")
 		}
 		if err != nil {
 			return err
 		}
 	}
-	return m.writeSecret(ctx, credentialFile, string(key))
+	return k.writeSecret(ctx, credentialFile, string(key))
 }
 
 // existingKey returns the key that the node or its encrypted drives already have, or "" if there is none. It returns an
 // error if there is a key that it cannot get, because a new key would not open anything.
-func (m *Machine) existingKey(ctx context.Context, f *facts, e Encryption, drives []string) (key NodeKey, err error) {
+func (k keyStore) existingKey(ctx context.Context, f *facts, e Encryption, drives []string) (key NodeKey, err error) {
 	if f.key != nil {
-		key, err = m.obtain(ctx, f.key, e.RecoveryKey)
+		key, err = k.obtain(ctx, f.key, e.RecoveryKey)
 		if err != nil && e.RecoveryKey == "" && e.Source != "" && e.Source != f.key.Source { // the key file or program may have moved
-			if moved, again := m.fetch(ctx, e.Source, f.key); again == nil {
+			if moved, again := k.fetch(ctx, e.Source, f.key); again == nil {
 				return moved, nil
 			}
 		}
 		return key, err
 	}
-	loaded, err := m.readFile(credentialFile)
+	loaded, err := k.readFile(credentialFile)
 	if err != nil {
 		return "", err
 	}
 	key = cmp.Or(e.RecoveryKey, NodeKey(loaded))
 	for _, path := range drives {
 		if key == "" {
-			if key, err = m.keyFromToken(ctx, e.Source, path); err != nil {
+			if key, err = k.keyFromToken(ctx, e.Source, path); err != nil {
 				continue // another drive may have an intact token
 			}
 		}
-		if _, err := m.run(ctx, string(key), "cryptsetup", "open", "--test-passphrase", "--key-file", "-", path); err != nil {
+		if _, err := k.run(ctx, string(key), "cryptsetup", "open", "--test-passphrase", "--key-file", "-", path); err != nil {
 			return "", config.WithHint(fmt.Errorf("the key does not open %s: %w", path, err), "check the recovery key, and name only drives of one node")
 		}
 	}
@@ -283,26 +293,42 @@ func (m *Machine) existingKey(ctx context.Context, f *facts, e Encryption, drive
 		return "", config.WithHint(fmt.Errorf("%s lists encrypted drives, but their key is not on this machine", fstab),
 			"connect one of these drives, or add `--recovery-key -` and enter the node's recovery key")
 	}
-	return key, m.checkOpensNode(key)
+	opens, err := k.opensNode(key)
+	if err == nil && !opens && len(drives) == 0 && key != NodeKey(loaded) {
+		// After a typing error, the user's copy of the recovery key would not open the drives that are encrypted later.
+		err = config.WithHint(errors.New("the recovery key cannot be checked, because setup has found nothing that is encrypted with it"),
+			"connect one of the node's encrypted drives, and name it with --disk; if none is left, leave --recovery-key out to get a new key")
+	}
+	return key, err
 }
 
-// checkOpensNode returns an error if the node's own keys are wrapped, and the given key, which may be empty, does not unwrap them.
-func (m *Machine) checkOpensNode(key NodeKey) error {
-	stored, err := m.readFile(config.DefaultDir + "/seal.key")
+// opensNode reports whether the node's own keys are wrapped with the given key, which may be empty. It returns an error
+// if they are wrapped with another key.
+func (k keyStore) opensNode(key NodeKey) (bool, error) {
+	text, err := k.readFile(config.DefaultFile)
 	if err != nil {
-		return err
+		return false, err
+	}
+	dir := config.DefaultDir
+	if conf, err := config.Parse(config.DefaultFile, text); err == nil {
+		dir = conf.Node.Dir
+	}
+	stored, err := k.readFile(dir + "/seal.key")
+	if err != nil {
+		return false, err
 	}
 	wrapping, _ := credential.New([]byte(key)) // nil for an empty key
-	if _, err := wrapping.Unwrap([]byte(stored)); errors.Is(err, credential.ErrMissing) || errors.Is(err, credential.ErrWrong) {
-		return config.WithHint(fmt.Errorf("the node in %s is encrypted with a key that this command does not have", config.DefaultDir),
+	_, err = wrapping.Unwrap([]byte(stored))
+	if errors.Is(err, credential.ErrMissing) || errors.Is(err, credential.ErrWrong) {
+		return false, config.WithHint(fmt.Errorf("the node in %s is encrypted with a key that this command does not have", dir),
 			"add `--recovery-key -` and enter that node's recovery key")
 	}
-	return nil
+	return err == nil && credential.IsWrapped([]byte(stored)), nil
 }
 
 // keyFromToken unwraps the copy of the key in a drive's header.
-func (m *Machine) keyFromToken(ctx context.Context, source KeySource, drive string) (NodeKey, error) {
-	text, err := m.run(ctx, "", "cryptsetup", "token", "export", "--token-id", "0", drive)
+func (k keyStore) keyFromToken(ctx context.Context, source KeySource, drive string) (NodeKey, error) {
+	text, err := k.run(ctx, "", "cryptsetup", "token", "export", "--token-id", "0", drive)
 	var w *wrappedKey
 	if err == nil {
 		w, err = parseWrappedKey(text)
@@ -310,7 +336,7 @@ func (m *Machine) keyFromToken(ctx context.Context, source KeySource, drive stri
 	if err != nil {
 		return "", config.WithHint(fmt.Errorf("%s has no usable copy of the node's key: %w", drive, err), "add `--recovery-key -` and enter the recovery key")
 	}
-	return m.fetch(ctx, source, w)
+	return k.fetch(ctx, source, w)
 }
 
 // onlyEncrypts reports whether the options ask for nothing but encryption, on a machine that is already set up.

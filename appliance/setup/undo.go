@@ -16,6 +16,11 @@ const undoneConfig = config.DefaultFile + ".undone"
 // Undo reverses a setup and returns the descriptions of its steps. If the argument destroy is empty, Undo keeps the
 // node's data. To erase the data too, pass the node's name in that argument.
 func (m *Machine) Undo(ctx context.Context, destroy string, progress func(step string)) ([]string, error) {
+	unlock, err := lockMachine(m)
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
 	f, err := m.inspect(ctx, &Options{})
 	if err != nil {
 		return nil, err
@@ -53,6 +58,9 @@ func planUndo(f *facts, exists func(string) bool, destroy string) (steps []step,
 		places = append(places, e.place)
 		d := deviceOf(f.devices, e.source)
 		if d == nil {
+			if destroy != "" {
+				add("skip the drive of "+e.place+", which was not found; any data on it is NOT erased", "true")
+			}
 			continue
 		}
 		if d.mountedAt() != "" {
