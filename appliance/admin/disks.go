@@ -334,7 +334,11 @@ func (a disks) freeSpace(ctx context.Context, s *meta.State, kind placement.Sche
 	ctx, cancel := context.WithTimeout(ctx, copyingTimeout)
 	defer cancel()
 	space := a.node.Copying(ctx)
-	for _, v := range s.Destinations(time.Now()) {
+	nodes := newDiskNodes(s, time.Now())
+	if len(nodes) < kind.Width() { // the cluster refuses the copy, and its error has the real reason
+		nodes = s.Destinations(time.Now())
+	}
+	for _, v := range nodes {
 		free += usableSpace(space[v.ID])
 	}
 	inTrash := a.api.trash.reclaimable(ctx, s)

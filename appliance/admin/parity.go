@@ -114,7 +114,7 @@ func (a parity) Space(ctx context.Context) (out api.Space, _ error) {
 	s := a.node.State()
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		out.Capacity = capacities(s.Destinations(time.Now()), limitByHomes(homeHolders(s), a.node.Copying(ctx)))
+		out.Capacity = capacities(newDiskNodes(s, time.Now()), limitByHomes(homeHolders(s), a.node.Copying(ctx)))
 	})
 	if slices.ContainsFunc(s.GMaps(), func(g *placement.GMap) bool { return g.Scheme.Seals() }) {
 		out.Parity = &api.Parity{}
@@ -128,6 +128,11 @@ func (a parity) Space(ctx context.Context) (out api.Space, _ error) {
 	}
 	wg.Wait()
 	return out, err
+}
+
+// newDiskNodes returns the nodes on which the cluster may place a new disk.
+func newDiskNodes(s *meta.State, now time.Time) []*meta.Node {
+	return slices.DeleteFunc(s.Destinations(now), func(v *meta.Node) bool { return !meta.CanEncrypt(s, v) })
 }
 
 // capacities returns the usable space under each scheme. It ignores nodes that have not reported their space.
@@ -172,7 +177,7 @@ func parityFor(nodes int) placement.Scheme {
 // if the cluster is too small for all guarantees of the scheme. It does not check whether the scheme is
 // possible; the cluster refuses one that is not.
 func chooseScheme(s *meta.State, asked string, now time.Time) (name string, notes []string) {
-	nodes := len(s.Destinations(now))
+	nodes := len(newDiskNodes(s, now))
 	kind, _ := placement.ParseScheme(asked)
 	if asked == api.AnyParity {
 		kind = parityFor(nodes)

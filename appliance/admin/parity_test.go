@@ -59,3 +59,17 @@ func movesOfShards(t *testing.T) {
 		t.Errorf("%d places are to move from two nodes with five each", places)
 	}
 }
+
+// TestChooseSchemeWithEncryption checks that "parity" uses only the nodes on which a new disk may be placed.
+func TestChooseSchemeWithEncryption(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agree := stateMachine(t)
+		agree(start(1), join("n2"), start(2), join("n3"), start(3), join("n4"), start(4), join("n5"), start(5))
+		for node := range uint32(4) {
+			agree(meta.Command(&metapb.Confirm{Node: node + 1, Incarnation: 1, Encrypted: new(true)}))
+		}
+		if name, notes := chooseScheme(agree(meta.Command(&metapb.RequireEncryption{})), "parity", time.Now()); name != "parity:2+1" {
+			t.Errorf("with four encrypted nodes of five: %s, %q", name, notes)
+		}
+	})
+}

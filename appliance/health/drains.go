@@ -65,7 +65,7 @@ func DestinationsWithout(s *meta.State, but *meta.Node, now time.Time) []*meta.N
 func DrainObstacle(s *meta.State, node *meta.Node, destinations []*meta.Node) string {
 	var note string
 	if needsEncrypted(s, node) {
-		note = " (the cluster requires encryption, so only encrypted bricks count)"
+		note = " (the cluster requires encryption, so only encrypted bricks count; `petal cluster set --encrypted=false` allows any brick)"
 	}
 	if len(destinations) == 0 {
 		return "no other node could take its data" + note

@@ -53,7 +53,7 @@ func encryptionIsRequired(t *testing.T) {
 	if found := problemsWith(s, brickNotEncrypted); len(found) != 1 {
 		t.Errorf("one brick is clear: %v", found)
 	}
-	wantWords(t, []string{BrickDrainObstacle(s, s.Node(1), 0, time.Now())}, "only encrypted bricks count")
+	wantWords(t, []string{BrickDrainObstacle(s, s.Node(1), 0, time.Now())}, "only encrypted bricks count", "`petal cluster set --encrypted=false`")
 	if why := BrickDrainObstacle(s, s.Node(2), 0, time.Now()); why != "" {
 		t.Errorf("the clear brick cannot be drained: %s", why)
 	}
