@@ -245,6 +245,9 @@ func opRead(m *modelRun) bool {
 
 func opRefuseWrite(m *modelRun) bool {
 	d := m.pickDisk(func(d *shadowDisk) bool { return d.readOnly })
+	if d == nil && opExportSnapshot(m) {
+		d = m.disks[len(m.disks)-1]
+	}
 	if d == nil {
 		return false
 	}
