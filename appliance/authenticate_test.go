@@ -24,7 +24,7 @@ func TestCallerOf(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	authority := [32]byte{1}
 	token := meta.Access{Name: "ci", Role: "viewer", Authority: authority, Expires: now.Add(time.Second)}
-	if who, err := callerOf(token, true, authority, now); err != nil || who != (api.Caller{Name: "token ci", Role: api.Viewer}) {
+	if who, err := callerOf(token, true, authority, now); err != nil || who != (api.Caller{Name: "token ci", Role: api.Viewer, Access: "ci"}) {
 		t.Errorf("%+v, %v", who, err)
 	}
 	for _, x := range []struct {

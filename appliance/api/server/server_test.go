@@ -376,8 +376,8 @@ func TestRoundTrip(t *testing.T) {
 			}
 		}
 	}
-	if n := reflect.TypeFor[api.Service]().NumMethod(); n != 69 {
-		t.Errorf("Service has %d methods; the list above was written for 69", n)
+	if n := reflect.TypeFor[api.Service]().NumMethod(); n != 70 {
+		t.Errorf("Service has %d methods; the list above was written for 70", n)
 	}
 }
 
