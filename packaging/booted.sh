@@ -1,6 +1,6 @@
 #!/bin/bash
 # booted.sh: tests petal's packages on a Debian booted by systemd, with its own kernel and
-# drives (User-mode Linux, see guest.sh). TestSystemd and TestEncryption have the steps.
+# drives (User-mode Linux, see guest.sh). TestSystemd and TestEncryption* have the steps.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 if [ "$(id -u)" != 0 ] || ! command -v debootstrap >/dev/null; then
@@ -31,4 +31,4 @@ WantedBy=graphical.target
 chroot "$dir/root" systemctl enable shell.service
 chroot "$dir/root" systemctl mask getty.target systemd-logind.service # nobody logs in
 mkfs.ext4 -q -d "$dir/root" "$dir/image" 4G
-PETAL_MACHINE=$dir/image PETAL_BIN=$PWD/bin/petal go test -count=1 -timeout 1h -v -run 'TestSystemd$|TestEncryption$' ./appliance/integration
+PETAL_MACHINE=$dir/image PETAL_BIN=$PWD/bin/petal go test -count=1 -timeout 1h -v -run 'TestSystemd$|TestEncryption' ./appliance/integration

@@ -146,7 +146,10 @@ func (x *newBrick) mount(drive string) error {
 	if len(x.conf.Bricks) == 0 {
 		return config.WithHint(fmt.Errorf("%s is a witness, which holds no data", st.Node), "add the drive to another node")
 	}
-	node := setup.RunningNode{PID: st.PID, Bricks: []string{x.replaces}}
+	node := setup.RunningNode{PID: st.PID}
+	if x.replaces != "" {
+		node.Bricks = append(node.Bricks, x.replaces)
+	}
 	for _, b := range st.Bricks {
 		node.Bricks = append(node.Bricks, b.Path)
 	}

@@ -18,7 +18,7 @@ import (
 	"petal/cluster/credential"
 )
 
-// encryptionTools defines the functions that the steps of TestEncryption use. The secrets stay in the guest's memory.
+// encryptionTools defines the functions that the steps of the tests use. The secrets stay in the guest's memory.
 const encryptionTools = `
 refused() { if petal "${@:2}" >/run/said 2>&1; then false; else grep "$1" /run/said || { cat /run/said; false; }; fi; }
 await() { local last=$((SECONDS + 200)); until eval "$1" >/run/awaited 2>&1; do ((SECONDS < last)) || { cat /run/awaited; return 1; }; sleep 2; done; }
@@ -29,8 +29,14 @@ configure() { # configure LINES: writes a petal.toml with a small journal, and l
 	printf '[[brick]]\npath = "/var/lib/petal/disk1"\njournal = "256MiB"\n' >>/etc/petal/petal.toml
 }
 fill() {
-	pattern | petal disk import - data "$@"
+	pattern | petal disk import - data
 	echo "$chap" | petal target chap iqn.2026-11.petal:data --user host1 --secret-file -
+}
+make_sources() { # /run/stick stands for another device
+	mkdir /run/stick
+	head -c 64 /dev/urandom >/run/stick/key
+	printf '#!/bin/sh\nexec base64 /run/stick/key\n' >/root/program
+	chmod 700 /root/program
 }
 lock() { umount /var/lib/petal/disk?; for m in /dev/mapper/petal-*; do cryptsetup close $m; done; }
 forget() { systemctl stop petal petal-unlock; lock; rm /run/credstore/petal.node-key; } # as a reboot does
@@ -39,35 +45,54 @@ tang=tang=http://127.0.0.1
 export TPM2TOOLS_TCTI=swtpm:host=127.0.0.1,port=2321
 `
 
+// encryptedGuest is a machine with systemd and petal's package, and the secrets that a test gives to its node.
+type encryptedGuest struct {
+	*guest
+	t                       *testing.T
+	drives                  []string // image files
+	pattern, chap, recovery string
+}
+
+func bootForEncryption(t *testing.T) *encryptedGuest {
+	m := &encryptedGuest{t: t, pattern: "pattern-" + rand.Text(), chap: "chap-" + rand.Text()}
+	m.guest, m.drives = bootMachine(t)
+	m.step("install", `dpkg -i /root/petal.deb`)
+	return m
+}
+
+// step runs a script that may use encryptionTools.
+func (m *encryptedGuest) step(name, script string) {
+	m.t.Helper()
+	m.guest.step(m.t, name, fmt.Sprintf("pattern=%s chap=%s recovery=%s\n%s%s", m.pattern, m.chap, m.recovery, encryptionTools, script))
+}
+
+func (m *encryptedGuest) reboot() {
+	fmt.Fprintln(m.input, "systemctl reboot")
+	m.started(m.t)
+}
+
+// exposes checks which secrets are on the raw drives. Each is given by its name and that of its drive.
+func (m *encryptedGuest) exposes(want ...string) {
+	m.t.Helper()
+	m.must(m.t, "sync")
+	secrets := nodeSecrets(m.t, m.guest)
+	secrets["pattern"], secrets["CHAP secret"] = []byte(m.pattern), []byte(m.chap)
+	var found []string
+	for i, drive := range m.drives {
+		for _, name := range searchImage(m.t, drive, secrets) {
+			found = append(found, fmt.Sprintf("%s on ubd%c", name, 'a'+i))
+		}
+	}
+	if !slices.Equal(found, want) {
+		m.t.Fatalf("the raw drives have %q, want %q", found, want)
+	}
+}
+
 // TestEncryption encrypts a node under real systemd with each source of keys, and searches its raw drives for secrets.
 // The Tang server and the software TPM run inside the guest.
 func TestEncryption(t *testing.T) {
-	m, drives := bootMachine(t)
-	pattern, chap, recovery := "pattern-"+rand.Text(), "chap-"+rand.Text(), ""
-	step := func(name, script string) {
-		t.Helper()
-		m.step(t, name, fmt.Sprintf("pattern=%s chap=%s recovery=%s\n%s%s", pattern, chap, recovery, encryptionTools, script))
-	}
-	reboot := func() {
-		fmt.Fprintln(m.input, "systemctl reboot")
-		m.started(t)
-	}
-	// exposed returns the names of the secrets that are on the raw drives, each with the name of its drive.
-	exposed := func() (found []string) {
-		t.Helper()
-		m.must(t, "sync")
-		secrets := nodeSecrets(t, m)
-		secrets["pattern"], secrets["CHAP secret"] = []byte(pattern), []byte(chap)
-		for i, drive := range drives {
-			for _, name := range searchImage(t, drive, secrets) {
-				found = append(found, fmt.Sprintf("%s on ubd%c", name, 'a'+i))
-			}
-		}
-		return found
-	}
-
-	step("a setup that cannot work changes nothing", `dpkg -i /root/petal.deb
-dpkg-query -W -f '${Recommends}' petal | grep cryptsetup
+	m := bootForEncryption(t)
+	m.step("a setup that cannot work changes nothing", `dpkg-query -W -f '${Recommends}' petal | grep cryptsetup
 systemd-analyze verify --man=no petal-unlock.service
 configure '[cluster]\nlisten = "127.0.0.1:3259"'
 setup="setup --yes --name petal-1 --nodes 127.0.0.1 --hosts 127.0.0.1 --disk /dev/ubdb"
@@ -80,7 +105,7 @@ refused 'cannot protect' $setup --encrypt $tang#wrongthumbprint
 petal $setup --encrypt $tang --dry-run | grep 'encrypt /dev/ubdb'
 [ -z "$(wipefs /dev/ubdb)" ]
 fails ls /etc/petal/node-key.json`)
-	step("setup with Tang is interrupted and repeated", `mkdir /run/broken
+	m.step("setup with Tang is interrupted and repeated", `mkdir /run/broken
 ln -s /bin/false /run/broken/mkfs.xfs
 setup="setup --yes --name petal-1 --nodes 127.0.0.1 --hosts 127.0.0.1 --disk /dev/ubdb --encrypt $tang"
 PATH=/run/broken:$PATH refused 'recovery key of this node' $setup
@@ -91,21 +116,19 @@ fails grep -f /run/recovery /run/said
 cryptsetup luksDump /dev/ubdb | grep 'sector: 4096'
 await '[ $(encrypted) = 1 ]'
 fill`)
-	recovery = m.must(t, "cat /run/recovery")
-	step("the node stops", "systemctl restart petal; intact")
-	if found := exposed(); len(found) > 0 {
-		t.Fatalf("the raw drives have %q", found)
-	}
+	m.recovery = m.must(t, "cat /run/recovery")
+	m.step("the node restarts", "systemctl restart petal; intact")
+	m.exposes()
 
-	reboot()
-	step("the node returns after a reboot", `systemctl is-active petal
+	m.reboot()
+	m.step("the node returns after a reboot", `systemctl is-active petal
 intact
 journalctl -b -1 -o cat >/run/before
 fails grep 'Failed unmounting' /run/before
 printf '[Service]\nRestart=no\n' >/etc/systemd/system/petal.service.d/once.conf # a slow guest may never reach the limit of restarts
 systemctl mask tangd.socket`)
-	reboot()
-	step("the machine boots without the key, and the node returns with it", `fails systemctl is-active petal
+	m.reboot()
+	m.step("the machine boots without the key, and the node returns with it", `fails systemctl is-active petal
 systemctl status petal-unlock | grep 'key is not available from tang='
 await 'systemctl is-failed petal'
 await "journalctl -b -u petal | grep 'hint.*petal brick unlock'"
@@ -115,7 +138,7 @@ rm /etc/systemd/system/petal.service.d/once.conf
 systemctl unmask tangd.socket
 systemctl start tangd.socket
 intact`)
-	step("a locked brick is missing, and not blank", `systemctl stop petal
+	m.step("a locked brick is missing, and not blank", `systemctl stop petal
 lock
 systemctl start petal
 await 'grep brick-locked <(petal status --json)'
@@ -126,10 +149,8 @@ petal brick unlock
 intact
 [ $node = $(main) ]`)
 
-	step("the source changes to a file, a program and a TPM", `mkdir /run/stick /run/tpm
-head -c 64 /dev/urandom >/run/stick/key
-printf '#!/bin/sh\nexec base64 /run/stick/key\n' >/root/program
-chmod 700 /root/program
+	m.step("the source changes to a file, a program and a TPM", `make_sources
+mkdir /run/tpm
 systemd-run --unit swtpm swtpm socket --tpm2 --tpmstate dir=/run/tpm --flags not-need-init,startup-clear \
 	--server type=tcp,bindaddr=127.0.0.1,port=2321 --ctrl type=tcp,bindaddr=127.0.0.1,port=2322
 systemctl set-environment TPM2TOOLS_TCTI=$TPM2TOOLS_TCTI
@@ -141,7 +162,7 @@ for source in file=/run/stick/key command=/root/program tpm; do
 	systemctl start petal
 	intact
 done`)
-	step("the recovery key replaces a TPM that has failed", `systemctl stop swtpm
+	m.step("the recovery key replaces a TPM that has failed", `systemctl stop swtpm
 forget
 refused 'not available from tpm' brick unlock
 refused 'not available from tpm' setup --encrypt file=/run/stick/key
@@ -152,7 +173,7 @@ intact
 forget
 echo $recovery | petal setup --encrypt file=/run/stick/key --recovery-key -
 intact`)
-	step("a drive is replaced and erased", `petal brick replace /var/lib/petal/disk1 --drive /dev/ubdc --dry-run | grep 'encrypt /dev/ubdc'
+	m.step("a drive is replaced and erased", `petal brick replace /var/lib/petal/disk1 --drive /dev/ubdc --dry-run | grep 'encrypt /dev/ubdc'
 [ -z "$(wipefs /dev/ubdc)" ]
 petal brick replace /var/lib/petal/disk1 --drive /dev/ubdc
 await '[ $(encrypted) = 1 ]'
@@ -165,11 +186,9 @@ petal brick erase /dev/ubdb --yes
 echo $recovery | fails cryptsetup open --test-passphrase /dev/ubdb
 cmp -n 16M /dev/ubdb /dev/zero
 intact`)
-	if found := exposed(); len(found) > 0 {
-		t.Fatalf("the raw drives have %q", found)
-	}
+	m.exposes()
 
-	step("undo keeps the data, and a reinstalled machine finds its key on the drive", `petal setup --undo --dry-run
+	m.step("undo keeps the data, and a reinstalled machine finds its key on the drive", `petal setup --undo --dry-run
 systemctl is-active petal
 petal setup --undo
 fails ls /dev/mapper/petal-* /run/credstore/*
@@ -181,45 +200,61 @@ intact
 petal setup --undo --destroy-data petal-1
 cmp -n 16M /dev/ubdc /dev/zero
 fails ls /etc/petal/node-key.json`)
+}
 
-	step("a node is set up without encryption", `configure '[cluster]\nlisten = "127.0.0.1:3259"'
+// TestEncryptionOfExistingNode converts a node that has data in clear, in the ways that docs/encryption.md describes.
+func TestEncryptionOfExistingNode(t *testing.T) {
+	m := bootForEncryption(t)
+	m.step("a node is set up without encryption", `make_sources
+configure '[cluster]\nlisten = "127.0.0.1:3259"'
 petal setup --yes --name petal-1 --nodes 127.0.0.1 --hosts 127.0.0.1 --disk /dev/ubdb
 fill
 systemctl restart petal
 intact`)
 	// This shows that the search can find the secrets.
-	if found, want := exposed(), []string{"TLS key on ubda", "cluster key on ubda", "pattern on ubdb"}; !slices.Equal(found, want) {
-		t.Fatalf("the raw drives have %q, want %q", found, want)
-	}
-	step("the node is converted while it serves", `petal setup --encrypt file=/run/stick/key 2>/dev/null | grep 'NOT encrypted the data in /var/lib/petal/disk1'
+	m.exposes("TLS key on ubda", "cluster key on ubda", "pattern on ubdb")
+	m.step("the node is converted while it serves", `petal setup --encrypt file=/run/stick/key 2>/dev/null | grep 'NOT encrypted the data in /var/lib/petal/disk1'
+petal disk create busy --size 16MiB
+petal disk set busy --iops 100
 petal cluster set --encrypted
 await 'grep brick-not-encrypted <(petal status --json)'
 petal cluster revoke --yes
 node=$(main)
-petal disk create busy --size 16MiB
-petal bench iscsi://127.0.0.1/iqn.2026-11.petal:busy/0 --quiet --state state --time 10s &
+busy() { petal bench iscsi://127.0.0.1/iqn.2026-11.petal:busy/0 --quiet --state state "$@"; }
+until [ -e /run/replaced ]; do busy --depth 2 --time 5s >/dev/null; done &
 petal brick replace /var/lib/petal/disk1 --drive /dev/ubdc
+touch /run/replaced
 wait $!
-refused 'not encrypted' brick add --drive /dev/ubdb
+petal disk set busy --iops none
+busy --check
+petal disk delete busy --force
+[ $node = $(main) ]`)
+	m.step("the old drive is erased and added again", `refused 'not encrypted' brick add --drive /dev/ubdb
 petal brick erase /dev/ubdb --yes
 petal brick add --drive /dev/ubdb --journal 256MiB
 await '[ $(encrypted) = 2 ]'
-[ $node = $(main) ]
-petal bench iscsi://127.0.0.1/iqn.2026-11.petal:busy/0 --quiet --state state --check
 intact`)
-	if found := exposed(); len(found) > 0 {
-		t.Fatalf("the raw drives have %q", found)
-	}
+	m.exposes()
 
-	step("the node leaves its cluster, and joins it again with a new key", `petal cluster set --encrypted=false
-other="--dir /root/n2 --name n2 --listen 127.0.0.2:3259" admin="--admin /root/n2/admin.sock"
-petal cluster token | petal node join $other --token -
-systemd-run --unit n2 petal serve $other --portal 127.0.0.2:3260
+	m.step("a drive is drained, removed and erased", `petal brick drain petal-1 /var/lib/petal/disk1 --wait
+refused 'still holds the brick' brick erase /dev/ubdb --yes
+petal brick remove petal-1 /var/lib/petal/disk1
+petal brick erase /dev/ubdb --yes
+fails grep disk1 /etc/fstab
+[ -z "$(wipefs /dev/ubdb)" ]`)
+	m.step("the node leaves its cluster", `petal cluster set --encrypted=false
+for i in 2 3; do
+	other="--dir /root/n$i --name n$i --listen 127.0.0.$i:3259"
+	petal cluster token | petal node join $other --token -
+	systemd-run --unit n$i petal serve $other --portal 127.0.0.$i:3260
+done
+await '[ $(petal node list --json | grep -c \"voter\") -ge 2 ]'
+admin="--admin /root/n2/admin.sock"
 await 'petal node drain petal-1 --wait'
-petal node remove petal-1 $admin
+await 'petal node remove petal-1 $admin'`)
+	m.step("the node joins again with a new key", `admin="--admin /root/n2/admin.sock"
 old=$(cat /run/credstore/petal.node-key)
 petal setup --undo --destroy-data petal-1
-blkdiscard --zeroout /dev/ubdb
 configure '[cluster]\nlisten = "127.0.0.1:3259"'
 await 'petal cluster token $admin >/run/token'
 petal setup --yes --name petal-1 --nodes 127.0.0.1 --hosts 127.0.0.1 --token /run/token --disk /dev/ubdb --encrypt command=/root/program
