@@ -24,11 +24,8 @@ refused() { if petal "${@:2}" >/run/said 2>&1; then false; else grep "$1" /run/s
 await() { local last=$((SECONDS + 200)); until eval "$1" >/run/awaited 2>&1; do ((SECONDS < last)) || { cat /run/awaited; return 1; }; sleep 2; done; }
 pattern() { head -c 4M < <(yes "$pattern" 2>/dev/null); }
 intact() { await 'petal disk export data - | cmp - <(pattern)'; }
-configure() { # configure LINES: writes a petal.toml with a small journal, and long leases for a busy machine
-	printf '[node]\nname = "petal-1"\n[time]\nscale = 10\n[[portal]]\nlisten = "127.0.0.1:3260"\n%b\n' "$1" >/etc/petal/petal.toml
-	printf '[[brick]]\npath = "/var/lib/petal/disk1"\njournal = "256MiB"\n' >>/etc/petal/petal.toml
-}
 fill() {
+	petal cluster set --time-scale 10 # a busy machine may stall for longer than a lease lasts
 	pattern | petal disk import - data
 	echo "$chap" | petal target chap iqn.2026-11.petal:data --user host1 --secret-file -
 }
@@ -94,7 +91,6 @@ func TestEncryption(t *testing.T) {
 	m := bootForEncryption(t)
 	m.step("a setup that cannot work changes nothing", `dpkg-query -W -f '${Recommends}' petal | grep cryptsetup
 systemd-analyze verify --man=no petal-unlock.service
-configure '[cluster]\nlisten = "127.0.0.1:3259"'
 setup="setup --yes --name petal-1 --nodes 127.0.0.1 --hosts 127.0.0.1 --disk /dev/ubdb"
 mv /usr/sbin/cryptsetup /root
 refused 'apt install cryptsetup-bin' $setup --encrypt $tang
@@ -194,7 +190,6 @@ petal setup --undo
 fails ls /dev/mapper/petal-* /run/credstore/*
 rm -rf /var/lib/petal/* /etc/petal/*
 refused 'does not have its key' setup --yes --hosts 127.0.0.1 --replace petal-1
-configure ''
 petal setup --yes --hosts 127.0.0.1 --replace petal-1 --encrypt file=/run/stick/key
 intact
 petal setup --undo --destroy-data petal-1
@@ -206,7 +201,6 @@ fails ls /etc/petal/node-key.json`)
 func TestEncryptionOfExistingNode(t *testing.T) {
 	m := bootForEncryption(t)
 	m.step("a node is set up without encryption", `make_sources
-configure '[cluster]\nlisten = "127.0.0.1:3259"'
 petal setup --yes --name petal-1 --nodes 127.0.0.1 --hosts 127.0.0.1 --disk /dev/ubdb
 fill
 systemctl restart petal
@@ -255,7 +249,6 @@ await 'petal node remove petal-1 $admin'`)
 	m.step("the node joins again with a new key", `admin="--admin /root/n2/admin.sock"
 old=$(cat /run/credstore/petal.node-key)
 petal setup --undo --destroy-data petal-1
-configure '[cluster]\nlisten = "127.0.0.1:3259"'
 await 'petal cluster token $admin >/run/token'
 petal setup --yes --name petal-1 --nodes 127.0.0.1 --hosts 127.0.0.1 --token /run/token --disk /dev/ubdb --encrypt command=/root/program
 [ $old != $(cat /run/credstore/petal.node-key) ]
