@@ -25,7 +25,7 @@ await() { local last=$((SECONDS + 200)); until eval "$1" >/run/awaited 2>&1; do 
 pattern() { head -c 4M < <(yes "$pattern" 2>/dev/null); }
 intact() { await 'petal disk export data - | cmp - <(pattern)'; }
 fill() {
-	petal cluster set --time-scale 10 # a busy machine may stall for longer than a lease lasts
+	petal cluster set --time-scale 10 --wait # a busy machine may stall for longer than a lease lasts
 	pattern | petal disk import - data
 	echo "$chap" | petal target chap iqn.2026-11.petal:data --user host1 --secret-file -
 }
@@ -207,7 +207,8 @@ systemctl restart petal
 intact`)
 	// This shows that the search can find the secrets.
 	m.exposes("TLS key on ubda", "cluster key on ubda", "pattern on ubdb")
-	m.step("the node is converted while it serves", `petal setup --encrypt file=/run/stick/key 2>/dev/null | grep 'NOT encrypted the data in /var/lib/petal/disk1'
+	m.step("the node is converted while it serves", `petal setup --encrypt file=/run/stick/key >/run/said 2>&1
+grep 'NOT encrypted the data in /var/lib/petal/disk1' /run/said
 petal disk create busy --size 16MiB
 petal disk set busy --iops 100
 petal cluster set --encrypted
