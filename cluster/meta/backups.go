@@ -216,6 +216,10 @@ func dropBackupPlan(n *State, x *BackupPlan) {
 // in the state.
 func unplanBackups(n *State, disk ID) {
 	for _, old := range BackupPlansOf(n, disk) {
+		if old.Lock { // a disk that returns from the trash has no plan, and nothing else would report that
+			n.event(BackupWeakened, old.About(n), "the locked backups of disk %s to store %s are stopped, because the disk is deleted",
+				n.disks.get(disk).Name, old.Store)
+		}
 		if len(old.Disks) == 1 {
 			dropBackupPlan(n, old)
 			continue

@@ -69,6 +69,17 @@ func TestBackupPlans(t *testing.T) {
 	}
 }
 
+// TestDeletionWeakensBackups checks that the deletion of a disk causes an alert if, and only if, its backups are locked.
+func TestDeletionWeakensBackups(t *testing.T) {
+	s := withStores(t)
+	s = s.with(t, planCmd(s, 1, "near", false, "a", "b"), planCmd(s, 2, "far", true, "a", "b"))
+	for i, name := range []string{"a", "b"} {
+		if s = s.with(t, Command(&metapb.DeleteDisk{Name: name})); countEvents(s, BackupWeakened) != i+1 {
+			t.Errorf("after the deletion of disk %s, there are %d alerts", name, countEvents(s, BackupWeakened))
+		}
+	}
+}
+
 // TestBackupHoldsSnapshots checks that the base, the snapshot in transit and a request for a full backup cannot be deleted.
 func TestBackupHoldsSnapshots(t *testing.T) {
 	s := withStores(t)
