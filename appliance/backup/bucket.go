@@ -63,10 +63,8 @@ func (b *bucket) close() { b.transport.CloseIdleConnections() }
 func (b *bucket) put(ctx context.Context, f file, body io.Reader) error {
 	options := minio.PutObjectOptions{DisableContentSha256: true} // the hash is already known
 	if !f.lockedUntil.IsZero() {
-		// Nobody can shorten the lock, so a clock that is years ahead would be an expensive mistake.
-		if skew := time.Duration(b.transport.skew.Load()).Abs(); skew > maxSkew {
-			return refuse(api.Invalid, hintClock, "backups cannot be locked, because the clocks of this machine and %s differ by %v",
-				b.url, skew.Round(time.Minute))
+		if err := b.checkClock(); err != nil {
+			return err
 		}
 		sum, _ := hex.DecodeString(f.sha256)
 		options.Mode, options.RetainUntilDate = minio.Compliance, f.lockedUntil.UTC()
@@ -77,6 +75,34 @@ func (b *bucket) put(ctx context.Context, f file, body io.Reader) error {
 		return refuse(api.Invalid, hintLocks, "%s refuses to lock a file: %s", b.url, textOf(err))
 	}
 	return b.explain("writing", err)
+}
+
+// checkClock must precede each request that sets a lock. Nobody can shorten a lock, so a clock that is years ahead
+// would be an expensive mistake.
+func (b *bucket) checkClock() error {
+	if skew := time.Duration(b.transport.skew.Load()).Abs(); skew > maxSkew {
+		return refuse(api.Invalid, hintClock, "backups cannot be locked, because the clocks of this machine and %s differ by %v",
+			b.url, skew.Round(time.Minute))
+	}
+	return nil
+}
+
+func (b *bucket) lock(ctx context.Context, v version, until time.Time) error {
+	if err := b.checkClock(); err != nil {
+		return err
+	}
+	options := minio.PutObjectRetentionOptions{Mode: new(minio.Compliance), RetainUntilDate: new(until.UTC()), VersionID: v.id}
+	err := b.client.PutObjectRetention(ctx, b.name, b.prefix+v.key, options)
+	if err == nil || isGone(err) {
+		return nil
+	}
+	if responseOf(err).StatusCode/100 == 4 { // the version may already have a longer lock
+		mode, has, failed := b.client.GetObjectRetention(ctx, b.name, b.prefix+v.key, v.id)
+		if failed == nil && mode != nil && *mode == minio.Compliance && has != nil && !has.Before(until) {
+			return nil
+		}
+	}
+	return b.explain("extending a lock", err)
 }
 
 func (b *bucket) get(ctx context.Context, v version) (io.ReadCloser, error) {

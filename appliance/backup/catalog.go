@@ -18,6 +18,8 @@ type Filter struct {
 	Origin string    // an origin, or its first digits
 	DiskID string    // requires a complete Origin
 	Before time.Time // selects the backups that the store received before this time
+
+	firstKey string // selects the manifests whose keys are not less than this
 }
 
 // Catalog is the list of the backups in a store.
@@ -46,7 +48,7 @@ func (s *Store) List(ctx context.Context, f Filter) (*Catalog, error) {
 	}
 	l := &listing{found: map[string]Backup{}, ignored: map[string]string{}}
 	pick := func(v version) (bool, error) {
-		return v.size >= 0 && manifestKey.MatchString(v.key) && (f.Before.IsZero() || v.stored.Before(f.Before)), nil
+		return v.size >= 0 && v.key >= f.firstKey && manifestKey.MatchString(v.key) && (f.Before.IsZero() || v.stored.Before(f.Before)), nil
 	}
 	err := s.scanParallel(ctx, prefix, pick, func(ctx context.Context, v version) error {
 		if v.size > maxManifest {

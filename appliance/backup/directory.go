@@ -12,6 +12,7 @@ import (
 	"path"
 	"strings"
 	"syscall"
+	"time"
 
 	"petal/appliance/api"
 )
@@ -52,9 +53,15 @@ func (d directory) mark() error {
 	})
 }
 
+func (d directory) lock(context.Context, version, time.Time) error { return d.cannotLock() }
+
+func (d directory) cannotLock() error {
+	return refuse(api.Invalid, hintLocks, "the backup store %s is a directory, which cannot lock backups", d)
+}
+
 func (d directory) put(_ context.Context, f file, body io.Reader) error {
 	if !f.lockedUntil.IsZero() {
-		return refuse(api.Invalid, hintLocks, "the backup store %s is a directory, which cannot lock backups", d)
+		return d.cannotLock()
 	}
 	return d.in(func(root *os.Root) error {
 		if _, err := root.Stat(markFile); errors.Is(err, fs.ErrNotExist) {

@@ -56,7 +56,8 @@ func TestSeaweedFS(t *testing.T) {
 	seaweed = s3test.StartSeaweed(t)
 	defer func() { seaweed = nil }()
 	for _, test := range []func(*testing.T){TestLockedBackups, TestRoundTrip, TestKilledSender, TestDamage, TestRetention, TestKilledPrune,
-		TestFaults, TestForgedBackups, TestManyVersions, TestLongListing, TestRefusals, TestWithoutVersionListing, TestOnlyTheEndpoint} {
+		TestFaults, TestForgedBackups, TestManyVersions, TestLongListing, TestRefusals, TestWithoutVersionListing, TestOnlyTheEndpoint,
+		TestExtendLocks} {
 		t.Run(path.Ext(runtime.FuncForPC(reflect.ValueOf(test).Pointer()).Name())[1:], test)
 	}
 }
@@ -163,7 +164,7 @@ func (r *rig) source() Source {
 		base := make([]byte, len(data))
 		copy(base, r.contentsOf(since))
 		w, err := stream.NewWriter(to, stream.Header{Disk: "data", Snapshot: fmt.Sprint("s", n), ID: id, Size: uint64(len(data)), BlockSize: 512,
-			Created: r.clock, Since: strings.Replace(since, "c", "s", 1), SinceID: since, From: from})
+			Created: r.clock, Cut: fmt.Sprint("cut", n), Since: strings.Replace(since, "c", "s", 1), SinceID: since, From: from})
 		var changed []stream.Extent
 		for at := int(from / chunk * chunk); at < len(data); at += block {
 			if !bytes.Equal(data[at:at+block], base[at:at+block]) {

@@ -31,6 +31,8 @@ type backend interface {
 	list(ctx context.Context, prefix string) iter.Seq2[version, error]
 	// remove deletes one version permanently. The error is errLocked if an object lock forbids that.
 	remove(ctx context.Context, v version) error
+	// lock locks one version at least until the given time. It succeeds if that version does not exist.
+	lock(ctx context.Context, v version, until time.Time) error
 	close()
 }
 
@@ -118,7 +120,9 @@ func (s *Store) Prepare(ctx context.Context, lock bool) error {
 		return refuse(api.Invalid, hintLocks, "%s does not enforce object locks: a locked file could be deleted", s.url)
 	}
 	if err == nil {
-		_, err = s.removeAll(ctx, probes, func(v version) (bool, error) { return time.Since(v.stored) > time.Hour, nil })
+		_, err = s.removeAll(ctx, probes, func(v version) (bool, error) { // other programs may use a directory of the same name
+			return isHex(strings.TrimPrefix(v.key, probes), 64) && time.Since(v.stored) > time.Hour, nil
+		})
 	}
 	return err
 }

@@ -31,7 +31,7 @@ const (
 func (p Policy) chain() time.Duration { return cmp.Or(p.Chain, min(max(p.Keep, day), 30*day)) }
 
 // Writer adds backups to a store and deletes expired ones. It keeps no state between calls. It is safe for concurrent
-// use, but the calls for one disk must not overlap.
+// use, but the calls of Write and Prune for one disk must not overlap.
 type Writer struct {
 	Store      *Store
 	Secret     []byte   // at least 32 bytes, from which the signing key is derived
@@ -184,11 +184,25 @@ func (u *upload) resume(ctx context.Context) error {
 		u.m.Indexes, u.m.LockedUntil, u.at = append(u.m.Indexes, c.part), c.lockedUntil, c.to
 		keep[u.m.indexKey(c.SHA256)], keep[x.prefix()] = true, true
 	}
+	if err := u.checkNotOvertaken(ctx); err != nil {
+		return err
+	}
 	_, err = u.Store.removeAll(ctx, u.m.prefixIn(dataTree), func(v version) (bool, error) { return !keep[v.key] && !keep[path.Dir(v.key)+"/"], nil })
 	if api.IsKind(err, api.Forbidden) { // a store that forbids deletion can still receive backups
 		return nil
 	}
 	return err
+}
+
+// checkNotOvertaken returns an error if another writer has completed a backup of the disk since this one was planned.
+// That happens if a node stalls, and another node continues its work. The stalled node must then neither delete the files
+// with its sequence number, nor add an older snapshot as the newest backup.
+func (u *upload) checkNotOvertaken(ctx context.Context) error {
+	c, err := u.Store.List(ctx, Filter{Origin: u.m.Origin, DiskID: u.m.DiskID, firstKey: u.m.prefixIn(manifestsTree)})
+	if err != nil || len(c.Backups) == 0 {
+		return err
+	}
+	return refuse(api.Unavailable, "wait for the next attempt", "another node has completed backup %s in the meantime", c.Backups[0])
 }
 
 // checkpoint summarizes an index that an earlier attempt has written.
@@ -271,6 +285,9 @@ func (u *upload) finish(ctx context.Context) (Backup, error) {
 	}
 	// Files can disappear during a long backup, for example if a node that has lost its quorum starts the same backup.
 	if err := u.Store.checkIndexes(ctx, &m); err != nil {
+		return Backup{}, err
+	}
+	if err := u.checkNotOvertaken(ctx); err != nil {
 		return Backup{}, err
 	}
 	if err := u.Store.put(ctx, m.manifestKey(), hash(data), data, m.LockedUntil); err != nil {

@@ -32,19 +32,21 @@ type backuper struct {
 	log  *slog.Logger
 	load func(context.Context) api.Load
 
-	mu     sync.Mutex
-	pruned map[meta.ID]meta.ID // for each plan, the cut after which this node has last deleted expired backups
+	mu      sync.Mutex
+	pruned  map[meta.ID]meta.ID   // for each plan, the cut after which this node has last deleted expired backups
+	checked map[meta.ID]lockCheck // by plan
 }
 
-// BackupJobs returns the job that writes backups, and the job that deletes expired ones. They are separate so that a
-// store which refuses deletions still receives backups. The function load returns the I/O of all hosts in about the
-// last second.
+// BackupJobs returns the jobs that write backups, delete expired ones, and extend the locks of the last ones. They are
+// separate so that the failure of one does not stop the others. The function load returns the I/O of all hosts in about
+// the last second.
 func BackupJobs(node *cluster.Node, log *slog.Logger, load func(context.Context) api.Load) []job.Job {
 	b := &backuper{node: node, log: log, load: load}
 	return []job.Job{
 		{Name: BackupJob, Items: b.writeItems, Every: time.Second, Pause: 5 * time.Second, MaxPause: 10 * time.Minute,
 			ReportAfter: job.Never}, // the plan records its failures
 		{Name: "backup-retention", Items: b.pruneItems, Every: time.Second, Pause: time.Minute, MaxPause: time.Hour, ReportAfter: time.Minute},
+		{Name: "backup-locks", Items: b.lockItems, Every: time.Second, Pause: time.Minute, MaxPause: 10 * time.Minute, ReportAfter: time.Minute},
 	}
 }
 

@@ -4,6 +4,7 @@ package s3test
 import (
 	"bytes"
 	"encoding/pem"
+	"encoding/xml"
 	"fmt"
 	"io"
 	"log"
@@ -108,6 +109,24 @@ func (s *Server) Versions(t testing.TB, prefix string) []minio.ObjectInfo {
 	return all
 }
 
+// LockedUntil returns the time at which the first lock ends among the versions whose keys begin with prefix. It ignores
+// delete markers. The result is zero if a version has no lock, or if there is none.
+func (s *Server) LockedUntil(t testing.TB, prefix string) (first time.Time) {
+	for _, v := range s.Versions(t, prefix) {
+		if v.IsDeleteMarker {
+			continue
+		}
+		_, until, err := s.Client.GetObjectRetention(t.Context(), Bucket, v.Key, v.VersionID)
+		if err != nil || until == nil {
+			return time.Time{}
+		}
+		if first.IsZero() || until.Before(first) {
+			first = *until
+		}
+	}
+	return first
+}
+
 // Put adds a version to Bucket.
 func (s *Server) Put(t testing.TB, key string, data []byte) {
 	_, err := s.Client.PutObject(t.Context(), Bucket, key, bytes.NewReader(data), int64(len(data)), minio.PutObjectOptions{DisableContentSha256: true})
@@ -169,6 +188,8 @@ func (l *locks) serve(w http.ResponseWriter, r *http.Request) {
 		Refuse(w, http.StatusForbidden, "InvalidAccessKeyId")
 	case query.Has("retention") && r.Method == http.MethodGet && !until.IsZero():
 		fmt.Fprintf(w, "<Retention><Mode>COMPLIANCE</Mode><RetainUntilDate>%s</RetainUntilDate></Retention>", until.Format(time.RFC3339))
+	case query.Has("retention") && r.Method == http.MethodPut:
+		l.extend(w, r, query.Get("versionId"))
 	case query.Has("retention"), r.Method == http.MethodDelete && until.After(time.Now()):
 		Refuse(w, http.StatusForbidden, "AccessDenied")
 	case !requested.IsZero() && (!strings.HasPrefix(r.URL.Path, "/"+Bucket+"/") || !hasChecksum):
@@ -179,6 +200,19 @@ func (l *locks) serve(w http.ResponseWriter, r *http.Request) {
 			l.until[id] = requested
 		}
 	}
+}
+
+// extend answers a request to change the lock of a version.
+func (l *locks) extend(w http.ResponseWriter, r *http.Request, id string) {
+	var lock struct {
+		Mode            string
+		RetainUntilDate time.Time
+	}
+	if xml.NewDecoder(r.Body).Decode(&lock) != nil || id == "" || lock.Mode != "COMPLIANCE" || lock.RetainUntilDate.Before(l.until[id]) {
+		Refuse(w, http.StatusForbidden, "AccessDenied")
+		return
+	}
+	l.until[id] = lock.RetainUntilDate
 }
 
 // Replay sends the status and the header of a recorded response, and then the given body.
