@@ -131,7 +131,7 @@ func addFindings(out *api.Scrub, s *meta.State, findings []meta.Finding) {
 			continue
 		}
 		disk, _, _ := strings.Cut(who[0], "@")
-		sectors := placement.BlockSize / s.Disk(disk).BlockSize
+		sectors := placement.BlockSize / meta.DiskOrEntry(s, disk).BlockSize
 		x := api.Finding{Kind: kind, Disk: who[0], Also: who[1:], Nodes: []string{}}
 		for _, id := range f.Nodes {
 			x.Nodes = append(x.Nodes, s.NameOf(id))
@@ -147,7 +147,7 @@ func addFindings(out *api.Scrub, s *meta.State, findings []meta.Finding) {
 }
 
 // readers returns a function that names the disks and snapshots that can read an epoch's data: first the disk
-// or snapshot nearest to the epoch, then all other disks that descend from it.
+// or snapshot nearest to the epoch, then all other disks that descend from it. It includes the trash.
 func readers(s *meta.State) func(epoch) []string {
 	known := map[epoch][]string{}
 	return func(of epoch) []string {

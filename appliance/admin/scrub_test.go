@@ -2,12 +2,14 @@ package admin
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"petal/appliance/api"
 	"petal/appliance/health"
+	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 )
 
@@ -42,7 +44,14 @@ func scrubReport(t *testing.T) {
 	wantWords(t, []string{fmt.Sprint(x.Findings)}, "[{differing d [] 0 128 []} {unmended d [] 128 8 []} {lost d@s [d] 264 16 [n1]} {lost d@s [d] 376 8 [n1]}]")
 	wantWords(t, scrubProblems(x), "good copy (12 KiB, first in d@s at LBA 264", "differ (64 KiB", "scrub-repair-failed", "overdue")
 
-	s = agree(&metapb.Command{Kind: &metapb.Command_DeleteDisk{DeleteDisk: &metapb.DeleteDisk{Name: "d", Snapshots: true}}})
+	s = agree(meta.Command(&metapb.SetTrash{KeepS: 3600}), meta.Command(&metapb.DeleteDisk{Name: "d", Snapshots: true}))
+	x = describeScrub(s, now, now)
+	wantWords(t, scrubProblems(x), "first in d~1@s at LBA 264", "first in d~1 at LBA 0", "scrub-repair-failed")
+	if all := fmt.Sprint(health.Problems(s, health.Facts{Scrub: x})); !strings.Contains(all, "petal trash empty d~1") {
+		t.Errorf("no fix names the entry of the trash: %s", all)
+	}
+
+	s = agree(meta.Command(meta.EmptyTrash(metapb.EmptyTrash_REQUESTED, meta.Trash(s))))
 	if x := describeScrub(s, now, now); x.Findings != nil || scrubProblems(x) != nil {
 		t.Errorf("after the disk is deleted: %+v", x)
 	}

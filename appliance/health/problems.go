@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"petal/appliance/api"
@@ -259,6 +260,9 @@ func (c *checker) checkScrub() {
 		where := phrase.Size(bytes)
 		if i := slices.IndexFunc(c.Scrub.Findings, func(f api.Finding) bool { return f.Kind == kind }); i >= 0 {
 			where += fmt.Sprintf(", first in %s at LBA %d", c.Scrub.Findings[i].Disk, c.Scrub.Findings[i].LBA)
+			if disk, _, _ := strings.Cut(c.Scrub.Findings[i].Disk, "@"); meta.IsEntryName(disk) {
+				fixes = append(fixes, lossyFix(disk+" is in the trash, where no host reads it; if nobody needs it, delete it", "petal trash empty "+disk))
+			}
 		}
 		c.add(code, wholeCluster, fmt.Sprintf(format, where), append([]api.Fix{look("list the blocks", "petal scrub status")}, fixes...)...)
 	}
