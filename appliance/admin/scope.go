@@ -66,11 +66,12 @@ func every[T any](list []T, ok func(T) bool) bool {
 }
 
 // Neighbours returns the foreign disks that share data with the token's disks, are copied from or to them, or are
-// replicated with them. It also returns the foreign targets that export the token's disks.
+// replicated with them. A disk in the trash has its former name. It also returns the foreign targets that export the
+// token's disks.
 func (x scope) Neighbours() (names []string) {
 	families, related := map[placement.Family]bool{}, map[meta.ID]bool{}
 	var foreign []*meta.Disk
-	for _, d := range x.s.Disks() {
+	for _, d := range meta.AllDisks(x.s) {
 		if !x.ownsDisk(d.ID) {
 			foreign = append(foreign, d)
 			continue
@@ -96,7 +97,7 @@ func (x scope) Neighbours() (names []string) {
 	}
 	for _, d := range foreign {
 		if families[d.Family] || related[d.ID] {
-			names = append(names, d.Name)
+			names = append(names, d.FormerName())
 		}
 	}
 	return names
