@@ -20,16 +20,21 @@ func checkLocks(c *checker) {
 	for _, x := range meta.AutoLocks(s) {
 		d := s.DiskByID(x.Disk)
 		subject := subjectOf(s, meta.AboutDisk(d))
+		restore := "" // the other commands do not find a disk in the trash
+		if d.Trash != nil {
+			restore = "petal trash restore " + d.Name + " && "
+		}
 		if x.Alarm != "" {
 			c.add(diskOverwritten, subject, fmt.Sprintf("disk %s may be under attack by ransomware: %s; its earlier snapshots are locked until %s",
 				d.Name, x.Alarm, localTime(x.AlarmUntil.Expected(s, c.Now))),
-				look("check the files on the hosts; if they are encrypted, disconnect the hosts and restore a snapshot", "petal snapshot list "+d.Name),
-				look("if the writes were intended, end the alarm", "petal lock dismiss "+d.Name))
+				look("check the files on the hosts; if they are encrypted, disconnect the hosts and restore a snapshot",
+					restore+"petal snapshot list "+d.FormerName()),
+				look("if the writes were intended, end the alarm", restore+"petal lock dismiss "+d.FormerName()))
 		}
 		if !x.Due.IsZero() {
 			c.add(lockWeakening, subject, fmt.Sprintf("the automatic lock of disk %s will %s at %s",
 				d.Name, x.Weakening(), localTime(x.Due.Expected(s, c.Now))),
-				whoAsked, look("to cancel the change", fmt.Sprintf("petal lock auto %s --for %s", d.Name, phrase.Duration(x.For))))
+				whoAsked, look("to cancel the change", fmt.Sprintf("%spetal lock auto %s --for %s", restore, d.FormerName(), phrase.Duration(x.For))))
 		}
 		if idle, ok := IdleAutoLock(s, d, c.Now); ok && c.Now.Sub(c.Started) > lateAfter { // schedules catch up after a start
 			c.found = append(c.found, idle)

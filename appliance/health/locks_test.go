@@ -1,6 +1,7 @@
 package health
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -38,5 +39,11 @@ func TestLockConditions(t *testing.T) {
 		says(agree(meta.Command(&metapb.LockSnapshot{Disk: "data", Name: "old", ForS: 3600})), lockedSpace, "locked snapshots of disk data keep about 3 GiB")
 		says(fill(0), lockedSpace, "")
 		says(agree(meta.Command(&metapb.SetAutoLock{Disk: "data", ForS: 3600})), autoLockIdle, "disk data has no snapshot")
+
+		id := agree(meta.Command(&metapb.SetTrash{KeepS: 3600})).Disk("data").ID
+		s := agree(meta.Command(&metapb.RecordRewrites{Disk: id[:], Alarm: "much"}), meta.Command(&metapb.DeleteDisk{Name: "data", Snapshots: true}))
+		if found := fmt.Sprint(problemsWith(s, diskOverwritten)); !strings.Contains(found, "petal trash restore data~1") || strings.Contains(found, "dismiss data~1") {
+			t.Errorf("the alarm of a disk in the trash: %s", found)
+		}
 	})
 }
