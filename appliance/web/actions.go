@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strconv"
+	"time"
 
 	"petal/appliance/api"
 	"petal/cluster/phrase"
@@ -36,14 +37,14 @@ func onDisk(of func(*view, api.Disk) form) action {
 	}
 }
 
-func onSnapshot(of func(api.Snapshot) form) action {
+func onSnapshot(of func(*view, api.Snapshot) form) action {
 	return func(v *view) (form, error) {
 		disk, name := v.param("disk"), v.param("snapshot")
 		s, ok := find(v.snapshots(disk), func(s api.Snapshot) bool { return s.Disk == disk && s.Name == name })
 		if !ok {
 			return form{}, notFound("snapshot", disk+"@"+name)
 		}
-		f := of(s)
+		f := of(v, s)
 		f.role, f.Back = api.Operator, diskLink(disk)
 		return f, nil
 	}
@@ -83,11 +84,20 @@ func createDisk(v *view) (form, error) {
 		}}, nil
 }
 
-func resizeDisk(_ *view, d api.Disk) form {
+// fateOfDiscarded describes what happens to the data that a deletion, a rollback or a shrink discards.
+func fateOfDiscarded(v *view) string {
+	if trash := read(v, &v.d.lists.space).Trash; trash != nil && trash.Keep > 0 {
+		return "kept in the trash for " + phrase.Duration(time.Duration(trash.Keep)*time.Second) + " (less if space runs short)"
+	}
+	return "permanently lost"
+}
+
+func resizeDisk(v *view, d api.Disk) form {
+	fate := fateOfDiscarded(v)
 	return form{title: "Resize " + d.Name, Button: "Resize",
 		About: []string{fmt.Sprintf("The current size is %s. Hosts are notified of the new size; you must grow the file system on the host.", size(d.Size))},
 		Fields: []field{{Name: "size", Label: "New size", Help: "Such as 200 GiB.", Required: true},
-			{Name: "confirm", Label: "To confirm shrinking the disk, type " + d.Name, Help: "All data beyond the new size is lost."}, forceField},
+			{Name: "confirm", Label: "To confirm shrinking the disk, type " + d.Name, Help: "All data beyond the new size is " + fate + "."}, forceField},
 		do: func(ctx context.Context, c *api.Client, in entries) (string, string, error) {
 			bytes, err := in.size("size", d.BlockSize)
 			shrink := in.confirm(d.Name) == nil
@@ -96,7 +106,7 @@ func resizeDisk(_ *view, d api.Disk) form {
 			case bytes < d.Size && !shrink:
 				err = &api.Error{Kind: api.Invalid,
 					Message: fmt.Sprintf("%s is less than the current size of %s, %s. "+
-						"The data beyond the new size would be lost.", size(bytes), d.Name, size(d.Size)),
+						"The data beyond the new size would be %s.", size(bytes), d.Name, size(d.Size), fate),
 					Advice: "Type the disk's name if this is what you want."}
 			default:
 				_, err = c.ChangeDisk(ctx, d.Name, api.DiskChange{Size: &bytes, Shrink: shrink, Force: shrink && in.ticked("force")})
@@ -105,9 +115,9 @@ func resizeDisk(_ *view, d api.Disk) form {
 		}}
 }
 
-func deleteDisk(_ *view, d api.Disk) form {
+func deleteDisk(v *view, d api.Disk) form {
 	f := form{title: "Delete " + d.Name, Button: "Delete the disk", Confirm: d.Name, Fields: []field{forceField},
-		About: []string{fmt.Sprintf("This deletes the disk (%s) and all its data from every node. This can't be undone unless the trash is on.", size(d.Size))},
+		About: []string{fmt.Sprintf("This deletes the disk (%s). All its data is %s.", size(d.Size), fateOfDiscarded(v))},
 		do: func(ctx context.Context, c *api.Client, in entries) (string, string, error) {
 			err := c.DeleteDisk(ctx, d.Name, api.DeleteDisk{Force: in.ticked("force"), Snapshots: in.ticked("snapshots")})
 			return "Disk " + d.Name + " was deleted.", link("disks"), err
@@ -181,7 +191,7 @@ func makeSnapshot(_ *view, d api.Disk) form {
 		}}
 }
 
-func cloneSnapshot(s api.Snapshot) form {
+func cloneSnapshot(_ *view, s api.Snapshot) form {
 	hosts := hostsField
 	hosts.Help = "Initiator names or groups, separated by spaces. If empty, the access rules of " + s.Disk + " apply, including CHAP."
 	return form{title: "Clone " + s.String(), Button: "Clone", Fields: []field{nameField, hosts, {Name: "open", Label: "Open to every host", Check: true}},
@@ -192,20 +202,21 @@ func cloneSnapshot(s api.Snapshot) form {
 		}}
 }
 
-func rollBack(s api.Snapshot) form {
+func rollBack(v *view, s api.Snapshot) form {
+	fate := fateOfDiscarded(v)
 	return form{title: "Roll back to " + s.String(), Button: "Roll back", Confirm: s.Disk,
 		About: []string{fmt.Sprintf("%s returns to its contents at %s, with a size of %s. "+
-			"All snapshots are kept, including later ones. Data that is not in any snapshot is lost, "+
-			"unless you enter a name below to save the present contents as a new snapshot.", s.Disk, when(s.Created), size(s.Size))},
+			"All snapshots are kept, including later ones. Data that is not in any snapshot is %s, "+
+			"unless you enter a name below to save the present contents as a new snapshot.", s.Disk, when(s.Created), size(s.Size), fate)},
 		Fields: []field{{Name: "keep", Label: "Keep the present contents as the snapshot",
-			Help: "A snapshot name. If empty, the present contents are lost."}, forceField},
+			Help: "A snapshot name. If empty, the present contents are " + fate + "."}, forceField},
 		do: func(ctx context.Context, c *api.Client, in entries) (string, string, error) {
 			_, err := c.RollBack(ctx, s.Disk, api.Rollback{Snapshot: s.Name, KeepAs: in.text("keep"), Force: in.ticked("force")})
 			return fmt.Sprintf("Disk %s was rolled back to %s.", s.Disk, s.Name), diskLink(s.Disk), err
 		}}
 }
 
-func deleteSnapshot(s api.Snapshot) form {
+func deleteSnapshot(_ *view, s api.Snapshot) form {
 	return form{title: "Delete " + s.String(), Button: "Delete the snapshot", Confirm: s.String(),
 		About: []string{fmt.Sprintf("You will not be able to return %s to its contents at %s. The disk and all clones keep their data.",
 			s.Disk, when(s.Created))},

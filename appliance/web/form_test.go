@@ -68,3 +68,17 @@ func TestFormsTakeWhatPeopleType(t *testing.T) {
 		t.Error("the message is shown twice")
 	}
 }
+
+// TestFormsKnowTheTrash checks that the forms say that data is lost only if the trash is off.
+func TestFormsKnowTheTrash(t *testing.T) {
+	for _, form := range []string{"delete?disk=data", "roll-back?disk=data&snapshot=old", "resize?disk=data"} {
+		for _, trash := range []*api.Trash{nil, {Entries: 1}, {Keep: 7200}} {
+			s := newSite(t).as(api.Operator)
+			s.Lists.Space.Trash = trash
+			page, on := s.get("/ui/do/"+form).Body.String(), trash != nil && trash.Keep > 0
+			if strings.Contains(page, "kept in the trash for 2h") != on || strings.Contains(page, " lost") == on {
+				t.Errorf("%s with the trash %+v:\n%s", form, trash, page)
+			}
+		}
+	}
+}
