@@ -81,6 +81,31 @@ func TestTrashGivesWay(t *testing.T) {
 	}
 }
 
+// TestTrashOnFullPeer checks that a head delays a write while the trash can give way on the full brick of another member,
+// and that the write fails if the trash has only a locked entry.
+func TestTrashOnFullPeer(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		c := trashCluster{newMemClusterWith(t, 2, 1, func(i int, o *Options) {
+			o.InitialTrash, o.Bricks[0].Capacity = time.Hour, []int64{256 << 20, 90 << 20}[i] // the journal and the reserve leave about 8 MiB of the second brick
+		})}
+		n, small := c.nodes[0], c.nodes[1].Status().Bricks[0]
+		room := small.Total - small.Kept
+		_, err := c.fill("locked", room/5)
+		c.must(err)
+		_, err = n.Snapshots().Take(t.Context(), []CutDisk{{Disk: "locked", Snapshot: "s"}}, nil)
+		c.must(errors.Join(err, n.Submit(t.Context(), &metapb.LockSnapshot{Disk: "locked", Name: "s", ForS: 3600})))
+		c.must(n.DeleteDisk(t.Context(), "locked", false, true))
+		if _, err = c.fill("old", 2*room); !errors.Is(err, syscall.ENOSPC) {
+			t.Fatalf("with only a locked entry in the trash, the last write returned %v", err)
+		}
+		<-time.After(time.Second) // until the data is destaged
+		c.must(n.DeleteDisk(t.Context(), "old", false, false))
+		if _, err = c.fill("new", room/2); err != nil || fmt.Sprint(c.entries()) != "[locked~1]" {
+			t.Errorf("the last write returned %v, and the trash holds %s", err, c.entries())
+		}
+	})
+}
+
 // TestTrashOutlivesRestarts checks that the contents before a rollback and a deleted disk survive a power failure, and that
 // the entries expire.
 func TestTrashOutlivesRestarts(t *testing.T) {

@@ -47,8 +47,10 @@ const (
 )
 
 const (
-	// MaxTrash is the number of entries at which each new entry displaces the oldest one that is not locked.
+	// MaxTrash is the number of entries at which each new entry displaces an old one that is not locked.
 	MaxTrash = 4096
+	// trashShare is the number of entries at which a token with a prefix displaces only its own.
+	trashShare = MaxTrash / 16
 	// TrashPercent is the usage of a brick, in percent, at which the trash gives way. It is below FullPercent, so that
 	// the trash does not stop repairs and other background work.
 	TrashPercent = 90
@@ -83,10 +85,13 @@ func (d *Disk) FormerName() string {
 	return name
 }
 
+// IsEntryName reports whether name has the form of the Name of a disk in the trash.
+func IsEntryName(name string) bool { return strings.Contains(name, trashMark) }
+
 // DiskOrEntry is like State.Disk, but also finds a disk in the trash by its Name. It is for petal's own maintenance of
 // disks. CheckCut refuses snapshots and rollbacks of a disk in the trash.
 func DiskOrEntry(s *State, name string) *Disk {
-	if !strings.Contains(name, trashMark) {
+	if !IsEntryName(name) {
 		return s.Disk(name)
 	}
 	for _, id := range s.trash.entries.all() {
@@ -141,10 +146,13 @@ func ExpiredTrash(s *State, now time.Time) []*Disk {
 }
 
 func hasExpired(s *State, d *Disk, now time.Time) bool {
-	if d.Trash.Ending {
+	switch {
+	case HasLocks(s, d.ID): // an automatic lock can take effect even after the entry has been removed
+		return false
+	case d.Trash.Ending:
 		return !slices.ContainsFunc(s.Sources(d.ID), func(x *Snapshot) bool { return x.Ending })
 	}
-	return d.Trash.Expires.Passed(s, now) && !HasLocks(s, d.ID)
+	return d.Trash.Expires.Passed(s, now)
 }
 
 // TrashSizes returns, for each of the entries, the bytes that its removal frees once the earlier entries in the list have
@@ -188,11 +196,9 @@ func trashDisk(n *State, d *Disk) {
 // addToTrash stores d, which must be a modifiable copy, as the newest entry.
 func addToTrash(n *State, d *Disk, cause TrashCause, of ID) {
 	if n.trash.entries.len() >= MaxTrash {
-		all := Trash(n)
-		if at := slices.IndexFunc(all, func(x *Disk) bool { return Removable(n, x) }); at >= 0 {
-			removeEntry(n, all[at])
-			n.event("trash.overflowed", AboutDisk(all[at]), "removed %s from the trash early, because the trash holds at most %d entries",
-				all[at].Name, MaxTrash)
+		if old := displacedBy(n, d.Name); old != nil {
+			removeEntry(n, old)
+			n.event(TrashGaveWayEvent, About{}, "deleted %s from the trash early, because the trash holds at most %d entries", old.Name, MaxTrash)
 		}
 	}
 	n.trash.last++
@@ -200,6 +206,26 @@ func addToTrash(n *State, d *Disk, cause TrashCause, of ID) {
 	d.Trash = &TrashEntry{Number: n.trash.last, Cause: cause, Of: of, Since: unixMs(n.now), Expires: newDeadline(n, n.trash.Keep)}
 	n.disks.set(d.ID, d)
 	n.trash.entries.set(n.trash.last, d.ID)
+}
+
+// displacedBy returns the entry that a full trash gives up for a new entry of the named disk, or nil. That is the oldest
+// removable entry. However, if the name has the prefix of a token that has trashShare entries or more, it is the oldest of
+// that token's entries. Otherwise the token could destroy all entries of others by creating and deleting disks.
+func displacedBy(s *State, name string) *Disk {
+	removable := slices.DeleteFunc(Trash(s), func(d *Disk) bool { return !Removable(s, d) })
+	for _, a := range s.access.all() {
+		if a.Prefix == "" || !strings.HasPrefix(name, a.Prefix) {
+			continue
+		}
+		foreign := func(d *Disk) bool { return !strings.HasPrefix(d.Name, a.Prefix) }
+		if own := slices.DeleteFunc(Trash(s), foreign); len(own) >= trashShare {
+			removable = slices.DeleteFunc(removable, foreign)
+		}
+	}
+	if len(removable) == 0 {
+		return nil
+	}
+	return removable[0]
 }
 
 // discardedBy returns the operation for which a cut must put the present contents of d into the trash, or "". A

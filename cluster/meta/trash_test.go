@@ -223,19 +223,42 @@ func TestTrashRecordsLoss(t *testing.T) {
 	}
 }
 
-// TestTrashIsBounded checks that a new entry displaces the oldest one at the limit.
+// TestTrashIsBounded checks that a new entry displaces the oldest one at the limit, that this alerts, and that a token with
+// a prefix cannot push the entries of others out of the trash.
 func TestTrashIsBounded(t *testing.T) {
-	s := withTrash(t).clone()
-	for i := range MaxTrash + 1 {
-		d := &Disk{ID: ID{1: 1, 2: byte(i >> 8), 3: byte(i)}, Name: "d", Family: s.Disk("data").Family}
+	s := withTrash(t).with(t, Command(Access{Name: "pve", Role: "operator", Prefix: "pve."}.Command())).clone()
+	add := func(name string) {
+		d := &Disk{ID: ID{1: 1, 2: byte(s.trash.last >> 8), 3: byte(s.trash.last)}, Name: name, Family: s.Disk("data").Family}
 		f := s.Family(d.Family).clone()
 		d.Epoch = f.add(1)
 		s.setFamily(f)
 		addToTrash(s, d, ByDeletion, ID{})
 	}
-	if all := Trash(s); len(all) != MaxTrash || all[0].Name != "d~2" {
-		t.Errorf("%d entries, beginning with %s", len(all), all[0].Name)
+	add("precious")
+	for range MaxTrash {
+		add("pve.d")
 	}
+	if all := Trash(s); len(all) != MaxTrash || all[0].Name != "precious~1" || all[1].Name != "pve.d~3" {
+		t.Errorf("%d entries, beginning with %s and %s", len(all), all[0].Name, all[1].Name)
+	}
+	if last := s.events[len(s.events)-1]; last.Code != TrashGaveWayEvent {
+		t.Errorf("the last event is %+v", last)
+	}
+	if add("other"); len(Trash(s)) != MaxTrash || Trash(s)[0].Name != "pve.d~3" {
+		t.Errorf("%d entries, beginning with %s", len(Trash(s)), Trash(s)[0].Name)
+	}
+}
+
+// TestLockedEndingEntry checks that a removed entry that an alarm has locked does not block the expiry of other entries.
+func TestLockedEndingEntry(t *testing.T) {
+	s := withTrash(t).with(t, Command(&metapb.LockSnapshot{Disk: "data", Name: "s", ForS: 86400}), deleteAllCmd("data"),
+		createCmd("other", 2, ""), deleteCmd("other"))
+	s = afterClock(t, s, time.Hour).clone()
+	d := *Trash(s)[0]
+	d.Trash = new(*d.Trash)
+	d.Trash.Ending = true
+	s.disks.set(d.ID, &d)
+	wantTrash(t, s.with(t, proposedAt(time.Hour, emptyCmd(s, metapb.EmptyTrash_EXPIRED))), "data~1")
 }
 
 // TestTrashAtRandom mixes the commands of the trash with random commands on disks, and checks the state after each.
