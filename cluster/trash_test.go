@@ -86,7 +86,7 @@ func TestTrashGivesWay(t *testing.T) {
 func TestTrashOnFullPeer(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := trashCluster{newMemClusterWith(t, 2, 1, func(i int, o *Options) {
-			o.InitialTrash, o.Bricks[0].Capacity = time.Hour, []int64{256 << 20, 90 << 20}[i] // the journal and the reserve leave about 8 MiB of the second brick
+			o.InitialTrash, o.Bricks[0].Capacity = time.Hour, []int64{256 << 20, 90 << 20}[i] // about 8 MiB of the second brick are usable
 		})}
 		n, small := c.nodes[0], c.nodes[1].Status().Bricks[0]
 		room := small.Total - small.Kept
