@@ -123,6 +123,11 @@ func setBackupPlan(n *State, c *metapb.BackupPlan) error {
 	replaced := slices.DeleteFunc(BackupPlans(n), func(old *BackupPlan) bool {
 		return old.Store != x.Store || !slices.ContainsFunc(old.Disks, func(id ID) bool { return slices.Contains(x.Disks, id) })
 	})
+	if x.Lock && !slices.ContainsFunc(replaced, func(old *BackupPlan) bool { return old.Lock && old.KeepFor >= x.KeepFor }) {
+		if err := checkLockLength(n, "backup plan", x.KeepFor); err != nil {
+			return err
+		}
+	}
 	for i, old := range replaced {
 		if other := slices.IndexFunc(old.Disks, func(id ID) bool { return !slices.Contains(x.Disks, id) }); other >= 0 {
 			name := n.disks.get(old.Disks[other]).Name

@@ -80,6 +80,14 @@ func TestDeletionWeakensBackups(t *testing.T) {
 	}
 }
 
+// TestBackupLocksAreLimited checks that the limit for locks applies to a new plan with locks, but not to a repeated one.
+func TestBackupLocksAreLimited(t *testing.T) {
+	s := withStores(t)
+	s = s.with(t, planCmd(s, 1, "far", true, "a"), Command(&metapb.SetLockLimit{LimitS: 1}))
+	refused(t, s, planCmd(s, 2, "far", true, "b"), ErrInvalid, "petal lock limit")
+	s.with(t, planCmd(s, 2, "far", false, "b"), planCmd(s, 3, "far", true, "a"))
+}
+
 // TestBackupHoldsSnapshots checks that the base, the snapshot in transit and a request for a full backup cannot be deleted.
 func TestBackupHoldsSnapshots(t *testing.T) {
 	s := withStores(t)
