@@ -150,6 +150,10 @@ func (a snapshots) CreateSnapshots(ctx context.Context, n api.NewSnapshots) ([]a
 	var made []*meta.Snapshot
 	for _, x := range disks {
 		d := state.Disk(x.Disk)
+		if d == nil || state.Snapshot(d.ID, name) == nil {
+			return nil, &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("disk %s was deleted or renamed while its snapshot was created", x.Disk),
+				Advice: "check with `petal snapshot list` which snapshots exist"}
+		}
 		made = append(made, state.Snapshot(d.ID, name))
 		if left := state.SnapshotsLeft(d); left < fewSnapshots {
 			api.Warn(ctx, fmt.Sprintf("disk %s has room for only %s: delete old snapshots", d.Name, phrase.Count(left, "more snapshot")))
