@@ -26,9 +26,13 @@ func NewKey() (identity, recipient string, err error) {
 	return key.String(), key.Recipient().String(), nil
 }
 
-// ParseKeys parses an identity file of age. Its error does not quote the text.
+// ParseKeys parses an identity file of age, and ignores blanks around its lines. Its error does not quote the text.
 func ParseKeys(text []byte) (Keys, error) {
-	keys, err := age.ParseIdentities(bytes.NewReader(text))
+	var trimmed []byte
+	for line := range bytes.Lines(text) {
+		trimmed = append(append(trimmed, bytes.TrimSpace(line)...), '\n')
+	}
+	keys, err := age.ParseIdentities(bytes.NewReader(trimmed))
 	if err != nil {
 		return nil, refuse(api.Invalid, "name the file that `petal backup keygen` or age-keygen has written; it has a line that begins with AGE-SECRET-KEY-",
 			"the identity file does not contain a valid private key")

@@ -93,7 +93,8 @@ func asMisuse(c *call, err error) error {
 	return c.misuse(err.Error(), config.HintOf(err))
 }
 
-// smallFile returns the contents of the file that a flag names, or nil if the flag is not set.
+// smallFile returns the text of the file that a flag names in UTF-8, or nil if the flag is not set.
+// It accepts the encodings of config.Text.
 func smallFile(c *call, flag string) ([]byte, error) {
 	const limit = 1 << 20
 	if !c.IsSet(flag) {
@@ -108,10 +109,17 @@ func smallFile(c *call, flag string) ([]byte, error) {
 	if failed, ok := errors.AsType[*fs.PathError](err); ok { // omit the path, which may be a secret that was given in place of a file
 		return nil, c.misuse(fmt.Sprintf("the file of --%s cannot be read: %v", flag, failed.Err), "name a file that you may read")
 	}
-	if err == nil && (len(text) == 0 || len(text) > limit) {
+	if err != nil {
+		return nil, err
+	}
+	decoded, err := config.Text(text)
+	if len(text) > limit || err == nil && decoded == "" {
 		return nil, c.misuse(fmt.Sprintf("the file of --%s is empty or larger than 1 MiB", flag), helpHint(c.Command.HelpName))
 	}
-	return text, err
+	if err != nil {
+		return nil, c.misuse(fmt.Sprintf("the file of --%s: %v", flag, err), helpHint(c.Command.HelpName))
+	}
+	return []byte(decoded), nil
 }
 
 // identityOf returns the keys of --identity, or nil if the flag is not set.
