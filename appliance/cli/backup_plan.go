@@ -209,6 +209,15 @@ that "petal backup set" can continue with an incremental backup. Delete that sna
 do not need it.`,
 	flags: nodeFlags(whichStoreFlag()),
 	run: func(c *call) error {
-		return c.done("deleted", "the backup plan of "+c.arg(0), c.node().DeleteBackupPlan(c.ctx(), c.arg(0), c.String("to")))
+		disk, store := c.arg(0), c.String("to")
+		plans, err := backupPlansOf(c.ctx(), c.node(), disk, store)
+		if err == nil {
+			err = c.node().DeleteBackupPlan(c.ctx(), disk, store)
+		}
+		if err == nil {
+			c.say("petal: stopped the backups of %s to %s; the existing ones remain in the store, and do not expire",
+				phrase.Named("disk", plans[0].Disks), plans[0].Store)
+		}
+		return c.done("deleted", "the backup plan of "+disk, err)
 	},
 }
