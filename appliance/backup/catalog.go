@@ -168,7 +168,8 @@ func (c *Catalog) Find(disk, name string, at time.Time) (Backup, error) {
 	switch first, last := list[0], list[len(list)-1]; {
 	case first.Origin != last.Origin:
 		return Backup{}, refuse(api.Invalid, "`petal backup list` shows the origins; choose your cluster's with --origin",
-			"the backups of disk %q come from several origins: either several clusters use this store, or somebody has added forged backups", disk)
+			"the backups of disk %q come from several origins: several clusters use this store, the store was removed and added again, "+
+				"or somebody has added forged backups", disk)
 	case first.DiskID != last.DiskID:
 		return Backup{}, refuse(api.Invalid, hint+"; name one as DISK@ID", "several different disks had the name %q", disk)
 	default:

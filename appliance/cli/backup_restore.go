@@ -26,9 +26,9 @@ var backupRestoreCommand = spec{
 newest backup.
 
 Creates the disk NAME in any cluster, with the snapshot that was backed up. The disk is
-not exported; "petal target map" exports it. Until it is complete, it is named
-NAME.restore-.... If the command is interrupted, run it again for the same backup to
-resume. To cancel, delete the disks with that name.
+not exported; "petal target create" and "petal target map" export it. Until it is complete,
+it is named NAME.restore-.... If the command is interrupted, run it again for the same
+backup to resume. To cancel, delete the disks with that name.
 
 With --image in place of NAME, writes a sparse raw image, and needs no cluster. The file
 appears only when it is complete.

@@ -98,6 +98,6 @@ the present ones for new backups. Keep the old private key until the older backu
 var storeRemoveCommand = spec{
 	name: "remove", usage: "make the cluster forget a store", args: "NAME",
 	description: `The backups remain in the store, and can still be restored. They do not expire, not even if
-you add the store again.`,
+you add the store again. The store then has a new origin, and begins with full backups.`,
 	flags: nodeFlags(), run: onName("removed", (*api.Client).RemoveBackupStore),
 }

@@ -80,8 +80,8 @@ var trashRestoreCommand = spec{
 	description: `ENTRY is a name from "petal trash list", such as data~3. The name of the disk is enough if
 the trash has only one entry of that disk.
 
-A deleted disk returns with its identity and its snapshots. It is in no target, schedule
-or replication; "petal target map" exports it again.
+A deleted disk returns with its identity and its snapshots. It is in no target, schedule,
+replication or backup plan. "petal target create" and "petal target map" export it again.
 
 The contents before a rollback or a shrink return as a snapshot of the disk, to which you
 can then roll back. The present contents of the disk do not change. With --as, they return
@@ -95,7 +95,7 @@ as a separate disk.`,
 		if x.Snapshot != "" {
 			return c.line(x, err, "restored snapshot %s@%s; `petal snapshot rollback %[1]s@%[2]s` returns the disk to it", x.Disk, x.Snapshot)
 		}
-		return c.line(x, err, "restored disk %s; it is in no target, schedule or replication", x.Disk)
+		return c.line(x, err, "restored disk %s; it is in no target, schedule, replication or backup plan", x.Disk)
 	},
 }
 
