@@ -57,7 +57,7 @@ func planInterval(x api.BackupPlan) string {
 
 func planRetention(x api.BackupPlan) string {
 	if x.Lock {
-		return "locked for " + formatSeconds(x.Keep)
+		return "locked for at least " + formatSeconds(x.Keep)
 	}
 	return "kept for " + formatSeconds(x.Keep)
 }

@@ -62,8 +62,8 @@ func setTrash(n *State, c *metapb.SetTrash) error {
 		n.event("trash.set", About{}, "the trash %s", keepText(keep))
 	default:
 		x.Next, x.NextFrom = keep, newDeadline(n, WeakeningDelay)
-		n.event(TrashShortenedEvent, About{}, "the trash was changed: in %s, it %s; to cancel this, run `petal trash set --keep %ds`",
-			phrase.Duration(WeakeningDelay), keepText(keep), x.Keep/time.Second)
+		n.event(TrashShortenedEvent, About{}, "the trash was changed: in %s, it %s; to cancel this, run `petal trash set --keep %s`",
+			phrase.Duration(WeakeningDelay), keepText(keep), phrase.Duration(x.Keep))
 	}
 	return nil
 }
