@@ -105,6 +105,26 @@ var modelOps = []modelOp{
 	{"refused: rename beyond a quota", 1, opRefuseOverQuota},
 }
 
+// modelPreparations names, for operations that need the result of another, the operations that can produce it.
+var modelPreparations = map[string][]string{
+	"delete the sources of copies by map":       {"copy by map"},
+	"disk flatten":                              {"snapshot clone"},
+	"disk seal":                                 {"disk create", "disk set --scheme"},
+	"snapshot send --since and receive":         {"snapshot send and receive"},
+	"replicate now":                             {"replicate set", "replicate yield"},
+	"replicate takeover":                        {"replicate set", "replicate yield"},
+	"replicate yield":                           {"replicate takeover", "replicate set"},
+	"refused: delete the base of a replication": {"replicate set", "replicate yield"},
+	"refused: resize a replica":                 {"replicate set", "replicate yield"},
+}
+
+// modelChances names, for some conditions, the operations that may be impossible without them. They are the first steps of
+// the condition, unless they have been performed before.
+var modelChances = map[string][]string{
+	whileFull.name:   {"disk import on full bricks", "disk copy on full bricks", "fill the bricks again"},
+	whileRotten.name: {"refused: export of a lost block"},
+}
+
 // modelCondition is a state of the first cluster under which operations run. Both functions may be nil.
 type modelCondition struct {
 	name       string
@@ -217,7 +237,7 @@ func runModel(t *testing.T, seed uint64, soak bool) {
 		m.phase(whileCalm)
 	}
 	if missing := m.unperformed(); len(missing) > 0 && !soak {
-		t.Errorf("the operation %q was never possible; choose another modelSeed, or have it prepare what it needs", missing[0].name)
+		t.Errorf("the operation %q was never possible; add what it needs to modelPreparations or modelChances", missing[0].name)
 	}
 	m.deleteEverything()
 	m.logf("the run has ended")
@@ -230,7 +250,7 @@ func (m *modelRun) phase(conditions ...modelCondition) {
 		if c.begin != nil {
 			c.begin(m)
 		}
-		m.steps()
+		m.steps(modelChances[c.name]...)
 	}
 	ended := false
 	for _, c := range slices.Backward(conditions) {
@@ -249,7 +269,7 @@ func (m *modelRun) phase(conditions ...modelCondition) {
 }
 
 // steps performs the random steps for one condition. Every third one prefers an operation that has not been performed yet.
-func (m *modelRun) steps() {
+func (m *modelRun) steps(chances ...string) {
 	count := modelSteps
 	if m.soak {
 		count = modelSoakSteps
@@ -263,7 +283,7 @@ func (m *modelRun) steps() {
 	}
 	for i := range count {
 		m.step++
-		if i%3 == 2 && m.performNew() {
+		if i < len(chances) && m.performed[chances[i]] == 0 && m.insist(chances[i]) || i%3 == 2 && m.performNew() {
 			continue
 		}
 		for range 1000 { // it may be that nothing is possible, if all disks lack a dead node
@@ -282,13 +302,35 @@ func (m *modelRun) perform(op modelOp) bool {
 	return true
 }
 
-// performNew performs an operation for the first time, if one is possible. It may exceed the limits on disks and snapshots.
+// performNew performs an operation for the first time, or prepares one if none is possible. It may exceed the limits on
+// disks and snapshots.
 func (m *modelRun) performNew() bool {
 	missing := m.unperformed()
 	m.rng.Shuffle(len(missing), func(i, j int) { missing[i], missing[j] = missing[j], missing[i] })
 	m.excess = 2
 	defer func() { m.excess = 0 }()
-	return slices.ContainsFunc(missing, m.perform)
+	return slices.ContainsFunc(missing, m.perform) || slices.ContainsFunc(missing, m.prepare)
+}
+
+// prepare performs one of an operation's modelPreparations, and reports whether one was possible. It then tries the
+// operation itself, before other steps can undo the preparation.
+func (m *modelRun) prepare(op modelOp) bool {
+	if !slices.ContainsFunc(modelPreparations[op.name], m.insist) {
+		return false
+	}
+	m.excess += 2 // the preparation may have used up the room
+	m.insist(op.name)
+	return true
+}
+
+// insist performs the named operation if it is possible. It tries several times, because most attempts consider only
+// some of the disks.
+func (m *modelRun) insist(name string) bool {
+	at := slices.IndexFunc(modelOps, func(op modelOp) bool { return op.name == name })
+	if at < 0 {
+		m.fatalf("there is no operation %q", name)
+	}
+	return slices.ContainsFunc(slices.Repeat(modelOps[at:at+1], 20), m.perform)
 }
 
 func (m *modelRun) unperformed() []modelOp {
