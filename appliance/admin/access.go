@@ -131,6 +131,9 @@ func (a tokens) CreateToken(ctx context.Context, t api.NewToken) (api.Token, err
 		return api.Token{}, &api.Error{Kind: api.Invalid, Message: "other nodes cannot join, because this node has no address at which they could reach it",
 			Advice: "set cluster.listen in petal.toml, run `petal cluster init`, and restart the node"}
 	}
+	if err := checkMayAddNode(ctx, a.node.State()); err != nil {
+		return api.Token{}, err
+	}
 	token, expires, err := a.node.Trust.CreateToken(ctx, life, uses)
 	if err != nil {
 		return api.Token{}, apierr.From(err)

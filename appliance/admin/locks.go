@@ -148,3 +148,15 @@ func checkMayLoseData(ctx context.Context, s *meta.State) error {
 	return &api.Error{Kind: api.Forbidden, Message: "an access token cannot give up data that locked snapshots of " + phrase.Named("disk", disks) + " may need",
 		Advice: "bring the missing nodes or drives back; if they are permanently lost, run this command as root on a node"}
 }
+
+// checkMayAddNode refuses a request for a join token if it comes with an access token and the cluster uses locks. A node
+// that joins is fully trusted, so a stolen token could otherwise move the locked snapshots to the thief's machines.
+func checkMayAddNode(ctx context.Context, s *meta.State) error {
+	locking := func(x *meta.Schedule) bool { return x.Lock > 0 }
+	usesLocks := len(meta.AllLockedSnapshots(s))+len(meta.AutoLocks(s)) > 0 || slices.ContainsFunc(s.Schedules(), locking)
+	if server.CallerOf(ctx).Role != api.Admin || !usesLocks { // the admin socket has a separate role
+		return nil
+	}
+	return &api.Error{Kind: api.Forbidden, Advice: "run `petal cluster token` as root on a node",
+		Message: "an access token cannot create a join token while the cluster uses locks, because a new node could destroy locked snapshots"}
+}
