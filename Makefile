@@ -116,7 +116,7 @@ bench: build ## compare petal with tgtd and gotgt (BENCHTIME=10s per job; NODES=
 soak: build ## run long upgrade and fault tests under verified load (SOAKTIME=1h each), then test and trial on a fresh Debian
 	PETAL_BIN=$(CURDIR)/bin/petal PETAL_SOAK=$(SOAKTIME) go test -count=1 -timeout 0 -v -run 'TestUpgrade|TestDowngrade|TestNodeDeath|TestWithoutQuorum|TestKillUnderLoad|TestKills$$|TestSlowDisk|TestParity|TestNodesComeAndGo|TestReplaceInPair|TestHome|TestKernelHome|TestLargeMachines|TestAddressesChange|TestTimeScale|TestChains|TestModel$$|TestLimits|TestHostProfiles|OnePath|TestShared|TestManyDisks|TestManyClones|TestPrometheus|TellsOfDeath|TestCSISoak|Figures' ./appliance/integration
 	PETAL_BIN=$(CURDIR)/bin/petal PETAL_SOAK=1 go test -count=1 -timeout 0 -v -parallel 5 -run TestOperator ./appliance/integration
-	PETAL_BIN=$(CURDIR)/bin/petal PETAL_SOAK=1 go test -count=1 -timeout 0 -v -run 'TestBackup(SenderKilled|OfReplica|Large)' ./appliance/integration
+	PETAL_BIN=$(CURDIR)/bin/petal PETAL_SOAK=1 go test -count=1 -timeout 0 -v -run 'TestBackup(SenderKilled|OfReplica|Large)|TestGuards' ./appliance/integration
 	PETAL_SOAK=1 go test -count=1 -timeout 0 -v -run TestSoak ./appliance/operator
 	$(MAKE) sim SIMTIME=$(SOAKTIME)
 	PETAL_SOAK=1 go test -count=1 -timeout 0 -v -run 'TestLarge|TestEachStep' ./cluster/explore ./cluster/sim
