@@ -33,9 +33,12 @@ func noSpaceStatus(t *task, full placement.Members) wire.Status {
 		return wire.NotReady
 	}
 	for m, b := range s.LinkBricks(t.l.id) {
-		if full.Has(placement.Member(m)) && !hasRemovableTrash(s, b) {
-			return wire.NoSpace
+		if member := placement.Member(m); full.Has(member) && hasRemovableTrash(s, b) {
+			full = full.Without(member)
 		}
+	}
+	if full != 0 {
+		return wire.NoSpace
 	}
 	return wire.NotReady
 }
