@@ -435,9 +435,9 @@ func (n *State) cloneDisk(c *metapb.CreateDisk) (*Disk, error) {
 
 func (n *State) deleteSnapshot(c *metapb.DeleteSnapshot) error {
 	d, snap, err := n.namedSnapshot(c.Disk, c.Name)
-	if d = DiskOrEntry(n, c.Disk); d != nil && d.Trash != nil { // of a disk in the trash, only internal snapshots can be deleted
-		if snap = n.Snapshot(d.ID, c.Name); snap != nil && snap.Internal() {
-			err = nil
+	if entry := DiskOrEntry(n, c.Disk); entry != nil && entry.Trash != nil { // of a disk in the trash, only internal snapshots can be deleted
+		if x := n.Snapshot(entry.ID, c.Name); x != nil && x.Internal() {
+			d, snap, err = entry, x, nil
 		}
 	}
 	if err != nil {
