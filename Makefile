@@ -29,10 +29,11 @@ LONGEST     := ./cluster ./cluster/explore ./cluster/sim ./cluster/brick ./clust
 RACE        ?= $(LONGEST) ./journal/... ./cluster/... ./target/... ./appliance/...
 # Cluster tests that take a minute each under the race detector. make race skips them but runs
 # similar ones; make unit runs them all.
-CLUSTERS    := DamagedFiles|TwoOfThreeLost|LostBrickIsMadeUpFor|OneOfTwoBricksStandsStill|KillAndRestart|BackAtOnce|BrickIsEmptied|Schedule|TreeWhileLinksMove|ReplaceOnlyBrick|ConvertSnapshots
+CLUSTERS    := DamagedFiles|TwoOfThreeLost|LostBrickIsReplaced|OneOfTwoBricksStalls|KillAndRestart|BackAtOnce|BrickIsEmptied|Schedule|TreeWhileLinksMove|ReplaceOnlyBrick|ConvertSnapshots
 # Long searches that run in a single thread, where the race detector cannot find anything.
 ONETHREAD   := MovesAtRandom|Random|ResendAfterAllRestartedIsKnown|LostRecordsComeBack|MoveBetweenBricks|DataFollows|DataFollowsBricks|LeaseEndsBeforeExclusion|FarBehindFollower|TreeCrashAtEveryCall|MemberCrashAtEveryCall
 ONETHREAD   := $(ONETHREAD)|GiveBack|ReserveHolds|LUNsTakenAwayInUse|DeadVoterIsReplaced|LostDirectoryOfOlderLeader|ProposalsTakeEffectOnce|SameSeedSameStory|MentionedCommands
+ONETHREAD   := $(ONETHREAD)|ScaleChangeKeepsLeases|OtherSystems|Tidy.*
 RACESKIP    := ^Test($(CLUSTERS)|$(ONETHREAD))$$
 
 .PHONY: help build csi install deb rpm trial demo quick test unit unit-csi race integration sim bench soak fuzz lint deps proto clean
@@ -98,7 +99,7 @@ unit-csi: build ## test the Kubernetes driver (a separate module) against a real
 
 race: ## run the unit tests of concurrent code under the race detector
 	@echo '#include <stdlib.h>' | cc -E - >/dev/null 2>&1 || { echo "SKIPPED: the race detector needs a C compiler (apt install gcc libc6-dev)" >&2; exit 0; }; \
-	CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 packaging/gotest.sh -race -exec $(CURDIR)/packaging/raceexec.sh -short -skip '$(RACESKIP)' $$(go list $(RACE) | grep -v -e appliance/integration -e appliance/benchtab -e target/peers -e cluster/sim -e cluster/explore -e appliance/operator)
+	CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 packaging/gotest.sh -race -exec $(CURDIR)/packaging/raceexec.sh -short -skip '$(RACESKIP)' $$(go list $(RACE) | grep -v -e appliance/integration -e appliance/benchtab -e target/peers -e cluster/sim -e cluster/explore -e appliance/operator -e appliance/surface)
 
 integration: build ## test bin/petal as real processes with real initiators (ONLY=PATTERN selects tests)
 	packaging/integration.sh '$(ONLY)'
