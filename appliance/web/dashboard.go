@@ -29,6 +29,7 @@ type Source interface {
 	Disk(ctx context.Context, name string) (api.Disk, error)
 	Snapshots(ctx context.Context, disk string) ([]api.Snapshot, error)
 	Target(ctx context.Context, name string) (api.Target, error)
+	Targets(ctx context.Context) ([]api.Target, error)
 	Replications(ctx context.Context) ([]api.Replication, error)
 	Events(ctx context.Context, after uint64) ([]api.Event, error)
 }
@@ -109,17 +110,10 @@ func (d *dashboard) routes() http.Handler {
 	mux.HandleFunc("POST "+root+"login", d.logIn)
 	mux.HandleFunc("POST "+root+"logout", d.logOut)
 	mux.HandleFunc("GET "+root+"live", d.stream)
-	mux.Handle("GET "+root+"{$}", d.page(overviewPage))
-	for path, fill := range map[string]func(*view) page{
-		"nodes": nodesPage, "node": nodePage, "disks": disksPage, "disk": diskPage, "snapshots": snapshotsPage,
-		"hosts": hostsPage, "host": hostPage, "space": spacePage, "jobs": jobsPage, "events": eventsPage, "": missingPage,
-	} {
-		mux.Handle("GET "+root+path, d.page(fill))
+	mux.Handle("GET "+root, d.page(missingPage))
+	for _, p := range places() {
+		p.register(d, mux)
 	}
-	mux.Handle("GET "+root+"disks.csv", d.loggedIn(diskTable.serveCSV))
-	mux.Handle("GET "+root+"snapshots.csv", d.loggedIn(snapshotTable.serveCSV))
-	mux.Handle("GET "+root+"sessions.csv", d.loggedIn(sessionTable.serveCSV))
-	mux.Handle("GET "+root+"events.csv", d.loggedIn(eventTable.serveCSV))
 	for name, a := range actions {
 		mux.Handle("GET "+root+"do/"+name, d.loggedIn(a.show))
 		mux.Handle("POST "+root+"do/"+name, d.loggedIn(a.submit))

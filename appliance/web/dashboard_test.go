@@ -78,6 +78,8 @@ func (c *cluster) AllSessions(ctx) ([]api.NodeSession, error)    { return c.List
 
 func (c *cluster) Target(ctx, string) (api.Target, error) { return c.Lists.Target, nil }
 
+func (c *cluster) Targets(ctx) ([]api.Target, error) { return []api.Target{c.Lists.Target}, nil }
+
 func (c *cluster) Moves(ctx) (api.Moves, error) {
 	if hangs, _ := locked(c, &c.hangs); hangs != nil {
 		<-hangs

@@ -20,6 +20,7 @@ type lists struct {
 	disks        cached[[]api.Disk]
 	snapshots    cached[[]api.Snapshot] // newest first
 	sessions     cached[[]api.NodeSession]
+	targets      cached[[]api.Target]
 	replications cached[[]api.Replication]
 	jobs         cached[api.Jobs]
 	moves        cached[api.Moves]
@@ -51,6 +52,7 @@ func newLists(s Source) *lists {
 		return all, err
 	}, freshLong)
 	l.sessions.from(s.AllSessions, freshLong)
+	l.targets.from(s.Targets, freshLong)
 	l.replications.from(s.Replications, freshLoad)
 	l.jobs.from(s.Jobs, freshLoad)
 	l.moves.from(s.Moves, freshLoad)
@@ -74,7 +76,8 @@ func newLists(s Source) *lists {
 
 // changed invalidates the cache, so that the next page shows the effect of a form.
 func (l *lists) changed() {
-	for _, k := range []interface{ forget() }{&l.status, &l.nodes, &l.links, &l.events, &l.disks, &l.snapshots, &l.moves, &l.space} {
+	for _, k := range []interface{ forget() }{&l.status, &l.nodes, &l.links, &l.events, &l.disks, &l.snapshots, &l.moves, &l.space,
+		&l.sessions, &l.targets, &l.replications} {
 		k.forget()
 	}
 }

@@ -235,3 +235,8 @@ func asError(err error) *api.Error {
 	}
 	return &api.Error{Kind: e.Kind, Message: api.Excerpt(e.Message, maxMessage), Advice: api.Excerpt(e.Advice, maxMessage)}
 }
+
+// client returns a client of the API that has the rights of the person who is logged in.
+func (v *view) client() *api.Client {
+	return api.NewHandlerClient(v.d.API, v.login.token, v.r.RemoteAddr)
+}

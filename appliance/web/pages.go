@@ -51,7 +51,7 @@ func overviewPage(v *view) page {
 			data.Full = &b
 		}
 	}
-	return page{Title: "Overview", template: "overview", Section: "Overview", Data: data}
+	return page{Title: "Overview", template: "overview", Data: data}
 }
 
 // nodeRow is a node with its load, its space and the effects of its failure.
@@ -74,7 +74,7 @@ func nodesPage(v *view) page {
 	for _, n := range read(v, &v.d.lists.nodes) {
 		rows = append(rows, rowOf(n, activity, disks, sessions))
 	}
-	return page{Title: "Nodes", template: "nodes", Section: "Nodes", Data: rows}
+	return page{Title: "Nodes", template: "nodes", Data: rows}
 }
 
 func (v *view) node(name string) (api.Node, error) {
@@ -96,15 +96,7 @@ func nodePage(v *view) page {
 		Ring      ring
 		BrickRows []brickRow
 	}{rowOf(n, p.activity, read(v, &v.d.lists.disks), read(v, &v.d.lists.sessions)), p.draw(), brickRows([]api.Node{n}, p.activity)}
-	return page{Title: "Node " + n.Name, template: "node", Section: "Nodes", Of: of, Data: data}
-}
-
-func disksPage(v *view) page {
-	data := struct {
-		List listing[api.Disk]
-		Load map[string]api.Load
-	}{diskTable.list(v), byName(v.activity().Disks)}
-	return page{Title: "Disks", template: "disks", Section: "Disks", Data: data}
+	return page{Title: "Node " + n.Name, template: "node", Of: of, Data: data}
 }
 
 func byName(loads []api.NamedLoad) map[string]api.Load {
@@ -178,7 +170,7 @@ func diskPage(v *view) page {
 		Logins   []api.NodeSession
 		Mapped   []mapping
 	}{d, p.draw(), holdings(p.links), of.loadIn(p.activity), first(v.snapshots(d.Name), fewRows), first(sessions, rowsOnPage), v.mappings(d)}
-	return page{Title: "Disk " + d.Name, template: "disk", Section: "Disks", Of: of, Data: data}
+	return page{Title: "Disk " + d.Name, template: "disk", Of: of, Data: data}
 }
 
 // mapping is an export of a disk, and the hosts that may use it.
@@ -206,14 +198,6 @@ func (v *view) mappings(d api.Disk) (out []mapping) {
 	return out
 }
 
-func snapshotsPage(v *view) page {
-	title := "Snapshots"
-	if disk := v.param("disk"); disk != "" {
-		title += " of " + disk
-	}
-	return page{Title: title, template: "snapshots", Section: "Snapshots", Data: snapshotTable.list(v)}
-}
-
 // hostRow is an initiator that is logged in.
 type hostRow struct {
 	api.NamedLoad
@@ -223,7 +207,7 @@ type hostRow struct {
 
 func hostsPage(v *view) page {
 	loads, hosts := byName(v.activity().Hosts), map[string]hostRow{}
-	for _, s := range sessionTable.found(v) {
+	for _, s := range sessionTable.matching(sessionTable.rows(v), v.param("q")) {
 		h := hosts[s.Initiator]
 		hosts[s.Initiator] = hostRow{api.NamedLoad{Name: s.Initiator, Load: loads[s.Initiator]}, h.Sessions + 1, appendNew(h.Nodes, s.Node)}
 	}
@@ -231,7 +215,7 @@ func hostsPage(v *view) page {
 	data := struct {
 		Hosts []hostRow
 		More  int
-		List  listing[api.NodeSession]
+		List  listing
 	}{first(rows, rowsOnPage), max(0, len(rows)-rowsOnPage), sessionTable.list(v)}
 	return page{Title: "Hosts", template: "hosts", Section: "Hosts", Data: data}
 }
@@ -310,9 +294,5 @@ func jobsPage(v *view) page {
 		List         api.Jobs
 		Replications []api.Replication
 	}{v.jobs(), read(v, &v.d.lists.jobs), read(v, &v.d.lists.replications)}
-	return page{Title: "Jobs", template: "jobs", Section: "Jobs", Data: data}
-}
-
-func eventsPage(v *view) page {
-	return page{Title: "Events", template: "events", Section: "Events", Data: eventTable.list(v)}
+	return page{Title: "Jobs", template: "jobs", Data: data}
 }

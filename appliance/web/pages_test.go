@@ -58,7 +58,7 @@ func TestNamesStayText(t *testing.T) {
 	fill(reflect.ValueOf(&s.Lists).Elem())
 	for _, target := range append(allPages(hostile), link("login", "next", hostile)) {
 		w := s.get(target)
-		_, body, _ := strings.Cut(w.Body.String(), "<body>")
+		_, body, _ := strings.Cut(w.Body.String(), "<body")
 		if w.Code != 200 || strings.Contains(body, "<script") || strings.Contains(body, `1"'`) || strings.Contains(body, "ZgotmplZ") ||
 			!strings.Contains(html.UnescapeString(body), "<script>alert(1)") {
 			t.Errorf("%s: %d\n%s", target, w.Code, w.Body)

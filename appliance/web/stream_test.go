@@ -2,6 +2,7 @@ package web
 
 import (
 	"context"
+	"fmt"
 	"net/http/httptest"
 	"strings"
 	"sync/atomic"
@@ -80,7 +81,7 @@ func TestChartsGetEachPointOnce(t *testing.T) {
 			s.change(func() {
 				s.Lists.Activity = api.Activity{Time: time.Now(), Disks: []api.NamedLoad{{Name: "a"}, {Name: "b", Load: load}}}
 			})
-			if got := after(time.Second); strings.Count(got, `"time"`) != 1 || !strings.Contains(got, `"write":{"iops":7`+decimal(i)) {
+			if got := after(time.Second); strings.Count(got, `"time"`) != 1 || !strings.Contains(got, `"write":{"iops":7`+fmt.Sprint(i)) {
 				t.Errorf("second %d: %q", i, got)
 			}
 		}

@@ -1,54 +1,159 @@
 package web
 
 import (
-	"encoding/csv"
+	"cmp"
+	"crypto/sha256"
 	"fmt"
-	"maps"
-	"net/http"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"petal/appliance/api"
 )
 
-// table is a list that supports search, paging and CSV export.
+// table describes a list of things. Every table can be searched, sorted by any column, read page by page and saved
+// as CSV, and its rows can be selected for an action. All of that is done with links and GET forms, so it works without
+// scripts. The template "list" renders it.
 type table[T any] struct {
-	name    string
-	columns []string
+	name    string // what the rows are, in the plural
+	empty   string // what to say if there are no rows; the default is "There are no NAME."
 	rows    func(*view) []T
-	cells   func(T) []string // the CSV columns of a row
-	text    int              // number of leading columns that a search covers
+	columns []column[T]
+
+	subject string           // the parameter by which forms identify a row
+	key     func(T) string   // the value of that parameter; the default is the text of the first column
+	each    func(T) []button // the actions in a row
+	several []button         // the actions for the selected rows
+
+	csvOrder []string // the names of the leading columns in CSV, if their order differs from that on the page
 }
 
 // rowsOnPage limits the rows on one page, so that pages load quickly however long a list is.
 const rowsOnPage = 50
 
-// listing is one page of a table.
-type listing[T any] struct {
-	Name           string
-	Rows           []T
-	Query          string
-	Disk           string // the disk that the list is filtered by, if any
-	First, Last    int    // row numbers among the matches, from 1
-	Found          int
-	Previous, Next string // addresses; empty if there is no such page
-	CSV            string
+// listing is one page of a table, ready for display.
+type listing struct {
+	Name, ID, Heading, Empty string
+	Heads                    []listHead
+	Rows                     []listRow
+	Buttons                  []button // next to the heading
+	HasActions               bool     // some row has a button
+
+	Search, Query string     // the name of the search field, and its text
+	Keep          url.Values // the page's other parameters, which a search must preserve
+
+	Field   string     // the name of the checkboxes
+	Fixed   url.Values // further parameters for the actions of a selection
+	Several []button
+
+	First, Last, Found int    // First and Last are row numbers among the matches, from 1
+	Previous, Next     string // addresses; empty if there is no such page
+	CSVPath, CSVQuery  string
+
+	role api.Role
 }
 
-// found returns the rows that contain all search words, ignoring case.
-func (t table[T]) found(v *view) []T {
+// listHead is the heading of a column. Order is the value of aria-sort, and Link changes the order.
+type listHead struct{ Text, Class, Order, Link string }
+
+type listRow struct {
+	ID, Key string
+	Cells   []listCell
+	Buttons []button
+}
+
+type listCell struct {
+	Head, Class string
+	Pieces      []piece
+}
+
+// list returns the page of the table that the URL asks for.
+func (t table[T]) list(v *view) listing { return t.of(v, t.rows(v)) }
+
+// of is like list, for the given rows. The first list of a page uses the parameters q, sort and page. Those of
+// further lists have a prefix, so that each list has its own search and order.
+func (t table[T]) of(v *view, rows []T) listing {
+	l := listing{Name: t.name, ID: strings.ReplaceAll(t.name, " ", "-"), Empty: cmp.Or(t.empty, "There are no "+t.name+"."), Field: t.field(), role: v.who.Role}
+	prefix := ""
+	if v.tables++; v.tables > 1 {
+		prefix = l.ID + "."
+	}
+	search, sort, page := prefix+"q", prefix+"sort", prefix+"page"
+	rows = t.matching(rows, v.param(search))
+	name, descending := strings.CutPrefix(v.param(sort), "-")
+	if c, ok := find(t.columns, func(c column[T]) bool { return c.name == name }); ok {
+		rows = c.sorted(rows, descending)
+	}
+	if v.sheet != nil {
+		t.export(v.sheet, rows)
+		return l
+	}
+
+	to := func(pairs ...string) string {
+		return (&url.URL{Path: v.r.URL.Path, RawQuery: v.queryWith(pairs...).Encode()}).String()
+	}
+	l.Search, l.Query, l.Keep = search, v.param(search), v.queryWith(search, "", page, "")
+	l.CSVPath, l.CSVQuery = v.r.URL.Path+".csv", v.queryWith("table", t.name, page, "").Encode()
+	number, _ := strconv.Atoi(v.param(page))
+	pages := max(1, (len(rows)+rowsOnPage-1)/rowsOnPage)
+	number = min(max(number, 1), pages)
+	l.First, l.Last, l.Found = (number-1)*rowsOnPage+1, min(number*rowsOnPage, len(rows)), len(rows)
+	if number > 1 {
+		l.Previous = to(page, strconv.Itoa(number-1))
+	}
+	if number < pages {
+		l.Next = to(page, strconv.Itoa(number+1))
+	}
+	for _, c := range t.columns {
+		if c.show != nil {
+			order, next := c.orders(v.param(sort))
+			l.Heads = append(l.Heads, listHead{c.head, c.class, order, to(sort, next, page, "")})
+		}
+	}
+	l.Several = offered(v.who.Role, t.several)
+	seen := map[string]int{}
+	for _, row := range rows[l.First-1 : l.Last] {
+		r := t.display(row)
+		// The ID keeps a ticked box with its row when a refresh adds, removes or moves rows.
+		seen[r.Key]++
+		r.ID = fmt.Sprintf("%s-%.8x-%d", l.ID, sha256.Sum256([]byte(r.Key)), seen[r.Key])
+		r.Buttons = offered(v.who.Role, r.Buttons)
+		l.Rows, l.HasActions = append(l.Rows, r), l.HasActions || len(r.Buttons) > 0
+	}
+	return l
+}
+
+// orders returns the column's value of aria-sort, and the parameter that a click on its heading sets. The first click
+// puts the largest number or the latest time at the top.
+func (c column[T]) orders(sort string) (now, next string) {
+	switch {
+	case sort == c.name:
+		return "ascending", "-" + c.name
+	case sort == "-"+c.name:
+		return "descending", c.name
+	case c.number != nil:
+		return "", "-" + c.name
+	}
+	return "", c.name
+}
+
+// matching returns the rows that contain all words of a search, ignoring case.
+func (t table[T]) matching(rows []T, search string) (out []T) {
 	const mostWords = 8
-	words := strings.Fields(strings.ToLower(v.param("q")))
-	rows := t.rows(v)
+	words := first(strings.Fields(strings.ToLower(search)), mostWords)
 	if len(words) == 0 {
 		return rows
 	}
-	words = words[:min(len(words), mostWords)]
-	var out []T
+	var texts []string
 	for _, row := range rows {
-		text := strings.ToLower(strings.Join(t.cells(row)[:t.text], " "))
+		texts = texts[:0]
+		for _, c := range t.columns {
+			if c.number == nil {
+				texts = append(texts, c.text(row))
+			}
+		}
+		text := strings.ToLower(strings.Join(texts, " "))
 		if !slices.ContainsFunc(words, func(w string) bool { return !strings.Contains(text, w) }) {
 			out = append(out, row)
 		}
@@ -56,121 +161,40 @@ func (t table[T]) found(v *view) []T {
 	return out
 }
 
-func (t table[T]) list(v *view) listing[T] {
-	rows := t.found(v)
-	pages := max(1, (len(rows)+rowsOnPage-1)/rowsOnPage)
-	page, _ := strconv.Atoi(v.param("page"))
-	page = min(max(page, 1), pages)
-	l := listing[T]{Name: t.name, Query: v.param("q"), Disk: v.param("disk"), Found: len(rows),
-		First: (page-1)*rowsOnPage + 1, Last: min(page*rowsOnPage, len(rows))}
-	l.Rows, l.CSV = rows[l.First-1:l.Last], link(t.name+".csv", "q", l.Query, "disk", l.Disk)
-	to := func(page int) string {
-		return link(strings.TrimPrefix(v.r.URL.Path, root), "q", l.Query, "disk", l.Disk, "page", page)
+func (t table[T]) field() string { return cmp.Or(t.subject, "row") }
+
+func (t table[T]) keyOf(row T) string {
+	if t.key != nil {
+		return t.key(row)
 	}
-	if page > 1 {
-		l.Previous = to(page - 1)
+	return t.columns[0].text(row)
+}
+
+func (t table[T]) display(row T) listRow {
+	r := listRow{Key: t.keyOf(row)}
+	for _, c := range t.columns {
+		if c.show != nil {
+			r.Cells = append(r.Cells, listCell{c.head, c.class, slices.DeleteFunc(c.show(row), func(p piece) bool { return p.Text == "" })})
+		}
 	}
-	if page < pages {
-		l.Next = to(page + 1)
+	if t.each != nil {
+		r.Buttons = t.each(row)
 	}
+	return r
+}
+
+// CSV returns the address of all rows that match the search.
+func (l listing) CSV() string { return l.CSVPath + "?" + l.CSVQuery }
+
+// titled gives the list a heading, and buttons next to it.
+func (l listing) titled(heading string, buttons ...button) listing {
+	l.Heading, l.Buttons = heading, offered(l.role, buttons)
 	return l
 }
 
-// serveCSV answers with all rows that the search finds, or with an error if the list can't be read.
-func (t table[T]) serveCSV(v *view) {
-	rows := t.found(v)
-	if len(v.loadErrors) > 0 {
-		http.Error(v.w, strings.Join(v.loadErrors, "\n"), http.StatusServiceUnavailable)
-		return
-	}
-	v.w.Header().Set("Content-Type", "text/csv; charset=utf-8")
-	v.w.Header().Set("Content-Disposition", "attachment; filename="+t.name+".csv")
-	out := csv.NewWriter(v.w)
-	out.Write(t.columns)
-	for _, row := range rows {
-		cells := t.cells(row)
-		for i := range cells {
-			cells[i] = asText(cells[i])
-		}
-		out.Write(cells)
-	}
-	out.Flush()
-}
-
-// asText inserts an apostrophe where a spreadsheet would otherwise see a formula. Some spreadsheets split
-// lines at semicolons and tabs, so the text after those is treated as a cell too.
-func asText(cell string) string {
-	var out strings.Builder
-	begins := true
-	for _, r := range cell {
-		if begins && strings.ContainsRune("=+-@＝＋－＠", r) {
-			out.WriteByte('\'')
-		}
-		out.WriteRune(r)
-		begins = strings.ContainsRune(";\t\r\n", r) || begins && (r == ' ' || r == '"')
-	}
-	return out.String()
-}
-
-func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
-
-func exportsOf(d api.Disk) string {
-	var out []string
-	for _, x := range d.Exports {
-		out = append(out, fmt.Sprintf("%s/%d", x.Target, x.LUN))
-	}
-	return strings.Join(out, " ")
-}
-
-func labelsOf(s api.Snapshot) (out []string) {
-	for _, key := range slices.Sorted(maps.Keys(s.Labels)) {
-		out = append(out, key+"="+s.Labels[key])
-	}
-	return out
-}
-
-func decimal[N int | uint64](n N) string { return strconv.FormatUint(uint64(n), 10) }
-
-var diskTable = table[api.Disk]{
-	name: "disks", columns: []string{"name", "health", "scheme", "wwid", "exports", "size", "used", "snapshots", "created"}, text: 5,
-	rows: func(v *view) []api.Disk { return read(v, &v.d.lists.disks) },
-	cells: func(d api.Disk) []string {
-		return []string{d.Name, d.Health.State, d.Scheme, d.WWID, exportsOf(d), decimal(d.Size), decimal(d.Used), decimal(d.Snapshots), stamp(d.Created)}
-	},
-}
-
-var snapshotTable = table[api.Snapshot]{
-	name: "snapshots", columns: []string{"snapshot", "labels", "clones", "created", "size", "own"}, text: 3,
-	rows: func(v *view) []api.Snapshot { return v.snapshots(v.param("disk")) },
-	cells: func(s api.Snapshot) []string {
-		return []string{s.String(), strings.Join(labelsOf(s), " "), strings.Join(s.Clones, " "), stamp(s.Created), decimal(s.Size), decimal(s.Own)}
-	},
-}
-
-var sessionTable = table[api.NodeSession]{
-	name: "sessions", columns: []string{"initiator", "target", "node", "remote", "portal", "since"}, text: 5,
-	rows: func(v *view) []api.NodeSession { return read(v, &v.d.lists.sessions) },
-	cells: func(s api.NodeSession) []string {
-		return []string{s.Initiator, s.Target, s.Node, s.Remote, s.Portal, stamp(s.Since)}
-	},
-}
-
-var eventTable = table[api.Event]{
-	name: "events", columns: []string{"kind", "node", "text", "mark", "time", "number", "by"}, text: 4,
-	rows: func(v *view) []api.Event { return reversed(read(v, &v.d.lists.events)) },
-	cells: func(e api.Event) []string {
-		return []string{e.Kind, e.Node, e.Text, strings.TrimSuffix(e.Mark(), ": "), stamp(e.Time), decimal(e.Number), e.By}
-	},
-}
-
-// snapshots returns the snapshots of a disk, or of all disks if disk is empty, newest first.
-func (v *view) snapshots(disk string) []api.Snapshot {
-	if disk == "" {
-		return read(v, &v.d.lists.snapshots)
-	}
-	list, err := v.d.Source.Snapshots(v.r.Context(), disk)
-	v.note(err)
-	return reversed(list)
+// listPage returns a page that consists of a list, with an introduction and buttons above it.
+func listPage(title, about string, list listing, buttons ...button) page {
+	return page{Title: title, About: about, Buttons: buttons, template: "lists", Data: []listing{list}}
 }
 
 func reversed[T any](list []T) []T {
@@ -180,3 +204,21 @@ func reversed[T any](list []T) []T {
 }
 
 func first[T any](list []T, n int) []T { return list[:min(n, len(list))] }
+
+// where returns a new list of the elements for which such is true.
+func where[T any](list []T, such func(T) bool) (out []T) {
+	for _, x := range list {
+		if such(x) {
+			out = append(out, x)
+		}
+	}
+	return out
+}
+
+// orZero returns the value of an optional field.
+func orZero[T any](p *T) (value T) {
+	if p != nil {
+		return *p
+	}
+	return value
+}

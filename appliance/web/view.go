@@ -2,7 +2,9 @@ package web
 
 import (
 	"bytes"
+	"context"
 	"html/template"
+	"maps"
 	"net/http"
 	"net/url"
 	"path"
@@ -23,12 +25,21 @@ type view struct {
 	login      *login
 	who        api.Caller
 	loadErrors []string // errors of lists that could not be loaded
+	tables     int      // the number of lists that the page has so far
+	sheet      *sheet   // set if the request is for CSV
 }
 
 // read returns a cached list. If the list cannot be loaded, read records the error in v.loadErrors instead of
 // failing, because the rest of the page is still worth showing.
 func read[T any](v *view, k *cached[T]) T {
 	value, err := k.get(v.r.Context())
+	v.note(err)
+	return value
+}
+
+// ask is like read, for a call of the API that is not cached. With a method of v.client(), the API checks the role.
+func ask[T any](v *view, call func(context.Context) (T, error)) T {
+	value, err := call(v.r.Context())
 	v.note(err)
 	return value
 }
@@ -48,9 +59,22 @@ func (v *view) activity() api.Activity {
 
 func (v *view) param(key string) string { return v.r.URL.Query().Get(key) }
 
+// queryWith returns the parameters of the URL, changed by pairs of a key and a value. An empty value removes its key.
+func (v *view) queryWith(pairs ...string) url.Values {
+	query := v.r.URL.Query()
+	for pair := range slices.Chunk(pairs, 2) {
+		if query.Del(pair[0]); pair[1] != "" {
+			query.Set(pair[0], pair[1])
+		}
+	}
+	return query
+}
+
 // page holds the data that is specific to one page.
 type page struct {
 	Title    string
+	About    string   // an introduction, for the template "title"
+	Buttons  []button // next to the title
 	template string
 	status   int    // 0: OK
 	Section  string // the highlighted entry of the navigation
@@ -71,7 +95,7 @@ type frame struct {
 	Unreported string // nodes that may be up but have not reported their activity
 	Outcome    *outcome
 	Refresh    string // URL of the page without the search text; empty if it is not refreshed
-	Sections   []string
+	Menu       []menuGroup
 	Now        time.Time
 }
 
@@ -84,8 +108,6 @@ func (f frame) With(data any) frame {
 	return f
 }
 
-var sections = []string{"Overview", "Disks", "Snapshots", "Nodes", "Hosts", "Space", "Jobs", "Events"}
-
 // isRefresh reports whether htmx is refreshing a page that is already displayed.
 func isRefresh(r *http.Request) bool { return r.Header.Get("HX-Request") != "" }
 
@@ -95,7 +117,8 @@ func (d *dashboard) page(fill func(*view) page) http.Handler {
 
 // show renders a page inside the common frame.
 func (v *view) show(p page) {
-	f := frame{page: p, Who: strings.TrimPrefix(v.who.Name, "token ") + ", " + string(v.who.Role), role: v.who.Role, Sections: sections, Now: time.Now()}
+	f := frame{page: p, Who: strings.TrimPrefix(v.who.Name, "token ") + ", " + string(v.who.Role), role: v.who.Role, Now: time.Now()}
+	f.Menu, f.Buttons = menuOf(f.role), offered(f.role, p.Buttons)
 	f.Status = read(v, &v.d.lists.status)
 	nodes, activity := read(v, &v.d.lists.nodes), v.activity()
 	f.Alarm = alarmOf(f.Status)
@@ -110,7 +133,7 @@ func (v *view) show(p page) {
 	}
 	if f.LoadErrors = v.loadErrors; !p.static {
 		query := v.r.URL.Query()
-		delete(query, "q")
+		maps.DeleteFunc(query, func(key string, _ []string) bool { return key == "q" || strings.HasSuffix(key, ".q") })
 		f.Refresh = (&url.URL{Path: v.r.URL.Path, RawQuery: query.Encode()}).String()
 	}
 	if isRefresh(v.r) {

@@ -1,0 +1,83 @@
+package web
+
+import (
+	"cmp"
+	"fmt"
+	"net/http"
+
+	"petal/appliance/api"
+)
+
+// place is a page of the dashboard, and its entry in the navigation.
+type place struct {
+	path  string // below root
+	group string // the heading of its entry
+	label string // its entry; empty if it has none
+	under string // for a page without an entry: the label of the entry to highlight
+	fill  func(*view) page
+	role  api.Role // the lowest role that may see the page; empty means every role
+}
+
+// places lists all pages, in the order of the navigation. The entries of a group must be adjacent.
+func places() []place {
+	return []place{
+		{path: "", label: "Overview", fill: overviewPage},
+
+		{path: "disks", group: "Storage", label: "Disks", fill: disksPage},
+		{path: "disk", under: "Disks", fill: diskPage},
+		{path: "snapshots", group: "Storage", label: "Snapshots", fill: snapshotsPage},
+		{path: "space", group: "Storage", label: "Space", fill: spacePage},
+
+		{path: "hosts", group: "Access", label: "Hosts", fill: hostsPage},
+		{path: "host", under: "Hosts", fill: hostPage},
+		{path: "sessions", group: "Access", label: "Sessions", fill: sessionsPage},
+
+		{path: "nodes", group: "Cluster", label: "Nodes", fill: nodesPage},
+		{path: "node", under: "Nodes", fill: nodePage},
+		{path: "jobs", group: "Cluster", label: "Jobs", fill: jobsPage},
+
+		{path: "events", group: "Administration", label: "Events", fill: eventsPage},
+	}
+}
+
+func (p place) admits(role api.Role) bool { return p.role == "" || role.May(p.role) }
+
+// register adds the page, and the CSV form of its lists, to mux.
+func (p place) register(d *dashboard, mux *http.ServeMux) {
+	mux.Handle("GET "+root+cmp.Or(p.path, "{$}"), d.page(p.pageFor))
+	if p.path != "" {
+		mux.Handle("GET "+root+p.path+".csv", d.loggedIn(p.serveCSV))
+	}
+}
+
+// pageFor returns the page, or a refusal if the role is too low.
+func (p place) pageFor(v *view) page {
+	if !p.admits(v.who.Role) {
+		return refused("Not allowed", &api.Error{Kind: api.Forbidden,
+			Message: fmt.Sprintf("This page needs the role %s, but %s has the role %s.", p.role, v.who.Name, v.who.Role)})
+	}
+	filled := p.fill(v)
+	filled.Section = cmp.Or(p.label, p.under)
+	return filled
+}
+
+// menuGroup is a heading of the navigation with its entries.
+type menuGroup struct {
+	Heading string
+	Entries []button
+}
+
+// menuOf returns the navigation for a role.
+func menuOf(role api.Role) (menu []menuGroup) {
+	for _, p := range places() {
+		if p.label == "" || !p.admits(role) {
+			continue
+		}
+		if len(menu) == 0 || menu[len(menu)-1].Heading != p.group {
+			menu = append(menu, menuGroup{Heading: p.group})
+		}
+		last := &menu[len(menu)-1]
+		last.Entries = append(last.Entries, button{Label: p.label, URL: link(p.path)})
+	}
+	return menu
+}
