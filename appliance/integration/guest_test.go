@@ -188,8 +188,8 @@ logout() { iscsiadm -m node --logoutall=all && udevadm settle; } # or the next l
 setting() { iscsiadm -m node -o update -n "$1" -v "$2"; }
 `
 
-// startGuest boots a guest, number 1 to 200.
-func startGuest(t *testing.T, root string, number int) *guest {
+// startGuest boots a guest, number 1 to 200. The options are further arguments for its kernel, such as mem=1G.
+func startGuest(t *testing.T, root string, number int, options ...string) *guest {
 	t.Helper()
 	gateway, address := net.IPv4(10, 77, byte(number), 1), net.IPv4(10, 77, byte(number), 2)
 	g := &guest{shell: shell{name: fmt.Sprintf("iqn.2026-11.petal.test:host%d", number)}, address: address}
@@ -197,8 +197,8 @@ func startGuest(t *testing.T, root string, number int) *guest {
 	if err := makeTap(tap, gateway); err != nil {
 		t.Fatal(err)
 	}
-	g.boot(t, root, nil, "mem=320M", "rootfstype=hostfs", "rootflags="+root, "ro", "eth0=tuntap,"+tap, "con0=fd:0,fd:1", "loglevel=1",
-		"init=/bin/bash", "--", "-c", `"stty raw -echo; echo; echo started; cat | bash"`)
+	args := append([]string{"mem=320M", "rootfstype=hostfs", "rootflags=" + root, "ro", "eth0=tuntap," + tap, "con0=fd:0,fd:1", "loglevel=1"}, options...)
+	g.boot(t, root, nil, append(args, "init=/bin/bash", "--", "-c", `"stty raw -echo; echo; echo started; cat | bash"`)...)
 	t.Cleanup(func() {
 		if t.Failed() {
 			if _, log, err := g.do("dmesg | tail -60", time.Minute); err == nil {
