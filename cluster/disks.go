@@ -22,6 +22,7 @@ type DiskSpec struct {
 	Target    string   // target that exports the disk, created if missing; empty for none
 	LUN       *uint16  // nil selects the lowest free number; see Targets.lunRule
 	ACL       []string // as for SetACL; if set, Target must be new and is deleted with the disk
+	Labels    []string // "key=value"
 	Scheme    string   // stripe, mirror, mirror3 or parity:K+M; empty selects mirror if there are enough nodes
 
 	Home placement.NodeID // the node that heads all links of the disk; 0 spreads the disk; ignored for a clone
@@ -56,6 +57,7 @@ func (n *Node) CreateDisk(ctx context.Context, spec DiskSpec) (*meta.Disk, error
 		ReadOnly: spec.ReadOnly, CreatedUnix: n.env.Wall().Unix(), Target: spec.Target, AutoLun: spec.LUN == nil,
 		Scheme: spec.Scheme, Links: n.State().NewLinks(), Home: uint32(spec.Home), Sender: spec.Sender,
 		FromDisk: spec.FromDisk, FromSnapshot: spec.FromSnapshot, Acl: spec.ACL, Replica: spec.Replica, Copy: spec.Copy, Replaces: spec.Replaces}
+	cmd.Labels = spec.Labels
 	cmd.WithSnapshots = spec.Replaces && n.State().Supports(meta.Conversions)
 	if spec.LUN != nil {
 		cmd.Lun = uint32(*spec.LUN)
@@ -84,6 +86,9 @@ type DiskChange struct {
 	Limits    *LimitsChange
 	ByMap     *bool   // allows offloaded copies to be stored as references (see meta.Reference)
 	Sender    *string // see meta.Disk.Sender
+
+	Labels       []string // "key=value"; replace the labels with the same keys
+	RemoveLabels []string // keys
 }
 
 // LimitsChange lists changes to the limits of a disk. Nil fields are left unchanged.
@@ -103,6 +108,7 @@ func (n *Node) UpdateDisk(ctx context.Context, name string, c DiskChange) (*meta
 	}
 	cmd := &metapb.UpdateDisk{Name: name, Size: c.Size, WriteBack: c.WriteBack, ReadOnly: c.ReadOnly, AllowShrink: c.Shrink,
 		ClearLoss: c.ClearLoss, Rename: c.Name, Limits: c.Limits, ByMap: c.ByMap, Sender: c.Sender}
+	cmd.Labels, cmd.RemoveLabels = c.Labels, c.RemoveLabels
 	if before != nil && c.Size != nil {
 		cmd.IfSize = &before.Size // otherwise the disk could shrink meanwhile, and then grow over untrimmed data
 	}

@@ -51,6 +51,7 @@ func (a disks) describeDisk(state *meta.State, d *meta.Disk, sessions map[string
 		Health: disks.Of(d), Earlier: disks.Earlier(d, snapshots), Exports: []api.Export{}, URLs: []string{},
 		Snapshots: len(snapshots), SnapshotsLeft: state.SnapshotsLeft(d), Replica: d.Replica, Sender: d.Sender,
 		Part: meta.IsPart(d.Name), Copy: describeCopy(state, d), CopiedTo: copiedTo(state, d)}
+	out.Labels = describeLabels(d.Labels)
 	out.From, out.Clone = originOf(state, d)
 	out.Home, out.ActingHome = describeHome(state, d)
 	out.Limits, out.OffloadByMap, out.StoredAccess = describeLimits(d.Limits), d.ByMap, storedRules(a.node, state, d)
@@ -81,6 +82,9 @@ func (a disks) CreateDisk(ctx context.Context, d api.NewDisk) (api.Disk, error) 
 		Scheme: d.Scheme, Target: targetName(d.Target), LUN: d.LUN}
 	var err error
 	if spec.Home, err = resolveHome(a.node.State(), nil, d.Home); err != nil {
+		return api.Disk{}, err
+	}
+	if spec.Labels, err = storedLabels(d.Labels); err != nil {
 		return api.Disk{}, err
 	}
 	if err := a.setSource(ctx, &spec, d); err != nil {
@@ -181,13 +185,17 @@ func (a disks) ChangeDisk(ctx context.Context, name string, c api.DiskChange) (a
 		}
 		change.Name = *c.Name
 	}
+	var err error
+	if change.Labels, change.RemoveLabels, err = labelsChange(c.Labels); err != nil {
+		return api.Disk{}, err
+	}
 	before := a.node.State()
 	if c.Size != nil && *c.Size < d.Size && c.Shrink {
 		if err := a.api.trash.keepBeforeShrink(ctx, d, *c.Size); err != nil {
 			return api.Disk{}, err
 		}
 	}
-	d, err := a.node.UpdateDisk(ctx, name, change)
+	d, err = a.node.UpdateDisk(ctx, name, change)
 	if err := a.publish(ctx, err); err != nil {
 		return api.Disk{}, err
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/hex"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -118,10 +119,7 @@ func (a snapshots) describeSnapshot(t tree, d *meta.Disk, s *meta.Snapshot) api.
 	if s.Locked() {
 		out.LockedUntil = new(s.Lock.Expected(t.state, a.node.Now()))
 	}
-	for _, l := range s.Labels {
-		key, value, _ := strings.Cut(l, "=")
-		out.Labels[key] = value
-	}
+	maps.Copy(out.Labels, describeLabels(s.Labels))
 	return out
 }
 

@@ -10,6 +10,7 @@ import (
 	"net"
 	"strings"
 	"syscall"
+	"unicode"
 
 	"petal/appliance/api/internal/protocol"
 )
@@ -19,23 +20,54 @@ const DefaultPort = "3261"
 
 // NewRemoteClient returns a client for the node at address (its admin.listen), with or without a port. token is
 // the text of an access token. The client accepts only nodes of the cluster that created the token.
-// NewRemoteClient does not connect, and fails only if the token is malformed.
+// NewRemoteClient does not connect, and fails only if the token is malformed or there are too many addresses.
+//
+// address may list up to 64 nodes, separated by commas. The client then goes on to the next node if one is down, is
+// silent or has no quorum. It never sends a change twice: if the answer is lost, the error has the kind Unreachable,
+// and the change may have been made.
 func NewRemoteClient(address, token string) (*Client, error) {
 	t, err := ParseAccessToken(token)
 	if err != nil {
 		return nil, err
 	}
-	address = WithPort(address, DefaultPort)
-	d := &tls.Dialer{NetDialer: &net.Dialer{Timeout: protocol.Timeout}, Config: pinnedTLS(t.Authority)}
-	c := newClient(func(ctx context.Context) (net.Conn, error) {
+	addresses := splitAddresses(address)
+	if len(addresses) > maxAddresses {
+		return nil, &Error{Kind: Invalid, Message: fmt.Sprintf("%d addresses of nodes are given; the limit is %d", len(addresses), maxAddresses),
+			Advice: "name only a few nodes of the cluster"}
+	}
+	c := newClient(remoteDialer(strings.Join(addresses, ""), t.Authority))
+	if len(addresses) > 1 {
+		f := &failover{}
+		for _, address := range addresses {
+			f.nodes = append(f.nodes, newClient(remoteDialer(address, t.Authority)).http.Transport)
+		}
+		c.http.Transport = f
+	}
+	c.token = t.String()
+	return c, nil
+}
+
+func remoteDialer(address string, authority [32]byte) func(context.Context) (net.Conn, error) {
+	d := &tls.Dialer{NetDialer: &net.Dialer{Timeout: protocol.Timeout}, Config: pinnedTLS(authority)}
+	return func(ctx context.Context) (net.Conn, error) {
 		conn, err := d.DialContext(ctx, "tcp", address)
 		if err != nil && ctx.Err() == nil {
 			return nil, remoteError(address, err)
 		}
 		return conn, err
-	})
-	c.token = t.String()
-	return c, nil
+	}
+}
+
+// splitAddresses returns the distinct addresses in a list, as HOST:PORT. A comma in the query of a URL separates nothing.
+func splitAddresses(list string) (addresses []string) {
+	list, _, _ = strings.Cut(list, "?")
+	seen := map[string]bool{}
+	for word := range strings.FieldsFuncSeq(list, func(r rune) bool { return r == ',' || r == ';' || unicode.IsSpace(r) }) {
+		if address := WithPort(word, DefaultPort); !seen[address] {
+			addresses, seen[address] = append(addresses, address), true
+		}
+	}
+	return addresses
 }
 
 // WithPort returns HOST:PORT for an address with or without a port, or for a URL such as that of

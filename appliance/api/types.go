@@ -43,6 +43,8 @@ type Disk struct {
 	Clone    bool   `json:"clone,omitempty" doc:"the disk shares data with the disk that it was cloned from"`
 
 	OffloadByMap bool `json:"offload_by_map,omitempty" doc:"copies that hosts offload become references to a snapshot"`
+
+	Labels map[string]string `json:"labels,omitempty"`
 }
 
 // Copy is the progress of a disk that is being copied from another one.
@@ -81,6 +83,8 @@ type NewDisk struct {
 
 	Initiators []string `json:"initiators,omitempty" scope:"host" doc:"initiators and groups for the target, which must be new and is deleted with the disk; default: the source's rules, else all"`
 	Open       bool     `json:"open,omitempty" doc:"a clone or copy does not inherit the access rules of its source"`
+
+	Labels map[string]string `json:"labels,omitempty" scope:"-" doc:"at most 16; a clone or copy does not inherit the labels of its source"`
 }
 
 // These values can be given in place of a node's name as the home of a disk.
@@ -112,6 +116,8 @@ type DiskChange struct {
 	OffloadByMap *bool         `json:"offload_by_map,omitempty" doc:"offloaded copies become references to a snapshot instead of copying data"`
 
 	Sender *string `json:"sender,omitempty" scope:"cluster" doc:"name of the token with the role replica that may update the replica; empty: none"`
+
+	Labels *LabelsChange `json:"labels,omitempty"`
 }
 
 // LUN is a disk in a target.

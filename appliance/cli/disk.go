@@ -34,6 +34,9 @@ func showDisk(w io.Writer, d api.Disk) {
 	if d.Home != "" {
 		lines = append(lines, "home", homeText(d))
 	}
+	if len(d.Labels) > 0 {
+		lines = append(lines, "labels", labelsText(d.Labels))
+	}
 	if d.Sender != "" {
 		lines = append(lines, "sender", "token "+d.Sender)
 	}
@@ -87,7 +90,17 @@ func homeText(d api.Disk) string {
 	return d.Home
 }
 
-var diskListCommand = spec{name: "list", usage: "list all disks", flags: nodeFlags(), run: listing((*api.Client).Disks, showDisks)}
+var diskListCommand = spec{
+	name: "list", usage: "list disks",
+	flags: nodeFlags(
+		&cli.StringFlag{Name: "prefix", Usage: "list only the disks whose names begin with `TEXT`"},
+		&cli.StringSliceFlag{Name: "label", Usage: "list only the disks that have the label `KEY[=VALUE]` (may be repeated)"},
+	),
+	run: func(c *call) error {
+		disks, err := api.DiskSearch{Prefix: c.String("prefix"), Labels: c.StringSlice("label")}.At(c.ctx(), c.node())
+		return show(c, disks, err, showDisks)
+	},
+}
 
 // exportsOf returns the exports of a disk, or the reason why it has none.
 func exportsOf(d api.Disk) string {
@@ -114,6 +127,10 @@ func showDisks(w io.Writer, disks []api.Disk) {
 	if withParity {
 		headers = append(headers, ">hot", ">sealed", ">overhead")
 	}
+	withLabels := slices.ContainsFunc(disks, func(d api.Disk) bool { return len(d.Labels) > 0 })
+	if withLabels {
+		headers = append(headers, "labels")
+	}
 	rows := make([][]string, len(disks))
 	for i, d := range disks {
 		cache := "through"
@@ -129,6 +146,9 @@ func showDisks(w io.Writer, disks []api.Disk) {
 		}
 		if withParity {
 			rows[i] = append(rows[i], paritySizes(d.Parity)...)
+		}
+		if withLabels {
+			rows[i] = append(rows[i], labelsText(d.Labels))
 		}
 	}
 	columns(w, headers, rows)
@@ -149,10 +169,15 @@ func runDiskShow(c *call) error {
 var diskRenameCommand = spec{
 	name: "rename", usage: "rename a disk", args: "NAME NEW",
 	description: `Hosts notice nothing. The disk keeps its contents, identity, LUNs and reservations. The
-target that was created for the disk keeps its old name.`,
-	flags: nodeFlags(),
+target that was created for the disk keeps its old name. Labels change at the same
+moment as the name.`,
+	flags: nodeFlags(labelFlag(), unlabelFlag()),
 	run: func(c *call) error {
-		d, err := c.node().ChangeDisk(c.ctx(), c.arg(0), api.DiskChange{Name: new(c.arg(1))})
+		labels, err := labelsChange(c)
+		if err != nil {
+			return err
+		}
+		d, err := c.node().ChangeDisk(c.ctx(), c.arg(0), api.DiskChange{Name: new(c.arg(1)), Labels: labels})
 		return show(c, d, err, showDisk)
 	},
 }

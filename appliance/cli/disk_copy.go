@@ -24,6 +24,7 @@ progress. To cancel it, delete NEW.`,
 		&cli.StringFlag{Name: "scheme", Usage: schemeUsage, DefaultText: "the scheme of DISK"},
 		&cli.StringFlag{Name: "home", Usage: homeUsage, DefaultText: api.NoHome},
 		noWaitFlag,
+		labelFlag(),
 	}, exportFlags()...)...),
 	run: func(c *call) error {
 		if err := checkScheme(c); err != nil {

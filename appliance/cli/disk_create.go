@@ -22,6 +22,7 @@ target chap".`,
 		&cli.IntFlag{Name: "block-size", Usage: "logical block size in `BYTES`, 512 or 4096", Value: 512},
 		&cli.StringFlag{Name: "scheme", Usage: schemeUsage, DefaultText: schemeDefault},
 		&cli.StringFlag{Name: "home", Usage: homeUsage, DefaultText: api.NoHome},
+		labelFlag(),
 	}, exportFlags()...)...),
 	run: runDiskCreate,
 }
@@ -87,8 +88,11 @@ func runDiskCreate(c *call) error {
 
 func checkScheme(c *call) error { return c.oneOf("scheme", schemes) }
 
-// createDisk creates a disk with the settings of exportFlags, and prints it.
-func (c *call) createDisk(req api.NewDisk) error {
+// createDisk creates a disk with the settings of exportFlags and --label, and prints it.
+func (c *call) createDisk(req api.NewDisk) (err error) {
+	if req.Labels, err = labelsOf(c); err != nil {
+		return err
+	}
 	if err := c.applyExportFlags(&req); err != nil {
 		return err
 	}

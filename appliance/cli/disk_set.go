@@ -24,6 +24,8 @@ var diskSetCommand = spec{
 		&cli.StringFlag{Name: "offload",
 			Usage: "how offloaded copies work, `data|map`: data copies the blocks; map shares them through a snapshot, and must be set on both disks"},
 		&cli.StringFlag{Name: "sender", Usage: "let the token `NAME`, which has the role replica, update this replica; \"\" means no such token"},
+		labelFlag(),
+		unlabelFlag(),
 		noWaitFlag,
 		&cli.BoolFlag{Name: "clear-loss", Usage: "stop reporting lost data; where it was not restored, hosts then read zeros or older data without an error"},
 	}, limitFlags()...)...),
@@ -35,10 +37,11 @@ func runDiskSet(c *call) error {
 	readOnly, errReadOnly := choice(c, "read-only", "no", "yes")
 	byMap, errOffload := choice(c, "offload", "data", "map")
 	limits, errLimits := limitsChange(c)
-	if err := cmp.Or(errWrite, errReadOnly, errOffload, errLimits, checkScheme(c)); err != nil {
+	labels, errLabels := labelsChange(c)
+	if err := cmp.Or(errLabels, errWrite, errReadOnly, errOffload, errLimits, checkScheme(c)); err != nil {
 		return err
 	}
-	change := api.DiskChange{WriteBack: writeBack, ReadOnly: readOnly, OffloadByMap: byMap, Limits: limits, ClearLoss: c.Bool("clear-loss")}
+	change := api.DiskChange{WriteBack: writeBack, ReadOnly: readOnly, OffloadByMap: byMap, Limits: limits, Labels: labels, ClearLoss: c.Bool("clear-loss")}
 	if c.IsSet("scheme") {
 		change.Scheme = new(c.String("scheme"))
 	}
@@ -51,7 +54,8 @@ func runDiskSet(c *call) error {
 		}
 	}
 	if change == (api.DiskChange{}) {
-		return c.misuse("nothing to set", "give --write, --read-only, --scheme, --home, --offload, --sender, --iops, --bandwidth, --burst or --clear-loss")
+		return c.misuse("nothing to set",
+			"give --write, --read-only, --scheme, --home, --offload, --sender, --label, --iops, --bandwidth, --burst or --clear-loss")
 	}
 	d, err := c.node().ChangeDisk(c.ctx(), c.arg(0), change)
 	if err == nil {

@@ -7,7 +7,6 @@ import (
 	"io"
 	"os/exec"
 	"os/signal"
-	"strings"
 	"syscall"
 	"time"
 
@@ -33,22 +32,19 @@ One command accepts at most 256 disks. The total number of a disk, its clones an
 their snapshots is limited to 512.`,
 	flags: nodeFlags(append([]cli.Flag{
 		&cli.StringFlag{Name: "name", Usage: "`NAME` of the snapshots", DefaultText: "the time in UTC"},
-		&cli.StringSliceFlag{Name: "label", Usage: "attach the label `KEY=VALUE` (may be repeated)"},
+		labelFlag(),
 	}, hookFlags()...)...),
 	run: runSnapshotCreate,
 }
 
 func runSnapshotCreate(c *call) error {
-	req := api.NewSnapshots{Disks: config.Words(c.Args().Slice()...), Name: c.String("name"), Labels: map[string]string{}}
-	for _, label := range c.StringSlice("label") {
-		key, value, ok := strings.Cut(label, "=")
-		if !ok || key == "" {
-			return c.misuse(fmt.Sprintf("--label %q", label), "write KEY=VALUE")
-		}
-		req.Labels[key] = value
+	labels, err := labelsOf(c)
+	if err != nil {
+		return err
 	}
+	req := api.NewSnapshots{Disks: config.Words(c.Args().Slice()...), Name: c.String("name"), Labels: labels}
 	var made []api.Snapshot
-	err := c.withHooks(func(ctx context.Context) (err error) {
+	err = c.withHooks(func(ctx context.Context) (err error) {
 		made, err = c.node().CreateSnapshots(ctx, req)
 		return err
 	})

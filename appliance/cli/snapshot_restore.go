@@ -20,7 +20,7 @@ other, and either may be deleted.
 
 NEW inherits the access rules of DISK (initiators, CHAP, subnets), unless you give --to
 or --open.`,
-	flags: nodeFlags(exportFlags()...),
+	flags: nodeFlags(append(exportFlags(), labelFlag())...),
 	run: func(c *call) error {
 		if _, _, err := snapshotArg(c, c.arg(0)); err != nil {
 			return err

@@ -46,6 +46,9 @@ func (n *State) createDisk(c *metapb.CreateDisk) error {
 	if err != nil {
 		return err
 	}
+	if d.Labels, err = changeLabels(nil, c.Labels, nil); err != nil {
+		return err
+	}
 	d.ID, d.Name, d.VVer, d.Created = id, c.Name, 1, time.Unix(c.CreatedUnix, 0).UTC()
 	d.WriteBack, d.ReadOnly, d.Replica, d.Sender = c.WriteBack, c.ReadOnly && !c.Copy, c.Replica, c.Sender
 	n.disks.set(id, d)
@@ -102,6 +105,9 @@ func (n *State) updateDisk(c *metapb.UpdateDisk) error {
 		return refuse(ErrStale, diskThing(c.Name), why, "check its size with `petal disk list`")
 	}
 	if err := n.renameDisk(d, c.Rename); err != nil {
+		return err
+	}
+	if d.Labels, err = changeLabels(d.Labels, c.Labels, c.RemoveLabels); err != nil {
 		return err
 	}
 	if c.Size != nil || c.ReadOnly != nil || c.ClearLoss {

@@ -123,12 +123,12 @@ func releaseOfFields(msg proto.Message) uint32 {
 	switch c := msg.(type) {
 	case *metapb.CreateDisk:
 		in3 = len(c.Acl) > 0 || c.Copy || strings.HasPrefix(c.Scheme, "parity")
-		in4 = c.Guard != nil || len(c.Mask) > 0 || c.TargetExists || c.WithSnapshots || c.Home != 0 || c.Sender != ""
+		in4 = c.Guard != nil || len(c.Mask)+len(c.Labels) > 0 || c.TargetExists || c.WithSnapshots || c.Home != 0 || c.Sender != ""
 	case *metapb.MapLun:
 		in3, in4 = c.Make || len(c.Mask) > 0, c.Guard != nil
 	case *metapb.UpdateDisk:
 		in3 = c.Rename != "" || c.Limits != nil || c.ByMap != nil
-		in4 = c.Sender != nil
+		in4 = len(c.Labels)+len(c.RemoveLabels) > 0 || c.Sender != nil
 	case *metapb.Access:
 		in4 = hasLimits(c) || c.Role == ReplicaRole
 	case *metapb.Schedule:

@@ -36,6 +36,7 @@ func (s *State) encode() *metapb.State {
 		disk.Lost, disk.LostMs = d.Loss.encode()
 		disk.Gaps, disk.Trash = d.Gaps.encode(), d.Trash.encode()
 		disk.Sender, disk.OtherRules = d.Sender, d.OtherRules
+		disk.Labels = d.Labels
 		p.Disks = append(p.Disks, disk)
 	}
 	for _, t := range s.Targets() {
@@ -133,6 +134,7 @@ func (s *State) decodeDisks(p *metapb.State) error {
 			VVer: d.Vver, Revoked: d.Revoked, Resets: d.Resets, HardResets: d.HardResets, Slowed: slowedOf(d.SlowedUs),
 			Created: time.Unix(d.CreatedUnix, 0).UTC(), Replica: d.Replica, Limits: limitsOf(d.Limits), ByMap: d.ByMap}
 		disk.Sender, disk.OtherRules = d.Sender, d.OtherRules
+		disk.Labels = d.Labels
 		if s.families.get(disk.Family) == nil {
 			return fmt.Errorf("meta: disk %q belongs to no family", d.Name)
 		}

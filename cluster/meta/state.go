@@ -129,6 +129,8 @@ type Disk struct {
 
 	Sender     string // name of the token with ReplicaRole that may update the disk; see SentBy
 	OtherRules bool   // the sender's latest stream had different access rules, which were not stored
+
+	Labels []string // "key=value", sorted, with distinct keys; replaced, not modified
 }
 
 // LUN maps a number of a target to a disk.

@@ -37,7 +37,10 @@ func optional[S any](s api.Service, routesOf func(S) []route) []route {
 
 func diskRoutes(s api.Service) []route {
 	return []route{
-		{viewer, orReplica(ofNames), "GET /v1/disks", "list disks", plain(s.Disks)},
+		{viewer, orReplica(ofNames), "GET /v1/disks", "list disks", result(func(ctx context.Context, in *api.DiskSearch) ([]api.Disk, error) {
+			disks, err := s.Disks(ctx)
+			return in.Filter(disks), err
+		})},
 		{operator, ofNames, "POST /v1/disks", "create disk", body(s.CreateDisk)},
 		{viewer, orReplica(ofDisk), "GET /v1/disks/{name}", "show disk", name(s.Disk)},
 		{operator, ofDisk, "PATCH /v1/disks/{name}", "change disk", nameBody(s.ChangeDisk)},

@@ -5190,6 +5190,7 @@ type Disk struct {
 	Gaps          []*Gap                 `protobuf:"bytes,320,rep,name=gaps,proto3" json:"gaps,omitempty"`
 	Sender        string                 `protobuf:"bytes,400,opt,name=sender,proto3" json:"sender,omitempty"`                            // name of the token with the role replica that may update it
 	OtherRules    bool                   `protobuf:"varint,401,opt,name=other_rules,json=otherRules,proto3" json:"other_rules,omitempty"` // the sender's latest stream had other access rules, which were not stored
+	Labels        []string               `protobuf:"bytes,490,rep,name=labels,proto3" json:"labels,omitempty"`                            // "key=value", sorted
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5397,6 +5398,13 @@ func (x *Disk) GetOtherRules() bool {
 		return x.OtherRules
 	}
 	return false
+}
+
+func (x *Disk) GetLabels() []string {
+	if x != nil {
+		return x.Labels
+	}
+	return nil
 }
 
 // Limits caps the I/O of a disk, summed over all nodes. In a command, absent fields are left unchanged.
@@ -12245,6 +12253,7 @@ type CreateDisk struct {
 	TargetExists  bool                   `protobuf:"varint,262,opt,name=target_exists,json=targetExists,proto3" json:"target_exists,omitempty"`    // the target is not created if it is missing
 	Home          uint32                 `protobuf:"varint,405,opt,name=home,proto3" json:"home,omitempty"`                                        // the node that heads all links of a blank disk or a copy; 0 spreads the disk over all nodes
 	Sender        string                 `protobuf:"bytes,400,opt,name=sender,proto3" json:"sender,omitempty"`
+	Labels        []string               `protobuf:"bytes,490,rep,name=labels,proto3" json:"labels,omitempty"` // "key=value"
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -12452,6 +12461,13 @@ func (x *CreateDisk) GetSender() string {
 		return x.Sender
 	}
 	return ""
+}
+
+func (x *CreateDisk) GetLabels() []string {
+	if x != nil {
+		return x.Labels
+	}
+	return nil
 }
 
 // StepCopy records the start, the progress or the completion of a copy.
@@ -13181,7 +13197,9 @@ type UpdateDisk struct {
 	Rename        string                 `protobuf:"bytes,120,opt,name=rename,proto3" json:"rename,omitempty"`                         // the new name; empty: it keeps its name
 	Limits        *Limits                `protobuf:"bytes,150,opt,name=limits,proto3" json:"limits,omitempty"`
 	ByMap         *bool                  `protobuf:"varint,151,opt,name=by_map,json=byMap,proto3,oneof" json:"by_map,omitempty"`
-	Sender        *string                `protobuf:"bytes,400,opt,name=sender,proto3,oneof" json:"sender,omitempty"` // empty: no token with the role replica may update it
+	Sender        *string                `protobuf:"bytes,400,opt,name=sender,proto3,oneof" json:"sender,omitempty"`                           // empty: no token with the role replica may update it
+	Labels        []string               `protobuf:"bytes,490,rep,name=labels,proto3" json:"labels,omitempty"`                                 // "key=value"; replace the labels with the same keys
+	RemoveLabels  []string               `protobuf:"bytes,491,rep,name=remove_labels,json=removeLabels,proto3" json:"remove_labels,omitempty"` // keys
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -13291,6 +13309,20 @@ func (x *UpdateDisk) GetSender() string {
 		return *x.Sender
 	}
 	return ""
+}
+
+func (x *UpdateDisk) GetLabels() []string {
+	if x != nil {
+		return x.Labels
+	}
+	return nil
+}
+
+func (x *UpdateDisk) GetRemoveLabels() []string {
+	if x != nil {
+		return x.RemoveLabels
+	}
+	return nil
 }
 
 type DeleteDisk struct {
@@ -15685,7 +15717,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04Hold\x12\x10\n" +
 	"\x03cut\x18\x01 \x01(\fR\x03cut\x12\x14\n" +
 	"\x05disks\x18\x02 \x03(\fR\x05disks\x12\x14\n" +
-	"\x05reads\x18\x03 \x01(\bR\x05reads\"\xdb\x05\n" +
+	"\x05reads\x18\x03 \x01(\bR\x05reads\"\xf4\x05\n" +
 	"\x04Disk\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -15717,7 +15749,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04gaps\x18\xc0\x02 \x03(\v2\x0f.petal.meta.GapR\x04gaps\x12\x17\n" +
 	"\x06sender\x18\x90\x03 \x01(\tR\x06sender\x12 \n" +
 	"\vother_rules\x18\x91\x03 \x01(\bR\n" +
-	"otherRules\"\x88\x01\n" +
+	"otherRules\x12\x17\n" +
+	"\x06labels\x18\xea\x03 \x03(\tR\x06labels\"\x88\x01\n" +
 	"\x06Limits\x12\x17\n" +
 	"\x04iops\x18\x01 \x01(\x04H\x00R\x04iops\x88\x01\x01\x12!\n" +
 	"\tbandwidth\x18\x02 \x01(\x04H\x01R\tbandwidth\x88\x01\x01\x12\x1e\n" +
@@ -16285,7 +16318,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04text\x18\x03 \x01(\tR\x04text\x12(\n" +
 	"\x04lost\x18\x04 \x03(\v2\x14.petal.meta.SeenLinkR\x04lost\x12\x12\n" +
 	"\x04code\x18\x05 \x01(\tR\x04code\x12'\n" +
-	"\x05about\x18\x06 \x01(\v2\x11.petal.meta.AboutR\x05about\"\xbf\x05\n" +
+	"\x05about\x18\x06 \x01(\v2\x11.petal.meta.AboutR\x05about\"\xd8\x05\n" +
 	"\n" +
 	"CreateDisk\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
@@ -16315,7 +16348,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04mask\x18\x85\x02 \x03(\tR\x04mask\x12$\n" +
 	"\rtarget_exists\x18\x86\x02 \x01(\bR\ftargetExists\x12\x13\n" +
 	"\x04home\x18\x95\x03 \x01(\rR\x04home\x12\x17\n" +
-	"\x06sender\x18\x90\x03 \x01(\tR\x06sender\"\xb3\x01\n" +
+	"\x06sender\x18\x90\x03 \x01(\tR\x06sender\x12\x17\n" +
+	"\x06labels\x18\xea\x03 \x03(\tR\x06labels\"\xb3\x01\n" +
 	"\bStepCopy\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x10\n" +
 	"\x03run\x18\x02 \x01(\x04R\x03run\x12\x14\n" +
@@ -16368,7 +16402,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05round\x18\x04 \x01(\rR\x05round\"8\n" +
 	"\x0eDeleteSnapshot\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\tR\x04disk\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\"\xa8\x03\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\"\xe7\x03\n" +
 	"\n" +
 	"UpdateDisk\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x17\n" +
@@ -16383,7 +16417,9 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06rename\x18x \x01(\tR\x06rename\x12+\n" +
 	"\x06limits\x18\x96\x01 \x01(\v2\x12.petal.meta.LimitsR\x06limits\x12\x1b\n" +
 	"\x06by_map\x18\x97\x01 \x01(\bH\x04R\x05byMap\x88\x01\x01\x12\x1c\n" +
-	"\x06sender\x18\x90\x03 \x01(\tH\x05R\x06sender\x88\x01\x01B\a\n" +
+	"\x06sender\x18\x90\x03 \x01(\tH\x05R\x06sender\x88\x01\x01\x12\x17\n" +
+	"\x06labels\x18\xea\x03 \x03(\tR\x06labels\x12$\n" +
+	"\rremove_labels\x18\xeb\x03 \x03(\tR\fremoveLabelsB\a\n" +
 	"\x05_sizeB\r\n" +
 	"\v_write_backB\f\n" +
 	"\n" +
